@@ -28,7 +28,7 @@ use berth_proto::ecs::v1 as ecs;
 use futures::StreamExt as _;
 use tokio::time::Instant;
 
-/// The agent's default launch concurrency. The bare loop uses it too, for a fair comparison.
+/// The agent's default launch concurrency. The baseline loop of direct Docker calls uses it too, for a fair comparison.
 const CONCURRENCY: usize = 16;
 
 fn container(image: &str) -> ecs::ContainerDefinition {

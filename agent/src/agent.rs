@@ -90,8 +90,8 @@ pub struct Options {
     pub address: Option<Ipv4Addr>,
     /// The directory where the task metadata endpoint stores its key. `None` disables the endpoint.
     pub endpoint_dir: Option<PathBuf>,
-    /// Identifies the installation and region. Agents on one host with different values serve different DNS names to
-    /// their tasks.
+    /// Identifies the installation and region. If two agents on one host have different values here, they serve
+    /// different DNS names to their tasks.
     pub deployment: String,
     /// Whether the agent can mount files into containers, which requires Docker to run on this host.
     pub gives_files: bool,

@@ -178,8 +178,8 @@ impl Cleanup {
         for container in &listed {
             let is_dead = !active.contains(&task_of(container)) && !self.is_running(container).await?;
             let id = &container.runtime_id;
-            // Check `is_held` last: its first call starts the timeout for sending the container's logs to the
-            // OpenTelemetry collector.
+            // Check last whether unsent logs delay the removal (`is_held`): the first such check starts the timeout for
+            // sending them to the OpenTelemetry collector.
             if !is_dead || !self.is_due(id, wait).await? || self.is_held(id) {
                 kept.insert(task_of(container));
                 continue;

@@ -1,4 +1,4 @@
-//! Exec streams (conduits), through which users run commands in a container, copy files and forward ports.
+//! Exec streams, through which users run commands in a container, copy files and forward ports.
 //!
 //! A controller requests a stream over the agent's session. The agent calls it back on a dedicated connection, so that
 //! a client that does not read blocks no other traffic. Work starts only after the controller accepts that call, so

@@ -41,7 +41,7 @@ pub struct Config {
     pub identity: PathBuf,
     /// Controller addresses, as `HOST:PORT`.
     pub controllers: Vec<String>,
-    /// The directory that holds the agent's on-disk task ledger. Not needed with the simulated runtime.
+    /// The directory in which the agent stores its task records. Not needed with the simulated runtime.
     pub data_dir: PathBuf,
     /// The ECS cluster that the instance joins.
     pub cluster: String,
@@ -195,7 +195,7 @@ impl Config {
             sends_logs: self.runtime == RuntimeKind::Docker,
             log_collector: self.log_collector.clone().map(|url| collector::Target {
                 url,
-                // Invalid headers are reported by `mistakes`.
+                // Ignore invalid headers here, because the configuration check (`mistakes`) reports them.
                 headers: self.log_collector_headers.metadata().unwrap_or_default(),
             }),
             // These features need a local Docker daemon: simulated containers do not use them, and remote containers

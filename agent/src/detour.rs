@@ -9,7 +9,7 @@ use crate::program::run;
 /// A fallback server to which connections can be diverted. It listens on [`PROXY`], an address that every task may
 /// reach.
 pub(crate) struct Detour {
-    /// The nftables table that holds the diversion rules.
+    /// The nftables table whose rules divert connections to the fallback server.
     pub(crate) table: &'static str,
     /// The port on which the fallback server listens.
     pub(crate) port: u16,

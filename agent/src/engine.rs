@@ -68,8 +68,8 @@ struct Loop {
     dirty: BTreeSet<String>,
     is_recording: bool,
     resync: resync::State,
-    /// The version of the controllers' outdated report for each task that this agent does not know, by task id. Taken
-    /// from `Welcome.stale_reports`.
+    /// For each task that this agent does not know, the version of the outdated report that the controllers hold, by
+    /// task id. Taken from `Welcome.stale_reports`.
     stale_reports: BTreeMap<String, u64>,
     operations: FuturesUnordered<BoxFuture<'static, Answer>>,
 }
@@ -77,7 +77,7 @@ struct Loop {
 /// A fatal error of the task engine.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A write to the agent's on-disk task ledger failed. The engine must not take actions that it cannot record.
+    /// A write to the agent's task database failed. The engine must not take actions that it cannot record.
     #[error(transparent)]
     Ledger(#[from] ledger::Error),
 }
@@ -323,8 +323,8 @@ impl Loop {
             task.created(at, runtime_id);
             address.into_iter().for_each(|address| task.addressed(address));
         });
-        // Pass the launch concurrency permit on to this container's start operation. If there is none, the permit is
-        // released.
+        // Hand the permit that limits concurrent launches to the operation that starts this container. If no such
+        // operation begins, the permit is released.
         self.advance_holding(&id, permit);
     }
 
@@ -391,8 +391,8 @@ impl Loop {
         }
     }
 
-    /// Writes the reports of changed tasks to the agent's on-disk ledger. They are queued for sending only once they
-    /// are durable. Changes made during a write are batched into the next write.
+    /// Writes the reports of changed tasks to the agent's database. They are queued for sending only once they are
+    /// durable. Changes made during a write are batched into the next write.
     fn record(&mut self) {
         if self.is_recording {
             return;

@@ -44,7 +44,7 @@ pub(crate) struct Faults {
     prefix: String,
     pauses: Arc<Pauses>,
     controllers: Arc<Controllers>,
-    /// A lock that is held for the whole of each change to the faults.
+    /// A lock that is held while network faults are added or removed, so that changes do not overlap.
     turn: Arc<Mutex<()>>,
     /// Wakes the cleanup loop when there may be faults in the host's network namespace.
     begun: Notify,
@@ -124,8 +124,8 @@ impl Faults {
     async fn sweep(&self, engine: &engine::Handle) -> Result<bool, String> {
         let _turn = self.turn.lock().await;
         let observed = kernel::observe().await?;
-        // Query the active tasks after reading the kernel state. Any running task with a fault in that state is then
-        // sure to be listed as active.
+        // Query the active tasks after reading the injected faults from the kernel, so that every running task with
+        // such a fault is listed as active.
         let Some(active) = engine.active().await else { return Ok(true) };
         let is_wanted = |table: &str| {
             table.strip_prefix(&self.prefix).is_none_or(|task_id| active.tasks.contains(task_id))
@@ -139,7 +139,8 @@ impl Faults {
     }
 }
 
-/// Calls `sweep` whenever `begun` is notified, and repeats it for as long as it finds faults or fails.
+/// Calls the fault cleanup function `sweep` whenever `begun` is notified, and repeats the call for as long as it finds
+/// injected faults or fails.
 async fn sweep_until_shutdown<F: Future<Output = Result<bool, String>>>(
     mut sweep: impl FnMut() -> F,
     begun: &Notify,
@@ -171,8 +172,8 @@ async fn sweep_until_shutdown<F: Future<Output = Result<bool, String>>>(
     }
 }
 
-/// Executes `order` in the current network namespace, with a timeout. Holds the lock `turn` until the work ends, even
-/// if the caller has stopped waiting.
+/// Executes a fault injection request in the current network namespace, with a timeout. Holds the lock until the work
+/// ends, even if the caller has stopped waiting.
 async fn within_time(site: Site, order: Order, turn: OwnedMutexGuard<()>) -> Result<&'static str, Refusal> {
     let done = timeout(FAULT_TIMEOUT, carry_out(site, order)).await;
     drop(turn);

@@ -50,9 +50,9 @@ pub struct About {
 /// Which containers can reach a log router over TCP. This determines the router's listen address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// Containers in the router's network namespace. The router listens on loopback.
+    /// Containers that share the log router's network namespace can reach it. The router listens on loopback.
     Inside,
-    /// Containers that are linked to the router. The router listens on all its addresses.
+    /// Containers that have a Docker link to the log router. The router listens on all its addresses.
     Linked,
     /// No container can reach the log router over TCP. The router does not listen on TCP, because it must not occupy a
     /// port of the host.
@@ -145,7 +145,7 @@ fn is_fluentd(router: &ecs::ContainerDefinition) -> bool {
     configuration.is_some_and(|router| router.r#type() == ecs::FirelensConfigurationType::Fluentd)
 }
 
-/// Returns the settings of the router's output for one container. Secret options are references to environment
+/// Returns the settings of the log router's output for one container. Secret options are references to environment
 /// variables.
 fn output(position: usize, log: &ecs::LogConfiguration, variable_text: fn(&str) -> String) -> Entries {
     let is_for_the_output = |name: &str| ![BUFFER_LIMIT, INCLUDE, EXCLUDE].contains(&name);

@@ -130,9 +130,9 @@ impl Health {
     }
 }
 
-/// Returns whether the runtime can start containers. While runtime calls are overdue, `trial` starts a test container,
-/// so that a single stuck container does not impair the host. A failed trial is repeated until it passes, even if no
-/// call is overdue any more, because the stuck calls may merely have timed out.
+/// Returns whether the runtime can start containers. While runtime calls are overdue, `trial` decides this by starting
+/// a test container, so that one stuck container does not mark the whole host as impaired. After a failure, the test is
+/// repeated until it passes, even when no call is overdue: the stuck calls may merely have timed out.
 async fn can_start(is_stalled: bool, needs_trial: &AtomicBool, trial: impl Future<Output = bool>) -> bool {
     let passed = !(is_stalled || needs_trial.load(Ordering::Relaxed)) || trial.await;
     needs_trial.store(!passed, Ordering::Relaxed);
@@ -168,8 +168,8 @@ async fn monitor<F: Future<Output = bool>>(limit: Duration, check: impl Fn() -> 
 mod tests {
     use super::*;
 
-    /// Returns the changes of the impaired status when successive checks take the seconds in `script`. A negative
-    /// number is a failed check.
+    /// Simulates successive health checks, and returns the changes of the impaired status. `script` gives each check's
+    /// duration in seconds, and a negative number makes the check fail.
     async fn changes(script: &[i64]) -> Vec<bool> {
         let (script, seen) = (Mutex::new(script.iter().copied()), Mutex::new(vec![false]));
         let check = || async {

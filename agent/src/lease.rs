@@ -25,14 +25,14 @@ pub struct Lease {
     guard: Option<Guarded>,
 }
 
-/// The arguments of the guard process that enforces the lease.
+/// The arguments of the separate process that stops `atMostOne` tasks when the host's lease expires.
 #[derive(Clone, Debug)]
 pub struct Guarded {
     /// The file that holds the lease's expiry time. The guard process holds a lock on it.
     pub file: PathBuf,
     /// The address of the Docker daemon.
     pub docker_host: String,
-    /// The container instance whose containers the guard process stops.
+    /// The container instance whose containers are stopped when the host's lease expires.
     pub instance_id: String,
 }
 
@@ -74,7 +74,8 @@ impl Lease {
 // === impl Guarded ===
 
 impl Guarded {
-    /// Writes the lease's expiry to the file, and starts the guard process unless it is already running.
+    /// Writes the lease's expiry time to its file, and starts the process that enforces the expiry unless it is already
+    /// running.
     fn extend(&self, expires_at: Duration) -> io::Result<()> {
         // Overwrite the file in place, so that this works on a full disk.
         let file = File::options().write(true).create(true).truncate(false).open(&self.file)?;
@@ -86,8 +87,8 @@ impl Guarded {
         }
         let mut guard = tokio::process::Command::new(program::own_path()?);
         guard.arg(guard::COMMAND).arg(&self.file).args([&self.docker_host, &self.instance_id]);
-        // The guard inherits the locked file as its standard input. A separate process group shields it from signals
-        // sent to the agent.
+        // The process that enforces the lease inherits the locked file as its standard input. A separate process group
+        // shields it from signals sent to the agent.
         guard.stdin(file).stdout(Stdio::null()).process_group(0).spawn().map(drop)
     }
 }

@@ -44,7 +44,7 @@ pub enum Error {
     },
     #[error("write {what} to the ledger")]
     Write {
-        /// The kind of record that could not be written to the agent's task ledger.
+        /// The kind of record that could not be written to the agent's on-disk task store.
         what: &'static str,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
@@ -85,7 +85,7 @@ pub struct LogProgress {
     pub is_done: bool,
 }
 
-/// The records that are read from storage when the agent's task ledger is opened.
+/// The records that the agent loads from its durable task store at startup.
 #[derive(Debug, Default)]
 pub struct Stored {
     /// The secret that proves the instance's identity. Empty before the agent's first start.
@@ -159,12 +159,12 @@ pub struct Remembered {
     pub logs: Vec<LogProgress>,
 }
 
-/// The result of submitting a manifest to the agent's task ledger.
+/// The result of offering a new manifest (list of desired tasks) to the agent's durable task store.
 #[derive(Debug)]
 pub struct Verdict {
     /// The reply to send to the controller.
     pub reply: wire::ManifestReply,
-    /// The desired tasks that the engine must follow, or `None` if the manifest was not accepted.
+    /// The tasks that the agent must run, or `None` if the controller's manifest was not accepted.
     pub set: Option<Arc<Set>>,
 }
 
@@ -183,7 +183,7 @@ impl LogProgress {
 // === impl Ledger ===
 
 impl Ledger {
-    /// Opens the agent's task ledger, and generates the instance's identity on the first start.
+    /// Opens the agent's durable task store, and generates the instance's identity on the first start.
     pub async fn open(
         store: Box<dyn Store>,
         interner: Arc<Interner>,
@@ -283,8 +283,8 @@ impl Ledger {
                 *self.manifest.lock() = set.clone();
                 (wire::manifest_reply::Verdict::Accepted, String::new(), Some(set))
             }
-            // Pass a repeated manifest to the engine again. The engine then resends its request to stop tasks that are
-            // not in the manifest, in case that request was lost in transit.
+            // Pass the task manifest to the task engine even though it is a repeat. The engine then asks the controller
+            // again whether to stop tasks that are not in the manifest, in case its earlier request was lost.
             Judgement::Known => {
                 (wire::manifest_reply::Verdict::Accepted, String::new(), Some(self.manifest()))
             }

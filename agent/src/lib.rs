@@ -223,7 +223,7 @@ fn kind(config: &Config, clock: &Clock, entropy: &Entropy) -> anyhow::Result<(Bo
         }
         RuntimeKind::Sim => {
             let start_latency = Duration::from_millis(config.sim_start_latency_ms);
-            // A simulated host needs a disk to produce host usage samples.
+            // Give the simulated host a disk, without which it produces no host usage samples.
             let disk = config.sim_full.then_some(SIMULATED_DISK);
             let options = sim::Options { start_latency, disk, ..sim::Options::default() };
             let entropy = entropy.clone();

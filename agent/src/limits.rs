@@ -182,8 +182,8 @@ pub const FAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks that each fault in the host's network still belongs to an existing task. The checks run only
 /// while there are such faults.
 pub const FAULT_PERIOD: Duration = Duration::from_secs(1);
-/// Delay before such a check is repeated after it has failed. It is longer, because every check fails on a host without
-/// `nft` or `tc`.
+/// Delay before retrying a failed check for injected faults whose task has ended. It is longer than the normal
+/// interval, because every check fails on a host without `nft` or `tc`.
 pub const FAULT_RETRY: Duration = Duration::from_secs(10);
 // Manual section: ECS.
 /// Maximum number of addresses and CIDR blocks in each list of a fault. A fault with more is rejected, because each

@@ -138,7 +138,8 @@ impl Logs {
 
     /// Prepares a container to be stopped: unpauses it, and never pauses it for its log backlog again.
     pub async fn stopping(&self, runtime_id: &str) {
-        // Containers are never paused for the collector, so only the archive pipeline is notified.
+        // Only the log archive's pipeline needs to know: a backlog for the OpenTelemetry collector never pauses a
+        // container.
         self.archive.stopping(runtime_id).await;
     }
 

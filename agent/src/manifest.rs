@@ -41,8 +41,9 @@ pub struct DesiredTask {
     pub builtin_images: BuiltinImages,
 }
 
-/// References to images in the built-in registry. All values of this type compare equal. A repository can be created or
-/// deleted without changing the manifest's generation, and the agent must not reject the manifest for that difference.
+/// References to images in the built-in registry. All values of this type compare equal, because creating or deleting a
+/// repository changes them without changing the generation of the agent's task manifest. The agent must not reject the
+/// manifest for that difference.
 #[derive(Debug, Default)]
 pub struct BuiltinImages(Vec<String>);
 
@@ -55,21 +56,21 @@ pub struct Set {
     pub tasks: BTreeMap<String, Arc<DesiredTask>>,
 }
 
-/// The changes that bring the agent's tasks in line with a desired set.
+/// The changes that bring the agent's tasks in line with the set of tasks that it should run.
 #[derive(Debug, Default, PartialEq)]
 pub struct Difference {
     /// Tasks in the desired set that the agent does not know yet.
     pub added: Vec<Arc<DesiredTask>>,
-    /// Known tasks that must be stopped.
+    /// Tasks that the agent already tracks and must stop.
     pub stopped: Vec<String>,
-    /// Known tasks that should keep running. This includes tasks that were missing from an earlier manifest but are in
-    /// the desired set.
+    /// The tasks that the agent already knows and that should keep running. This includes tasks that were missing from
+    /// an earlier manifest but are now desired again.
     pub wanted: Vec<String>,
-    /// Known tasks that are not in the desired set.
+    /// Tasks that the agent tracks, but that are not among its desired tasks.
     pub removed: Vec<String>,
 }
 
-/// Compares a desired set with the ids of the tasks that the agent knows.
+/// Compares the set of desired tasks with the ids of the tasks that the agent already knows.
 #[must_use]
 pub fn difference<'a>(set: &Set, known: impl Iterator<Item = &'a String>) -> Difference {
     let mut difference = Difference::default();
@@ -123,7 +124,7 @@ impl DesiredTask {
         }
     }
 
-    /// Converts the task to the protobuf message that is stored in the agent's on-disk ledger.
+    /// Converts the task to the protobuf message that the agent stores on disk.
     #[must_use]
     pub fn to_message(&self) -> wire::ManifestTask {
         let status =

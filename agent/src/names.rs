@@ -69,8 +69,8 @@ pub struct Names {
     /// Identifies the installation. Agents of one installation on the same host can share a resolver.
     deployment: String,
     told: Mutex<wire::Names>,
-    /// The encoded updates that the resolver process has not received, or `None` if it needs the whole table. Lock this
-    /// after `told`.
+    /// The encoded updates that the DNS resolver process has not received, or `None` if it needs the whole table.
+    /// Always lock the `told` mutex before this one.
     updates: Mutex<Option<Vec<Vec<u8>>>>,
     changed: Notify,
     /// Whether a resolver serves this installation, or `None` while that is unknown.

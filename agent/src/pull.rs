@@ -41,7 +41,7 @@ pub struct Registry {
     pub signer: Signer,
     /// Randomness for passwords, jitter and the choice of a controller.
     pub entropy: Entropy,
-    /// The scope in which the loopback endpoints are spawned.
+    /// The shutdown scope of the tasks that serve the registry's loopback endpoints.
     pub shutdown: Shutdown,
 }
 

@@ -97,7 +97,7 @@ impl Outbox {
             acknowledged.extend(reports.map(|report| (report.task_id.clone(), report.version)));
         }
         drop(state);
-        // There may be room for more messages now.
+        // Wake the sender, because the acknowledgement may have made room for more messages.
         self.changed.notify_one();
         acknowledged
     }

@@ -101,7 +101,7 @@ pub struct Host {
     pub log_drivers: Vec<String>,
     /// The drivers that volumes can use.
     pub volume_drivers: Vec<String>,
-    /// Capabilities as attribute names, without the log drivers.
+    /// The container runtime's capabilities other than log drivers, as names of instance attributes.
     pub capabilities: Vec<String>,
 }
 

@@ -1,8 +1,8 @@
 //! Maintains the agent's session with any reachable controller.
 //!
-//! After a hello and a welcome, the agent receives manifests and sends reports until either side ends the session. It
-//! then tries the next known controller, with jittered backoff. A session has no state that must outlive it: the ledger
-//! stores the manifest generation, and the outbox holds unacknowledged reports. Containers keep running while no
+//! After a handshake, the agent receives manifests of its desired tasks and sends reports until either side ends the
+//! session. It then tries the next known controller, with jittered backoff. Nothing is lost when a session ends: the
+//! manifest generation is stored on disk, and unacknowledged reports stay queued. Containers keep running while no
 //! controller is reachable.
 
 use std::mem;
@@ -73,7 +73,8 @@ pub struct Parts {
     pub engine: Handle,
     /// The reports that are waiting to be sent or acknowledged.
     pub outbox: Arc<Outbox>,
-    /// The controllers to which requests on behalf of tasks go. The session registers its current controller here.
+    /// The controllers that the agent calls on behalf of its tasks. The session records here which controller it is
+    /// connected to.
     pub asked: Arc<Controllers>,
     /// The task network, which gives tasks their own IP addresses. `None` if this host does not support it.
     pub network: Option<Arc<Network>>,
@@ -118,7 +119,7 @@ pub struct Session {
 /// The reason why a session ended or could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The agent's on-disk task ledger cannot be written. This is fatal, because the agent must not act on anything it
+    /// The agent's on-disk task store cannot be written. This is fatal, because the agent must not act on anything it
     /// cannot store.
     #[error(transparent)]
     Ledger(#[from] ledger::Error),

@@ -90,10 +90,10 @@ pub struct Task {
 /// The state of the wait for a task to listen on its `awaited_ports`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Waiting {
-    /// The ports are not being polled yet.
+    /// The agent has not started to check whether the task listens on its ports.
     #[default]
     No,
-    /// The ports are being polled for a listener.
+    /// The task's ports are being polled to see whether it listens on them.
     Yes,
     /// The task listens on its ports, or the wait timed out.
     Over,
@@ -215,7 +215,7 @@ impl Task {
         self.begin_stopping(Some(ecs::TaskStopCode::TaskFailedToStart), reason.into(), now_ms);
     }
 
-    /// Decides what to do next. The actions in the returned `begin` are recorded as started.
+    /// Decides the task's next step. The actions that it tells the caller to begin are recorded as started.
     pub fn next(&mut self, now_ms: i64) -> Next {
         if let Some(fault) = &self.desired.definition.fault {
             let fault = format!("{fault}, taskArn: {}", self.desired.arn);
@@ -303,7 +303,7 @@ impl Task {
         begins
     }
 
-    /// Records that the task listens on its awaited ports.
+    /// Records that the task is now listening on the ports that the agent was waiting for.
     pub fn listens(&mut self, now_ms: i64) {
         self.waiting = Waiting::Over;
         self.is_dirty = true;
@@ -415,8 +415,8 @@ impl Task {
         }
     }
 
-    /// Marks the task as running once all its essential containers have started, as ECS does. A task with awaited ports
-    /// must also listen on them, because its DNS name resolves to it as soon as it is running.
+    /// Marks the task as running once all its essential containers have started, as ECS does. If the task has
+    /// `awaited_ports`, it must also listen on them, because its DNS name resolves as soon as it counts as running.
     fn note_running(&mut self, now_ms: i64) {
         let is_awaited = !self.desired.awaited_ports.is_empty() && self.waiting != Waiting::Over;
         if self.is_up() && !is_awaited {

@@ -188,8 +188,8 @@ async fn keep(schedule: &Schedule, backup: Backup, now: Timestamp) -> io::Result
     tokio::task::spawn_blocking(finish).await.map_err(io::Error::other)?
 }
 
-/// Writes a backup to `path`. Fails if the backup's images would not leave as much space free as the blob store must,
-/// because the data directory may be on the same file system.
+/// Writes a backup to `path`. Fails if its container images would leave less free disk space than the blob store is
+/// required to leave, because the data directory may be on the same file system.
 async fn write(path: &Path, Backup { mut content, blob_bytes }: Backup) -> io::Result<()> {
     let mut file = tokio::fs::File::create(path).await?;
     let (mut written, mut synced) = (0, None);

@@ -22,8 +22,8 @@ pub(crate) struct Space {
     pub(crate) free: u64,
 }
 
-/// Raft's reserve is a tenth of the disk, clamped to `LEAST_RESERVE` and `MOST_RESERVE`, and never more than half of
-/// the disk.
+/// The disk space reserved for Raft is a tenth of the disk, clamped to `LEAST_RESERVE` and `MOST_RESERVE`, and never
+/// more than half of the disk.
 const RESERVE_PART: u64 = 10;
 const LEAST_RESERVE: u64 = 512 << 20;
 const MOST_RESERVE: u64 = 4 << 30;
@@ -34,11 +34,12 @@ const LOG_PART: u64 = 16;
 
 /// The audit trail may use a tenth of the disk.
 const AUDIT_PART: u64 = 10;
-/// Container logs leave an extra 1/8 of the reserve free. That is more than the audit trail writes before logs are next
-/// trimmed.
+/// Container logs leave extra disk space free, equal to 1/8 of the space reserved for Raft. That is more than the audit
+/// trail writes before logs are next trimmed.
 const HEADROOM_PART: u64 = 8;
 
-/// Blobs leave more space free than container logs do, by half of Raft's reserve, so that logs always have some room.
+/// Blob writes stop before container log writes do, so that logs always have some room: blobs leave extra disk space
+/// free, equal to half of the space reserved for Raft.
 const LOG_ROOM_PART: u64 = 2;
 
 /// The free space needed in addition to a write's own size, because sled allocates half a MiB at a time.
@@ -80,7 +81,8 @@ impl Space {
         self.total / AUDIT_PART
     }
 
-    /// Returns the space above the reserve that container logs leave free for the audit trail.
+    /// Returns the disk space that container logs must leave free for the audit trail, on top of the space reserved for
+    /// Raft.
     pub(crate) fn audit_headroom(self) -> u64 {
         self.reserve() / HEADROOM_PART
     }

@@ -22,7 +22,7 @@ use crate::region::Chosen;
 
 /// The timeout of a call. It is longer than the time that a write may wait for a leader.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a caller that is stored in the state, or an assumed role, stays valid. Revoking the access key or deleting
+/// How long a stored caller identity, or an assumed role's session, stays valid. Revoking the access key or deleting
 /// the role invalidates it sooner.
 const SESSION: Duration = Duration::from_secs(24 * 3600);
 
@@ -138,7 +138,7 @@ impl Client {
         })
     }
 
-    /// Returns the transport, for queries about the API's request schema.
+    /// Returns the client's transport, through which callers can look up the API's request schema.
     pub(crate) fn schema(&self) -> &dyn Transport {
         &*self.transport
     }
@@ -147,8 +147,8 @@ impl Client {
         if self.shared.now().unix_ms() >= claims.until_unix_ms {
             return Err(denied(Error::from(Unauthenticated::SessionExpired).to_string()));
         }
-        // Disable the API's own expiry check, which uses the host's clock: a clock jump must not fail a stack. The
-        // check above suffices, because each step creates a new caller.
+        // Disable the API's own check for session expiry: it uses the host's clock, so a clock jump could fail a stack
+        // operation. The check above is enough, because it runs again for each step of the operation.
         let claims = Claims { until_unix_ms: i64::MAX, ..claims };
         let principal =
             self.shared.authenticator.holder(claims).map_err(|error| denied(error.to_string()))?;

@@ -247,11 +247,11 @@ pub struct Config {
     pub ready_file: Option<PathBuf>,
     /// See [`Policy::instance_lost_after`].
     pub instance_lost_after: NonZeroDuration,
-    /// See [`Policy::healthy_after`].
+    /// How long a task without a health check must run to count as healthy; see [`Policy::healthy_after`].
     pub task_healthy_after: NonZeroDuration,
-    /// See [`Policy::rebalance_after`].
+    /// The delay before automatic rebalancing; see [`Policy::rebalance_after`].
     pub rebalance_after: NonZeroDuration,
-    /// See [`Policy::retention`].
+    /// How long stopped tasks and other finished resources can still be described. See [`Policy::retention`].
     pub stopped_task_retention: NonZeroDuration,
     /// Additional CA certificates to trust for webhooks, identity providers and the ACME server.
     pub webhook_ca: Option<PathBuf>,

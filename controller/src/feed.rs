@@ -24,12 +24,13 @@ pub struct Feed {
     recorded: broadcast::WeakSender<View>,
 }
 
-/// The views published since [`Feed::record`] was called. They are retained only while a recording needs them.
+/// The versions of the replicated state that were published since [`Feed::record`] was called. They are retained only
+/// while a recording needs them.
 #[derive(Debug, Default)]
 pub struct Recording(Option<broadcast::Receiver<View>>);
 
-/// One reader's position in the sequence of views. It returns owned views, because holding the watch channel's lock
-/// guard across a second read would deadlock with the publisher.
+/// One reader's position in the sequence of state snapshots. It returns owned snapshots, because holding the watch
+/// channel's lock guard across a second read would deadlock with the publisher.
 #[derive(Clone, Debug)]
 pub struct Views(watch::Receiver<View>);
 
@@ -45,10 +46,10 @@ pub struct Subscription {
 pub enum Event {
     /// The listed resources changed.
     Changed(Changes),
-    /// Anything may have changed, because the subscriber was too slow or the state was loaded from a snapshot. Changes
-    /// that the newest view already includes may still follow.
+    /// Anything may have changed, because the subscriber was too slow or the state was loaded from a snapshot. Later
+    /// events may repeat changes that the latest state already includes.
     Missed {
-        /// The newest view has at least this revision.
+        /// The newest published state has at least this revision.
         revision: Revision,
     },
 }
@@ -95,10 +96,10 @@ pub(crate) fn channel() -> (Publisher, Feed) {
 // === impl Publisher ===
 
 impl Publisher {
-    /// Publishes a view, and its changes since the previous view.
+    /// Publishes a new version of the cluster state, with its changes since the previous version.
     pub(crate) fn publish(&self, view: View, changes: Vec<Changes>) {
-        // Record the view before publishing it, so that a recording has every view that a reader has seen. Sending
-        // fails if no recording is active.
+        // Send the new state to any active recording before publishing it, so that the recording has every state that a
+        // reader has seen. Sending fails if no recording is active.
         drop(self.recorded.send(Arc::clone(&view)));
         self.views.send_replace(view);
         for changes in changes {
@@ -131,12 +132,13 @@ impl Feed {
         Views(self.views.clone())
     }
 
-    /// The revision of the newest view.
+    /// The revision of the newest published state.
     pub fn revision(&self) -> Revision {
         self.views.borrow().revision()
     }
 
-    /// Waits until the view has reached `revision`, and returns it. The caller must apply its own timeout.
+    /// Waits until the local state has reached `revision`, and returns that state. The caller must apply its own
+    /// timeout.
     pub async fn wait_for_revision(&self, revision: Revision) -> Result<View, Ended> {
         self.views().wait_for(|view| view.revision() >= revision).await
     }
@@ -149,7 +151,7 @@ impl Feed {
         (self.view(), subscription)
     }
 
-    /// Starts to record views.
+    /// Starts to record each version of the state that is published from now on.
     pub fn record(&self) -> Recording {
         Recording(self.recorded.upgrade().map(|recorded| recorded.subscribe()))
     }
@@ -169,12 +171,13 @@ impl Views {
         Arc::clone(&self.0.borrow_and_update())
     }
 
-    /// Waits for a view that has not been seen. Cancel-safe.
+    /// Waits for a version of the state that this receiver has not seen yet. Cancel-safe.
     pub async fn changed(&mut self) -> Result<(), Ended> {
         self.0.changed().await.map_err(|_closed| Ended)
     }
 
-    /// Waits for a view that meets the condition, starting with the newest one. Cancel-safe.
+    /// Waits for a version of the replicated state that meets `condition`, checking the current version first.
+    /// Cancel-safe.
     pub async fn wait_for(&mut self, mut condition: impl FnMut(&View) -> bool) -> Result<View, Ended> {
         loop {
             let view = self.latest();
@@ -190,8 +193,8 @@ impl Views {
 // === impl Recording ===
 
 impl Recording {
-    /// Returns the oldest recorded view that includes `revision`. The first view with a revision cannot yet contain any
-    /// reconciler's reaction to it.
+    /// Returns the oldest recorded snapshot of the state that includes `revision`. That snapshot cannot yet contain any
+    /// reconciler's reaction to the revision.
     pub fn first_with(self, revision: Revision) -> Option<View> {
         let mut views = self.0?;
         loop {

@@ -95,7 +95,7 @@ pub(crate) struct Settings {
 /// A function that starts a job for one leader term.
 pub(crate) type Start = fn(&Job, &Shutdown) -> Box<dyn Group>;
 
-/// Starts the worker `W` for one leader term. This function is the worker's [`Start`].
+/// Starts the background worker `W` for one Raft leader term. This function has the signature [`Start`].
 pub(crate) fn start<W: Worker>(job: &Job, epoch: &Shutdown) -> Box<dyn Group> {
     let worker = Arc::new(W::new(job));
     let Settings { name, resync, on_change, concurrency, timeout, backoff } = worker.settings();

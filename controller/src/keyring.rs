@@ -54,7 +54,8 @@ impl Keyring {
         &self.0.identity
     }
 
-    /// Returns the access keys from the identity file, which are valid without being in the state.
+    /// Returns the access keys from the identity file. They are valid even though the replicated state does not contain
+    /// them.
     pub(crate) fn file_keys(&self) -> impl Iterator<Item = (&AccessKey, Role)> {
         self.0.file_keys.iter().map(|(key, role)| (key, *role))
     }
@@ -106,7 +107,8 @@ impl HostCredential {
         if let Some(host) = self.host() {
             return view::active(host, deployment).map(|host| host.name.clone()).map_err(denied);
         }
-        // A joined host may still use the shared keys until its agent has connected with its new key.
+        // A host that has joined may still use the installation's shared access keys, until its agent has connected
+        // with its own key.
         match view::named(claimed, deployment).filter(|host| host.instance.is_some()) {
             Some(host) => Err(denied(view::denied(format!(
                 "Host {} has its own credential. A shared key cannot use its name.",

@@ -79,7 +79,7 @@ impl Current {
 
 async fn wake(feed: Feed, reconcilers: Reconcilers, epoch: Shutdown) -> Result<(), Infallible> {
     let (mut views, mut changes) = (feed.views(), feed.subscribe().1);
-    // Cover any changes between the start of the reconcilers and this subscription.
+    // Wake all reconcilers, in case something changed between their start and this subscription.
     reconcilers.wake_all();
     reconcilers.view_changed();
     loop {
@@ -87,7 +87,7 @@ async fn wake(feed: Feed, reconcilers: Reconcilers, epoch: Shutdown) -> Result<(
             biased;
             // Cancel-safe: a cancellation token stays cancelled.
             () = epoch.token().cancelled() => return Ok(()),
-            // Cancel-safe: a view that was not returned stays unseen.
+            // Cancel-safe: a state change that was not returned is reported by the next call.
             Ok(()) = views.changed() => reconcilers.view_changed(),
             // Cancel-safe: an event that was not returned stays in the channel.
             event = changes.next() => match event {

@@ -97,8 +97,8 @@ pub const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// gets a retryable error.
 pub const RACES_PER_CALL: usize = 3;
 
-/// Replaces [`RACES_PER_CALL`] for writes that often conflict, such as concurrent registrations of a task definition
-/// revision.
+/// How many times a write that often conflicts is revalidated, such as concurrent registrations of a task definition
+/// revision. It applies instead of [`RACES_PER_CALL`].
 pub const RACES_PER_REGISTRATION: usize = 50;
 
 /// How long a write waits until this controller has applied it. After that, the client is told that the write succeeded
@@ -173,11 +173,12 @@ pub const FORWARDS_IN_FLIGHT: usize = 4;
 /// as overloaded.
 pub const PROPOSALS_IN_FLIGHT: usize = 8_192;
 
-/// How many batches of changes a feed subscriber may fall behind. Beyond that, it must re-read the whole view.
+/// How many batches of state changes a subscriber within the controller may fall behind. Beyond that, it must re-read
+/// the whole cluster state.
 pub const CHANGE_RING: usize = 4_096;
 
-/// The number of views that are retained for rendering the responses to writes in flight. If its view was evicted, a
-/// response shows a later state.
+/// The number of recent versions of the cluster state that are retained for building the responses to writes in flight.
+/// If the version that a write produced has been evicted, its response shows a later state.
 pub const RECORDED_VIEWS: usize = 32;
 
 /// The maximum number of controller addresses with cached connections. Beyond it, the cache is cleared and connections
@@ -336,7 +337,7 @@ pub const ARCHIVE_READS: usize = 8;
 /// that matches nothing.
 pub const ARCHIVE_LOOKED_AT_BYTES: usize = 32 << 20;
 
-/// The time for which one archive read scans before it returns a partial result.
+/// How long one read of the log archive may scan before it returns a partial result.
 pub const ARCHIVE_LOOKED_FOR: Duration = Duration::from_secs(1);
 
 // Manual section: CloudWatch Logs.
@@ -392,8 +393,8 @@ pub const CUSTOM_METRICS: usize = 60_000;
 // Manual section: CloudWatch.
 /// The maximum number of custom metrics in one namespace. It keeps one application from using the whole quota.
 pub const METRICS_PER_NAMESPACE: usize = 50_000;
-/// A metric with a long name and dimensions counts as several against the metric quotas: one more for each full
-/// multiple of this many bytes.
+/// A metric counts as one extra metric against the quotas for each full multiple of this many bytes in its name and
+/// dimensions.
 pub const METRIC_KEY_BYTES: usize = 1_024;
 
 // Manual section: CloudWatch Logs.
@@ -444,8 +445,8 @@ pub const IMAGE_DOWNLOAD_REQUESTS: usize = 12_000;
 pub const IMAGE_SLICE_BYTES: usize = 8 << 20;
 /// The maximum message size of a blob download.
 pub const IMAGE_CHUNK_BYTES: usize = 256 << 10;
-/// The time after which a stalled blob download loses its turn to send. A download stalls if its agent does not read or
-/// its blob does not open.
+/// How long a stalled blob download may keep its place among the concurrent downloads. A download stalls if its agent
+/// does not read the data or its blob does not open.
 pub const IMAGE_SLOT_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the blob store may return nothing during a download. After that, the download fails and its agent tries
 /// another controller.

@@ -25,7 +25,7 @@ struct StateCollector {
     audit: Option<Disk>,
 }
 
-/// Registers the gauges of the state.
+/// Registers the Prometheus gauges that report on the controller's state.
 pub(crate) fn register(
     registry: &mut Registry,
     sessions: &Sessions,

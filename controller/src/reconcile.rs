@@ -112,8 +112,9 @@ pub struct Reconcilers(Arc<[Box<dyn Group>]>);
 // === impl Context ===
 
 impl Context {
-    /// Runs a planner of age-based deletions. The planner is given expiry time, which lags behind cluster time after a
-    /// clock jump. Its wake-up time is converted back to cluster time.
+    /// Runs a planner that deletes resources by age. The planner is given the time of a separate expiry clock, which
+    /// lags behind the cluster's clock after a clock jump. The planner's wake-up time is converted back to the
+    /// cluster's clock.
     pub(crate) fn expire(&self, plan: impl FnOnce(Timestamp) -> Plan) -> Plan {
         let (expiry, now) = (self.proposer.expiry_time(), self.proposer.now());
         let plan = plan(expiry);
@@ -128,7 +129,7 @@ impl Reconcilers {
         Self(groups.collect())
     }
 
-    /// Notifies all reconcilers of a new view.
+    /// Notifies all reconcilers that the cluster state has changed.
     pub fn view_changed(&self) {
         self.0.iter().for_each(|group| group.view_changed());
     }
@@ -205,7 +206,7 @@ impl<K: Ord> Drop for Planning<K> {
     }
 }
 
-/// Reconciles the resource `key` once: plans on the newest view and proposes the commands.
+/// Reconciles the resource `key` once: plans commands from the newest state, and proposes them.
 async fn round<K: berth_process::reconcile::Key>(
     context: Context,
     planning: Arc<Mutex<BTreeSet<At<K>>>>,
@@ -217,7 +218,7 @@ async fn round<K: berth_process::reconcile::Key>(
     }
     let (mark, shared) = (Planning(planning, key.clone()), context.clone());
     let (plan, view, now) = compute::run(move || {
-        // Read the view after waiting for a thread, so that the plan uses the newest state.
+        // Read the replicated state only once a thread is available, so that the plan uses the newest state.
         let (mark, now) = (mark, shared.proposer.now());
         let view = (shared.view)().in_region(mark.1.region.as_ref());
         (plan(&shared, &view, &mark.1.key, now), view, now)

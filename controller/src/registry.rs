@@ -193,7 +193,8 @@ async fn serve(State(registry): State<Arc<Registry>>, request: Request, next: Ne
     };
     let headers = response.headers_mut();
     headers.insert("docker-distribution-api-version", HeaderValue::from_static("registry/2.0"));
-    // The console has the same origin, so a browser must never render pushed content.
+    // The registry has the same origin as the web console, so a browser must never render content that was pushed to
+    // it.
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }

@@ -43,7 +43,7 @@ mod sts;
 mod task_endpoint;
 mod volume;
 
-/// Every service. `ListReconcilers` returns their reconcilers in this order.
+/// Every API service that the controller implements. `ListReconcilers` returns their reconcilers in this order.
 pub(crate) static ALL: &[&Definition] = &[
     &ecs::definition::SERVICE,
     &elbv2::definition::SERVICE,

@@ -163,7 +163,7 @@ impl Sessions {
             let event = tokio::select! {
                 // Cancel-safe: an event that was not returned stays in the subscription.
                 event = changes.next() => event,
-                // Cancel-safe: a hint stays queued until it is returned.
+                // Cancel-safe: an image prefetch hint stays queued until it is returned.
                 (region, service) = hints.next() => {
                     prefetch::tell(&self.view(region.as_ref()), &service, &self.registry);
                     continue;
@@ -181,7 +181,8 @@ impl Sessions {
                         }
                     }
                 }
-                // Some changes were missed, so every session must check its manifest.
+                // Some state changes were missed, so every agent session must check whether its list of tasks has
+                // changed.
                 Ok(Event::Missed { .. }) => self.registry.wake_all(),
                 Err(Ended) => return,
             }
@@ -195,13 +196,14 @@ impl Sessions {
         BROADCAST_PER_SESSION.saturating_mul(sessions).clamp(NETWORK_PAUSE, BROADCAST_PAUSE)
     }
 
-    /// Returns the local replica's latest view of a region.
+    /// Returns this controller's latest copy of a region's state.
     fn view(&self, region: Option<&Region>) -> RegionView {
         self.consensus.view().in_region(region)
     }
 
-    /// Returns a view of the region that includes the agent's manifest `generation`. A controller that has just started
-    /// may lag behind what another controller sent to the agent, and the agent rejects older manifests.
+    /// Returns the region's state, once it has caught up with the `generation` of the agent's task manifest. A
+    /// controller that has just started may lag behind what another controller sent to the agent, and the agent rejects
+    /// older manifests.
     async fn caught_up(
         &self,
         region: Option<&Region>,
@@ -241,8 +243,8 @@ impl Sessions {
         }
     }
 
-    /// Binds a volume to this host if the host's copy is newer than the copy that the state records. Runs before the
-    /// agent gets its task manifest.
+    /// Binds a volume to this host if the host has a newer copy than the one recorded in the replicated state. Runs
+    /// before the agent is sent its list of tasks.
     async fn adopt_volumes(
         &self,
         region: Option<&Region>,
@@ -259,8 +261,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// Waits briefly for a leader, and returns whether there is one. During an election no other controller would
-    /// accept the session either.
+    /// Waits briefly for a leader, and returns whether there is one. Rejecting the agent at once would not help,
+    /// because no controller accepts sessions during an election.
     async fn await_leader(&self) -> bool {
         let mut leadership = self.consensus.leadership();
         let elected = tokio::time::timeout(ELECTION_WAIT, leadership.wait_for(|now| now.leader.is_some()));

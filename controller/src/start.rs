@@ -108,7 +108,7 @@ pub enum Error {
     /// The configuration file of the machine drivers cannot be loaded.
     #[error(transparent)]
     Drivers(#[from] berth_driver::ConfigError),
-    /// The API cannot be served.
+    /// The API server could not be set up.
     #[error(transparent)]
     Api(#[from] api::Error),
     #[error("cannot bootstrap the cluster")]

@@ -22,7 +22,8 @@ use tonic::service::Routes;
 #[derive(Clone, Debug, Default)]
 pub struct Threads(Option<Handle>);
 
-/// The gRPC services whose calls stay on Raft's runtime. Sessions are paced by [`crate::turns`].
+/// The gRPC services whose calls run on the same Tokio runtime as Raft. Their agent and proxy sessions are throttled by
+/// [`crate::turns`].
 const WITH_RAFT: [&str; 3] =
     ["/berth.peer.v1.Peers/", "/berth.agent.v1.Agents/", "/berth.traffic.v1.Proxies/"];
 
@@ -33,7 +34,7 @@ const FRAMES: usize = 2;
 // === impl Threads ===
 
 impl Threads {
-    /// Returns a `Threads` that runs handlers on the runtime `handlers`.
+    /// Creates a `Threads` that runs request handlers on the separate tokio runtime `handlers`.
     pub fn separate(handlers: Handle) -> Self {
         Self(Some(handlers))
     }
@@ -53,7 +54,7 @@ impl Threads {
         Routes::from(routes.into_axum_router().layer(layer))
     }
 
-    /// Completes once the handlers' runtime has run a task.
+    /// Spawns an empty task on the API handlers' runtime and waits for it, to show that the runtime is not stuck.
     pub(crate) async fn shows_progress(self) {
         if let Some(handlers) = self.0 {
             drop(handlers.spawn(async {}).await);
@@ -87,7 +88,7 @@ async fn respond(call: impl Future<Output = Response>, mut head: oneshot::Sender
         biased;
         // Not cancel-safe, and need not be: a call is always dropped when its client disconnects.
         response = call => response,
-        // Cancel-safe: the channel stays closed.
+        // Cancel-safe: a closed channel stays closed, so its closing cannot be missed.
         () = head.closed() => return,
     };
     if response.body().is_end_stream() {
@@ -107,7 +108,7 @@ async fn respond(call: impl Future<Output = Response>, mut head: oneshot::Sender
         biased;
         // Not cancel-safe, and need not be: once the receiver is closed, the rest of the body is never read.
         () = forward => {}
-        // Cancel-safe: the channel stays closed.
+        // Cancel-safe: a closed channel stays closed, so its closing cannot be missed.
         () = frames.closed() => {}
     }
 }

@@ -17,14 +17,14 @@ use berth_process::shutdown::{OnError, Shutdown};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-/// The number of sessions that are allowed to run at once, before yielding to all other ready tasks.
+/// The number of sessions that may run at once. After each such batch, all other ready tokio tasks get to run.
 const BATCH: usize = 4;
 
-/// After sessions have worked for this long, no further session is allowed to run for as long as that work took.
+/// Once sessions have worked for this long, all further session work pauses for as long as that work took.
 const BURST: Duration = Duration::from_millis(5);
 
-/// The maximum pause between bursts of session work. It matters after the process was suspended, because a suspension
-/// looks like a long burst.
+/// The maximum pause between two bursts of work for sessions. The cap matters after the process was suspended, because
+/// a suspension looks like a long burst.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// The queue in which a controller's sessions wait for their turn to run. Clones share the queue.
@@ -53,9 +53,10 @@ struct Pace {
 // === impl Turns ===
 
 impl Turns {
-    /// Starts the task that grants turns to waiting sessions until `shutdown`.
+    /// Starts the background task that lets waiting sessions run in turn, until `shutdown`.
     pub fn start(shutdown: &Shutdown) -> Self {
-        // The channel is bounded in practice by the number of sessions, each of which waits for one turn at a time.
+        // The channel is bounded in practice by the number of sessions, because each session queues only one request to
+        // run at a time.
         let (sender, queue) = mpsc::unbounded_channel();
         let token = shutdown.token().clone();
         shutdown.spawn("turns", OnError::Shutdown, async move {
@@ -65,7 +66,7 @@ impl Turns {
         Self(sender)
     }
 
-    /// Creates a queue whose turns the test grants by hand, through the returned receiver.
+    /// Creates a queue in which sessions wait until the test lets each one run, through the returned receiver.
     #[cfg(test)]
     pub(crate) fn manual() -> (Self, mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
         let (sender, queue) = mpsc::unbounded_channel();

@@ -129,7 +129,7 @@ pub(crate) async fn services(
     Ok(all)
 }
 
-/// Describes any number of tasks.
+/// Describes the tasks with these ids, splitting a long list into several requests.
 pub(crate) async fn tasks(session: &Session, ids: &[String]) -> Result<DescribeTasksResponse, Failure> {
     let mut all = DescribeTasksResponse::default();
     for ids in ids.chunks(THINGS_AT_ONCE) {

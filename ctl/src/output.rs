@@ -19,9 +19,9 @@ use crate::table::{Surface, Table};
 /// The output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    // These are not doc comments, because clap would add doc comments to every help text and double its length.
+    // Prints aligned columns for human readers, as many as fit the terminal.
     //
-    // Aligned columns for human readers, as many as fit the terminal.
+    // The variants have no doc comments, because clap would add them to every help text and double its length.
     Table,
     // A table with all columns.
     Wide,

@@ -20,10 +20,10 @@ struct Column {
 pub(crate) enum Keep {
     /// Always shown, however narrow the terminal is.
     Always,
-    /// Shown if the terminal is wide enough. The column with the highest number is dropped first.
+    /// The column is shown if the terminal is wide enough. Columns with a higher number are dropped first.
     IfRoom(u8),
-    /// Like `IfRoom`, but for a last column that holds sentences. The column takes the remaining width, and its text
-    /// wraps.
+    /// A last column that holds sentences. As with `IfRoom`, it is shown only if the terminal is wide enough. It takes
+    /// the remaining width, and its text wraps.
     Sentence(u8),
     /// Shown only with `-o wide`.
     Wide,

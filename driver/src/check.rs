@@ -37,7 +37,8 @@ pub struct Step {
     pub elapsed: Duration,
 }
 
-/// Runs the contract check, calls `report` after each step, and returns whether all steps passed.
+/// Checks that a machine driver follows the driver contract. Calls `report` after each step, and returns whether all
+/// steps passed.
 pub async fn run(driver: &Driver, options: &Options, report: &mut impl FnMut(Step)) -> bool {
     run_until(driver, options, std::future::pending(), report).await
 }

@@ -10,7 +10,7 @@ pub const CLUSTER_TAG: &str = "berth:cluster";
 
 /// The values of [`Description::features`].
 pub mod feature {
-    /// The driver implements `console`.
+    /// The machine driver implements the `console` operation.
     pub const CONSOLE: &str = "console";
     /// The driver's machines may carry an interruption [`Notice`](super::Notice).
     pub const NOTICES: &str = "notices";

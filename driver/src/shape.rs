@@ -26,7 +26,7 @@ pub(crate) struct Table {
     pub(crate) max: Option<u32>,
 }
 
-/// Expands the configured machine types into one `Shape` per combination of type and zone.
+/// Expands the configured machine types into one entry per combination of type and zone.
 pub(crate) fn list(tables: &BTreeMap<String, Table>) -> Vec<Shape> {
     let entries = tables.iter().flat_map(|(name, table)| {
         let any_zone = table.zones.is_empty().then_some(None);

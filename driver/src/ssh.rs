@@ -25,8 +25,8 @@ use connection::{Claim, Connection, Failure, Status};
 use settings::Member;
 pub(crate) use settings::Settings;
 
-/// The maximum number of concurrent SSH connections per call. The largest allowed pool then takes four batches of
-/// connections. Even if all of them time out, they fit within the timeout of `list`.
+/// The maximum number of concurrent SSH connections per call. With this limit, the largest allowed machine pool needs
+/// four batches of connections, which fit within the timeout of `list` even if every connection times out.
 const CONNECTIONS: usize = 64;
 /// The interval at which `power_on` is repeated, because a wake-on-LAN packet can be lost.
 const POWER_ON_INTERVAL: Duration = Duration::from_secs(10);
@@ -72,8 +72,8 @@ impl Ssh {
         self.members.iter().zip(statuses).collect()
     }
 
-    /// Finds the machine named in `id`. If that name is not in the configuration, finds the machine claimed for
-    /// `token`.
+    /// Finds the pool machine named in `id`. If that name is not in the configuration, finds the machine that is
+    /// allocated to the machine token `token`.
     async fn find(&self, id: Option<&str>, token: &str) -> Option<&Member> {
         let name = id.and_then(|id| id.split_once('/')).map(|(name, _)| name);
         match self.members.iter().find(|member| Some(member.name.as_str()) == name) {
@@ -153,8 +153,8 @@ impl Ssh {
     async fn release(&self, member: &Member, token: &str) -> Result<(), Error> {
         let powers_off = member.power_off.is_some();
         let status = match self.connection.release(member, token, powers_off).await {
-            // Power the machine on. An earlier call may have released it, or it may just have lost power, and only the
-            // machine itself can report which.
+            // Power the unreachable machine on to query it. An earlier call may have released it, or it may simply have
+            // lost power, and only the machine knows which.
             Err(Failure::Unreachable(_)) if member.power_on.is_some() => {
                 self.wake(member).await?;
                 self.connection.release(member, token, powers_off).await?
@@ -231,8 +231,8 @@ impl Backend for Ssh {
         for (member, status) in self.survey().await {
             match status {
                 Ok(status) => machines.extend(machine(member, status).filter(|it| it.belongs_to(cluster))),
-                // A free machine with a `power_on` command is normally off, so it is expected to be unreachable. If the
-                // machine is claimed instead, `get` and `delete` report the failure.
+                // An unused machine that has a `power_on` command is normally off, so it is expected to be unreachable.
+                // If the machine is actually in use, `get` and `delete` report the failure.
                 Err(Failure::Unreachable(_)) if member.power_on.is_some() => {}
                 Err(failure) => problems.push(failure.into()),
             }

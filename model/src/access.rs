@@ -1,6 +1,7 @@
-//! The access mode of the installation: whether strict mode is on, and which roles are in audit mode.
+//! The installation's access control settings: whether strict mode is on (a role without a policy has no permissions),
+//! and which roles are in audit mode (their policies are not enforced).
 //!
-//! Policies are in [`crate::iam`]. The access mode decides what a role may do in the cases that its policies do not
+//! Policies are in [`crate::iam`]. These settings decide what a role may do in the cases that its policies do not
 //! settle.
 
 use imbl::OrdMap;
@@ -25,7 +26,7 @@ pub struct Tables {
     pub(crate) audited: OrdMap<String, Option<String>>,
 }
 
-/// A change to the access mode.
+/// A command that changes how strictly IAM policies are enforced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Ends audit mode for these roles.

@@ -1,5 +1,5 @@
-//! Certificate Manager (ACM): the TLS certificates that load balancers serve. Private keys are sealed (encrypted)
-//! before a command is proposed, so the state never holds one in plaintext.
+//! Certificate Manager (ACM): the TLS certificates that load balancers serve. Private keys are encrypted before a
+//! command is proposed, so the replicated state never holds one in plaintext.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub struct Certificate {
     pub body_pem: String,
     /// The chain of CA certificates, in PEM format.
     pub chain_pem: String,
-    /// The private key, encrypted with the installation's encryption key (the sealing key).
+    /// The private key, encrypted with the installation's encryption key.
     pub sealed_key: Vec<u8>,
     /// When the certificate was first imported or requested.
     pub created_at: Timestamp,

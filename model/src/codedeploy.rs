@@ -86,7 +86,7 @@ pub enum Command {
     /// Updates the application name in an application's deployments, in the same log entry that renames the
     /// application.
     RenameDeployments {
-        /// The old name.
+        /// The application's old name.
         from: String,
         /// The new name.
         to: String,

@@ -198,7 +198,7 @@ pub enum Command {
     DeleteIdentityProvider(String),
     /// Changes load balancers and target groups.
     Elb(elbv2::Command),
-    /// Changes certificates.
+    /// A command that changes ACM certificates.
     Acm(acm::Command),
     /// Changes service discovery (Cloud Map) resources.
     Discovery(Box<servicediscovery::Command>),
@@ -240,7 +240,7 @@ pub enum Command {
     Stack(Box<crate::cloudformation::Command>),
     /// Changes VPCs and their resources.
     Vpc(Box<crate::ec2::vpc::Command>),
-    /// Changes EventBridge and the outbox.
+    /// Changes EventBridge resources and the queue of pending deliveries.
     Events(Box<crate::events::Command>),
     /// Changes schedules and the runs of jobs.
     Schedules(Box<crate::schedules::Command>),
@@ -310,11 +310,11 @@ pub struct Forget {
     pub tasks: Vec<TaskId>,
     /// INACTIVE services.
     pub services: Vec<ServiceKey>,
-    /// INACTIVE instances.
+    /// The INACTIVE container instances to delete.
     pub instances: Vec<InstanceId>,
     /// Task definition revisions in DELETE_IN_PROGRESS that nothing refers to.
     pub task_definitions: Vec<TaskDefinitionKey>,
-    /// INACTIVE clusters.
+    /// The INACTIVE clusters to delete.
     pub clusters: Vec<ClusterName>,
     /// Secrets whose recovery window has ended.
     #[serde(default)]

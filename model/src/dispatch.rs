@@ -71,7 +71,7 @@ impl State {
 // === impl Context ===
 
 impl Context<'_> {
-    /// Emits the EventBridge events of a successful command, and collects its changes.
+    /// Emits a command's EventBridge events if it succeeded, and collects the list of resources that it changed.
     fn finish(&mut self, reply: Reply, before: Option<Before>) -> Applied {
         if let Some(before) = before.filter(|_| reply.is_ok()) {
             before.emit(self);

@@ -47,7 +47,7 @@ pub struct Tables {
 /// A pull-through cache rule: the repositories under a prefix mirror those of an upstream registry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheRule {
-    /// The repository prefix without a trailing slash, or [`ROOT`].
+    /// The repository prefix without a trailing slash, or [`ROOT`] to match every repository.
     pub prefix: String,
     /// The upstream registry as given in the request: a host name or a URL.
     pub url: String,

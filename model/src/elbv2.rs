@@ -50,8 +50,8 @@ pub struct Tables {
     /// The proxy that currently holds each virtual IP of a load balancer.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) holders: OrdMap<Ipv4Addr, Holder>,
-    /// The health checkers and their verdicts, keyed by target group name. A group that is not listed is checked by
-    /// every proxy.
+    /// For each target group name, the proxies that run its health checks and their majority results. A group that is
+    /// not listed is checked by every proxy.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) health: OrdMap<String, Arc<GroupHealth>>,
 }
@@ -173,8 +173,8 @@ pub enum Command {
     NoteHealth(Vec<HealthNote>),
 }
 
-/// Whether a task is healthy and receives traffic from its service's load balancers. Derived from the health verdicts
-/// on the task's targets.
+/// Whether a task is healthy and receives traffic from its service's load balancers. Derived from the health check
+/// results of the task's targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
     /// The task passes the health checks and receives requests.

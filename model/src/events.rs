@@ -93,8 +93,8 @@ impl Tables {
         self.subscribed & kind.bit() != 0
     }
 
-    /// Adds one of Berth's own events to the inbox, as caused by the log entry `revision`. `fact` builds the event's
-    /// content, and is called only if a rule could match.
+    /// Queues an event that Berth itself raises, for matching against rules. `revision` is the log entry that caused
+    /// it. `fact` builds the event's content, and is called only if a rule could match.
     pub(crate) fn emit(
         &mut self,
         kind: Kind,

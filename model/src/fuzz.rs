@@ -43,7 +43,7 @@ pub fn text(text: &str) -> usize {
     }
     let search = Search::parse(text);
     let placement = Placement::parse(text).inspect(|placement| assert_eq!(*placement, placement.clone()));
-    // Nearly every text is a valid log filter pattern, so this parser is left out of the returned count.
+    // Nearly every text is a valid log filter pattern, so do not count this parser among those that accepted the text.
     if let Ok(pattern) = Pattern::parse(text) {
         assert_eq!(pattern.extract(text).is_some(), pattern.matches(text));
         let selector = text.rfind('$').and_then(|at| pattern.selector(text[at..].split(' ').next()?));

@@ -63,7 +63,7 @@ pub struct JoinToken {
 /// A host that has joined the installation with a join token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
-    /// Derived from the host's first agent key, so that a retried join finds the same host.
+    /// The host's id. It is derived from the host's first agent key, so that a retried join finds the same host.
     pub id: String,
     /// The name under which the host's agent and proxy appear.
     pub name: String,
@@ -94,7 +94,7 @@ pub struct PublicKey {
     pub renewed_at: Timestamp,
 }
 
-/// A process on a host that has its own key.
+/// The kind of process that holds its own key on a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Component {
     Agent,
@@ -133,7 +133,7 @@ pub enum Command {
     /// Switches to a later generation of the installation's keys.
     Activate {
         generation: u32,
-        /// The access keys of the new generation.
+        /// The access keys that this key rotation introduces.
         keys: Vec<AccessKey>,
     },
     /// Replaces ciphertexts in one region with re-encrypted ones. Values that have changed in the meantime are skipped.
@@ -161,14 +161,14 @@ pub enum SealedIn {
     Connection(String),
     /// An SNS subscription, by ARN.
     Subscription(String),
-    /// The data key of a stack, by name.
+    /// The data encryption key of the CloudFormation stack with this name.
     Stack(String),
 }
 
 /// A stored value, re-encrypted with another encryption key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resealed {
-    /// The record that holds the value.
+    /// The record that holds the encrypted value.
     pub record: SealedIn,
     /// The first bytes of the old ciphertext. They contain its random nonce, and so identify it.
     pub old_prefix: Vec<u8>,

@@ -36,9 +36,9 @@ pub struct Tables {
 /// An IAM role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
-    /// Unique in the installation, ignoring case.
+    /// The role's name, which is unique in the installation, ignoring case.
     pub name: String,
-    /// Begins and ends with a slash.
+    /// The role's IAM path, which begins and ends with a slash.
     pub path: String,
     /// The unique id, which starts with `AROA`. A role that is recreated with the same name gets a different id.
     pub id: String,

@@ -234,7 +234,7 @@ impl Command {
             Self::InRegion(there) => there.command.level(),
             // This command is proposed only once every controller supports the new feature level.
             Self::RaiseLevel(_) => 0,
-            // The commands of the first release.
+            // These commands have existed since Berth's first release.
             Self::Bootstrap(_)
             | Self::PutAccessKey(_)
             | Self::CreateCluster(_)

@@ -88,7 +88,7 @@ pub struct Position {
     pub timestamp_ms: i64,
     /// Orders events that have the same timestamp.
     pub order: u64,
-    /// Distinguishes events that have the same timestamp and `order`.
+    /// Distinguishes log events that have the same timestamp and the same `order` field.
     pub origin: u64,
 }
 
@@ -131,7 +131,7 @@ impl Position {
         Self { timestamp_ms, order: 0, origin: 0 }
     }
 
-    /// Returns the smallest position after this one.
+    /// Returns the smallest log position after this one.
     pub const fn next(self) -> Self {
         let Self { timestamp_ms, order, origin } = self;
         match (origin.checked_add(1), order.checked_add(1)) {

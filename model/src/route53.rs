@@ -38,7 +38,7 @@ pub struct Zone {
     pub id: String,
     /// The domain name, in lower case and without a trailing dot.
     pub name: String,
-    /// Unique among all zones.
+    /// The caller's reference for the create request, which is unique among all hosted zones.
     pub caller_reference: String,
     pub comment: Option<String>,
     /// The associated VPCs. A private zone has at least one, and a public zone has none.
@@ -137,7 +137,7 @@ impl Tables {
         self.records_from((zone_id.to_owned(), String::new(), String::new(), String::new()))
     }
 
-    /// Returns the record sets in the zone of `first`, starting at that key.
+    /// Returns the record sets of one hosted zone, starting at the key `first`, which also identifies the zone.
     pub fn records_from(&self, first: Key) -> impl Iterator<Item = (&Key, &RecordSet)> {
         let zone_id = first.0.clone();
         self.records.range(first..).take_while(move |(key, _)| key.0 == zone_id)

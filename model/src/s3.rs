@@ -58,7 +58,7 @@ pub struct Object {
     pub attributes: Wire<pb::Attributes>,
     /// The verified checksum of the whole object, if the client sent one.
     pub checksum: Option<Wire<pb::Checksum>>,
-    /// The encrypted data key. Its associated data is the result of [`seal_of`] for this object.
+    /// The object's data key, encrypted with the result of [`seal_of`] as the AEAD associated data.
     pub sealed_key: Vec<u8>,
     /// The object's parts, in order. There is at least one.
     pub parts: Vec<Part>,
@@ -142,7 +142,7 @@ pub enum Action {
         /// The new upload, which has no parts yet.
         upload: Upload,
     },
-    /// Adds or replaces a part.
+    /// Adds or replaces a part of a multipart upload.
     PutPart {
         /// The id of the multipart upload.
         id: String,
@@ -181,7 +181,7 @@ pub struct Write {
     pub object: Object,
     /// The entity tag that the replaced object must have, or `*`.
     pub if_match: Option<String>,
-    /// Whether the key must be unused.
+    /// Whether the write fails if an object with this key already exists.
     pub if_absent: bool,
     /// For a copy, the bucket and key of the source object. The source must still have the same parts, because
     /// otherwise their blobs may have been deleted.

@@ -53,7 +53,7 @@ pub struct Tables {
 /// A schedule group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Group {
-    /// Unique in the region.
+    /// The schedule group's name, which is unique in the region.
     pub name: String,
     pub tags: BTreeMap<String, String>,
     pub created_at: Timestamp,
@@ -68,7 +68,7 @@ pub struct Group {
 pub struct Schedule {
     /// The name of the schedule group.
     pub group: String,
-    /// Unique within the schedule group.
+    /// The schedule's name, unique within its schedule group.
     pub name: String,
     /// The schedule as it was requested, with defaults filled in. The client token is the one from the create request.
     pub spec: Wire<pb::CreateScheduleRequest>,
@@ -105,7 +105,7 @@ pub enum Command {
     DeleteSchedule { group: String, name: String, generation: Generation },
     /// Sets the run policy of a job.
     SetPolicy(JobKey, RunPolicy),
-    /// Adds or changes runs.
+    /// Adds runs to a scheduled job's history, or updates existing runs.
     Advance(Advance),
     /// Deletes the history of a deleted job, if the history is still at this generation.
     DeleteHistory { job: JobKey, generation: Generation },
@@ -115,13 +115,13 @@ pub enum Command {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Advance {
     pub job: JobKey,
-    /// The generation of the history that this update was planned from.
+    /// The generation of the job's run history when this update was planned.
     pub generation: Generation,
-    /// The newest fire time for which a run has been recorded.
+    /// The latest scheduled time for which a run of the job has been recorded.
     pub fired_through: Option<Timestamp>,
     /// Whether the job has been deleted.
     pub is_deleted: bool,
-    /// New and changed runs.
+    /// The job's new and changed runs.
     pub runs: Vec<Run>,
     /// The deliveries to add to the outbox.
     pub deliveries: Vec<(Origin, Delivery)>,
@@ -155,7 +155,7 @@ impl Tables {
         self.histories.get(job).map(AsRef::as_ref)
     }
 
-    /// Records the result of a delivery attempt on the run that waits for that delivery, and returns the run's job.
+    /// Records the result of a delivery attempt in the job run that is waiting for it, and returns that job.
     pub(crate) fn settle(
         &mut self,
         origin: &Origin,

@@ -67,7 +67,7 @@ pub enum Kind {
     Http,
     /// Services are discovered through the API and through Berth's DNS resolvers.
     Private,
-    /// Like [`Kind::Private`], but external DNS servers may have other names in the same zone.
+    /// A public namespace. It works like [`Kind::Private`], but external DNS servers may have other names in its zone.
     Public,
 }
 

@@ -199,7 +199,7 @@ impl State {
             protections: _,
             ended_at: _,
             history: _,
-            // Metadata, not resources.
+            // These fields are metadata, and hold no resources.
             revision: _,
             restored_at: _,
             scope: _,

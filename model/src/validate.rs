@@ -21,7 +21,7 @@ use crate::state::View;
 
 pub(crate) mod draft;
 
-/// The context for validating a request: all inputs other than the request and the view.
+/// The context for validating a request: all inputs other than the request and the replicated state.
 #[derive(Clone, Debug)]
 pub struct Admission {
     /// When the request arrived.
@@ -38,7 +38,7 @@ pub struct Admission {
     pub domain: String,
     /// Whether an ACME server is configured to issue certificates.
     pub has_issuer: bool,
-    /// The state that all regions share, at the same revision as the view.
+    /// The state that all regions share, at the same revision as the region's state.
     pub installation: View,
 }
 

@@ -32,8 +32,8 @@ pub struct Volume {
     pub source: Source,
     /// The container instance to which the volume is bound. `None` after the volume was released.
     pub host: Option<InstanceId>,
-    /// The epoch, which orders the copies of a volume: the state revision since which the copy on `host` has been the
-    /// authoritative one. Agents store the epoch with their copies.
+    /// The version of the volume's data: the revision of the cluster state at which the copy on `host` became the
+    /// authoritative one. Agents store this number with their copies, so that copies can be ordered.
     pub epoch: Revision,
     /// Whether a container has mounted the volume. If so, a missing copy on the host is an error.
     pub has_data: bool,
@@ -90,9 +90,9 @@ pub struct Operation {
     pub kind: Kind,
     /// The volume's host when the operation began.
     pub from: Option<InstanceId>,
-    /// The volume's host if the operation succeeds.
+    /// The host that the volume will be on if the operation succeeds.
     pub to: InstanceId,
-    /// The state revision at which the operation began.
+    /// The revision of the cluster state at which the volume operation began.
     pub epoch: Revision,
     pub phase: Phase,
     /// The number of times that copying the data has been started. Each new Raft leader restarts the copying.
@@ -126,9 +126,9 @@ pub enum Phase {
     Stopping,
     /// All tasks were observed to stop, and the data is being copied.
     Copying,
-    /// The copy matches its checksums.
+    /// The volume's new copy has been verified against its checksums.
     Verified,
-    /// The volume is bound to the copy, and the source is being removed.
+    /// The volume now uses its new copy, and the original data is being removed.
     CleaningUp,
     Succeeded,
     /// The operation was abandoned. The volume stays on its original host.
@@ -162,7 +162,7 @@ pub enum Action {
         kind: Kind,
         /// The volume's host when the request was validated. The command is rejected if the host has changed since.
         from: Option<InstanceId>,
-        /// The volume's host if the operation succeeds.
+        /// The instance that will hold the volume if the operation succeeds.
         to: InstanceId,
     },
     /// Records a step of the operation with this id.
@@ -172,14 +172,13 @@ pub enum Action {
     Release(Option<InstanceId>),
     /// Removes the record of a released volume.
     Forget,
-    /// Binds the volume to a copy that a host has reported, because that copy's version (epoch) is newer than the
-    /// recorded one.
+    /// Binds the volume to a copy that a host has reported, because that copy's version is newer than the recorded one.
     Adopt {
-        /// The container instance that has the copy.
+        /// The container instance that has the copy of the volume.
         host: InstanceId,
-        /// Where the copy is stored on `host`.
+        /// Where the volume's copy is stored on `host`.
         source: Source,
-        /// The version (epoch) that the host stored with the copy.
+        /// The version number that the host stored with its copy of the volume.
         epoch: Revision,
     },
 }
@@ -215,7 +214,8 @@ impl Volume {
         self.operation.as_ref().filter(|operation| operation.phase < Phase::Succeeded)
     }
 
-    /// Returns whether a copy with the version `epoch` is newer than both the volume's record and its last operation.
+    /// Returns whether a copy of the volume with version `epoch` is newer than the versions recorded for the volume and
+    /// for its last operation.
     pub fn is_older_than(&self, epoch: Revision) -> bool {
         self.epoch < epoch && self.operation.as_ref().is_none_or(|operation| operation.epoch < epoch)
     }
@@ -238,7 +238,7 @@ impl Source {
         Some(if is_local { Self::Docker(name) } else { Self::Driver(name) })
     }
 
-    /// Reads the source from a volume in a message between agent and controller.
+    /// Returns the source (Docker volume or host path) of a volume in a message between agent and controller.
     pub fn from_message(volume: &agent::PersistentVolume) -> Option<Self> {
         Some(match volume.source.clone()? {
             persistent_volume::Source::DockerVolume(name) => Self::Docker(name),

@@ -31,7 +31,7 @@ pub struct Header {
     pub generation: u64,
     /// When the backup was taken, in milliseconds since the Unix epoch.
     pub taken_at_ms: i64,
-    /// The revision of the state.
+    /// The revision of the replicated state in the backup.
     pub revision: u64,
     /// The version of the controller that wrote the backup.
     pub version: String,

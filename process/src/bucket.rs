@@ -21,7 +21,7 @@ pub struct Bucket {
 // === impl Bucket ===
 
 impl Bucket {
-    /// Creates a full bucket.
+    /// Creates a full token bucket.
     #[must_use]
     pub fn full(rate: Rate) -> Self {
         Self { left: rate.burst, filled_at: Instant::now() }

@@ -56,7 +56,7 @@ pub struct Credential {
 pub struct Call {
     /// The channel to a controller.
     pub channel: Channel,
-    /// Signs the request with the candidate key that is being tried.
+    /// Signs the request with whichever of the host's keys is being tried.
     pub signer: Signer,
     /// The public key to register. Empty unless the host's key is being renewed.
     pub new_public_key: Vec<u8>,

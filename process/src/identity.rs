@@ -155,8 +155,8 @@ impl ClusterIdentity {
         let identity = if file::exists(&path)? {
             Self::load(&path)?
         } else {
-            // Write the controllers' file first, so that the derived files never belong to an identity that no
-            // controller has.
+            // Write the controllers' identity file first. The other identity files are derived from it, and must never
+            // exist for an identity that no controller has.
             file::write("controller", &path, self)?;
             self.clone()
         };
@@ -203,7 +203,7 @@ impl ClusterIdentity {
         file::replace(&directory.join(CA_FILE), ca_pem().as_bytes())
     }
 
-    /// Returns the part of the identity that agents receive.
+    /// Returns the part of the cluster's identity that agents receive: its id, the CA certificate and the agent key.
     pub fn agent(&self) -> AgentIdentity {
         AgentIdentity {
             cluster_id: self.cluster_id.clone(),
@@ -219,7 +219,7 @@ impl ClusterIdentity {
         self.history.proxy_key.clone().unwrap_or_else(derived)
     }
 
-    /// Returns the part of the identity that proxies receive.
+    /// Returns the credentials that proxies receive: the cluster id, the CA certificate and the proxy key.
     pub fn proxy(&self) -> ProxyIdentity {
         ProxyIdentity {
             cluster_id: self.cluster_id.clone(),
@@ -228,7 +228,8 @@ impl ClusterIdentity {
         }
     }
 
-    /// Returns the part of the identity that the administrator receives.
+    /// Returns the part of the installation's identity that the administrator receives, including the CA certificate
+    /// and the administrator's access key.
     pub fn admin(&self) -> AdminIdentity {
         AdminIdentity {
             cluster_id: self.cluster_id.clone(),

@@ -24,7 +24,7 @@ use tracing::warn;
 use crate::net::{BoxedIo, Listen, TcpListen};
 use crate::shutdown::Shutdown;
 
-/// Whether the process should be sent work, with the reason. Clones share the state.
+/// Whether the process is ready to receive work, and why. Clones share the value.
 #[derive(Clone)]
 pub struct Readiness {
     said: Arc<watch::Sender<Ready>>,

@@ -58,7 +58,7 @@ pub struct Undrained {
 /// A boxed error returned by a task.
 pub type TaskError = Box<dyn Error + Send + Sync>;
 
-/// The state shared by all scopes of one tree.
+/// The state that a root cancellation scope shares with all its descendants.
 #[derive(Debug)]
 struct Process {
     token: CancellationToken,

@@ -31,8 +31,8 @@ const SHORTEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// The component name that the watchdog reports as stuck if no probe is running. In that case the probing task itself
-/// is not being scheduled.
+/// The name that the watchdog reports as stuck when no liveness probe is in progress, which means that the task that
+/// runs the probes is itself not being scheduled.
 const RUNTIME: &str = "the runtime's threads";
 
 /// A liveness probe. Its future completes once a component of the process has made progress.
@@ -49,7 +49,7 @@ pub struct Watchdog {
 /// The progress of the probing task, as read by the watchdog thread.
 struct Progress {
     waits_for: &'static str,
-    /// The number of ticks since the probing task last advanced.
+    /// The number of watchdog ticks (one per second) since the task that runs the liveness probes last made progress.
     ticks: u64,
 }
 

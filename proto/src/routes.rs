@@ -4,7 +4,7 @@
 //! buckets whose digests differ from its own. Neither needs a history, so this works with any controller and after a
 //! restore.
 
-/// The number of buckets. Their digests take 4 KiB.
+/// The number of hash buckets that routing table entries are divided into. Their digests take 4 KiB in total.
 pub const BUCKETS: u32 = 512;
 
 /// Returns the bucket of a routing table entry's key.
@@ -12,7 +12,8 @@ pub const fn bucket(key: u64) -> u32 {
     (key % BUCKETS as u64) as u32
 }
 
-/// Computes the digest of each bucket from the key and version of every entry. An empty bucket has the digest 0.
+/// Computes the digest of each hash bucket of the routing table from its entries' keys and versions. An empty bucket
+/// has the digest 0.
 pub fn digests(entries: impl Iterator<Item = (u64, u64)>) -> Vec<u64> {
     let mut digests = vec![0_u64; BUCKETS as usize];
     for (key, version) in entries {

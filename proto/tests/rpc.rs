@@ -7,7 +7,8 @@ use berth_proto::traffic::v1::{KeepAccessLogRequest, KeepAccessLogResponse, Repo
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-/// A test service that rejects access log lines without a load balancer, and responds to each report with a table.
+/// A test gRPC service that responds to each proxy report with a routing table, and rejects access log lines that name
+/// no load balancer.
 struct Echo;
 
 impl Proxies for Echo {

@@ -123,7 +123,8 @@ pub(crate) const UNREACHABLE_HTTP2: Duration = Duration::from_secs(20);
 /// The HTTP/2 flow control window of each stream: how much a target may send before the client has read it.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
-/// How long a connection that hyper serves must be idle before it returns to the relay, which frees its buffers.
+/// How long a connection must be idle before hyper hands it back to the proxy's own HTTP relay, which frees hyper's
+/// buffers.
 pub(crate) const QUIET: Duration = Duration::from_millis(500);
 
 // Manual section: Load balancers.

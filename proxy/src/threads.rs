@@ -45,10 +45,10 @@ impl Threads {
         Ok(Self { handles: (0..count).map(start).collect::<io::Result<_>>()?, turn: AtomicUsize::new(0) })
     }
 
-    /// Completes once every thread has run a task.
+    /// Checks that the threads are responsive: completes once each of them has run an empty Tokio task.
     pub(crate) async fn ping(&self) {
         for handle in &self.handles {
-            // An empty task cannot fail.
+            // Ignore the result: a tokio task that does nothing cannot fail.
             let _ = handle.spawn(async {}).await;
         }
     }

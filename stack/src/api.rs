@@ -31,7 +31,7 @@ pub trait Api: Send + Sync {
 pub struct Failure {
     /// AWS's error code, such as `ClusterNotFoundException`. Empty if no call failed.
     pub code: String,
-    /// A sentence for the user.
+    /// The error message for the user, as a full sentence.
     pub message: String,
     /// Whether the call may succeed if retried: it was throttled or timed out, or there was no leader. The failed call
     /// may still have taken effect.

@@ -1,4 +1,4 @@
-//! A template with its parameters: which resources it has, in which order, and with which properties.
+//! A blueprint: a template evaluated with its parameters, which gives the resources, their order and their properties.
 //!
 //! A blueprint is a pure function of the template and its [`Inputs`], so a new leader or a rollback computes the same
 //! blueprint again.
@@ -51,7 +51,7 @@ pub struct Inputs {
     pub lookups: Vec<(Lookup, Value)>,
 }
 
-/// A value that is read from the account before an operation begins.
+/// A value that a template needs from the account, such as a stack export. It is read before a stack operation begins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Lookup {
     /// The value of a stack export, by export name.

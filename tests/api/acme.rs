@@ -70,7 +70,7 @@ async fn a_bound_account_gets_a_certificate_and_renews_it_when_the_server_asks()
         Clients::new(&python, fleet).with("MANAGEMENT_PORT", &management).with("CA", &ca).with("STEP", step)
     };
     clients(&fleet, "first").run("acme_renewal.py").await;
-    // A new leader fetches renewal information at once.
+    // Restart, because a new leader immediately fetches certificate renewal information from the ACME server.
     restart(&mut fleet).await;
     clients(&fleet, "restarted").run("acme_renewal.py").await;
     server.kill().and_then(|()| server.wait()).unwrap();

@@ -83,7 +83,8 @@ async fn oversized_requests_are_rejected_in_every_protocol() {
     fleet.finish().await;
 }
 
-/// Commit f66c109 wrote this data directory, and then crashed on the alarm `sum`, which adds 10,000 terms.
+/// The fixture is a data directory written by Berth at commit f66c109. That build crashed on the stored alarm `sum`,
+/// whose expression adds 10,000 terms.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_stores_an_oversized_alarm_starts_and_can_delete_it() {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/oversized-alarm.tar.gz");

@@ -1,4 +1,4 @@
-//! VPCs in the data plane, and Route 53.
+//! Tests of VPC networking between running tasks, and of Route 53.
 
 use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::{require_aws_clients, require_hosts};

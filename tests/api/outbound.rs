@@ -1,4 +1,4 @@
-//! Requests to outside servers, through an HTTP proxy that the test runs.
+//! Tests that requests to external servers go through an HTTP proxy, which the test runs.
 
 use berth_process::tls;
 use berth_tests::harness::fleet::{Fleet, Member};

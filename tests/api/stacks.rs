@@ -1,4 +1,4 @@
-//! CloudFormation's engine, with boto3.
+//! Tests the CloudFormation engine with boto3.
 
 use std::time::Duration;
 

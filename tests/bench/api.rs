@@ -22,7 +22,8 @@ const TASKS_A_SERVICE: usize = 5_000;
 const INSTANCES: usize = 1_000;
 const CALLERS: usize = 32;
 const CALLS_A_CALLER: usize = 300;
-/// Each caller makes fewer `RunTask` calls than reads, because every write waits for a disk sync.
+/// The number of `RunTask` calls per caller. It is lower than the number of reads, because every write waits for a disk
+/// sync.
 const RUNS_A_CALLER: usize = 20;
 const DEADLINE: Duration = Duration::from_secs(300);
 

@@ -82,7 +82,8 @@ async fn place(fleet: &Fleet, label: &str) {
     }
 }
 
-/// Creates the event rules. Each could also match task events, so all task events are recorded and matched too.
+/// Creates the event rules. Every rule could also match task state changes, so the benchmark includes the cost of
+/// recording and matching those events.
 async fn create_rules(mut api: Api) -> Result<()> {
     let group = CreateLogGroupRequest { log_group_name: Some("events".into()), ..Default::default() };
     api.logs.create_log_group(group).await?;

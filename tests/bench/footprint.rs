@@ -25,9 +25,9 @@ pub(crate) async fn measure() {
     tasks().await;
 }
 
-/// Reports the leader's memory as services are added one by one. The leader's retained log and caches are bounded, and
-/// are full after the first services. No value per task is reported: later services add too little memory, compared
-/// with what the allocator retains.
+/// Reports the leader's memory as services are added one by one. Its retained Raft log and its caches are bounded, and
+/// fill up during the first services. Memory per task is not reported, because later services add too little compared
+/// with the free memory that the allocator retains.
 async fn tasks() {
     let builder = Fleet::builder().controllers(1).agents(1).simulated();
     let fleet = builder.agent_flag(&format!("--sim-count {INSTANCES}")).start().await;

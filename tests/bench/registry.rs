@@ -18,7 +18,7 @@ const REPOSITORY: &str = "bench";
 const LARGE_MIB: u64 = 1_024;
 const PARALLEL_MIB: u64 = 100;
 const PULLS: usize = 50;
-/// Each result is the median of this many rounds, in which the registries take turns.
+/// Each result is the median of this many runs, which alternate between the two registries.
 const ROUNDS: u64 = 3;
 const LIMIT: Duration = Duration::from_secs(1_800);
 const FIRST: Member = Member::Controller(0);

@@ -22,7 +22,7 @@ use meter::{Meter, Usage};
 const TASKS_PER_HOST: usize = 30;
 const CHANGES: usize = 5;
 const RECONNECTS: usize = 3;
-/// A pause for the background work that follows deployments.
+/// The time to wait for the background work that follows deployments.
 const SETTLE: Duration = Duration::from_secs(5);
 /// The wait after a disruption. It is longer than the heartbeat timeout, so that any host that stays silent is declared
 /// lost before the wait ends.
@@ -117,7 +117,8 @@ impl Run {
     }
 
     /// Measures the reconnection of all hosts, counting CPU and bytes until every host is up to date. Idle usage during
-    /// that time is subtracted. Otherwise the fleet's size would count twice, in the idle rate and in the duration.
+    /// that time is subtracted. Otherwise a larger fleet would be penalised twice, because it both uses more when idle
+    /// and takes longer.
     async fn reconnect(&mut self) -> Result<()> {
         let mut rounds = Vec::new();
         for _ in 0..RECONNECTS {
@@ -188,7 +189,8 @@ impl Run {
         self.simulation.workload.await_steady(&self.simulation.fleet.api(), self.timeout).await
     }
 
-    /// Counts side effects of the run. None are expected: no host or task failed, and only one leader was killed.
+    /// Records the hosts declared lost, the stopped tasks and the Raft terms. Only one extra election is expected,
+    /// because the benchmark kills one leader and no host or task.
     async fn count_damage(&mut self) -> Result<()> {
         let fleet = &self.simulation.fleet;
         let leader = Member::Controller(fleet.leader().await);

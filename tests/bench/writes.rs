@@ -43,8 +43,8 @@ const VALUE_BYTES: usize = 256;
 /// all of them.
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(1);
-/// The time from the start of one round to the next. The gap after a round is for deferred work: Berth's audit events,
-/// and etcd's backend commit.
+/// The time from the start of one measurement round to the next. The gap after a round is for deferred work: Berth's
+/// audit events, and etcd's backend commit.
 const SLOT: Duration = Duration::from_millis(1_300);
 
 /// A connection to a store, as a function that writes a value under the name with the given number.
@@ -55,11 +55,11 @@ struct Store {
     name: &'static str,
     connections: Vec<Connection>,
     pids: Vec<u32>,
-    /// The number of writes so far. It also selects the next name, round robin.
+    /// The number of writes so far. It also selects the name to write next, in round-robin order.
     written: Arc<AtomicUsize>,
 }
 
-/// The result of one round.
+/// The measurements from one round of the write benchmark.
 struct Round {
     per_second: f64,
     /// The CPU time per write in microseconds, summed over all members.
@@ -88,7 +88,7 @@ pub(crate) async fn measure() {
     let mut slots = interval(SLOT);
     slots.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // The first tick completes immediately. Wait for the second, so that one full interval passes before the first
-    // round.
+    // measurement.
     slots.tick().await;
     slots.tick().await;
     for (load, clients) in LOADS {
@@ -105,7 +105,7 @@ pub(crate) async fn measure() {
     fleet.finish().await;
 }
 
-/// Opens connections that are spread over the controllers, the first to the leader.
+/// Opens connections, spread across the controllers. The first connection goes to the leader.
 async fn connections(fleet: &Fleet) -> Result<Vec<Connection>> {
     let mut controllers = fleet.api().controllers().await?;
     controllers.sort_by_key(|controller| !controller.leader);
@@ -143,8 +143,8 @@ async fn round(store: &Store, clients: Range<usize>, slots: &mut Interval) -> Re
     Ok(Round { per_second: count / elapsed.as_secs_f64(), cpu_us, latencies })
 }
 
-/// Makes the clients write for as long as `goes_on` returns true for the store's number of writes. Returns how long
-/// each write took.
+/// Makes the clients write until `goes_on`, called with the store's write count, returns false. Returns how long each
+/// write took.
 async fn write(
     store: &Store,
     clients: Range<usize>,

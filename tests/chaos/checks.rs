@@ -1,4 +1,5 @@
-//! The invariant checks of a chaos run. `exclusive` runs all the time, and the others after each round of faults.
+//! The invariant checks of a chaos run. The checks in the `exclusive` module run all the time, and the other checks run
+//! after each round of faults.
 
 pub(crate) mod durability;
 pub(crate) mod exclusive;

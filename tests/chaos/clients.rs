@@ -24,7 +24,7 @@ use crate::history::{Call, Operation, Outcome, Stored, is_linearizable};
 use crate::schedule::HOSTS;
 use crate::violation::{Alarm, Check};
 
-/// The interval between requests. All clients send at the same instants, so that few requests give much concurrency.
+/// The interval between requests. All clients send at the same instants, so that even a few requests overlap heavily.
 const PERIOD: Duration = Duration::from_secs(1);
 const KEY_LIFETIME_S: u64 = 10;
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -41,10 +41,10 @@ pub(crate) struct Clients {
 
 #[derive(Debug, Default)]
 pub(crate) struct Records {
-    /// The operation histories that have not been checked yet, by the key (number) of their parameter.
+    /// The operation histories that have not been checked yet, by the number of the parameter that they read and write.
     histories: BTreeMap<u64, Vec<Operation>>,
     last_value: u64,
-    /// The acknowledged parameters, which must never be lost.
+    /// The parameters whose writes were acknowledged, and which must therefore never be lost.
     pub(crate) durable: BTreeSet<u64>,
     pub(crate) orders: BTreeSet<u64>,
     pub(crate) counts: Counts,
@@ -52,7 +52,7 @@ pub(crate) struct Records {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts {
-    /// The number of acknowledged durable parameters, per controller.
+    /// The number of acknowledged parameter writes in the durability check, per controller.
     pub(crate) durable: [usize; HOSTS],
     pub(crate) orders: usize,
     pub(crate) histories: usize,
@@ -101,7 +101,7 @@ impl Clients {
         self.origin.elapsed().as_secs() / KEY_LIFETIME_S
     }
 
-    /// Whether the history of every parameter up to this key (parameter number) has been checked.
+    /// Whether the linearizability check has finished for every parameter numbered up to and including `key`.
     pub(crate) fn has_checked(&self, key: u64) -> bool {
         self.current_key() > key && self.records().histories.range(..=key).next().is_none()
     }
@@ -131,8 +131,8 @@ impl Clients {
 
     async fn perform(&self, controller: usize, call: Call, limit: Duration) -> Outcome {
         let (key, at) = {
-            // The parameter's key is chosen under the lock, so no operation is added to a history that was already
-            // checked.
+            // Choose the parameter to operate on while holding the lock, so that no operation is added to a parameter's
+            // history after that history was checked.
             let mut records = self.records();
             let (key, invoked) = (self.current_key(), self.origin.elapsed());
             let history = records.histories.entry(key).or_default();
@@ -157,7 +157,8 @@ impl Clients {
             Call::Read => {
                 let request = ssm::GetParameterRequest { name: Some(name), with_decryption: None };
                 let found = client.get_parameter(request).await?.into_inner().parameter.unwrap_or_default();
-                // No client writes `u64::MAX`, so a value that is not a number fails the check.
+                // Record a value that is not a number as `u64::MAX`. No client writes that, so the linearizability
+                // check fails.
                 Outcome::Found(Stored {
                     value: found.value().parse().unwrap_or(u64::MAX),
                     version: found.version(),
@@ -179,14 +180,16 @@ impl Clients {
         loop {
             ticks.tick().await;
             if let Some(key) = self.check_oldest(&alarm) {
-                // Delete the checked parameter, or a long run would reach the quota of parameters.
+                // Delete the parameter once its history is checked. Otherwise a long run would reach the quota of
+                // parameters.
                 let _ = timeout(SHORT_TIMEOUT, self.send(key as usize % HOSTS, key_name(key), Call::Delete))
                     .await;
             }
         }
     }
 
-    /// Checks the oldest history if it is complete, and returns its key.
+    /// Checks the oldest recorded history of calls for linearizability, if all its calls have returned. Returns the key
+    /// of that history's parameter.
     fn check_oldest(&self, alarm: &Alarm) -> Option<u64> {
         let mut records = self.records();
         let oldest = records.histories.first_entry()?;

@@ -17,7 +17,8 @@ use crate::kernel::{self, Container};
 use crate::schedule::{Cut, Disk, Fault, HOSTS, Kind, Program};
 
 const EFFECT_DEADLINE: Duration = Duration::from_secs(60);
-/// How far in the future to date the token that is used to read a controller's clock.
+/// How far in the future a probe token is dated. A controller rejects the token and says how early it is, which reveals
+/// the controller's time.
 const PROBE_LEAD_S: i64 = 86_400;
 
 /// A fault that is in effect.
@@ -140,7 +141,7 @@ async fn hit_container(cluster: &Cluster, fault: Fault, host: usize) -> Result<C
     }
     ensure!(!containers.is_empty(), "no container is running");
     containers.sort_by_cached_key(Container::name);
-    // Half of all choices select the first container by name, which is the database if it is on this host.
+    // In half of all cases, pick the first container in name order, which is the database if it is on this host.
     let container = containers.swap_remove(fault.choice % 2 * (fault.choice / 2) % containers.len());
     let is_kill = fault.kind == Kind::KillContainer;
     let pids = container.pids();
@@ -168,7 +169,8 @@ async fn step_clock(cluster: &Cluster, host: usize, offset_s: i64) -> Result<()>
         ensure!(maps.contains("libfaketime"), "the {program:?} has not loaded libfaketime");
     }
     cluster.set_clock(host, offset_s)?;
-    // A controller that rejects a token from the future reports how early it is, which reveals the controller's time.
+    // Read the controller's clock by sending it a token dated in the future: its rejection says by how many seconds the
+    // token is early.
     try_until(EFFECT_DEADLINE, async || {
         let (clock, _) = Clock::manual(Clock::system().unix_ms() + 1_000 * PROBE_LEAD_S);
         let mut client = ParametersClient::new(cluster.connect(host, clock));
@@ -207,8 +209,8 @@ async fn partition(cluster: &Cluster, host: usize, cut: Cut, position: usize) ->
     if cut == Cut::Isolated {
         ports.extend([(0, host + 1), (host + 1, 0)]);
     }
-    // A later fault gets an earlier nftables hook priority, so that its packet counters see the probe that verifies the
-    // fault.
+    // Each new network fault gets an nftables chain that runs before those of earlier faults. Its counters then see the
+    // test connection that verifies the fault.
     let table = format!("bridge fault{position}");
     let mut script = format!(
         "add table {table}; add chain {table} cut {{ type filter hook forward priority {}; }}",

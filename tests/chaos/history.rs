@@ -17,7 +17,7 @@ pub(crate) struct Operation {
     pub(crate) returned: Option<Duration>,
 }
 
-/// An operation on the parameter. Written values are above 0.
+/// An operation on the parameter whose history is checked for linearizability. Written values are above 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
     Read,
@@ -48,8 +48,8 @@ pub(crate) struct Stored {
 pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
     let was_read =
         |value| history.iter().any(|it| matches!(it.outcome, Outcome::Found(it) if it.value == value));
-    // Writes whose value was never read are interchangeable, which keeps the search small when many outcomes are
-    // unknown.
+    // Replace every written value that was never read by 0. Such writes become interchangeable, which speeds up the
+    // linearizability check when many outcomes are unknown.
     let merged = |value| if was_read(value) { value } else { 0 };
     let mut operations: Vec<Operation> =
         history.iter().filter(|it| it.outcome != Outcome::Failed).copied().collect();
@@ -63,7 +63,7 @@ pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
 }
 
 struct Search {
-    /// The history's operations, with those whose outcome is known first.
+    /// The operations in the history, sorted so that those with a known outcome come first.
     operations: Vec<Operation>,
     done: Vec<bool>,
     visited: HashSet<(Vec<bool>, Option<Stored>)>,
@@ -72,7 +72,7 @@ struct Search {
 // === impl Search ===
 
 impl Search {
-    /// Whether the remaining operations have a valid order that starts from `state`.
+    /// Whether the remaining operations can be linearized, starting from the stored value `state`.
     fn continues(&mut self, state: Option<Stored>) -> bool {
         let remaining: Vec<(usize, Operation)> =
             self.operations.iter().copied().enumerate().filter(|(at, _)| !self.done[*at]).collect();

@@ -55,7 +55,7 @@ pub(crate) struct Plant {
     evidence: &'static [&'static str],
 }
 
-/// The steps that remove a planted bug again.
+/// The steps that undo a bug that the test injected on purpose.
 #[derive(Default)]
 pub(crate) struct Undo {
     /// The shell scripts to run, each with the index of its host.

@@ -28,7 +28,7 @@ use crate::violation::{Check, Violation};
 const DEADLINE: Duration = Duration::from_secs(420);
 /// A shorter deadline than `DEADLINE`, for the check that is expected to time out because of a planted bug.
 const PLANTED_DEADLINE: Duration = Duration::from_secs(60);
-/// How long a run may exceed its planned length before it counts as hung.
+/// How long a chaos test may exceed its planned length before it counts as hung.
 const OVERTIME: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy, Debug)]

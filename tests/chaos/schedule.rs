@@ -74,14 +74,15 @@ pub(crate) enum Change {
 pub(crate) struct Fault {
     pub(crate) kind: Kind,
     pub(crate) target: Target,
-    /// The delay before this fault, counted from the round's operator change or from the previous fault.
+    /// The delay before this fault, counted from the previous fault or, for the first one, from the operator's change
+    /// that precedes it.
     pub(crate) delay: Duration,
-    /// A number that selects the container to hit, or the size of a clock jump.
+    /// A number that selects the container that the fault affects, or the size of a clock jump.
     pub(crate) choice: usize,
 }
 
-/// The kind of a fault. A round injects faults in the order of these variants, so that an earlier fault never prevents
-/// verifying the effect of a later one.
+/// The kind of a fault. Faults that overlap are injected in the order of these variants, so that an earlier fault never
+/// prevents verifying the effect of a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     ClockForward,
@@ -135,7 +136,7 @@ pub(crate) enum Target {
     Host(usize),
 }
 
-/// Returns the endless schedule of rounds for a seed.
+/// Returns an endless sequence of rounds of faults and operator changes, determined by `seed`.
 pub(crate) fn rounds(seed: u64) -> impl Iterator<Item = Round> {
     let random = Entropy::seeded(seed);
     let (mut kinds, mut changes) = (Vec::new(), Vec::new());

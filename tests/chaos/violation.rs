@@ -1,4 +1,5 @@
-//! The names of the checks, and the error for a failed check. Any other error is a failure of the run itself.
+//! The names of the chaos test's checks, and the error for a failed check. Any other error means that the test run
+//! itself failed.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Losing, cutting off, adding and removing controllers.
+//! Tests of losing, disconnecting, adding and removing controllers.
 
 use anyhow::ensure;
 use berth_proto::admin::v1::RemoveControllerRequest;
@@ -60,8 +60,8 @@ async fn controllers_join_and_leave_while_tasks_run() {
     // election can interrupt it.
     until("the leader is removed", SOON, async || {
         match fleet.api().admin.remove_controller(request.clone()).await {
-            // The controller's id is unknown because an earlier, interrupted attempt removed it. The voters are counted
-            // below.
+            // The removal is rejected if an earlier, interrupted attempt already removed the controller. Treat that as
+            // success: the voters are counted below.
             Err(status) if status.code() == tonic::Code::InvalidArgument => Ok(()),
             response => Ok(response.map(drop)?),
         }

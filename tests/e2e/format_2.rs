@@ -16,7 +16,7 @@ use super::formats::{Format, REWOUND};
 
 const FORMAT: Format = Format("format-2");
 
-/// The port of the recorded HTTP listener.
+/// The port of the HTTP listener in the recorded test data.
 const LISTENER_PORT: u16 = 19_080;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,7 +35,8 @@ const OF_NOW: [&str; 8] = [
     "updatedAt",
 ];
 
-/// The environment variable that marks a test process whose clock is set back to the time of the recording.
+/// The environment variable that marks a test process whose clock is set back to the time when the fixture data was
+/// recorded.
 pub(crate) const REWOUND: &str = "BERTH_TEST_CLOCK_REWOUND";
 
 /// An earlier storage format, identified by its directory in `tests/fixtures`.
@@ -121,7 +122,8 @@ impl Format {
     }
 }
 
-/// Checks that every field of `then` is in `now` with the same value, except the fields of live state.
+/// Checks that every field of `then` is in `now` with the same value, except fields that change at run time, such as
+/// task counts.
 fn lacks_nothing(path: &str, then: &Value, now: &Value) -> Result<()> {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {

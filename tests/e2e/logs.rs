@@ -129,7 +129,7 @@ async fn a_replacement_controller_copies_existing_logs() {
         super::recovery::voters(&fleet, 3).await
     })
     .await;
-    // Kill the other controller that originally stored the log.
+    // Kill the second of the two controllers that originally stored the log.
     fleet.kill(Member::Controller(1));
     until("nothing is lost", LATER, async || log_is_there(&fleet).await).await;
     fleet.allow_disturbance();

@@ -108,7 +108,8 @@ async fn a_migration_gates_every_deployment() {
         let placed = task.created_at.map(|at| (at.seconds, at.nanos)).unwrap();
         assert!(through <= placed, "{} was started before the migration was through", task.task_arn());
     }
-    // The replaced tasks may still be stopping after the deployment has succeeded, so poll for the phases.
+    // The replaced tasks may still be stopping after the deployment has succeeded, so poll until all its phases are
+    // reported.
     until("every phase is timed", SOON, async || {
         let deployment = ended(&fleet, "web", Successful).await?;
         let phases: Vec<&str> = deployment.phases.iter().map(ecs::DeploymentPhase::name).collect();

@@ -24,11 +24,11 @@ use super::{LATER, SOON};
 
 /// The request path that makes the test application use 5 ms of CPU time.
 const WORK: &str = "/busy?ms=5";
-/// Requests per second at low load. The 10 % CPU target allows each task 12.5 ms of CPU time per second, and this rate
-/// needs a fifth of the allowance of two tasks.
+/// Requests per second at low load. The 10 % CPU target allows each task 12.5 ms of CPU time per second. This rate
+/// needs a fifth of what two tasks are allowed.
 const LOW_RATE: u64 = 1;
-/// Requests per second at high load. This needs three times the CPU target of three tasks, so the service scales out
-/// even if the machine is too busy to serve every request.
+/// Requests per second at high load. Serving them takes three times the CPU that the scaling target allows three tasks,
+/// so the service scales out even if the machine is too busy to serve every request.
 const HIGH_RATE: u64 = 24;
 
 /// How long to wait for the current minute to end and its metrics to become readable.
@@ -46,7 +46,7 @@ impl Load {
         std::thread::spawn(move || {
             let mut next = Instant::now();
             while let rate @ 1.. = asked.load(Ordering::SeqCst) {
-                // The test is about the load, so failed requests are ignored.
+                // These requests only generate load, so their failures are ignored.
                 std::thread::spawn(move || ask(here(port), WORK, &mut None));
                 next += Duration::from_micros(1_000_000 / rate);
                 std::thread::park_timeout(next.saturating_duration_since(Instant::now()));

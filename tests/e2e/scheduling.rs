@@ -51,7 +51,8 @@ async fn a_rebalance_after_a_host_joins_drops_no_request() {
         Ok(())
     })
     .await;
-    // Start a new probe, because the first probe recorded fewer than six tasks while it was still discovering them.
+    // Start a new probing client, because the first one recorded fewer than six tasks while it was still discovering
+    // them.
     let probe = fleet.probe("web");
     until("the new host has its share", LATER, async || {
         let tasks = fleet.running("web", 6).await?;

@@ -236,7 +236,7 @@ async fn power_follows_the_claim(pool: &Pool) {
     };
     assert_eq!(error.code, Code::Capacity, "{error}");
     assert!(!pool.path("b/lib/berth-machine/claim/user-data").exists() && pool.read("b/ran").is_empty());
-    // A machine's claim survives a power cut, so the driver has to power the machine on to release it.
+    // A pool machine stays allocated after a power cut, so the driver has to power it on to release it.
     pool.set_power("b", false).await;
     assert_eq!(driver.get(&machine.id).await.map_err(|error| error.code), Err(Code::Unknown));
     assert_eq!(driver.delete(Some(&machine.id), &machine.token).await, Ok(State::Gone));

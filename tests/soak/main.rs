@@ -21,7 +21,7 @@ const MANY: i32 = 200;
 /// The amount of growth that counts as noise: allocators retain freed memory, and Raft logs are compacted in steps.
 const SLACK_KIB: u64 = 32 * 1024;
 
-/// The total memory and disk usage of all controllers after a round.
+/// The total memory and disk usage of all controllers after one iteration of the soak test.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     memory_kib: u64,

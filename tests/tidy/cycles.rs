@@ -13,10 +13,10 @@ use super::walls::{WORKSPACE, module_path};
 /// The layers of the model, lowest first.
 const LAYERS: [&str; 8] = ["core", "tables", "state", "view", "plan", "validate", "apply", "dispatch"];
 
-/// The import cycles that are tolerated, by crate. Each group counts as one unit, so no other module can join its
-/// cycle.
+/// The import cycles that are tolerated, by crate. The modules of each cycle are checked as if they were one module, so
+/// no other module can join the cycle.
 const KNOWN_CYCLES: &[(&str, &[&str])] = &[
-    // Load balancers and Service Connect share one proxy table.
+    // Load balancers and Service Connect share one routing table for the proxies.
     ("model", &["elbv2::view", "servicediscovery::view"]),
     // Starting a task attaches its volumes, and a volume operation stops tasks.
     ("model", &["ecs::apply", "volume::apply"]),
@@ -74,7 +74,7 @@ fn layer(unit: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| *layer == name)
 }
 
-/// Returns the unit (a module or model layer) that a path belongs to for the cycle check. The path is relative to the
+/// Returns the module or model layer under which the import cycle check groups a path. The path is relative to the
 /// crate root.
 fn unit(folder: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<String> {
     let is_nested = match (folder, path) {

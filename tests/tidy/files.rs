@@ -84,7 +84,7 @@ fn no_module_is_called_mod() {
 
 #[test]
 fn every_unfinished_work_marker_has_a_link() {
-    // Each marker is split in two, so that this file does not violate the rule that it checks.
+    // Each to-do marker is written as two strings, so that this file does not violate the rule that it checks.
     let marks = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X:"), concat!("HA", "CK:")];
     let objections = lines_with(&rust(), |line| {
         marks.iter().any(|mark| line.contains(mark)) && !line.contains("https://") && !line.contains("mktemp")

@@ -15,7 +15,7 @@ use super::files::root;
 /// Maps a protobuf type's full name and a number to the name of the field or enum value with that number.
 type Numbers = BTreeMap<(String, i32), String>;
 
-/// The numbers and types of the current protobuf schema.
+/// The numbers in use, the reserved numbers and the type names of the current protobuf schema.
 #[derive(Default)]
 struct Schema {
     numbers: Numbers,

@@ -10,8 +10,8 @@ use super::assert_clean;
 use super::files::{SourceFile, root, rust};
 use super::walls::module_path;
 
-/// The feature level of the newest recorded storage format. The lock file also gives this level to all names that are
-/// older than that format. New names must have a higher feature level.
+/// The feature level of the newest recorded storage format. The lock file also assigns this feature level to every
+/// older field and variant name. New names need a higher one.
 const RELEASED_LEVEL: u32 = 17;
 
 /// The name of a stored type or struct variant, and the name of one of its fields or variants.

@@ -90,7 +90,8 @@ const WALLS: &[Wall] = &[
     },
     Wall {
         part: "controller/src/services",
-        // Holding a `watch` channel's guard across a call can deadlock, so services use the feed's owned views instead.
+        // Holding a `watch` channel's guard across a call can deadlock, so services use owned snapshots of the state
+        // instead.
         never: &["crate::session", "crate::protocol", "openraft", "sled", "tokio::sync::watch"],
         except: &[],
     },

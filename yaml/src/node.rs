@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use crate::error::Error;
 
-/// The bytes that each node counts for in addition to its text. It is the size of a JSON value in memory.
+/// The bytes counted for each YAML node in addition to its text. This is the size of a JSON value in memory.
 const NODE_BYTES: usize = 32;
 
 /// A YAML value. An alias shares the content of its anchor, so nothing is copied until the tree is converted.

@@ -16,10 +16,10 @@ struct Reader<'a> {
     text: &'a str,
     parser: Parser<&'a [u8]>,
     anchors: BTreeMap<String, Node>,
-    /// The maximum total size of what aliases refer to.
+    /// The maximum total size of the content that YAML aliases expand to.
     alias_limit: usize,
     alias_bytes: usize,
-    /// The line of the last event.
+    /// The line number of the last YAML parser event.
     line: u64,
     /// The length of the input, if a final line break had to be appended to it.
     padded_end: Option<u64>,

@@ -99,7 +99,8 @@ impl Server {
         };
         // Requests that outlast the timeout are aborted.
         let _ = serving.drain(PATIENCE).await;
-        // Containers that keep running still need the endpoint's address for DNS queries.
+        // Remove the task endpoint's address only if no containers keep running, because they still need it for DNS
+        // queries.
         if !has_containers(&*runtime).await {
             place.remove().await;
         }

@@ -23,7 +23,7 @@ pub(super) struct Redirect {
 // === impl Redirect ===
 
 impl Redirect {
-    /// Installs the redirect, replacing any that an earlier run left.
+    /// Installs the nftables redirect to the task endpoint's port, replacing any that an earlier agent process left.
     pub(super) async fn add(port: u16) -> Result<Self, String> {
         run("nft", &["-f", "-"], &script(port)).await?;
         Ok(Self { port })

@@ -23,8 +23,8 @@ use super::{FILE, credentials, recall};
 use crate::detour::Detour;
 use crate::task_files::TaskFiles;
 
-/// Diverts connections to the standby credentials server. That server listens on the endpoint's reserved port, at
-/// another address of this host.
+/// The redirect to the server that serves task credentials while the agent is down. That server listens on the task
+/// endpoint's reserved port, at another address of this host.
 const DETOUR: Detour = Detour { table: "berth-standby", port: PORT };
 /// The interval between checks that the agent is listening.
 const POLL: Duration = Duration::from_millis(500);
@@ -51,8 +51,8 @@ pub(crate) async fn run(folder: &Path) -> Infallible {
     std::future::pending().await
 }
 
-/// Diverts connections to the standby server while the agent is not listening. This covers crashes: an agent that shuts
-/// down cleanly diverts them itself.
+/// Diverts task endpoint connections to the standby credentials server while the agent is not listening. This covers
+/// crashes: an agent that shuts down cleanly diverts them itself.
 async fn watch_agent() {
     let mut applied = None;
     loop {

@@ -137,7 +137,7 @@ pub(super) struct Operator {
     stops: Arc<Semaphore>,
 }
 
-/// Returns an operation that writes task reports to the agent's on-disk ledger.
+/// Returns an operation that writes task reports to the agent's on-disk store.
 pub(super) fn record(ledger: Arc<Ledger>, reports: Vec<Arc<wire::TaskReport>>) -> BoxFuture<'static, Answer> {
     async move {
         let result = ledger.record(reports.clone()).await;
@@ -146,7 +146,7 @@ pub(super) fn record(ledger: Arc<Ledger>, reports: Vec<Arc<wire::TaskReport>>) -
     .boxed()
 }
 
-/// Returns an operation that removes a task from the agent's on-disk ledger.
+/// Returns an operation that removes a task from the agent's on-disk store.
 pub(super) fn forget(ledger: Arc<Ledger>, id: String) -> BoxFuture<'static, Answer> {
     async move { Answer::Forgotten(ledger.forget(vec![id]).await) }.boxed()
 }

@@ -49,7 +49,7 @@ pub struct Parts {
     pub runtime: Arc<dyn Runtime>,
     /// The agent's durable record of its manifest and task reports.
     pub ledger: Arc<Ledger>,
-    /// The task reports that the agent's previous run stored in its on-disk ledger.
+    /// The task reports that the agent stored on disk during its previous run.
     pub reports: Vec<wire::TaskReport>,
     /// Pulls images.
     pub images: Arc<Images>,

@@ -1,8 +1,8 @@
 //! Reconciles tasks on which this host and the controllers disagree, for example after the controllers were restored
 //! from a backup.
 //!
-//! A task runs only once. The manifest may list a task that has already ended and was removed from the agent's on-disk
-//! ledger. Such a task is reported as stopped and is not started again.
+//! A task runs only once. The controllers may assign a task that has already ended and was removed from the agent's
+//! database. Such a task is reported as stopped and is not started again.
 
 use std::collections::BTreeMap;
 
@@ -38,8 +38,8 @@ impl Loop {
             .tasks
             .values()
             .filter(|task| task.standing() == Standing::Orphan && !task.is_finished() && !task.is_stopping());
-        // Do not offer to keep orphaned service tasks while another task is waiting for resources. The waiting task may
-        // need the resources that they hold.
+        // Do not offer to keep running service tasks that the controller no longer lists while another task is waiting
+        // for resources. The waiting task may need the resources that they hold.
         let services =
             orphans.clone().filter(|_| self.waiting.is_empty()).filter_map(stateless_service).collect();
         let orphans: Vec<_> = orphans.map(|task| task.desired().id.clone()).collect();

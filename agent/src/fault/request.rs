@@ -49,7 +49,7 @@ pub(crate) enum Effect {
 /// Identifies a running fault in stop and status requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
-    /// A blackhole fault. Each port has a separate one.
+    /// A fault that drops the traffic of one port. Each port's fault is separate.
     Port(Port),
     Latency,
     PacketLoss,
@@ -115,7 +115,8 @@ struct Affected {
     flows_percent: Option<i64>,
 }
 
-/// Returns the request's name for responses and logs, or `None` if `kind` and `step` are not a valid path.
+/// Returns the name of a fault injection request for responses and logs, or `None` if the URL path segments `kind` and
+/// `step` are not valid.
 pub(crate) fn title(kind: &str, step: &str) -> Option<String> {
     let step = match step {
         "start" | "stop" => step,
@@ -252,7 +253,7 @@ impl Source {
 
     /// Parses an IP address or a CIDR block.
     fn parse(text: &str) -> Option<Self> {
-        // ECS rejects a prefix with a sign.
+        // ECS rejects a CIDR prefix length with a plus sign.
         let block = cidr::parse(text).filter(|_| !text.contains('+'));
         block.map(Self).or_else(|| text.parse().ok().map(Self::of))
     }

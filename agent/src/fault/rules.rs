@@ -74,7 +74,7 @@ impl Observed {
     }
 }
 
-/// Returns the steps that start a fault which is not running yet.
+/// Returns the steps that inject a network fault which is not active yet.
 pub(super) fn begin(fault: &Fault, site: &Site, observed: &Observed) -> Vec<Step> {
     let (table, name) = (&site.table, chain(fault.subject()));
     let with = |rules| Step::Rules(format!("table inet {table} {{\n\tchain {name} {{\n{rules}\t}}\n}}\n"));
@@ -195,8 +195,8 @@ fn impaired(impairment: &Impairment, site: &Site) -> String {
     rules
 }
 
-/// Returns the start of a fault's chain. Its rules exempt the task endpoint and the controllers, so that the fault and
-/// the task can still be stopped.
+/// Returns the first rules of the nftables chain for an injected fault. They exempt the task endpoint and the
+/// controllers, so that the fault and the task can still be stopped.
 fn opening(hook: &str, site: &Site) -> String {
     let mut rules = String::new();
     line(&mut rules, format_args!("type filter hook {hook} priority filter; policy accept;"));

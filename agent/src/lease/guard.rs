@@ -20,7 +20,7 @@ use crate::limits;
 use crate::runtime::docker::Docker;
 use crate::runtime::{self, Runtime, Status, label};
 
-/// The agent's first argument when it runs as the guard.
+/// The first argument that makes the agent's binary run as the process that enforces the host's lease.
 pub const COMMAND: &str = "lease-guard";
 const PERIOD: Duration = Duration::from_secs(1);
 /// The timeout for listing containers in Docker. This timeout plus `PERIOD` is well below the safety margin that the
@@ -31,7 +31,8 @@ const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
 /// process runs on this machine.
 type Fenced = BTreeMap<String, Option<OwnedFd>>;
 
-/// Runs the guard process until no container that needs the lease is running or can still start.
+/// Runs the process that enforces the host's lease, until no container that needs the lease is running or can still
+/// start.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> io::Result<()> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let [file, host, instance] = &arguments[..] else {

@@ -1,4 +1,4 @@
-//! The on-disk ledger store of a real agent: a sled database with one tree for each kind of record.
+//! Stores the agent's task records on disk, in a sled database with one tree for each kind of record.
 //!
 //! sled's flush alone does not survive a power loss, so every change is flushed and then the `db` file is synced.
 //! Changes that arrive during a sync share the next sync.
@@ -17,10 +17,10 @@ use prost::Message as _;
 use super::room::Room;
 use super::{Error, LogProgress, PulledImage, Store, Stored};
 
-/// The size of sled's cache. It is small because most of the ledger is read only once, at startup.
+/// The size of sled's cache. It is small because most of the agent's database is read only once, at startup.
 const CACHE_BYTES: u64 = 4 << 20;
-/// The key of the manifest's generation. No task id has this form, so it can be stored in the manifest's tree and
-/// updated atomically with the tasks.
+/// The database key that stores the generation of the task manifest. It cannot collide with a task id, so it can share
+/// a sled tree with the tasks and be updated atomically with them.
 const GENERATION: &[u8] = b"\0generation";
 const PROOF: &[u8] = b"proof";
 const CONTROLLERS: &[u8] = b"controllers";

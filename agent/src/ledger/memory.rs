@@ -12,12 +12,11 @@ use parking_lot::Mutex;
 
 use super::{Error, LogProgress, PulledImage, Store, Stored};
 
-/// A store for the agent's task ledger that discards every write.
+/// A backend for the agent's on-disk task store that discards every write.
 #[derive(Debug, Default)]
 pub struct Forgetful;
 
-/// An in-memory store for the agent's task ledger. Clones share the records, which last until the last clone is
-/// dropped.
+/// Stores the agent's task records in memory. Clones share the records, which last until the last clone is dropped.
 #[derive(Clone, Debug, Default)]
 pub struct Shared {
     records: Arc<Mutex<Records>>,

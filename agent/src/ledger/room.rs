@@ -17,14 +17,15 @@ use crate::disk::of_path;
 
 /// The free space that one write may need, because sled allocates this much at a time.
 const LEAST_FREE: u64 = 768 << 10;
-/// The size of the reserve file. On a small disk it is limited to the disk's size divided by `HELD_PART`.
+/// The size of the file that reserves disk space. On a small disk it is limited to the disk's size divided by
+/// `HELD_PART`.
 const HELD: u64 = 8 << 20;
 const HELD_PART: u64 = 4;
 
 const POLL: Duration = Duration::from_millis(200);
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// The disk space that is reserved for the agent's task ledger.
+/// The disk space that is reserved for the agent's on-disk task store.
 pub(super) struct Room {
     dir: PathBuf,
     held: Mutex<Held>,
@@ -32,7 +33,7 @@ pub(super) struct Room {
 
 #[derive(Default)]
 struct Held {
-    /// Whether the reserve file was deleted because the disk is full.
+    /// Whether the file that reserves disk space was deleted because the disk is full.
     is_released: bool,
     told: Option<Instant>,
 }
@@ -101,7 +102,8 @@ impl Room {
     }
 }
 
-/// Creates the reserve file by writing data, because not every file system supports preallocation.
+/// Creates the file that reserves disk space. It writes real data, because not every file system supports
+/// preallocation.
 fn hold(file: &Path, size: u64) -> io::Result<()> {
     let mut opened = File::create(file)?;
     let chunk = vec![1; 64 << 10];

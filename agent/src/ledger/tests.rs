@@ -1,4 +1,4 @@
-//! Tests which manifests the agent's task ledger accepts and rejects, and that its records survive a crash.
+//! Tests which task manifests the agent's on-disk task store accepts and rejects, and that its records survive a crash.
 
 use std::collections::BTreeSet;
 

@@ -44,7 +44,7 @@ struct State {
     /// Whether the runtime discarded log data before it could be read.
     has_gap: bool,
     is_closed: bool,
-    /// Until this time, a full buffer drops its oldest events instead of making the reader wait.
+    /// Until this time, a full buffer drops its oldest log events, instead of blocking the reader that adds new ones.
     hurries_until: Option<Instant>,
 }
 
@@ -102,7 +102,8 @@ impl Buffer {
         match self.mode {
             Mode::NonBlocking => false,
             Mode::Blocking => true,
-            // A reader that is catching up has no time to check the backlog for every event.
+            // While the reader is catching up, do not wait, and skip the backlog check: it is too slow to repeat for
+            // every event.
             Mode::Spooled if self.state.lock().hurries_until.is_some_and(|until| Instant::now() < until) => {
                 false
             }

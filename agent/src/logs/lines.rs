@@ -60,7 +60,8 @@ impl Open {
 // === impl Lines ===
 
 impl Lines {
-    /// Creates an assembler. Set `is_within` if the first lines may belong to a multi-line event that was already sent.
+    /// Creates an assembler of log lines into events. Set `is_within` if the first lines may belong to a multi-line
+    /// event that was already sent.
     pub(super) fn new(runtime_id: &str, first_line: Option<Regex>, is_within: bool) -> Self {
         Self {
             runtime_id: runtime_id.to_owned(),
@@ -161,8 +162,8 @@ impl Lines {
         }
     }
 
-    /// Computes an event's `origin`, which is part of its position in the log. The value is the same every time the
-    /// event is read. Among events with the same timestamp and output stream, it increases in write order.
+    /// Computes `origin`, a tie-breaker in an event's position in the log. The value is the same every time the event
+    /// is read. Among events with the same timestamp and output stream, it increases in write order.
     fn origin(&self, event: &Open, part: u64) -> u64 {
         let whose = fnv128(self.runtime_id.as_bytes()) & 0xffff_ffff;
         let whose = u64::try_from(whose).unwrap_or_default();

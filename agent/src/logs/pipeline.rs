@@ -57,7 +57,7 @@ struct Followed {
     ended: CancellationToken,
     /// Cancelled when the unsent events are abandoned.
     given_up: CancellationToken,
-    /// The time after which the unsent events are abandoned.
+    /// The time after which the container's unsent log events are abandoned.
     deadline: Option<Instant>,
     /// Pauses the container when its log backs up. Set only in blocking mode.
     valve: Option<Arc<Valve>>,
@@ -139,7 +139,8 @@ impl Pipeline {
         self.followed.lock().contains_key(runtime_id)
     }
 
-    /// Abandons a container's unsent events if `patience` has elapsed since the first call for that container.
+    /// Abandons a container's unsent log events once the `patience` timeout has elapsed, measured from the first call
+    /// for that container.
     pub(super) fn give_up_after(&self, patience: Duration, runtime_id: &str) {
         if let Some(known) = self.followed.lock().get_mut(runtime_id) {
             let now = Instant::now();

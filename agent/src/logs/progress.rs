@@ -1,5 +1,5 @@
 //! Tracks how far each container's log has been sent. Positions are held in memory and periodically written to the
-//! agent's on-disk ledger.
+//! agent's on-disk store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ struct State {
 // === impl Progress ===
 
 impl Progress {
-    /// Creates the tracker from the entries in `remembered` that belong to `destination`.
+    /// Creates the log shipping progress tracker for `destination`, from its saved positions in `remembered`.
     pub(super) fn new(
         ledger: Arc<Ledger>,
         destination: LogDestination,
@@ -44,7 +44,7 @@ impl Progress {
         Arc::new(Self { ledger, destination, state: Mutex::new(State { by_id, ..State::default() }) })
     }
 
-    /// Writes changed log positions to the agent's on-disk ledger periodically, and once more at shutdown.
+    /// Saves changed log positions to the agent's disk periodically, and once more at shutdown.
     pub(super) async fn keep(self: Arc<Self>, token: CancellationToken) -> Result<(), ledger::Error> {
         while token.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
             self.write().await?;

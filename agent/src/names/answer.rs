@@ -125,7 +125,8 @@ pub(super) fn from_hosted_zones(
     let found = table.hosted.find(&name, asked.qtype(), client, chance);
     let sets = match found.filter(|_| !matches!(table.find(&name), Known::Entry(_)))? {
         Found::Records(sets) => sets,
-        // A Cloud Map namespace may be inside the zone.
+        // A name that the hosted zone lacks may belong to a Cloud Map namespace inside that zone, so do not answer
+        // here.
         Found::Missing(_) if table.zone(&name).is_some() => return None,
         Found::Missing(domain) => return Some(said(nothing(&message, Rcode::NXDOMAIN, (domain, ALONE)))),
         Found::NoData(domain) => return Some(said(nothing(&message, Rcode::NOERROR, (domain, ALONE)))),
@@ -152,7 +153,7 @@ pub(super) fn flattened(question: &[u8], found: Option<&[u8]>) -> Vec<u8> {
     let Ok(message) = Message::from_octets(question) else { return Vec::new() };
     let flatten = || -> Option<Vec<u8>> {
         let (asked, found) = (message.sole_question().ok()?, Message::from_octets(found?).ok()?);
-        // The alias exists even if its target does not.
+        // Do not pass on NXDOMAIN, because the DNS alias exists even if its target does not.
         let code = Some(found.header().rcode()).filter(|code| *code != Rcode::NXDOMAIN);
         let mut builder = begin(&message, code.unwrap_or(Rcode::NOERROR)).ok()?;
         builder.header_mut().set_tc(found.header().tc());
@@ -235,7 +236,8 @@ pub(super) fn chosen(entry: &Entry, chance: u64) -> Vec<&Instance> {
     let most = if entry.is_weighted { 1 } else { TOLD }.min(found.len());
     let mut chance = chance;
     for place in 0..most {
-        // The remainder picks an instance, and the quotient is reused as the next random number.
+        // Divide the random number by the count of remaining instances. The remainder picks an instance, and the
+        // quotient seeds the next random number.
         let left = u64::try_from(found.len() - place).unwrap_or(1);
         found.swap(place, place + usize::try_from(chance % left).unwrap_or(0));
         chance = (chance / left) ^ chance.rotate_left(23);

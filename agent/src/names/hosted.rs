@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn resolution_depends_on_the_vpc_of_the_client() {
-        // The third client uses the host's network.
+        // Each row lists the expected outcomes for three clients, the third of which uses the host's network.
         let rows = [
             ("db", Rtype::A, ["own", "forwarded", "own"]),
             ("www", Rtype::A, ["missing", "public", "public"]),

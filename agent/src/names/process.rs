@@ -105,8 +105,8 @@ fn take() -> io::Result<(UdpSocket, TcpListener)> {
     Ok((UdpSocket::bind(place)?, TcpListener::bind(place)?))
 }
 
-/// Applies tables and updates from the agent until a new resolver requests to take over. Returns that resolver's
-/// connection.
+/// Applies the DNS tables and updates that the agent sends, until a new resolver process asks to take over. Returns the
+/// connection to that process.
 async fn follow(door: &UnixListener, resolver: &Resolver) -> tokio::net::UnixStream {
     loop {
         let Ok((mut stream, _)) = door.accept().await else { continue };

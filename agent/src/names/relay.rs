@@ -1,8 +1,8 @@
 //! Relays Service Connect traffic while this host has no working proxy.
 //!
 //! New connections to the endpoints are diverted here and relayed to a task, so dynamic ports and cached addresses keep
-//! working. The relay admits the same clients as the proxy. Endpoints with TLS come without instances and are never
-//! relayed.
+//! working. The relay admits the same clients as the proxy. Endpoints that use TLS have no instances listed, and are
+//! never relayed.
 
 use std::convert::Infallible;
 use std::io;
@@ -31,7 +31,8 @@ use crate::limits::RELAYED_CONNECTIONS;
 /// Diverts Service Connect connections to the relay. The relay listens on the resolver's reserved port, at another
 /// address of this host.
 const DETOUR: Detour = Detour { table: "berth-relay", port: NAMES_PORT };
-/// How long the proxy may be absent or unresponsive before the relay takes over. Longer than a restart of the proxy.
+/// How long the proxy may be absent or unresponsive before the agent relays Service Connect traffic itself. This is
+/// longer than a restart of the proxy takes.
 const TAKEOVER: Duration = Duration::from_secs(3);
 /// The delay between health checks of the proxy, and before the relay retries after failing to listen.
 const POLL: Duration = Duration::from_millis(500);
@@ -42,7 +43,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a relayed connection may be idle before the kernel sends TCP keepalive probes.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
-/// Diverts the Service Connect endpoints to the relay whenever the proxy fails its health check.
+/// Diverts Service Connect connections to the agent's fallback relay whenever the host's proxy fails its health check.
 pub(super) async fn watch_proxy(resolver: &Resolver, deployment: &str) -> Infallible {
     let (mut healthy_at, mut applied, mut applied_at) = (None, None, Instant::now());
     loop {
@@ -66,7 +67,7 @@ pub(super) async fn remove() {
     DETOUR.set(&[]).await;
 }
 
-/// Relays the diverted connections.
+/// Relays the Service Connect connections that are diverted to the agent while the host has no working proxy.
 pub(super) async fn serve(resolver: &Arc<Resolver>) -> Infallible {
     let permits = Arc::new(Semaphore::new(RELAYED_CONNECTIONS));
     loop {

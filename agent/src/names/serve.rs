@@ -27,7 +27,7 @@ const CONNECTIONS: usize = 256;
 const SILENCE: Duration = Duration::from_secs(10);
 /// How long queries in progress may take to finish after a new resolver has taken over.
 const FAREWELL: Duration = Duration::from_secs(5);
-/// Maximum length of a chain of aliases.
+/// Maximum length of a chain of DNS aliases.
 const ALIASES: usize = 4;
 /// Maximum size of a response over TCP.
 const WHOLE: usize = 65_000;

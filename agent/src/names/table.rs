@@ -40,7 +40,7 @@ pub(super) struct Zone {
 pub(super) struct Entry {
     pub(super) is_weighted: bool,
     ttls_s: BTreeMap<String, u32>,
-    /// The address at which this host's proxy accepts traffic for the instances.
+    /// The address at which this host's proxy accepts traffic for the service instances behind this name.
     pub(super) endpoint: Option<Ipv4Addr>,
     /// The settings for relaying the Service Connect endpoint while the host has no proxy.
     pub(super) relay: Option<Arc<wire::NameRelay>>,
@@ -133,7 +133,7 @@ impl Table {
         endpoints
     }
 
-    /// Returns the entry of a relayed Service Connect endpoint.
+    /// Returns the DNS table entry of a Service Connect endpoint that the agent relays.
     pub(super) fn behind(&self, endpoint: (Ipv4Addr, u16)) -> Option<&Entry> {
         let (found, name) = self.relayed.range((endpoint, String::new())..).next()?;
         self.names.get(name).filter(|_| *found == endpoint)

@@ -8,7 +8,8 @@ use berth_proto::agent::v1 as wire;
 use super::virtual_ip::VirtualIps;
 use super::{Member, Network, State};
 
-/// How long a container's start waits for the controllers to announce its address. It starts anyway after that.
+/// How long to wait, before starting a container, for the controllers to list its task as a member of its alias
+/// networks. After that, the container starts anyway.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 // === impl Network ===
@@ -27,8 +28,8 @@ impl Network {
         }
     }
 
-    /// Waits until a task is listed as a member of its alias networks, so that its first DNS query and its first
-    /// connection succeed.
+    /// Waits until a task is listed as a member of the networks in which it can use DNS aliases, so that its first DNS
+    /// query and its first connection succeed.
     pub(crate) async fn await_membership(&self, task_id: &str) {
         let Some(member) = self.state.lock().members.get(task_id).cloned() else { return };
         let (address, mut networks) = (member.address.to_string(), self.aliases.subscribe());

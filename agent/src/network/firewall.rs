@@ -38,7 +38,7 @@ pub(super) async fn check() -> Result<(), String> {
 // === impl Firewall ===
 
 impl Firewall {
-    /// Applies the filter. Does nothing until a controller has sent the network configuration.
+    /// Applies the packet filter rules. Does nothing until a controller has sent the network configuration.
     pub(super) async fn follow(&mut self, filter: &Filter) -> Result<(), String> {
         if filter.range.is_none() {
             return Ok(());

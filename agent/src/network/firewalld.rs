@@ -68,7 +68,8 @@ async fn tell() -> Result<(), String> {
         failures.extend(told.err());
     }
     run("firewall-cmd", &["--quiet", "--reload"], "").await?;
-    // A step fails if its object already exists, so only the final state shows whether this succeeded.
+    // A `firewall-cmd` call fails if the zone or policy that it creates already exists, so only firewalld's final state
+    // shows whether the setup succeeded.
     if is_open().await == Some(true) { Ok(()) } else { Err(failures.join("; ")) }
 }
 
@@ -95,7 +96,8 @@ fn lacks_policy(chains: &str) -> bool {
     chains.contains("filter_FORWARD_POLICIES") && !chains.contains(&format!("_{POLICY} "))
 }
 
-/// Returns whether the links of tasks are in a zone, or `None` if firewalld is not running with nftables.
+/// Returns whether the tasks' network interfaces are in a firewalld zone, or `None` if firewalld is not running with
+/// nftables.
 async fn has_zone() -> Option<bool> {
     let zones = run("nft", &[&["list"], ZONES.as_slice()].concat(), "").await.ok()?;
     Some(zones.contains("\"berth*\""))

@@ -8,7 +8,7 @@ use berth_proto::agent::v1 as wire;
 
 use super::vpc::Vpcs;
 
-/// The parts of the task network configuration of all hosts that this instance needs.
+/// The part of the fleet-wide task network configuration that this instance needs.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Fleet {
     pub(super) generation: u64,

@@ -141,7 +141,7 @@ impl Kernel {
         Ok(observed)
     }
 
-    /// Records Berth's links in `observed`, and returns the index and name of every link.
+    /// Records Berth's network interfaces in `observed`, and returns the index and name of every interface.
     async fn links(&self, observed: &mut Observed) -> Result<Vec<(u32, String)>, rtnetlink::Error> {
         let mut names = Vec::new();
         let mut links = self.handle.link().get().execute();
@@ -354,7 +354,8 @@ fn note_neighbour(
     for attribute in &message.attributes {
         match attribute {
             NeighbourAttribute::Destination(NeighbourAddress::Inet(found)) => address = Some(*found),
-            // Entries of the bridge family do not state their address family, so the address arrives as raw bytes.
+            // Netlink neighbour entries of the `AF_BRIDGE` family do not state their IP version, so the address arrives
+            // as raw bytes.
             NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
                 address = <[u8; 4]>::try_from(bytes.as_slice()).ok().map(Ipv4Addr::from);
             }

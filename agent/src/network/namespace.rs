@@ -13,11 +13,11 @@ const OWN: &str = "/proc/thread-self/ns/net";
 /// A network namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Namespace {
-    /// The agent's own namespace.
+    /// The agent's own network namespace.
     Own,
     /// The namespace of the process with this id.
     OfProcess(u32),
-    /// A temporary namespace that exists only while the work runs.
+    /// A temporary network namespace that exists only for the duration of one call.
     New,
 }
 

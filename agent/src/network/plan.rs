@@ -16,8 +16,8 @@ pub(super) struct Wanted {
     pub(super) tasks: Vec<TaskLink>,
     /// This instance's address block.
     pub(super) block: Option<Block>,
-    /// The other instances. `None` until a controller has sent them, in which case existing routes to peers are left
-    /// alone.
+    /// The other instances on the task network. `None` until a controller has sent them; until then, existing routes to
+    /// peers are left alone.
     pub(super) peers: Option<Vec<Peer>>,
     /// Whether even peers in this host's subnet are reached over the VXLAN overlay.
     pub(super) overlay_only: bool,

@@ -65,8 +65,8 @@ impl SimulatedNetwork {
         Arc::new(Self { host_address, block: watch::Sender::new(None), state: Mutex::default(), watched })
     }
 
-    /// Fills in the hello message like a real host with a task network and a resolver, so that the controllers send the
-    /// same updates.
+    /// Fills in the agent's hello message as a real host with a task network and a DNS resolver would, so that the
+    /// controllers send this simulated host the same updates as a real one.
     pub(crate) fn complete(&self, hello: &mut wire::Hello) {
         hello.address = self.host_address.to_string();
         (hello.takes_names, hello.ignores_network) = (true, false);
@@ -89,7 +89,8 @@ impl SimulatedNetwork {
         true
     }
 
-    /// Returns a task's address, which all its containers share. Waits for the instance's block and for a free address.
+    /// Returns a task's IP address, which all its containers share. Waits until the instance has a CIDR block with a
+    /// free address.
     pub(crate) async fn attach(&self, task: &DesiredTask) -> Ipv4Addr {
         let given = task.interface.as_ref().and_then(|interface| interface.address.parse().ok());
         if let Some(given) = given {
@@ -154,7 +155,7 @@ impl SimulatedNetwork {
 // === impl WatchedName ===
 
 impl WatchedName {
-    /// Creates the watched name and adds its metrics to the registry.
+    /// Creates a watcher for a DNS name, and adds its metrics to the registry.
     pub(crate) fn register(name: &str, registry: &mut Registry) -> Arc<Self> {
         let watched =
             Self { name: name.to_owned(), hosts: Family::default(), changed_at_ms: Gauge::default() };

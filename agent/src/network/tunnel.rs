@@ -71,7 +71,8 @@ pub(super) async fn start() -> Result<(), String> {
     // prints errors to standard output, and would keep the agent's pipes open if `LOG_LEVEL` were set.
     let line = format!("LOG_LEVEL= exec wireguard-go {TUNNEL} >&2");
     let started = run("setsid", &["sh", "-c", &line], "").await;
-    // Use only the last line. The reason follows a long notice about WireGuard support in the kernel.
+    // Use only the last line of the error, because `wireguard-go` first prints a long notice about WireGuard support in
+    // the kernel.
     let reason = |error: String| format!("wireguard-go: {}", error.lines().last().unwrap_or_default());
     started.map(drop).map_err(reason)
 }

@@ -40,7 +40,7 @@ pub(super) struct Listener {
 pub(super) struct Task {
     pub(super) address: Ipv4Addr,
     pub(super) subnet_id: String,
-    /// The address block of the task's instance, if the task's address needs a separate route.
+    /// The address block of the instance that runs the task. Set only if the task's address needs its own route.
     pub(super) via: Option<Block>,
 }
 
@@ -99,7 +99,7 @@ impl Vpcs {
         self.tasks.iter().filter(|task| task.via.is_none() || !reserved.contains(task.address))
     }
 
-    /// Returns the task addresses that need a separate route, keyed by the block of their instance.
+    /// Returns the task addresses that need a separate route, keyed by the CIDR block of each task's instance.
     pub(super) fn routes(&self, reserved: &Reserved) -> BTreeMap<Block, Vec<Ipv4Addr>> {
         let mut routes: BTreeMap<Block, Vec<Ipv4Addr>> = BTreeMap::new();
         for (via, address) in self.usable(reserved).filter_map(|task| Some((task.via?, task.address))) {

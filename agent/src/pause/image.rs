@@ -47,11 +47,11 @@ fn x86_64() -> Vec<u8> {
         0xb8, 0x0d, 0x00, 0x00, 0x00, // mov eax, 13 (rt_sigaction)
         0xbf, 0x11, 0x00, 0x00, 0x00, // mov edi, 17
         0x48, 0x8d, 0x35, 0x13, 0x00, 0x00, 0x00, // lea rsi, [rip + 19]
-        0x31, 0xd2, // xor edx, edx
+        0x31, 0xd2, // xor edx, edx (passes NULL as the third argument)
         0x41, 0xba, 0x08, 0x00, 0x00, 0x00, // mov r10d, 8
         0x0f, 0x05, // syscall
-        0xb8, 0x22, 0x00, 0x00, 0x00, // mov eax, 34 (pause)
-        0x0f, 0x05, // syscall
+        0xb8, 0x22, 0x00, 0x00, 0x00, // mov eax, 34 (selects the `pause` system call)
+        0x0f, 0x05, // syscall (makes the system call)
         0xeb, 0xf7, // jmp -9
     ];
     program.extend(IGNORE);
@@ -62,11 +62,11 @@ fn x86_64() -> Vec<u8> {
 /// Linux has no `pause` system call.
 fn aarch64() -> Vec<u8> {
     let instructions: [u32; 14] = [
-        0xd280_0220, // mov x0, 17
+        0xd280_0220, // mov x0, 17 (passes SIGCHLD as the first argument)
         0x1000_01a1, // adr x1, 52
         0xd280_0002, // mov x2, 0
         0xd280_0103, // mov x3, 8
-        0xd280_10c8, // mov x8, 134 (rt_sigaction)
+        0xd280_10c8, // mov x8, 134 (selects the `rt_sigaction` system call)
         0xd400_0001, // svc 0
         0xd280_0000, // mov x0, 0
         0xd280_0001, // mov x1, 0
@@ -74,7 +74,7 @@ fn aarch64() -> Vec<u8> {
         0xd280_0003, // mov x3, 0
         0xd280_0004, // mov x4, 0
         0xd280_0928, // mov x8, 73 (ppoll)
-        0xd400_0001, // svc 0
+        0xd400_0001, // svc 0 (makes the system call)
         0x17ff_fff9, // b -28
     ];
     instructions.into_iter().flat_map(u32::to_le_bytes).chain(IGNORE).collect()

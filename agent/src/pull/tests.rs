@@ -1,4 +1,4 @@
-//! Tests of the loopback endpoint against controllers that misbehave.
+//! Tests of the agent's loopback endpoint for image pulls, against controllers that misbehave.
 
 use std::net::Ipv4Addr;
 

@@ -312,7 +312,7 @@ impl Runtime for Sim {
             status: if self.options.has_stale_list { super::Status::Running } else { container.status },
         };
         let listed = self.up()?.containers.iter().map(entry).collect();
-        // As with Docker, the list may be outdated when it arrives.
+        // Delay the response, so that the container list may be outdated when it arrives, as with Docker.
         if !self.options.list_latency.is_zero() {
             tokio::time::sleep(self.options.list_latency).await;
         }

@@ -17,7 +17,8 @@ pub(super) struct Directory {
 // === impl Directory ===
 
 impl Directory {
-    /// Creates a directory that starts at offset `begin`. A random offset spreads agents over the controllers.
+    /// Creates the list of controller addresses, to be tried from index `begin`. A random index spreads agents over the
+    /// controllers.
     pub(super) fn new(configured: Vec<String>, told: Vec<String>, begin: u64) -> Self {
         let mut directory = Self { configured, told, next: 0 };
         let count = u64::try_from(directory.addresses().count().max(1)).unwrap_or(1);
@@ -33,8 +34,8 @@ impl Directory {
         Some(next)
     }
 
-    /// Replaces the learned addresses with those that a controller sent. Returns the addresses to store, or `None` if
-    /// nothing changed.
+    /// Replaces the list of controller addresses received earlier with a newly received one. Returns the addresses to
+    /// store, or `None` if nothing changed.
     pub(super) fn learn(&mut self, addresses: Vec<String>) -> Option<Vec<String>> {
         let usable = addresses.into_iter().filter(|address| is_address(address));
         let told: Vec<_> = usable.take(limits::CONTROLLERS_TOLD).collect();

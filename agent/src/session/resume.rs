@@ -17,8 +17,8 @@ pub(super) struct Retained {
 // === impl Retained ===
 
 impl Retained {
-    /// Records the digests that a controller's message carries. A controller too old to support digests sends the full
-    /// data instead, and that clears the stored digests.
+    /// Records the digests of DNS names and of the task network from a controller's message. A controller too old to
+    /// support digests sends the full data instead, which clears the stored digests.
     pub(super) fn note(&mut self, message: &wire::ControllerMessage) {
         match &message.message {
             Some(Down::Network(whole)) => self.digests.network.clone_from(&whole.digests),

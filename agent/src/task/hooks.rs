@@ -1,6 +1,8 @@
-//! Builds a container's [`Launch`] and prepares what it needs, with one hook module per concern.
+//! Builds a container's launch configuration ([`Launch`]) and prepares what the container needs, with one hook module
+//! per concern.
 //!
-//! Each hook adds its part to the launch, or does work before or after it. Hooks share nothing but the launch.
+//! Each hook adds its part to the configuration, or does work before or after the launch. Hooks share nothing but the
+//! configuration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ pub mod resources;
 pub mod secrets;
 pub mod volumes;
 
-/// The host-level settings and services that a launch depends on.
+/// The host-level settings and services that are needed to launch a container.
 #[derive(Clone, Copy)]
 pub struct Surroundings<'a> {
     pub instance_id: &'a str,
@@ -39,13 +41,13 @@ pub struct Surroundings<'a> {
     pub files: Option<&'a TaskFiles>,
 }
 
-/// The task and container definition that a hook works on.
+/// The task and the container definition for which a container launch is being prepared.
 pub(super) struct Context<'a> {
     task: &'a Task,
     container: &'a ecs::ContainerDefinition,
 }
 
-/// Builds the launch of the task's container at index `at`. Returns `None` if the index is out of range.
+/// Builds the parameters for creating the task's container at index `at`. Returns `None` if the index is out of range.
 #[must_use]
 pub fn launch(task: &Task, at: usize, surroundings: Surroundings<'_>) -> Option<Launch> {
     let container = task.desired().definition.containers.get(at)?;

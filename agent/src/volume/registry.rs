@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::secret_file;
 
-/// The record of this host's volume copies. The default has no file and allows everything, because simulated hosts have
-/// no data.
+/// The record of the copies of persistent volumes on this host. The default value, for simulated hosts without data,
+/// has no file and allows every operation.
 #[derive(Clone, Debug, Default)]
 pub struct Registry(Option<Arc<Mutex<PathBuf>>>);
 
@@ -24,15 +24,16 @@ pub struct Registry(Option<Arc<Mutex<PathBuf>>>);
 pub enum State {
     /// The Docker volume was created for an import that has not been committed.
     Staged,
-    /// The copy's files are being replaced.
+    /// The files of this copy of the volume are being replaced.
     Incomplete,
-    /// The copy was imported, and no task has used it yet.
+    /// This host's copy of the volume was imported, and no task has used it yet.
     Imported,
-    /// Tasks have used the copy.
+    /// Tasks have used this copy of the volume.
     Used,
     /// The volume was moved away or deleted.
     Retired,
-    /// The copy was retired and removed. Any data now at its location does not belong to the volume.
+    /// This copy of the volume was no longer needed, and has been removed. Any data now at its location does not belong
+    /// to the volume.
     Removed,
 }
 
@@ -61,14 +62,14 @@ impl Registry {
         Ok(valid.map(message).collect())
     }
 
-    /// Returns the volume copies in the state [`State::Staged`].
+    /// Returns the volume copies that were created for an import that has not been committed.
     pub async fn staged(&self) -> io::Result<Vec<PersistentVolume>> {
         let entries = self.update(|entries| Ok(entries.clone())).await?;
         Ok(entries.into_iter().filter(|entry| entry.state == State::Staged).map(message).collect())
     }
 
-    /// Records that the uncommitted copy that an import left in `source` was removed. If a task has started on the copy
-    /// in the meantime, the copy keeps its state.
+    /// Records the removal of the uncommitted volume copy that an import left in `source`. Does nothing if a task has
+    /// started to use that copy in the meantime.
     pub async fn unstage(&self, source: &Source) -> io::Result<()> {
         let source = source.clone();
         self.update(move |entries| {

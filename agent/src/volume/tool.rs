@@ -16,13 +16,13 @@ use berth_process::volume_archive::{self, Trailer};
 
 use super::tree::{self, STAGING};
 
-/// The agent's first argument when it runs as this tool.
+/// The first argument that makes the agent binary run as the volume tool.
 pub const COMMAND: &str = "volume";
 /// The text that the `abandon` action prints if the volume has no files left.
 pub(crate) const EMPTY: &str = "empty";
 /// The name of the only archive entry when the volume is a single file.
 const SINGLE_FILE: &str = ".berth-file";
-/// How often the tool writes an empty line to standard error to show that it is alive.
+/// How often the volume tool writes an empty line to standard error to show that it is alive.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 
 /// Runs an action, and prints its error to standard error.

@@ -31,7 +31,7 @@ pub(crate) struct Toolbox {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IfMissing {
     Create,
-    /// Return an error. This is for read-only actions, so the volume is also mounted read-only.
+    /// Return an error if the volume is missing. Used for read-only actions, so the volume is also mounted read-only.
     Fail,
 }
 

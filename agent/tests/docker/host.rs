@@ -53,7 +53,7 @@ pub(crate) fn shell(name: &str, script: &str) -> ecs::ContainerDefinition {
 /// Returns a container definition that exits with `code` on SIGTERM. It prints a line once its signal handler is
 /// installed, which [`Host::until_polite`] waits for.
 pub(crate) fn polite(name: &str, code: u8) -> ecs::ContainerDefinition {
-    // The shell spawns nothing while it waits, so only the tested behaviour can fail.
+    // The shell starts no process while it waits, so a failure can only come from the behaviour under test.
     let script = format!("trap 'exit {code}' TERM; sleep 600 & echo polite; wait");
     ecs::ContainerDefinition { stop_timeout: Some(30), ..shell(name, &script) }
 }
@@ -135,7 +135,8 @@ impl Host {
         Self { docker_host, runtime, ledger, store, engine, outbox, shutdown, seen: BTreeMap::new(), tasks }
     }
 
-    /// Stops the agent's engine, calls `between`, and starts a new engine on the same task ledger and containers.
+    /// Stops the agent's task engine, calls `between`, and starts a new engine with the same stored task records and
+    /// containers.
     pub(crate) async fn restart(self, between: impl FnOnce()) -> Self {
         self.shutdown.drain(PATIENCE).await.expect("the engine stops before the deadline");
         between();

@@ -186,8 +186,9 @@ impl Authenticator {
         Ok(principal)
     }
 
-    /// Verifies a token. A token from another controller is also checked against the clock that filters out jumps. A
-    /// leader whose clock has jumped keeps its term, so it must still accept the reads and writes of its followers.
+    /// Verifies a token. If a token from another controller fails, it is checked again with the clock that ignores
+    /// sudden jumps of the host's time. A leader stays leader when its clock jumps, so it must still accept its
+    /// followers' reads and writes.
     fn verify(
         &self,
         token: &str,
@@ -202,8 +203,8 @@ impl Authenticator {
         verified.map_err(Unauthenticated::from)
     }
 
-    /// Authenticates a key that is not in the state, by comparing it with the controller and proxy keys of the identity
-    /// file.
+    /// Authenticates an access key that is not stored in the cluster state, by comparing it with the controller and
+    /// proxy keys in the identity file.
     fn peer(&self, id: &str, token: &str, stateless: bool, now_unix_ms: i64) -> Result<Principal, Error> {
         for (key, role) in self.keyring.file_keys() {
             if id == key.access_key_id {

@@ -53,8 +53,8 @@ use super::state_budget::{StateBudget, adds_to_state};
 use crate::limits::{AUTHORIZATION_CHECKS, STREAM_RECHECK};
 use crate::region::Chosen;
 
-/// The gRPC path of AssumeRole. In strict mode a role's trust policy also applies to administrators, so even their
-/// calls need an up-to-date view.
+/// The gRPC path of AssumeRole. In strict IAM mode a role's trust policy also applies to administrators, so even their
+/// calls must be checked against up-to-date state.
 const ASSUME_ROLE: &str = "/berth.sts.v1.SecurityTokens/AssumeRole";
 
 /// Decides whether a principal may make a request. Clones share their state.

@@ -23,7 +23,7 @@ type Responding = BoxFuture<'static, Response>;
 // === impl Next ===
 
 impl Next {
-    /// Creates the innermost link of a chain, which calls `route`.
+    /// Creates the innermost link of a middleware chain, which calls `route`.
     pub(crate) fn to(route: Route) -> Self {
         Self(Arc::new(move |request| route.clone().oneshot(request).map(|Ok(response)| response).boxed()))
     }

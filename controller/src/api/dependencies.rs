@@ -29,11 +29,12 @@ pub trait Consensus: Send + Sync + 'static {
     /// Returns a state that includes every write that was acknowledged before this call.
     async fn linearized_view(&self) -> Result<View, Unavailable>;
 
-    /// Returns a state to validate a write on, without a quorum round trip. Returns `None` if no leader is available.
+    /// Returns a cluster state against which to validate a write, without a quorum round trip. Returns `None` if no
+    /// leader is available.
     async fn basis(&self) -> Option<Basis>;
 
-    /// Returns a state to validate a write on, without contacting the leader. Returns `None` unless the local state is
-    /// probably current.
+    /// Returns a cluster state against which to validate a write, without contacting the leader. Returns `None` unless
+    /// the local state is probably current.
     async fn local_basis(&self) -> Option<Basis> {
         None
     }
@@ -65,8 +66,8 @@ pub trait Consensus: Send + Sync + 'static {
     }
 }
 
-/// A possibly stale state to validate a write on. If the write commits under `condition`, that proves that the state
-/// included every write acknowledged earlier.
+/// A possibly stale cluster state against which a write is validated. If the leader accepts the write under
+/// `condition`, the state is known to have included every earlier acknowledged write.
 pub struct Basis {
     pub view: View,
     /// The condition that the leader checks before it accepts the write.

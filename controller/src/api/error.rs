@@ -31,7 +31,7 @@ const MISSING: [Exception; 5] = [
 /// The `ErrorInfo` metadata key that lists the conflicting resources of a ConflictException, as comma-separated ARNs.
 const RESOURCE_IDS: &str = "resourceIds";
 
-/// AWS exception names for errors that are raised outside the model.
+/// AWS exception names for errors that are raised outside the model crate.
 pub(crate) const UNKNOWN_OPERATION: &str = "UnknownOperationException";
 pub(crate) const SERIALIZATION: &str = "SerializationException";
 pub(crate) const TOO_LARGE: &str = "RequestEntityTooLargeException";

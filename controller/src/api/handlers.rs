@@ -59,7 +59,7 @@ pub(crate) struct Shared {
 struct Caller {
     principal: Principal,
     region: Option<Region>,
-    /// Whether authorisation has brought the local view up to date.
+    /// Whether the authorisation check has already brought this controller's copy of the state up to date.
     is_linearized: bool,
 }
 
@@ -74,21 +74,22 @@ pub(crate) struct Done<T, S = State> {
     pub(crate) outcome: Outcome,
     /// The state on which the request was validated.
     pub(crate) before: Arc<S>,
-    /// A state that includes the change.
+    /// A snapshot of the replicated state that includes the request's change.
     pub(crate) view: Arc<S>,
 }
 
-/// The result of a write: [`Done`] without its `subject`.
+/// The result of a write: like [`Done`], but without the value that validation returned.
 struct Made {
     outcome: Outcome,
     before: View,
     view: View,
 }
 
-/// The `expect` message for `subject`, which validation always sets before a write succeeds.
+/// The panic message if a write succeeded but its validation stored no result, which cannot happen.
 const DECIDED: &str = "it was decided";
 
-/// A callback that validates a request on a view, and returns the command to propose, if any.
+/// A callback that validates a request against a snapshot of the replicated state, and returns the command to propose,
+/// if any.
 type Decide<'a> = dyn FnMut(&View, &mut Admission) -> Result<Option<Command>, ApiError> + Send + 'a;
 
 // === impl Handlers ===
@@ -226,16 +227,16 @@ impl Shared {
         Ok(self.parts.consensus.linearized_view().await?)
     }
 
-    /// Returns a linearizable view, and checks that the caller's key is not revoked in it. Authentication may have used
-    /// an older state.
+    /// Reads the cluster state linearizably, and checks that the caller's access key is not revoked in it.
+    /// Authentication may have used an older state.
     async fn view_for(&self, caller: &Caller) -> Result<View, Error> {
         let view = self.parts.consensus.linearized_view().await?;
         caller.principal.check_not_revoked(&view)?;
         Ok(view)
     }
 
-    /// Returns a state to validate a write on, with as few round trips as possible. Also returns a condition for the
-    /// leader to check, unless the state is known to be current.
+    /// Returns a snapshot of the state against which to validate a write, using as few round trips as possible. If the
+    /// snapshot may be stale, also returns a precondition for the leader to check.
     async fn first_view(&self, caller: &Caller) -> Option<(View, Option<Condition>)> {
         let consensus = &self.parts.consensus;
         if caller.is_linearized {
@@ -279,8 +280,8 @@ impl Shared {
             let mut admission = self.admission(caller, &view, seed);
             let command = match (decide(&view, &mut admission), condition) {
                 (Ok(Some(command)), _) => command,
-                // Without a command, no commit can confirm that the view was current. Validate again on a linearizable
-                // view.
+                // There is no command to commit, so nothing would confirm that the state used for validation was
+                // current. Validate again after a linearizable read.
                 (_, Some(_)) => continue,
                 (Ok(None), None) => {
                     let before = view.clone();

@@ -1,13 +1,14 @@
 //! The scope of a request: an ECS cluster, a region, or the whole installation.
 //!
-//! The scope selects the view that a handler reads, and is recorded in the trace.
+//! The scope selects the part of the replicated state that a handler reads, and is recorded in the trace.
 
 use std::sync::Arc;
 
 use berth_model::core::id::Region;
 use berth_model::state::{Installation, RegionView, State, View};
 
-/// A request type with a declared scope. The request may also name an ECS cluster.
+/// A request type that declares whether it applies to one region or to the whole installation. The request may also
+/// name an ECS cluster.
 pub(crate) trait InCluster: Send + Sync {
     /// The state that the request's handler reads: a region's [`State`], or the [`Installation`].
     type Scope: Scope;
@@ -23,7 +24,7 @@ pub(crate) trait Scope: Send + Sync + 'static {
     /// Whether the scope is one region, as opposed to the whole installation.
     const IS_REGION: bool;
 
-    /// Selects this scope from the whole state, for a request to `region`.
+    /// Returns the part of the whole replicated state that a request to `region` reads.
     fn select(whole: &View, region: Option<&Region>) -> Arc<Self>;
 }
 
@@ -48,7 +49,8 @@ impl<Q: Send + Sync> InCluster for (String, Q) {
     type Scope = State;
 }
 
-/// Declares the scope of request types from the package that the caller imports as `pb`.
+/// Declares whether request types address the whole installation, a region or a cluster. The types come from the
+/// package that the caller imports as `pb`.
 macro_rules! request_scope {
     (global: $($request:ident),+ $(,)?) => {
         $(impl $crate::api::scope::InCluster for pb::$request {

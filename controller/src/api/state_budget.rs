@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::Consensus;
 
-/// The name prefixes of operations that add to the state.
+/// The name prefixes of API operations that add data to the replicated state.
 const ADDING: &[&str] = &[
     "Add",
     "Allocate",
@@ -44,14 +44,15 @@ const ADDING: &[&str] = &[
     "UploadPart",
 ];
 
-/// Operations that match a prefix in `ADDING`, but are admitted even over the budget.
+/// Operations that match a prefix in `ADDING`, but are allowed even when the replicated state is over its size budget.
 const ALWAYS_ADMITTED: &[&str] = &[
-    // These operations store their data outside the state, or in a bounded queue.
+    // These operations store their data outside the replicated state, or in a bounded queue.
     "CreateLogStream",
     "PutEvents",
     "PutLogEvents",
     "PutMetricData",
-    // Running services must be able to add hosts and targets, and an operator must be able to create a key.
+    // Allowed even when the state is over its size limit: running services must be able to add hosts and targets, and
+    // an operator must be able to create an access key.
     "CreateAccessKey",
     "CreateJoinToken",
     "RegisterContainerInstance",
@@ -72,8 +73,8 @@ const ALWAYS_ADMITTED: &[&str] = &[
 const RECORD_BYTES: u64 = 1024;
 const STORED_PER_REQUEST_BYTE: u64 = 2;
 
-/// The pause between two measurements, as a multiple of the last measurement's duration. It is at least
-/// `SHORTEST_PAUSE`.
+/// The pause between two measurements of the replicated state's size, as a multiple of the last measurement's duration.
+/// The pause is at least `SHORTEST_PAUSE`.
 const PAUSE_FACTOR: u32 = 20;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -100,8 +101,8 @@ struct Size {
     admitted_bytes: u64,
 }
 
-/// Returns whether the operation at this gRPC path adds to the state. Such operations are rejected while the state is
-/// over its budget.
+/// Returns whether the operation at this gRPC path adds to the replicated state. Such operations are rejected while the
+/// state is over its size budget.
 pub(super) fn adds_to_state(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or_default();
     ADDING.iter().any(|start| name.starts_with(start)) && !ALWAYS_ADMITTED.contains(&name)

@@ -35,7 +35,7 @@ pub(crate) struct Usage {
 struct Key {
     bucket: Bucket,
     used_at: Timestamp,
-    /// The last `used_at` that this controller has reported for storage in the state.
+    /// The latest time of use (`used_at`) that this controller has reported for storage in the replicated state.
     noted_at: Option<Timestamp>,
 }
 

@@ -48,7 +48,7 @@ pub(super) async fn call(
             let lines = parts.map(line).map(Ok::<_, Infallible>).take_until(end);
             answer(StatusCode::OK, Body::from_stream(lines))
         }
-        // The page would interpret a 401 as the end of its own login.
+        // Return 403 instead of 401, which the web console would take to mean that its own login has ended.
         Err(fault) if fault.status() == StatusCode::UNAUTHORIZED => refusal(StatusCode::FORBIDDEN, &fault),
         Err(fault) => refusal(fault.status(), &fault),
     }

@@ -27,8 +27,8 @@ use crate::feed::{Event, Subscription};
 use crate::limits::{CONSOLE_BATCH, CONSOLE_BEAT, CONSOLE_CHANGES};
 use crate::protocol::direct::Fault;
 
-/// The operation whose credential types may open the console's event stream. Each change is then authorised
-/// individually.
+/// A caller may open the console's event stream if its type of credential may call this operation. Each change is then
+/// authorised individually.
 const OPERATION: &str = "/berth.admin.v1.Admin/WatchEvents";
 
 /// A predicate that returns whether the user is allowed to see a change.

@@ -121,8 +121,8 @@ impl Console {
         let rejected =
             |fault: &Fault| self.trail.unauthenticated(None, Some(id), &fault.name, &self.request_id());
         let held = held.map_err(|error| Fault::from(&error.into_status())).inspect_err(rejected)?;
-        // The session token alone does not prove a login, because clients send it with every signed request. Those
-        // requests never contain the secret.
+        // Require the secret access key too. The session token alone does not prove a login, because clients send it
+        // with every signed request, whereas they never send the secret.
         let is_right: bool = held.secret.as_bytes().ct_eq(secret.as_bytes()).into();
         is_right.then_some(held.principal).ok_or_else(not_known).inspect_err(rejected)
     }

@@ -33,7 +33,8 @@ const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum size of a frame from the page. Long pasted text arrives in several frames.
 const FRAME_BYTES: usize = 64 << 10;
 
-/// A JSON control message from the page. The first has all fields, and later ones only the terminal size.
+/// A JSON control message from the browser's terminal. The first message has all fields, and later ones only the
+/// terminal size.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Said {
@@ -159,7 +160,7 @@ async fn pass_on(mut typed: SplitStream<WebSocket>, inputs: mpsc::Sender<Conduit
 }
 
 async fn tell(page: &mut SplitSink<WebSocket, Frame>, document: &serde_json::Value) {
-    // Sending fails only if the page has disconnected, so ignore errors.
+    // Sending fails only if the browser has disconnected, so ignore errors.
     let _ = page.send(Frame::Text(document.to_string().into())).await;
     let _ = page.close().await;
 }

@@ -18,7 +18,8 @@ use crate::limits::{BODY_DEADLINE, DISCARD_DEADLINE, REQUEST_BYTES};
 #[derive(Clone)]
 pub(crate) struct Room(Arc<Semaphore>);
 
-/// A request body exactly as it was sent, which the signature covers. Dropping it returns its bytes to the budget.
+/// A request body exactly as it was sent, which is the form that the signature covers. Until it is dropped, it counts
+/// against the memory budget for request bodies.
 pub(crate) struct Collected {
     pub(crate) bytes: Bytes,
     _taken: Option<OwnedSemaphorePermit>,

@@ -27,7 +27,7 @@ use crate::region::Chosen;
 pub(crate) use super::body::{Room, discard};
 pub(crate) use super::fault::Fault;
 
-/// The response to a direct call.
+/// The response to a JSON API call, as the console makes them.
 pub(crate) enum Answer {
     /// The JSON document of a unary response.
     Whole(Vec<u8>),

@@ -1,4 +1,4 @@
-//! Opens exec streams (conduits) into containers for an already authenticated caller.
+//! Opens exec streams into containers for an already authenticated caller.
 
 use berth_proto::admin::v1::admin_client::AdminClient;
 use berth_proto::admin::v1::{ConduitRequest, ConduitStart, conduit_request};

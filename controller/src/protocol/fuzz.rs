@@ -8,8 +8,8 @@ use super::sigv4::{Authorization, DATE};
 /// The fixed current time for signature checks: 2023-11-14T22:13:20Z.
 const NOW_MS: i64 = 1_700_000_000_000;
 
-/// Reads `document` as the message that `place` selects, and checks that valid JSON survives a round trip through
-/// protobuf. Returns whether the document was valid.
+/// Parses the JSON `document` as the protobuf message type with index `place`, and checks that valid JSON survives a
+/// round trip through protobuf. Returns whether the document was valid.
 pub fn transcoder(place: u16, document: &[u8]) -> bool {
     let names: Vec<&str> = Schema::get().names().collect();
     let name = names[usize::from(place) % names.len()];
@@ -27,8 +27,8 @@ pub fn transcoder(place: u16, document: &[u8]) -> bool {
     true
 }
 
-/// Reads arbitrary bytes as XML and as a form, which must not panic. Returns whether they are a valid form for the
-/// message that `place` selects.
+/// Reads arbitrary bytes as XML and as a URL-encoded form, which must not panic. Returns whether they are a valid form
+/// for the message type with the index `place`.
 pub fn form(place: u16, form: &[u8]) -> bool {
     let names: Vec<&str> = Schema::get().names().collect();
     let name = names[usize::from(place) % names.len()];
@@ -38,8 +38,8 @@ pub fn form(place: u16, form: &[u8]) -> bool {
     read(index, document.to_string().as_bytes()).is_ok() && unknown.is_none()
 }
 
-/// Reads arbitrary bytes as CBOR, which must not panic. Returns whether they are valid for the message that `place`
-/// selects.
+/// Reads arbitrary bytes as CBOR, which must not panic. Returns whether they are valid for the message type with the
+/// index `place`.
 pub fn cbor(place: u16, body: &[u8]) -> bool {
     let names: Vec<&str> = Schema::get().names().collect();
     let name = names[usize::from(place) % names.len()];

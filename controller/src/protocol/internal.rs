@@ -21,7 +21,7 @@ use crate::api::error::THROTTLING;
 use crate::api::transport::Transport;
 use crate::region::Chosen;
 
-/// The services whose package is not `berth.NAME.v1`, by botocore's name.
+/// The protobuf package of each service whose package is not `berth.NAME.v1`, keyed by the service's name in botocore.
 const PACKAGES: [(&str, &str); 6] = [
     ("application-autoscaling", "berth.autoscaling.v1"),
     ("autoscaling", "berth.asg.v1"),

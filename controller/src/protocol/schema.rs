@@ -33,7 +33,7 @@ pub type Index = usize;
 pub(super) struct Message {
     /// The message's fields, sorted by field number.
     pub(super) members: Vec<Member>,
-    /// Whether the message has the field [`empty::FIELD`], which is not listed in `members`.
+    /// Whether the message has the `empty_fields` field (number [`empty::FIELD`]), which is not listed in `members`.
     pub(super) records_empty: bool,
     by_json_name: HashMap<Box<str>, usize>,
     by_number: Vec<Option<usize>>,
@@ -131,7 +131,8 @@ impl Schema {
         self.messages.get(index).unwrap_or_else(whole)
     }
 
-    /// Builds the schema for `extent`, and numbers its messages starting at `first`.
+    /// Builds the schema, with or without Berth-specific fields as `extent` selects. Its messages are numbered starting
+    /// at `first`.
     fn build(extent: Extent, first: Index) -> Self {
         let pool = POOL.clone();
         let is_known = |package: &str| {

@@ -22,8 +22,8 @@ use super::{ControllerId, OpenRaft};
 /// The precondition under which a leader may accept a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Accept the command only in this term. At some point after the write began, the command's view contained
-    /// everything that this term's leader had committed.
+    /// Accept the command only in this Raft term. The command was validated against a state that held all of this
+    /// term's commits as of some moment after the write began.
     Term(u64),
     /// Accept the command only if this revision, on which it was validated, is still the newest committed one.
     Revision(Revision),
@@ -40,17 +40,18 @@ pub(super) struct Lead {
     pub(super) silence_max: Duration,
 }
 
-/// Guesses whether a follower's local view is current. A wrong guess costs a round trip. Clones share the state.
+/// Guesses whether a follower's copy of the replicated state is up to date. A wrong guess costs a round trip. Clones
+/// share their data.
 #[derive(Clone)]
 pub(super) struct Optimism {
     raft: OpenRaft,
     heartbeat: Duration,
-    /// When the leader last rejected a command because its view was stale.
+    /// When the leader last rejected a command for having been validated against stale state.
     rejected: Arc<Mutex<Option<Instant>>>,
 }
 
-/// The flag bit which shows that the term field of a forwarded proposal holds a revision. An older Berth release reads
-/// the value as a different term, and rejects the command.
+/// A flag bit in the term field of a forwarded proposal. If it is set, the field holds a state revision instead of a
+/// term. An older Berth release reads the value as a wrong term, and rejects the command.
 const REVISION: u64 = 1 << 63;
 
 // === impl Condition ===
@@ -105,9 +106,9 @@ impl Optimism {
         Self { raft, heartbeat, rejected: Arc::default() }
     }
 
-    /// Returns whether the local `view` is probably current: this follower has applied its whole log and has recently
-    /// heard from the leader. The second check matters if the leader has failed. A proposal to that leader would have
-    /// an unknown outcome, whereas a query can be retried.
+    /// Returns whether the local state `view` is probably current: this follower has applied its whole log and has
+    /// recently heard from the leader. Recent contact matters because a proposal to a failed leader has an unknown
+    /// outcome, whereas a query can be retried.
     pub(super) async fn trusts(&self, view: &View) -> bool {
         if self.rejected.lock().is_some_and(|at| at.elapsed() < self.heartbeat) {
             return false;
@@ -128,8 +129,8 @@ impl Optimism {
         matches!(heard.await, Ok(Ok(Some(at))) if at.elapsed() < recent)
     }
 
-    /// Records that the leader rejected a command because its view was stale. Other clients are writing, so the next
-    /// writes that are validated on the local view would fail too.
+    /// Records that the leader rejected a command because it was validated against stale state. This means that other
+    /// clients are writing, so the next writes validated against the local replica would fail too.
     pub(super) fn note_rejection(&self) {
         *self.rejected.lock() = Some(Instant::now());
     }

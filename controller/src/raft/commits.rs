@@ -17,13 +17,13 @@ pub(super) struct Commits {
     demand: watch::Sender<Demand>,
 }
 
-/// Two log indexes that can end the delay before a follower is notified of a commit. The delay ends when either
-/// advances.
+/// Two log indexes that the leader watches while it delays notifying a follower of a commit. The delay ends when either
+/// index advances.
 #[derive(Clone, Copy, Default)]
 struct Demand {
     /// The newest entry that this controller appended as the leader.
     appended: u64,
-    /// The newest entry that a request at a follower waits for.
+    /// The index of the newest log entry whose commit a request on a follower is waiting for.
     awaited: u64,
 }
 
@@ -58,8 +58,8 @@ impl Commits {
         });
     }
 
-    /// Waits until the leader with this vote may announce `commit` to a follower. An entry of another leader needs no
-    /// wait, because it was committed before this term.
+    /// Waits until the leader identified by `vote` may announce the commit of entry `commit` to a follower. An entry
+    /// from an earlier leader needs no wait, because it was committed before this term.
     pub(super) async fn permit(&self, vote: &Vote, commit: Option<LogId>) {
         if commit.is_some_and(|commit| commit.leader_id == vote.leader_id) {
             // `wait_for` cannot fail while `self` holds the sender.
@@ -67,8 +67,8 @@ impl Commits {
         }
     }
 
-    /// Returns whether a commit notice can be skipped because a new entry is about to carry it. The follower has the
-    /// log up to `matched`, and knows that `announced` is committed.
+    /// Returns whether a separate commit notification to a follower can be skipped, because a new entry is about to
+    /// carry the commit index. The follower has the log up to `matched`, and knows that `announced` is committed.
     pub(super) async fn is_notice_redundant(&self, matched: Option<LogId>, announced: Option<LogId>) -> bool {
         let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
         let (matched, announced, mut demand) = (index(matched), index(announced), self.demand.subscribe());

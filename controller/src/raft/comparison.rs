@@ -29,7 +29,7 @@ pub(super) struct Witness {
 /// The results of comparing this controller's clock and state with those of the other controllers.
 pub(super) struct Findings {
     pub(super) digests: Digests,
-    /// The [`Witness::skew_ms`] of each controller that responded in the last comparison.
+    /// The clock skew, in milliseconds, of each controller that responded when clocks were last compared.
     skews_ms: Mutex<BTreeMap<ControllerId, i64>>,
     full_disk_reported: Mutex<Option<Instant>>,
 }
@@ -81,7 +81,8 @@ impl Consensus {
         let others = self.members().into_iter().filter(|member| member.id != self.id());
         let calls = others.map(async |member| {
             let mut client = witnesses.client(&self.peers().place(member.id, &member.address));
-            // A greeting without a controller id does not announce an address.
+            // Leave the controller id out of the `Greet` request, so that it does not announce this controller's
+            // address.
             let (request, before) = (request_for(member.id, GreetRequest::default()), host.unix_ms());
             let response = timeout(CALL_TIMEOUT, client.greet(request)).await.ok()?.ok()?.into_inner();
             // An older Berth release does not report its time. It accepted the token, so its clock roughly agrees with

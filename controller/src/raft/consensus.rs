@@ -72,8 +72,8 @@ pub struct Setup {
     pub shutdown: Shutdown,
 }
 
-/// The settings that identify this controller's Raft cluster and how to enter it. They are known before the data
-/// directory is read.
+/// The settings that identify this controller's Raft cluster and say how to create or join it. They are known before
+/// the data directory is read.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
     /// The expected cluster id. If it is empty, the stored id is not checked.
@@ -214,7 +214,7 @@ impl Consensus {
         self.0.feed.view()
     }
 
-    /// Returns the feed that publishes each new view and its changes.
+    /// Returns the feed that publishes each new version of the replicated state, and what changed in it.
     pub fn feed(&self) -> &Feed {
         &self.0.feed
     }
@@ -251,8 +251,8 @@ impl Consensus {
         }
     }
 
-    /// Returns a view to validate a write on, and the condition for its command; see [`super::basis`]. A follower
-    /// queries the leader for it. Returns `None` if no leader is available.
+    /// Returns the state against which to validate a write, and the precondition for the resulting command; see
+    /// [`super::basis`]. A follower asks the leader for the revision to use. Returns `None` if no leader is available.
     pub async fn basis(&self) -> Option<(View, Condition)> {
         let deadline = Instant::now() + self.config().read_timeout.get();
         let (revision, term) = match self.0.lead.committed() {
@@ -264,8 +264,9 @@ impl Consensus {
         Some((view, Condition::Term(term)))
     }
 
-    /// Returns the local view to validate a write on, and the condition for its command. Unlike [`Self::basis`], this
-    /// does not query the leader. Returns `None` unless this is a follower whose view is probably current.
+    /// Returns this controller's local state for validating a write, and the condition on which the write may be
+    /// applied. Unlike [`Self::basis`], this does not query the leader. Returns `None` unless this is a follower whose
+    /// state is probably current.
     pub async fn local_basis(&self) -> Option<(View, Condition)> {
         let view = self.view();
         let condition = Condition::Revision(view.revision());
@@ -277,8 +278,8 @@ impl Consensus {
         self.0.optimism.note_rejection();
     }
 
-    /// Returns the committed revision and the term on which a follower validates a write. Returns `None` unless this
-    /// controller is an established leader.
+    /// Returns the committed revision and the Raft term, which a follower needs in order to validate a write. Returns
+    /// `None` unless this controller is an established leader.
     pub(super) async fn change_index(&self) -> Option<Index> {
         let (revision, term) = self.0.lead.committed()?;
         self.0.lead.commits.expedite(revision);
@@ -303,9 +304,11 @@ impl Consensus {
         }
     }
 
-    /// Stops Raft and releases its files. Acknowledged writes are durable without this call. This call also ends the
-    /// background tasks. They outlive the start of shutdown, because calls in flight still need them. So let the calls
-    /// finish, call `stop`, and only then drain the shutdown scope.
+    /// Stops Raft, releases its files and ends the background tasks. Acknowledged writes are durable even without this
+    /// call.
+    ///
+    /// The background tasks keep running after shutdown begins, because API calls in flight still need them. So let
+    /// those calls finish, call `stop`, and only then drain the shutdown scope.
     pub async fn stop(&self) {
         self.0.stopping.cancel();
         if let Err(error) = self.0.raft.shutdown().await {

@@ -21,7 +21,8 @@ use crate::compute;
 /// The interval between two checkpoints. It is long because a digest reads the whole state.
 const PERIOD_MS: i64 = 600_000;
 
-/// The number of digests retained, so that a lagging controller can still be compared.
+/// The number of recent state digests retained, so that a lagging controller's state can still be compared with this
+/// one's.
 const RETAINED: usize = 4;
 
 /// This controller's recent state digests, and how they compare with those of the others. Clones share the state.
@@ -30,7 +31,8 @@ pub(super) struct Digests(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    /// The newest checkpoint whose digest is not computed yet. Older ones are overwritten, for example during a replay.
+    /// The newest checkpoint of the replicated state that is waiting to be hashed. It replaces any older one that is
+    /// still waiting, for example during a log replay.
     waiting: Mutex<Option<View>>,
     arrived: Notify,
     own: Mutex<VecDeque<StateDigest>>,

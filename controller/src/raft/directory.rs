@@ -9,7 +9,7 @@ use super::leadership::ServerMetrics;
 /// The addresses of all Raft members, as `host:port`, sorted by controller id.
 pub type Directory = Arc<[String]>;
 
-/// Keeps `directory` up to date until openraft ends.
+/// Keeps the list of controller addresses in `directory` up to date until openraft stops.
 pub(super) async fn follow(mut metrics: watch::Receiver<ServerMetrics>, directory: watch::Sender<Directory>) {
     loop {
         {

@@ -57,7 +57,7 @@ pub(super) struct Stores {
     pub(super) newest: Option<(SnapshotMeta, Installation)>,
 }
 
-/// What this controller's own data and flags show, as input to the startup check.
+/// The inputs to the startup check that come from this controller's own data and command-line flags.
 #[derive(Clone, Debug, Default)]
 struct Own {
     generation: u64,
@@ -72,13 +72,13 @@ struct Own {
 /// The outcome of the startup check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// Start with the existing data.
+    /// Start the controller with its existing data.
     GoOn,
     /// Join the cluster: this controller has no data yet, and the cluster has a leader.
     Join,
     /// Quarantine the data for the given reason, and replicate the state from the other controllers.
     StartOver(String),
-    /// Neither vote nor serve while the given reason holds.
+    /// The controller must not vote or serve requests while this reason applies.
     Wait(String),
 }
 
@@ -156,7 +156,7 @@ pub(super) async fn open(dir: &Path, setup: &Setup, peers: &Peers) -> Result<Ope
     }
 }
 
-/// Polls the other controllers until the verdict is something other than `Wait`.
+/// Polls the other controllers until the startup check reaches a decision other than to keep waiting.
 async fn settle(
     own: &Own,
     peers: &Peers,

@@ -1,9 +1,9 @@
-//! The `Greet` RPC, with which a controller announces its address and learns what the others know about it. It is sent
-//! at startup, and while any member is unreachable.
+//! The `Greet` RPC, with which a controller announces its address and learns what the other controllers know about it.
+//! It is sent at startup, and while any member is unreachable.
 //!
-//! Addresses are stored in the log, and changing the log needs a quorum. If all hosts restart with new addresses, no
-//! quorum can form. So the address in a greeting is trusted, and the seed addresses from the flags are greeted too,
-//! wherever they currently point.
+//! Addresses are stored in the Raft log, and changing the log needs a quorum. If all hosts restart with new addresses,
+//! no quorum can form. So the address in a `Greet` request is trusted, and the RPC is also sent to the seed addresses
+//! from the flags, wherever they currently point.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use super::consensus::Consensus;
 use super::membership::MembershipError;
 use super::peers::Peers;
 
-/// A controller's response to a greeting.
+/// Another controller's response to a `Greet` call.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Heard {
-    /// The address that the greeting was sent to.
+    /// The address that the `Greet` RPC was sent to.
     pub(super) address: String,
     pub(super) answer: GreetResponse,
 }
@@ -38,26 +38,26 @@ pub(super) struct Superseded {
     leader: String,
 }
 
-/// The timeout of a greeting. An address without a listener fails immediately.
+/// The timeout of a `Greet` call to another controller. An address without a listener fails immediately.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The timeout of a greeting before a bootstrap. If the other hosts drop packets, the first start of a cluster is
-/// delayed by this long.
+/// The timeout of the `Greet` RPC that a controller sends before it bootstraps a cluster. If the other hosts drop
+/// packets, the first start of a cluster is delayed by this long.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The initial delay between attempts to find the other controllers.
 const BACKOFF_BASE: Duration = Duration::from_millis(200);
 const BACKOFF_CAP: Duration = Duration::from_secs(1);
 
-/// The interval between greetings to unresponsive members while the cluster has a leader.
+/// The interval at which unresponsive Raft members are sent a `Greet` request while the cluster has a leader.
 const SILENT_PERIOD: Duration = Duration::from_secs(10);
 
-/// Greets the controllers at `addresses`, and any leader that they name. Returns the responses.
+/// Sends a `Greet` RPC to the controllers at `addresses`, and to any leader that they name. Returns the responses.
 pub(super) async fn greet(peers: &Peers, request: &GreetRequest, addresses: BTreeSet<String>) -> Vec<Heard> {
     greet_within(PATIENCE, peers, request, addresses).await
 }
 
-/// Sends greetings like `greet`, but with a longer timeout. A bootstrapping controller creates a new cluster if it
-/// finds none, so it must not mistake a slow controller for an absent one.
+/// Looks for other controllers like `greet`, but with a longer timeout. A bootstrapping controller creates a new
+/// cluster if it finds none, so it must not mistake a slow controller for an absent one.
 pub(super) async fn greet_before_bootstrap(
     peers: &Peers,
     request: &GreetRequest,
@@ -191,7 +191,8 @@ impl Consensus {
         known.is_some_and(|known| known.addr == self.address())
     }
 
-    /// Greets unreachable members, and also the seed addresses while there is no leader.
+    /// Sends the `Greet` RPC, which announces this controller's address, to unreachable Raft members. While there is no
+    /// leader, also sends it to the seed addresses.
     async fn look_for_silent(&self) -> Result<(), Superseded> {
         let silent = self.members().into_iter().filter(|member| !member.reachable);
         let mut addresses: BTreeSet<String> = silent.map(|member| member.address).collect();

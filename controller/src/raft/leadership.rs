@@ -16,7 +16,7 @@ use super::config::Config;
 pub struct Leadership {
     /// The newest Raft term that this controller knows of.
     pub term: u64,
-    /// The leader of that term, or `None` during an election.
+    /// The leader in `term`, or `None` during an election.
     pub leader: Option<Leader>,
     /// Whether this controller is the leader, has applied everything that earlier leaders committed, and is still in
     /// contact with a quorum. Leader-only work runs while this is true.
@@ -41,7 +41,7 @@ pub(super) type Metrics = RaftMetrics<ControllerId, BasicNode>;
 /// The subset of openraft's metrics that does not change with every log entry.
 pub(super) type ServerMetrics = RaftServerMetrics<ControllerId, BasicNode>;
 
-/// Keeps `leadership` up to date until openraft ends.
+/// Keeps `leadership` up to date until openraft stops.
 pub(super) async fn follow(
     (mut metrics, mut server): (watch::Receiver<Metrics>, watch::Receiver<ServerMetrics>),
     leadership: watch::Sender<Leadership>,
@@ -75,8 +75,8 @@ pub(super) async fn follow(
     }
 }
 
-/// Returns whether the full metrics match the server metrics. openraft publishes the server metrics first, so the full
-/// ones may lag.
+/// Returns whether openraft's `RaftMetrics` agree with its `RaftServerMetrics`. The server metrics are published first,
+/// so `RaftMetrics` may lag.
 fn agree(metrics: &Metrics, server: &ServerMetrics) -> bool {
     (metrics.vote, metrics.state, metrics.current_leader, metrics.membership_config.log_id())
         == (server.vote, server.state, server.current_leader, server.membership_config.log_id())

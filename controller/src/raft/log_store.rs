@@ -133,7 +133,8 @@ impl LogStore {
         Ok(entries(found))
     }
 
-    /// Makes entries readable, and returns the change that stores them.
+    /// Adds entries to the in-memory part of the log, where they can be read at once. Returns the change that writes
+    /// them to disk.
     fn push(&self, entries: Vec<Entry>) -> Change {
         let write = self.writes.fetch_add(1, Ordering::SeqCst) + 1;
         let encoded: Vec<Encoded> = entries.iter().map(stored::encode).collect();
@@ -264,8 +265,8 @@ fn catch_up(disk: &Disk, log: &sled::Tree, votes: &VoteStore) -> Result<Journal,
         record.changes.iter().try_for_each(|change| change.apply(log, votes))?;
         votes.put_committed(record.committed.as_ref()).map_err(DiskError::write)?;
     }
-    // Start a new generation even if nothing was replayed, so that stale records behind a corrupt one are never read
-    // after a new record.
+    // Start a new journal generation even if nothing was replayed. Otherwise, stale records that follow a corrupt one
+    // could later be read as if they followed a new record.
     let generation = votes.next_generation()?;
     disk.sync().map_err(DiskError::Sync)?;
     journal.begin(generation).map_err(DiskError::Write)?;

@@ -143,7 +143,7 @@ impl Consensus {
     pub(super) async fn ask_to_join(&self, seed: &str) -> Result<Vec<Member>, MembershipError> {
         let (controller_id, address) = (self.id().get(), self.address().to_owned());
         let message = proto::JoinRequest { controller_id, address, level: level::KNOWN };
-        // The request names no target controller id, because a seed is known only by its address.
+        // The request names no target controller id, because only the address of a seed controller is known.
         let call = self.peers().client(seed).join(message).await;
         let answer = call.map_err(|status| MembershipError::Refused(status.message().to_owned()))?;
         Ok(answer.into_inner().members.into_iter().map(Member::from).collect())
@@ -278,7 +278,8 @@ impl Consensus {
         };
         // An error means that this controller is stopping.
         while metrics.wait_for(is_begun).await.is_ok() {
-            // If this controller started the change, the lock is held until that call completes it.
+            // If this controller started the membership change, wait for the call that started it, which holds the lock
+            // until the change is complete.
             let _alone = self.changing_members().lock().await;
             if is_begun(&metrics.borrow()) {
                 let finished = self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await;

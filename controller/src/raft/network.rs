@@ -123,7 +123,8 @@ impl RaftNetwork<TypeConfig> for Connection {
             && is_notice
             && self.commits.is_notice_redundant(request.prev_log_id, self.announced).await
         {
-            // Report success without sending, because the follower has just acknowledged exactly this log.
+            // Skip this commit notice and report success. The follower has just acknowledged the same log position, and
+            // a new entry is about to carry the notice.
             return Ok(AppendEntriesResponse::Success);
         }
         let permit = self.commits.permit(&request.vote, request.leader_commit);

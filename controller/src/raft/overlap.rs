@@ -24,7 +24,7 @@ use super::{ControllerId, Entry, LogId, OpenRaft, StorageError, TypeConfig, Vote
 
 /// A log that can append without waiting for its disk.
 pub(super) trait Log: RaftLogStorage<TypeConfig> {
-    /// Makes the entries readable, and starts to sync them.
+    /// Appends the entries so that they can be read at once, and starts syncing them to disk.
     fn start_append(&mut self, entries: Vec<Entry>) -> Syncing;
 }
 
@@ -36,7 +36,8 @@ pub(super) struct Overlapped<L> {
     id: ControllerId,
     log: L,
     commits: Commits,
-    /// Whether the newest vote makes this controller the leader. openraft saves a vote before it appends under it.
+    /// Whether the newest vote makes this controller the leader. openraft always saves a vote before it appends entries
+    /// under that vote.
     leads: bool,
     /// The pending syncs of appends that were already reported to openraft as flushed, each with its first index. The
     /// limit on entries in flight bounds their number.
@@ -51,7 +52,7 @@ pub(super) async fn suspend_elections(raft: &OpenRaft, id: ControllerId) -> bool
         let has_led = state.vote_ref().leader_id.node_id == id;
         has_led.then(|| state.membership_state.effective().membership().voter_ids().count())
     });
-    // Either call fails only if consensus has stopped.
+    // Reading the Raft state and triggering an election fail only if Raft has stopped, so errors are ignored.
     let voters = voters.await.ok().flatten().unwrap_or_default();
     if voters == 1 {
         drop(raft.trigger().elect().await);
@@ -110,8 +111,8 @@ impl<L: Log> RaftLogStorage<TypeConfig> for Overlapped<L> {
         self.log.save_vote(&vote).await
     }
 
-    /// Reads the stored vote. If it makes this controller the leader, it is downgraded to a candidate's vote, because
-    /// older Berth releases stored such votes unchanged.
+    /// Reads the stored vote. A vote that makes this controller the leader is downgraded to a candidate's vote, because
+    /// older Berth releases did not downgrade it before storing it.
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
         Ok(self.log.read_vote().await?.map(|vote| self.durable(vote)))
     }

@@ -16,7 +16,7 @@ impl Consensus {
     pub(crate) async fn shows_progress(self) {
         let mut probe = std::pin::pin!(async {
             let applied = self.view().revision();
-            // Either call fails only if consensus has stopped, which ends the process.
+            // These calls fail only if Raft has stopped, which ends the process.
             if let Ok(Some(committed)) = self.raft().with_raft_state(|state| state.committed).await {
                 let _ = self.feed().wait_for_revision(committed.index.min(applied + 1)).await;
             }

@@ -41,7 +41,7 @@ impl Proposal {
         Self { is_forwarded: true, ..self }
     }
 
-    /// Returns whether a follower waits for one of the proposal's commands.
+    /// Returns whether a follower forwarded one of the proposal's commands, and is waiting for its result.
     pub(crate) fn is_forwarded(&self) -> bool {
         self.is_forwarded
     }

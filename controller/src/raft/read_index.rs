@@ -43,8 +43,8 @@ pub(super) enum RoundError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Index {
     pub(super) revision: Revision,
-    /// A write that is validated at this revision may be committed only in this term. `None` if a quorum confirmed the
-    /// index.
+    /// The only Raft term in which a write that was validated at this revision may be committed. `None` if a quorum
+    /// confirmed the read index.
     pub(super) term: Option<u64>,
 }
 
@@ -53,7 +53,7 @@ pub(super) type Waiter = oneshot::Sender<Result<Index, RoundError>>;
 /// The task that queries the read index for the waiting reads.
 #[derive(Clone)]
 pub(super) struct Rounds {
-    /// Whether the index is queried for validating writes instead of for reads.
+    /// Whether the Raft read index is requested in order to validate writes, rather than to serve reads.
     pub(super) is_for_changes: bool,
     pub(super) lead: Lead,
     pub(super) raft: Raft<TypeConfig>,
@@ -72,7 +72,8 @@ pub(super) fn channel() -> (ReadIndex, mpsc::Receiver<Waiter>) {
 // === impl ReadIndex ===
 
 impl ReadIndex {
-    /// Returns the index to wait for, from a read index query that starts after this call.
+    /// Returns the Raft index that a linearizable read must wait for. It comes from a read index query that starts
+    /// after this call.
     pub(super) async fn get(&self) -> Result<Index, RoundError> {
         let (waiter, answered) = oneshot::channel();
         self.0.try_send(waiter).map_err(|error| match error {

@@ -33,11 +33,11 @@ use super::{LogId, SnapshotMeta, StoredMembership, greeting, identity, log_store
 /// The source that a cluster is recovered from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Salvage {
-    /// This controller's own data.
+    /// Recovers the cluster from this controller's own data.
     Survivor,
     /// A backup file, restored on a controller that has no data.
     Backup(PathBuf),
-    /// This controller's own data if it has any, and otherwise the backup file.
+    /// Recover from this controller's own data if it has any, and otherwise from the backup file.
     Either(PathBuf),
 }
 
@@ -86,8 +86,8 @@ impl Salvage {
         match self {
             Self::Survivor => "--recover",
             Self::Backup(_) => "--restore",
-            // The restored controller has data at its next start, where `--recover` would take effect unless it is
-            // recorded too.
+            // Record both flags as done. Otherwise `--recover` would take effect at the next start, when the restored
+            // controller has data.
             Self::Either(_) => "--recover --restore",
         }
     }
@@ -100,7 +100,8 @@ impl Salvage {
             source => source,
         };
         let done = fs::read_to_string(dir.join(DONE)).unwrap_or_default();
-        // A start without `--recover` re-enables that flag, even if `--restore` is still set.
+        // Starting without `--recover` allows a later `--recover` to take effect again, even if `--restore` is still
+        // set.
         if has_log && matches!(source, Self::Backup(_)) && done.starts_with(Self::Survivor.flag()) {
             forget(dir);
         }
@@ -115,8 +116,8 @@ impl Salvage {
 /// cluster's commit rate, and is small enough for revisions to stay exact as JSON numbers.
 const REVISIONS_PER_MS: u64 = 1_000;
 
-/// How far a recovery advances the revision if the clock is wrong. No cluster commits this many entries between its
-/// last backup and its loss.
+/// How far a disaster recovery advances the state's revision number if the clock is wrong. This is more than any
+/// cluster could have committed since its last backup.
 const REVISIONS_SKIPPED: u64 = 10_000_000_000;
 
 /// The names of the new data directory while it is being built, and once it is complete.
@@ -170,8 +171,8 @@ pub(super) fn forget(dir: &Path) {
     }
 }
 
-/// Swaps a completely built recovery directory in for the old data, if there is one. It resumes a swap that a crash
-/// interrupted.
+/// Replaces the old data with the recovery directory, if that directory has been completely built. Also resumes a
+/// replacement that a crash interrupted.
 pub(super) fn finish(dir: &Path) -> Result<(), StartError> {
     let new = dir.join(COMPLETE);
     if !new.exists() {
@@ -181,7 +182,7 @@ pub(super) fn finish(dir: &Path) -> Result<(), StartError> {
         let aside = dir.join(ASIDE);
         for name in KEPT.into_iter().chain([DONE]) {
             if new.join(name).exists() {
-                // Quarantine the old file, unless it was already moved before a crash.
+                // Move the old file to the quarantine directory, unless it was already moved before a crash.
                 move_if_there(&dir.join(name), &aside.join(name))?;
                 fs::rename(new.join(name), dir.join(name))?;
             }
@@ -295,7 +296,7 @@ async fn make(
     standing
         .write(&draft)
         .and_then(|()| fs::write(draft.join(DONE), note))
-        // An empty watermark file replaces the one that describes the old log.
+        // Write an empty file in place of the one that records how far the old log was synced.
         .and_then(|()| fs::write(draft.join(log_store::SYNCED), []))
         .and_then(|()| sync_dir(&draft))
         .and_then(|()| fs::rename(&draft, dir.join(COMPLETE)))
@@ -303,8 +304,8 @@ async fn make(
         .map_err(failed)
 }
 
-/// Returns a revision that no agent has seen. It is derived from the clock, because the same backup may have been
-/// restored before, and does not record that.
+/// Returns a state revision that no agent has seen. It is derived from the clock, because a backup does not record
+/// whether it has been restored before.
 fn next_revision(state: &Installation, now: Timestamp) -> u64 {
     let by_clock = u64::try_from(now.unix_ms()).unwrap_or(0).saturating_mul(REVISIONS_PER_MS);
     let skipped = state.revision() + REVISIONS_SKIPPED;

@@ -275,9 +275,9 @@ impl Peers for PeerService {
     }
 
     async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
-        // Greetings decide whether a jump of the host's clock is right, so accept tokens that match the clock after the
-        // jump. No other call may accept them: a controller that started with the same wrong time could then vote, and
-        // write that time to the log.
+        // Controllers use `Greet` calls to decide whether a jump of the host's clock is correct, so accept tokens that
+        // match the clock after the jump. No other call may accept them: a controller that started with the same wrong
+        // time could then vote, and write that time to the log.
         let message = self.open_at(request, &[self.consensus.clock(), self.consensus.bounded().host()])?;
         Ok(Response::new(self.consensus.greeted(&message)))
     }

@@ -61,7 +61,7 @@ pub trait Sessions: Send + Sync + 'static {
         container_instance_ids: Vec<String>,
     ) -> Result<(), Status>;
 
-    /// Receives the proxies that have a live session with the reporting controller.
+    /// Receives another controller's list of the proxies that have a live session with it.
     fn vouch_for_proxies(&self, _proxies: Vec<traffic::Beat>) {}
 
     /// Receives proxy statuses and counter increments. Returns the proxies whose next status must be a full one instead

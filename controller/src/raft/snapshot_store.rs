@@ -55,7 +55,7 @@ pub enum SnapshotError {
     Other {
         /// A description of the received snapshot.
         found: String,
-        /// A description of the announced snapshot.
+        /// A description of the snapshot that the sender announced.
         expected: String,
     },
 }

@@ -92,8 +92,8 @@ pub(super) async fn follow(
             };
             metrics.membership_config.nodes().map(place).collect()
         };
-        // The Raft membership is empty until the controller has loaded or received one, and must not overwrite the file
-        // then.
+        // Do not overwrite the membership file with an empty Raft membership, which means that the controller has not
+        // loaded or received one yet.
         if !controllers.is_empty() && controllers != standing.controllers {
             standing.controllers = controllers;
             let (written, dir) = (standing.clone(), data_dir.clone());

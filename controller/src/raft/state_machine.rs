@@ -1,4 +1,5 @@
-//! The Raft state machine: applies committed entries in order, and publishes views and changes.
+//! The Raft state machine: applies committed entries in order, and publishes read-only views of the state and the
+//! changes to it.
 //!
 //! The state is entirely in memory. The log and the [snapshots](super::snapshot_store) make it durable: at startup, the
 //! newest snapshot is loaded and the log after it is replayed. A view is published after a batch of entries, so no
@@ -76,7 +77,7 @@ impl StateMachine {
         }
     }
 
-    /// Returns the digest tracker that receives this state machine's checkpoints.
+    /// Returns the tracker of state digests, to which this state machine reports its checkpoints.
     pub(super) fn digests(&self) -> Digests {
         self.digests.clone()
     }
@@ -135,7 +136,8 @@ impl StateMachine {
         SnapshotMeta {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),
-            // The id includes the writing controller, because another build may encode the same state differently.
+            // The snapshot id includes this controller's id, because a controller with another build may encode the
+            // same state differently.
             snapshot_id: format!("{index}-{term}-{}", self.id),
         }
     }

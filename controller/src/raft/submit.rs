@@ -46,9 +46,9 @@ pub(super) struct Submission {
 /// Which controller issued a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
-    /// This controller, at this time.
+    /// The proposal came from this controller, at the given time.
     Local(Timestamp),
-    /// A follower, which waits for the result.
+    /// The proposal came from a follower, which waits for the result.
     Follower,
 }
 
@@ -120,8 +120,8 @@ pub(super) async fn pump<F>(
             // Cancel-safe: `next` removes a submission from the queue only when it returns it.
             first = next(&mut carried, &mut submissions), if in_flight.len() < bounds.in_flight => match first {
                 Some(first) => {
-                    // This task wakes straight after the first submission. Yield, so that other ready tasks can submit
-                    // into the same batch.
+                    // This loop wakes as soon as the first command is submitted. Yield, so that other ready Tokio tasks
+                    // can add commands to the same batch.
                     tokio::task::yield_now().await;
                     let (mut batch, beyond) = gather(first, &mut submissions, bounds.commands);
                     carried = beyond;
@@ -209,12 +209,13 @@ pub(super) fn envelopes(batch: &[Submission]) -> Vec<Bytes> {
     batch.iter().map(|submission| submission.envelope.clone()).collect()
 }
 
-/// Returns the wire form of each command's condition, for forwarding. 0 means no condition.
+/// Encodes each command's precondition as a number, for forwarding to the leader. 0 means no precondition.
 pub(super) fn terms(batch: &[Submission]) -> Vec<u64> {
     batch.iter().map(|submission| submission.condition.map_or(0, Condition::to_wire)).collect()
 }
 
-/// Sends each submission its result, in batch order. A submission without a result sees an unknown outcome.
+/// Sends each submitted command's result to its proposer, in batch order. If a command has no result, its proposer sees
+/// an unknown outcome.
 pub(super) fn answer_each(batch: Vec<Submission>, answers: impl IntoIterator<Item = Answer>) {
     for (submission, answer) in batch.into_iter().zip(answers) {
         // The proposer may have stopped waiting.
@@ -240,8 +241,8 @@ impl Submitter {
         PROPOSALS_IN_FLIGHT.saturating_sub(self.admission.available_permits())
     }
 
-    /// Proposes a command that a follower has forwarded, with its condition in wire form. Dropping the future leaves
-    /// the outcome unknown.
+    /// Proposes a command that a follower has forwarded. `condition` encodes the term or revision that the command
+    /// requires. Dropping the future leaves the outcome unknown.
     pub(super) async fn submit(&self, envelope: Bytes, condition: Option<u64>, admitted: Admitted) -> Answer {
         self.send(envelope, condition.map(Condition::from_wire), Source::Follower, admitted).await
     }

@@ -38,7 +38,7 @@ const UNCONFIRMED_DELAY: Duration = Duration::from_secs(300);
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// The file in the data directory that stores expiry time, the clock for age-based deletions. It is written every
+/// The file in the data directory that stores the time of the clock used for age-based deletions. It is written every
 /// `EXPIRY_PERIOD`, which is much shorter than a long clock jump.
 const EXPIRY_FILE: &str = "expiry-time.json";
 const EXPIRY_PERIOD: Duration = Duration::from_secs(600);
@@ -74,8 +74,8 @@ impl Consensus {
         self.bounded().follow();
     }
 
-    /// Watches for jumps of the host's clock until the future is dropped. `witnesses` signs its tokens with the host's
-    /// clock.
+    /// Watches for jumps of the host's clock until the future is dropped. `witnesses` is the client for calling the
+    /// other controllers, and its tokens use the host's clock.
     pub(super) async fn watch_clock(self, witnesses: Peers) {
         let mut known: Option<(i64, Instant)> = None;
         loop {
@@ -106,8 +106,8 @@ impl Consensus {
         }
     }
 
-    /// Resumes the clock for age-based deletions from its stored value or, if there is none, from the newest timestamp
-    /// in the state.
+    /// Resumes the clock that decides when old data is deleted. It continues from its stored value or, if there is
+    /// none, from the newest timestamp in the replicated state.
     pub(super) fn resume_expiry_time(&self) {
         let newest = Expiry { unix_ms: self.view().newest().unix_ms(), hold_ms: 0 };
         let stored = self.data_dir().and_then(|directory| fs::read(directory.join(EXPIRY_FILE)).ok());
@@ -143,7 +143,8 @@ fn is_confirmed(jump_ms: i64, lasted: Duration, voters: usize, heard: &[Witness]
     let agreeing = heard.iter().filter(agrees);
     let steady = agreeing.clone().filter(|one| !one.response.has_clock_jumped).count();
     let is_majority = |others: usize| others + 1 > voters / 2;
-    // A controller that has not joined yet writes nothing, and needs the right time to join.
+    // With no voters, this controller has not joined a cluster yet. Accept the clock jump: the controller writes
+    // nothing, and needs the correct time to join.
     voters == 0
         || (steady > 0 && is_majority(steady))
         || (lasted >= UNCONFIRMED_DELAY && is_majority(agreeing.count()))
@@ -173,8 +174,8 @@ mod tests {
         };
         let (agrees, jumped, disagrees) = (witness(900, false), witness(0, true), witness(-JUMP, false));
         let learner = Witness { is_voter: false, ..agrees.clone() };
-        // Each row: the number of voters, the other controllers' clocks, whether the jump is followed at once, and
-        // whether it is followed after the delay.
+        // Each row: the number of voters, the other controllers' clocks, whether this controller accepts its clock's
+        // jump at once, and whether it accepts the jump after the delay.
         let rows = [
             (0, vec![], (true, true)),
             (1, vec![], (false, true)),

@@ -43,7 +43,8 @@ impl VoteStore {
         self.get(CUT, "purged entry")
     }
 
-    /// Replaces the stored vote. As with `put_committed` and `put_cut`, the change is not durable before the next sync.
+    /// Replaces the stored Raft vote. As with `put_committed` and `put_cut`, the change is not durable until the next
+    /// sync.
     pub(super) fn put_vote(&self, vote: &Vote) -> sled::Result<()> {
         self.put(VOTE, vote)
     }
@@ -61,8 +62,8 @@ impl VoteStore {
         self.put(CUT, cut)
     }
 
-    /// Returns the current generation of the [journal](super::log_store). Its records hold the changes that sled may
-    /// not have synced.
+    /// Returns the current generation number of the [journal](super::log_store), which holds the Raft log changes that
+    /// sled may not have synced.
     pub(super) fn generation(&self) -> Result<u64, DiskError> {
         Ok(self.get(GENERATION, "generation of the journal")?.unwrap_or_default())
     }

@@ -66,7 +66,8 @@ impl Certificates for Handlers {
             let mut certificate = validate::describe(request, view, now)?;
             let records = certificate.domain_validation_options.iter_mut();
             for record in records.filter_map(|option| option.resource_record.as_mut()) {
-                // Every name under the traffic domain resolves to the hosts that run a proxy.
+                // Point the validation record at the load balancers' domain, under which every name resolves to the
+                // hosts that run a proxy.
                 record.value.get_or_insert_with(|| format!("acm.{domain}."));
             }
             Ok(pb::DescribeCertificateResponse { certificate: Some(certificate) })

@@ -19,8 +19,8 @@ use crate::store::audit::{ALLOWED, Activity, DAY, NOT_ALLOWED, RETENTION_DAYS};
 
 pub(super) mod definition;
 
-/// The maximum number of entries in a response. The next constant is the time limit of the search. Beyond either limit,
-/// the oldest entries are omitted and the response is marked as truncated.
+/// The maximum number of entries in a response, and the time limit of the search. Beyond either limit, the oldest
+/// entries are omitted and the response is marked as truncated.
 const ENTRIES: usize = 5_000;
 const SEARCH_TIME: Duration = Duration::from_secs(8);
 /// The maximum length of a principal. It exceeds `role/` plus any IAM name.

@@ -61,8 +61,8 @@ async fn parse(text: String) -> Result<Template, ApiError> {
 // === impl Handlers ===
 
 impl Handlers {
-    /// Proposes a command that was prepared from a view. The command is rejected if its stack has changed since that
-    /// view.
+    /// Proposes a command that was prepared from a snapshot of the state. The command is rejected if its stack has
+    /// changed since that snapshot.
     async fn commit_stack<Q: InCluster<Scope = State>, A>(
         &self,
         request: Request<Q>,

@@ -7,7 +7,7 @@ use crate::api::handlers::Handlers;
 use crate::job;
 use crate::reconcile::Start;
 
-/// One service of the API.
+/// The definition of one service that the controller's API offers, such as ECS.
 pub(crate) struct Definition {
     /// The service's protobuf package.
     pub(crate) package: &'static str,

@@ -177,7 +177,8 @@ impl Logs for Handlers {
         let request = request.into_inner();
         let put =
             validate::event::put(&request, &view, self.shared().now()).map_err(IntoStatus::into_status)?;
-        // Berth cannot search events by entity. It stores the events, and reports the entity as rejected.
+        // Berth cannot search log events by the request's CloudWatch `entity`. It stores the events, and reports the
+        // entity as rejected.
         let unsupported =
             || pb::RejectedEntityInfo { error_type: Some("UnsupportedLogGroupType".to_owned()) };
         let told = request.entity.is_some().then(unsupported);

@@ -111,8 +111,8 @@ impl SecurityTokens for Handlers {
         let origin = Origin::of(request.extensions());
         let request = request.into_inner();
         let shared = self.shared();
-        // Use the local view until the token is verified, so that unauthenticated callers put no load on other
-        // controllers.
+        // Read this controller's local state until the token is verified, so that unauthenticated callers put no load
+        // on other controllers.
         let view = shared.parts.consensus.view();
         let (token, invalid) = (request.web_identity_token(), Exception::InvalidIdentityToken);
         let issuer = issuer(token).ok_or_else(|| {
@@ -153,8 +153,8 @@ impl SecurityTokens for Handlers {
     }
 }
 
-/// Checks that a web identity may assume the role. A role without a policy has administrator rights, so assuming it is
-/// allowed only in audit mode.
+/// Checks that a web identity may assume the role. A role without a policy has administrator rights, so this is denied
+/// unless the role is in audit mode, where denials are only recorded.
 fn check_web_role(
     name: &str,
     arn: &str,

@@ -1,5 +1,5 @@
-//! Exec streams (conduits) to agents. When a client requests one, the controller notifies the task's agent, which calls
-//! back with a separate bidirectional stream.
+//! Exec streams to agents. When a client requests one, the controller notifies the task's agent, which calls back with
+//! a separate bidirectional stream.
 //!
 //! An exec stream has an unguessable id. The client holds the output, and dropping it ends the agent's call. Once the
 //! agent has called back, the stream lives as long as that call, and does not depend on the agent's session.
@@ -41,7 +41,8 @@ pub struct Conduits {
 /// An exec stream that a client has requested and still holds.
 #[derive(Debug)]
 struct Open {
-    /// The agent's ends of the stream's channels. `None` once the agent has called back and taken them.
+    /// The channel ends that are held for the agent's side of the exec stream. `None` once the agent has connected and
+    /// taken them.
     waiting: Option<Waiting>,
     instance: InstanceId,
     end: CancellationToken,

@@ -60,8 +60,8 @@ pub(super) struct Connection {
     health: Option<Checks>,
     deferred: DeferredStops,
     in_flight: Option<InFlight>,
-    /// The session's place in the queue that paces updates. It is set while the task network or the DNS names may have
-    /// changed.
+    /// The session's place in the queue that limits the rate of updates to agents. It is set while the task network or
+    /// the DNS names may have changed.
     turn: Option<Turn>,
     has_manifest: bool,
 }
@@ -141,7 +141,7 @@ impl Connection {
                     self.turn = Some(self.sessions.turns.request());
                     Ok(())
                 }
-                // Cancel-safe: the future stays in `turn`.
+                // Cancel-safe: the future is stored in `self.turn`, so it is not dropped if another branch wins.
                 _ = pending_or(&mut self.turn) => self.send_updates().await,
                 // Cancel-safe: a message that was not returned stays in the stream.
                 message = inbound.message() => {
@@ -277,7 +277,7 @@ impl Connection {
     }
 
     async fn confirm(&mut self, candidates: &pb::StopCandidates) -> Result<(), End> {
-        // Confirm stops only after a linearizable read. A stale view could lack a task that should run.
+        // Tell the agent to stop tasks only after a linearizable read. Stale state could lack a task that should run.
         let Ok(view) = self.sessions.consensus.linearize().await else { return Ok(()) };
         let view = view.in_region(self.region.as_ref());
         self.deferred.pending = None;

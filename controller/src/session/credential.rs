@@ -12,8 +12,8 @@ use crate::keyring::HostCredential;
 // === impl Sessions ===
 
 impl Sessions {
-    /// Checks that the credential may act for the instance in the hello. A joined host becomes the instance's owner,
-    /// and registers under its own name.
+    /// Checks that the credential may act for the instance in the agent's `Hello` message. A host that joined with a
+    /// token becomes the instance's owner, and registers under its own name.
     pub(super) async fn admit(
         &self,
         credential: &HostCredential,
@@ -34,8 +34,9 @@ impl Sessions {
     }
 }
 
-/// Returns the volume copies that an agent may claim. A host that joined with its own credential cannot take a volume
-/// from another host. The exception is a state that was restored from a backup, because it may be outdated.
+/// Filters the volume copies that an agent reports down to those that it may claim. A host that joined with its own
+/// credential cannot take a volume from another host. This rule is lifted after a restore from a backup, because the
+/// restored state may be outdated.
 pub(super) fn credible_copies(
     instance: InstanceId,
     copies: &[pb::PersistentVolume],

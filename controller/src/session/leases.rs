@@ -17,35 +17,37 @@ use berth_model::state::{Installation, State};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The most that the lease clock advances in one step. A leader uses the leases every second, so a longer gap means
-/// that this controller was stalled. The excess does not count against any instance.
+/// The longest step by which the clock that times the instances' leases advances. A leader uses the leases every
+/// second, so a longer gap means that this controller was stalled. The excess does not count against any instance.
 const LONGEST_STEP: Duration = Duration::from_secs(2);
 
-/// If this many silent instances reconnect within [`RECOVERY_WINDOW`], the leases of the other silent instances are
-/// extended.
+/// If this many instances that had stopped reporting reconnect within [`RECOVERY_WINDOW`], the leases of the instances
+/// that are still not reporting are extended.
 const RECOVERY_INSTANCES: usize = 5;
 const RECOVERY_WINDOW: Duration = Duration::from_secs(5);
 
-/// The maximum time without a report for which a lease is extended, so that flapping instances cannot hide a lost
-/// instance.
+/// An instance's lease is no longer extended once the instance has been silent for this long, so that flapping
+/// instances cannot hide a lost one.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The liveness leases of all instances. Cheap to clone; clones share the leases.
 #[derive(Clone, Debug)]
 pub struct Leases(Arc<Mutex<Inner>>);
 
-/// The lease table. Its durations are times on the lease clock, which starts at zero and excludes controller stalls.
+/// The leases of container instances. Its `Duration` values are readings of a clock that starts at zero and does not
+/// advance while the controller is stalled.
 #[derive(Debug)]
 struct Inner {
     now: Duration,
-    /// When the lease clock, `now`, was last advanced.
+    /// When `now`, the clock that times the leases, was last advanced.
     advanced_at: Instant,
     heard: BTreeMap<InstanceId, Duration>,
-    /// The instances that were found silent and have not reconnected.
+    /// The instances that missed their heartbeats and have not reconnected.
     suspects: BTreeSet<InstanceId>,
-    /// The times at which the last few silent instances reconnected.
+    /// The times of the last few reconnections by instances that had missed their heartbeats.
     returns: VecDeque<Duration>,
-    /// The last time at which [`RECOVERY_INSTANCES`] silent instances had reconnected within [`RECOVERY_WINDOW`].
+    /// When at least [`RECOVERY_INSTANCES`] previously silent instances last reconnected within one
+    /// [`RECOVERY_WINDOW`].
     recovering_at: Option<Duration>,
 }
 
@@ -88,7 +90,7 @@ impl Default for Leases {
 }
 
 impl Leases {
-    /// Restarts every lease.
+    /// Restarts the liveness lease of every instance.
     pub fn reset(&self) {
         *self.0.lock() = Inner::new();
     }

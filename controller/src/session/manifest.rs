@@ -66,8 +66,8 @@ impl Sent {
     }
 }
 
-/// Confirms which of the tasks that an agent proposes to stop are missing from the instance's manifest. Returns `None`
-/// if the agent based its proposal on a different manifest generation.
+/// Given the tasks that an agent proposes to stop, returns those that are indeed absent from the instance's manifest of
+/// desired tasks. Returns `None` if the agent based its proposal on a different manifest generation.
 pub(super) fn confirm_stops(
     state: &State,
     instance: InstanceId,

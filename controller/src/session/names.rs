@@ -27,8 +27,8 @@ pub(super) enum Told {
     Resuming(BTreeMap<u32, u64>),
     /// The agent has this version of the DNS name table.
     Following(Table),
-    /// The agent's release is too old to resume from the DNS names that it already has. Holds the names that were last
-    /// sent to it, if any.
+    /// The agent's release is too old to reuse the DNS names that it has from earlier sessions. Holds the names that
+    /// were last sent to it, if any.
     Legacy(Option<Table>),
 }
 
@@ -43,7 +43,8 @@ type Followers = BTreeMap<Option<Region>, Follower>;
 // === impl Told ===
 
 impl Told {
-    /// Returns the initial state, from the capabilities and digests in the agent's hello.
+    /// Returns what the agent already knows of the DNS names, according to the capabilities and digests in its `Hello`
+    /// message.
     pub(super) fn greeted(hello: &pb::Hello) -> Self {
         match &hello.resume {
             _ if !hello.takes_names => Self::Uninterested,
@@ -92,7 +93,7 @@ impl Sessions {
         }
     }
 
-    /// Publishes the computed names to the sessions, and returns whether any name has changed.
+    /// Publishes the computed DNS names to the agents' sessions, and returns whether any name has changed.
     fn publish_names(&self, followers: &Followers) -> bool {
         let all = followers.iter().map(|(region, follower)| (region.clone(), follower.table().clone()));
         let all: All = Arc::new(all.collect());

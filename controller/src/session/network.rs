@@ -21,9 +21,9 @@ pub(super) struct Told {
     last: Option<Arc<Fleet>>,
     /// Whether the agent understands deltas. Otherwise every update contains the whole network.
     takes_deltas: bool,
-    /// Whether the agent does not use the task network, and so is sent nothing.
+    /// True if the agent does not use the task network, and so is sent no network updates.
     is_ignored: bool,
-    /// Whether the agent can resume from its existing copy of the network after a reconnect, and so is sent digests.
+    /// Whether the agent is sent digests of its network configuration, which let it reuse its copy after a reconnect.
     takes_digests: bool,
     /// The digests of the agent's copy of the network, from its `Hello` message. `None` once the parts that differ have
     /// been sent.
@@ -33,7 +33,8 @@ pub(super) struct Told {
 // === impl Told ===
 
 impl Told {
-    /// Returns the initial state, from the capabilities and digests in the agent's hello.
+    /// Creates the record of what an agent knows about the task network, from the capabilities and digests in its hello
+    /// message.
     pub(super) fn greeted(hello: &pb::Hello) -> Self {
         Self {
             last: None,
@@ -85,7 +86,8 @@ impl Told {
 // === impl Sessions ===
 
 impl Sessions {
-    /// Keeps the task network that sessions send up to date, until the feed ends.
+    /// Updates the task network configuration that is sent to agents whenever the replicated state changes. Runs until
+    /// the change feed ends.
     pub async fn follow_network(self, feed: Feed) {
         let (view, mut changes) = feed.subscribe();
         let mut fleet = Fleet::of(&view, self.addressing);

@@ -24,16 +24,16 @@ pub(super) type Key = (Option<Region>, ServiceKey);
 /// The queue of deployments for which agents get prefetch hints.
 #[derive(Debug, Default)]
 pub(super) struct Hints {
-    /// The newest deployment of each service for which a hint was scheduled.
+    /// For each service, the newest deployment for which an image prefetch hint was scheduled.
     seen: BTreeMap<Key, DeploymentId>,
-    /// The services with a scheduled hint, and when it is due, earliest first.
+    /// The services whose image prefetch hints are waiting to be sent, each with its due time, earliest first.
     due: VecDeque<(Instant, Key)>,
 }
 
 // === impl Hints ===
 
 impl Hints {
-    /// Schedules a hint if the changed service has started a new deployment.
+    /// Schedules an image prefetch hint for agents if the changed service has started a new deployment.
     pub(super) fn notice(&mut self, view: &State, service: &ServiceKey) {
         let primary = view.service(service).and_then(|service| service.primary());
         let Some(primary) = primary.filter(|primary| primary.rollout == Rollout::InProgress) else { return };
@@ -48,8 +48,8 @@ impl Hints {
         self.due.push_back((Instant::now() + PREFETCH_PAUSE, key));
     }
 
-    /// Waits until the next hint is due, and returns its service. Cancel-safe: the hint stays queued until it is
-    /// returned.
+    /// Waits until the next image prefetch hint is due, and returns the service that it is for. Cancel-safe: the hint
+    /// stays queued until it is returned.
     pub(super) async fn next(&mut self) -> Key {
         if let Some((at, _)) = self.due.front() {
             tokio::time::sleep_until(*at).await;
@@ -69,8 +69,8 @@ pub(super) fn tell(view: &State, service: &ServiceKey, registry: &Registry) {
     for id in found.instances {
         let Some(entry) = registry.get(id) else { continue };
         let mut wanted = wanted.clone();
-        // A Fargate host of another cluster is not allowed to read from the built-in registry until the task is placed
-        // on it, so omit that registry's images.
+        // A Fargate host in another cluster may not read from the built-in registry until the task is placed on that
+        // host. So do not ask it to prefetch images from that registry.
         if view.instance(id).is_none_or(|instance| instance.cluster != service.cluster) {
             wanted.builtin_images.clear();
         }

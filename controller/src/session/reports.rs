@@ -69,7 +69,8 @@ impl Gathering {
         self.tasks.is_empty() && self.sequence == 0
     }
 
-    /// Takes as many pending reports as fit into one command. Reports that would not change the state are dropped.
+    /// Takes as many pending task reports as fit into one Raft command. Reports that would not change the stored task
+    /// are dropped.
     pub(super) fn take(&mut self, instance: InstanceId, state: &State) -> Batch {
         let mut reports = Vec::new();
         while let Some((id, report)) = self.tasks.pop_first() {

@@ -1,4 +1,4 @@
-//! Handles agent sessions in which the agent has newer information than the state, as after a backup is restored.
+//! Handles sessions of agents that have newer information than the controllers, as happens after a backup is restored.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,14 +19,15 @@ const DRAIN: Duration = Duration::from_secs(5);
 /// [`handover`]).
 #[derive(Debug, Default)]
 pub(super) struct DeferredStops {
-    /// The tasks that the agent proposed to stop, to be considered again at the next heartbeat.
+    /// The tasks that the agent asked to stop because they are not in its manifest. They are considered again at the
+    /// next heartbeat.
     pub(super) pending: Option<pb::StopCandidates>,
     /// The last time at which each task was still needed to serve traffic, by task id.
     needed_at: BTreeMap<String, Timestamp>,
 }
 
-/// Returns the stored report version of each task whose record differs from the agent's `Hello` message. Includes only
-/// tasks for which the message has no newer report that would update the record.
+/// Finds the tasks whose stored state differs from the agent's `Hello` message, and returns the version of each one's
+/// stored report. Omits tasks for which the message has a newer report.
 pub(super) fn stale_reports(state: &State, instance: InstanceId, hello: &pb::Hello) -> BTreeMap<String, u64> {
     let reports: BTreeMap<_, _> = hello.tasks.iter().map(|report| (&report.task_id, report)).collect();
     let is_stale = |task: &Task| {
@@ -48,7 +49,7 @@ pub(super) fn stale_reports(state: &State, instance: InstanceId, hello: &pb::Hel
 // === impl DeferredStops ===
 
 impl DeferredStops {
-    /// Removes from `confirmed` the tasks that must keep serving for now.
+    /// Removes from `confirmed`, the list of tasks to stop, those that must keep serving traffic for now.
     pub(super) fn defer(
         &mut self,
         state: &State,

@@ -77,8 +77,8 @@ async fn give_birth(
     }
 }
 
-/// Proposes the initial state. The identity and the keys come last, so an installation that has them is fully
-/// initialised.
+/// Proposes the initial state. The installation's identity and access keys are proposed last, so an installation that
+/// has them is fully initialised.
 async fn be_born(
     view: &View,
     identity: &ClusterIdentity,

@@ -35,7 +35,7 @@ pub enum Error {
     Operator(#[source] tls::Error),
 }
 
-/// The controller's TLS certificates and its peer key, which follow key rotations.
+/// The controller's TLS certificates and its key for calling other controllers. Both are updated by key rotations.
 pub(super) struct Certificates {
     identity: ClusterIdentity,
     names: Vec<String>,

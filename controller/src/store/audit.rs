@@ -16,7 +16,7 @@ use crate::raft::sessions::AuditStore;
 
 /// The id of the log group for audit events. Each region has two streams: see [`event_stream`].
 pub(crate) const EVENTS: u64 = 1;
-/// The id of the log group for [`Activity`] that policies allowed, with a stream for each principal.
+/// The id of the log group that records the [`Activity`] allowed by IAM policies. It has one stream for each principal.
 pub(crate) const ALLOWED: u64 = 2;
 /// The id of the log group for [`Activity`] that policies did not allow, with a stream for each principal.
 pub(crate) const NOT_ALLOWED: u64 = 3;
@@ -25,11 +25,11 @@ pub(crate) const NOT_ALLOWED: u64 = 3;
 pub(crate) const RETENTION_DAYS: u32 = 90;
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// The interval between sweeps for expired audit records. One sweep removes up to 20,000 records.
+/// The interval between deletions of expired audit records. Each pass removes up to 20,000 records.
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 
-/// A record of a principal's first use of an action on a resource within a day or an hour. An empty `action` marks that
-/// the limit on records was reached.
+/// A record of the first time in a day or an hour that a principal used an action on a resource. A record with an empty
+/// `action` means that the limit on records was reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Activity {

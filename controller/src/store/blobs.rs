@@ -76,7 +76,7 @@ pub struct Settings {
     pub max_bytes: Option<u64>,
     /// The age below which an unreferenced blob is retained.
     pub grace: Duration,
-    /// The interval between sweeps.
+    /// The interval between garbage collections of unreferenced blobs.
     pub sweep_every: Duration,
     /// The interval between verifications of all blobs on the disk.
     pub scrub_every: Duration,

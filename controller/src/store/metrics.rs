@@ -50,18 +50,19 @@ struct Inner {
     /// The store's directory. `None` for a simulated controller, which persists nothing.
     folder: Option<PathBuf>,
     head: Mutex<Head>,
-    /// Lock order: take this lock alone or before `head`. It is separate, so that disk writes do not block other users
-    /// of the store.
+    /// The journal has its own lock, so that disk writes do not block other users of the store. Lock order: take this
+    /// lock alone or before `head`.
     journal: Mutex<Option<Journal>>,
-    /// The first minute after the newest block file. Whoever reads both block files and `head` holds the read lock, so
-    /// that no data point moves from memory to a file in between. Lock order: after `journal` and before `head`.
+    /// The first minute after the newest block file. Hold the read lock while reading from both the block files and
+    /// memory (`head`), so that no data point moves from memory to a file meanwhile. Lock order: after `journal` and
+    /// before `head`.
     blocks_end: RwLock<u32>,
 }
 
 /// The in-memory part of the metric store.
 #[derive(Default)]
 struct Head {
-    /// Whether the first copy from the other controllers is still under way.
+    /// Whether the initial copying of metrics from the other controllers is still under way.
     is_copying: bool,
     /// The data points that are not in a block file yet, keyed by metric and minute.
     recent: BTreeMap<Key, BTreeMap<u32, Stats>>,
@@ -69,8 +70,8 @@ struct Head {
     known: BTreeMap<Key, u32>,
     /// The quota usage of the metrics in `known`.
     quotas: Quotas,
-    /// The number of the oldest corrupt block. Missing data from that block onwards is fetched from the other
-    /// controllers.
+    /// The number of the oldest corrupt block of metric data. Missing data from that block onwards is fetched from the
+    /// other controllers.
     damaged: Option<u32>,
     /// The records that have not been appended to the journal yet.
     unwritten: Vec<Record>,
@@ -87,7 +88,7 @@ type OnDisk = BTreeMap<Key, BTreeMap<u32, Stats>>;
 pub enum Mode {
     /// The new samples are added to the minute's statistics.
     Add,
-    /// The new samples replace the minute's statistics.
+    /// The new samples replace the statistics that are already stored for that minute.
     Replace,
 }
 
@@ -154,7 +155,8 @@ impl MetricStore {
         request.points.iter().filter(|point| !head.note(point, mode, &on_disk)).count()
     }
 
-    /// Returns what the block files hold for the metrics and minutes of `points`. Reads each chunk only once.
+    /// Returns the data stored in the on-disk block files for the same metrics and minutes as `points`. Reads each
+    /// chunk of a file only once.
     fn read_from_blocks<'a>(&self, points: impl Iterator<Item = &'a peer::MetricPoint>) -> OnDisk {
         let mut found = OnDisk::new();
         let Some(folder) = &self.0.folder else { return found };
@@ -212,7 +214,8 @@ impl Head {
         if !self.known.contains_key(&key) && !self.has_room(&key, point.minute) {
             return false;
         }
-        // A minute in memory replaces the one in a block file, so it must start with the file's samples.
+        // A minute's statistics in memory replace those stored on disk for that minute, so they must include the
+        // samples that are already on disk.
         if let Some(earlier) = on_disk.get(&key).and_then(|minutes| minutes.get(&point.minute))
             && self.in_memory(&key, point.minute).is_none()
         {

@@ -19,7 +19,7 @@ use crate::limits::{PROXY_SYNC_TURN, ROUTE_PART_BYTES};
 /// A session without a report for this long is closed. Proxies send one every second.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The largest message that proxies below routing protocol level 7 accept.
+/// The size of the largest message that a proxy accepts if its routing table format is older than version 7.
 const OLD_MESSAGE_BYTES: usize = 4 << 20;
 
 const REVOKED: &str = "its credential is no longer accepted";
@@ -50,8 +50,8 @@ struct Sent {
 // === impl Connection ===
 
 impl Connection {
-    /// Runs the session, and returns why it ended. Reports are still read while the proxy is not reading its routing
-    /// tables.
+    /// Runs the session, and returns why it ended. It keeps reading the proxy's reports even if the proxy stops reading
+    /// the routing tables sent to it.
     pub(super) async fn run(
         &self,
         (reports, digests): (Streaming<pb::Report>, Vec<u64>),

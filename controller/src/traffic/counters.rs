@@ -51,8 +51,8 @@ impl Counters {
         }
     }
 
-    /// Returns the totals as a single report whose proxy id is the region. Target groups and load balancers are sorted
-    /// by ARN.
+    /// Returns the totals in the form of a single proxy report, with the region's name as its proxy id. Target groups
+    /// and load balancers are sorted by ARN.
     pub(super) fn report(&self, region: &str) -> pb::Report {
         pb::Report {
             proxy_id: region.to_owned(),

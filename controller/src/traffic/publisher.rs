@@ -52,7 +52,7 @@ pub(super) struct Settings {
     pub(super) allows_updates: bool,
 }
 
-/// The publisher's handle to one proxy session.
+/// The routing table publisher's handle to one proxy session.
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) region: Option<Region>,
@@ -71,7 +71,7 @@ pub(super) struct Progress(Mutex<Revisions>);
 struct Revisions {
     /// The revision up to which the publisher has woken the affected sessions.
     published: Arc<AtomicU64>,
-    /// The revision at which the publisher last woke this session.
+    /// The state revision at which this proxy's session was last woken to check for routing changes.
     due: Revision,
     /// The latest revision that the session has compared with the proxy's table. `None` before the session's first
     /// message.
@@ -100,8 +100,8 @@ type Publications = BTreeMap<Option<Region>, Publication>;
 // === impl Progress ===
 
 impl Progress {
-    /// Records that the session has compared `revision` with the proxy's table, and whether it is about to send a
-    /// message for it.
+    /// Records that the session has compared the routing table at `revision` with the proxy's copy, and whether it is
+    /// about to send an update.
     pub(super) fn advance(&self, revision: Revision, has_message: bool, has_whole_tables: bool) {
         let mut known = self.0.lock();
         (known.compared, known.has_whole_tables) = (Some(revision), has_whole_tables);
@@ -148,7 +148,8 @@ impl Proxies {
             if regions.is_empty() {
                 drop(view);
             } else {
-                // Some iterations render a whole routing table, which takes too long for the threads that run Raft.
+                // Run the update on another thread, because it may render a whole routing table, which would block
+                // Raft's threads for too long.
                 let proxies = self.clone();
                 regions = crate::compute::run_now(move || proxies.update(regions, &view, key_sets)).await;
             }
@@ -194,7 +195,8 @@ impl Proxies {
 // === impl Publication ===
 
 impl Publication {
-    /// Updates the region's routing table, and wakes the affected sessions. `here` is the region's part of `view`.
+    /// Updates the region's routing table from the region's state `here`, which is part of `view`, and wakes the
+    /// affected proxy sessions.
     fn update(&mut self, proxies: &Proxies, view: &View, here: &State, key_sets: u64) {
         let (old, revision) = (self.routes.table().clone(), view.revision());
         let unseal = |it: &Certificate| {

@@ -151,7 +151,8 @@ impl Heard {
         }
     }
 
-    /// Stores the proxy reports from the leader's response. Used on a follower below feature level 17.
+    /// Stores the proxy reports that the leader returned to this follower. Used only while the cluster's feature level
+    /// is below 17.
     pub(super) fn relay(&self, reports: Vec<pb::Report>) {
         self.reports.lock().relayed = Some((Instant::now(), reports));
     }

@@ -29,7 +29,8 @@ pub(super) struct Roster {
 struct Known {
     /// The proxy's last full report.
     whole: pb::Report,
-    /// How up to date the routing table of the proxy's current session is. The pointer also identifies that session.
+    /// Tracks how up to date the proxy's routing table is in its current session. Each session has its own `Arc`, so
+    /// the pointer also identifies the session.
     progress: Arc<Progress>,
     heard: Instant,
     is_open: bool,
@@ -38,13 +39,14 @@ struct Known {
     targets: BTreeMap<(String, String), (i32, String)>,
     proofs: Vec<String>,
     has_error: bool,
-    /// The targets whose health has changed since the last status was sent to the leader.
+    /// The load balancer targets whose health has changed since this proxy's status was last sent to the leader.
     changed: BTreeSet<(String, String)>,
     /// Whether the proxy has changes that must be sent to the leader promptly.
     has_news: bool,
     /// The version of the last status that was sent to the leader.
     version: u64,
-    /// Whether the leader is assumed to have the status `version`. If not, the next status is a full one.
+    /// Whether the leader is assumed to have received the last status. If not, the next status is sent in full instead
+    /// of as a delta.
     is_synced: bool,
 }
 
@@ -69,7 +71,7 @@ impl Roster {
             has_error: false,
             changed: BTreeSet::new(),
             has_news: true,
-            // Never 0, because a base version of 0 marks a full status.
+            // The version is never 0, because a base version of 0 means a full status instead of a delta.
             version: version / 2 + 1,
             is_synced: false,
         };
@@ -78,7 +80,8 @@ impl Roster {
         self.proxies.insert(known.whole.proxy_id.clone(), known);
     }
 
-    /// Records any report of a session except the first. Returns `false` if a newer session has replaced this one.
+    /// Records a proxy's report, other than the first report of its session. Returns `false` if a newer session has
+    /// replaced this one.
     pub(super) fn hear(&mut self, id: &str, session: &Arc<Progress>, report: pb::Report) -> bool {
         let known = self.proxies.get_mut(id).filter(|known| Arc::ptr_eq(&known.progress, session));
         let Some(known) = known else { return false };
@@ -88,8 +91,8 @@ impl Roster {
         }
         let back_within = Duration::from_millis(report.back_within_ms.into()).min(RESTART);
         known.back_by = (!back_within.is_zero()).then(|| known.heard + back_within);
-        // Record the revision under the same lock as the draining targets, so that no status contains the revision
-        // without those targets.
+        // Record the proxy's acknowledged revision and its draining targets under one lock, so that no reader sees the
+        // revision without those targets.
         known.has_news |= session.acknowledge(report.revision) || known.proofs != report.proofs;
         known.proofs.clone_from(&report.proofs);
         known.has_error = !report.error.is_empty();
@@ -180,7 +183,7 @@ impl Roster {
         parts
     }
 
-    /// Schedules a full status for these proxies, because the leader lacks their last status.
+    /// Schedules sending the full status of these proxies to the leader, which lacks their last status.
     pub(super) fn resend(&mut self, ids: &[String]) {
         for id in ids {
             if let Some(known) = self.proxies.get_mut(id) {

@@ -189,7 +189,7 @@ impl Host {
 
     fn send(&self, message: Up) {
         if let Some(outbound) = &self.outbound {
-            // Ignore a failed send: the next session's `Hello` message repeats the lost state.
+            // Ignore a failed send: the next session's `Hello` message carries the same information.
             drop(outbound.unbounded_send(pb::AgentMessage { message: Some(message) }));
         }
     }

@@ -29,7 +29,8 @@ fn clock_jumps_leave_cluster_time_schedules_and_secrets_intact() {
 fn a_stack_continues_while_the_leaders_clock_is_weeks_ahead() {
     scenario(3, async |world| {
         let (api, leader) = (world.api(), world.leader().await);
-        // Each resource depends on the previous one, so most are created after the clock jump.
+        // Each topic in the stack depends on the previous one, so most topics are created after the leader's clock has
+        // jumped.
         let topic = |number: usize| {
             let before = Vec::from_iter(number.checked_sub(1).map(|before| format!("T{before}")));
             (format!("T{number}"), json!({"Type": "AWS::SNS::Topic", "DependsOn": before}))
@@ -60,8 +61,8 @@ fn a_controller_that_started_with_a_wrong_clock_cannot_move_cluster_time() {
         world.restart(restarted);
         world.partition(restarted, third);
         sleep(Duration::from_secs(2)).await;
-        // Correct the restarted controller's clock, a jump that no other controller can confirm. Move the leader's
-        // clock to the wrong time that the restarted controller started with.
+        // This step does two things. It corrects the restarted controller's clock, a jump that no other controller can
+        // confirm. It also moves the leader's clock to the wrong time that the restarted controller started with.
         world.step_clock(leader, MONTH_S);
         for _ in 0..5 {
             sleep(Duration::from_secs(1)).await;
@@ -85,8 +86,8 @@ fn a_command_from_before_a_clock_correction_does_not_move_cluster_time() {
         world.step_clock(restarted, 300);
         world.restart(restarted);
         sleep(Duration::from_secs(1)).await;
-        // The controller cannot confirm the correction while it is cut off. Until then it accepts the agent by its
-        // host's clock, but issues the registration with the time that it started with.
+        // While partitioned, the controller cannot confirm that its clock was corrected. It authenticates the agent by
+        // the corrected host clock, but timestamps the registration by the clock that it started with.
         world.others(restarted).for_each(|other| world.delay(restarted, other));
         world.step_clock(restarted, 0);
         let agent = Agent::new(&world, HOME, 1).start(restarted);

@@ -1,4 +1,4 @@
-//! A controller whose state differs from the others' is reported.
+//! Tests that a controller is reported if its replicated state differs from that of the other controllers.
 
 use std::time::Duration;
 

@@ -69,7 +69,8 @@ fn run_child(test: &str, seed: u64) -> Option<String> {
         .output()
         .unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
-    // On a busy machine the child's test runner adds this line, at a time that the seed does not decide.
+    // Drop the "has been running for" line: on a busy machine the child process's test runner prints it at a
+    // nondeterministic point.
     let trace: String =
         printed.split_inclusive('\n').filter(|it| !it.contains("has been running for")).collect();
     let has_passed = output.status.success() && trace.trim_end().ends_with(PASSED);

@@ -23,7 +23,7 @@ mod infrastructure;
 /// The jobs that run once for the whole installation, rather than once per resource.
 const GLOBAL_JOBS: [&str; 4] = ["metrics", "remote-write", "key-rotation", "blob-sweep"];
 
-/// The jobs for which [`create_work`] creates a resource to work on in a region.
+/// The per-region background jobs for which [`create_work`] creates something to process.
 const JOBS: [&str; 7] =
     ["hook", "alarm-action", "private-certificate", "stack", "image-expiry", "event-router", "delivery"];
 
@@ -31,8 +31,8 @@ const JOBS: [&str; 7] =
 static FAULT: OnceLock<Fault> = OnceLock::new();
 static IS_REPAIRED: AtomicBool = AtomicBool::new(false);
 
-/// The jobs that have started a run without a fault. Each entry also records whether the run was for a resource that
-/// the test targets with faults.
+/// The background jobs that have started a run with no injected fault. Each entry also records whether that run was for
+/// a resource that the test targets with faults.
 static STARTED: Mutex<BTreeSet<(&str, bool)>> = Mutex::new(BTreeSet::new());
 
 #[derive(Clone, Copy)]
@@ -45,7 +45,8 @@ enum Fault {
 pub(crate) fn before_round(job: &'static str, key: String) -> BoxFuture<'static, ()> {
     let is_target =
         key.starts_with(SECOND_REGION) || key == infrastructure::FAULTY_DRIVER || GLOBAL_JOBS.contains(&job);
-    // A sweep of the bucket would leave the simulated network.
+    // Never let the blob garbage collection job run normally, because it would contact an S3 bucket outside the
+    // simulated network.
     let is_repaired = IS_REPAIRED.load(Ordering::Relaxed) && job != "blob-sweep";
     let fault = FAULT.get().copied().filter(|_| is_target && !is_repaired);
     if fault.is_none() {

@@ -32,7 +32,7 @@ pub(super) fn with_grouped_help(root: Command) -> Command {
     ))
 }
 
-/// Renders one group as the help of a command that has nothing else, so that clap styles and wraps it.
+/// Renders one group of subcommands as the help text of a dummy command, so that clap styles and wraps it.
 fn list(root: &Command, heading: &'static str, names: &[&str]) -> String {
     let commands = names.iter().filter_map(|name| root.find_subcommand(name)).cloned();
     let help = Command::new("berth")

@@ -16,7 +16,7 @@ use crate::failure::{Exit, Failure};
 use crate::time::parse_duration;
 use crate::view;
 
-/// Both alarm types. A request that does not list them returns only metric alarms.
+/// The two types of CloudWatch alarm. A request that does not list them returns only metric alarms.
 const KINDS: [&str; 2] = ["MetricAlarm", "CompositeAlarm"];
 /// The number of history items that `berth alarm describe` shows for each alarm.
 const HISTORY: i32 = 20;

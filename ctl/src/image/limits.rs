@@ -1,5 +1,5 @@
-//! The limits of building and pushing images. The limits of archives are in `archive`, which cannot import other
-//! modules.
+//! Limits on building and pushing images. The limits on image archives are defined in the `archive` module, because
+//! that module cannot import other modules.
 
 use std::time::Duration;
 

@@ -26,7 +26,7 @@ impl Source {
         Self::all(docker::save(image).await?).or_usage(|| "reading the archive of `docker save`".to_owned())
     }
 
-    /// Reads an image archive, and returns one source for each of its platforms.
+    /// Reads an image archive, and returns one image for each platform in it.
     pub(crate) fn of_file(path: &Path) -> Result<Vec<Self>, Failure> {
         let open = || {
             let mut file = File::open(path)?;

@@ -12,9 +12,9 @@ use crate::output::{Format, Ink, Output};
 /// The prefix of each log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Prefix {
-    /// No prefix, for a single container.
+    /// Log lines get no prefix. Used when they all come from one container.
     None,
-    /// The container name, for a single task with several containers.
+    /// Log lines are prefixed with the container name. Used for a single task with several containers.
     Container,
     /// The task ID and the container name.
     Task,

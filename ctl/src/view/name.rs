@@ -20,8 +20,8 @@ pub(crate) fn table(names: &[ServiceName]) -> Table {
         table.row([
             told.name.as_str().into(),
             port(name).into(),
-            // A load balancer's name has several ports and is served by the proxy on each host, so it has no instance
-            // count.
+            // A load balancer's DNS name covers several ports and is served by the proxy on each host, so there is no
+            // instance count to show.
             if name.port == 0 && !told.endpoint.is_empty() { "proxy".into() } else { answers(&told) },
             name.services.join(", ").into(),
             name.clients.join(", ").into(),

@@ -45,7 +45,8 @@ pub(crate) enum Story {
     Deployment,
     /// The events since the wait began. Used when the wait follows a change to the service.
     SinceNow,
-    /// The events since the wait began, after the user requested a rollback. That rollback does not count as a failure.
+    /// Shows the events since the wait began. Used when the user has requested a rollback, which then does not count as
+    /// a failure.
     Rollback,
 }
 

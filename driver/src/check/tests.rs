@@ -82,8 +82,8 @@ impl Backend for Cloud {
     }
 }
 
-/// Runs the contract check on a driver with this fault. Returns whether it passed, the rules that failed, and the
-/// number of machines left behind.
+/// Runs the driver contract check on a fake driver with this fault. Returns whether it passed, the rules that failed,
+/// and the number of machines left behind.
 async fn check(fault: &'static str, stop_after: Duration) -> (bool, Vec<&'static str>, usize) {
     let cloud = Arc::new(Cloud { fault, ..Cloud::default() });
     let driver = Driver { backend: cloud.clone(), ..Driver::program(Path::new("unused"), Vec::new()) };

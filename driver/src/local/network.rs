@@ -106,7 +106,8 @@ impl Subnet {
         std::fs::read_link(self.claim()).is_ok_and(|owner| is_same(&owner, directory))
     }
 
-    /// Returns the path of the subnet's claim: a symbolic link to the state directory whose machines use the subnet.
+    /// Returns the path of the symbolic link that marks the subnet as in use. It points to the state directory whose
+    /// machines use the subnet.
     fn claim(self) -> PathBuf {
         Path::new("/run").join(self.name())
     }

@@ -65,8 +65,8 @@ pub(super) struct Claim {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Status {
     Free,
-    /// The machine is claimed. Its state is `Starting` until `berth join` has been launched, and `Stopping` once its
-    /// release has begun.
+    /// The pool machine is in use. Its state is `Starting` until `berth join` has been launched, and `Stopping` once it
+    /// is being returned to the pool.
     Claimed(State, Claim),
     /// The machine has been released, and `power_off` has run or is about to.
     PoweringOff,
@@ -124,8 +124,8 @@ impl Connection {
         status(member, &self.call(member, "", &["report"], READ_TIMEOUT).await?)
     }
 
-    /// Claims the pool machine for this request token if the machine is free. Then starts `berth join` if the token
-    /// holds the claim and the host has not joined.
+    /// Claims a machine of the SSH pool for this request's token, if the machine is free. If the machine is then
+    /// claimed for this token and has not joined yet, starts `berth join` on it.
     pub(super) async fn acquire(
         &self,
         member: &Member,

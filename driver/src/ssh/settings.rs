@@ -86,7 +86,7 @@ impl Settings {
         members.collect()
     }
 
-    /// Returns one `Shape` for each combination of machine type and zone that has machines in the pool.
+    /// Returns a description of each combination of machine type and zone for which the pool has machines.
     pub(super) fn shapes(&self, members: &[Member]) -> Vec<Shape> {
         let mut shapes = Vec::new();
         for shape in shape::list(&self.shapes) {

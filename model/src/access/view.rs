@@ -1,4 +1,4 @@
-//! Read-only queries on the access mode.
+//! Read-only queries on how strictly IAM policies are enforced.
 
 use std::collections::BTreeSet;
 
@@ -51,8 +51,8 @@ impl Installation {
             || match self.access.audited.get(name) {
                 None => false,
                 Some(Some(id)) => role.is_some_and(|role| role.id == *id),
-                // The role did not exist when audit mode began. If a user has since created the role with a policy,
-                // assume that the policy is meant to be enforced.
+                // The role did not exist when audit mode (which suspends policy enforcement) began. If a user has since
+                // created the role with a policy, assume that the policy is meant to be enforced.
                 Some(None) => !role.is_some_and(Role::has_policies),
             }
     }

@@ -42,7 +42,7 @@ pub struct Load {
 /// The range in which a metric's true value lies, given that some tasks may not have reported their usage.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Span {
-    /// The metric's value if the tasks without a usage report use nothing.
+    /// The metric's lower estimate, which assumes that tasks without a usage report use no resources.
     pub least: f64,
     /// The metric's value if the tasks without a usage report use their whole reservation.
     pub most: f64,

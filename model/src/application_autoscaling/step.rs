@@ -33,7 +33,7 @@ pub enum Adjustment {
     Exact,
 }
 
-/// How an alarm's latest data points are combined into the value that selects a step.
+/// How an alarm's latest data points are combined into the value that selects a step of a step scaling policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Aggregation {
     #[default]
@@ -160,7 +160,7 @@ impl Steps {
     }
 
     /// Converts a change in hundredths of a task to whole tasks, rounding towards zero. A non-zero change is at least
-    /// one task, and at least `self.least`.
+    /// one task, and at least the policy's minimum adjustment.
     fn share(&self, hundredths: i64) -> i64 {
         let whole = (hundredths / 100).abs().max(i64::from(hundredths != 0)).max(i64::from(self.least));
         if hundredths == 0 { 0 } else { whole * hundredths.signum() }

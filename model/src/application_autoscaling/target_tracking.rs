@@ -131,7 +131,7 @@ impl Tracking {
 
     fn point(&self, sample: &Sample) -> Option<Point> {
         let span = sample.of(&self.metric)?;
-        // Treat a service without tasks as having one, so that there is a scale-out whenever there are requests.
+        // Count at least one task, so that a service with no tasks still scales out when it receives requests.
         let needed = |value: f64| f64::from(sample.ready.max(1)) * value / self.target;
         let needed = Span { least: needed(span.least), most: needed(span.most) };
         Some(Point { at: sample.at, part: span.most / self.target, needed })

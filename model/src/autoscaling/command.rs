@@ -57,7 +57,7 @@ pub enum Command {
         group: String,
         /// The cluster that new machines join. See `Status::cluster`.
         cluster: Option<ClusterName>,
-        /// The machine whose tasks would fit on the other machines, and the time since which they would. See
+        /// The machine whose tasks would all fit on the other machines, and when that became true. See
         /// `Status::candidate`.
         candidate: Option<(String, Timestamp)>,
     },
@@ -73,7 +73,7 @@ pub enum Command {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetDesired {
     pub group: String,
-    /// The group generation on which the decision was based.
+    /// The Auto Scaling group's generation (change counter) when the decision was made.
     pub generation: Generation,
     /// The new `MinSize` and `MaxSize`, if they change.
     pub bounds: Option<(u32, u32)>,
@@ -100,7 +100,7 @@ pub struct Launch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retire {
     pub group: String,
-    /// The group generation on which the decision was based.
+    /// The Auto Scaling group's generation (change counter) when the decision was made.
     pub generation: Generation,
     /// The machines' ids.
     pub machines: Vec<String>,

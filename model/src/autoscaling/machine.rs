@@ -64,7 +64,7 @@ pub struct Spec {
     pub template: Option<(String, u32)>,
     /// The attributes that the machine's agent registers, besides its zone.
     pub attributes: Attributes,
-    /// The tags from the template and the group.
+    /// The machine's tags, from its launch template and its Auto Scaling group.
     pub tags: BTreeMap<String, String>,
 }
 
@@ -73,7 +73,7 @@ pub struct Spec {
 pub enum Phase {
     /// The launch is planned, but the driver has not been called yet.
     Planned,
-    /// The driver's `create` may have been called.
+    /// The machine is being created, and the driver's `create` may already have been called.
     Creating,
     /// The driver has created the machine, but its agent has not registered yet.
     Running,
@@ -81,7 +81,7 @@ pub enum Phase {
     Joined,
     /// The machine's tasks are being moved to other hosts.
     Draining,
-    /// The driver's `delete` may have been called.
+    /// The machine is being deleted, and the driver's `delete` may already have been called.
     Deleting,
 }
 

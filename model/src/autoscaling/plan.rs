@@ -89,7 +89,8 @@ struct Round<'a> {
     machines: Vec<&'a Machine>,
     /// The machines that have tasks, or that waiting tasks are about to use.
     busy: BTreeSet<&'a str>,
-    /// The machine that consolidation would remove, and the time at which it became the candidate.
+    /// The machine that would be removed to pack the tasks onto fewer machines, and the time since which it has been
+    /// the candidate.
     candidate: Option<(String, Timestamp)>,
     now: Timestamp,
     ids: Ids,
@@ -141,7 +142,8 @@ impl<'a> Round<'a> {
     }
 
     fn record(&mut self, cluster: Option<ClusterName>) {
-        // A planner run that changes the group has not searched for a machine to remove by consolidation.
+        // Record no candidate for consolidation if this planner run changes the group, because such a run does not
+        // search for one.
         let candidate = if self.plan.is_quiet() { self.candidate.take() } else { None };
         if (&cluster, &candidate) != (&self.status.cluster, &self.status.candidate) {
             self.plan

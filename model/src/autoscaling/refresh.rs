@@ -48,7 +48,7 @@ pub struct Ended {
 pub enum Outcome {
     /// All machines were replaced.
     Successful,
-    /// Replacements did not start, or a machine could not be removed.
+    /// The instance refresh failed: replacement machines did not start, or a machine could not be removed.
     Failed,
     /// A user cancelled the refresh.
     Cancelled,

@@ -116,7 +116,7 @@ pub enum Command {
         group: String,
         /// The action's name.
         name: String,
-        /// The action as the planner saw it, to detect concurrent changes.
+        /// The scheduled action as the planner read it, used to detect concurrent changes.
         seen: Box<Action>,
         /// When the action runs again, or `None` if this is its last run.
         next: Option<Timestamp>,

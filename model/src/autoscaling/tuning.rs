@@ -21,7 +21,8 @@ pub const JOIN_TAG: &str = "berth:join-seconds";
 /// The tag that sets [`Tuning::unhealthy`], the time before a lost host's machine is replaced.
 pub const UNHEALTHY_TAG: &str = "berth:unhealthy-seconds";
 
-/// The maximum value of every duration tag. AWS lets a terminating instance drain for 48 hours.
+/// The maximum duration that any tag of an Auto Scaling group can set. It matches the 48 hours for which AWS lets a
+/// terminating instance drain.
 const LONGEST_S: u64 = 48 * 3600;
 
 /// The Berth-specific settings of an Auto Scaling group, parsed from its `berth:` tags.
@@ -33,8 +34,8 @@ pub struct Tuning {
     pub idle: Duration,
     /// How long a new machine must be in service before managed scaling may remove it.
     pub settle: Duration,
-    /// The consolidation delay. A machine's tasks are moved to the other machines once they would have fitted there for
-    /// this long. `None` disables consolidation.
+    /// How long a machine's tasks must have been able to fit on the other machines before they are moved there. `None`
+    /// disables this consolidation.
     pub consolidation: Option<Duration>,
     /// How long a machine may drain before its remaining tasks are stopped.
     pub drain: Duration,

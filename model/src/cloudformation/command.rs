@@ -32,8 +32,8 @@ pub enum Origin {
     },
     /// The stack had this generation when the command was built.
     Generation(Generation),
-    /// The stack operation with this id was in this phase when the command was built. Progress within the phase is
-    /// ignored.
+    /// When the command was built, the stack operation with this id was in this phase. The command stays valid if the
+    /// operation progresses within the phase.
     Operation(String, Phase),
 }
 
@@ -59,7 +59,7 @@ pub enum Edit {
     Outputs(Vec<Output>),
     /// Adds or replaces a resource, either among the stack's current resources or among those waiting for cleanup.
     Put(Arc<Resource>),
-    /// Retires the resource with this logical id, which queues it for cleanup.
+    /// Queues the resource with this logical id for cleanup.
     Retire(String, Retired),
     /// Removes the resource with this token from the resources that are waiting for cleanup.
     Forget(String),
@@ -90,6 +90,6 @@ pub enum Source {
     Unchanged,
     /// A definition that was passed in the request.
     Given(Arc<Definition>),
-    /// The definition of the change set with this ARN.
+    /// The stack definition stored in the change set with this ARN.
     ChangeSet(String),
 }

@@ -14,7 +14,8 @@ pub const CHANGE_SETS: usize = 20;
 pub const STORED_BYTES: usize = 64 << 20;
 /// The number of deleted stacks that can still be described. The oldest is dropped first.
 pub const DELETED_STACKS: usize = 50;
-/// The base number of events that a stack retains. The oldest is dropped first.
+/// The number of events that a stack retains, before the additional allowance for each resource. The oldest is dropped
+/// first.
 pub const EVENTS: usize = 200;
 /// The additional events that a stack retains per resource, so that all events of one operation fit.
 pub const EVENTS_PER_RESOURCE: usize = 6;

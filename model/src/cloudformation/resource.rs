@@ -40,7 +40,7 @@ pub struct Resource {
     pub reason: Option<String>,
     /// When the status last changed.
     pub updated_at: Timestamp,
-    /// The step in progress.
+    /// The step that is currently being performed on the resource, if any.
     pub step: Option<Step>,
     /// Why the resource is waiting for cleanup; `None` while it is the current resource for its logical id.
     pub retired: Option<Retired>,
@@ -49,7 +49,7 @@ pub struct Resource {
 /// The id and attributes of a resource that has been created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Physical {
-    /// The physical id.
+    /// The resource's CloudFormation physical id.
     pub id: String,
     /// The resource's attributes, as a JSON object.
     pub attributes: Sealed,
@@ -69,7 +69,7 @@ pub enum Policy {
 /// The reason why a resource is waiting for cleanup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Retired {
-    /// The resource was replaced, and a rollback would restore it.
+    /// The resource was replaced, but a rollback would still restore it.
     Previous,
     /// The resource was replaced, and the replacement is final.
     Replaced,
@@ -97,12 +97,12 @@ pub enum ResourceStatus {
 /// An unfinished create, update or delete step on a resource, as recorded in the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// The method of the resource type that is called next.
+    /// The method that this step calls next on the resource type's implementation.
     pub stage: Stage,
     pub started_at: Timestamp,
 }
 
-/// The method of the resource type that a step calls.
+/// The stage of a step in a stack operation, which selects the method to call on the resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     Create,

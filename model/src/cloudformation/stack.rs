@@ -126,7 +126,7 @@ pub struct Operation {
     pub stop: Option<String>,
 }
 
-/// The phases of an operation.
+/// The phases of a stack operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// Resources are created and updated.
@@ -135,7 +135,7 @@ pub enum Phase {
     Rollback,
     /// A nested stack waits for its parent, which may still roll back.
     Hold,
-    /// Replaced and removed resources are deleted.
+    /// The phase in which resources that were replaced, or removed from the template, are deleted.
     Cleanup,
     /// The operation has finished.
     Done,

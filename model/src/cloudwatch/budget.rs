@@ -23,12 +23,12 @@ pub struct Exceeded(usize);
 // === impl Budget ===
 
 impl Budget {
-    /// Creates a budget of `limit` data points.
+    /// Creates a budget that allows at most `limit` metric data points.
     pub const fn new(limit: usize) -> Self {
         Self { limit, left: Cell::new(Some(limit)) }
     }
 
-    /// Takes `points` from the budget.
+    /// Deducts this many data points from the evaluation budget.
     pub fn charge(&self, points: usize) -> Result<(), Exceeded> {
         self.left.set(self.left.get().and_then(|left| left.checked_sub(points)));
         self.left.get().map(drop).ok_or(Exceeded(self.limit))

@@ -18,7 +18,8 @@ pub enum AlarmState {
 /// The treatment of periods without a data point (`TreatMissingData`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Missing {
-    /// Older data points are used instead. If there are none, the state is `INSUFFICIENT_DATA`.
+    /// Older data points are used in place of missing ones. If there are none, the alarm's state is
+    /// `INSUFFICIENT_DATA`.
     #[default]
     Missing,
     /// Missing data points are ignored. Without any data, the alarm stays in its current state.

@@ -16,7 +16,7 @@ mod parse;
 
 pub use parse::{Expression, NoExpression};
 
-/// The number of data points that an empty series is charged against the evaluation's budget.
+/// The cost of an empty series, in data points, against the limit on an evaluation's work.
 const SERIES_COST: usize = 32;
 
 /// A time series: values by timestamp.
@@ -106,7 +106,7 @@ impl Value {
 // === impl Expression ===
 
 impl Expression {
-    /// Evaluates the expression, and charges the result to the budget.
+    /// Evaluates the expression, and deducts the size of the result from the budget of data points.
     pub fn value(&self, scope: &Scope<'_>) -> Result<Value, Mistake> {
         scope.budget.require(1)?;
         let value = self.compute(scope)?;
@@ -134,7 +134,8 @@ impl Expression {
                 let mut result = first.value(scope)?;
                 for (operator, operand) in rest {
                     let operand = operand.value(scope)?;
-                    // Each operand is visited once for every series of the other operand.
+                    // Count the cost against the budget: the operator reads each operand once for every time series in
+                    // the opposite operand.
                     let visits =
                         |one: &Value, other: &Value| one.cost().saturating_mul(other.series().len().max(1));
                     scope.budget.charge(visits(&result, &operand).max(visits(&operand, &result)))?;

@@ -44,7 +44,7 @@ pub struct Pages<'a> {
     pub queries: &'a [Query],
     /// The stored metrics.
     pub source: &'a dyn Source,
-    /// The whole time range.
+    /// The time range of the query, across all pages.
     pub range: Range,
     /// The order of data points.
     pub scan: Scan,
@@ -57,7 +57,7 @@ pub struct Pages<'a> {
 /// One page of GetMetricData results.
 #[derive(Debug)]
 pub struct Page<'a> {
-    /// One part for each returned series, in the order of the queries.
+    /// This page's portion of each returned time series, in the order of the queries.
     pub parts: Vec<Part<'a>>,
     /// The ids of queries whose search found too many metrics.
     pub cut: BTreeSet<&'a str>,
@@ -73,7 +73,7 @@ pub struct Part<'a> {
     pub label: String,
     /// The data points, in scan order.
     pub points: Vec<(Timestamp, f64)>,
-    /// Whether the series ends in this page.
+    /// Whether this page holds the last data points of the time series.
     pub is_complete: bool,
 }
 
@@ -143,7 +143,8 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// Returns the start and end of a window, and the timestamp at which the scan continues after it, if any.
+    /// Returns the start and end of one time window of the metric scan, and the timestamp at which the next window
+    /// begins, if there is one.
     fn bounds(
         &self,
         start: Timestamp,
@@ -151,7 +152,7 @@ impl<'a> Pages<'a> {
     ) -> (Timestamp, Timestamp, Option<Timestamp>) {
         let Range { from, until, .. } = self.range;
         let Some(window) = window else { return (from, until, None) };
-        // The first period may begin before the range does.
+        // Clamp the start, because the first period may begin before the requested time range.
         let start = start.max(from);
         match self.scan {
             Scan::Ascending => {

@@ -30,8 +30,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 const LATE: Duration = Duration::from_secs(10);
 /// The maximum number of data points that are reported with an alarm's state.
 const RECENT: usize = 10;
-/// The maximum number of transitions in a command. A transition can quote a rule of 10 KiB, and a command has to fit
-/// into a Raft log entry.
+/// The maximum number of alarm state transitions in a command. A transition can quote an alarm rule of 10 KiB, and a
+/// command has to fit into a Raft log entry.
 const TRANSITIONS_PER_COMMAND: usize = 25;
 /// The prefix of the state reason of an alarm that cannot be evaluated.
 const NOT_EVALUATED: &str = "The alarm is not evaluated.";

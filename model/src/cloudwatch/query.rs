@@ -19,10 +19,11 @@ use crate::core::wire::Wire;
 const PERIOD: Duration = Duration::from_secs(300);
 /// The valid periods below one minute, in seconds. Source: CloudWatch API, `MetricStat.Period`.
 const SHORT_PERIODS_S: [i32; 5] = [1, 5, 10, 20, 30];
-/// Reading this time span of a stored metric costs one data point of the evaluation's budget. Reading takes time, but
-/// the data does not stay in memory.
+/// The time span of a stored metric that can be read for the cost of one data point in a query's budget. Reading takes
+/// time, but the data does not stay in memory.
 const READ_PER_POINT: Duration = Duration::from_secs(16 * 60);
-/// Matching one metric against this many bytes of a search expression costs one data point of the evaluation's budget.
+/// The cost of a search in the evaluation's budget: for each metric tested, this many bytes of the search expression
+/// count as one data point.
 const SEARCH_BYTES_PER_POINT: usize = 128;
 
 /// A parsed `MetricDataQuery`.
@@ -46,7 +47,7 @@ enum What {
 /// The time range of a query.
 #[derive(Clone, Copy, Debug)]
 pub struct Range {
-    /// The start, inclusive.
+    /// The start of the time range, inclusive.
     pub from: Timestamp,
     /// The end, exclusive.
     pub until: Timestamp,
@@ -150,7 +151,7 @@ struct Evaluation<'a> {
     /// The period of expressions that do not specify one.
     period: Duration,
     needs_whole_range: Cell<bool>,
-    /// Set when a search finds too many metrics.
+    /// Whether a metric search matched too many metrics, so that its result was truncated.
     is_cut: Cell<bool>,
 }
 

@@ -12,7 +12,7 @@ use crate::core::time::Timestamp;
 /// The alarm that suppresses another alarm's actions, with its wait and extension periods.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Suppressor {
-    /// The suppressor's name or ARN, as the caller submitted it.
+    /// The name or ARN of the alarm that suppresses the composite alarm's actions, as the caller submitted it.
     pub alarm: String,
     /// How long actions wait after a state change, in case the suppressor goes into `ALARM`.
     pub wait: Duration,
@@ -25,7 +25,7 @@ pub struct Suppressor {
 pub enum Cause {
     /// The suppressor alarm is in `ALARM`.
     Alarm,
-    /// The suppressor alarm still has time to go into `ALARM`.
+    /// The wait period is running: actions are held back in case the suppressor alarm goes into `ALARM`.
     WaitPeriod,
     /// The suppressor alarm has recently left `ALARM`.
     ExtensionPeriod,

@@ -132,7 +132,8 @@ pub fn rename(request: &pb::UpdateApplicationRequest, view: &State) -> Decided<(
         });
     }
     let commands = vec![
-        // This generation check rejects the whole log entry if a deployment group has changed since validation.
+        // Store the application unchanged, only to check its generation. This rejects the whole Raft log entry if a
+        // deployment group has changed since validation.
         put(known.clone()),
         Command::CodeDeploy(Box::new(Change::DeleteApplication(known.name.clone()))),
         put(renamed),

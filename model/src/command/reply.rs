@@ -15,7 +15,7 @@ pub type Reply = Result<Outcome, Rejection>;
 pub enum Outcome {
     /// The state changed.
     Applied,
-    /// The state already matched the command.
+    /// The command changed nothing, because the state was already as requested.
     Unchanged,
     /// Tasks were started, except for any that did not fit on their instance any more.
     Started {

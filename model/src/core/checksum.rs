@@ -11,7 +11,8 @@ use super::id::Ids;
 /// Returns the hash of one set element. Agents and controllers both partition entries by this hash, so it must never
 /// change.
 pub fn hash(bytes: &[u8]) -> u64 {
-    // FNV alone is too linear for sums: changes to the last bytes of two elements could cancel out.
+    // Mix the FNV hash further, because element hashes are added up into a checksum. With plain FNV, changes to the
+    // last bytes of two elements could cancel out.
     Ids::from_seed(fnv128(bytes)).short()
 }
 

@@ -190,7 +190,7 @@ pub enum Exception {
     TooManyTargets,
     /// An Elastic Load Balancing resource has the maximum number of tags.
     TooManyTags,
-    /// A load balancer forwards to the maximum number of target groups.
+    /// A load balancer has reached its limit on the number of target groups.
     TooManyUniqueTargetGroups,
     /// A certificate that was specified for a listener does not exist.
     CertificateNotFound,

@@ -31,7 +31,7 @@ impl PortRange {
         self.first
     }
 
-    /// Returns the number of ports after the first.
+    /// Returns the number of ports in the range, not counting the first.
     pub fn further(self) -> u16 {
         self.last - self.first
     }

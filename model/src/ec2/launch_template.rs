@@ -116,7 +116,7 @@ pub enum Edit {
 // === impl Tables ===
 
 impl Tables {
-    /// Whether the region has no template.
+    /// Whether the region has no launch templates.
     pub fn is_empty(&self) -> bool {
         self.templates.is_empty()
     }

@@ -4,7 +4,7 @@
 //! traffic is dropped unless a rule in one of the task's groups allows it.
 
 use core::fmt;
-// `core::net` has the address type without any I/O.
+// Import the address type from `core::net`, which contains no I/O.
 use core::net::Ipv6Addr;
 use core::str::FromStr;
 use std::collections::BTreeMap;
@@ -124,7 +124,8 @@ impl SecurityGroup {
         }
     }
 
-    /// Returns whether the group uses a feature that requires the VPC feature level.
+    /// Returns whether the security group uses a feature that is available only from the feature level that introduced
+    /// VPCs.
     pub fn needs_vpcs(&self) -> bool {
         let is_new = |rule: &Rule| {
             rule.icmp.is_some()

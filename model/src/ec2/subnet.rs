@@ -4,8 +4,8 @@
 //! subnet is the default subnet of a zone letter (the `a` of `us-east-1a`) that has no zone yet, and it is treated as a
 //! user-created subnet. Any other id is foreign: Berth did not issue it.
 
-/// The marker that follows the type prefix in ids from [`id`]. Hardly any AWS id has these digits there. The bytes of a
-/// name follow the marker in hexadecimal.
+/// The fixed digits that follow the type prefix in the ids that [`id`] generates, and that hardly any AWS id has in
+/// that position. They are followed by a name, encoded in hexadecimal.
 const MARK: &str = "be27be";
 
 /// The id prefix of subnets that users create. The whole id has 17 digits, as on AWS.
@@ -14,18 +14,17 @@ const SPARE: &str = "subnet-0be27be00000000";
 
 /// Builds the id of a user-created subnet from a random number.
 pub fn created_id(number: u64) -> String {
-    // Setting the highest bit keeps the id distinct from the ids of spare subnets (the default subnets of zone letters
-    // without a zone).
+    // Set the highest bit, so that the id cannot collide with that of a default subnet for an unused zone letter.
     format!("{CREATED}{:010x}", number >> 24 | 1 << 39)
 }
 
-/// Returns whether the id has the format of a user-created subnet, or of a spare subnet (the default subnet of a zone
-/// letter without a zone). The subnet need not exist.
+/// Returns whether the id has the format of a user-created subnet. The default subnet of an availability zone that does
+/// not exist yet has that format too. The subnet need not exist.
 pub fn is_created(id: &str) -> bool {
     id.starts_with(CREATED)
 }
 
-/// Returns the id of the spare subnet for a zone letter: the default subnet of a letter that has no zone yet.
+/// Returns the id of the default subnet for a zone letter (the `a` of `us-east-1a`) that has no zone yet.
 pub fn spare_id(letter: char) -> String {
     format!("{SPARE}{:02x}", u32::from(letter))
 }

@@ -26,8 +26,8 @@ const DEPTH: u8 = 5;
 /// The precedence rank of a value found in a shell variable. If a setting occurs several times, the lowest rank wins. A
 /// value in a script's output has the script's nesting depth as its rank.
 const VARIABLE: u8 = DEPTH + 1;
-/// The precedence rank of a setting in an unsupported form, such as a `sed` expression. Every other occurrence of the
-/// setting takes precedence.
+/// The lowest-priority rank, for a setting that the user data mentions in an unsupported form, such as a `sed`
+/// expression. Every other occurrence of the setting takes precedence.
 const MENTION: u8 = DEPTH + 2;
 
 /// The ECS settings in user data.
@@ -35,7 +35,7 @@ const MENTION: u8 = DEPTH + 2;
 pub struct Settings {
     /// `ECS_CLUSTER`: a name or an ARN.
     pub cluster: Option<String>,
-    /// `ECS_INSTANCE_ATTRIBUTES`.
+    /// The custom instance attributes from `ECS_INSTANCE_ATTRIBUTES`.
     pub attributes: BTreeMap<String, String>,
 }
 
@@ -82,7 +82,7 @@ pub fn settings(user_data: &[u8]) -> Result<Settings, Error> {
 struct Reader {
     /// The name, precedence rank and value of each occurrence of a setting.
     found: Vec<(&'static str, u8, String)>,
-    /// Bytes that may still be decompressed or expanded.
+    /// How many more bytes decompression and expansion may produce.
     budget: usize,
 }
 

@@ -31,8 +31,8 @@ pub type Cidr = Block;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
     pub(crate) resources: OrdMap<String, Arc<Resource>>,
-    /// The zone letters (the `a` of `us-east-1a`). They are stored with the first resource, and from then on whenever a
-    /// host registers in a new zone.
+    /// The zone letters (the `a` of `us-east-1a`). They are first stored when the first VPC resource is created, and
+    /// are then updated whenever a host registers in a new zone.
     #[serde(default, skip_serializing_if = "Letters::is_empty")]
     pub(crate) letters: Letters,
 }
@@ -40,7 +40,8 @@ pub struct Tables {
 /// Stores and deletes VPC resources atomically.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Command {
-    /// The resources to store. Each carries the generation that validation read, or 0 if it was not stored.
+    /// The resources to store. Each has the generation that it had when the request was validated, or 0 if it did not
+    /// exist then.
     pub put: Vec<Resource>,
     /// The ids of the resources to delete.
     pub delete: Vec<String>,
@@ -170,7 +171,7 @@ pub struct NatGateway {
 /// An elastic IP address. It exists only in the API and is never used in traffic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Address {
-    /// The address, from a range that is reserved for documentation.
+    /// The IP address, taken from a range that is reserved for use in documentation.
     pub ip: Ipv4Addr,
 }
 
@@ -224,7 +225,8 @@ impl Tables {
         !self.resources.is_empty()
     }
 
-    /// Returns the stored zone letters.
+    /// Returns the stored mapping from availability zone letters (the `a` of `us-east-1a`) to the zone names that hosts
+    /// use.
     pub fn letters(&self) -> &Letters {
         &self.letters
     }

@@ -37,12 +37,12 @@ pub fn id(letter: char, region: &str) -> String {
 // === impl Letters ===
 
 impl Letters {
-    /// Returns whether no zone has been assigned a letter.
+    /// Returns whether no availability zone has been assigned a letter (the `a` of `us-east-1a`) yet.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns the zone that a letter is assigned to.
+    /// Returns the zone that a zone letter (the `a` of `us-east-1a`) is assigned to.
     pub fn zone(&self, letter: char) -> Option<&str> {
         self.0.get(&letter).map(String::as_str)
     }

@@ -15,7 +15,8 @@ pub const REFERENCES_PER_IMAGE: usize = 4_200;
 /// The maximum total of images, tags, layers and references between them in a region. It bounds the registry's share of
 /// the state.
 pub const ENTRIES: usize = 1_000_000;
-/// The size of annotations that counts as one entry towards the total of [`ENTRIES`].
+/// The number of bytes of annotations that count as one item towards the limit on images, tags, layers and references,
+/// [`ENTRIES`].
 pub const BYTES_PER_ENTRY: usize = 100;
 /// The maximum size of a manifest. Source: OCI Distribution Specification, "at least 4 megabytes".
 pub const MANIFEST_BYTES: usize = 4_000_000;

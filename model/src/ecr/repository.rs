@@ -40,7 +40,8 @@ pub struct Repository {
     pub tags: OrdMap<String, Tagged>,
     /// The layer and configuration blobs, by digest.
     pub layers: OrdMap<Digest, Layer>,
-    /// The sum of [`Image::entries`] over all images, which counts towards the region's entry limit.
+    /// The number of entries (manifests, layers, child images and annotations) of all images, which counts towards the
+    /// region's limit. See [`Image::entries`].
     pub(super) image_entries: usize,
 }
 
@@ -49,7 +50,7 @@ pub struct Repository {
 pub struct Mutability {
     /// Whether tags are immutable, except for those that match `exclusions`.
     pub is_immutable: bool,
-    /// Patterns of the tags that have the opposite mutability to `is_immutable`.
+    /// Patterns of the tags that are exceptions: they are mutable if `is_immutable` is set, and immutable otherwise.
     pub exclusions: Vec<String>,
 }
 

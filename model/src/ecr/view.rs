@@ -17,7 +17,7 @@ pub use usage::{Usage, User};
 // === impl State ===
 
 impl State {
-    /// The registry of this region.
+    /// Returns this region's image registry.
     pub fn ecr(&self) -> &Tables {
         &self.ecr
     }

@@ -59,7 +59,7 @@ pub fn pool(provider: Option<&str>) -> Option<&str> {
     provider.filter(|name| !BUILT_IN.contains(name))
 }
 
-/// The constraint that confines a task to the instances of a provider.
+/// Returns the placement constraint that confines a task to the instances of a capacity provider.
 pub fn constraint(provider: &str) -> Constraint {
     Constraint::MemberOf(format!("{CONSTRAINT_PREFIX}{provider}'"))
 }

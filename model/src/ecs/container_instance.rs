@@ -35,7 +35,8 @@ pub struct ContainerInstance {
     pub attributes: Attributes,
     /// The attributes that operators set with `PutAttributes`. They override the agent's.
     pub custom_attributes: Attributes,
-    /// The versions, the host name (as `ec2InstanceId`), the tags and other fields that are returned as given.
+    /// The fields that the API returns unchanged, such as the versions, the host name (as `ec2InstanceId`) and the
+    /// tags.
     pub spec: Wire<pb::ContainerInstance>,
     /// The time of the instance's first registration.
     pub registered_at: Timestamp,

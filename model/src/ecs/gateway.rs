@@ -21,7 +21,7 @@ use crate::ecs::service::{Service, ServiceStatus};
 /// The gateways, gateway routes and Express services of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    /// The gateways, by name.
+    /// The gateways (automatically managed load balancers), by name.
     #[serde(default)]
     pub(crate) gateways: OrdMap<String, Arc<Gateway>>,
     /// The routes, by service and gateway name.
@@ -41,20 +41,20 @@ pub struct Gateway {
     pub updated_at: Timestamp,
     /// The client token of the creation request, used to recognise a retry.
     pub token: String,
-    /// The gateway's configuration, as the API returns it. The message's names, times and status are left empty.
+    /// The ECS gateway's configuration, as the API returns it, but with its names, times and status left empty.
     pub spec: Wire<pb::Gateway>,
     /// The clusters that are associated with the gateway, and the state of each association.
     pub clusters: BTreeMap<ClusterName, Association>,
-    /// The ARN of the gateway's load balancer, which exists only while a service uses the gateway.
+    /// The ARN of the load balancer that this gateway manages. It exists only while a service uses the gateway.
     pub balancer: Option<String>,
     /// Incremented on every change.
     pub generation: Generation,
 }
 
-/// The state of the association between a gateway and a cluster.
+/// The state of the association between a gateway (an automatically managed load balancer) and a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Association {
-    /// The cluster's services may use the gateway.
+    /// The cluster's services may use the gateway (a managed load balancer).
     Active,
     /// The cluster is being disassociated. Services that already use the gateway may keep using it until they are
     /// updated.
@@ -76,7 +76,8 @@ pub struct Route {
     pub url: String,
     /// The container, target groups and listener rules, in the form of a service's own `loadBalancers` entry.
     pub balancer: Wire<pb::LoadBalancer>,
-    /// The ARN of the certificate that was requested only for this route, if any.
+    /// The ARN of the certificate that was requested specifically for this service's route through the load balancer,
+    /// if any.
     pub certificate: Option<String>,
     pub created_at: Timestamp,
 }
@@ -92,9 +93,9 @@ pub struct Express {
 /// A change to gateways, their routes or Express services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates a gateway, or replaces it with its next generation.
+    /// Creates an ECS gateway (a managed load balancer), or replaces it with its next generation.
     Put(Box<Gateway>),
-    /// Deletes the gateway with this name, unless a cluster is associated with it.
+    /// Deletes the gateway (a managed load balancer) with this name, unless a cluster is associated with it.
     Delete(String),
     /// Creates or replaces a service's route.
     PutRoute(ServiceKey, Box<Route>),
@@ -110,7 +111,7 @@ impl Tables {
         self.gateways.is_empty() && self.routes.is_empty() && self.express.is_empty()
     }
 
-    /// Returns all gateways, ordered by name.
+    /// Returns all ECS gateways (managed load balancers), ordered by name.
     pub fn gateways(&self) -> impl Iterator<Item = &Gateway> {
         self.gateways.values().map(AsRef::as_ref)
     }
@@ -193,7 +194,7 @@ impl Route {
     }
 }
 
-/// Returns the error for deleting a gateway that is associated with clusters.
+/// Returns the error for deleting an ECS gateway that is associated with clusters.
 pub(crate) fn in_use(name: &str) -> ApiError {
     ApiError::invalid(format!("The gateway {name} is associated with clusters. Disassociate them first."))
 }

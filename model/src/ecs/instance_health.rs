@@ -42,7 +42,7 @@ pub enum ProxyFault {
 pub enum Impairment {
     /// The container runtime.
     Runtime,
-    /// The proxy.
+    /// The host's proxy is impaired.
     Proxy,
 }
 

@@ -101,7 +101,7 @@ pub const OVERRIDE_BYTES: usize = 8_192;
 /// rejected.
 pub const TASK_NOTE_BYTES: usize = 1_024;
 
-/// The maximum number of gateways in a region; more are rejected.
+/// The maximum number of ECS gateways (managed load balancers) in a region; more are rejected.
 pub const GATEWAYS: usize = 100;
 
 /// The maximum number of gateways associated with one cluster. Source: ECS API, `AssociateGatewayWithCluster`.

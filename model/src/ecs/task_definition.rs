@@ -71,7 +71,7 @@ pub struct Facts {
 /// The attribute that marks a container instance as able to provide secrets to containers as files.
 pub const SECRET_FILES: &str = "berth.capability.secret-files";
 
-/// The attribute of instances whose agent applies the `dockerOptions` of a container.
+/// The attribute that an instance has if its agent can apply a container's `dockerOptions`.
 pub const DOCKER_OPTIONS: &str = "berth.capability.docker-options";
 
 /// Returns whether a container secret is delivered as a file, in which case its name is the file's path. In ECS the

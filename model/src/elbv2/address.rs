@@ -29,7 +29,7 @@ pub enum Audience {
     All,
     /// Clients on the private network (an internal load balancer).
     Inside,
-    /// Processes on the same machine, through a loopback address.
+    /// The load balancer serves only processes on its own machine, through a loopback address.
     Machine,
 }
 

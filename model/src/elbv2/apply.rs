@@ -50,7 +50,8 @@ fn hold(context: &mut Context<'_>, moves: &[(Ipv4Addr, Holder)]) -> Reply {
     if any { APPLIED } else { UNCHANGED }
 }
 
-/// Records the health checkers and verdicts of target groups, ignoring groups that were deleted in the meantime.
+/// Records which proxies check each target group, and their health check results. Ignores groups that were deleted in
+/// the meantime.
 fn note_health(context: &mut Context<'_>, notes: &[HealthNote]) -> Reply {
     let tables = &mut context.state.elb;
     let mut any = false;
@@ -172,7 +173,7 @@ pub(crate) fn note(context: &mut Context<'_>, notes: &[StandingNote]) -> Reply {
     for note in notes {
         let known = context.state.tasks.get_mut(&note.task);
         // Ignore an update that does not match the task's desired status. A health verdict from before the stop request
-        // may arrive late, and must not overwrite the status that clears the task to stop.
+        // may arrive late, and must not overwrite the record that the task is now allowed to stop.
         let is_late =
             |task: &Task| (note.standing == Standing::Released) != (task.desired == DesiredStatus::Stopped);
         let is_news = |task: &Task| !task.is_stopped() && task.standing != Some(note.standing);

@@ -41,7 +41,7 @@ pub struct Attributes<'a> {
 struct Attribute(&'static str, &'static str, Allowed);
 
 enum Allowed {
-    /// Only the default is allowed.
+    /// The attribute may have only its default value.
     Nothing,
     Flag,
     OneOf(&'static [&'static str]),
@@ -431,7 +431,7 @@ mod tests {
     #[test]
     fn unsupported_or_invalid_attributes_are_rejected() {
         let rows: [(Kind, Given<'_>, &str); 9] = [
-            // Clients match on this exact wording, and then carry on without the attribute.
+            // Clients match this error message exactly, and then carry on without the rejected attribute.
             (Kind::Balancer, &[("a.b", "1")], "Load balancer attribute key 'a.b' is not recognized"),
             (Kind::Balancer, &[("connection_logs.s3.enabled", "true")], "not supported yet"),
             (Kind::Balancer, &[(IDLE_TIMEOUT, "0")], "a number from 1 to 4000"),

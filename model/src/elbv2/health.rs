@@ -17,15 +17,16 @@ pub const LEVEL: u32 = 17;
 pub struct GroupHealth {
     /// The ids of the proxies that run the group's health checks, sorted.
     pub checkers: Vec<String>,
-    /// The health verdicts, keyed by target address. A target without a verdict is still in its initial health checks.
+    /// The majority health check results, keyed by target address. A target without an entry is still in its initial
+    /// health checks.
     pub verdicts: BTreeMap<SocketAddrV4, Verdict>,
 }
 
 /// The health checkers' majority decision on whether one target is healthy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// The task that had the target's address when it was checked. The verdict does not apply to another task that gets
-    /// the address later.
+    /// The task that had the target's address at the time of the health check. The result does not apply to another
+    /// task that gets the address later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<TaskId>,
     /// The reason why the target is unhealthy, or `None` if it is healthy.
@@ -40,17 +41,17 @@ pub struct HealthNote {
     pub group: String,
     /// The id of the target group, which distinguishes it from a deleted group with the same name.
     pub id: u64,
-    /// The complete list of the proxies that check the group.
+    /// The complete list of the proxies that health-check the target group.
     pub checkers: Vec<String>,
-    /// The changed verdicts, by target address. `None` removes a verdict.
+    /// The changed health check results, by target address. `None` removes a target's result.
     pub verdicts: Vec<(SocketAddrV4, Option<Verdict>)>,
 }
 
 // === impl GroupHealth ===
 
 impl GroupHealth {
-    /// Returns the verdict on the target at `address`. `task` is the target's task, or `None` for a manually registered
-    /// target.
+    /// Returns the majority health check result for the target at `address`. `task` is the target's task, or `None` for
+    /// a manually registered target.
     pub fn verdict(&self, address: SocketAddrV4, task: Option<TaskId>) -> Option<&Verdict> {
         self.verdicts.get(&address).filter(|verdict| verdict.task == task)
     }

@@ -192,7 +192,8 @@ fn delete_rule(context: &mut Context<'_>, key: &RuleKey) -> Reply {
     let tables = &mut context.state.events;
     tables.rules.remove(key);
     if tables.rules.is_empty() {
-        // Reset the counter so that the tables can become empty, because empty tables are left out of snapshots.
+        // Reset the count of dropped events, so that the EventBridge tables can become empty and be left out of
+        // snapshots.
         tables.inbox.dropped = 0;
     }
     context.changed(Change::Job(crate::schedules::JobKey::Rule(key.name.clone())));

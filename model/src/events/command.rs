@@ -40,7 +40,7 @@ pub enum Command {
     PutDestination(Box<ApiDestination>),
     /// Deletes the API destination with this name.
     DeleteDestination(String),
-    /// Adds custom events to the inbox.
+    /// Adds custom events to the queue of events that wait to be matched against rules.
     PutEvents(Vec<Custom>),
     /// Enqueues the deliveries of the matched `events`, and removes all events up to and including `through` from the
     /// inbox.
@@ -58,7 +58,7 @@ pub enum Tagged {
     Rule(RuleKey),
 }
 
-/// An event from the inbox, and the rules of its bus that matched it.
+/// A queued event, and the rules of its event bus that matched it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Routed {
     /// The event's position in the inbox. If the inbox has no event there, it was already routed.

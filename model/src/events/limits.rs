@@ -65,14 +65,14 @@ pub const LONGEST_BACKOFF: Duration = Duration::from_secs(480);
 /// The maximum length of a chain of tasks in which each task is started by an event from the previous task. A delivery
 /// that would exceed this length is dropped with `LoopDetected`.
 pub const CHAIN_TASKS: u8 = 10;
-/// The length from which a chain of rule-started tasks is treated as a possible loop.
+/// The length at which a chain of tasks, each started by an event from the previous one, is treated as a possible loop.
 pub const LONG_CHAIN: u8 = 3;
 /// The maximum number of possibly looping deliveries to one task target within [`LOOP_WINDOW`]. Further ones are
 /// dropped with `LoopDetected`. A delivery is possibly looping if it was caused by a task of the target's own rule, or
 /// by a long chain of rule-started tasks.
 pub const LOOP_DELIVERIES: u32 = 100;
 // Not in the manual.
-/// The period over which [`LOOP_DELIVERIES`] is counted.
+/// The period over which possibly looping event deliveries are counted against [`LOOP_DELIVERIES`].
 pub const LOOP_WINDOW: Duration = Duration::from_secs(600);
 // Not in the manual.
 /// The minimum interval between two history entries about failures of the same target, so that a failing target cannot

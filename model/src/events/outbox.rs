@@ -19,14 +19,14 @@ use crate::core::time::Timestamp;
 /// The delivery queues and delivery statuses of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outbox {
-    /// The queue of each origin that has pending deliveries. Empty queues are removed.
+    /// The queue of each sender (such as a schedule) that has pending deliveries. Empty queues are removed.
     queues: OrdMap<Origin, Queue>,
     statuses: OrdMap<Origin, Status>,
     /// The total size of the pending deliveries in all queues.
     bytes: usize,
 }
 
-/// The sender of a delivery. When the sender is deleted, the service that owns the sender calls [`Outbox::forget`].
+/// The sender of a delivery, such as a schedule. Code that deletes a sender calls [`Outbox::forget`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Origin {
     /// One target of an EventBridge rule. `target` is the target's id.
@@ -89,7 +89,7 @@ pub struct Problem {
     pub message: String,
 }
 
-/// The delivery statistics and latest error of one origin.
+/// The delivery statistics and latest error of one sender of events, such as a rule's target or a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// The number of deliveries that the target accepted.
@@ -118,7 +118,7 @@ impl Outbox {
         self.queues.is_empty() && self.statuses.is_empty()
     }
 
-    /// Returns the queues of the origins that have pending deliveries.
+    /// Returns the queue of each sender (such as a schedule) that has pending deliveries.
     pub fn queues(&self) -> &OrdMap<Origin, Queue> {
         &self.queues
     }
@@ -128,12 +128,13 @@ impl Outbox {
         &self.statuses
     }
 
-    /// Returns an origin's delivery status, or `None` if it has had no deliveries.
+    /// Returns the delivery status of a sender of events, such as a rule's target, or `None` if it has had no
+    /// deliveries.
     pub fn status(&self, origin: &Origin) -> Option<&Status> {
         self.statuses.get(origin)
     }
 
-    /// Returns the number of an origin's pending deliveries.
+    /// Returns the number of pending deliveries from one sender, such as a schedule.
     pub fn pending(&self, origin: &Origin) -> usize {
         self.queues.get(origin).map_or(0, |queue| queue.pending.len())
     }
@@ -162,7 +163,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Removes an origin's status and its pending deliveries, and returns the deliveries.
+    /// Removes the status and the pending deliveries of one sender, such as a schedule. Returns the removed deliveries.
     pub fn forget(&mut self, origin: &Origin) -> Vec<Arc<Delivery>> {
         self.forget_status(origin);
         let Some(queue) = self.queues.remove(origin) else { return Vec::new() };
@@ -170,13 +171,14 @@ impl Outbox {
         queue.pending.values().cloned().collect()
     }
 
-    /// Removes an origin's status. Its pending deliveries are still attempted.
+    /// Removes the delivery status of a sender, such as a rule's target or a schedule. Its pending deliveries are still
+    /// attempted.
     pub fn forget_status(&mut self, origin: &Origin) {
         self.statuses.remove(origin);
     }
 
-    /// Records the result of an attempt, and returns its delivery. Returns `None` and changes nothing if the result was
-    /// already recorded.
+    /// Records the result of one attempt at a delivery, and returns that delivery. Returns `None` and changes nothing
+    /// if the result was already recorded.
     pub(super) fn settle(
         &mut self,
         origin: &Origin,

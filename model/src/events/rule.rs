@@ -61,7 +61,8 @@ pub struct RuleSpec {
     pub description: Option<String>,
     /// The rule's role. It is stored but has no effect, because each target has its own role.
     pub role_arn: Option<String>,
-    /// A bit set of the kinds of Berth's own events that the pattern could match.
+    /// A bit set with one bit for each kind of event that Berth itself raises. A bit is set if the pattern could match
+    /// that kind.
     pub kinds: u32,
 }
 
@@ -109,7 +110,7 @@ impl Rule {
         self.spec.is_enabled && self.spec.pattern.is_some() && !self.targets.is_empty()
     }
 
-    /// Returns each of the rule's targets, with the outbox origin of its deliveries.
+    /// Returns each of the rule's targets, with the key of the queue that holds its pending deliveries.
     pub fn origins(&self) -> impl Iterator<Item = (Origin, &Arc<Target>)> {
         self.targets.iter().map(|(id, it)| (self.key.origin(id), &it.target))
     }

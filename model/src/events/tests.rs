@@ -70,7 +70,8 @@ fn names(machine: &Machine) -> Vec<String> {
     machine.state.events.inbox.entries().values().map(|entry| name(&entry.fact)).collect()
 }
 
-/// Returns the `Route` command that the router would propose if every event in the inbox matched the rule.
+/// Returns the `Route` command that would be proposed if every event waiting to be routed matched the test's
+/// EventBridge rule.
 fn route(machine: &Machine) -> command::Command {
     let entries = machine.state.events.inbox.entries();
     let routed = |position: &_| Routed {
@@ -136,7 +137,8 @@ fn deployments_and_service_actions_are_recorded() {
         steady: false,
         retire: false,
         events: vec![
-            // A plain text event, as log entries store it below the feature level `ACTION_LEVEL`.
+            // A service event as plain text, which is how Raft log entries store it below the feature level
+            // `ACTION_LEVEL`.
             "(service web) is unable to consistently start tasks successfully.".to_owned().into(),
             "other".to_owned().into(),
             ServiceAction::SteadyState.with("any wording".to_owned()),

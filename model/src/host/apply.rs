@@ -149,7 +149,8 @@ fn reseal(state: &mut Installation, value: &Resealed) {
     }
 }
 
-/// Replaces a ciphertext in a regional record, as `reseal` does for installation-wide records.
+/// Replaces a stored ciphertext with its re-encrypted version, in a record that belongs to a region. `reseal` handles
+/// installation-wide records.
 fn reseal_in_region(state: &mut State, value: &Resealed) {
     let replace = |sealed: &mut Vec<u8>| replace(sealed, value);
     match &value.record {

@@ -20,7 +20,7 @@ use crate::validate::{Accepted, Decided};
 pub struct HashedToken {
     /// The public part of the token.
     pub id: String,
-    /// See [`JoinToken::hash`].
+    /// The hash of the join token. See [`JoinToken::hash`].
     pub hash: String,
 }
 

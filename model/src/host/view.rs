@@ -15,7 +15,7 @@ use crate::state::{Installation, State};
 /// An encrypted value.
 #[derive(Debug)]
 pub struct SealedValue<'a> {
-    /// The record that holds the value.
+    /// The stored record that holds the encrypted value.
     pub record: SealedIn,
     /// The associated data (AAD) that the value was encrypted with.
     pub subject: String,
@@ -94,7 +94,7 @@ pub fn named<'a>(name: &str, view: &'a Installation) -> Option<&'a Host> {
     view.hosts.all().map(AsRef::as_ref).find(|host| host.name == name && host.revoked_at.is_none())
 }
 
-/// Checks that no unrevoked host has this name.
+/// Checks that no host has this name, ignoring revoked hosts.
 pub fn check_name_is_free(name: &str, view: &Installation) -> Result<(), ApiError> {
     named(name, view).map_or(Ok(()), |other| {
         let text =

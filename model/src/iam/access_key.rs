@@ -43,7 +43,7 @@ pub enum Role {
     Admin,
     /// May make an agent's calls: register, keep a session open and push logs.
     Agent,
-    /// May make the calls that controllers make to each other.
+    /// A key with this role may make the calls that controllers make to each other.
     Peer,
     /// May make a proxy's calls: fetch the routing table and certificates' private keys. No stored access key has this
     /// role.

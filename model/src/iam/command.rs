@@ -1,7 +1,8 @@
 //! The commands for users, groups, managed policies and instance profiles.
 //!
-//! A `Put` carries the next generation of the entity, and a `Delete` carries the header that validation read. Either is
-//! rejected as stale if the entity has changed since, and the request is then validated again.
+//! A `Put` carries the next generation of the entity, and a `Delete` carries the `Header` (name, id and generation)
+//! that validation read. Either is rejected as stale if the entity has changed since, and the request is then validated
+//! again.
 
 use serde::{Deserialize, Serialize};
 

@@ -14,12 +14,12 @@ use crate::iam::policy::Document;
 pub struct Header {
     /// Unique among entities of its type, ignoring case.
     pub name: String,
-    /// Starts and ends with a slash.
+    /// The IAM path, which starts and ends with a slash.
     pub path: String,
     /// The unique id. An entity that is recreated with the same name gets a different id.
     pub id: String,
     pub created_at: Timestamp,
-    /// Always empty for groups.
+    /// The entity's tags. Always empty for IAM groups.
     pub tags: BTreeMap<String, String>,
     /// Incremented on every change.
     pub generation: Generation,

@@ -83,7 +83,7 @@ const IMAGES: &str = "ecr:CreateRepository ecr:BatchCheckLayerAvailability ecr:*
     ecr:PutImage ecr:BatchGetImage ecr:GetDownloadUrlForLayer ecr:BatchDeleteImage ecr:BatchImportUpstreamImage \
     ecr:*LifecyclePolicy* ecr:TagResource";
 
-/// Actions that read and write secrets and parameters. They exclude sharing them.
+/// The IAM actions that read and write secrets and parameters. Actions that share them with others are not included.
 const SECRETS: &str = "secretsmanager:*Secret secretsmanager:*SecretValue secretsmanager:UpdateSecretVersionStage \
     ssm:*Parameter*";
 
@@ -99,7 +99,7 @@ pub enum Preset {
     Viewer,
     /// May deploy, in addition to what a viewer may do.
     Deployer,
-    /// May do everything or, if the key is limited to a cluster, operate that cluster.
+    /// May do everything. If the access key is limited to one cluster, may only operate that cluster.
     Admin,
 }
 

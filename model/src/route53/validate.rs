@@ -53,7 +53,7 @@ pub fn create(
     accept(zone.id.clone(), route53::Command::Create(zone), view)
 }
 
-/// Validates an edit of a zone by trying it on the current tables, with no other checks.
+/// Validates an edit of a hosted zone by trying it on the current state, with no other checks.
 pub fn edit(id: &str, edit: Edit, view: &Installation) -> Accepted<String> {
     let id = route53::short_id(id).to_owned();
     accept(id.clone(), route53::Command::Edit(id, edit), view)

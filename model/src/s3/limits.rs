@@ -15,7 +15,7 @@ pub const INDEX_BYTES: usize = 32 << 20;
 /// The fixed overhead that each object or upload counts against [`INDEX_BYTES`], besides its key, attributes and parts.
 pub const ENTRY_BYTES: usize = 300;
 // Not in the manual.
-/// The bytes that each part counts against [`INDEX_BYTES`].
+/// The number of bytes that each part of an object or upload counts towards the metadata size limit, [`INDEX_BYTES`].
 pub const PART_ENTRY_BYTES: usize = 200;
 /// The maximum length of an object key. Source: S3.
 pub const KEY_BYTES: usize = 1_024;

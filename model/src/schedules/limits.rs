@@ -39,6 +39,6 @@ pub const DELETED_JOB_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 /// This is long enough to cover a leader election.
 pub const ALWAYS_RUNS_WITHIN: Duration = Duration::from_secs(60);
 
-/// The longest delay after which the newest overdue fire time still starts a run. Earlier fire times are recorded as
-/// missed if they are overdue by more than [`ALWAYS_RUNS_WITHIN`].
+/// How late a schedule's most recent overdue run may still start. Earlier overdue runs are recorded as missed if they
+/// are late by more than [`ALWAYS_RUNS_WITHIN`].
 pub const CATCHES_UP_WITHIN: Duration = Duration::from_secs(3_600);

@@ -36,7 +36,7 @@ struct Round<'a> {
     history: &'a History,
     now: Timestamp,
     fired_through: Option<Timestamp>,
-    /// The job's active runs and the runs that this call of the planner adds, by id.
+    /// The scheduled job's active runs, including those just planned, by id.
     runs: BTreeMap<u64, Run>,
     deliveries: Vec<(Origin, Delivery)>,
     plan: Plan,
@@ -163,7 +163,7 @@ impl Round<'_> {
         self.runs.insert(run.id, run);
     }
 
-    /// Starts the attempts that are due, oldest first.
+    /// Starts the job's waiting runs whose next attempt is due, oldest first.
     fn start_due(&mut self, job: Option<&Job<'_>>) {
         let waiting: Vec<Run> =
             self.runs.values().filter(|run| run.status == Status::Waiting).cloned().collect();

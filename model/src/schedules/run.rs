@@ -50,9 +50,9 @@ pub enum Overlap {
 /// One execution of a job, for a fire time or a manual start.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Run {
-    /// A sequence number within the job.
+    /// The run's sequence number within its scheduled job.
     pub id: u64,
-    /// The fire time.
+    /// The time for which the run was scheduled.
     pub scheduled_at: Timestamp,
     /// The number of fire times that this entry represents. More than one only for consecutive missed fire times.
     pub fire_times: u64,
@@ -87,7 +87,7 @@ pub enum Status {
     /// replaces, or a rerun.
     #[default]
     Waiting,
-    /// The run's deliveries are in the outbox.
+    /// The requests to the run's targets are queued for delivery.
     Starting,
     /// At least one of the run's tasks has not stopped.
     Running,

@@ -16,9 +16,9 @@ pub struct Timing {
     pub expression: String,
     /// An IANA time zone name, or empty for UTC.
     pub zone: String,
-    /// The earliest fire time.
+    /// The earliest time at which the schedule may fire.
     pub start: Option<Timestamp>,
-    /// The latest fire time.
+    /// The time after which the schedule no longer fires.
     pub end: Option<Timestamp>,
     /// The reference time of a `rate(...)` expression, which fires at this time and at whole periods after it.
     pub origin: Timestamp,
@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn fire_times_lie_between_the_start_and_the_end() {
-        // Columns: expression, start, end, origin, since, expected fire times.
+        // Columns: expression, start, end, reference time of a `rate(...)`, time of the last rescheduling, expected
+        // fire times.
         let rows = [
             ("rate(1 minute)", None, None, 10, 10, vec![70, 130, 190]),
             ("rate(1 minute)", Some(500), Some(560), 500, 10, vec![500, 560]),

@@ -30,7 +30,7 @@ const DESCRIPTION_LENGTH: usize = 512;
 /// When a `rate(...)` schedule without a start date first fires.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FirstRun {
-    /// Immediately, as on AWS.
+    /// The schedule first runs immediately, as on AWS.
     Now,
     AfterOnePeriod,
 }

@@ -82,7 +82,7 @@ pub fn job<'a>(key: &JobKey, view: &'a State) -> Option<Job<'a>> {
     }
 }
 
-/// Returns the job keys of all scheduled rules.
+/// Returns the job identifiers of all EventBridge rules that have a schedule.
 pub fn rules(view: &State) -> impl Iterator<Item = JobKey> {
     let scheduled = view.events.rules_of(DEFAULT_BUS).filter(|rule| rule.spec.schedule.is_some());
     scheduled.map(|rule| JobKey::Rule(rule.key.name.clone()))

@@ -45,7 +45,7 @@ pub struct ChangeSecret {
     pub description: Option<String>,
     /// The new KMS key id. `None` leaves it unchanged.
     pub key_id: Option<String>,
-    /// A new version to add.
+    /// A new version of the secret to add.
     pub version: Option<SecretVersion>,
     /// Schedules or cancels the secret's deletion. `None` leaves it unchanged.
     pub deletion: Option<Deletion>,

@@ -96,7 +96,8 @@ fn put_instance(
     let now = context.now;
     let name = name_mut(context, name)?;
     let before = name.instances.insert(id.to_owned(), Arc::new(instance.clone()));
-    // A change of health alone does not update `instances_at`.
+    // Update the time of the last instance change only if the instance is new or its attributes changed, not if only
+    // its health changed.
     if before.is_none_or(|before| before.attributes != instance.attributes) {
         name.instances_at = now;
     }

@@ -74,8 +74,8 @@ pub(super) fn record_key(record: &wire::HostedRecord) -> String {
     format!("{} {} {} {}", record.zone_id, record.name, record.kind, record.set_identifier)
 }
 
-/// Returns which of the table's 256 parts holds `key`. Agents and controllers of all versions must compute the same
-/// value.
+/// Returns which of the DNS name table's 256 parts holds `key`. Agents and controllers of all versions must compute the
+/// same value.
 pub(super) fn part(key: &str) -> u8 {
     checksum::hash(key.as_bytes()).to_le_bytes()[0]
 }

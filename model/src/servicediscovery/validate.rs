@@ -210,7 +210,8 @@ pub fn get_operation(
         id: Some(found.id.clone()),
         owner_account: Some(view.scope().account.clone()),
         r#type: Some(found.kind.clone()),
-        // An operation is recorded in the same log entry as its change, so it has always succeeded.
+        // A Cloud Map operation is recorded in the same Raft log entry as the change that it makes, so its status is
+        // always success.
         status: Some("SUCCESS".to_owned()),
         create_date: Some(found.at.to_message()),
         update_date: Some(found.at.to_message()),

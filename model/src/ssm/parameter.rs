@@ -27,7 +27,7 @@ pub struct ParameterVersion {
     /// The version number, starting at 1.
     pub version: u64,
     pub kind: ParameterType,
-    /// The value, encrypted with the installation's encryption key for secrets (the sealing key).
+    /// The value, encrypted with the installation's encryption key for secrets.
     pub sealed_value: Vec<u8>,
     /// The parameter's description as of this version.
     pub description: String,

@@ -16,9 +16,9 @@ use crate::iam::access_key::AccessKey;
 use crate::iam::{IdentityProvider, Role};
 use crate::{access, host, iam, route53, s3};
 
-/// The state of an installation. It dereferences to its home region.
+/// The replicated state of a whole installation. It dereferences to the state of its home region.
 ///
-/// Its `Serialize` covers only the shared fields. [`super::snapshot`] adds the regions.
+/// Its `Serialize` implementation covers only the fields that all regions share. [`super::snapshot`] adds the regions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Installation {
     /// The installation's id in hexadecimal. Empty before the bootstrap.

@@ -46,7 +46,8 @@ impl State {
             Some(service) => self.index.tasks_by_service.get(&service),
             None => self.index.standalone_by_group.get(&(task.cluster.clone(), Arc::clone(&task.group))),
         };
-        // The newest task would be the best match, but task ids are not ordered by time.
+        // Use the task with the lowest id. The newest task would have more values in common, but task ids are not
+        // ordered by time.
         let id = ids?.get_min().filter(|id| **id != task.id)?;
         self.tasks.get(id).map(AsRef::as_ref)
     }

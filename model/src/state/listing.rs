@@ -13,7 +13,7 @@ use crate::ecs::service::Service;
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
 
-/// Selects a set of tasks that an index holds in id order.
+/// Selects one of the indexed sets of tasks, each of which is ordered by task id.
 #[derive(Clone, Copy, Debug)]
 pub enum TaskSet<'a> {
     /// The tasks of a cluster.

@@ -4,15 +4,15 @@ use super::Installation;
 use crate::core::id::Region;
 use crate::core::time::Timestamp;
 
-/// The feature level from which commands in every region see [`Shared`].
+/// The feature level from which commands in every region can read the installation-wide values in [`Shared`].
 pub(crate) const SHARED_LEVEL: u32 = 18;
 
 /// The installation-wide values that a command in a region may read.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Shared {
-    /// The installation's feature level.
+    /// The installation's feature level, which determines the commands that may be written to the Raft log.
     pub(crate) level: u32,
-    /// When the newest command before this one was issued.
+    /// The timestamp of the newest command that precedes the command being applied.
     pub(crate) newest: Timestamp,
 }
 
@@ -21,8 +21,8 @@ pub(crate) struct Shared {
 impl Shared {
     /// Returns the values that commands in `region` see. `None` means the home region.
     pub(crate) fn of(installation: &Installation, region: Option<&Region>) -> Self {
-        // Below the feature level `SHARED_LEVEL`, commands outside the home region saw zeros for these values. Log
-        // entries from that time must have the same effect in every replay.
+        // Below the feature level `SHARED_LEVEL`, commands outside the home region saw a zero level and a zero
+        // timestamp. Keep that behaviour, so that old Raft log entries have the same effect when they are replayed.
         if region.is_some() && installation.level < SHARED_LEVEL {
             return Self::default();
         }

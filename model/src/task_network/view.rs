@@ -1,9 +1,9 @@
 //! The task network as agents need it: the addresses of container instances, and the members of each security group.
 //!
-//! The view is updated incrementally with each state change. Its tables are persistent maps, so two versions can be
+//! This data is updated incrementally with each state change. Its tables are persistent maps, so two versions can be
 //! compared without scanning their unchanged parts, and an agent receives only the difference. A new host therefore
 //! costs each other agent one peer entry, whatever the size of the fleet. An agent that reconnects resumes from digests
-//! (`resume`).
+//! of the data that it already has (see `resume`).
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +64,7 @@ impl Fleet {
         }
     }
 
-    /// Computes the view from scratch for all regions of `state`.
+    /// Computes the task network's addresses and security groups from scratch, for all regions of `state`.
     pub fn of(state: &Installation, addressing: Addressing) -> Self {
         let mut fleet = Self { revision: state.revision(), ..Self::new(addressing) };
         for region in state.every_region() {
@@ -113,7 +113,7 @@ impl Fleet {
                 | Change::History => false,
             };
         }
-        // Changes that this view already includes may be replayed, so never lower the view's revision.
+        // Never lower the revision, because changes that were already applied may be replayed.
         self.revision = self.revision.max(revision);
         is_touched
     }
@@ -126,7 +126,7 @@ impl Fleet {
         is_other
     }
 
-    /// Returns whether both views describe the same network, ignoring their revisions.
+    /// Returns whether `self` and `other` describe the same network, ignoring their revisions.
     pub fn is_same(&self, other: &Self) -> bool {
         (self.addressing, &self.places, &self.regions) == (other.addressing, &other.places, &other.regions)
             && self.vpcs == other.vpcs
@@ -163,8 +163,8 @@ impl Fleet {
         true
     }
 
-    /// Updates the view after changes to a region's subnets and load balancers. Returns whether anything changed. Takes
-    /// constant time if nothing did.
+    /// Updates the VPC data after changes to a region's subnets and load balancers. Returns whether anything changed.
+    /// Takes constant time if nothing did.
     fn follow_vpcs(&mut self, region: &State) -> bool {
         let key = region.region().cloned();
         if !region.vpcs().has_resources() {
@@ -198,8 +198,8 @@ impl Fleet {
         Some(network)
     }
 
-    /// Returns the update for the agent of `instance`, which last received the view `told`. Returns `None` if nothing
-    /// changed for that agent.
+    /// Returns the network update for the agent of `instance`, which last received the configuration `told`. Returns
+    /// `None` if nothing changed for that agent.
     pub fn news(&self, told: &Self, region: Option<&Region>, instance: InstanceId) -> Option<News> {
         let own = self.places.get(&instance)?;
         if (told.places.get(&instance), told.addressing) != (Some(own), self.addressing) {

@@ -19,13 +19,13 @@ pub(crate) struct Draft {
 // === impl Draft ===
 
 impl Draft {
-    /// Creates a draft of `view` without any commands.
+    /// Creates a scratch copy of the state `view`, with no commands applied to it yet.
     pub(crate) fn new(view: &State, admission: &Admission) -> Self {
         let shared = Shared::of(&admission.installation, view.region());
         Self { view: view.clone(), commands: Vec::new(), now: admission.now, shared }
     }
 
-    /// Returns the state with all of the draft's commands applied.
+    /// Returns the state as it would be after applying all the commands collected so far.
     pub(crate) fn view(&self) -> &State {
         &self.view
     }
@@ -54,7 +54,7 @@ impl Draft {
         })
     }
 
-    /// Applies a command to the draft state and appends it to the draft's commands.
+    /// Applies a command to the scratch copy of the state, and appends it to the collected commands.
     pub(crate) fn add(&mut self, command: Command) -> Result<(), ApiError> {
         if let Command::Together(commands) = command {
             return commands.into_iter().try_for_each(|command| self.add(command));
@@ -69,7 +69,7 @@ impl Draft {
         }
     }
 
-    /// Combines the draft's commands, followed by `last`, into one command.
+    /// Combines the commands collected so far, followed by `last`, into one command.
     pub(crate) fn finish_with(mut self, last: Command) -> Command {
         if self.commands.is_empty() {
             return last;
@@ -82,7 +82,7 @@ impl Draft {
         Command::Together(self.commands)
     }
 
-    /// Combines the draft's commands into one command. Returns `None` if there are none.
+    /// Combines the commands collected so far into one command. Returns `None` if there are none.
     pub(crate) fn finish(mut self) -> Option<Command> {
         match self.commands.len() {
             0 | 1 => self.commands.pop(),

@@ -27,7 +27,7 @@ pub enum Obstacle {
 // === impl Obstacle ===
 
 impl Obstacle {
-    /// Returns a short description of the obstacle for the volume `name`. It omits instance ids, so that it is
+    /// Describes briefly why the volume `name` prevents a task's placement. The text omits instance ids, so that it is
     /// identical for all instances.
     pub fn summary(&self, name: &str) -> String {
         match self {
@@ -38,7 +38,7 @@ impl Obstacle {
         }
     }
 
-    /// Returns the full explanation of the obstacle, with what the user can do about it.
+    /// Explains in full why the volume `name` prevents a task's placement, and what the user can do about it.
     pub fn detail(&self, name: &str) -> String {
         match self {
             Self::Elsewhere(host) => format!("volume {name} is on container instance {host}"),

@@ -172,7 +172,7 @@ pub fn cancel(
 /// records.
 pub fn adoptions(host: InstanceId, copies: &[agent::PersistentVolume], view: &State) -> Vec<Command> {
     let adopt = |copy: &agent::PersistentVolume| {
-        // Ignore copies of another cluster's volumes, and copies whose version (epoch) is later than the current state
+        // Ignore copies of another cluster's volumes, and copies whose version is later than the current state
         // revision.
         let cluster = &view.instance(host).filter(|it| it.cluster.as_str() == copy.cluster)?.cluster;
         let is_newer = view.volume(cluster, &copy.name).is_none_or(|volume| volume.is_older_than(copy.epoch));

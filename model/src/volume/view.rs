@@ -107,7 +107,7 @@ pub fn mounts(view: &State, task: &Task, source: &Source) -> bool {
     definition.is_some_and(|definition| Claim::of(&definition.definition, "", source).is_some())
 }
 
-/// Returns the host on which `tasks` last mounted the Docker volume or host path of `claim`, before it became a
+/// Returns the host on which any of `tasks` last mounted the given Docker volume or host path, before it became a
 /// persistent volume.
 ///
 /// Several Compose projects may mount a source of the same name. So the preferred task definition family is the one

@@ -35,7 +35,7 @@ impl World {
         }
     }
 
-    /// Returns a random capacity provider strategy with one provider, both, or none.
+    /// Returns a random capacity provider strategy that names none, one or both of the simulation's two providers.
     pub(crate) fn any_strategy(&mut self) -> Vec<pb::CapacityProviderStrategyItem> {
         if !self.has_providers {
             return Vec::new();

@@ -1,8 +1,8 @@
-//! The simulated world and its clock.
+//! The simulated cluster and its clock.
 //!
-//! Planners are called as the real driver calls them: when a change concerns their service, when an instance gains
-//! capacity, or at the wake-up time that they requested; never merely because time passed. A missing wake-up therefore
-//! shows as a service that does not converge. All services that are due plan on the same view, and their commands are
+//! Planners are called as in a real controller: when a change concerns their service, when an instance gains capacity,
+//! or at the wake-up time that they requested; never merely because time passed. A missing wake-up therefore shows as a
+//! service that does not converge. All services that are due plan on the same state snapshot, and their commands are
 //! applied one after another, so some commands are stale.
 
 use std::collections::{BTreeMap, BTreeSet};

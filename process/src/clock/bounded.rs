@@ -18,7 +18,7 @@ use super::{Clock, Source, millis};
 /// operation.
 pub const STEP_MS: i64 = 5_000;
 
-/// Forward clock jumps longer than this are ignored by the expiry time, the clock used to delete data by age. Shorter
+/// The clock that decides when old data is deleted (the expiry time) ignores forward jumps longer than this. Shorter
 /// jumps barely affect retention periods of days.
 const LONG_JUMP_MS: i64 = 3_600_000;
 
@@ -30,13 +30,13 @@ pub const EXPIRY_HOLD: Duration = Duration::from_secs(6 * 3_600);
 #[derive(Clone, Debug)]
 pub struct Bounded(Arc<Shared>);
 
-/// A reading of the expiry time, which drives deletion by age. A process persists it, because the monotonic clock does
+/// A reading of the clock that is used to delete data by age. A process persists it, because the monotonic clock does
 /// not survive a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Expiry {
     pub unix_ms: i64,
-    /// How much longer the clock for deleting data by age ignores a clock jump, or 0 if it is not ignoring one.
+    /// How much longer the expiry time ignores a forward jump of the host's clock, or 0 if it is not ignoring one.
     pub hold_ms: u64,
 }
 
@@ -58,8 +58,8 @@ struct Shared {
 struct State {
     /// The last accepted reading of the host's clock.
     accepted: Anchor,
-    /// The wall-clock time before a long forward jump, and the instant when the hold ends. Until then, the clock for
-    /// deleting data by age continues from that earlier time.
+    /// Set after a long forward jump of the clock: the wall-clock time before the jump, and a deadline. Until the
+    /// deadline, the clock for deleting data by age continues from the time before the jump.
     hold: Option<(Anchor, Instant)>,
 }
 
@@ -111,16 +111,17 @@ impl Bounded {
         }
     }
 
-    /// Returns the current expiry time, which drives deletion by age.
+    /// Returns the time by which ages are measured for deletion. It ignores a long forward jump of the clock for
+    /// several hours.
     pub fn expiry(&self) -> Expiry {
         let mut state = self.0.state.lock();
         let (time, _host) = self.read(&mut state);
         state.expiry(time)
     }
 
-    /// Resumes from the expiry time (the clock for deleting data by age) that an earlier run stored. A long downtime is
-    /// indistinguishable from a forward jump, so the expiry time is then held back. A hold in progress is not extended:
-    /// otherwise a host that is switched off every night would never delete anything.
+    /// Restores the clock for deleting data by age to the value that an earlier run stored. A long downtime is
+    /// indistinguishable from a forward jump, so this clock then ignores the gap for a waiting period. A waiting period
+    /// in progress is not extended: otherwise a host that is switched off every night would never delete anything.
     pub fn resume(&self, stored: Expiry) {
         let mut state = self.0.state.lock();
         let is_long = self.read(&mut state).0.saturating_sub(stored.unix_ms) > LONG_JUMP_MS;
@@ -136,7 +137,7 @@ impl Bounded {
         }
     }
 
-    /// Returns the jump-protected time and the host's time, in Unix milliseconds.
+    /// Returns two times in Unix milliseconds: the time with sudden clock jumps filtered out, and the host's own time.
     fn read(&self, state: &mut State) -> (i64, i64) {
         let host = Anchor::now(self.0.host.unix_ms());
         let expected = state.accepted.continued(host.at);
@@ -155,7 +156,8 @@ impl State {
             unix_ms: from.continued(now),
             hold_ms: millis(until - now).unsigned_abs(),
         });
-        // Once the host's clock has been corrected, stop holding back the clock for deleting data by age.
+        // Data expiry temporarily ignores a forward jump of the host's clock. Stop ignoring it once the host's clock
+        // has been corrected.
         let held = held.filter(|held| time.saturating_sub(held.unix_ms) > LONG_JUMP_MS);
         held.unwrap_or(Expiry { unix_ms: time, hold_ms: 0 })
     }

@@ -49,7 +49,8 @@ fn read<T: DeserializeOwned>(root: Root<'_>, unknown: &mut Vec<String>) -> Resul
     serde_ignored::deserialize(Deserializer::from(root), |path| unknown.push(path.to_string()))
 }
 
-/// Removes the innermost entry that contains `span`, and returns its key. Returns `None` if no entry contains it.
+/// Removes the innermost TOML entry that contains the byte range `span`, and returns its key. Returns `None` if no
+/// entry contains it.
 fn remove(table: &mut DeTable<'_>, span: &Range<usize>) -> Option<String> {
     let holder = table.iter().find(|(key, value)| covers(&key.span(), span) || covers(&value.span(), span));
     let Some(key) = holder.map(|(key, _)| key.clone()) else {

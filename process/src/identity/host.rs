@@ -79,19 +79,19 @@ impl HostIdentity {
 // === impl HostSeed ===
 
 impl HostSeed {
-    /// Reads the seed at `path`, or creates one if the file is missing.
+    /// Reads the seed of the host's keys from `path`, or creates one if the file is missing.
     pub fn load_or_create(path: &Path, entropy: &Entropy) -> Result<Self, Error> {
         if file::exists(path)? { file::read(SEED_KIND, path) } else { Self::create(path, entropy) }
     }
 
-    /// Writes a new seed to `path`.
+    /// Generates a random seed for the host's first keys, and writes it to `path`.
     pub fn create(path: &Path, entropy: &Entropy) -> Result<Self, Error> {
         let seed = Self { seed: HostKey::generate(entropy) };
         file::write(SEED_KIND, path, &seed)?;
         Ok(seed)
     }
 
-    /// Derives the first key of `component` from the seed.
+    /// Derives the initial host key of `component` from the seed.
     pub fn key(&self, component: Component) -> HostKey {
         self.seed.derive(component.name())
     }

@@ -22,13 +22,13 @@ pub struct AccessKey {
 /// server determines the key's permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// A controller that calls other controllers: `BKP…`.
+    /// A controller that calls other controllers. Its key id starts with `BKP`.
     Peer,
-    /// An agent: `BKA…`.
+    /// An agent's key, whose id starts with `BKA`.
     Agent,
     /// An administrator: `BKU…`.
     Admin,
-    /// A proxy: `BKT…`.
+    /// A proxy, whose key id starts with `BKT`.
     Proxy,
     /// A join token, which has the same form as an access key: `BKJ…`.
     Join,

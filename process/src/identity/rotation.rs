@@ -28,7 +28,7 @@ pub enum KeyKind {
     Admin,
 }
 
-/// The fields that an identity gains with its first key rotation.
+/// The fields that are added to an installation's identity file at its first key rotation.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {
@@ -57,7 +57,7 @@ pub struct History {
 pub struct Next {
     /// Whether `berth rotate start` succeeded. Controllers ignore this flag and follow the replicated state.
     pub is_started: bool,
-    /// The identity that replaces the file's content when the rotation finishes.
+    /// The identity that replaces the current one in the identity file when the key rotation finishes.
     pub identity: ClusterIdentity,
 }
 
@@ -82,8 +82,8 @@ impl KeyKind {
 // === impl ClusterIdentity ===
 
 impl ClusterIdentity {
-    /// Returns a copy of this identity with a prepared next generation, in which the keys of `kinds` are newly
-    /// generated.
+    /// Prepares a key rotation: returns a copy of this identity that also holds the next generation of keys. Only the
+    /// keys listed in `kinds` are newly generated.
     pub fn prepare(&self, kinds: &[KeyKind], entropy: &Entropy) -> Result<Self, tls::Error> {
         let mut next = Self { next: None, ..self.clone() };
         next.history.generation += 1;
@@ -124,12 +124,12 @@ impl ClusterIdentity {
         self.prepared().filter(|next| next.history.generation <= generation).unwrap_or(self)
     }
 
-    /// Returns the identities whose keys are accepted: the current generation, and the prepared one if it exists.
+    /// Returns the sets of keys that are accepted: the current set and, during a key rotation, the new one.
     pub fn accepted(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(self.prepared())
     }
 
-    /// Returns the kinds of key that the prepared generation replaces.
+    /// Returns the kinds of key that the prepared key rotation replaces.
     pub fn rotating(&self) -> Vec<KeyKind> {
         let differs =
             |kind: &KeyKind| self.prepared().is_some_and(|next| next.secret(*kind) != self.secret(*kind));
@@ -154,7 +154,7 @@ impl ClusterIdentity {
         }
     }
 
-    /// Returns a hash that identifies the keys of this generation without revealing them.
+    /// Returns a hash that identifies this identity's keys without revealing them.
     pub fn fingerprint(&self) -> String {
         let secrets = KeyKind::ALL.map(|kind| self.secret(kind)).join("\n");
         hex::encode(&digest(&SHA256, secrets.as_bytes()).as_ref()[..8])

@@ -180,7 +180,8 @@ async fn a_peer_that_vanished_is_noticed_by_pings() {
     let shutdown = Shutdown::new();
     let (dialled, accepted) = mpsc::unbounded_channel::<BoxedIo>();
     start(Pipes(accepted), None, &shutdown);
-    // The client's pipe ends in `mute`, which stops being read once the stream is open and the cable is cut.
+    // The client's pipe ends at `mute`. Once the stream is open, the test stops reading that end to simulate a cut
+    // cable.
     let (near, mute) = tokio::io::duplex(64 << 10);
     let (inner, far) = tokio::io::duplex(64 << 10);
     dialled.send(Box::new(far)).unwrap();

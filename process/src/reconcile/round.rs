@@ -25,7 +25,7 @@ struct Activity {
     waits: usize,
 }
 
-/// A guard that decrements `Activity::waits` when it is dropped.
+/// A guard for one call that is exempt from the reconcile timeout. Dropping it decrements the count of such calls.
 struct Wait;
 
 /// Restarts the timeout of the calling reconcile run. Does nothing outside a reconcile run.

@@ -203,7 +203,7 @@ async fn a_non_converging_key_logs_one_warning_and_is_rate_limited() {
     let status = handle.status();
     assert_eq!((status.restless, status.restless_count), (vec!["a".to_owned()], 1));
 
-    // The rate limit does not delay an external wake-up.
+    // A rate-limited resource is still reconciled at once if something else wakes it.
     handle.poke("a");
     pass(100).await;
     assert_eq!(diary.take(), [(2_500, "a")]);

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// The running tasks of one scope. A task is counted in its own scope and in every ancestor.
+/// The running Tokio tasks of one shutdown scope. Scopes are nested, and a task is also counted in every enclosing
+/// scope.
 #[derive(Debug)]
 pub(super) struct Registry {
     above: Option<Arc<Registry>>,

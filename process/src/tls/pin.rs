@@ -22,7 +22,7 @@ pub struct Pin(String);
 // === impl Pin ===
 
 impl Pin {
-    /// The pin of the first certificate in `ca_pem`.
+    /// Returns the SHA-256 fingerprint of the first certificate in `ca_pem`.
     pub fn of(ca_pem: &str) -> Result<Self, Error> {
         Ok(Self::of_der(&parse("the CA certificate", ca_pem)?[0]))
     }

@@ -12,7 +12,7 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 use crate::entropy::Entropy;
 
-/// The gRPC metadata key that carries the proof.
+/// The gRPC metadata key for the secret that proves the caller's ownership of an id.
 pub const METADATA: &str = "berth-proof";
 
 /// The secret that proves ownership of an id: 64 hexadecimal digits.
@@ -28,7 +28,7 @@ impl Proof {
         Self(format!("{:032x}{:032x}", entropy.u128(), entropy.u128()))
     }
 
-    /// Restores a proof from its stored text.
+    /// Restores an agent's secret from its stored text.
     #[must_use]
     pub fn from_text(text: String) -> Self {
         Self(text)
@@ -40,7 +40,7 @@ impl Proof {
         &self.0
     }
 
-    /// Returns the id that this secret proves: the first half of its SHA-256, as 32 hexadecimal digits.
+    /// Returns the id derived from this secret: the first half of its SHA-256, as 32 hexadecimal digits.
     #[must_use]
     pub fn id(&self) -> String {
         hex::encode(&digest(&SHA256, self.0.as_bytes()).as_ref()[..16])
@@ -59,14 +59,14 @@ impl fmt::Debug for Proof {
     }
 }
 
-/// The id that a request's proof establishes, or `None` if the request has no proof.
+/// The agent id derived from the secret that a request presents, or `None` if it presents no secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proven(Option<String>);
 
 // === impl Proven ===
 
 impl Proven {
-    /// Derives the caller's id from the proof in a request's metadata.
+    /// Derives the calling agent's id from the secret that it presents in the request's metadata.
     #[must_use]
     pub fn of(metadata: &MetadataMap) -> Self {
         let text = metadata.get(METADATA).and_then(|value| value.to_str().ok());

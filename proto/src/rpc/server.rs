@@ -101,7 +101,7 @@ struct Guarded<M, Q> {
 /// Adapts an `FnOnce` handler to a `Service` that is called only once.
 struct Once<F>(Option<F>);
 
-/// The `expect` message for taking the handler out of [`Once`].
+/// The panic message if a call's single-use handler ([`Once`]) is invoked twice.
 const ONE: &str = "a call has one request";
 
 /// Checks, decodes and authorises a unary request.

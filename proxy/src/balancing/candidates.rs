@@ -33,7 +33,7 @@ pub(super) struct Candidates {
     pub(super) near: Vec<Arc<Target>>,
     /// The healthy targets that have finished slow start. Empty if slow start is disabled.
     pub(super) warm: Vec<Arc<Target>>,
-    /// The group's count of health changes at the time when the candidate lists were built.
+    /// How many health changes the target group had seen when these lists of targets were built.
     version: u64,
     expires: Option<Instant>,
     /// For each hash bucket of client addresses, its target's index in `healthy` plus one. 0 until a client that hashes
@@ -58,8 +58,8 @@ impl Members {
 // === impl Candidates ===
 
 impl Candidates {
-    /// Builds the candidate lists. `version` must have been read before this call, so that a concurrent health change
-    /// is not lost.
+    /// Builds the lists of targets that may receive requests. `version` must have been read before this call, so that a
+    /// concurrent health change is not lost.
     pub(super) fn new(members: Arc<Members>, version: u64, slow_start: Duration) -> Self {
         let (mut made, now) = (Self { version, ..Self::default() }, Instant::now());
         let mut ends = Vec::new();

@@ -89,8 +89,8 @@ impl Group {
         Arc::ptr_eq(&own, told) || own == *told
     }
 
-    /// Returns whether `told` has the group's balancing settings, so that it can be applied by updating only the
-    /// targets ([`Self::set_targets`]).
+    /// Returns whether the received group `told` has the same balancing settings as this one. If so, only the targets
+    /// need updating ([`Self::set_targets`]).
     pub(crate) fn has_settings_of(&self, told: &wire::TargetGroup) -> bool {
         let own = self.told();
         let numbers = |it: &wire::TargetGroup| {

@@ -17,7 +17,8 @@ use crate::balancing::signal::Signal;
 /// The number of consecutive failures within `WINDOW` that ejects a target.
 const FAILURES: u32 = 5;
 const WINDOW: Duration = Duration::from_secs(30);
-/// The duration of the first ejection. It doubles each time, up to `LONGEST_PAUSE`.
+/// How long a failing target gets no traffic the first time it is ejected. The time doubles with each ejection, up to
+/// `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_secs(30);
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 

@@ -32,7 +32,8 @@ struct Entry {
 /// Which pooled connections a request may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reuse {
-    /// Any connection, because the request can be retried if the target has just closed it.
+    /// Any pooled connection may be used, because the request can be retried if the target has just closed that
+    /// connection.
     Any,
     /// A pooled connection, but only after the runtime has had a chance to notice that the target closed it. Used for
     /// requests that cannot be retried.

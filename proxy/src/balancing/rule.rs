@@ -80,8 +80,8 @@ pub(crate) fn without_port(host: &[u8]) -> &[u8] {
 
 /// Returns the first rule that matches a request's normalised path.
 ///
-/// A target may interpret the path more loosely than the RFC does. If such an interpretation matches a rule that blocks
-/// or authenticates, that rule applies.
+/// A target may interpret the path more loosely than the RFC does. If the path, read that way, matches a rule that
+/// blocks or authenticates requests, that rule is returned instead.
 pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> Result<&'a Rule, Fault> {
     let first = |head: &Parts, path: &[u8]| rules.iter().position(|rule| rule.matcher.fits(head, path, peer));
     let given = head.uri.path().as_bytes();
@@ -93,9 +93,9 @@ pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> R
     let strict = first(head, &normal.path).ok_or(Fault::NoTarget)?;
     let mut chosen = &rules[strict];
     for loose in path::loose_readings(&normal.path) {
-        // A rule after the normal match applies only if the loosely interpreted path has dot segments, which can escape
-        // the matched path. Without them the normal match stands: `/projects/a%2Fb` may legitimately match a rule only
-        // in its encoded form.
+        // A looser interpretation of the path may select a later rule than the normalised path did, but only if it has
+        // dot segments, which can escape the matched path. Otherwise the original match stands: `/projects/a%2Fb` may
+        // legitimately match a rule only in its encoded form.
         let Some(at) = first(head, &loose.path).filter(|at| *at < strict || loose.had_dot_segments) else {
             continue;
         };

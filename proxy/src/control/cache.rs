@@ -51,8 +51,8 @@ impl Kept {
     /// Loads one full table or a series of updates. Unreadable data is skipped, because a controller will send the
     /// current table.
     pub(super) fn load(&self) -> Vec<Table> {
-        // If both cache files exist, an older version of the proxy ran after the updates were written, so the full
-        // table is the more recent.
+        // Prefer the file with the full routing table. If the file of incremental updates exists too, it is stale: an
+        // older version of the proxy has run since it was written.
         let path = self.folder.join(WHOLE);
         if let Ok(bytes) = std::fs::read(&path) {
             let warn = |error: &_| tracing::warn!(%error, path = %path.display(), "cannot read the cached configuration");
@@ -77,8 +77,8 @@ impl Kept {
         file.and_then(|mut file| file.write_all(&record(update))).is_ok()
     }
 
-    /// Replaces the cache with a full table, or with one update that has all entries. A write error is only logged, and
-    /// the table is still served.
+    /// Replaces the on-disk cache with this routing table, which is either a full table or one update that has all
+    /// entries. A write error is only logged, and the table is still served.
     pub(super) fn store(&mut self, table: &Table) {
         let is_update = table.update.is_some();
         let (name, other, bytes) =

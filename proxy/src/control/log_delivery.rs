@@ -36,7 +36,7 @@ pub(crate) struct Courier {
 // === impl Courier ===
 
 impl Courier {
-    /// Sends lines until shutdown, and then the lines of the requests that are still in flight.
+    /// Sends access log lines until shutdown, and then sends the lines of the requests that were still in flight.
     pub(crate) async fn run(self, token: CancellationToken) {
         let (mut turn, mut told) = (0, None);
         let mut end: Option<Instant> = None;

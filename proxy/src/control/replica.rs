@@ -20,8 +20,8 @@ pub(crate) type Observer = Box<dyn Fn(&wire::TargetGroup) + Send + Sync>;
 #[derive(Default)]
 pub(crate) struct Replica {
     settings: wire::Table,
-    /// The version and the value of each entry, by key. Empty while the controller sends full tables instead of
-    /// updates.
+    /// The version and the value of each routing table entry, by key. Empty while the controller sends full tables
+    /// instead of updates.
     entries: BTreeMap<u64, (u64, Option<Value>)>,
     /// The errors of entries that could not be decoded, by key. Those entries retain their previous values.
     errors: BTreeMap<u64, String>,
@@ -77,7 +77,7 @@ impl Replica {
         self.settings.beat_ms
     }
 
-    /// Applies a full table, or an update whose parts have all arrived.
+    /// Applies a full routing table, or an incremental update once all its parts have arrived.
     pub(crate) fn apply(&mut self, mut table: wire::Table, traffic: &Traffic) {
         let Some(update) = &table.update else {
             for group in &mut table.target_groups {
@@ -138,8 +138,8 @@ impl Replica {
                     self.errors.remove(&entry.key);
                 }
                 Err(error) => {
-                    // Version 0 makes the digest of the entry's bucket differ from the controller's, so the controller
-                    // sends the entry again in the next session.
+                    // Record version 0 for the rejected entry. The digest of its hash bucket then differs from the
+                    // controller's, so the controller resends the entry in the next session.
                     known.0 = 0;
                     self.errors.insert(entry.key, error);
                 }
@@ -203,7 +203,8 @@ impl Replica {
     }
 }
 
-/// Adds the currently served targets to a group, after the controllers were restored from a backup.
+/// After the controllers were restored from a backup, adds the targets that this proxy already serves to a received
+/// target group.
 fn carry_over(group: &mut wire::TargetGroup, handover: &wire::Handover, traffic: &Traffic) {
     let served = traffic.routes().groups.get(&group.arn).map(|served| served.told());
     let Some(old) = served.filter(|old| old.is_secure == group.is_secure && !old.targets.is_empty()) else {

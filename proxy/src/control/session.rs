@@ -72,10 +72,10 @@ struct Exchange {
 /// The reason for sending a report.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Occasion {
-    /// A target may have changed. The report is sent only if one did.
+    /// A target may have changed. A report is sent only if some target really has.
     News,
     Applied,
-    /// The periodic report, which includes the counters.
+    /// The proxy's periodic report to the controller, which includes its traffic counters.
     Tick,
     Beat,
 }
@@ -192,7 +192,7 @@ impl Session {
                 () = traffic.news().wait(), if has_room && exchange.has_table => Occasion::News,
                 // Cancel-safe: a cancelled `tick` does not consume the tick.
                 _ = ticks.tick() => if exchange.has_table { Occasion::Tick } else { Occasion::Beat },
-                // Cancel-safe: any other report also counts as a heartbeat.
+                // Cancel-safe: if another branch sends a report first, that report serves as the heartbeat.
                 () = sleep_until(reported + beat.unwrap_or(REPORT)), if beat.is_some() => Occasion::Beat,
                 // Cancel-safe: the token stays cancelled.
                 () = token.cancelled() => {
@@ -282,7 +282,7 @@ impl Session {
         if self.traffic.sockets().are_kept() {
             let back_within_ms = u32::try_from(BACK.as_millis()).unwrap_or(u32::MAX);
             if sender.try_send(Report { back_within_ms, ..self.report(exchange, Occasion::Tick) }).is_ok() {
-                // Waiting for the next table gives the report time to be sent.
+                // Wait for the controller's next routing table message, so that the report has time to be sent.
                 let _ = timeout(PARTING, tables.message()).await;
             }
         }

@@ -106,8 +106,8 @@ async fn download(sender: Sender, head: &Parts, script: Script<'_>) -> Option<Do
     with_target(sender, script, downloading).await.1
 }
 
-/// Runs the exchange through the relay. Returns the bytes that the target and the client receive, and whether the
-/// client's connection stays open.
+/// Sends the request through the proxy's HTTP/1.1 fast path. Returns the bytes that the target and the client receive,
+/// and whether the client's connection stays open.
 async fn through_relay(request: head::Request, script: Script<'_>) -> (Vec<u8>, Vec<u8>, After) {
     let (near, mut client) = duplex(BUFFER_BYTES);
     let relaying = async move |connection| {
@@ -203,8 +203,8 @@ async fn drain(stream: &mut DuplexStream) -> Vec<u8> {
     all
 }
 
-/// Parses a message for comparison. It ignores the date, how the length is written and the sizes of chunks. Everything
-/// else is compared, including the order and case of headers.
+/// Parses an HTTP message for comparison. The date, the form of the body's length and the chunk sizes are ignored.
+/// Everything else is compared, including the order and case of headers.
 fn message(bytes: &[u8]) -> Option<Message> {
     let (line, rest) = bytes.split_at(memchr::memchr(b'\n', bytes)? + 1);
     let mut fields = vec![httparse::EMPTY_HEADER; 2_000];

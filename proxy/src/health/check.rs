@@ -83,7 +83,7 @@ async fn schedule<F: Future<Output = Result<(), String>>>(
         }
         // Backs off, so that a target that never starts is not checked every second for ever.
         let eager = EAGER_CHECK.max(registered.elapsed() / 20);
-        // The first regular pause is shortened by up to half, which staggers the checks of different targets.
+        // Shorten the first regular health check interval by up to half, to stagger the checks of different targets.
         let mut regular = || interval.saturating_sub(std::mem::take(&mut phase) / 2);
         let pause = if is_starting && is_new { interval.min(eager) } else { regular() };
         sleep(pause).await;
@@ -133,7 +133,8 @@ async fn query(
     with(connection, asking).await
 }
 
-/// Drives `connection` while it awaits `asking`. The connection may end before the response has been polled.
+/// Polls `connection` until the response future `asking` completes. The connection may end before the response has been
+/// polled.
 async fn with<T>(connection: impl Future, asking: impl Future<Output = T>) -> T {
     tokio::pin!(asking);
     tokio::select! {

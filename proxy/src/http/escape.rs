@@ -69,7 +69,7 @@ impl Escaper {
             }
             (State::Method, _) => {}
             (State::Path, b'?') => self.state = State::Query,
-            // The HTTP version is skipped like a header line without a name.
+            // Skip the HTTP version at the end of the request line by treating it as a header line without a name.
             (_, b' ') => self.state = State::Headers,
             (_, b'<' | b'>') | (State::Path, b'`') | (State::Query, b'"') => return None,
             (_, 0x80..) => {

@@ -43,7 +43,7 @@ pub(crate) enum Connection {
 /// The implementation that sends a request to an HTTP/1.1 target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sender {
-    /// The relay, which supports only requests whose body is empty or in memory.
+    /// The proxy's own HTTP/1.1 fast path, which supports only requests whose body is empty or in memory.
     Relay,
     Hyper,
 }

@@ -81,7 +81,8 @@ pub(crate) async fn serve(
     (stream, _seat): (std::net::TcpStream, Seat),
     scope: Shutdown,
 ) -> Result<(), io::Error> {
-    // This future and those below are boxed, so that an idle connection does not reserve memory for its other phases.
+    // Box the future of each connection phase, here and below, so that an idle connection does not reserve memory for
+    // the phases that it is not in.
     let Some(serving) = Box::pin(open(traffic, (at, peer), stream, scope)).await? else { return Ok(()) };
     if let Err(error) = serving.await {
         debug!(%peer, %error, "a client's connection ended");
@@ -156,8 +157,8 @@ impl Client {
         self.is_read.store(is_bare, Ordering::Relaxed);
         let is_http1 = request.version() < Version::HTTP_2;
         let upgrade = headers::upgrade(request.headers()).map(|_| hyper::upgrade::on(&mut request));
-        // Of the requests that hyper has read, only HTTP/2 requests may go to the target through the relay. For an
-        // HTTP/1 request, only hyper can reproduce the header spelling that it parsed.
+        // Only an HTTP/2 request that hyper has read may be sent on by the proxy's own HTTP/1.1 client. An HTTP/1
+        // request stays with hyper, because only hyper can reproduce the spelling of the header names that it parsed.
         let is_relayed = !is_http1 && is_bare && request.method() != Method::CONNECT;
         let sender = if is_relayed { Sender::Relay } else { Sender::Hyper };
         let (head, body) = request.into_parts();
@@ -173,7 +174,8 @@ impl Client {
         Ok(response)
     }
 
-    /// Responds to the request that has started to arrive. Returns `None` if the request is left to hyper.
+    /// Serves the client's next request on the HTTP/1.1 fast path. Returns `None` if hyper must serve the request
+    /// instead.
     async fn relay(&self, peer: &mut Peer) -> io::Result<Option<After>> {
         let Some(request) = peer.request().await? else { return Ok(None) };
         self.has_asked.store(true, Ordering::Relaxed);
@@ -317,7 +319,8 @@ impl Client {
         if known.unread.is_empty() {
             return Ok(Some(Peer { stream: known.end, unread: Bytes::new() }));
         }
-        // A request has partly arrived. Stay with hyper, so that its header timeout applies if the client stalls.
+        // A request has partly arrived. Let hyper keep serving the connection, so that its header timeout applies if
+        // the client stalls.
         self.converse(known, false).await.map(|_| None)
     }
 
@@ -340,7 +343,7 @@ impl Client {
                 let parts = connection.into_parts();
                 return Ok(parts.map(|parts| {
                     let known = parts.io.into_inner();
-                    // Copied, because a slice would hold on to hyper's whole buffer.
+                    // Copy the unread bytes, because a slice of them would keep hyper's whole buffer in memory.
                     let unread = [&parts.read_buf[..], &known.unread[..]].concat().into();
                     Known { unread, ..known }
                 }));

@@ -39,7 +39,7 @@ use crate::traffic::Traffic;
 use crate::transport::protocol::is_http2;
 use crate::transport::timeout::{Pace, Upload, Watched};
 
-/// A client's request, whether hyper or the relay read it.
+/// A client's request, read either by hyper or by the proxy's own HTTP/1.1 parser.
 pub(crate) struct Arrival {
     pub(crate) head: Parts,
     pub(crate) body: Upload,
@@ -157,8 +157,8 @@ async fn forward(
             group.tally.asked();
         }
         let mut chosen = known.or_else(|| group.next(&tried, traffic.entropy()));
-        // If no healthy target is left, `next` falls back to unhealthy ones. Prefer the target whose reused connection
-        // failed.
+        // If no healthy target is left, `next` falls back to unhealthy ones. In that case, prefer to retry the target
+        // that only failed on a reused connection.
         if chosen.as_ref().is_none_or(|it| !it.is_well() || is_suspect(it)) {
             chosen = suspect.take().or(chosen);
         }

@@ -112,8 +112,8 @@ impl Relayed {
         self.record = Some(Box::new(record));
     }
 
-    /// Takes the header names and reason phrase as the target spelled them. The result is empty unless the relay read
-    /// the response.
+    /// Takes the header names and reason phrase as the target spelled them. The result is empty unless the HTTP/1.1
+    /// fast path read the response.
     pub(crate) fn take_spelling(&mut self) -> Spelling {
         match &mut self.body {
             Download::Direct(exchange) => std::mem::take(&mut exchange.spelling),

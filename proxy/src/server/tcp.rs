@@ -170,7 +170,8 @@ async fn splice(mut client: Socket, mut target: Socket, mut idle: Idle) -> io::R
     let (mut there, mut back) = (Direction::default(), Direction::default());
     let mut is_reversed = false;
     poll_fn(|context| {
-        // A busy direction can use up the task's Tokio budget, so the two directions take turns at going first.
+        // Alternate which direction of the connection is copied first, because a busy direction can use up the task's
+        // Tokio budget.
         is_reversed = !is_reversed;
         let mut is_finished = true;
         for is_back in [is_reversed, !is_reversed] {

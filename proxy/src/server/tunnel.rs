@@ -40,8 +40,8 @@ pub(crate) async fn serve(traffic: &Traffic, stream: TcpStream, peer: SocketAddr
     }
 }
 
-/// Returns `name` if the routing table lists it as a tunnelled target, and otherwise an error, so that a tunnel cannot
-/// reach arbitrary addresses.
+/// Returns the address `name` if the routing table lists it as a tunnelled target. Otherwise returns an error, so that
+/// a tunnel cannot reach arbitrary addresses.
 async fn known(traffic: &Traffic, name: SocketAddr) -> io::Result<SocketAddr> {
     let began = Instant::now();
     loop {

@@ -93,7 +93,8 @@ async fn pass(
 }
 
 fn choose(traffic: &Traffic, port: u16, (client, own): Ends) -> Option<Busy> {
-    // Retry if the chosen target was removed after the routing table was read: the next table does not contain it.
+    // Retry if the chosen target was removed after the routing table was read. The retry reads the updated table, which
+    // no longer contains that target.
     (0..limits::ATTEMPTS).find_map(|_| {
         let routes = traffic.routes();
         let listener = routes.find_datagram(SocketAddrV4::new(own, port))?;
@@ -121,8 +122,8 @@ async fn open(
         let target_leaves = own.target().scope.token().clone();
         let answering = own.pace.unless_idle(own.answer(&outside, &own.pace));
         let is_left = tokio::select! {
-            // Check the target's removal first, so that its last replies are relayed even if the client already has a
-            // new flow.
+            // Check first whether the target was removed, so that its last replies are relayed even if the client
+            // already has a new UDP flow.
             biased;
             // Cancel-safe: both tokens stay cancelled.
             () = target_leaves.cancelled() => true,

@@ -13,7 +13,8 @@ use hyper_util::rt::TokioIo;
 use super::{Server, connect, ok, read, send, start, start_with, unchecked, until};
 use crate::http::upstream::Spawner;
 
-/// Request headers that select the code path: the first is served by the HTTP/1.1 relay, the second by hyper.
+/// Extra request headers that select the proxy's code path: a request with no extra header uses Berth's own HTTP/1.1
+/// relay, and one with `TE` uses hyper.
 const PATHS: [&str; 2] = ["", "TE: trailers\r\n"];
 
 fn get(path: &str, headers: &str) -> String {

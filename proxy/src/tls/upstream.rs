@@ -24,9 +24,9 @@ use crate::transport::protocol::is_http2;
 pub(crate) enum Way {
     /// Directly, in plaintext.
     Plain,
-    /// Directly, over TLS.
+    /// The proxy connects to the target directly, over TLS.
     Secure,
-    /// Through an mTLS tunnel to the proxy on the target's host.
+    /// The target is reached through an mTLS tunnel to the proxy on its host.
     ByHost(Passage, Ipv4Addr),
 }
 

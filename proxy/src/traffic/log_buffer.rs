@@ -21,7 +21,7 @@ struct Waiting {
     lines: BTreeMap<String, VecDeque<AccessLogLine>>,
     bytes: usize,
     written: u64,
-    /// The load balancer whose lines were taken last.
+    /// The load balancer whose access log lines were most recently taken from the buffer.
     last_taken: String,
 }
 

@@ -44,7 +44,8 @@ impl Corked {
         poll_fn(|context| {
             let polled = writer.as_mut().poll(context);
             let mut inner = self.0.lock();
-            // Do not flush again for a blocked writer: if that flush succeeded, nothing would wake the writer.
+            // If the writer is already waiting for a flush, do not flush here: should this flush succeed, nothing would
+            // wake the writer.
             let is_blocked = std::mem::take(&mut inner.is_blocked);
             let flushed = if is_blocked { Poll::Pending } else { inner.poll_flush(context) };
             match (polled, flushed) {
@@ -137,7 +138,8 @@ mod tests {
             for part in sent.chunks(7_000) {
                 stream.write_all(part).await.unwrap();
             }
-            // The peer responds only after it has the last byte. The writer's own flushes never send that byte.
+            // The peer responds only after it has the last byte. This stream ignores flushes, so only `drive` can send
+            // that byte.
             stream.read_u8().await.unwrap()
         });
         let reader = async {

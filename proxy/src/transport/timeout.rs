@@ -78,8 +78,8 @@ impl Pace {
     pub(crate) fn until(&self) -> Instant {
         let silent = self.began + Duration::from_millis(self.last_ms.load(Ordering::Relaxed)) + self.patience;
         let Some((timeout, start)) = &self.response else { return silent };
-        // The response timeout starts when the request is fully sent, which may happen at any moment. Until then, the
-        // caller checks again after one such timeout.
+        // The response timeout starts when the request is fully sent, which may happen at any moment. Until then, count
+        // it from now, so that the caller checks again in time.
         silent.min(start.get().copied().unwrap_or_else(Instant::now) + *timeout)
     }
 

@@ -39,8 +39,8 @@ const RESTART: Duration = Duration::from_secs(10);
 /// How long a newly started proxy waits for a controller before it claims the virtual IPs in its cached routing table.
 const HESITATION: Duration = Duration::from_secs(3);
 
-/// The number of initial renewals of a virtual IP that always send an ARP announcement. `TOLD_EVERY` is the number of
-/// renewals between later announcements.
+/// How many of a virtual IP's first renewals each send an ARP announcement. After those, one is sent every `TOLD_EVERY`
+/// renewals.
 const TOLD_AT_FIRST: u32 = 3;
 const TOLD_EVERY: u32 = 10;
 
@@ -183,7 +183,8 @@ impl Host {
             self.conflicts.forget(address);
             self.taken.insert(address);
         }
-        // Probing for this host's own addresses makes a second holder announce itself as soon as a partition heals.
+        // Also send ARP probes for this host's own virtual IPs, so that another host that holds one is detected as soon
+        // as a network partition heals.
         for address in round.probe.union(&own) {
             if let Some(link) = links.iter().find(|link| link.reaches(*address))
                 && let Err(error) = self.neighbours.probe(&link.hardware, *address)
@@ -298,7 +299,7 @@ impl Host {
     async fn remove(&self, link: u32, address: Ipv4Addr) -> Result<(), rtnetlink::Error> {
         let message = AddressMessageBuilder::<Ipv4Addr>::new().index(link).address(address, 32);
         match self.kernel.address().del(message.build()).execute().await {
-            // The address has already expired.
+            // The address's lifetime has expired, so the kernel has already removed it.
             Err(rtnetlink::Error::NetlinkError(error))
                 if error.to_io().kind() == io::ErrorKind::AddrNotAvailable =>
             {
@@ -356,9 +357,9 @@ fn links() -> io::Result<Vec<Link>> {
     Ok(with_neighbours.map(link).collect())
 }
 
-/// Whether this renewal of a virtual IP sends an ARP announcement. A proxy without a controller session stops after the
-/// first few announcements. In a partition, further ones would draw clients away from a new holder whose packets it
-/// cannot receive.
+/// Whether this renewal of a virtual IP sends an ARP announcement. A proxy without a controller session stops
+/// announcing after the first few. During a partition it might not notice that another proxy has taken over the
+/// address, and would draw clients away from that proxy.
 fn is_announced(confirmations: u32, has_session: bool) -> bool {
     // The previous holder may still announce the address during the seconds until it loses its session.
     let is_due = confirmations < TOLD_EVERY || confirmations.is_multiple_of(TOLD_EVERY);

@@ -25,8 +25,8 @@ const SENDER: usize = 22;
 const OPERATION: usize = 20;
 const TARGET: usize = 38;
 const REQUEST: [u8; 2] = [0, 1];
-/// The offset of the frame's padding, which other hosts ignore. Proxies put `MARKER` and the revision of their
-/// assignment there.
+/// The offset of the ARP frame's padding, which other hosts ignore. Proxies fill it with `MARKER` and the revision at
+/// which they were assigned their virtual IPs.
 const PADDING: usize = 42;
 const MARKER: &[u8] = b"berth1";
 

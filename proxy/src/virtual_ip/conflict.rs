@@ -24,11 +24,12 @@ pub(crate) enum Reaction {
     Ignore,
 }
 
-/// Tracks other hosts' claims to virtual IPs. In its methods, `own` is the revision of this proxy's assignment, or
-/// `None` without a controller session.
+/// Tracks other hosts' claims to virtual IPs. In its methods, `own` is the state revision at which the address was
+/// assigned to this proxy, or `None` without a controller session.
 #[derive(Debug, Default)]
 pub(crate) struct Conflicts {
-    /// The virtual IPs lost to another host, with the revision and time of the winning claim.
+    /// The virtual IPs that another host has won from this one, each with the state revision and the time of that
+    /// host's claim.
     lost: BTreeMap<Ipv4Addr, (u64, Instant)>,
     defended: BTreeMap<Ipv4Addr, Instant>,
 }
@@ -50,13 +51,13 @@ impl Conflicts {
         Reaction::Defend
     }
 
-    /// Forgets the claims that have expired or that a later assignment overrides.
+    /// Forgets other hosts' claims to virtual IPs once they have expired, or a later assignment has overridden them.
     pub(crate) fn expire(&mut self, own: Option<u64>) {
         let Some(own) = own else { return };
         self.lost.retain(|_, (claimed, at)| own > 0 && *claimed > own && at.elapsed() < CLAIM_LIFETIME);
     }
 
-    /// Forgets the claim of a host that has stopped responding to ARP probes.
+    /// Forgets another host's claim to this virtual IP, once that host has stopped responding to ARP probes.
     pub(crate) fn forget(&mut self, address: Ipv4Addr) {
         self.lost.remove(&address);
     }

@@ -23,19 +23,20 @@ const STAGGER: u64 = 3;
 
 /// ARP requests from one host that are closer together than this count as retries. Hosts retry about once a second.
 const RETRY_GAP: Duration = Duration::from_secs(2);
-/// How long a host must have retried its ARP request to count as a witness that the address has no holder.
+/// How long a host must have retried its ARP request before that counts as evidence that no host holds the virtual IP.
 const RETRY_SPAN: Duration = Duration::from_millis(1_500);
 /// The maximum number of requesting hosts that are tracked per virtual IP.
 const REQUESTERS: usize = 64;
 
-/// The virtual IPs that are watched for a lost holder while there is no controller session.
+/// The virtual IPs that this proxy monitors while it has no controller session, to detect that the host holding one has
+/// gone silent.
 #[derive(Debug, Default)]
 pub(crate) struct Takeover {
     silent: BTreeMap<Ipv4Addr, Silence>,
 }
 
-/// The number of one-second rounds since the last packet from a virtual IP's holder, and the ARP requests seen in that
-/// time.
+/// How long the proxy that holds a virtual IP has sent no packets, counted in checks one second apart, and the ARP
+/// requests seen in that time.
 #[derive(Debug, Default)]
 struct Silence {
     rounds: u64,
@@ -43,7 +44,7 @@ struct Silence {
     requests: BTreeMap<Hardware, (Instant, Instant)>,
 }
 
-/// The virtual IPs to probe and to take over in one round of the takeover check.
+/// The virtual IPs to probe and to take over in one pass of the takeover check.
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     pub(crate) probe: BTreeSet<Ipv4Addr>,
@@ -53,8 +54,9 @@ pub(crate) struct Round {
 // === impl Takeover ===
 
 impl Takeover {
-    /// Decides which `watched` addresses to probe or take over. Each call is one round, and comes about once a second.
-    /// Counting rounds instead of time keeps a frozen process from mistaking its own pause for the holder's silence.
+    /// Decides which `watched` virtual IPs to probe or take over. It is called about once a second. It counts calls
+    /// instead of elapsed time, so that a process that was frozen does not conclude that the address's holder has gone
+    /// silent.
     pub(crate) fn round(&mut self, watched: &BTreeSet<Ipv4Addr>, entropy: &Entropy) -> Round {
         self.silent.retain(|address, _| watched.contains(address));
         let mut round = Round::default();
@@ -99,7 +101,8 @@ mod tests {
 
     const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 7);
 
-    /// Returns the round in which the address is taken over, given which host requests it in each round.
+    /// Returns the number of the polling round in which this proxy takes over the virtual IP. `requester` gives the
+    /// host that asks for the address in each round.
     async fn taken_in(seed: u64, has_holder: bool, requester: fn(u8) -> Option<u8>) -> Option<u8> {
         let (mut takeover, entropy) = (Takeover::default(), Entropy::seeded(seed));
         for number in 1..60 {

@@ -16,7 +16,8 @@ use crate::template::{Template, function, is_unknown, text};
 /// The fixed number of bytes that each value is charged against the evaluation budget, in addition to the length of its
 /// text.
 const VALUE_BYTES: usize = 16;
-/// A placeholder function for the result of a function whose arguments are not known yet.
+/// A made-up intrinsic function that stands for a result that cannot be computed yet, because its arguments are
+/// unknown.
 const UNKNOWN: &str = "Fn::Unknown";
 
 /// The result of an evaluation. Null stands for `AWS::NoValue`.
@@ -28,7 +29,8 @@ pub(super) struct Evaluator<'a> {
     pub(super) scope: &'a Scope,
     pub(super) conditions: BTreeMap<String, bool>,
     pub(super) resolve: Resolve<'a>,
-    /// The account values (such as exports) that the template needs and that are missing from the inputs.
+    /// The values that the template looks up in the account (such as stack exports) and that have not been supplied
+    /// yet.
     pub(super) missing: BTreeSet<Lookup>,
     /// The resources and attributes that the evaluated expressions referred to.
     pub(super) used: BTreeSet<(String, Option<String>)>,

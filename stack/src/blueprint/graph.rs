@@ -44,8 +44,8 @@ pub(super) fn order(graph: &Graph) -> Result<Vec<String>, Vec<String>> {
 
 /// Adds the dependencies `(first, second)`, skipping any that would create a cycle.
 pub(super) fn add_implied(graph: &mut Graph, pairs: Vec<(String, String)>) {
-    // Caches the transitive dependencies of the last resource that was checked. Adding more edges for the same `second`
-    // does not change those dependencies.
+    // Cache the result of `reachable` for the current `second`. Adding more edges for that resource does not change the
+    // result.
     let mut reached: (String, BTreeSet<String>) = Default::default();
     let by_second: BTreeSet<_> = pairs.into_iter().map(|(first, second)| (second, first)).collect();
     for (second, first) in by_second {

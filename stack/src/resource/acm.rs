@@ -1,4 +1,5 @@
-//! Certificates. Berth validates them itself, so no validation record is created.
+//! The CloudFormation resource type for ACM certificates. Berth validates certificates itself, so no DNS validation
+//! record is created.
 
 use serde_json::json;
 

@@ -49,7 +49,8 @@ const RESTRICT_DEFAULT_GROUP: Spec = Spec {
     service: "ec2",
     mutable: "Account DefaultSecurityGroupId ServiceToken",
     required: "DefaultSecurityGroupId",
-    // The calls are inverted: creating this resource revokes the default rules, and deleting it restores them.
+    // Adding and removing are deliberately swapped: creating this resource revokes the security group's default rules,
+    // and deleting it restores them.
     parts: &[
         Items(Set {
             items: |r| r.items("DefaultSecurityGroupId"),

@@ -84,7 +84,8 @@ const DASHBOARD: Spec = Spec {
     ..CLOUDWATCH
 };
 
-/// Builds the `Put` request from all properties and the name. The API applies tags only on creation.
+/// Builds the CloudWatch `Put…` request that creates or updates the resource, from all its properties and its name. The
+/// API applies tags only on creation.
 fn put(r: Step<'_>) -> Value {
     let name = r.spec.naming.map_or("", |naming| naming.property);
     r.except("", json!({name: r.name(), "Tags": r.old.is_none().then(|| r.tags())}))

@@ -1,7 +1,7 @@
 //! EC2: VPCs, subnets, gateways and endpoints. Routing, security groups and launch templates have their own modules.
 //!
-//! EC2's fields use their wire names, such as `TagSpecification` and `vpcSet`. Most resources have no name, so a
-//! retried creation finds them by the tag with the step's token.
+//! EC2's fields use their wire names, such as `TagSpecification` and `vpcSet`. Most resources have no name, so they are
+//! tagged with an idempotency token, by which a retried creation finds them.
 
 use serde_json::{Value, json};
 

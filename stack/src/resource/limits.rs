@@ -13,8 +13,8 @@ pub(super) const WAIT: Duration = Duration::from_secs(3 * 3_600);
 /// start.
 pub(super) const CRASH_GRACE: Duration = Duration::from_secs(30);
 
-/// The number of consecutive failed attempts to start tasks that fails a service's stack step, once [`CRASH_GRACE`] has
-/// passed.
+/// A stack's step for a service fails after this many consecutive failed attempts to start tasks, once [`CRASH_GRACE`]
+/// has passed.
 pub(super) const FAILED_ATTEMPTS: i64 = 2;
 
 /// How long a service's stack step waits for capacity. The step fails if no host has had room for the tasks for this

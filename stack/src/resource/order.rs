@@ -14,8 +14,8 @@ use super::spec::has;
 const WORKLOADS: &str = "AWS::ECS::Service AWS::ECS::TaskSet AWS::ECS::ExpressGatewayService AWS::ECS::Daemon \
     AWS::Events::Rule AWS::Scheduler::Schedule";
 
-/// The resource types that must exist before the task-starting resources (workloads) that use them. Each entry lists
-/// the properties that name what a resource of that type is attached to.
+/// The resource types that must be created before any resource that starts tasks and relies on them. Each type is
+/// paired with the properties that say what it is attached to, such as a route's route table.
 const SUPPORTS: &[(&str, &str)] = &[
     ("AWS::AutoScaling::AutoScalingGroup", "LaunchTemplate MixedInstancesPolicy LaunchConfigurationName"),
     ("AWS::AutoScaling::LaunchConfiguration", "UserData"),
@@ -60,8 +60,8 @@ pub fn implied_dependencies(resources: &[Declared]) -> Vec<(String, String)> {
     pairs
 }
 
-/// Returns the supporting resources (such as policies and listeners) of a workload, which is a resource that starts
-/// tasks. They are attached to anything that the workload refers to, directly or indirectly.
+/// Returns the resources (such as policies and listeners) that support `workload`, a resource that starts tasks. A
+/// resource supports it by being attached to anything that it refers to, directly or indirectly.
 fn supports_of<'a>(
     workload: &'a Declared,
     by_id: &BTreeMap<&str, &'a Declared>,

@@ -12,7 +12,7 @@ use crate::api::Failure;
 
 pub(super) const TYPES: &[Spec] = &[HOSTED_ZONE, RECORD_SET, RECORD_SET_GROUP];
 
-/// The attribute with the id of a record's zone, which a template may give by name.
+/// The attribute that stores the id of a record's hosted zone, because a template may identify the zone only by name.
 const ZONE: &str = "_Zone";
 
 /// The fields that identify a DNS record.

@@ -1,4 +1,5 @@
-//! Cloud Map: namespaces, services and instances. The step's token is the `CreatorRequestId` of each.
+//! Cloud Map: namespaces, services and instances. Each is created with the stack step's idempotency token as its
+//! `CreatorRequestId`.
 
 use serde_json::{Value, json};
 
@@ -136,8 +137,8 @@ async fn find_service(r: Step<'_>) -> Result<Value, Failure> {
     own(r, &r.all("ListServices", request, "Services").await?, "Service").await
 }
 
-/// Searches the listed summaries for the namespace or service with this resource's name. Returns it only if this step
-/// created it.
+/// Searches the listed summaries for the Cloud Map namespace or service with this resource's name. Returns it only if
+/// the current stack step created it.
 async fn own(r: Step<'_>, summaries: &Value, kind: &str) -> Result<Value, Failure> {
     let named = list(summaries).iter().filter(|it| text(&it["Name"]).eq_ignore_ascii_case(&r.name()));
     for summary in named {

@@ -105,8 +105,8 @@ fn attribute(topic: &Value, name: &str, value: &Value) -> Value {
     json!({"TopicArn": topic, "AttributeName": name, "AttributeValue": text(value)})
 }
 
-/// Finds an existing subscription that conflicts with this one. The list does not show the ARN of a pending
-/// subscription, so a retried creation subscribes again, which returns the same ARN.
+/// Finds an existing subscription that conflicts with this one. A retried creation skips the search, because SNS does
+/// not list the ARNs of pending subscriptions, and subscribing again returns the same ARN.
 async fn find(r: Step<'_>) -> Result<Value, Failure> {
     if r.context.is_repeated {
         return Ok(Value::Null);

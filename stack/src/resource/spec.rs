@@ -15,7 +15,7 @@ use crate::api::Failure;
 #[derive(Clone, Copy)]
 pub(super) struct Spec {
     pub(super) name: &'static str,
-    /// The AWS service that this type's calls go to.
+    /// The AWS service that is called to manage resources of this type.
     pub(super) service: &'static str,
     pub(super) naming: Option<Naming>,
     /// Properties that are updated in place.
@@ -36,8 +36,8 @@ pub(super) struct Spec {
     pub(super) find: Find,
     /// The call that creates the resource. It returns a description in the same form as `find`.
     pub(super) create: Option<Read>,
-    /// An API call whose field names are validated when the change set is created. It is for types that implement
-    /// `create` or their settings as functions, whose requests cannot be inspected.
+    /// An API call whose field names are validated when the change set is created. It is needed if the resource type
+    /// builds its requests in custom functions, because those requests cannot be inspected.
     pub(super) checked: Option<Call>,
     pub(super) id: Source,
     pub(super) attributes: &'static [(&'static str, Source)],
@@ -69,7 +69,7 @@ pub(super) struct Edit(pub(super) &'static str, pub(super) fn(Step<'_>, &Value) 
 /// A custom step that makes several calls, and that may change the resource's id and attributes.
 pub(super) type Hook = for<'a> fn(Step<'a>, &'a mut Physical) -> BoxFuture<'a, Result<Progress, Failure>>;
 
-/// API calls that produce a value. Null means that nothing was found.
+/// A way to read a value through API calls. A null result means that nothing was found.
 #[derive(Clone, Copy)]
 pub(super) enum Read {
     /// Makes the call, and returns the part of the response at this path.
@@ -87,7 +87,8 @@ pub(super) enum Find {
     /// Looks the resource up by its name or other properties. Unless the name was generated, the result may not belong
     /// to this stack.
     ByName(Read),
-    /// Looks the resource up by the step's token, which finds only the result of an earlier attempt.
+    /// Looks the resource up by the idempotency token of this step, so only a resource that an earlier attempt created
+    /// is found.
     ByToken(Read),
 }
 
@@ -99,7 +100,7 @@ pub(super) enum Source {
     Name,
     /// The value at this path in the API's description of the resource.
     Path(&'static str),
-    /// The value of this template property, which is refreshed on updates.
+    /// The value of the named template property. It is read again on every update.
     Property(&'static str),
     /// A value that is computed from the API's description of the resource.
     Derived(fn(Step<'_>, &Value) -> Value),
@@ -110,9 +111,9 @@ pub(super) enum Source {
 pub(super) struct Tagging {
     /// Reads the tags, as a list of pairs or a map.
     pub(super) read: Read,
-    /// Adds or overwrites tags. Its item is a list of objects with `Key` and `Value`.
+    /// The API call that adds or overwrites tags. Its request is built from a list of objects with `Key` and `Value`.
     pub(super) put: Edit,
-    /// Removes tags. Its item is a list of tag keys.
+    /// The API call that removes tags. Its request is built from a list of tag keys.
     pub(super) remove: Edit,
 }
 
@@ -122,8 +123,8 @@ pub(super) enum Part {
     /// A call that is made when one of these properties changes. It is skipped on creation, because the create call
     /// sets them.
     Update(&'static str, Call),
-    /// A call that is made when one of these properties changes, and also on creation, because the create call does not
-    /// set them.
+    /// An API call that sets properties which the create call cannot set. It is made after creation, and whenever one
+    /// of these properties changes.
     Setting(&'static str, Call),
     /// A property that the create call does not set, with one call to set it and one to remove it.
     Optional(&'static str, Call, Call),
@@ -147,7 +148,7 @@ pub(super) struct Set {
     pub(super) is_undone: bool,
 }
 
-/// How a resource is deleted, after the items of its `Set`s have been removed.
+/// How a resource is deleted, after its separately managed list items (each `Set`) have been removed.
 #[derive(Clone, Copy)]
 pub(super) enum Delete {
     Nothing,
@@ -157,7 +158,7 @@ pub(super) enum Delete {
     Steps(for<'a> fn(Step<'a>) -> BoxFuture<'a, Result<Progress, Failure>>),
 }
 
-/// The default `Spec`, without properties or calls, which the resource types override.
+/// The default `Spec`, which has no properties or API calls. Each resource type starts from it and overrides fields.
 pub(super) const BASE: Spec = Spec {
     name: "",
     service: "",
@@ -191,8 +192,8 @@ pub(super) const fn named_in_lowercase(property: &'static str, length: usize) ->
     Some(Naming { property, length, is_lowercase: true, is_unique: true })
 }
 
-/// Returns the naming rule for a name that a replacement resource can reuse. Such a name is a family name, or is unique
-/// only within another resource.
+/// Returns the naming rule for a resource whose replacement can have the same name, because the name is that of a
+/// family of revisions or is unique only within another resource.
 pub(super) const fn labelled(property: &'static str, length: usize) -> Option<Naming> {
     Some(Naming { property, length, is_lowercase: false, is_unique: false })
 }

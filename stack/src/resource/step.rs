@@ -60,7 +60,7 @@ impl<'a> Step<'a> {
         self.physical.attributes.get(name).unwrap_or(&NULL)
     }
 
-    /// Returns the attribute `_Arn` or `Arn`, or else the id.
+    /// Returns the resource's ARN from its attribute `_Arn` or `Arn`, or its id if it has neither.
     pub(super) fn arn(self) -> &'a str {
         self.attribute("_Arn")
             .as_str()
@@ -110,8 +110,8 @@ impl<'a> Step<'a> {
         self.request(|name| has(names, name), &more)
     }
 
-    /// Builds a request from the fields of `more` and all properties that have an effect, except the properties in
-    /// `names`.
+    /// Builds a request from the fields of `more` and the resource's properties. Omits the properties listed in
+    /// `names`, and those that Berth ignores.
     pub(super) fn except(self, names: &str, more: Value) -> Value {
         self.request(|name| self.spec.obeys(name) && !has(names, name), &more)
     }
@@ -133,8 +133,8 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Returns a property (or `default` if it was removed) if the step changes it. Otherwise returns null, so that it
-    /// is not sent.
+    /// If this step changes the property, returns its new value, or `default` if it was removed. Otherwise returns
+    /// null, so that the property is not sent to the API.
     pub(super) fn changed(self, property: &str, default: impl Into<Value>) -> Value {
         if self.changes(property) { self.or(property, default) } else { Value::Null }
     }

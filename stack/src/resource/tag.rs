@@ -26,7 +26,7 @@ pub(super) const BY_ARN: Tagging = Tagging {
     remove: Edit("UntagResource", |r, keys| json!({"ResourceArn": r.arn(), "TagKeys": keys})),
 };
 
-/// Like [`BY_ARN`], for services whose tags are a map.
+/// The tagging calls of [`BY_ARN`], for AWS services that take tags as a map instead of a list.
 pub(super) const MAP_BY_ARN: Tagging = Tagging {
     put: Edit("TagResource", |r, tags| json!({"ResourceArn": r.arn(), "Tags": parse(tags)})),
     ..BY_ARN

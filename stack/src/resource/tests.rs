@@ -133,8 +133,8 @@ fn an_imported_resource_gets_the_settings_and_tags_of_its_template() {
 
 #[test]
 fn every_creation_can_be_repeated() {
-    // These types need no lookup before a retried creation. Each has a client token, has a generated name that a second
-    // call overwrites, or creates nothing.
+    // For these resource types, a creation can be retried without first looking for the resource. Each type either has
+    // a client token, has a generated name that makes a retry overwrite the resource, or creates nothing.
     let safe = "AWS::AutoScaling::ScalingPolicy AWS::AutoScaling::ScheduledAction AWS::CertificateManager::Certificate \
         AWS::ECS::Daemon AWS::ECS::Gateway AWS::ECS::TaskSet AWS::Route53::RecordSet AWS::Route53::RecordSetGroup";
     for spec in specs().filter(|spec| spec.create.is_some()) {

@@ -7,13 +7,13 @@ use serde_json::Value;
 use super::text;
 use crate::limits::PARAMETER_BYTES;
 
-/// The type of a parameter whose value is read from Parameter Store.
+/// The prefix of the template parameter types whose value is read from Parameter Store.
 const FROM_STORE: &str = "AWS::SSM::Parameter::Value<";
 /// The limits on compiled size that are tried in turn for an `AllowedPattern`. The regex library reports only whether a
 /// pattern fits a limit.
 const PATTERN_SIZES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
-/// The total budget for compiling the patterns of one template. Each attempt costs its size limit, plus [`TEXT_COST`]
-/// for each byte of the pattern.
+/// The total budget for compiling the regular expressions of one template. Each attempt to compile one costs the limit
+/// on compiled size that it tries, plus [`TEXT_COST`] for each byte of the pattern.
 const PATTERNS_COST: usize = 16 << 20;
 const TEXT_COST: usize = 64;
 

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The API of one host.
+/// The Nomad or Docker API endpoint of one host.
 pub(super) struct Endpoint {
     client: Client,
     base: String,

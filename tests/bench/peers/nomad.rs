@@ -104,7 +104,7 @@ impl Drop for Nomad {
             let _ = child.wait();
         }
         for cgroup in &self.cgroups {
-            // A cgroup is removed from its leaves up, and only if it has no processes.
+            // Remove the deepest cgroups first. Only a cgroup without processes can be removed.
             let mut remove = Command::new("find");
             let _ = output(remove.arg(cgroup).args(["-depth", "-type", "d", "-delete"]));
         }
@@ -181,7 +181,7 @@ fn job(service: Service<'_>) -> Value {
                 "MinHealthyTime": 5 * NANOS_PER_SECOND,
             },
             "Networks": [{ "DynamicPorts": [{ "Label": "http", "To": CONTAINER_PORT }] }],
-            // The default reserves 300 MB of disk for each task.
+            // By default, Nomad reserves 300 MB of disk for each task.
             "EphemeralDisk": { "SizeMB": 10 },
             "Tasks": [{
                 "Name": "app",

@@ -76,8 +76,8 @@ pub(super) async fn run<S: System>(site: &Site, system: &S, options: &Options, b
 // === impl Scenario ===
 
 impl<S: System> Scenario<'_, S> {
-    /// Repeats a measurement, and prints the median and the range of each of its parts. A round returns milliseconds.
-    /// There are at most `most` rounds, unless `--rounds` overrides that.
+    /// Repeats a measurement, and prints the median and the range of each of its parts. `round` measures once, and
+    /// returns each part in milliseconds. It runs at most `most` times, unless `--rounds` overrides that.
     async fn repeat<const N: usize>(
         &self,
         most: usize,
@@ -138,7 +138,8 @@ impl<S: System> Scenario<'_, S> {
     /// Measures the time from cutting off a follower's host until the first and the last of its containers run
     /// elsewhere.
     async fn lose_host(&self, service: Service<'_>, round: usize) -> [i64; 2] {
-        // No orchestrator moves containers back to a host that has returned, so each later round needs a new service.
+        // No orchestrator moves containers back to a host that has recovered, so each repetition after the first needs
+        // a new service.
         if round > 0 {
             self.delete(service).await;
             self.deploy(service).await;

@@ -9,8 +9,8 @@ use super::setup::Site;
 use super::{Contender, cpu_ns};
 use crate::report;
 
-/// The number of requests in a round. `WARM_UP` requests come before the first round, to open connections to the
-/// targets.
+/// The number of requests in one measurement round. Another `WARM_UP` requests are sent before the first round, to open
+/// connections to the targets.
 const REQUESTS: u32 = 25_000;
 const WARM_UP: u32 = 3_000;
 

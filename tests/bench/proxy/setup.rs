@@ -41,7 +41,8 @@ impl Site {
         Ok(Self { dir, target_port: port::reserve()?, ca_pem: authority.certificate_pem, certificate })
     }
 
-    /// Creates a load balancer for each target group and waits until all targets are healthy. Also returns the ARN of the small group.
+    /// Creates a small and a large target group, each with a load balancer, and waits until all targets are healthy.
+    /// Returns the listener ports and the small group's ARN.
     pub(super) async fn balance(&self, fleet: &Fleet) -> Result<(Ports, String)> {
         let request = ImportCertificateRequest {
             certificate: Some(fleet.encoded(&self.certificate.certificate_pem)?),

@@ -30,7 +30,7 @@ const STARTS_WITHIN: Duration = Duration::from_secs(30);
 /// A running etcd cluster. Dropping it kills the members.
 pub(super) struct Etcd {
     members: Vec<Child>,
-    /// The client address of each member.
+    /// The address at which each etcd member serves clients.
     addresses: Vec<String>,
     connector: Connector,
     _dir: TempDir,
@@ -100,7 +100,7 @@ impl Etcd {
         Ok(etcd)
     }
 
-    /// Opens connections that are spread over the members, the first to the leader.
+    /// Opens connections, spread across the etcd members. The first connection goes to the leader.
     pub(super) async fn connections(&self, count: usize) -> Result<Vec<Connection>> {
         let leader = self.leader().await?;
         let members = self.addresses.iter().cycle().skip(leader);

@@ -18,7 +18,7 @@ use crate::violation::Check;
 pub(crate) const GRACE: Duration = Duration::from_secs(10);
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// The number of samples of the volume's writers that are taken for each sample of the IP addresses.
+/// The check for duplicate IP addresses runs once for this many checks for duplicate volume writers.
 const ADDRESSES_EVERY: usize = 5;
 
 /// The background check for duplicate volume writers and addresses. It stops when it is dropped.
@@ -27,8 +27,8 @@ pub(crate) struct Watcher {
     _alive: Sender<()>,
 }
 
-/// Counts of the samples in which the watcher saw a writer or an address. Without them, a watcher that sees nothing
-/// would pass.
+/// How many samples found a volume writer, and how many found an IP address. Without these counts, the check for
+/// duplicates would pass even if it never saw anything.
 #[derive(Debug, Default)]
 pub(crate) struct Samples {
     pub(crate) writer: AtomicUsize,
@@ -83,8 +83,8 @@ impl Watcher {
 // === impl Overlaps ===
 
 impl Overlaps {
-    /// Records a sample of duplicate addresses. Returns a duplicate that appeared in every sample for the whole grace
-    /// period, if any.
+    /// Records which addresses are currently duplicated. Returns one that has been duplicated in every sample for the
+    /// whole grace period, if any.
     fn update(&mut self, now: Instant, current: impl IntoIterator<Item = Overlap>) -> Option<Overlap> {
         let since = |overlap: Overlap| {
             let since = self.0.get(&overlap).copied().unwrap_or(now);
@@ -97,12 +97,12 @@ impl Overlaps {
 
 fn writers(kernel: &Kernel) -> Vec<String> {
     let mut containers = kernel.containers();
-    // Filter twice, because containers are read one after the other: only those that can write in both passes were
-    // writers at the same time.
+    // The containers are inspected one after another, so check them twice. Only those that can write to the volume in
+    // both passes had write access at the same time.
     containers.retain(|container| container.can_write(VOLUME));
     containers.retain(|container| container.can_write(VOLUME));
-    // The destination of a volume move writes to a copy that is not the volume yet. So that container only needs to be
-    // the sole writer on its own host.
+    // During a volume move, the container at the destination writes to a copy that has not replaced the volume yet. So
+    // it only needs to be the sole writer on its own host.
     let hosts: Vec<usize> = containers.iter().map(|container| container.host).collect();
     let is_alone = |host: usize| hosts.iter().filter(|other| **other == host).count() == 1;
     containers.retain(|container| !is_alone(container.host) || container.label("berth.toolbox").is_none());

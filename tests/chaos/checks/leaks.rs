@@ -127,7 +127,8 @@ impl Expected {
         let mut leaks: Vec<String> =
             links.lines().filter(|link| !self.has_link(link)).map(|link| format!("link: {link}")).collect();
         let init = cluster.topology.lock().inits[host].context("the host is off")?;
-        // Docker's bridge is in a private range, and the addresses that Berth serves to tasks are link-local.
+        // The addresses that the host may have, including that of Docker's bridge in a private range. The addresses
+        // that Berth serves to tasks are link-local, and are filtered out below.
         let own = [cluster.hosts.address(host), cluster.virtual_ip(), Ipv4Addr::new(172, 31, 250, 1)];
         let foreign = kernel::addresses(init)
             .into_iter()

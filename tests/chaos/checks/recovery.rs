@@ -18,8 +18,8 @@ use crate::cluster::{Cluster, OPS_PORTS, SERVICES, VOLUME, host_name};
 use crate::schedule::HOSTS;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The minimum number of shop orders that must be acknowledged after the faults are healed. `LEAST_WRITES` is the
-/// minimum number of writes per controller.
+/// The minimum number of orders that the example shop application must acknowledge after the faults are healed.
+/// `LEAST_WRITES` is the minimum number of writes per controller.
 const LEAST_ORDERS: usize = 3;
 const LEAST_WRITES: usize = 1;
 

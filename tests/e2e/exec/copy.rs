@@ -18,7 +18,7 @@ async fn files_are_copied_in_and_out_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let tree = folder.path().join("tree");
     std::fs::create_dir_all(tree.join("deep/er")).unwrap();
-    // The file is larger than all buffers along the path.
+    // The file is larger than any buffer that it passes through during the copy.
     let large: Vec<u8> = (0..8 << 20).map(|at: u32| (at / 7).to_le_bytes()[0]).collect();
     std::fs::write(tree.join("deep/er/large"), &large).unwrap();
     std::fs::write(tree.join("run"), "#!/bin/sh\n").unwrap();

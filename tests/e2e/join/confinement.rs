@@ -123,8 +123,8 @@ async fn a_credential_is_valid_only_for_its_own_host() {
     assert_denied(secrets(&b, &proof_b, &request).await);
     let as_own = wire::GetContainerSecretsRequest { container_instance_id: proof_b.id(), ..request.clone() };
     assert!(secrets(&b, &proof_b, &as_own).await.is_err());
-    // Other credentials are denied even when they present the instance proof of host `a`. The proof is the secret in
-    // the agent's on-disk task ledger.
+    // Other callers are denied even when they present the secret that proves the identity of host `a`'s instance. The
+    // agent stores that secret on disk.
     for other in [&b, &shared, &signer(&fleet, "a", Component::Proxy)] {
         assert_denied(secrets(other, &proof_a, &request).await);
         assert_denied(open(other, &proof_a, "default").await);

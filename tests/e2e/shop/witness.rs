@@ -61,8 +61,8 @@ impl Witness {
         Self { proxies, acknowledged, writer, watcher }
     }
 
-    /// Waits until the shop accepts orders again, then asserts that the database holds every order that was ever
-    /// acknowledged.
+    /// Waits until the example shop application accepts orders again, then asserts that its database holds every order
+    /// that was ever acknowledged.
     pub(super) async fn verify(&self, step: &str) {
         let before = self.acknowledged.lock().len();
         let (acknowledged, stored) = until(&format!("orders are accepted after {step}"), LATER, async || {
@@ -74,7 +74,8 @@ impl Witness {
         assert_eq!(&acknowledged - &stored, BTreeSet::new(), "orders were lost in {step}");
     }
 
-    /// Checks that the worker shipped every order, and that there never were two databases.
+    /// Checks that the example shop's worker shipped every order, and that two copies of its database never ran at
+    /// once.
     pub(super) async fn finish(self) {
         drop(self.writer.finish());
         let acknowledged = self.acknowledged.lock().clone();

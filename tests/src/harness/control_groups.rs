@@ -10,7 +10,7 @@ const TOP: &str = "/sys/fs/cgroup";
 /// The directory in which systemd stores runtime settings of units until the next reboot.
 const SET: &str = "/run/systemd/system.control";
 
-/// Returns the parent cgroup of all containers on the simulated hosts of the fleet with this slot number.
+/// Returns the parent cgroup of all containers on the simulated hosts of the test fleet with this number.
 #[must_use]
 pub fn above(slot: u8) -> String {
     format!("/berth-e2e-{slot}")

@@ -77,7 +77,8 @@ pub enum Member {
 #[derive(Debug)]
 struct Seat {
     daemon: Daemon,
-    /// The index of the member's host in `hosts`, or `None` on loopback.
+    /// The index in `hosts` of the simulated host that runs this process, or `None` if the process runs directly on the
+    /// test machine.
     host: Option<usize>,
     /// The address at which a controller serves its API. Empty for an agent.
     address: String,

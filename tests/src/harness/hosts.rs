@@ -77,7 +77,8 @@ struct Host {
     engine_wanted: bool,
 }
 
-/// Removes the network namespaces and cgroups that the simulated hosts of the fleet with this slot number left behind.
+/// Removes the network namespaces and cgroups that a test fleet's simulated hosts left behind. `slot` is the number
+/// that identifies the fleet.
 pub fn sweep(slot: u8) {
     network::sweep(slot);
     control_groups::sweep(slot);

@@ -58,13 +58,13 @@ pub struct Call {
 /// A fault that the test driver injects into the calls of one operation.
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
-    /// Calls block before they take effect.
+    /// Calls to the machine driver block before they take effect.
     PauseBefore,
-    /// Calls take effect, and block before they respond.
+    /// Driver calls take effect, but then block instead of responding.
     PauseAfter,
-    /// Calls print extra text around a correct response.
+    /// Calls to the machine driver print extra text around a correct response.
     Noise,
-    /// Calls print text that is not a valid response, and have no effect.
+    /// Calls to the machine driver print an invalid response, and have no effect.
     Garbage,
     /// Calls fail with this error code, and have no effect.
     Error(&'static str),
@@ -239,7 +239,8 @@ impl TestDriver {
     #[must_use]
     pub fn paused(&self, verb: &str) -> Vec<String> {
         let prefix = format!("paused-{verb}-");
-        // A paused call that was killed leaves its marker file behind, but its process no longer has a command line.
+        // Skip the marker files of paused calls that were killed. Their processes no longer have a command line in
+        // `/proc`.
         let is_alive =
             |pid: &str| fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty());
         let files =

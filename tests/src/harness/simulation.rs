@@ -33,7 +33,7 @@ pub struct Simulation {
     pub agents: Daemon,
     /// The process that simulates all proxies except `whole_proxy`.
     pub proxies: Daemon,
-    /// The process of the one proxy that builds the whole routing table.
+    /// The process of the only simulated proxy that builds the whole routing table, as a real proxy does.
     pub whole_proxy: Daemon,
     /// The fleet of real controllers.
     pub fleet: Fleet,

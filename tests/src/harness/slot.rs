@@ -19,15 +19,15 @@ use super::engine::Engine;
 use super::hosts;
 use super::watchdog::{LIMIT, Watchdog};
 
-/// The number of tests that run concurrently (see [`turn`]). Tests mostly wait, but with more than this, two cores are
-/// too slow for the timeouts under test.
+/// The number of tests that run concurrently (see [`turn`]). Tests mostly wait, but if more run at once, a two-core
+/// machine cannot meet the timeouts that they test.
 const PLACES: usize = 4;
 static TURNS: Semaphore = Semaphore::const_new(PLACES);
 
 const SLOTS: u8 = 100;
 const PORTS_A_SLOT: u16 = 40;
-/// The first port of the port ranges that are reserved for test fleets, one range per slot. All ranges are below the
-/// kernel's ephemeral range, which outgoing connections and published container ports use.
+/// The first of the ports reserved for tests. Each concurrent test fleet gets a separate range. All ranges are below
+/// the kernel's ephemeral range, which outgoing connections and published container ports use.
 const FIRST_PORT: u16 = 20_000;
 const INSTANCES_FILE: &str = "container-instances";
 /// The files that list the container instances whose containers must be removed after a test. A fleet writes one file,
@@ -66,7 +66,8 @@ impl Slot {
         Self::take_for(LIMIT)
     }
 
-    /// Like [`Slot::take`], but the watchdog aborts the process if the slot is held for longer than `limit`.
+    /// Reserves a directory, addresses and ports for a test fleet, like [`Slot::take`]. A watchdog aborts the process
+    /// if they are held for longer than `limit`.
     pub fn take_for(limit: Duration) -> Result<Self> {
         let root = std::env::temp_dir().join("berth-e2e");
         std::fs::create_dir_all(&root).with_context(|| format!("create {}", root.display()))?;
@@ -74,8 +75,8 @@ impl Slot {
         for number in 0..SLOTS {
             let lock_path = root.join(format!("{number}.lock"));
             let dir = root.join(number.to_string());
-            // A slot's directory is created first and removed last, so a slot without a directory has nothing to clean
-            // up.
+            // A test fleet's directory is created first and removed last, so if it does not exist, there is nothing to
+            // clean up.
             if taken.is_some() && !dir.exists() {
                 continue;
             }
@@ -96,7 +97,8 @@ impl Slot {
         Ok(slot)
     }
 
-    /// Returns the slot's number, which is unique among the tests that are running on this machine.
+    /// Returns the number assigned to this test fleet, which is unique among the tests that are running on this
+    /// machine.
     #[must_use]
     pub fn number(&self) -> u8 {
         self.number
@@ -120,7 +122,8 @@ impl Slot {
         std::fs::write(self.dir.join(INSTANCES_FILE), ids.join("\n")).context("write the list of instances")
     }
 
-    /// Removes everything that belongs to this slot: processes, containers, cgroups, interfaces, mounts and files.
+    /// Removes everything that tests created in this share of the machine: processes, containers, cgroups, interfaces,
+    /// mounts and files.
     pub fn sweep(&self) {
         // Kill in two passes, because a call to a machine driver may start a machine during the first pass.
         kill_users_of(&self.dir);

@@ -29,7 +29,7 @@ use crate::task_files::TaskFiles;
 const NO_FILES: &str = "\
     ResourceInitializationError: cannot provide files to containers: this instance has no tmpfs, or its \
      container engine is remote";
-/// The error when a container cannot be created because the agent's task ledger has no disk space to record it.
+/// The error when a container cannot be created because the agent has no disk space to record it.
 const NO_ROOM: &str = "ResourceInitializationError: the disk with the agent's data directory is full";
 const PORT_RETRY_DELAY: Duration = Duration::from_millis(200);
 

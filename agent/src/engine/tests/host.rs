@@ -97,7 +97,7 @@ impl Host {
         }
     }
 
-    /// Starts an engine on the task ledger and containers that the previous engine left.
+    /// Starts a task engine with the stored task records and the containers that the previous engine left.
     pub(super) async fn start(&self) -> Running {
         let opened =
             Ledger::open(Box::new(self.store.clone()), Arc::new(Interner::default()), &self.entropy).await;
@@ -212,8 +212,8 @@ impl Running {
     /// Lets the engine finish its pending work, and reads the resulting reports.
     pub(super) async fn settle(&mut self) {
         for _ in 0..10 {
-            // Paused time only advances when all tokio tasks are idle, and each snapshot request passes through the
-            // engine's loop once.
+            // Let the engine catch up. Tokio's paused clock advances only when all tokio tasks are idle, so the timeout
+            // waits for them. The snapshot request then makes the engine's loop run once.
             tokio::time::timeout(Duration::from_millis(10), std::future::pending::<()>()).await.ok();
             self.engine.snapshot().await;
             self.read().await;

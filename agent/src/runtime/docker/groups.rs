@@ -235,7 +235,7 @@ fn place(about: &SystemInfo, parent: Option<&str>) -> Result<Place, String> {
         Some(SystemInfoCgroupVersionEnum::_2) => Version::Two,
         _ => Version::One,
     };
-    // Source of the default parents `docker` and `system.slice`: Docker.
+    // `docker` and `system.slice` are Docker's own defaults for the parent cgroup.
     let parent = match about.cgroup_driver {
         Some(Driver::CGROUPFS) => {
             Parent::Folder(format!("/{}", parent.unwrap_or("docker").trim_matches('/')))

@@ -56,7 +56,7 @@ pub(super) fn follow(
         async move {
             let mut file = file?;
             loop {
-                // Check before reading, so that the container's last lines are not missed.
+                // Check whether the container has exited before reading its log, so that its last lines are not missed.
                 let has_ended = ended.is_cancelled();
                 let look = move || (file.read(), file);
                 let (read, back) = match tokio::task::spawn_blocking(look).await {

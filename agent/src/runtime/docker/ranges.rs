@@ -180,7 +180,7 @@ impl Promise {
             state.promised.insert(runtime_id.to_owned(), published);
         }
         drop(state);
-        // Clear the key, so that `drop` releases nothing.
+        // Clear the key of the port reservation, so that `drop` does not release any ports.
         self.key = String::new();
     }
 }

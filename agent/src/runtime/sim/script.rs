@@ -53,7 +53,7 @@ pub struct Script {
 // === impl Script ===
 
 impl Script {
-    /// Parses the script in an image name.
+    /// Parses a simulated container's behaviour from an image name that starts with `sim/`.
     #[must_use]
     pub fn of(image: &str) -> Self {
         let mut script = Self::default();

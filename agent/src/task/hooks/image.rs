@@ -62,8 +62,8 @@ pub struct Images {
     state: Mutex<State>,
 }
 
-/// The registry and credentials that a pull uses. Concurrent pulls of one image reference are shared only if their
-/// origins are equal.
+/// The registry and credentials that a pull uses. Concurrent pulls of one image reference are merged only if they use
+/// the same registry and credentials.
 #[derive(PartialEq)]
 enum Origin {
     /// An external registry, with these credentials.
@@ -168,7 +168,8 @@ impl Images {
         reference: &str,
         credentials: Option<&RegistryCredentials>,
     ) -> Result<Image, Error> {
-        // An operator sets `always` so that the registry checks the credentials of every task.
+        // Never reuse a cached image if the pull behaviour is `always`: operators choose it so that the registry checks
+        // the credentials of every task.
         let may_reuse = policy != DockerPullPolicy::Unspecified && self.behavior != PullBehavior::Always;
         if may_reuse && let Some(image) = self.cached(reference).await? {
             self.note_use(reference).await;

@@ -52,8 +52,8 @@ impl Activities {
         }
     }
 
-    /// Returns the record to store for an authorisation check, or `None` if it is a repeat within the period or over
-    /// the limit.
+    /// Returns the audit record to store for an authorisation check. Returns `None` if the current period already has
+    /// the same record, or has reached its limit of records.
     pub(super) fn note(&mut self, principal: &str, check: &Checked, now_ms: i64) -> Option<Entry> {
         let period =
             if check.verdict == Verdict::Allowed { &mut self.allowed } else { &mut self.not_allowed };

@@ -9,8 +9,8 @@ pub(super) const WRITE_PERIOD: Duration = Duration::from_millis(250);
 /// How long a lookup or a shutdown waits for the queued events to be stored.
 pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The memory limit for queued calls. Batches that await a retry have a separate limit of the same size. Further audit
-/// events are dropped and counted.
+/// The memory limit for API calls that are queued for the audit trail. Batches that await a retry have a separate limit
+/// of the same size. Further audit events are dropped and counted.
 pub(super) const QUEUE_BYTES: usize = 32 << 20;
 /// The approximate memory use of a queued call, excluding its messages.
 pub(super) const CALL_BYTES: usize = 1 << 10;

@@ -25,11 +25,11 @@ pub(super) struct Operation {
 /// Determines when a call of an operation is an audit event. A denied call is always an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A change, which is always recorded.
+    /// A call that changes something. It is always recorded in the audit trail.
     Change,
     /// A read of a secret, which is always recorded as a read-only event.
     SecretRead,
-    /// A parameter read, which is recorded if the request sets `with_decryption`.
+    /// A read of an SSM parameter, which is audited only if the request sets `with_decryption`.
     ParameterRead,
     /// A call that is recorded as a change only if its request sets this field.
     ChangeWith(&'static str),
@@ -71,7 +71,8 @@ pub(crate) fn event_source(package: &str) -> String {
     if package.is_empty() || OWN_PACKAGES.contains(&package) {
         return "berth".to_owned();
     }
-    // An AWS service's source is its signing name, which most packages are named after.
+    // The `eventSource` of an AWS service is based on its SigV4 signing name. For most protobuf packages, that name
+    // equals the package name.
     let service = match package {
         "asg" => "autoscaling",
         "autoscaling" => "application-autoscaling",
@@ -133,7 +134,7 @@ impl Operation {
 // === impl Kind ===
 
 impl Kind {
-    /// Returns the kind in the method's `audit` option, if it has one.
+    /// Returns the kind of call that the gRPC method declares in its `audit` option, if it has that option.
     fn declared_by(method: &MethodDescriptor) -> Option<Self> {
         let options = method.options();
         let declared = options.get_extension(&AUDIT);

@@ -47,7 +47,7 @@ impl CallRecord {
         self.0.lock().push((Some(role.to_owned()), check));
     }
 
-    /// Removes and returns the checks that were noted so far.
+    /// Removes and returns the permission checks that have been recorded for this call so far.
     pub(crate) fn take(&self) -> Vec<Noted> {
         std::mem::take(&mut *self.0.lock())
     }

@@ -25,7 +25,7 @@ tokio::task_local! {
     static CLIENT: Source;
 }
 
-/// Adds the layer that remembers the client of each request to `routes`.
+/// Wraps `routes` in middleware that stores each request's client in a task-local variable.
 pub(crate) fn remember(routes: Routes) -> Routes {
     Routes::from(routes.into_axum_router().layer(from_fn(scope)))
 }

@@ -19,7 +19,7 @@ pub(super) struct Throttle {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Suppressed {
     pub(super) count: u64,
-    /// The number of suppressed calls for each of the first few sources.
+    /// The number of calls left out of the audit trail, by source. Only the first few sources are listed.
     pub(super) sources: BTreeMap<String, u64>,
 }
 

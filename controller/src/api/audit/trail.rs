@@ -208,8 +208,8 @@ impl Trail {
         }
         let caller = call.principal.as_ref().filter(|principal| !is_internal(principal));
         let caller = caller.map(|principal| principal_name(principal, &self.0.scope));
-        // A request with a malformed resource name is authorised against `*`. Skip that check, so that it does not
-        // widen a suggested policy.
+        // A request with a malformed resource name is authorised against `*`, and then fails. Do not record such a
+        // check, because it would widen the policy that is suggested from recorded calls.
         let has_failed = call.failure.is_some() && !call.is_denial();
         for (role, check) in call.checks.iter().filter(|(_, check)| !(has_failed && check.resource == "*")) {
             let role = role.as_deref().map(|role| format!("role/{}", last_segment(role)));
@@ -239,8 +239,8 @@ fn claimed(key: Option<&str>) -> Option<String> {
 // === impl Writer ===
 
 impl Writer {
-    /// Writes the queued audit events. New records go before retries, so that they reach the available disks even
-    /// without a quorum.
+    /// Writes the queued audit events. New events are written before failed writes are retried, so that they reach the
+    /// available controllers' disks even without a quorum.
     async fn write(&mut self) {
         let Queue { mut calls, mut activities, flushes, .. } =
             std::mem::take(&mut *self.trail.0.queue.lock());
@@ -288,7 +288,7 @@ impl Writer {
         }
     }
 
-    /// Returns the summary event that counts unrecorded events, if it is due.
+    /// Returns an audit event that reports how many events were not recorded, if such a summary is due.
     fn summary(&mut self) -> Option<Call> {
         if Instant::now() < self.next_summary {
             return None;

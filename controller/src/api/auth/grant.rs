@@ -144,7 +144,7 @@ fn base36(mut number: u128, digits: usize) -> String {
 // === impl Authenticator ===
 
 impl Authenticator {
-    /// Encrypts a grant into a token.
+    /// Encrypts a grant (the permission to use a Session Manager session) into a token.
     pub(crate) fn grant(&self, granted: &Granted, entropy: &Entropy) -> String {
         let text = serde_json::to_string(granted).expect("a grant is always serialisable as JSON");
         URL_SAFE_NO_PAD.encode(self.sealing_key.seal(SUBJECT, &text, entropy))

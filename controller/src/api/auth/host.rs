@@ -33,7 +33,8 @@ pub(super) const REFRESH: &str = "/berth.host.v1.HostCredentials/RefreshHostCred
 
 const AGENTS: &str = "/berth.agent.v1.";
 const PROXIES: &str = "/berth.traffic.v1.";
-/// The agent session binds the instance to the host, so it checks ownership of the instance itself.
+/// The gRPC path of the agent session. Its handler binds the instance to the host, so it does its own check of who owns
+/// the instance.
 const AGENT_SESSION: &str = "/berth.agent.v1.Agents/Session";
 const REGISTER: &str = "/berth.ecs.v1.ContainerInstances/RegisterContainerInstance";
 

@@ -137,7 +137,8 @@ impl Providers {
     fn kept(&self, place: &str, token: &Token<'_>) -> Option<Arc<KeySet>> {
         let kept = self.kept.lock().get(place).cloned()?;
         let age = kept.at.elapsed();
-        // Match the key by verifying the signature, because a provider may rotate a key without changing its `kid`.
+        // Test whether the cached keys include the token's key by verifying the signature, because a provider may
+        // rotate a key without changing its `kid`.
         let has_it = || kept.keys.verify(token).is_some();
         (age < PROVIDER_RETRY || (has_it() && age < PROVIDER_KEYS_FRESH)).then_some(kept.keys)
     }

@@ -1,4 +1,4 @@
-//! Seals (encrypts) the secrets in the state. The key is only in the controllers' identity file, so neither the data
+//! Encrypts the secrets in the replicated state. The key is only in the controllers' identity file, so neither the data
 //! directory nor a snapshot reveals the secrets.
 
 use std::fmt;
@@ -77,7 +77,8 @@ impl SealingKey {
         next.chain([&self.current]).find_map(|key| open(key, access_key_id, sealed))
     }
 
-    /// Decrypts a value from the state. After a restore from a backup, the value may be encrypted with a retired key.
+    /// Decrypts a value stored in the replicated state. After a restore from a backup, the value may be encrypted with
+    /// a retired key.
     pub fn unseal_stored(&self, subject: &str, sealed: &[u8]) -> Option<String> {
         self.unseal(subject, sealed)
             .or_else(|| self.retired.iter().find_map(|key| open(key, subject, sealed)))

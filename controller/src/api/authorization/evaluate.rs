@@ -54,7 +54,7 @@ pub(super) struct Identity<'a> {
     pub(super) role_arn: Option<String>,
     pub(super) policies: Policies<'a>,
     pub(super) context: Context,
-    /// Whether the identity has the default rights, which a role gets if it has no policy.
+    /// Whether the caller has the unrestricted rights that a role gets by default if it has no policy.
     pub(super) is_unrestricted: bool,
     pub(super) is_audited: bool,
     /// Whether this is the service role of a stack, rule or schedule. CDK and Terraform create task roles that have no
@@ -143,7 +143,8 @@ impl<'a> Identity<'a> {
     fn of(principal: &'a Principal, inline: Option<&'a Document>, deployment: &'a View) -> Self {
         if let Some(assumed) = principal.assumed() {
             let mut identity = Self::of_role(&assumed.role, &assumed.session, deployment);
-            // A session must not gain the default rights when its role loses its last policy.
+            // A role without policies has default permissions. An existing session must not gain them when its role
+            // loses its last policy.
             identity.is_unrestricted &= !assumed.is_restricted;
             identity.is_audited &= !assumed.is_restricted;
             identity.is_service = assumed.is_service;
@@ -241,7 +242,7 @@ impl<'a> Identity<'a> {
             }
             Rule::Foreign(_) => return None,
             _ if self.is_unrestricted => {
-                // A resource policy can allow an action that the default rights do not.
+                // If the default permissions deny the action, a resource policy may still allow it.
                 self.by_default(&need, &context)
                     .or_else(|reason| self.by_policies(&need, &context).map_err(|_| reason))
             }

@@ -20,8 +20,8 @@ pub(crate) struct Needs<'a> {
     /// The IAM action that authorised the Session Manager session, if such a session makes this call.
     pub(crate) granted_by: Option<&'a str>,
     action: &'a str,
-    /// Whether the permission declaration has dealt with the operation's own IAM action. If not, that action is
-    /// required on the resource `*`.
+    /// Whether the operation's declared permissions already cover the IAM action named after the operation. If not,
+    /// that action is required on the resource `*`.
     has_own: bool,
     pub(super) keys: Vec<(String, Vec<String>)>,
     list: Vec<Need>,
@@ -49,7 +49,7 @@ pub(super) struct Need {
 /// An additional rule that applies to a required permission, besides the caller's policies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// No additional rule: only policies decide.
+    /// IAM policies alone decide whether the request is allowed.
     Policies,
     /// Only administrators are allowed, regardless of policies. The text completes the sentence "only an administrator
     /// may".
@@ -122,7 +122,8 @@ impl<'a> Needs<'a> {
         self.also("iam:PassRole", resources::role(role, self.deployment).key("iam:PassedToService", service));
     }
 
-    /// Requires `action` on a role, as the operation's own action. The role's trust policy must also allow it.
+    /// Requires `action` on a role, in place of the IAM action named after the operation. The role's trust policy must
+    /// also allow `action`.
     pub(crate) fn assume(&mut self, action: &str, role: &str) {
         self.has_own = true;
         self.push(action, resources::role(role, self.deployment), Rule::Assume(role_name(role).to_owned()));

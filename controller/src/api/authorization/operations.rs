@@ -20,7 +20,7 @@ pub(crate) struct Operations {
 pub(crate) struct Operation {
     /// The IAM action, such as `ecs:RunTask`.
     pub(crate) action: String,
-    /// The name of the request's Rust type, if the declaration inspects the request.
+    /// The name of the request's Rust type, if the operation's required permissions depend on the request.
     #[cfg_attr(not(test), expect(dead_code, reason = "tests compare it with the schema"))]
     pub(crate) request_type: Option<&'static str>,
     declare: Declare,
@@ -30,7 +30,8 @@ pub(crate) struct Operation {
 /// Adds the permissions that a request needs to a `Needs`. Returns false if the request has the wrong type.
 type Declare = Box<dyn Fn(&dyn Any, &mut Needs<'_>) -> bool + Send + Sync>;
 
-/// Declares operations by their request types, from the package that the caller imports as `pb`.
+/// Declares the IAM permissions that operations require. Operations are named by their request types, from the package
+/// that the caller imports as `pb`.
 macro_rules! declare {
     ($operations:ident, $($request:ident)|+, |$message:pat_param, $needs:ident| $body:expr) => {
         $($operations.add::<pb::$request>(
@@ -123,7 +124,8 @@ impl Operation {
         (self.declare)(message, needs)
     }
 
-    /// Decodes the request. Returns `None` if the declaration does not inspect the request, or if decoding fails.
+    /// Decodes the request. Returns `None` if the operation's required permissions do not depend on the request, or if
+    /// decoding fails.
     pub(super) fn decode(&self, encoded: &[u8]) -> Option<Box<dyn Any>> {
         (self.decode)(encoded)
     }

@@ -21,7 +21,7 @@ use super::{Needs, Resource};
 /// The condition key with the ARN of the cluster.
 pub(crate) const CLUSTER: &str = "ecs:cluster";
 
-/// Formats an ARN in the region and account of `view`.
+/// Formats an ARN with the region and account of the given state.
 pub(crate) fn arn(service: &str, resource: impl std::fmt::Display, view: &State) -> String {
     let scope = view.scope();
     format!("arn:{}:{service}:{}:{}:{resource}", scope.partition, scope.region, scope.account)

@@ -1,5 +1,5 @@
-//! The permissions that a request needs because it runs containers: for their roles, their secrets and their access to
-//! the host.
+//! The extra permissions that a request needs if it runs containers: to use their roles and secrets, and to give them
+//! access to the host.
 
 use std::collections::BTreeSet;
 
@@ -121,7 +121,8 @@ pub(super) fn read_of(source: &Source<'_>, home: &RegionView, deployment: &View)
         Source::Parameter(id) => {
             ("ssm:GetParameters", resources::parameter(id, &deployment.where_is(id, home)))
         }
-        // An ARN that matches no S3 object is treated as an SSM parameter, so no bucket policy may apply to it.
+        // An ARN that matches no S3 object is later read as an SSM parameter, so authorise it without any bucket
+        // policy.
         Source::Object(arn) => match s3::view::locate(arn, deployment) {
             Some(found) => ("s3:GetObject", resources::object(found.bucket_name, found.key, deployment)),
             None => ("s3:GetObject", Resource::new(*arn)),

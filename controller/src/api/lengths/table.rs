@@ -15,7 +15,7 @@ const EXEMPT: [&str; 2] = ["Marker", "NextToken"];
 
 pub(super) static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
 
-/// The length limits of all operations, and the layout of their messages.
+/// The field length limits of all API operations, and the structure of their messages.
 pub(super) struct Table {
     /// The operations, keyed by gRPC path.
     pub(super) operations: BTreeMap<String, Operation>,

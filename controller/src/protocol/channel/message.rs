@@ -23,9 +23,9 @@ const SCHEMA_VERSION: u32 = 1;
 /// The type of a data channel message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Sequenced data from the client.
+    /// Input data from the client, with a sequence number.
     Input,
-    /// Sequenced data to the client.
+    /// Data sent to the client, with a sequence number.
     Output,
     /// The acknowledgement of a message, from either side.
     Acknowledge,

@@ -1,5 +1,5 @@
 //! Multiplexed port forwarding: many connections to one port of a container share a data channel, and each has a
-//! separate exec stream (conduit).
+//! separate exec stream.
 //!
 //! The session sees all connections as a single byte stream. A connection that does not read its input therefore blocks
 //! the client's input to all connections. It does not block their output.

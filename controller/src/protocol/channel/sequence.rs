@@ -104,8 +104,8 @@ impl Outgoing {
 // === impl Incoming ===
 
 impl Incoming {
-    /// Classifies a received message, and buffers it if it is out of order. The sequence advances only with
-    /// [`Self::took`].
+    /// Classifies a received message, and buffers it if it is out of order. Does not advance the expected sequence
+    /// number; [`Self::took`] does that.
     pub(super) fn arrive(&mut self, message: &Message) -> Arrival {
         if message.sequence == self.expected {
             return Arrival::Next;
@@ -125,7 +125,7 @@ impl Incoming {
         self.early.get(&self.expected).cloned()
     }
 
-    /// Advances the sequence, after the next message has been processed.
+    /// Advances the expected sequence number, once the message with that number has been processed.
     pub(super) fn took(&mut self) {
         self.early.remove(&self.expected);
         self.expected += 1;

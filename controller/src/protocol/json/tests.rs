@@ -65,7 +65,7 @@ fn a_default_map_value_is_written_with_its_own_type() {
     for (name, expected) in rows {
         let (field, map) = expected.as_object().unwrap().iter().next().unwrap();
         let key = map.as_object().unwrap().keys().next().unwrap();
-        // Encode the entry as prost does: with its key, and without its value.
+        // Encode the map entry as prost does when the value is the default: with the key only.
         let (mut entry, mut bytes) = (Vec::new(), Vec::new());
         prost::encoding::string::encode(1, key, &mut entry);
         let number = descriptor(name).get_field_by_json_name(field).unwrap().number();

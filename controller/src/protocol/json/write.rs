@@ -17,7 +17,7 @@ use super::empty;
 pub enum Times {
     /// As a JSON number: seconds since 1970, with milliseconds.
     EpochSeconds,
-    /// As an RFC 3339 string, which the XML protocols need.
+    /// Times are written as RFC 3339 strings, which the XML protocols need.
     Rfc3339,
 }
 
@@ -216,7 +216,8 @@ impl Writer {
         }
         text(&String::from_utf8_lossy(key), out);
         out.push(b':');
-        // Protobuf omits a default value. Zero bytes encode the default of every type, and a double needs eight.
+        // Protobuf omits a map value that equals its default, so substitute zero bytes. They decode to the default of
+        // every type, and a double needs eight of them.
         let mut value = value.unwrap_or(&[0; 8]);
         self.single(shape, &mut value, out, |_| {})
     }

@@ -41,7 +41,8 @@ impl Metered {
         Self(Arc::new(Mutex::new(Inner { body, ..Inner::default() })))
     }
 
-    /// Returns the bytes read so far to the shared memory budget, once s3s has passed them on.
+    /// Releases the share of the memory budget held for the bytes read so far. Called once s3s has passed those bytes
+    /// on.
     pub(super) fn release(&self) {
         self.0.lock().held = None;
     }

@@ -52,8 +52,8 @@ fn parameters(uri: &Uri) -> BTreeMap<String, String> {
 // === impl Claim ===
 
 impl Claim {
-    /// Parses the claim, or returns `None` if the request is not signed for S3. The signature forms have the same
-    /// precedence as in s3s.
+    /// Extracts the access key that a request claims to be signed with, or returns `None` if it is not signed for S3.
+    /// If the request has several kinds of signature, chooses the one that the s3s crate would.
     pub(super) fn of(uri: &Uri, headers: &HeaderMap) -> Option<Self> {
         let query = parameters(uri);
         if query.contains_key("Signature") {
@@ -129,8 +129,8 @@ fn check_signed(signed: &str, headers: &HeaderMap) -> S3Result<()> {
 fn lift_parameters(request: &mut Parts) -> S3Result<()> {
     for (name, value) in parameters(&request.uri) {
         let name = name.to_ascii_lowercase();
-        // The JavaScript SDK presigns with the checksum and hash of an empty body, because it does not know the real
-        // body, so these parameters are skipped.
+        // Skip checksum and payload hash parameters. The JavaScript SDK computes them for an empty body when it
+        // presigns a URL, because it does not know the real body.
         let is_of_body = name.contains("checksum") || name == "x-amz-content-sha256";
         if name.starts_with("x-amz-") && !OF_SIGNATURE.contains(&name.as_str()) && !is_of_body {
             let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());

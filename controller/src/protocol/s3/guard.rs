@@ -31,14 +31,15 @@ const WITHOUT_SUBRESOURCE: [&str; 5] =
 const PARAMETERS: [&str; 7] =
     ["awsaccesskeyid", "content-md5", "content-type", "expires", "signature", "versionid", "x-id"];
 
-/// The operations that a Signature Version 2 URL may call. Version 2 does not sign every subresource, so the URL's
-/// holder could add one.
+/// The S3 operations that a URL presigned with Signature Version 2 may call. They are restricted because Version 2 does
+/// not sign every subresource, so the URL's holder could add one.
 const LEGACY: [&str; 5] = ["DeleteObject", "GetObject", "HeadObject", "PutObject", "UploadPart"];
 
 #[tonic::async_trait]
 impl S3Access for Service {
     async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
-        // s3s knows only the claimed access key, so any verified credentials belong to that key.
+        // The s3s crate is given only the access key that the request names, so any credentials that it has verified
+        // belong to that key.
         context.credentials().ok_or_else(|| error::denied("The request is not signed."))?;
         self.0.is_verified.store(true, Ordering::Release);
         if self.0.region.is_none() {

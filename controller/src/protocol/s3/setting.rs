@@ -9,7 +9,7 @@ use super::{Exchange, convert, error};
 /// no effect, because Berth has no transitions.
 const MINIMUM_OBJECT_SIZE: &str = "all_storage_classes_128K";
 
-/// Defines operations that delete a setting.
+/// Defines the S3 operations that delete a bucket setting.
 macro_rules! deletions {
     ($($function:ident($input:ident) -> $output:ident = $method:literal;)+) => {
         $(pub(super) async fn $function(exchange: &Exchange, input: dto::$input) -> S3Result<dto::$output> {

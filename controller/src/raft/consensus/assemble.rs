@@ -46,8 +46,8 @@ pub(super) async fn start_with<L: Log>(
     let stopping = CancellationToken::new();
     let bounded = Bounded::new(clock);
     let clock = bounded.clock();
-    // Raft's calls are signed with the clock that filters out jumps, so that they survive a jump of the host's clock.
-    // Calls that compare clocks are signed with the host's clock, to find out whether that clock is right.
+    // Sign Raft's calls with a time that ignores jumps of the host's clock, so that they stay valid after a jump. Sign
+    // the calls that compare clocks with the host's unfiltered time, because their purpose is to check that time.
     let (witnesses, peers) = (peers.with_clock(clock.host()), peers.with_clock(clock.clone()));
     let (publisher, feed) = feed::channel();
     let time = ClusterTime::new(clock.clone(), feed.clone());

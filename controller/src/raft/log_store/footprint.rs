@@ -18,7 +18,8 @@ struct Mark {
     total: u64,
 }
 
-/// The number of log bytes between two recorded indexes. A log of the largest allowed size has a few hundred of them.
+/// The interval, in bytes of Raft log, at which an entry's index is recorded for size estimates. A log of the largest
+/// allowed size has a few hundred recorded indexes.
 const STEP_BYTES: u64 = 1 << 20;
 
 // === impl Footprint ===
@@ -33,7 +34,8 @@ impl Footprint {
         }
     }
 
-    /// Records that the entries from `since` on were deleted. Their bytes still count until a purge passes them.
+    /// Records that the log entries from index `since` onwards were deleted. Their bytes still count towards the size
+    /// estimate until the log is purged beyond them.
     pub(super) fn truncate(&mut self, since: u64) {
         while self.marks.back().is_some_and(|mark| mark.index >= since) {
             self.marks.pop_back();
@@ -42,7 +44,7 @@ impl Footprint {
 
     /// Records that the entries up to `upto` were purged.
     pub(super) fn purge(&mut self, upto: u64) {
-        // Keep the newest recorded index within the purged range, as the base to count bytes from.
+        // Keep the last checkpoint within the purged range, because the bytes of later entries are counted from it.
         while self.marks.get(1).is_some_and(|mark| mark.index <= upto) {
             self.marks.pop_front();
         }

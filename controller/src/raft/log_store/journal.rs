@@ -117,7 +117,8 @@ fn encode(record: &Record<'_>, generation: u64) -> Vec<u8> {
     bytes
 }
 
-/// Returns the records of the given generation, up to the first incomplete one, which was never acknowledged.
+/// Returns the journal's records of the given generation. Stops at the first incomplete record, whose write was never
+/// acknowledged.
 fn read(bytes: &[u8], generation: u64) -> Vec<Kept> {
     let mut records = Vec::new();
     let mut rest = bytes;

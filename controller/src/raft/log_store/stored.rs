@@ -23,11 +23,11 @@ pub(super) struct Encoded {
     pub(super) bytes: Bytes,
 }
 
-/// Version of the layout of an entry.
+/// The version of the on-disk format of a Raft log entry.
 const VERSION: u8 = 1;
 
-/// The maximum size of one part of an entry. 17 parts and their keys stay well below the 128 KiB at which sled moves a
-/// page into a blob file.
+/// The maximum size of one stored part of a Raft log entry. Even 17 parts with their keys stay well below 128 KiB, the
+/// size at which sled moves a page into a blob file.
 const PART_BYTES: usize = 6 << 10;
 
 /// The size of the header of an entry's first part: the version and the number of parts.
@@ -51,7 +51,7 @@ pub(super) fn insert(log: &sled::Tree, entry: &Encoded) -> sled::Result<()> {
     Ok(())
 }
 
-/// Returns the key of the first part of entry `index`.
+/// Returns the database key under which the first part of the Raft log entry at `index` is stored.
 pub(super) fn key(index: u64) -> [u8; 10] {
     part_key(index, 0)
 }

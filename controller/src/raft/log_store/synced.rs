@@ -35,7 +35,7 @@ pub(super) struct Synced {
     unsettled: Option<Instant>,
 }
 
-/// The name of the watermark file in the data directory.
+/// The name of the file in the data directory that records how far the Raft log has been synced.
 pub(in super::super) const FILE: &str = "synced";
 
 /// The size of the file's four `u64` values. The first 8 bytes of their SHA-256 follow them.
@@ -61,12 +61,12 @@ impl Synced {
         Ok(Self { file, noted, unsettled: None })
     }
 
-    /// Returns the last recorded watermark.
+    /// Returns the last recorded position up to which the Raft log is durable.
     pub(super) fn noted(&self) -> Reach {
         self.noted
     }
 
-    /// Records that the log is durable up to `reach`. It does not sync the watermark file.
+    /// Writes to the watermark file that the Raft log is durable up to `reach`. Does not sync that file.
     pub(super) fn note(&mut self, reach: Reach) -> io::Result<()> {
         if reach != self.noted {
             self.file.write_all_at(&encode(&reach), 0)?;
@@ -76,7 +76,8 @@ impl Synced {
         Ok(())
     }
 
-    /// Lowers the watermark to `last` before later entries are truncated, and syncs the file.
+    /// Lowers the record of how far the log is synced to `last`, and syncs that record. Called before later entries are
+    /// truncated.
     pub(super) fn lower(&mut self, last: Option<u64>) -> io::Result<()> {
         if self.noted.last > last {
             self.note(Reach { last, ..self.noted })?;
@@ -85,17 +86,18 @@ impl Synced {
         Ok(())
     }
 
-    /// Returns whether the watermark file has been unsynced for at least `SETTLE_AFTER`.
+    /// Returns whether the file that records how far the log is synced has itself been unsynced for at least
+    /// `SETTLE_AFTER`.
     pub(super) fn is_overdue(&self) -> bool {
         self.unsettled.is_some_and(|since| since.elapsed() >= SETTLE_AFTER)
     }
 
-    /// Returns whether the watermark file has unsynced updates.
+    /// Returns whether the file that records how far the log is synced has itself any unsynced updates.
     pub(super) fn is_unsettled(&self) -> bool {
         self.unsettled.is_some()
     }
 
-    /// Syncs the watermark file to disk.
+    /// Syncs this file, which records how far the Raft log is durable.
     pub(super) fn settle(&mut self) -> io::Result<()> {
         self.unsettled = None;
         self.file.sync_data()

@@ -56,7 +56,7 @@ impl Tail {
         &self.footprint
     }
 
-    /// Returns the oldest readable index.
+    /// Returns the index of the oldest Raft log entry that can be read.
     pub(super) fn first_index(&self) -> u64 {
         self.first_index
     }

@@ -136,7 +136,8 @@ async fn a_partially_written_entry_is_dropped() {
     let last_part = log.iter().keys().last().unwrap().unwrap();
     log.remove(last_part).unwrap();
     drop(log);
-    // A machine crash tears only unsynced entries, which the watermark file does not cover, so remove that file.
+    // Remove the file that records how far the log was synced. A real machine crash tears only unsynced entries, which
+    // that file would not cover.
     std::fs::remove_file(dir.path().join(SYNCED)).unwrap();
     let (disk, mut store) = open(dir.path());
     assert_eq!(store.get_log_state().await.unwrap().last_log_id, Some(log_id(1)));
@@ -180,12 +181,12 @@ async fn journal_only_entries_are_replayed_and_their_loss_is_detected() {
     store.blocking_append(entries(0..30, 100)).await.unwrap();
     let (whole, damaged) = (left_by_a_crash(dir.path()), left_by_a_crash(dir.path()));
     store.blocking_append(entries(30..50, 100)).await.unwrap();
-    // The watermark is written after the acknowledgement, so wait for it.
+    // The record of how far the log is synced is written only after the append is acknowledged, so wait for it.
     while Synced::open(dir.path()).unwrap().noted().last < Some(49) {
         tokio::task::yield_now().await;
     }
-    // sled writes to its file at arbitrary times. Copy only the journal and the watermark, as if sled had not written
-    // since the first copy.
+    // sled writes to its file at arbitrary times. Copy only the journal and the file that records the synced position,
+    // as if sled had not written since the first copy.
     for left in [&whole, &damaged] {
         copy([SYNCED, "raft/journal"], dir.path(), left.path());
     }

@@ -71,8 +71,8 @@ struct Thread {
     failed: Option<String>,
 }
 
-/// The time and the number of written bytes after which free space is checked again. Both are well within the margin
-/// that the check leaves.
+/// Free disk space is checked again after this much time or this many written bytes. Both limits are well within the
+/// safety margin that the check leaves.
 const ROOM_LASTS: (Duration, u64) = (Duration::from_millis(10), 256 << 10);
 
 const STOPPED: &str = "the log writer has stopped";
@@ -250,7 +250,7 @@ impl Thread {
         Ok(())
     }
 
-    /// Syncs sled, and then restarts the journal with the next generation.
+    /// Syncs sled, and then restarts the write-ahead journal with the next generation number.
     fn begin_journal(&mut self) -> Result<(), DiskError> {
         self.votes.put_committed(self.committed.lock().as_ref()).map_err(DiskError::write)?;
         let generation = self.votes.next_generation()?;

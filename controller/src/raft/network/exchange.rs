@@ -55,7 +55,7 @@ impl Exchange {
             }
             let answered = client.append_entries(request_for(target, message)).await;
             if answered.is_err() {
-                // The peer may be restarting with another release, so try streams again next time.
+                // The peer may be restarting with another release, so try the streaming RPC again on the next call.
                 calls.lock().is_unknown = false;
             }
             answered
@@ -63,8 +63,8 @@ impl Exchange {
         .boxed()
     }
 
-    /// Takes a permit, with an idle stream if there is one. Returns `None` if all streams are busy or the peer does not
-    /// support them.
+    /// Takes a permit for one call to the peer, along with an idle gRPC stream if there is one. Returns `None` if all
+    /// streams are busy or the peer does not support streaming.
     fn take(&self) -> Option<(Turn, Option<Open>)> {
         let mut calls = self.0.lock();
         if calls.is_unknown || calls.taken == CALLS {

@@ -72,8 +72,8 @@ impl Pending {
         &self.entries
     }
 
-    /// Returns whether this call's response can serve the request `asked`: the same leader sends the same entries,
-    /// possibly followed by more.
+    /// Returns whether the response to this pending call can also answer the new request `asked`. It can if `asked`
+    /// comes from the same leader and has the same entries, possibly followed by more.
     pub(super) fn serves(&self, asked: &Entries) -> bool {
         let (vote, before, last) = (self.entries.vote, self.entries.before, self.entries.last);
         let begins_alike = vote == asked.vote && before == asked.before;

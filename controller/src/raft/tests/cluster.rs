@@ -211,7 +211,8 @@ async fn large_commands_arrive_whole() {
     let write = async |name| {
         let mut written = proposer.propose(put(name, 1_400_000)).await;
         for _ in 0..TRIES {
-            // A busy machine may send a heartbeat late. Retrying is safe, because it writes the same key.
+            // On a busy machine, a late Raft heartbeat can make a proposal fail. Retrying is safe, because the retry
+            // writes the same key.
             if !matches!(written, Err(ProposeError::Unknown | ProposeError::NoLeader)) {
                 break;
             }

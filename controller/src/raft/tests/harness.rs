@@ -225,7 +225,7 @@ impl Controller {
         within("another leader", other).await.unwrap().leader.as_ref().unwrap().id
     }
 
-    /// Waits until the membership on `observer` has this controller's current address.
+    /// Waits until the controller `observer` has this controller's current address in its Raft membership.
     pub(super) async fn is_found_by(&self, observer: &Controller) {
         let mut metrics = observer.consensus.raft().metrics();
         let known = metrics.wait_for(|metrics| {

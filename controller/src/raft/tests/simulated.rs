@@ -47,7 +47,8 @@ const FAULT_EVERY: Duration = Duration::from_millis(700);
 enum Bug {
     /// Clients read the local state, which may be stale.
     StaleReads,
-    /// Clients validate a write on the local state, which may be stale, and make it conditional only on the term.
+    /// Clients validate a write against the local state, which may be stale. The write's only precondition is the Raft
+    /// term.
     StaleWrites,
     /// A leader commits without waiting for its own disk.
     EarlyCommits,

@@ -120,7 +120,8 @@ impl Issuing {
         let stored = self.change(at, |certificate, _| {
             certificate.request.get_or_insert_default().failure = Some(failure.clone());
         });
-        // Storing the failure reason is rejected until every controller has been upgraded.
+        // Only log the error: the command that stores the failure reason is rejected until every controller has been
+        // upgraded.
         if let Err(error) = stored.await {
             tracing::debug!(certificate = at.key, error = %chain(&error), "cannot store a failure reason");
         }

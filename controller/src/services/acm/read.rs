@@ -13,7 +13,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::public_key::PublicKey;
 
-/// The maximum size of a certificate. The next constant limits its private key. Source: ACM API, `ImportCertificate`.
+/// The maximum sizes of a certificate and of its private key. Source: ACM API, `ImportCertificate`.
 const BODY_BYTES: usize = 32_768;
 const KEY_BYTES: usize = 5_120;
 /// The maximum size of a certificate chain. AWS accepts more, but real chains are far smaller.

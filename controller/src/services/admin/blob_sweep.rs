@@ -10,16 +10,16 @@ use tokio::time::Instant;
 use crate::job::{Everything, Job, Outcome, Settings, Worker};
 use crate::store::blobs::BucketSweeper;
 
-/// The interval between checks of whether a sweep is due, and so the longest delay before it starts.
+/// The interval between checks of whether blob garbage collection is due, and so the longest delay before it starts.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 pub(super) struct BlobSweep {
     job: Job,
-    /// The sweeper of the blob store's bucket. `None` if the blob store does not use a bucket.
+    /// The garbage collector of the blob store's bucket. `None` if the blob store does not use a bucket.
     sweeper: Option<Mutex<BucketSweeper>>,
     period: Duration,
-    /// When the last sweep succeeded, or the leader's term began. Deleting a blob takes two sweeps that are `period`
-    /// apart.
+    /// When the last scan for unused blobs succeeded, or the leader's term began. Deleting a blob takes two scans that
+    /// are `period` apart.
     swept_at: parking_lot::Mutex<Instant>,
 }
 

@@ -70,7 +70,8 @@ pub(super) async fn open(
     let mut transcript = group.map(|group| Transcript::begin(shared, group, &session));
     let (mut record, parts) = (record.begin(), Arc::clone(shared));
     let recorded = async_stream::stream! {
-        // Count against the limit on open streams until the client disconnects, which drops the stream.
+        // Hold the permit that counts towards the limit on open streams until the client disconnects, which drops the
+        // stream.
         let _slot = slot;
         while let Some(output) = outputs.next().await {
             record.note(&output);

@@ -45,7 +45,7 @@ pub(super) async fn watch(
     shared.caught_up(until).await?;
     let mut views = shared.parts.consensus.views();
     let stream = try_stream! {
-        // Count against the limit on open streams until the client disconnects, which drops the stream.
+        // Hold the permit, so that this stream counts against the limit on open streams until the client disconnects.
         let _slot = slot;
         let mut told = Told::default();
         while request.follow || told.0 < until {
@@ -65,7 +65,8 @@ pub(super) async fn watch(
 // === impl Told ===
 
 impl Told {
-    /// Returns the next batch of events, in whole revisions, or `None` if the view has no newer revision.
+    /// Returns the next batch of events, never splitting those of one revision. Returns `None` if the state has no
+    /// newer revision.
     fn next(&mut self, view: &State, filter: &Filter) -> Result<Option<Vec<pb::Event>>, Status> {
         if self.0 >= view.revision() {
             return Ok(None);
@@ -89,8 +90,8 @@ impl Told {
         Ok(Some(events))
     }
 
-    /// Returns an error if the history may have dropped events before they were sent. That is the case if it is full
-    /// and begins after the last revision sent.
+    /// Returns an error if events may have been dropped from the event history before this stream sent them. That is
+    /// possible if the history is full and its oldest event is newer than the last revision sent.
     fn check_complete(&self, view: &State) -> Result<(), Status> {
         let begins_later = view.history().next().is_some_and(|oldest| oldest.revision > self.0);
         if self.0 > 0 && begins_later && view.history().count() >= HISTORY_ENTRIES {

@@ -51,13 +51,13 @@ pub(super) async fn read(
             None => others.push(container.name().to_owned()),
         }
     }
-    // If no container logs to the archive, one request to the agent covers all of them.
+    // If none of the containers' logs is in the log archive, a single request to the agent fetches them all.
     let asked = if places.is_empty() { vec![request.container.clone()] } else { others };
     let (id, instance) = (task.id, task.instance);
     drop(view);
     if !places.is_empty() {
-        // The stream reads the log archive only after the response headers are sent. So call the archive now, to add
-        // its warning, if any, to the headers.
+        // The response stream reads the log archive only after the headers are sent. So query the archive now, so that
+        // any warning from it can go into the headers.
         drop(shared.parts.archive.measure(&[]).await);
     }
     let part = archived::Part { follow: request.follow, tail: request.tail, since, now: shared.now() };

@@ -13,7 +13,8 @@ use crate::api::authorization::{Needs, Operations, Resource, Workload, declare};
 
 const EXECUTE_COMMAND: &str = "ecs:ExecuteCommand";
 
-/// Declares the permissions. An operation that is equivalent to an AWS operation also requires that operation's action.
+/// Declares the permissions of the admin API. An operation that is equivalent to an AWS operation also requires that
+/// operation's IAM action.
 pub(super) fn declare(operations: &mut Operations) {
     operations.any_caller(&["DescribeAccessMode", "WhoAmI"]);
     operations.administrator(&["UpdateAccessMode", "ResetClusterTime"]);
@@ -132,7 +133,8 @@ fn open_conduit(start: &pb::ConduitStart, needs: &mut Needs<'_>) {
         task = task.key("ecs:container-name", container);
     }
     let is_port = matches!(start.target.as_ref().and_then(|it| it.target.as_ref()), Some(Target::Dial(_)));
-    // A Session Manager session was authorised for an AWS operation, so no Berth-specific action is required.
+    // If the stream belongs to a Session Manager session, an AWS action has already authorised it, so no Berth-specific
+    // action is required.
     let action = needs.granted_by.unwrap_or(if is_port { "ssm:StartSession" } else { EXECUTE_COMMAND });
     if needs.granted_by.is_some() {
         needs.nothing();

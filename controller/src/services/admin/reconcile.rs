@@ -1,4 +1,4 @@
-//! The reconcilers of the administration API.
+//! Starts the reconciler that removes finished resources once their retention period has ended.
 
 use std::time::Duration;
 

@@ -61,7 +61,7 @@ impl Calls {
         self.proposer.now()
     }
 
-    /// Returns the timeout of one run of a job. It is longer than one call of each driver operation together, so that a
+    /// Returns the timeout of one run of a job. It exceeds the sum of the timeouts of all driver operations, so that a
     /// driver's own timeouts expire first.
     fn round_timeout(&self) -> Duration {
         let verbs = [Verb::Describe, Verb::List, Verb::Get, Verb::Create, Verb::Delete, Verb::Console];

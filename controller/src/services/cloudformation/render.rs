@@ -215,7 +215,8 @@ fn change(change: &PlannedChange) -> pb::ResourceChange {
 }
 
 fn detail(attribute: &str, name: Option<&String>, replacement: Replacement) -> pb::ResourceChangeDetail {
-    // As on AWS, a replacement that depends on an unknown value is "Always" with a dynamic evaluation.
+    // As on AWS, if replacing the resource depends on a value that is not known yet, `RequiresRecreation` is "Always"
+    // and the evaluation is dynamic.
     let recreation = if replacement == Replacement::Never { "Never" } else { "Always" };
     pb::ResourceChangeDetail {
         target: Some(pb::ResourceTargetDefinition {

@@ -90,8 +90,8 @@ pub(super) fn check_updatable(stack: &Stack) -> Result<(), ApiError> {
     Err(invalid(format!("Stack:{} is in {} state and can not be updated.", stack.id, stack.status.name())))
 }
 
-/// Returns the precondition for a command on this stack. It keeps holding while the stack's running operation
-/// progresses, until the operation's phase changes.
+/// Returns the precondition for a command on this stack. If an operation is running, the precondition stays true until
+/// that operation enters another phase.
 pub(super) fn origin(stack: &Stack) -> Origin {
     stack
         .running()
@@ -206,8 +206,8 @@ impl Session {
         Ok((subject, Origin::Generation(stack.generation)))
     }
 
-    /// Returns the `Subject` of a request about a stack that does not exist yet, and the precondition of the command
-    /// that creates the stack.
+    /// For a request about a stack that does not exist yet, returns a `Subject` that stands for the stack, and the
+    /// precondition of the command that creates it.
     pub(super) fn absent(
         &self,
         name: &str,

@@ -1,6 +1,7 @@
 //! The job that sends each minute of metrics to the URL of `--remote-write`.
 //!
-//! It reads the leader's own copy, so nothing waits in a queue. After an outage it sends the minutes that the endpoint missed.
+//! It reads directly from the leader's metric store, so it needs no queue. After an outage it sends the minutes that
+//! the endpoint missed.
 
 use std::time::Duration;
 

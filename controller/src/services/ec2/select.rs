@@ -9,7 +9,7 @@ use berth_proto::ec2::v1 as pb;
 mod filter;
 pub(super) mod vpc;
 
-/// Builds an `Asked` from a request's filters and paging fields, and optionally its ids.
+/// Collects a request's filters and paging fields, and optionally its ids, into an `Asked`.
 macro_rules! page {
     ($request:ident) => {
         page!($request, &[])
@@ -218,7 +218,7 @@ impl Listed for pb::SecurityGroupRule {
     }
 }
 
-/// Each reservation has exactly one instance.
+/// Each EC2 reservation has exactly one instance.
 impl Listed for pb::Reservation {
     const MISSING: (Exception, &'static str) = (Exception::InstanceNotFound, "instance ID");
 

@@ -23,7 +23,7 @@ mod cache;
 #[derive(Clone)]
 pub(crate) struct Content(pub(super) Arc<Shared>);
 
-/// A manifest with its bytes.
+/// An image manifest with its digest, media type and bytes.
 pub(crate) struct Manifest {
     pub(crate) digest: Digest,
     pub(crate) media_type: String,

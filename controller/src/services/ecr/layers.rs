@@ -134,7 +134,7 @@ pub(super) fn open<Q>(handlers: &Handlers, request: Request<Q>) -> (Content, Cho
     (Content::of(handlers), Chosen(Chosen::of(request.extensions()).cloned()), request.into_inner())
 }
 
-/// Returns the current view and the repository's ARN, which identifies the owner of its uploads.
+/// Returns the region's current state and the repository's ARN. Layer uploads record this ARN as their owner.
 async fn owner(
     content: &Content,
     region: &Chosen,

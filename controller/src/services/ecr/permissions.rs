@@ -57,7 +57,7 @@ pub(super) fn declare(operations: &mut Operations) {
     });
     declare!(operations, InitiateLayerUploadRequest, |request, needs| {
         on(request.repository_name(), needs);
-        // A mount reads the layer from one repository and adds it to the other.
+        // A cross-repository mount reads the layer from the source repository and adds it to the target repository.
         if let Some(source) = &request.mount_repository_name {
             also("ecr:GetDownloadUrlForLayer", source, needs);
             also("ecr:CompleteLayerUpload", request.repository_name(), needs);

@@ -58,7 +58,7 @@ struct Call {
 #[derive(Debug, PartialEq, Eq)]
 enum Answer {
     Over(HookStatus, String),
-    /// Call again after this delay, with these details if there are any.
+    /// The hook has not finished. Call it again after this delay, passing these details if there are any.
     Again(Duration, Option<Value>),
     /// The server is overloaded, and sent this `Retry-After`.
     Busy(Duration),

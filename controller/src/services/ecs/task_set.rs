@@ -71,8 +71,8 @@ impl TaskSets for Handlers {
             validate::delete(request, view).map(|(subject, command)| (subject, Some(command)))
         };
         self.decide(request, validate, |done| {
-            // A task set with nothing to drain may already be deleted by the time of this read. In that case, render it
-            // from the earlier view.
+            // A task set with nothing to drain may already have been deleted. In that case, render it from the state as
+            // it was before the request.
             let shown =
                 rendered(&done.subject, &done.view).or_else(|_| rendered(&done.subject, &done.before));
             let task_set = pb::TaskSet {

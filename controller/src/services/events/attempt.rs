@@ -147,7 +147,8 @@ impl Call<'_> {
         let (client, service, region) = (&self.job.client, self.origin.principal(), self.there.region());
         match (&self.delivery.target.role_arn, self.origin, &self.delivery.target.destination) {
             (Some(role), ..) => client.assume(role, service, &self.source_arn, region),
-            // `berth schedule create` checked that its caller may run the task.
+            // A schedule without a role may run its task, because `berth schedule create` checked that the schedule's
+            // creator may.
             (None, Origin::Schedule { .. }, Destination::Task { .. }) => Ok(client.service(service, region)),
             (None, ..) => Err(permanent("AccessDeniedException", "The target has no role.")),
         }

@@ -31,7 +31,7 @@ pub(super) struct Dispatcher {
     gate: Gate,
 }
 
-/// Identifies one queue of the outbox.
+/// Identifies one queue of pending event deliveries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key(Origin);
 
@@ -41,10 +41,10 @@ struct Lane {
     /// The deliveries that are being attempted, or whose results are waiting to be recorded.
     taken: BTreeSet<Slot>,
     running: usize,
-    /// The maximum number of concurrent attempts. It drops to 1 to probe a failing queue, and to 0 after an attempt
-    /// that will be retried.
+    /// The maximum number of concurrent delivery attempts for this queue. It drops to 1 to test whether a failing queue
+    /// has recovered, and to 0 after an attempt that will be retried.
     limit: usize,
-    /// The results of finished attempts that have not been proposed yet.
+    /// The results of finished delivery attempts, waiting to be proposed to the Raft log.
     finished: Vec<Settled>,
     last_problem: Option<Problem>,
 }
@@ -59,8 +59,8 @@ impl Worker for Dispatcher {
     }
 
     fn settings(&self) -> Settings {
-        // The `Gate` limits concurrent attempts, so job runs need no limit. Otherwise a run that waits for a permit
-        // would block other queues.
+        // Do not limit how many queues are processed at once, because the `Gate` already limits concurrent delivery
+        // attempts. With a limit here, a queue that waits for a permit would block other queues.
         let (concurrency, settings) = (usize::MAX, Settings::new("delivery", RESYNC));
         Settings { on_change: Some(GATHER), concurrency, backoff: (PAUSE, PAUSE), ..settings }
     }

@@ -1,4 +1,5 @@
-//! Limits the delivery attempts of all queues, so that a slow or frozen destination delays no other.
+//! Limits event delivery attempts across all queues, so that a slow or frozen destination does not delay deliveries to
+//! other destinations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,17 +16,19 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The concurrency and rate limits of delivery attempts, in total and per destination.
 pub(super) struct Gate {
     all: Arc<Semaphore>,
-    /// The permits for attempts of [`Priority::Low`]: half as many as in `all`.
+    /// The permits for low-priority delivery attempts: half as many as for all attempts together.
     low: Arc<Semaphore>,
-    /// The limits of each destination, by ARN.
+    /// The concurrency and rate limits of each delivery destination, by ARN.
     destinations: Mutex<BTreeMap<String, Arc<Load>>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Priority {
-    /// The first delivery attempt in a job run, for a queue that is not failing.
+    /// The first delivery attempt that the dispatcher makes in one run over a queue, unless the queue's deliveries are
+    /// failing.
     High,
-    /// An additional concurrent attempt of a queue, or any attempt of a failing queue.
+    /// A delivery attempt that runs alongside another from the same queue, or any attempt from a queue whose deliveries
+    /// are failing.
     Low,
 }
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-/// The maximum number of events in one `Route` command.
+/// The maximum number of events whose rule matches are recorded by one `Route` command.
 pub(super) const ROUTE_EVENTS: usize = 1_000;
-/// The router stops adding events to a `Route` command at this many rule matches, which bounds the time that `apply`
-/// takes.
+/// The number of rule matches at which no more events are added to a `Route` command. It bounds the time that applying
+/// the command takes.
 pub(super) const ROUTE_MATCHES: usize = 500;
 /// The router stops adding events to a `Route` command at this size. Even with one more event, the command still fits
 /// into a Raft log entry.
@@ -16,12 +16,12 @@ pub(super) const ROUTE_TIME: Duration = Duration::from_millis(100);
 /// The maximum number of delivery results in one `Settle` command. A queue starts no new attempt while this many
 /// results are waiting to be recorded.
 pub(super) const SETTLE_RESULTS: usize = 250;
-/// The pause between two runs of the router or the dispatcher. It batches events, so that they need few Raft log
-/// entries.
+/// The pause between two runs of the job that matches events to rules, or of the job that delivers them. It batches
+/// events, so that they need few Raft log entries.
 pub(super) const GATHER: Duration = Duration::from_millis(5);
 /// How often a queue with slow attempts in flight checks for more deliveries to start.
 pub(super) const TICK: Duration = Duration::from_millis(100);
-/// How often the router and the dispatcher check for work when the state has not changed.
+/// How often the event router and the event dispatcher check for work when the state has not changed.
 pub(super) const RESYNC: Duration = Duration::from_secs(1);
 /// The pause after a failed proposal, or after a delivery attempt that will be retried.
 pub(super) const PAUSE: Duration = Duration::from_millis(250);
@@ -32,8 +32,8 @@ pub(super) const ATTEMPTS_PER_QUEUE: usize = 8;
 // Manual section: EventBridge.
 /// The maximum number of concurrent delivery attempts per destination, however many rules target it.
 pub(super) const ATTEMPTS_PER_DESTINATION: usize = 32;
-/// The maximum number of concurrent delivery attempts overall. Half are reserved for the first attempts of healthy
-/// queues.
+/// The maximum total number of concurrent delivery attempts. Half are reserved for first attempts from delivery queues
+/// that are not failing.
 pub(super) const ATTEMPTS: usize = 512;
 // Manual section: EventBridge.
 /// The timeout of one delivery attempt, for every type of target.

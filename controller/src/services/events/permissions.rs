@@ -130,7 +130,7 @@ fn target(target: &pb::Target, needs: &mut Needs<'_>) {
             needs.also("events:PutEvents", bus(arn, &needs.deployment.where_is(arn, view)));
         }
         Some(("events", _)) => needs.also("events:InvokeApiDestination", destination(arn, view)),
-        // The handler rejects any other target that has no role.
+        // Other kinds of target need no permission check here, because the handler rejects them if they have no role.
         _ => {}
     }
 }

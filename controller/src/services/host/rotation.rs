@@ -68,7 +68,8 @@ pub(super) async fn start(shared: &Shared, fingerprint: &str) -> Result<(), Erro
     activate(shared, &view, next, next.admin_key != identity.admin_key).await
 }
 
-/// Makes `keys` the active key generation, and stores any of its access keys that are not in the state yet.
+/// Makes `keys` the installation's active set of keys, and stores any of its access keys that are not in the replicated
+/// state yet.
 pub(super) async fn activate(
     shared: &Shared,
     view: &Installation,

@@ -18,7 +18,7 @@ macro_rules! changes {
     )+};
 }
 
-/// Defines read-only handlers, which compute their response from the request and the view.
+/// Defines read-only handlers, which compute their response from the request and a snapshot of the state.
 macro_rules! reads {
     ($($method:ident($message:ident) -> $response:ident = |$request:ident, $view:ident $(, $admission:ident)?| $body:expr;)+) => {$(
         async fn $method(&self, request: tonic::Request<pb::$message>) -> Answer<pb::$response> {

@@ -39,7 +39,8 @@ pub(crate) struct Transfer(Arc<Mutex<(Option<Incoming>, Option<ByteStream>)>>);
 
 /// The bytes of a new object or part.
 pub(crate) struct Incoming {
-    /// The request body. An `InvalidData` error names the header that the bytes do not match.
+    /// The request body. If it fails a check against a request header, the stream yields an `InvalidData` error that
+    /// names that header.
     pub(crate) body: ByteStream,
     /// The body size in bytes that the client declared.
     pub(crate) size: u64,

@@ -10,7 +10,7 @@ use berth_process::shutdown::Shutdown;
 
 use crate::reconcile::{Context, Everything, Group, once, row};
 
-/// Lifecycle rules count in days, so this interval need not be short.
+/// The interval between checks for expired objects. Lifecycle rules count in days, so it need not be short.
 const EXPIRY_RESYNC: Duration = Duration::from_secs(600);
 
 pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {

@@ -1,4 +1,4 @@
-//! The service definition of the scheduling API.
+//! The definition of the gRPC service that explains placement, drains instances and rebalances tasks.
 
 use berth_proto::scheduler::v1 as pb;
 

@@ -67,8 +67,8 @@ impl Sessions for Handlers {
         principal(&request)?;
         let session_id = request.into_inner().session_id().to_owned();
         check(&session_id)?;
-        // Succeeds even if the session has ended. Its client channel and its exec stream may be on different
-        // controllers, so end both.
+        // Terminating a session that has already ended succeeds. The session's client channel and its exec stream may
+        // be on different controllers, so end each separately.
         self.shared().sessions.end(&session_id);
         self.shared().parts.conduits.end(&session_id).await;
         Ok(Response::new(ssm::TerminateSessionResponse { session_id: Some(session_id) }))

@@ -44,7 +44,7 @@ pub(super) fn new(role_arn: &str, session: &str, view: &Installation) -> Result<
     })
 }
 
-/// Adds the session policies.
+/// Validates the session policies of a request, and adds them to the assumed role's session.
 pub(super) fn limit(
     assumed: &mut Assumed,
     policy: Option<&str>,

@@ -114,8 +114,8 @@ impl Handlers {
     }
 }
 
-/// Returns the workload that the request names, with its cluster and its role session name, if the workload uses the
-/// repository.
+/// Returns the task definition and overrides of the task or service that the request names, with its cluster and role
+/// session name. Fails unless it uses an image from the repository.
 fn workload<'a>(
     image_use: &'a pb::ImageUse,
     instance: &'a ContainerInstance,

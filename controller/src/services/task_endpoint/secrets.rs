@@ -24,11 +24,12 @@ const FAILED: &str = "unable to pull secrets or registry auth: execution resourc
 const ENVIRONMENT_FILES: &str = "failed to download env files";
 const ROUTER_FILE: &str = "unable to download firelens s3 config file";
 
-/// The context for resolving a task definition's references: the views to search, and the role that reads the values.
+/// The context for resolving a task definition's references: the snapshots of the replicated state to search, and the
+/// role that reads the values.
 pub(super) struct Places<'a> {
     /// The region of the task.
     pub(super) home: &'a RegionView,
-    /// The view of the whole installation, with all regions.
+    /// The state of the whole installation, with all regions.
     pub(super) deployment: &'a View,
     /// The task's execution role, if it has one.
     pub(super) role: Option<ExecutionRole<'a>>,

@@ -83,7 +83,7 @@ impl Single {
         self.script.lock().leads = Some((believed, term));
     }
 
-    /// Makes this controller a lagging follower: `command` is committed, but missing from the local view.
+    /// Makes this controller a lagging follower: `command` is committed, but has not been applied locally.
     pub(super) fn lag(&self, command: Command) {
         self.script.lock().unseen.push(command);
     }

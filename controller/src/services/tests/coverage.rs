@@ -40,7 +40,7 @@ const PACKAGES: [(&str, &str); 4] = [
     ("berth.admin.v1", "admin"),
 ];
 
-/// Operations that need no rejected test case, because they have no input to reject.
+/// Operations that need no test of a rejected request, because they have no input to reject.
 const NEVER_REFUSED: [&str; 6] = [
     "admin.ListControllers",
     "admin.ResetClusterTime",

@@ -52,7 +52,8 @@ struct Run {
     /// Held only because CloudFormation's handlers need a `Client` to exist.
     _client: Client,
     generator: Generator,
-    /// The requests that succeeded or produced a new error, by gRPC method path. Mutations start from them.
+    /// The requests that succeeded or produced a new error, by gRPC method path. The fuzzer mutates them to make new
+    /// requests.
     corpus: BTreeMap<String, Vec<DynamicMessage>>,
     errors: BTreeSet<(String, String)>,
     succeeded: BTreeSet<String>,

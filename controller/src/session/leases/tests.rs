@@ -12,8 +12,8 @@ fn fleet(count: u8) -> (Installation, Vec<InstanceId>) {
     (state, ids)
 }
 
-/// Simulates one second on the leader, in which the `live` instances are reported. Returns the longest silence in
-/// seconds.
+/// Simulates one second on the leader, in which the `live` instances are reported as alive. Returns the longest time
+/// that any instance has been silent, in seconds.
 async fn second(leases: &Leases, state: &Installation, live: &[InstanceId]) -> u64 {
     tokio::time::advance(SECOND).await;
     leases.vouch(live.iter().copied());
@@ -38,7 +38,8 @@ async fn a_leader_stall_does_not_count_as_instance_silence() {
     let (leases, (state, ids)) = (Leases::default(), fleet(3));
     second(&leases, &state, &ids).await;
     tokio::time::advance(30 * SECOND).await;
-    // The leader renews the leases of its own sessions before the other controllers' reports arrive.
+    // The leader hears from its own agents before the other controllers report on theirs. No instance may be declared
+    // lost in between.
     assert_eq!(second(&leases, &state, &ids[..1]).await, 0);
 }
 

@@ -48,7 +48,7 @@ async fn a_session_sends_its_first_manifest_only_in_its_turn() {
 #[tokio::test(start_paused = true)]
 async fn only_an_actual_name_change_delays_the_next_names_update() {
     let sessions = Box::pin(sessions(Turns::manual().0)).await;
-    // Register enough sessions to reach the maximum pause between updates that go to every session.
+    // Register so many sessions that the pause between broadcast updates reaches its maximum.
     for number in 0..1_000 {
         let entry = Entry {
             end: CancellationToken::new(),

@@ -1,9 +1,9 @@
 //! Stores blobs in an S3-compatible store, as `PREFIX/CLUSTER/sha256/HEX/EPOCH_TIME_RANDOM`.
 //!
-//! Every commit writes a new key, so the sweep cannot delete a blob that was uploaded again after the sweep listed the
-//! bucket. The cluster id separates installations that share a prefix. `EPOCH` is the time of the bootstrap or last
-//! restore. It separates a restored installation from the original, which may still be running. Each installation
-//! records that it is running in `PREFIX/CLUSTER/epochs/EPOCH`.
+//! Every commit writes a new object key, so garbage collection cannot delete a blob that was uploaded again after it
+//! listed the bucket. The cluster id separates installations that share a prefix. `EPOCH` is the time of the bootstrap
+//! or last restore. It separates a restored installation from the original, which may still be running. Each
+//! installation records that it is running in `PREFIX/CLUSTER/epochs/EPOCH`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -64,7 +64,7 @@ pub(super) struct Listing {
     pub(super) epochs: BTreeMap<i64, i64>,
 }
 
-/// Returns the newest copy of a blob that has the right size. Reads use this copy, and the sweep retains it.
+/// Returns the newest copy of a blob that has the right size. Reads use this copy, and garbage collection retains it.
 pub(super) fn newest<'a>(copies: impl IntoIterator<Item = &'a Object>, size: u64) -> Option<&'a Object> {
     copies.into_iter().filter(|copy| copy.size == size).max_by_key(|copy| (copy.written_ms, &copy.key))
 }
@@ -153,8 +153,8 @@ impl Bucket {
         }
     }
 
-    /// Reads a copy again, and deletes it if its digest is still wrong. The first read may have been corrupted in
-    /// transit.
+    /// Reads a blob from the bucket a second time, and deletes it if its digest is still wrong. The first read may have
+    /// been corrupted in transit.
     async fn delete_if_damaged(&self, blob: &Stored, key: &Path) -> Result<(), Error> {
         let Some(content) = self.get(key, 0..blob.size).await? else { return Ok(()) };
         if digest_of(content, blob.digest.algorithm()).await.is_ok_and(|actual| actual != blob.digest) {

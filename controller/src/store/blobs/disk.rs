@@ -180,8 +180,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Commits a verified blob again, which restarts its grace period. Returns `false` if its file was deleted or
-    /// replaced meanwhile.
+    /// Marks a verified blob as newly stored, which restarts the grace period before it can be deleted. Returns `false`
+    /// if its file was deleted or replaced meanwhile.
     pub(super) fn refresh(&self, digest: &Digest, opened: &Opened) -> io::Result<bool> {
         let path = self.path(digest);
         {
@@ -193,7 +193,7 @@ impl Disk {
             self.set_verified(digest, Stamp::of(&opened.file.metadata()?));
         }
         opened.file.sync_all()?;
-        // Sync the directory, because the commit that installed the blob may not have done so yet.
+        // Sync the directory, because the write that first stored the blob may not have synced it yet.
         File::open(path.parent().expect("a blob's path has a parent directory"))?.sync_all().map(|()| true)
     }
 
@@ -250,8 +250,8 @@ impl Disk {
         .await
     }
 
-    /// Returns whether the caller should verify a blob while serving it. Only one caller per `VERIFY_TURN` gets `true`.
-    /// Does not block.
+    /// Returns whether the caller should verify a blob's digest while serving it. For each blob, only one caller gets
+    /// `true` within the interval `VERIFY_TURN`. Does not block.
     pub(super) fn claim_verification(&self, digest: &Digest) -> bool {
         let mut index = self.index.lock();
         let is_free = |entry: &&mut Entry| entry.claimed.is_none_or(|at| at.elapsed() >= VERIFY_TURN);

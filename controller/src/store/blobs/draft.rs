@@ -1,4 +1,4 @@
-//! A draft is the file of an upload in progress. It is hashed as it grows, synced in steps, and deleted unless it
+//! The temporary file of an upload in progress. It is hashed as it grows, synced in steps, and deleted unless it
 //! becomes a blob.
 
 use std::fs::{self, File};
@@ -114,8 +114,8 @@ impl Draft {
         let _ = blocking(discard).await;
     }
 
-    /// Writes `chunks` to the file while another thread hashes them. The length and the hash advance together or not at
-    /// all.
+    /// Writes `chunks` to the file while another thread hashes them. The recorded file length and the running hash are
+    /// either both updated or both left unchanged.
     fn write(&self, chunks: &[Bytes], hashed: &mpsc::Receiver<Hasher>) -> io::Result<()> {
         let (before, bytes) = (self.length(), chunks.iter().map(|chunk| chunk.len() as u64).sum());
         self.disk.check_room(bytes)?;

@@ -18,7 +18,8 @@ use super::{ByteStream, Error, Store, Stored, blocking, file};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reach {
     Everywhere,
-    /// Only this controller's disk and the bucket. Used to serve another controller without forwarding to a third.
+    /// Read only from this controller's disk and the S3 bucket. Used when another controller requests a blob, so that
+    /// the request is not forwarded again.
     Here,
     Peers {
         first: Option<u64>,

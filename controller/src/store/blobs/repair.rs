@@ -24,7 +24,8 @@ use crate::raft::Consensus;
 /// The minimum time between two comparisons of the referenced blobs with the disk. Committing an upload does not wait
 /// for a comparison.
 const PAUSE: Duration = Duration::from_secs(1);
-/// With many blobs, the pause between two comparisons with the disk is this multiple of the last comparison's duration.
+/// After comparing the referenced blobs with those on disk, pause for this multiple of the time that the comparison
+/// took. This matters only with many blobs.
 const PAUSE_FACTOR: u32 = 100;
 /// The maximum delay before a failed blob copy is retried.
 const RETRY_CAP: Duration = Duration::from_secs(30);
@@ -51,7 +52,7 @@ pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensu
     let mut backoff = Backoff::new(PAUSE, RETRY_CAP, store.entropy.clone());
     loop {
         let (began, view) = (Instant::now(), views.latest());
-        // With a bucket, the work is to upload the blobs on the disk. Without one, it is to fetch the blobs that the
+        // If an S3 bucket is configured, upload the blobs that are on the disk. Otherwise, fetch the blobs that the
         // disk lacks.
         let on_disk = store.bucket.is_some();
         let mut work = referenced_blobs(view, &disk, on_disk).await;
@@ -66,8 +67,8 @@ pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensu
             true
         } else {
             store.metrics.missing.set(signed(work.len()));
-            // Use a linearizable view: a controller that is replaying the Raft log sees references to blobs that were
-            // swept long ago.
+            // Read the state linearizably: a controller that is replaying the Raft log would otherwise see references
+            // to blobs that were deleted long ago.
             match consensus.linearize().await {
                 Ok(view) => store.catch_up(referenced_blobs(view, &disk, false).await, &mut reported).await,
                 Err(_) => false,
@@ -224,7 +225,7 @@ impl Store {
         moved: &mut BTreeSet<Digest>,
         reported: &mut Reported,
     ) -> bool {
-        // Start at a random blob, so that the controllers share the work.
+        // Start at a random blob, so that the controllers share the work of uploading to the bucket.
         let start = self.entropy.below(blobs.len() as u64);
         blobs.rotate_left(usize::try_from(start).unwrap_or(0));
         let mut uploaded = 0_u64;

@@ -120,8 +120,8 @@ impl Store {
         turn.install(&blob.digest).await
     }
 
-    /// Ensures that this controller's disk has an intact, durable copy of `blob`, and restarts its grace period. The
-    /// controller `source` is tried first.
+    /// Ensures that this controller's disk has an intact, durable copy of `blob`, and restarts the grace period that
+    /// protects it from deletion. If the blob must be fetched, the controller `source` is tried first.
     pub(super) async fn copy_here(self: &Arc<Self>, blob: &Stored, source: Option<u64>) -> Result<(), Error> {
         let (disk, digest) = (self.disk()?, &blob.digest);
         let _only_copy = self.copying.lock_of(digest).lock_owned().await;

@@ -39,7 +39,8 @@ impl BlobPeers for Service {
             }
             Err(error) => Err(Status::unavailable(error.to_string())),
         });
-        // End the stream at shutdown, because the server waits for its calls. The reader continues from another source.
+        // End the stream at shutdown, because the server waits for open calls to finish. The client reads the rest of
+        // the blob from another source.
         Ok(Response::new(chunks.take_until(self.0.shutdown.token().clone().cancelled_owned()).boxed()))
     }
 

@@ -1,9 +1,10 @@
-//! The sweep, which deletes blobs that the state does not reference.
+//! Garbage collection: periodic sweeps delete the blobs that the replicated state does not reference.
 //!
-//! A blob is deleted if two consecutive sweeps found it unreferenced in a linearizable view, and its last commit is
-//! older than the grace period. The time is read before the view. So if a commit appears old enough, its command had
-//! the whole grace period to get into that view. A later commit is safe too: on disk, the sweep sees it under the
-//! disk's lock, and in the bucket it has a different key.
+//! A blob is deleted if two consecutive sweeps found it unreferenced in a linearizable read of the state, and it was
+//! last committed to storage more than a grace period ago. A sweep reads the time before it reads the state. So if a
+//! blob appears old enough, the command that references it had the whole grace period to be applied. A blob that is
+//! committed again later is safe too: on disk, the sweep sees the new commit under the disk's lock, and in the S3
+//! bucket the new copy has a different key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,32 +24,33 @@ use super::metrics::signed;
 use super::{Blobs, Error, Store, Stored, blocking, epoch_ms};
 use crate::raft::Consensus;
 
-/// The inputs from which one sweep decides which blobs to delete.
+/// The inputs from which one garbage collection pass decides which blobs to delete.
 #[derive(Clone, Debug)]
 pub(super) struct Basis {
-    /// The current time, which must be read before the view that `referenced` comes from.
+    /// The current time. It must be read before the cluster state from which `referenced` is computed.
     pub(super) now_ms: i64,
     pub(super) grace: Duration,
     pub(super) epoch_ms: i64,
     pub(super) referenced: Arc<BTreeMap<Digest, u64>>,
 }
 
-/// The deletion candidates that the previous sweep found.
+/// The blobs and files that the previous garbage collection found to be candidates for deletion.
 #[derive(Debug, Default)]
 pub(super) struct Sweeper {
     unreferenced: BTreeSet<Digest>,
-    /// The blobs on the disk that the bucket also has.
+    /// The blobs on the local disk that are also in the S3 bucket.
     moved: BTreeSet<Digest>,
     surplus: BTreeSet<Path>,
 }
 
-/// Sweeps the bucket during one term of the leader. Dropping it resets the metrics that only the leader reports.
+/// Deletes unreferenced blobs from the S3 bucket during one leader term. Dropping it resets the metrics that only the
+/// leader reports.
 pub(crate) struct BucketSweeper {
     store: Arc<Store>,
     sweeper: Sweeper,
 }
 
-/// Sweeps this controller's disk until it is dropped.
+/// Periodically deletes unneeded blobs from this controller's disk, until the future is dropped.
 pub(super) async fn run(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensus) {
     let (mut sweeper, mut is_failing) = (Sweeper::default(), false);
     loop {
@@ -70,7 +72,8 @@ pub(super) async fn run(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensus
 // === impl BucketSweeper ===
 
 impl Blobs {
-    /// The sweeper of the bucket and the time between two sweeps. `None` if blobs are stored on the disks.
+    /// Returns the garbage collector for the S3 bucket, and the interval between its passes. Returns `None` if blobs
+    /// are stored on the disks.
     pub(crate) fn bucket_sweeper(&self) -> Option<(BucketSweeper, Duration)> {
         self.0.bucket.as_ref()?;
         let sweeper = BucketSweeper { store: Arc::clone(&self.0), sweeper: Sweeper::default() };
@@ -79,8 +82,8 @@ impl Blobs {
 }
 
 impl BucketSweeper {
-    /// Deletes unreferenced blobs from the bucket once. `now_ms` comes from the expiry clock, which ignores long
-    /// forward jumps. It must have been read before the linearized `view`.
+    /// Makes one pass over the S3 bucket, deleting unreferenced blobs. `now_ms` must come from the clock that ignores
+    /// long forward jumps, and must be read before the linearizable read that produced `view`.
     pub(crate) async fn sweep(&mut self, now_ms: i64, view: View) -> Result<(), Error> {
         match (&self.store.bucket, Basis::of(&self.store, now_ms, view).await) {
             (Some(bucket), Some(basis)) => self.sweeper.sweep_bucket(&self.store, bucket, &basis).await,
@@ -117,8 +120,8 @@ impl Basis {
 
     /// Returns the bucket objects that may be deleted: unreferenced blobs, and older copies of referenced blobs.
     pub(super) fn surplus(&self, listing: &Listing) -> BTreeSet<Path> {
-        // An object with a different epoch (time of bootstrap or restore) belongs to another installation. Leave it
-        // alone until that installation has been inactive for `RESTORE_HOLD`.
+        // An object marked with a different bootstrap or restore time belongs to another installation. Leave it alone
+        // until that installation has been inactive for `RESTORE_HOLD`.
         let is_ours = |copy: &&Object| {
             let seen = listing.epochs.get(&copy.epoch_ms).copied().unwrap_or(0);
             copy.epoch_ms == self.epoch_ms
@@ -168,8 +171,8 @@ impl Sweeper {
             } else if let Some(bucket) = &store.bucket
                 && bucket.has(&Stored { digest: digest.clone(), size: basis.referenced[&digest] }).await?
             {
-                // Delete the local file only in the next sweep. A sweep of the bucket that started from an earlier view
-                // of the state may be about to delete the bucket's copy.
+                // Delete the local file only in the next garbage collection. A collection of the bucket that started
+                // from an older cluster state may be about to delete the bucket's copy.
                 self.moved.insert(digest.clone());
                 if moved.contains(&digest) {
                     blocking(move || disk.remove_if(&digest, |_| true)).await.map_err(Error::disk)?;

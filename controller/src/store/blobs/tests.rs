@@ -146,7 +146,7 @@ async fn a_cancelled_put_leaves_nothing_behind() {
     let fixture = Fixture::new(None, false);
     let put = fixture.blobs.put(body(&content(2 << 20)).chain(stream::pending()).boxed(), None);
     assert!(tokio::time::timeout(Duration::from_secs(1), put).await.is_err());
-    // The paused clock does not advance while a blocking job runs.
+    // This sleep waits for any blocking job to finish, because tokio's paused clock does not advance while one runs.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!((fixture.staged(), fixture.blobs.0.metrics.upload_bytes.get()), (0, 0));
 }
@@ -188,8 +188,8 @@ async fn a_commit_that_races_the_sweep_wins() {
         let basis = fixture.basis(&[&used]);
         fixture.sweep(&mut sweeper, &basis).await;
         assert!(fixture.blobs.is_available(&gone).await, "one sweep deletes nothing");
-        // The sweep has already taken its view of the state and marked the blob as unreferenced. The command that
-        // refers to this new upload is not in that view.
+        // Garbage collection has already read the replicated state and marked the blob as unreferenced. So it does not
+        // see the command that refers to this new upload.
         fixture.put(b"again").await;
         fixture.sweep(&mut sweeper, &basis).await;
         for (blob, content) in [(&again, "again"), (&used, "used"), (&young, "young")] {
@@ -207,8 +207,8 @@ async fn no_interleaving_of_a_commit_and_a_deletion_loses_the_blob() {
         fixture.hand.advance(2 * HOUR);
         let (basis, disk, digest) = (fixture.basis(&[]), Arc::clone(fixture.disk()), blob.digest.clone());
         let (done, is_done) = std::sync::mpsc::channel::<()>();
-        // Each deletion decides while it holds the lock, and waits there briefly so that the commit arrives during the
-        // deletion.
+        // The deletion checks the blob's age while it holds the lock. It pauses there briefly, so that the concurrent
+        // commit of the blob arrives during the deletion.
         let deleting = blocking(move || {
             disk.remove_if(&digest, |committed| {
                 let _ = is_done.recv_timeout(Duration::from_millis(20));

@@ -29,8 +29,8 @@ pub(super) fn is_enough<'a>(heard: impl IntoIterator<Item = &'a Mark>, voters: u
     silent == 0 || whole > most_without(most)
 }
 
-/// Returns a disk's completeness status (`Mark`) updated for a cluster of `voters` voters, or `None` if it does not
-/// change.
+/// Raises the voter counts that a log archive disk has recorded to at least `voters`. Returns the updated record, or
+/// `None` if nothing changes.
 pub(super) fn seen(mark: &Mark, voters: usize) -> Option<Mark> {
     let voters = u32::try_from(voters).unwrap_or(u32::MAX);
     let since = if mark.voters_since == 0 { 0 } else { mark.voters_since.max(voters) };
@@ -38,9 +38,9 @@ pub(super) fn seen(mark: &Mark, voters: usize) -> Option<Mark> {
     (seen != *mark).then_some(seen)
 }
 
-/// Returns whether a disk must copy events from other controllers. It may lack events from before its controller became
-/// a voter. It may also lack events from a time when the cluster had more voters, because more disks could then miss a
-/// write.
+/// Returns whether this controller's log archive must copy events from other controllers. It may lack events from
+/// before the controller became a voter. It may also lack events from a time when the cluster had more voters, because
+/// more controllers could then miss a write.
 pub(super) fn is_behind(mark: &Mark, voters: usize) -> bool {
     !mark.is_whole || usize::try_from(mark.voters).is_ok_and(|most| most > voters)
 }

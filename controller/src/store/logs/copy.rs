@@ -20,7 +20,7 @@ pub(super) struct Page {
     /// The id of the controller that the page was copied from.
     pub(super) source: u64,
     pub(super) streams: Vec<pb::CopiedLogStream>,
-    /// The progress of the copy after this page.
+    /// How far the copying of the log archive has progressed once this page is stored.
     pub(super) progress: Progress,
 }
 
@@ -52,8 +52,8 @@ pub(super) fn page(inner: &Inner, from: Option<Cursor>) -> Result<pb::CopyLogsRe
     Ok(pb::CopyLogsResponse { streams: page.streams, next, mark })
 }
 
-/// Returns the progress of a copy after the page `answer`. The source counts as complete only if it was already
-/// complete when the copy began.
+/// Returns the progress of copying another controller's log archive, after receiving the page `answer`. The source
+/// archive counts as complete only if it was already complete when copying began.
 pub(super) fn progress(before: Option<&Progress>, answer: &pb::CopyLogsResponse) -> Progress {
     let mark = answer.mark.unwrap_or_default();
     let mark = match before.and_then(|before| before.mark) {
@@ -77,8 +77,8 @@ struct Filling<'a> {
 // === impl Filling ===
 
 impl Filling<'_> {
-    /// Adds the events of `slice` to the page, or the stream records if `slice` is `None`. If the page fills up,
-    /// returns the cursor to resume from.
+    /// Fills the page with the log events of the archive partition `slice`, or with log stream records if `slice` is
+    /// `None`. If the page fills up, returns the cursor to resume from.
     fn fill(&mut self, at: &Cursor, slice: Option<&Keyspace>) -> Result<Option<Cursor>, fjall::Error> {
         let first = key::stream(at.group_id, &at.stream);
         for found in self.inner.streams.range(first.clone()..) {

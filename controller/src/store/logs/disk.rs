@@ -18,8 +18,8 @@ use super::{Kind, copy, key, read};
 use crate::budget::Space;
 use crate::limits::{ARCHIVE_CACHE_BYTES, ARCHIVE_READS, ARCHIVE_WRITES};
 
-/// The maximum journal size. This is the smallest value that fjall accepts, and twice what the memtables of a few
-/// slices hold.
+/// The maximum journal size. This is the smallest value that fjall accepts, and twice what the memtables of a few of
+/// the archive's partitions hold.
 const JOURNAL_BYTES: u64 = 64 << 20;
 
 /// A handle to this controller's on-disk replica of an archive. Cheap to clone.
@@ -35,7 +35,8 @@ pub(super) struct Files {
     path: PathBuf,
     most_bytes: u64,
     opened: RwLock<Option<Arc<Inner>>>,
-    /// The disk's completeness status, copy progress and other metadata.
+    /// The metadata of this disk's log archive, such as whether it is complete and how far copying from other
+    /// controllers has got.
     pub(super) known: Arc<RwLock<Known>>,
     reads: Semaphore,
 }
@@ -44,10 +45,10 @@ pub(super) struct Inner {
     pub(super) database: Database,
     /// The [`pb::LogStreamRecord`] of each stream, keyed by group id and stream name.
     pub(super) streams: Keyspace,
-    /// The local numbers of deleted streams whose events have not been removed yet.
+    /// The numbers by which this disk identifies deleted log streams whose events have not been removed yet.
     pub(super) garbage: Keyspace,
     pub(super) slices: Slices,
-    /// The persisted fields of `known`, keyed by name.
+    /// The stored copy of the disk's metadata (`known`), keyed by field name.
     pub(super) facts: Keyspace,
     /// The disk's metadata, shared with [`Files`].
     pub(super) known: Arc<RwLock<Known>>,
@@ -58,15 +59,17 @@ pub(super) struct Inner {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Known {
     pub(super) mark: pb::LogArchiveMark,
-    /// The lowest accepted Raft membership number. Writes for older memberships are rejected.
+    /// The number of the oldest Raft membership (set of voters) that this disk accepts. Writes sent under an older
+    /// membership are rejected.
     pub(super) least_membership: u64,
     /// The progress of the copy from each other controller, keyed by controller id.
     pub(super) copied: BTreeMap<u64, pb::LogCopyProgress>,
-    /// The bytes stored on this disk for each log group, as measured by the last sweep. `None` before the first sweep.
+    /// The bytes stored on this disk for each log group, as measured by the last periodic cleanup. `None` before the
+    /// first one.
     pub(super) bytes_by_group: Option<Arc<BTreeMap<u64, u64>>>,
 }
 
-/// The keys under which the fields of [`Known`] are stored. `COPIED` is a prefix, followed by a controller id.
+/// The storage keys of the disk's metadata ([`Known`]). `COPIED` is a prefix, followed by a controller id.
 pub(super) const MARK: &str = "mark";
 pub(super) const LEAST_MEMBERSHIP: &str = "least-membership";
 pub(super) const COPIED: &str = "copied-";
@@ -139,8 +142,8 @@ impl Disk {
         request: pb::ReadLogEventsRequest,
     ) -> Result<pb::ReadLogEventsResponse, fjall::Error> {
         self.look(move |inner| {
-            // Read the completeness status first: a disk that becomes complete during the read was incomplete when the
-            // read began.
+            // Check whether this disk's archive is complete before reading from it. If it only becomes complete during
+            // the read, the result may still lack events.
             let mark = Some(inner.mark());
             Ok(pb::ReadLogEventsResponse { mark, ..read::events(inner, &request)? })
         })
@@ -159,7 +162,7 @@ impl Disk {
         .await
     }
 
-    /// Returns the bytes that this disk stores for each requested log group, as of the last sweep.
+    /// Returns the bytes that this disk stores for each requested log group, as measured by the last periodic cleanup.
     pub fn measure(&self, request: &pb::MeasureLogGroupsRequest) -> pb::MeasureLogGroupsResponse {
         let known = self.files.known.read();
         let bytes_of = |sizes: &Arc<BTreeMap<u64, u64>>| {

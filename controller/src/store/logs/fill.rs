@@ -1,8 +1,8 @@
-//! The background task that completes a disk's log archive, by copying the events that it may lack from other
+//! The background task that completes this controller's log archive, by copying the events that it may lack from other
 //! controllers.
 //!
-//! The progress of each copy is stored on disk, so a restarted controller resumes it. A complete disk copies nothing.
-//! The first controller of a Raft cluster starts out complete.
+//! The progress of each copy is stored on disk, so a restarted controller resumes it. Nothing is copied if the archive
+//! is complete, as it is from the start on the first controller of a Raft cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// The voters of one Raft membership.
 #[derive(Clone, Debug, Default)]
 pub struct Voters {
-    /// The membership's number. Later memberships have greater numbers.
+    /// The sequence number of this Raft membership. Later memberships have greater numbers.
     pub number: u64,
     /// Whether this controller is a voter.
     pub has_this: bool,
@@ -80,14 +80,14 @@ pub async fn fill(disk: Disk, others: impl Others, entropy: Entropy) {
     }
 }
 
-/// Updates the disk's completeness status for the current voters, and copies from the other controllers if the disk may
-/// lack events.
+/// Updates this disk's record of whether it holds all log events, given the current Raft voters. If it may lack events,
+/// copies them from the other controllers.
 async fn round(disk: &Disk, others: &impl Others) -> Result<(), Stopped> {
     let voters = others.voters();
     let mark = disk.mark();
     if !voters.has_this {
-        // A non-voter receives no writes, so its disk stops being complete. If no voter is known yet, the membership is
-        // unknown, so the completeness status is left unchanged.
+        // A non-voter receives no writes, so its log archive is no longer complete. If no voter is known yet, leave the
+        // archive's status unchanged, because the membership is unknown.
         if mark.is_whole && !voters.others.is_empty() {
             disk.order(Change::Mark(Mark::default())).await?;
         }
@@ -131,7 +131,8 @@ async fn copy(disk: &Disk, others: &impl Others, voters: &Voters) -> Result<(), 
     failure.map_or(Ok(()), Err)
 }
 
-/// Returns whether this disk has fully copied the archives of enough voters to hold every acknowledged event.
+/// Returns whether this disk has fully copied the log archives of enough Raft voters to be sure that it holds every
+/// acknowledged log event.
 fn is_done(disk: &Disk, voters: &Voters) -> bool {
     let copied = disk.copied();
     let complete = |id: &u64| copied.get(id).filter(|progress| progress.next.is_none())?.mark;

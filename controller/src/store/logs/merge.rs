@@ -85,7 +85,8 @@ pub(super) fn sizes(answers: Vec<pb::MeasureLogGroupsResponse>) -> Option<Vec<u6
 
 fn join(known: &mut pb::LogStreamRecord, other: &pb::LogStreamRecord) {
     let deleted_at_ms = known.deleted_at_ms.max(other.deleted_at_ms);
-    // A record created before the latest deletion describes the deleted stream: its controller missed the deletion.
+    // A log stream record that was created before the latest deletion is stale: it comes from a controller that missed
+    // the deletion.
     let is_of_now = |record: &pb::LogStreamRecord| record.created_at_ms > deleted_at_ms;
     match (is_of_now(known), is_of_now(other)) {
         (true, true) => {

@@ -30,13 +30,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// events that only a minority stored.
 const STRAGGLERS: Duration = Duration::from_millis(200);
 
-/// How long a read waits for the remaining controllers if the majority that responded may lack events.
+/// How long a log read waits for the remaining controllers when a majority has responded but may be missing some
+/// events.
 const COMPLETION: Duration = Duration::from_secs(5);
 
 const INCOMPLETE: &str = "Older events may be missing: a new controller has not copied them yet, and another \
                           controller is not responding.";
 
-/// An archive that is replicated across all controllers. Cheap to clone.
+/// A log archive that is replicated across all controllers. Cheap to clone.
 #[derive(Clone)]
 pub struct Quorum {
     kind: Kind,
@@ -108,8 +109,8 @@ impl Quorum {
         .boxed()
     }
 
-    /// Queries all voters. Returns the responses of a majority and of any other voter that responds in time, and
-    /// whether together they are complete. If they are not, adds a warning for the client.
+    /// Queries all voters. Returns the responses of a majority, plus any others that arrive in time. Also returns
+    /// whether they cover every acknowledged log event; if not, adds a warning for the client.
     async fn ask<A: Marked + Send + 'static>(
         &self,
         here: impl Fn(Disk) -> BoxFuture<'static, Result<A, Unavailable>>,
@@ -314,7 +315,7 @@ impl Marked for pb::MeasureLogGroupsResponse {
     }
 }
 
-/// The completeness status assumed for responses from controller versions that do not report one.
+/// The value assumed for how complete a controller's log archive is, if that controller is too old to report it.
 const UNMARKED: pb::LogArchiveMark = pb::LogArchiveMark { is_whole: true, voters: 0, voters_since: 0 };
 
 fn unavailable(error: impl std::fmt::Display) -> Unavailable {

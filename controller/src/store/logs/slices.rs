@@ -1,4 +1,4 @@
-//! The slices of one disk, which partition log events by arrival time. Writes go to the newest slice, and the oldest is
+//! Partitions the log events on one disk into slices by arrival time. Writes go to the newest slice, and the oldest is
 //! dropped when the archive is full.
 
 use std::collections::BTreeMap;
@@ -6,22 +6,22 @@ use std::collections::BTreeMap;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 use parking_lot::RwLock;
 
-/// The number of slices that the archive's space is divided into. A full archive drops one slice at a time, so it loses
-/// at most this fraction of its events at once.
+/// The number of partitions that the log archive's space is divided into. A full archive drops one partition at a time,
+/// so it loses at most one partition's share of its events at once.
 const SLICES: u64 = 16;
 
-/// The minimum size at which a slice is closed, however little space the archive has.
+/// The minimum size at which a partition of the log archive counts as full, however little space the archive has.
 const LEAST_BYTES: u64 = 1 << 20;
 
-/// The size of a slice's memtable is the archive's maximum size divided by this number, clamped to the bounds below.
-/// The memtable buffers the newest events in memory.
+/// The archive's maximum size is divided by this number, and clamped to the bounds below, to give the memtable size of
+/// each partition. The memtable buffers the newest events in memory.
 const MEMTABLE_PART: u64 = 64;
 const MOST_MEMTABLE_BYTES: u64 = 8 << 20;
 const LEAST_MEMTABLE_BYTES: u64 = 256 << 10;
 
 const PREFIX: &str = "events-";
 
-/// All slices of a disk, keyed by slice number.
+/// The partitions (slices) of one disk's log archive, keyed by their numbers.
 pub(super) struct Slices {
     database: Database,
     by_number: RwLock<BTreeMap<u64, Keyspace>>,
@@ -45,19 +45,19 @@ impl Slices {
         Ok(slices)
     }
 
-    /// Returns the newest slice, which receives all writes, and its number.
+    /// Returns the log archive's newest partition, which receives all writes, and its number.
     pub(super) fn newest(&self) -> (u64, Keyspace) {
         let slices = self.by_number.read();
         let (number, slice) = slices.last_key_value().expect("there is always at least one slice");
         (*number, slice.clone())
     }
 
-    /// Returns the number of the oldest slice, which is dropped next.
+    /// Returns the number of the log archive's oldest partition, which is dropped next.
     pub(super) fn oldest(&self) -> u64 {
         self.by_number.read().keys().next().copied().unwrap_or_default()
     }
 
-    /// Returns the slices numbered from `first` to `last`, inclusive.
+    /// Returns the log archive's partitions numbered from `first` to `last`, inclusive.
     pub(super) fn between(&self, first: u64, last: u64) -> Vec<Keyspace> {
         if first > last {
             return Vec::new();
@@ -65,18 +65,18 @@ impl Slices {
         self.by_number.read().range(first..=last).map(|(_, slice)| slice.clone()).collect()
     }
 
-    /// Returns the first slice whose number is at least `number`.
+    /// Returns the first time partition (slice) of the log archive whose number is at least `number`.
     pub(super) fn from(&self, number: u64) -> Option<(u64, Keyspace)> {
         self.by_number.read().range(number..).next().map(|(number, slice)| (*number, slice.clone()))
     }
 
-    /// Returns all slices, oldest first.
+    /// Returns all partitions (slices) of the log archive, oldest first.
     pub(super) fn all(&self) -> Vec<Keyspace> {
         self.by_number.read().values().cloned().collect()
     }
 
-    /// Starts a new slice if the newest is full, and drops the oldest slices while the archive exceeds `allowed` bytes.
-    /// Returns the number of dropped slices.
+    /// Starts a new partition (slice) of the log archive if the newest is full, and drops the oldest ones while the
+    /// archive exceeds `allowed` bytes. Returns how many were dropped.
     pub(super) fn make_room(&self, allowed: u64) -> Result<usize, fjall::Error> {
         let (number, newest) = self.newest();
         if newest.disk_space() >= (allowed / SLICES).max(LEAST_BYTES) {
@@ -99,7 +99,7 @@ impl Slices {
         Ok(gone)
     }
 
-    /// Returns the disk space that all slices use.
+    /// Returns the disk space that all partitions (slices) of the log archive use.
     pub(super) fn bytes(&self) -> u64 {
         self.by_number.read().values().map(Keyspace::disk_space).sum()
     }

@@ -9,7 +9,8 @@ use super::Disk;
 use super::writer::Change;
 use crate::raft::Consensus;
 
-/// The interval between sweeps. Reads already skip expired events, so sweeping only frees space.
+/// The interval between deletions of expired log events. Reads already skip expired events, so deleting them only frees
+/// space.
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// The retention cutoff of each log group: older events have expired.
@@ -39,7 +40,7 @@ pub async fn sweep(disk: Disk, consensus: Consensus) {
     let mut ticks = tokio::time::interval(PERIOD);
     loop {
         ticks.tick().await;
-        // Use a linearizable view: a stale view could lack a new log group, whose events would then be deleted.
+        // Use a linearizable read: stale state could lack a new log group, whose events would then be deleted.
         let Ok(view) = consensus.linearize().await else { continue };
         let now = Timestamp::from_unix_ms(consensus.expiry_clock().unix_ms());
         let groups = view.every_region().flat_map(|region| region.log_groups());
@@ -54,7 +55,7 @@ impl Disk {
     /// Removes the events of each listed log group that are older than its cutoff, and all events of unlisted groups.
     pub(crate) async fn expire(&self, groups: impl IntoIterator<Item = (u64, Option<Timestamp>)>) {
         for change in [Change::Expire(Expiry::new(groups)), Change::Collect] {
-            // The writer logs any error.
+            // Ignore the result, because the archive's writer has already logged any error.
             let _ = self.order(change).await;
         }
     }

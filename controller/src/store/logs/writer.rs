@@ -28,7 +28,7 @@ pub enum WriteError {
     /// The underlying database failed.
     #[error("write to the log archive")]
     Disk(#[source] Arc<fjall::Error>),
-    /// The remaining disk space is reserved for Raft.
+    /// The write was rejected because the remaining disk space is reserved for Raft.
     #[error(
         "a controller's disk is full: {} MiB are free, of which {} MiB are reserved for the cluster state; \
          free some space or lower --log-archive-mib",
@@ -46,9 +46,9 @@ pub enum WriteError {
          {least}"
     )]
     Outdated {
-        /// The number of the membership that the write was sent for.
+        /// The version of the Raft membership that the writer assumed when it sent the write.
         membership: u64,
-        /// The lowest membership number that this disk accepts.
+        /// The number of the oldest Raft membership (set of voters) for which this disk accepts writes.
         least: u64,
     },
 }
@@ -56,12 +56,13 @@ pub enum WriteError {
 /// A change for the writer to apply to the disk.
 pub(super) enum Change {
     Store(pb::StoreLogsRequest),
-    /// Stores a page copied from another controller.
+    /// Stores a page of log events that was copied from another controller.
     Copy(Page),
-    /// Raises the lowest accepted membership number. Later writes for an older membership are rejected.
+    /// Raises the minimum version of the Raft membership that writes must be based on. Writes based on an older version
+    /// are then rejected.
     LeastMembership(u64),
-    /// Sets the disk's completeness status. Also clears the copy progress, unless the status shows that a copy is under
-    /// way.
+    /// Records how complete this disk's log archive is. Also clears the progress of copying from other controllers,
+    /// unless the new status shows that a copy is under way.
     Mark(pb::LogArchiveMark),
     /// Removes expired events and streams.
     Expire(Expiry),
@@ -196,8 +197,8 @@ fn write(files: &Files, changes: Vec<Change>, entropy: &Entropy) -> Result<(), W
     result
 }
 
-/// Drops the oldest slices of events if the archive is too large or the disk too full. Returns an error if the free
-/// space is still below the required reserve.
+/// Drops the oldest partitions of log events if the archive is too large or the disk too full. Returns an error if the
+/// free space is still below the required reserve.
 fn make_room(files: &Files, inner: &Inner) -> Result<(), WriteError> {
     let failed = |error: std::io::Error| WriteError::from(fjall::Error::from(error));
     let space = files.space().map_err(failed)?;
@@ -268,7 +269,8 @@ impl<'a> Batch<'a> {
     fn begin(&self, record: &mut pb::LogStreamRecord, name: String, created_at_ms: i64) {
         record.name = name;
         record.created_at_ms = created_at_ms;
-        // Choose the stream number at random, so that numbers assigned by a lost disk are never reused.
+        // Choose the log stream's number at random, so that the numbers stored on a disk that was lost are never
+        // reused.
         record.local_number = self.entropy.u64().max(1);
     }
 
@@ -343,7 +345,7 @@ impl<'a> Batch<'a> {
     fn mark(&mut self, mark: pb::LogArchiveMark) {
         self.writes.insert(&self.inner.facts, MARK, mark.encode_to_vec());
         self.known.mark = mark;
-        // No copy is under way, so there is nothing to resume: discard the stored copy progress.
+        // The log archive is not being copied from other controllers, so discard the stored progress of earlier copies.
         if mark.voters_since == 0 {
             for (id, _) in std::mem::take(&mut self.known.copied) {
                 self.writes.remove(&self.inner.facts, format!("{COPIED}{id}"));
@@ -441,8 +443,8 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Estimates how many bytes of a stream remain on disk. Assumes that each dropped slice of the archive held an equal
-/// share of the stream.
+/// Estimates how many bytes of a log stream remain on disk. Assumes that each deleted time partition of the archive
+/// held an equal share of the stream.
 fn held(record: &pb::LogStreamRecord, oldest: u64) -> u64 {
     let slices = record.last_slice.saturating_sub(record.first_slice) + 1;
     let left = (record.last_slice + 1).saturating_sub(oldest.max(record.first_slice));

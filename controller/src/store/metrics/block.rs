@@ -16,7 +16,7 @@ const MAGIC: [u8; 9] = *b"berthmet\x01";
 const HEAD: u64 = 13;
 /// The size of an index entry: a 16-byte hash and three 4-byte numbers.
 const ENTRY: usize = 28;
-/// The maximum size in bytes of one metric's key and chunk.
+/// The maximum size in bytes of one metric's key and data in a block file.
 const LONGEST: u32 = 1 << 20;
 
 /// An open block file.

@@ -11,7 +11,7 @@ use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 
-/// The number of minutes that a block covers.
+/// The number of minutes that one block of stored metrics covers.
 pub(super) const MINUTES: u32 = 120;
 const MAP_BYTES: usize = 15;
 /// The number of values stored per minute: count, sum, minimum and maximum.
@@ -34,7 +34,8 @@ pub(super) fn encode(minutes: &[(u32, Stats)]) -> io::Result<Vec<u8>> {
     for figure in figures {
         let values: Vec<[u8; 4]> =
             minutes.iter().map(|(_, stats)| single(figure(stats)).to_le_bytes()).collect();
-        // Group the values' bytes by significance: such bytes are similar, so they compress better.
+        // Write byte 0 of every value, then byte 1, and so on. Bytes in the same position are similar, so they compress
+        // better together.
         for byte in 0..4 {
             encoder.write_all(&values.iter().map(|value| value[byte]).collect::<Vec<u8>>())?;
         }

@@ -87,7 +87,7 @@ impl MetricStore {
         let mut head = self.0.head.lock();
         for (at, stats) in minutes {
             let minute = first + at;
-            // Samples may have arrived since `known` was read.
+            // Check the in-memory data first, because samples may have arrived since `known` was read.
             let own = head.in_memory(key, minute).or_else(|| known.get(&minute).copied());
             if own.is_none_or(|own| own.count < stats.count) {
                 head.put(key, minute, stats, Mode::Replace);

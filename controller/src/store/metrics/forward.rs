@@ -1,4 +1,4 @@
-//! Sends a minute of all metrics with the remote write protocol of Prometheus.
+//! Sends one minute's data points of all metrics, using the Prometheus remote write protocol.
 
 use std::time::Duration;
 

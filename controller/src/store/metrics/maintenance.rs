@@ -108,7 +108,8 @@ impl MetricStore {
             None => Ok(()),
         };
         if let Err(error) = written {
-            // On replay the last record of a minute wins, so these go before any that arrived in the meantime.
+            // Put the records that failed to be written before any that arrived in the meantime, because on replay the
+            // last record for a minute wins.
             let mut head = self.0.head.lock();
             let newer = std::mem::replace(&mut head.unwritten, unwritten);
             head.unwritten.extend(newer);
@@ -157,7 +158,7 @@ fn close(folder: &Path, closing: Closing) -> io::Result<()> {
 // === impl Head ===
 
 impl Head {
-    /// Returns the in-memory data points that belong to blocks before the block `open`.
+    /// Returns the in-memory data points that belong to two-hour blocks earlier than block number `open`.
     fn closing(&self, open: u32) -> Closing {
         let mut closing = Closing::new();
         for (key, minutes) in &self.recent {
@@ -169,9 +170,9 @@ impl Head {
         closing
     }
 
-    /// Drops the in-memory data points that belong to blocks before the block `open`, and returns the remaining ones as
-    /// journal records. Data points that arrived while the block files were being written stay, because the files may
-    /// lack them.
+    /// Drops the in-memory data points that are older than the block with number `open`, and returns the rest as
+    /// journal records. Data points that arrived while the block files were being written are kept, because the files
+    /// may lack them.
     fn after(&mut self, open: u32) -> Vec<Record> {
         self.recent.values_mut().for_each(|minutes| *minutes = minutes.split_off(&(open * MINUTES)));
         for (key, minute, stats) in self.unwritten.iter().filter(|(_, minute, _)| *minute < open * MINUTES) {

@@ -65,7 +65,7 @@ fn a_late_sample_is_added_once_to_a_minute_in_a_block_file() {
     let again = MetricStore::open(Some(folder.path()));
     add(&again, vec![point("orders", then, 16.0)]);
     assert_eq!(sums(&again, "orders"), [(then, 31.0)]);
-    // Another controller that has the same five samples.
+    // Simulate a copy from another controller that has the same five samples.
     let copied = vec![(then % MINUTES, Stats { count: 5.0, sum: 31.0, min: 1.0, max: 16.0 })];
     again.complete(&key_of(&point("orders", then, 0.0)), then / MINUTES, copied);
     again.tidy(NOW).unwrap();
@@ -171,7 +171,7 @@ fn corrupt_bytes_are_decoded_or_rejected_without_a_panic() {
 
 #[test]
 fn custom_metrics_leave_room_for_built_in_ones_and_for_other_namespaces() {
-    // The names are so long that each metric counts as 100 towards its quota.
+    // The metric names are so long that each metric counts as 100 metrics towards the quota.
     let dropped = |store: &MetricStore, namespace: &str, numbers: std::ops::Range<u32>| {
         let large = |number| point(&format!("{number}{}", "x".repeat(99 * 1_024)), NOW, 1.0);
         let points = numbers.map(|number| MetricPoint { namespace: namespace.to_owned(), ..large(number) });

@@ -21,7 +21,7 @@ use crate::world::{HOME, SECOND_REGION, Setup, World, simulate, until};
 
 pub(super) const FAULTY_DRIVER: &str = "faulty";
 
-/// The jobs that get two resources to work on: one with an injected fault, and one without.
+/// The background jobs that the test gives two resources each: one with an injected fault, and one without.
 const KEYED_JOBS: [&str; 5] = ["acme-certificate", "machine", "machine-driver", "volume", "volume-cleanup"];
 
 /// The reconcilers. Their planners are pure functions, and `process::reconcile` tests how a failing one is quarantined.
@@ -83,7 +83,7 @@ async fn check(world: &World, delay: Duration, error: &str) {
     let (home, second) = (world.api(), world.api().in_region(SECOND_REGION));
     Box::pin(create_work(world, &second, SECOND_REGION, 2)).await;
     Box::pin(create_work(world, &home, HOME, 1)).await;
-    // The restart abandons both backups.
+    // Restart the controller during the volume backups, which aborts the backups in both regions.
     let backup =
         async |api: &Api| api.call("volume.BackupVolume", json!({"name": "saved"})).await.unwrap_err();
     let restart = async {
@@ -103,14 +103,15 @@ async fn check(world: &World, delay: Duration, error: &str) {
         Ok(())
     })
     .await;
-    // The rest of the cluster carries on.
+    // Despite the failing jobs, the rest of the cluster keeps working.
     home.must("ecs.RunTask", json!({"task_definition": "saved"})).await;
     for listed in items(&home.must("admin.ListReconcilers", json!({})).await["reconcilers"]) {
         let name = listed["name"].as_str().unwrap();
         assert!([&jobs[..], &JOBS, &PLANNERS].concat().contains(&name), "no fault is planted in {name}");
     }
     IS_REPAIRED.store(true, Ordering::Relaxed);
-    // After a hang, the retry hangs too. Checking recovery in that case would only double the length of the test.
+    // Skip the recovery check if the injected fault is a hang: the retry hangs too, so checking would only double the
+    // length of the test.
     if delay.is_zero() {
         jobs.retain(|job| *job != "blob-sweep");
         await_rounds(&jobs, true).await;

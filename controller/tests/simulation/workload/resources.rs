@@ -91,7 +91,7 @@ pub(crate) fn allow(actions: &[&str]) -> String {
     policy(&json!({"Effect": "Allow", "Action": actions, "Resource": "*"}))
 }
 
-/// Creates a rule that sends the events of the source `shop` to each outside server.
+/// Creates an EventBridge rule that sends the events of the source `shop` to each simulated external server.
 pub(crate) async fn rule(api: &Api) {
     let role = role(api, "events").await;
     let key = json!({"api_key_auth_parameters": {"api_key_name": "key", "api_key_value": "value"}});

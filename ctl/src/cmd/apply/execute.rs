@@ -144,7 +144,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Frees the ports and volumes that another service of the file may take over.
+    /// Frees the ports and volumes that another service in the applied file may take over.
     async fn release(&self) -> Result<(), Failure> {
         let session = self.session;
         let gone = || self.plan.steps.iter().filter(|step| step.kind == Kind::Gone).map(|step| &step.name);

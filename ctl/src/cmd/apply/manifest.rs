@@ -34,7 +34,7 @@ pub(super) struct Manifest {
 /// An image that a Compose service builds.
 #[derive(Debug)]
 pub(super) struct Buildable {
-    /// The service that has the `build` key.
+    /// The name of the Compose service whose `build` section defines the image.
     pub(super) service: String,
     /// The families of the task definitions that run the image.
     pub(super) families: Vec<String>,

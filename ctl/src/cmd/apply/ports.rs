@@ -290,8 +290,8 @@ fn elb_name(text: &str) -> String {
     if name.starts_with("internal-") { own_name(&format!("lb_{text}")) } else { name }
 }
 
-/// Assigns each port to a load balancer. A shared load balancer is named after its set of ports, so it never has a
-/// leftover listener.
+/// Assigns each port to a load balancer. The name of a shared load balancer is derived from its set of ports, so a
+/// changed set gets a new load balancer and no unused listener remains.
 fn assign<'a>(service: &str, exposed: &'a [Exposed]) -> Vec<(String, &'a Exposed)> {
     let (mut assigned, mut shared) = (Vec::new(), BTreeMap::<_, Vec<&Exposed>>::new());
     for (index, port) in exposed.iter().enumerate() {

@@ -61,7 +61,7 @@ pub(super) fn tags(manifest: &Manifest, wanted: &Wanted) -> Vec<ecs::Tag> {
     tags
 }
 
-/// Returns whether the file had `setting` when it was last applied to the service.
+/// Returns whether the manifest file contained `setting` when it was last applied to the service.
 pub(super) fn had(known: &ecs::Service, setting: &str) -> bool {
     tag(&known.tags, SETTINGS).is_some_and(|all| all.split(' ').any(|one| one == setting))
 }

@@ -226,7 +226,7 @@ impl Create {
     }
 }
 
-/// Returns a message that explains which tasks will use a new group.
+/// Returns a message that explains which tasks will run on a new Auto Scaling group.
 fn usage(provider: &str, is_default: bool, backs_fargate: bool) -> String {
     match (is_default, backs_fargate) {
         (true, true) => "It grows for all new tasks.".to_owned(),

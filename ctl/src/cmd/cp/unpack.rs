@@ -62,7 +62,8 @@ fn entries(reader: Reader, root: &Path) -> io::Result<(Option<PathBuf>, Vec<Path
             continue;
         };
         check_parents(root, &path)?;
-        // A hard link to anything else could expose a local file, or give a symbolic link a new place to start from.
+        // Allow hard links only to files copied from this archive. Others could expose a local file, or make a symbolic
+        // link resolve from a different directory.
         let source = entry.link_name()?.and_then(|source| relative(&source));
         let links_to_copied_file = source.is_some_and(|source| files.contains(&source));
         match entry.header().entry_type() {
@@ -71,7 +72,8 @@ fn entries(reader: Reader, root: &Path) -> io::Result<(Option<PathBuf>, Vec<Path
                 std::fs::create_dir_all(root.join(&path))?;
                 directories.push(entry);
             }
-            // Where a symbolic link points depends on the directories, so it waits until they all exist.
+            // Unpack symbolic links after all other files, because where a link points depends on the directories that
+            // exist.
             EntryType::Symlink => symlinks.push((path, entry)),
             EntryType::Link if !links_to_copied_file => left_out.push(path),
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse | EntryType::Link => {
@@ -118,7 +120,8 @@ fn has_symlink(root: &Path, path: &Path) -> bool {
 /// Returns whether a symbolic link at `link` could point outside the copied tree.
 fn leads_out(root: &Path, link: &Path, target: Option<&Path>) -> bool {
     let (Some(target), Some(parent)) = (target, link.parent()) else { return true };
-    // `..` leads to the parent only from a real directory. Any other name may be, or later become, a symbolic link.
+    // `dir/..` leads back to the parent only if `dir` is a real directory. Any other name may be, or later become, a
+    // symbolic link.
     let is_directory =
         |path: &Path| parent.starts_with(path) || (root.join(path).is_dir() && !has_symlink(root, path));
     let mut reached = parent.to_owned();

@@ -100,7 +100,8 @@ impl Expose {
             ..CreateListenerRequest::default()
         };
         if let Err(failure) = session.client.call(listener).await {
-            // The most likely cause is that the port is already in use.
+            // Creating the listener failed, most likely because the port is already in use. Undo what was created so
+            // far.
             made.undo(session).await;
             return Err(failure);
         }

@@ -82,8 +82,8 @@ fn repair(advanced: &mut AdvancedConfiguration, group: &str, rules: &[Rule]) {
     }
 }
 
-/// Returns a listener rule that forwards to any of the target groups `groups`. Prefers a rule that forwards to no other
-/// target group. The scheduler shifts the traffic of the remaining rules together with the chosen rule.
+/// Returns a listener rule that forwards to any of the target groups `groups`, preferably one that forwards to no other
+/// target group. When the scheduler shifts that rule's traffic, it also shifts the other rules for these groups.
 fn choose<'a>(rules: impl Iterator<Item = &'a Rule>, groups: &[&str]) -> Option<&'a Rule> {
     let candidates = rules.filter(|rule| groups.iter().any(|group| leads_to(rule, group)));
     candidates.min_by_key(|rule| targets(rule).any(|(group, weight)| weight > 0 && !groups.contains(&group)))

@@ -146,7 +146,8 @@ mod tests {
         assert!(!omits_hooks(&json!({"desiredCount": 2})));
     }
 
-    /// Returns the flags of `command` and its subcommands that change something, and whether each is enough by itself.
+    /// Returns the flags of `command` and its subcommands that request a change, each with whether it may be given
+    /// without any other such flag.
     fn changing_flags(command: &clap::Command) -> Vec<(String, bool)> {
         let mut flags: Vec<_> = command.get_subcommands().flat_map(changing_flags).collect();
         if let Some(group) = command.get_groups().find(|group| group.get_id() == "change") {

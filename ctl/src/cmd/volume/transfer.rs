@@ -106,7 +106,7 @@ async fn or_cancel<T>(
     transfer: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     tokio::select! {
-        // The transfer is not cancel-safe, but either branch ends the command.
+        // The transfer is not cancel-safe, which is fine: the command ends whichever branch completes first.
         ended = transfer => return ended,
         Ok(()) = tokio::signal::ctrl_c() => {}
     }

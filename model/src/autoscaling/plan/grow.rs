@@ -152,8 +152,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Packs the waiting tasks onto machines, and returns the launch options for at most `room` new machines. Also
-    /// counts all needed machines.
+    /// Packs the waiting tasks onto machines, and returns the machine type and zone for at most `room` new machines.
+    /// Also counts all the machines that are needed.
     fn pack_waiting(&mut self, fleet: &mut Fleet<'a>, room: u32) -> Vec<usize> {
         let (view, cluster) = (self.view, fleet.cluster.clone());
         let waiting = capacity_provider::waiting(view, self.group, &cluster);
@@ -171,7 +171,7 @@ impl<'a> Round<'a> {
         let mut admissible: Vec<Vec<usize>> = bins.iter().map(|bin| packer.admissible(bin)).collect();
         self.explain_misfits(&packer, fleet, &bins, &admissible);
         let mut chosen = Vec::new();
-        // Try one machine more than `room` allows, to detect that the group's maximum size is too small.
+        // Try one machine more than the group has room for, to detect that its maximum size is too small.
         while count(chosen.len()) <= room {
             let Some(at) = next_machine(&mut packer, fleet, &bins, &mut admissible) else { break };
             fleet.take(at);

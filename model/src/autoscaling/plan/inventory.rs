@@ -1,4 +1,4 @@
-//! Compares the machines that a driver lists with those in the state.
+//! Compares the machines that a driver lists with the machines recorded in the replicated state.
 //!
 //! A driver's report is ignored if a connected agent contradicts it, or if it omits most machines: a fault in the
 //! provider's API must not be mistaken for the loss of all those machines.

@@ -41,7 +41,7 @@ pub(super) struct Packer<'a> {
 pub(super) struct Bin<'a> {
     pub(super) instance: &'a ContainerInstance,
     held: Requirements,
-    /// The number of packed tasks, by the index of their kind.
+    /// The number of tasks packed onto the host, keyed by the index of their kind (a set of identical tasks).
     pub(super) taken: BTreeMap<usize, u32>,
     tasks: u32,
 }
@@ -77,8 +77,8 @@ fn is_ending(task: &Task) -> bool {
 // === impl Bin ===
 
 impl<'a> Bin<'a> {
-    /// Creates a bin for a host. Excludes tasks that are about to stop, and reserves room for daemon tasks that the
-    /// host does not run yet.
+    /// Represents a host as a bin for packing tasks. Ignores tasks that are about to stop, and reserves room for daemon
+    /// tasks that the host does not run yet.
     pub(super) fn new(view: &State, instance: &'a ContainerInstance) -> Self {
         let mut held = instance.held.clone();
         view.tasks_on(instance.id).filter(|task| is_ending(task)).for_each(|task| held.subtract(&task.held));

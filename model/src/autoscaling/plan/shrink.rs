@@ -45,7 +45,7 @@ impl<'a> Round<'a> {
         if active > group.desired {
             let free = self.removable(self.active().collect());
             let chosen = self.choose(free, active - group.desired, template);
-            // Pass `is_replaced = true`, because the desired capacity has already been lowered.
+            // The desired capacity has already been lowered, so pass `is_replaced = true` to avoid lowering it again.
             return self.retire(&chosen, true, Cause::ScaleIn, self.status.cause.clone());
         }
         if !self.settings.is_scaling {

@@ -68,8 +68,8 @@ pub fn start(
         ended: None,
     });
     let start = autoscaling::Command::StartRefresh { group: old.name.clone(), refresh };
-    // Write the group even if it is unchanged. Its generation check then rejects the refresh if the instances chosen
-    // for replacement are out of date.
+    // Write the Auto Scaling group even if it is unchanged. That write fails if the group has changed concurrently, so
+    // the refresh cannot start with an outdated list of instances to replace.
     Ok((id, Command::Together(vec![put(group), start.into()])))
 }
 

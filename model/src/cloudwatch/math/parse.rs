@@ -32,27 +32,27 @@ pub enum Operator {
     Add,
     /// `-`
     Subtract,
-    /// `*`
+    /// Multiplication (`*`).
     Multiply,
-    /// `/`
+    /// Division (`/`).
     Divide,
-    /// `^`
+    /// Exponentiation (`^`).
     Power,
-    /// `==`
+    /// The equality operator, `==`.
     Equal,
     /// `!=`
     Unequal,
     /// `<=`
     AtMost,
-    /// `>=`
+    /// The greater-than-or-equal operator, `>=`.
     AtLeast,
-    /// `<`
+    /// The less-than operator, `<`.
     Below,
-    /// `>`
+    /// The greater-than operator, `>`.
     Above,
-    /// `AND`
+    /// The logical `AND` operator.
     And,
-    /// `OR`
+    /// The logical `OR` operator.
     Or,
 }
 

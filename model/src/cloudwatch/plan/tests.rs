@@ -174,8 +174,8 @@ fn an_alarm_scales_a_service_one_step_per_cooldown() {
 #[test]
 fn actions_wait_for_the_suppressor_alarm() {
     const ACTION: &str = "arn:aws:sns:us-east-1:000000000000:people";
-    // Columns: the minutes at which the suppressor toggles, the minute at which the alarm returns to OK, and the
-    // expected minute of the first action.
+    // Each row holds the minutes at which the suppressor alarm changes state, the minute at which the suppressed alarm
+    // returns to OK, and the expected minute of its first action.
     let rows: [(&[u64], Option<u64>, Option<u64>); 5] = [
         (&[], None, Some(4)),
         (&[3], None, None),

@@ -246,8 +246,8 @@ fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
         .threshold
         .filter(|threshold| threshold.is_finite())
         .ok_or_else(|| super::missing("Threshold"))?;
-    // Metrics have one data point per minute. If the alarm's period is shorter, convert its numbers of periods to
-    // numbers of minutes.
+    // Metrics have one data point per minute. If the alarm's period is shorter than a minute, convert its "M out of N"
+    // counts from periods to minutes.
     let per_minute = (60 / period_s.unsigned_abs()).max(1);
     let need = Need { breaching: breaching.div_ceil(per_minute), of: of_count.div_ceil(per_minute) };
     Ok(Watch { of, period, need, threshold, comparison, missing })

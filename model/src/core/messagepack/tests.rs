@@ -29,7 +29,7 @@ enum Kind {
     Named { letter: char, within: Box<Kind> },
 }
 
-/// A value with one field of each kind of type that the state uses.
+/// A test value with one field for each kind of type in the replicated state.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Everything {
     nothing: Nothing,

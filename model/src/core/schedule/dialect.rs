@@ -22,8 +22,8 @@ const HOURS: Field = Field(0..=23, &[]);
 const DAYS: Field = Field(1..=31, &[]);
 const MONTHS: Field =
     Field(1..=12, &["JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"]);
-/// The weekdays in crontab's numbering, where Sunday is 0. AWS's numbering needs no such entry, because with it croner
-/// already handles ranges that wrap around.
+/// The weekdays in crontab's numbering, where Sunday is 0. There is no equivalent constant for AWS's numbering, in
+/// which the croner crate already handles ranges that wrap around.
 const WEEKDAYS: Field = Field(0..=6, &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"]);
 
 /// Parses a cron expression with the five fields of crontab, or with seven that include seconds and years.

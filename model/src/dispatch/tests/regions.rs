@@ -23,8 +23,8 @@ fn there(command: Command) -> Command {
     command.in_region(Some(&europe()))
 }
 
-/// Returns a copy of `state` with its region, revision and scope cleared, so that it can be compared with the state of
-/// a single-region installation.
+/// Returns a copy of `state` with its region, revision and ARN scope (partition, region and account) cleared, so that
+/// it can be compared with the state of a single-region installation.
 fn alone(state: &State) -> State {
     let mut state = state.clone();
     (state.region, state.revision, state.scope) = Default::default();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// A placeholder for text that is unknown without running the script.
 pub(super) const UNKNOWN: char = '\0';
 
-/// The texts and variables found in a script.
+/// The text that a shell script could write, and the variables that it sets.
 #[derive(Default)]
 pub(super) struct Output {
     pub(super) texts: Vec<String>,
@@ -117,7 +117,7 @@ impl<'a> Shell<'a> {
         let [format, arguments @ ..] = words else { return Some(()) };
         let format = format.replace("\\n", "\n");
         let (mut arguments, mut text) = (arguments.iter(), String::new());
-        // The format is repeated until the arguments are used up.
+        // `printf` repeats its format until the arguments are used up.
         loop {
             self.spend(format.len())?;
             let mut pieces = format.split("%s");
@@ -197,7 +197,7 @@ impl<'a> Shell<'a> {
                 return Some(());
             }
         };
-        // `${NAME:-default}` of an unassigned variable depends on the environment, so it is unknown too.
+        // If `NAME` is unassigned, the value of `${NAME:-default}` depends on the environment, so treat it as unknown.
         let name = name.split_once(":-").map_or(name, |(name, _)| name);
         let value = self.output.variables.get(name).filter(|value| !value.is_empty());
         let before = text.len();

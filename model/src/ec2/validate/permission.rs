@@ -294,7 +294,7 @@ fn other_group(
     view: &State,
 ) -> Result<Peer, ApiError> {
     let other = known(id, name, view)?;
-    // Groups of the default VPC may be used in any VPC.
+    // Security groups of the default VPC may be used in any VPC.
     if other.vpc_id.is_some() && group.vpc_id.is_some() && other.vpc_id != group.vpc_id {
         let text = format!("The security groups {} and {} belong to different networks.", group.id, other.id);
         return Err(ApiError::new(Exception::GroupNotFound, text));

@@ -53,7 +53,8 @@ pub fn users<'a>(id: &'a str, view: &'a State) -> impl Iterator<Item = (&'a Grou
     })
 }
 
-/// Checks that no Auto Scaling group uses the template or, if `number` is given, names that version.
+/// Checks that no Auto Scaling group uses the launch template. If `number` is given, checks only that no group names
+/// that version.
 pub(crate) fn check_unused(
     template: &LaunchTemplate,
     number: Option<u32>,

@@ -94,7 +94,7 @@ pub fn meaning(view: &State, vpc_id: &str, block: Block) -> Vec<Block> {
     members.chain(literal).collect()
 }
 
-/// Returns whether a block is part of a VPC and also overlaps a network that hosts use.
+/// Returns whether a CIDR block is part of a VPC and also overlaps a network that hosts use.
 pub(crate) fn is_ambiguous(view: &State, vpc_id: &str, block: Block) -> bool {
     vpc_block(view, vpc_id, block).is_some() && host_network(view, block).is_some()
 }

@@ -1,4 +1,5 @@
-//! Validates layer requests. The controller transfers the bytes, so only the checks against the state are here.
+//! Validates ECR requests for image layers. This module only checks them against the stored state; the controller
+//! transfers the bytes.
 
 use std::time::Duration;
 

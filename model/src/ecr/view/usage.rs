@@ -21,8 +21,8 @@ pub enum User {
     Rollback(ServiceKey),
 }
 
-/// The services and tasks that need each image of one repository. The children of an index inherit the users of the
-/// index.
+/// The services and tasks that need each image of one repository. Those that need an image index also need the images
+/// that it lists.
 #[derive(Debug, Default)]
 pub struct Usage(BTreeMap<Digest, BTreeSet<User>>);
 

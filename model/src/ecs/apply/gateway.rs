@@ -63,8 +63,8 @@ pub(super) fn leave(context: &mut Context<'_>, cluster: &ClusterName) {
     }
 }
 
-/// Removes a service's gateway routes that none of its deployments uses, along with the listener rules, target groups
-/// and certificates created for them.
+/// Removes a service's ECS gateway routes that none of its deployments uses, along with the listener rules, target
+/// groups and certificates created for them.
 pub(super) fn settle(context: &mut Context<'_>, key: &ServiceKey) {
     let state = &*context.state;
     let mut routes = state.gateways.routes_of(key).peekable();
@@ -133,7 +133,8 @@ fn release(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
     }
 }
 
-/// Returns the next generation of a load balancer, with a route's listener rules and certificate removed.
+/// Returns an updated copy of a load balancer, with a route's listener rules and certificate removed and its generation
+/// incremented.
 fn without(balancer: &LoadBalancer, route: &Route, state: &crate::state::State) -> LoadBalancer {
     let mut next = LoadBalancer { generation: balancer.generation + 1, ..balancer.clone() };
     for listener in &mut next.listeners {

@@ -73,7 +73,7 @@ pub(crate) fn place(context: &mut Context<'_>, place: &PlaceTasks) -> Reply {
     Ok(Outcome::Started { refused })
 }
 
-/// Marks a queued task as holding a claim, which reserves instances for that task.
+/// Records that instances are reserved for a queued task.
 fn claim(context: &mut Context<'_>, claim: Option<TaskId>) {
     let now = context.now;
     let Some(known) = claim.and_then(|id| context.state.tasks.get_mut(&id)) else { return };

@@ -300,7 +300,7 @@ pub(crate) fn protect(context: &mut Context<'_>, protection: &TaskProtection) ->
             Some(until) => context.state.protections.insert(*id, until),
             None => context.state.protections.remove(id),
         };
-        // The task's service may be waiting for the protection to end.
+        // Wake the task's service, which may be waiting for the task's scale-in protection to end.
         context.task_changed(&task);
         context
             .state

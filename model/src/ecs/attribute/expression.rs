@@ -59,15 +59,15 @@ pub enum Subject {
 /// The test that a predicate applies to its subject: an operator and its argument.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Condition {
-    /// The subject exists.
+    /// The property that the condition tests exists.
     Exists,
-    /// The subject does not exist.
+    /// The attribute or field that the expression names does not exist.
     NotExists,
-    /// The comparison between the subject and the value is true.
+    /// The attribute or other property being tested satisfies this comparison with the value.
     Compares(Comparison, Value),
     /// The subject equals one of these values.
     In(Vec<String>),
-    /// The subject equals none of these values.
+    /// The attribute or field being tested equals none of these values.
     NotIn(Vec<String>),
     /// The pattern matches the subject's whole value.
     Matches(Pattern),
@@ -82,13 +82,13 @@ pub enum Comparison {
     Equal,
     /// `!=`, which is also true if the subject does not exist.
     NotEqual,
-    /// `>`
+    /// Greater than (`>`).
     Greater,
-    /// `>=`
+    /// Greater than or equal (`>=`).
     GreaterOrEqual,
     /// `<`
     Less,
-    /// `<=`
+    /// The `<=` operator.
     LessOrEqual,
 }
 

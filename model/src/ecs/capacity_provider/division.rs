@@ -63,8 +63,8 @@ impl<'a> Division<'a> {
         self.counts[at] - i64::from(self.items[at].base())
     }
 
-    /// Compares two providers by the ratio of task count to weight. The count excludes the provider's `base`, and is
-    /// reduced by `less`.
+    /// Compares two capacity providers by their number of tasks per unit of weight. The provider's `base` and `less`
+    /// are first subtracted from its number of tasks.
     fn by_share(&self, one: usize, other: usize, less: i64) -> Ordering {
         let scaled =
             |at: usize, by: usize| (self.beyond_base(at) - less) * i64::from(self.items[by].weight());

@@ -43,7 +43,8 @@ pub struct Placing {
 // === impl Placing ===
 
 impl Placing {
-    /// Extracts the placement from a planner's copy of a queued task, on which the chosen instance is already set.
+    /// Extracts the placement from a queued task, after a planner has set the chosen instance on its own copy of the
+    /// task.
     pub(crate) fn of(task: &Task) -> Self {
         let (gpu_ids, decision) = (task.scheduling.gpu_ids.clone(), task.scheduling.decision.clone());
         Self { task: task.id, instance: task.instance, gpu_ids, decision }

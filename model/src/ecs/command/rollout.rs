@@ -58,7 +58,7 @@ pub enum RolloutStep {
     Assign {
         /// The revision that gets the target groups.
         deployment: DeploymentId,
-        /// The target groups to store in `ServiceRevision::groups`.
+        /// The target groups to assign to the service revision.
         groups: Vec<String>,
         /// The revision that currently receives the traffic. Set if that revision should keep the traffic until the
         /// traffic shift.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{PackField, SpreadField, Strategy};
 use crate::core::id::ClusterName;
 
-/// The placer's findings at the time when it chose an instance for a task.
+/// The record of how an instance was chosen for a task, as of the time of placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
     /// The method by which the instance was chosen.
@@ -44,7 +44,7 @@ pub enum How {
 // === impl Decision ===
 
 impl Decision {
-    /// Creates the decision for an instance that was predetermined rather than ranked against others.
+    /// Creates the placement decision for a task whose instance was fixed in advance, not chosen by ranking.
     pub fn given(how: How, zone: &str) -> Self {
         let (filtered, terms) = (Vec::new(), Vec::new());
         Self { how, zone: zone.to_owned(), lender: None, asked: 1, fitting: 1, filtered, terms }
@@ -77,7 +77,8 @@ impl Decision {
         text
     }
 
-    /// Describes one strategy's value, such as `spread:attribute:ecs.availability-zone (2 tasks in b)`.
+    /// Describes an instance's score under one placement strategy, such as
+    /// `spread:attribute:ecs.availability-zone (2 tasks in b)`.
     fn term(&self, strategy: &Strategy, value: u64) -> String {
         let tasks = if value == 1 { "task" } else { "tasks" };
         match strategy {

@@ -61,7 +61,7 @@ pub struct Refused {
     /// Each reason with the number of instances that it excluded, most frequent first. At most
     /// [`crate::ecs::limits::REFUSAL_GROUPS`].
     pub groups: Vec<(String, u32)>,
-    /// The instance that came closest to fitting, and a description of all of its reasons.
+    /// The instance that came closest to fitting the task, and a description of all the reasons why it was rejected.
     pub closest: Option<(InstanceId, String)>,
 }
 
@@ -90,7 +90,7 @@ impl Reason {
 // === impl Refused ===
 
 impl Refused {
-    /// Returns whether two summaries are equal apart from their time.
+    /// Returns whether two summaries of placement failures are equal apart from their timestamps.
     pub fn says_the_same(&self, other: &Self) -> bool {
         (self.unplaced, &self.groups, &self.closest) == (other.unplaced, &other.groups, &other.closest)
     }

@@ -24,10 +24,10 @@ pub(super) struct Counts {
     /// The number of tasks in `occupied` that will stop without further action, and so free room under
     /// `maximumPercent`.
     pub(super) leaving: u32,
-    /// The number of current tasks (those of the primary deployment that stay), including PENDING ones.
+    /// The number of the primary deployment's tasks that are not due to stop, including PENDING ones.
     pub(super) current: u32,
-    /// The number of current tasks (those of the primary deployment that stay) that are confirmed to exist. Only these
-    /// can safely be counted as surplus.
+    /// The number of the primary deployment's tasks that are meant to keep running and are confirmed to exist. Only
+    /// these can safely be counted as surplus.
     pub(super) current_settled: u32,
     /// The number of tasks in `current_settled` that are healthy.
     pub(super) current_healthy: u32,
@@ -91,9 +91,9 @@ impl Counts {
         stops.old_shaky = self.old_shaky.saturating_sub(needed).max(self.old_shaky.min(blocked));
         blocked = blocked.saturating_sub(stops.old_shaky);
 
-        // Unhealthy and draining tasks wait until their replacements are healthy. An unhealthy task also makes way for
-        // a replacement that fits on no instance. A draining task does not, because the replacement cannot use a
-        // DRAINING instance.
+        // Unhealthy and draining tasks are stopped only once their replacements are healthy. If a replacement fits on
+        // no instance, an unhealthy task is stopped early to make room. A draining task is not, because the replacement
+        // cannot use a DRAINING instance.
         let needed = self.desired.saturating_sub(healthy);
         let spare = (self.unhealthy + self.draining_shaky).saturating_sub(needed);
         stops.unhealthy = self.unhealthy.min(spare.max(blocked.saturating_add(unplaced)));

@@ -119,7 +119,7 @@ fn reason(view: &State, instance: &ContainerInstance, task: &Task, now: Timestam
             attachment.claim.name
         );
     }
-    // Scale-in protection keeps a deployment from stopping a task of an old deployment, even on a draining instance.
+    // A deployment cannot replace an old task that has scale-in protection, even on a draining instance.
     let is_replaced = service.primary().is_some_and(|primary| task.deployment() != Some(primary.id));
     if let Some(until) = view.protected_until(task.id, now).filter(|_| is_replaced) {
         let seconds = until.since(now).as_secs();

@@ -46,8 +46,8 @@ mod tests {
         machine.start(tasks.to_vec());
         assert_eq!(free(&machine.state, InstanceId::new(1)), ["gpu-2"]);
 
-        // The rival task was assigned `gpu-0` from the same view as task 1. It is rejected, even though another GPU is
-        // free.
+        // The rival task and task 1 were planned from the same state, so both were assigned `gpu-0`. The rival is
+        // rejected, even though another GPU is free.
         let start = StartTasks { service: None, tasks: rival.to_vec() };
         let Outcome::Started { refused } = machine.must(Command::StartTasks(start)) else {
             panic!("it starts tasks")

@@ -32,8 +32,8 @@ pub const GONE_PERCENT: usize = 55;
 /// The time after an agent's shutdown during which its stale heartbeats may still be reported.
 const ECHO: Duration = Duration::from_secs(6);
 
-/// Decides which of the silent instances to declare lost. `silent` holds each connected instance that has no live agent
-/// session, with the duration of its silence.
+/// Decides which instances to declare lost. `silent` lists the instances that are marked as connected but have no live
+/// agent session, with the time since each was last heard from.
 pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestamp, policy: &Policy) -> Plan {
     let zones = zones(view, silent);
     let mut plan = Plan::default();
@@ -70,7 +70,8 @@ pub fn returned(view: &State, heard: &[InstanceId], now: Timestamp) -> Vec<Comma
 struct Zone {
     /// The number of connected instances with a live session.
     heard: usize,
-    /// The connected instances without a live session, each with how long it has been silent.
+    /// The instances that are recorded as connected but have no live agent session, each with how long it has been
+    /// silent.
     silent: Vec<(Duration, InstanceId)>,
     /// The number of instances that were declared lost and have not returned.
     lost: usize,
@@ -121,7 +122,8 @@ impl Zone {
                 return;
             }
             if allowed == 0 {
-                // This instance is not declared lost yet, because the zone is rate-limited or the plan is full.
+                // This instance is not declared lost yet, because losses in its zone are rate-limited or the plan has
+                // its maximum number of commands.
                 plan.wake_at(if slowed { not_before.max(now) } else { now });
                 return;
             }

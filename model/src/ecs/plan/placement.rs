@@ -91,18 +91,17 @@ pub struct Placer<'a> {
 /// An instance, with the tasks that have been placed on it during this plan.
 struct Candidate<'a> {
     instance: &'a ContainerInstance,
-    /// The resources held on the instance, including tasks placed during this plan and reservations for daemons. `None`
-    /// as long as they equal the held resources in the view.
+    /// The resources reserved on the instance, including those for daemons and for tasks placed during this plan.
+    /// `None` while they equal the reservations in the replicated state.
     held: Option<Box<Requirements>>,
     /// The number of tasks placed on the instance during this plan.
     placed: u32,
-    /// The number of tasks in `placed` that belong to a different task group and were placed by another placer.
+    /// How many of the `placed` tasks belong to a task group other than the one being placed.
     foreign: u32,
     /// Whether the instance is reserved for another queued task.
     is_kept: bool,
-    /// For the `random` strategy, the virtual time of the instance's next turn; the instance with the lowest time is
-    /// chosen. Each instance's time advances by its own random intervals, so the order has no pattern. Only the chosen
-    /// instance needs a new value after a placement.
+    /// The instance's sort key for the `random` strategy; the instance with the lowest key is chosen. After a
+    /// placement, only the chosen instance's key is increased, by a random amount, so the order has no pattern.
     turn: u64,
     /// The number of tasks on the instance that `spread` counts: those of the service or group that are not leaving.
     staying: u32,
@@ -224,7 +223,8 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// Returns the ranking for tasks with these needs, reusing the cached one if it was built for the same needs.
+    /// Returns the ranking of instances for tasks with these resource requirements. Reuses the cached ranking if it was
+    /// built for the same requirements.
     fn ranked(&mut self, needs: &Requirements) -> Ranked<'a> {
         match self.ranked.take() {
             Some(ranked) if ranked.needs == *needs => ranked,
@@ -344,8 +344,8 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// Returns the part of a candidate's score that depends only on the candidate. The ranking adds the task counts for
-    /// spreading over attributes.
+    /// Returns the part of a candidate instance's score that depends only on that instance. The task counts used by
+    /// `spread` strategies on attributes are added later, when candidates are ranked.
     fn score(&self, candidate: &Candidate<'a>) -> Score {
         let instance = candidate.instance;
         let id = instance.id.number();
@@ -376,8 +376,8 @@ impl<'a> Placer<'a> {
     }
 }
 
-/// Returns the random interval between two of an instance's turns under the `random` strategy. Intervals are small, so
-/// their sum cannot overflow even if the instance gets the maximum number of tasks.
+/// Returns the random amount that an instance's score grows by when it gets a task under the `random` strategy. The
+/// amounts are small, so their sum cannot overflow even if the instance gets the maximum number of tasks.
 fn interval(seed: u64, id: InstanceId, turn: u32) -> u64 {
     shuffled(seed, id.number(), turn) >> 16
 }

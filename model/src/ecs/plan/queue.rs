@@ -44,7 +44,7 @@ pub struct Position {
     pub before: usize,
     /// The total number of tasks in the queue.
     pub waiting: usize,
-    /// The number of instances reserved for this task.
+    /// The number of container instances that are reserved for this queued task.
     pub kept: usize,
 }
 
@@ -86,12 +86,12 @@ struct Round<'a> {
     placed: Vec<Task>,
     /// The tasks that did not fit and whose deadline has passed.
     overdue: Vec<&'a Task>,
-    /// The priorities in which a task already has instances reserved.
+    /// The priority levels at which a queued task already has instances reserved.
     claimed: BTreeSet<i32>,
-    /// The first task that did not fit and is eligible for a claim (a reservation of instances).
+    /// The first queued task that fitted on no instance and is eligible to have instances reserved for it.
     passed: Option<TaskId>,
-    /// The task that gets a claim (a reservation of instances). Set to `passed` once a later task has overtaken that
-    /// task.
+    /// The queued task for which instances are to be reserved. It is set to the task in `passed` once a later task has
+    /// been placed ahead of it.
     claim: Option<TaskId>,
 }
 

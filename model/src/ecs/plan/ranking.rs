@@ -19,14 +19,15 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use crate::ecs::limits::STRATEGIES;
 use crate::ecs::placement::{SpreadField, Strategy};
 
-/// The sort key of a member of the ranking; lower wins. Fields are compared in order, so their order sets the ranking.
+/// The sort key that ranks a placement candidate; lower is better. Fields are compared in declaration order, so earlier
+/// fields take precedence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Score {
     /// A rank that takes precedence over all placement strategies.
     pub(super) class: u64,
     /// One rank for each placement strategy, in the order of the strategies.
     pub(super) ranks: [u64; STRATEGIES],
-    /// The tie-breaker for members that all strategies rank equally.
+    /// The tie-breaker for instances that all placement strategies rank equally.
     pub(super) tie: u64,
     /// The final tie-breaker, which makes the order total.
     pub(super) id: u128,
@@ -55,7 +56,7 @@ pub(super) struct Ranking<'a> {
     group_by_value: BTreeMap<(usize, Option<&'a str>), usize>,
     /// All branches of the tree. Index 0 is the root.
     branches: Vec<Branch>,
-    /// For each depth, the branches whose entry in their parent's `order` is stale or missing.
+    /// For each depth of the tree, the branches that their parent must rank again or has not ranked yet.
     dirty: Vec<Vec<usize>>,
 }
 
@@ -63,8 +64,8 @@ pub(super) struct Ranking<'a> {
 #[derive(Default)]
 struct Group {
     tasks: u64,
-    /// The branches that represent this attribute value. There is one under each combination of values higher in the
-    /// tree.
+    /// The branches of the ranking tree for this attribute value. There is one under each combination of values higher
+    /// in the tree.
     branches: Vec<usize>,
 }
 
@@ -72,15 +73,16 @@ struct Group {
 struct Branch {
     parent: usize,
     depth: usize,
-    /// The index of the `Group` that this branch represents. Unused at the root.
+    /// The index of the `Group` (such as one zone) that this branch of the ranking tree represents. Unused at the root.
     group: usize,
-    /// The indexes of the child branches, keyed by group index.
+    /// The indexes of this branch's children in the ranking tree, keyed by the index of the `Group` that each child
+    /// represents.
     children: BTreeMap<usize, usize>,
-    /// The non-empty child branches, ordered by the score of their best member.
+    /// The non-empty child branches of the ranking tree, ordered by the score of the best placement candidate in each.
     order: BTreeSet<(Score, usize)>,
-    /// The members of a leaf. Empty in inner branches.
+    /// The instances in this node of the ranking tree. Empty unless the node is a leaf.
     members: BinaryHeap<Reverse<(Score, usize)>>,
-    /// The score under which this branch is stored in its parent's `order`.
+    /// The score under which this branch of the ranking tree is stored in its parent's `order`.
     ranked_at: Option<Score>,
     is_dirty: bool,
 }
@@ -115,8 +117,8 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Returns the leaf for a member, creating the leaf if necessary. `value` returns the member's value for an
-    /// attribute name.
+    /// Returns the leaf of the ranking tree that an instance belongs in, creating it if necessary. `value` looks up the
+    /// instance's attributes by name.
     pub(super) fn cell(&mut self, value: impl Fn(&str) -> Option<&'a str>) -> CellId {
         let mut at = 0;
         for level in 0..self.levels.len() {
@@ -152,7 +154,7 @@ impl<'a> Ranking<'a> {
         self.recount(cell, |counted| counted + u64::from(tasks));
     }
 
-    /// Subtracts one from the task count of every group (such as the zone) that the leaf `cell` belongs to.
+    /// Subtracts one from the task count of every group (such as a zone) that contains this leaf of the ranking tree.
     pub(super) fn count_less(&mut self, cell: CellId) {
         self.recount(cell, |counted| counted.saturating_sub(1));
     }
@@ -169,14 +171,15 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Inserts a member. In its score `own`, the ranks of the strategies that spread over an attribute must be zero.
+    /// Inserts an instance with its individual score, `own`. In that score, the rank of each strategy that spreads
+    /// tasks over an attribute must be zero.
     pub(super) fn push(&mut self, cell: CellId, own: Score, member: usize) {
         self.branches[cell.0].members.push(Reverse((own, member)));
         self.touch(cell.0);
     }
 
-    /// Returns the full score of the member that [`Ranking::pop`] would return. It includes the ranks that members
-    /// share, such as that of their zone.
+    /// Returns the full score of the instance that [`Ranking::pop`] would return. It includes values that several
+    /// instances share, such as the rank of their zone.
     pub(super) fn best(&mut self) -> Option<Score> {
         self.settle();
         let root = &self.branches[0];
@@ -207,7 +210,7 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Re-ranks the dirty branches, from the leaves to the root.
+    /// Re-ranks the branches of the ranking tree that have changed, from the leaves to the root.
     fn settle(&mut self) {
         for depth in (0..self.dirty.len()).rev() {
             while let Some(at) = self.dirty[depth].pop() {
@@ -240,8 +243,8 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Returns the score of a branch's best member, including the ranks of the spread attributes at this tree level and
-    /// below.
+    /// Returns the score of the best instance in a branch of the ranking tree. It includes the ranks of the attributes
+    /// that tasks are spread over, at this tree level and below.
     fn score(&self, at: usize) -> Option<Score> {
         let branch = &self.branches[at];
         let mut score = if branch.depth < self.levels.len() {

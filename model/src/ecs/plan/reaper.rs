@@ -71,7 +71,8 @@ fn patience(retention: Duration) -> Duration {
     (retention / 60).clamp(Duration::from_secs(1), Duration::from_secs(60))
 }
 
-/// Returns whether an ended instance or cluster still contains tasks, services or instances that have not been removed.
+/// Returns whether a deregistered instance or a deleted cluster must be kept, because it still contains tasks, services
+/// or instances.
 fn is_needed(view: &State, what: &Ended) -> bool {
     match what {
         Ended::Task(_) | Ended::Service(_) => false,

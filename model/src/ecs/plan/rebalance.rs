@@ -363,13 +363,13 @@ impl<'a> Examined<'a> {
     }
 }
 
-/// The maximum number of uneven services that one automatic pass tries. The selection rotates every `TURN_MS`, the
-/// reconciler's period.
+/// The maximum number of unevenly spread services that one automatic rebalancing pass tries. The selection rotates
+/// every `TURN_MS`, the reconciler's period.
 const SERVICES_PER_TURN: usize = 32;
 const TURN_MS: i64 = 5_000;
 
-/// The maximum number of source instances tried for one move. Any further instances have fewer tasks of the service
-/// than those tried.
+/// The maximum number of instances that rebalancing tries to move a task from, for one move. The remaining instances
+/// have fewer tasks of the service.
 const CANDIDATES: usize = 8;
 
 /// Returns the reason why a service's settings rule out rebalancing, if they do. Source: ECS developer guide,

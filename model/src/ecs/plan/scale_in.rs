@@ -45,12 +45,12 @@ pub struct Order<'a> {
 struct Host<'a> {
     instance: Option<&'a ContainerInstance>,
     cell: CellId,
-    /// The number of counted tasks on this instance that the iterator has not yet returned.
+    /// The number of tasks on this instance that placement strategies count, minus those already chosen to stop.
     counted: u32,
     /// The CPU units and MiB of memory held by the tasks that the iterator has already returned.
     freed: (u64, u64),
-    /// The candidate tasks. The last element is the next task to stop. Their relative order does not depend on the
-    /// host's changing counts.
+    /// The tasks on this instance that may be stopped, with the next one to stop last. Stopping some of them does not
+    /// change the order of the rest.
     tasks: Vec<(Score, &'a Task)>,
 }
 
@@ -97,7 +97,7 @@ impl<'a> Order<'a> {
         self.hosts.len() - 1
     }
 
-    /// Inserts a host into the ranking, scored by the next task that would be stopped on it.
+    /// Inserts a host into the scale-in ranking. Its score is that of the task that would be stopped next on the host.
     fn offer(&mut self, at: usize) {
         let host = &self.hosts[at];
         let Some((on_host, task)) = host.tasks.last() else { return };

@@ -135,8 +135,8 @@ struct Round<'a, 'b> {
 
 impl<'a> Round<'a, '_> {
     fn plan_active(&mut self) {
-        // While the old revision is retained during a traffic shift, `keep_before` plans its tasks separately, so count
-        // only the new revision here.
+        // During a traffic shift, the old revision's tasks keep running and are planned separately, by `keep_before`.
+        // So count only the new revision's tasks here.
         let only = self.keeps_old().then_some(self.primary.id);
         let census = Census::take(self.view, self.service, self.primary, self.now, self.policy, only);
         let counts = census.counts(self.service);
@@ -161,8 +161,8 @@ impl<'a> Round<'a, '_> {
         let counts = census.counts(self.service);
         self.stop_stray_hooks();
         let is_first = self.primary.id == self.target.id;
-        // Placement on a host may be waiting for a managed daemon, so managed daemons start tasks even after a failed
-        // deployment.
+        // Other tasks may be unable to start on a host until a managed daemon runs there, so a managed daemon starts
+        // its tasks even after its deployment has failed.
         let is_halted = self.primary.trouble.halted && self.service.key.name.daemon().is_none();
         if self.plan_rollout(&census, &counts) || is_halted || (self.is_held() && is_first) {
             return;

@@ -23,8 +23,8 @@ pub(crate) fn reverted(current: &Wire<pb::Service>, revision: &Wire<pb::Service>
     if changes_providers(current, revision) {
         spec.launch_type = then.launch_type;
         spec.capacity_provider_strategy = then.capacity_provider_strategy;
-        // Fargate allows no placement settings. A switch to or from Fargate therefore changed them together with the
-        // capacity provider strategy, so restore them too.
+        // Fargate allows no placement constraints or strategies, so a switch to or from Fargate also changed those
+        // settings. Restore them together with the capacity provider strategy.
         if is_fargate(current) != is_fargate(revision) {
             spec.placement_constraints = then.placement_constraints;
             spec.placement_strategy = then.placement_strategy;
@@ -34,7 +34,7 @@ pub(crate) fn reverted(current: &Wire<pb::Service>, revision: &Wire<pb::Service>
 }
 
 /// Returns whether two revisions have different capacity provider strategies, and at least one uses a user-created
-/// provider. No revision uses such a provider below feature level 15, so `apply` may depend on the result.
+/// provider. The state machine may rely on the result, because it is always false below feature level 15.
 pub(crate) fn changes_providers(one: &pb::Service, other: &pb::Service) -> bool {
     let (one, other) = (&one.capacity_provider_strategy, &other.capacity_provider_strategy);
     (is_custom(one) || is_custom(other)) && one != other

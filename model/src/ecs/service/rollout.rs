@@ -22,7 +22,7 @@ use crate::core::wire::Wire;
 /// A service's history of revisions and service deployments, including the current ones.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Records {
-    /// The revisions that an entry of `deployments` or a live deployment of the service refers to.
+    /// The service revisions still in use by an entry of `deployments` or by a live deployment of the service.
     #[serde(default)]
     pub revisions: OrdMap<DeploymentId, Arc<ServiceRevision>>,
     /// The most recent [`SERVICE_DEPLOYMENTS`] service deployments, oldest first. Only the last one can be in progress.
@@ -248,9 +248,9 @@ pub struct Phases {
 /// The time span of a deployment phase, from when its first task began the phase until its last task finished it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// When the first task began the phase.
+    /// When the first task began this phase of the deployment.
     pub from: Timestamp,
-    /// When the last task finished the phase.
+    /// When the last task finished this phase of the deployment.
     pub to: Timestamp,
 }
 

@@ -38,7 +38,7 @@ pub enum Steps {
     Linear {
         /// The share of traffic added in each step, in thousandths.
         share: u32,
-        /// The wait between two steps.
+        /// The wait between two steps of a traffic shift.
         pause: Duration,
     },
 }
@@ -77,8 +77,8 @@ impl Service {
         let before = record.shift.strategy.and(record.shift.before)?;
         let is_there = |id| self.deployment(id).is_some();
         let is_forward = record.rollback.is_none();
-        // After a rollback from the `CleanUp` stage the previous revision may have no tasks yet, so report no split and
-        // let every task receive requests.
+        // After a rollback from the `CleanUp` stage, the previous revision may have no tasks yet. In that case do not
+        // split traffic by revision, so that every task receives requests.
         let is_divided = is_forward || record.stage < Stage::CleanUp;
         (is_divided && is_there(before) && is_there(record.target)).then_some(Division {
             next: record.target,

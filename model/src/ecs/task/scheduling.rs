@@ -10,7 +10,7 @@ use crate::ec2::network::Interface;
 use crate::ecs::placement::{Decision, PlacementRules};
 use crate::volume::Attachment;
 
-/// A task's placement inputs, and what placement decided for the task apart from the choice of instance.
+/// The inputs of a task's placement, and its results other than the chosen instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scheduling {
     /// The placement constraints and strategies of the request. A service task uses those of its service instead.

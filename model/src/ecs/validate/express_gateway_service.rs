@@ -1,5 +1,5 @@
 //! Validates requests for Express services. The user supplies an image and a port, and gets an ordinary service with
-//! auto scaling, behind a gateway that routes requests to it.
+//! auto scaling, behind a gateway (an automatically managed load balancer).
 
 use berth_proto::ecs::v1 as pb;
 

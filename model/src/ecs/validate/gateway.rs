@@ -1,4 +1,5 @@
-//! Validates requests for gateways. The submodules create a gateway's load balancer and routes, and render responses.
+//! Validates requests for gateways (automatically managed load balancers). The submodules create a gateway's load
+//! balancer and routes, and render responses.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -52,7 +53,7 @@ pub fn create(
     Ok((name, Some(put(gateway))))
 }
 
-/// Builds the gateway that a request describes, without checking whether its name is taken.
+/// Builds the gateway (a managed load balancer) that a request describes, without checking whether its name is taken.
 pub(super) fn new(
     request: &pb::CreateGatewayRequest,
     view: &State,
@@ -134,8 +135,9 @@ fn configuration(
     })
 }
 
-/// Checks a gateway's configuration with a dry run, which creates the load balancer and listener on a discarded copy of
-/// the state. Without this check, a bad configuration would fail only when the gateway's first service is created.
+/// Checks the configuration of a gateway (a managed load balancer) with a dry run, which creates the load balancer and
+/// listener on a discarded copy of the state. Without this check, a bad configuration would fail only when the
+/// gateway's first service is created.
 fn try_out(gateway: &Gateway, view: &State, admission: &Admission) -> Result<(), ApiError> {
     let (mut draft, mut admission) = (Draft::new(view, admission), admission.clone());
     draft.add(put(gateway.clone()))?;
@@ -257,7 +259,7 @@ fn cluster<'a>(reference: Option<&str>, view: &'a State) -> Result<&'a Cluster, 
     name::active_cluster(Some(given("Cluster", reference)?), view)
 }
 
-/// Serves ListGateways.
+/// Serves ListGateways, which lists the automatically managed load balancers.
 pub fn list(request: &pb::ListGatewaysRequest, view: &State) -> Listed<pb::GatewaySummary> {
     let wanted = enums::members::<pb::GatewayStatus>("status", &request.status)?;
     if request.names.len() > NAMES {

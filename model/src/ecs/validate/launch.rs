@@ -104,8 +104,8 @@ impl Launch<'_> {
         if !self.strategy.is_empty() {
             return strategy::of_cluster(self.strategy, &available_in(view, self.cluster), view);
         }
-        // Skip the cluster's default strategy if the tasks could run without it but not with it. Earlier Berth versions
-        // stored default strategies whose providers have no hosts.
+        // Ignore the cluster's default capacity provider strategy if it would only prevent the tasks from running.
+        // Earlier Berth versions stored default strategies whose providers have no hosts.
         let default = &self.cluster.spec.default_capacity_provider_strategy;
         let applies = asked.is_none()
             && if is_custom(default) {
@@ -288,8 +288,8 @@ fn check_awsvpc(given: &pb::AwsVpcConfiguration, launch_type: pb::LaunchType) ->
     Ok(())
 }
 
-/// Rejects task definition features that no instance would honour. Registration accepts these features, and no required
-/// instance attribute prevents such a task from being placed.
+/// Rejects task definition features that no instance supports. Nothing else would stop such a task: registration
+/// accepts these features, and placement does not check for them through instance attributes.
 fn check_runnable(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
     let requirements = definition.container_definitions.iter().flat_map(|one| &one.resource_requirements);
     requirements.map(gpus).try_fold(0, |_, count| count.map(|_| 0))?;

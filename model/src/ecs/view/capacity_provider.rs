@@ -244,7 +244,7 @@ impl<'a> Supply<'a> {
         view.capacity_provider(pool?).filter(|provider| settings(provider).is_scaling).map(Self::Provider)
     }
 
-    /// Returns the source of new instances for an existing task. See [`Self::of`].
+    /// Returns the capacity provider or Fargate group that can add instances for an existing task. See [`Self::of`].
     pub fn of_task(view: &'a State, task: &Task) -> Option<Self> {
         Self::of(view, &task.cluster, fargate::is_one(task), task.pool())
     }

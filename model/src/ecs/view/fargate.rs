@@ -117,8 +117,9 @@ pub fn borrows(view: &State, cluster: &ClusterName) -> bool {
         && own_group(view, cluster).is_none()
 }
 
-/// Returns the Auto Scaling group that scales out for a cluster's Fargate tasks: the cluster's own, or any Fargate
-/// group if the cluster borrows instances. If several qualify, returns the first by name.
+/// Returns the Auto Scaling group that scales out for a cluster's Fargate tasks. That is the cluster's own group or, if
+/// the cluster runs these tasks on other clusters' instances, any Fargate group. If several qualify, returns the first
+/// by name.
 pub fn backing_group<'a>(view: &'a State, cluster: &ClusterName) -> Option<&'a Group> {
     own_group(view, cluster).or_else(|| backing_groups(view).next().filter(|_| borrows(view, cluster)))
 }

@@ -40,7 +40,7 @@ pub struct Conditions<'a> {
 /// A container instance that is a candidate for placement, and its current load.
 #[derive(Clone, Copy)]
 pub struct Situation<'a> {
-    /// The state in which the instance's tasks are looked up.
+    /// The replicated state, in which the instance's tasks are looked up.
     pub view: &'a State,
     pub instance: &'a ContainerInstance,
     /// The resources that the instance's tasks reserve.
@@ -50,7 +50,7 @@ pub struct Situation<'a> {
     /// The number of tasks on the instance that have not stopped and share the new task's service or task group.
     pub group: u32,
     /// The task group of the tasks that the current plan has already placed on the instance, if any. Those tasks are
-    /// not in the view yet.
+    /// not in the replicated state yet.
     pub placed_group: Option<&'a str>,
     /// A DAEMON service whose task must be placed on the instance before other tasks.
     pub awaits: Option<&'a ServiceName>,
@@ -82,8 +82,8 @@ impl<'a> Conditions<'a> {
         conditions
     }
 
-    /// Adds the conditions that depend on the state: the location of the task's volumes, and whether the host must
-    /// support fencing because the service sets `atMostOne`.
+    /// Adds the placement conditions that depend on the replicated state: where the task's volumes are, and whether the
+    /// host must support fencing because the service sets `atMostOne`.
     pub fn in_state(
         self,
         view: &State,
@@ -223,8 +223,8 @@ fn holds(expression: Option<&Expression>, situation: &Situation<'_>) -> bool {
 // === impl Situation ===
 
 impl<'a> Situation<'a> {
-    /// Returns the instance's load as recorded in the view. The count of tasks in the same service or task group is
-    /// left at zero.
+    /// Returns the instance's load as recorded in the replicated state. The count of tasks in the same service or task
+    /// group is left at zero.
     pub fn of(view: &'a State, instance: &'a ContainerInstance) -> Self {
         Self {
             view,

@@ -134,9 +134,9 @@ fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&
     if vacant == 0 {
         return Vec::new();
     }
-    // A task counts as a replacement only for tasks that were lost before it started. The most recently lost tasks have
-    // the fewest possible replacements, so they are matched first. Among tasks lost at the same time, the running ones
-    // are matched last. A task that was lost at the moment it started replaces no other task.
+    // Match lost tasks to their replacements. A task can replace only tasks that were lost before it started. The most
+    // recently lost tasks have the fewest candidates, so they are matched first. Among tasks lost at the same time, the
+    // running ones are matched last. A task that was itself lost at the moment it started replaces nothing.
     lost.sort_by_key(|(at, task)| (Reverse(*at), task.observed.last_status));
     let started = tasks.iter().filter(|task| lost_at(view, task) != Some(task.created_at));
     let mut starts: Vec<Timestamp> = started.map(|task| task.created_at).collect();

@@ -25,8 +25,8 @@ fn hash(value: impl Hash) -> u64 {
 // === impl Rings ===
 
 impl Rings {
-    /// Builds the rings from each proxy's id, host name and zone. The ring position depends on the host name, so a
-    /// restarted proxy gets its groups back.
+    /// Builds one hash ring per zone from each proxy's id, host name and zone. A proxy's position depends on its host
+    /// name, so after a restart it health-checks the same target groups again.
     pub fn new<'a>(proxies: impl Iterator<Item = (&'a str, &'a str, &'a str)>) -> Self {
         let mut zones: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for (id, host, zone) in proxies {
@@ -59,7 +59,7 @@ mod tests {
 
     use super::*;
 
-    /// Builds test rings in which proxy `n` is in zone `n % zones`.
+    /// Builds the consistent hash rings for a test, with proxy `n` in zone `n % zones`.
     fn rings(proxies: usize, zones: usize) -> Rings {
         let names: Vec<_> = (0..proxies).map(|n| (n.to_string(), (n % zones).to_string())).collect();
         Rings::new(names.iter().map(|(id, zone)| (id.as_str(), id.as_str(), zone.as_str())))
@@ -90,7 +90,7 @@ mod tests {
                 moved += added.len();
                 new.into_iter().for_each(|id| *load.entry(id).or_default() += 1);
             }
-            // A proxy checks 30 groups on average, so 300 is a generous bound.
+            // A proxy health-checks 30 target groups on average, so 300 is a generous bound.
             assert!(moved < 300 && load.values().all(|groups| *groups < 300), "{moved} {load:?}");
         }
     }

@@ -36,21 +36,21 @@ use crate::state::State;
 /// change to reach all agents.
 const MEMORY: Duration = LONGEST_TTL.saturating_add(Duration::from_secs(1));
 
-/// The maximum number of verdicts in one `HealthNote`. Together with `NOTES_PER_COMMAND`, it limits a command to about
-/// 1 MiB, even with the longest failure reasons.
+/// The maximum number of target health results in one `HealthNote`. Together with `NOTES_PER_COMMAND`, it limits a
+/// command to about 1 MiB, even with the longest failure reasons.
 const VERDICTS_PER_NOTE: usize = 200;
 const NOTES_PER_COMMAND: usize = 16;
 
 /// The target health planner of one region.
 #[derive(Debug, Default)]
 pub struct Planner {
-    /// The proxies' health reports, which are the planner's only input besides the view.
+    /// The proxies' health reports, which are the planner's only input besides the replicated state.
     pub votes: Votes,
     members: Members,
     rings: Rings,
     has_verdicts: bool,
-    /// The target groups (and, in `services`, the services) to inspect again, because they had a command or a draining
-    /// task in the previous planner run.
+    /// The target groups to inspect again, because the previous planner run issued a command for them or found a
+    /// draining task. `services` holds the services to inspect again for the same reasons.
     groups: BTreeSet<String>,
     services: BTreeSet<ServiceKey>,
     /// For each draining task, a state revision at which the task had already left the routing table.
@@ -240,8 +240,8 @@ impl<'a> Round<'a> {
         round
     }
 
-    /// Returns whether a draining task may now be stopped. `since` is a revision at which the task had already left the
-    /// routing table.
+    /// Returns whether a draining task may now be stopped. `since` is a state revision at which the task had already
+    /// left the proxies' routing table.
     fn is_released(&self, service: &Service, task: &Task, since: Revision, now: Timestamp) -> bool {
         let places = places(self.view, service, task);
         let is_reported =
@@ -268,7 +268,8 @@ impl<'a> Round<'a> {
         if service.has_aliases() {
             self.keep_decisive(&mut places, task);
         }
-        // No proxy checks the target groups of Service Connect or of a deleted load balancer, so leave them out.
+        // Leave out the target groups of Service Connect and of deleted load balancers, because no proxy health-checks
+        // them.
         places.retain(|(arn, _)| self.planner.members.is_used(arn));
         let results: Vec<Option<bool>> = places.iter().map(|place| self.is_healthy(place, task)).collect();
         if results.contains(&Some(false)) {
@@ -288,7 +289,8 @@ impl<'a> Round<'a> {
         } else {
             planner.decide(&planner.rings.checkers(arn), arn, *address)?.is_ok()
         };
-        // Older proxies ignore stored verdicts and use a target only after their own check, so wait for that check too.
+        // Older proxies ignore the target health that the controllers store, and use a target only after their own
+        // health check. So wait for that check too.
         let has_checked = |id: &&str| {
             let result = planner.votes.ballot(arn, *address).and_then(|ballot| ballot.get(*id));
             result.is_some_and(|(health, _)| *health != TargetHealth::Initial)

@@ -17,8 +17,8 @@ pub struct Proxy {
     pub host: String,
     /// The state revision up to which the proxy's routing table includes every change.
     pub revision: Revision,
-    /// Whether this is an older proxy that receives whole routing tables. Such a proxy checks every target, ignores
-    /// stored verdicts and acknowledges no revision.
+    /// Whether this is an older proxy that receives whole routing tables. Such a proxy health-checks every target,
+    /// ignores the target health that the controllers store, and acknowledges no revision.
     pub has_whole_tables: bool,
     /// Whether the proxy failed to apply a routing update, and so may not know the targets that it should check.
     pub has_error: bool,
@@ -34,16 +34,17 @@ pub struct Votes {
     pub(super) proxies: BTreeMap<Arc<str>, Option<Proxy>>,
     /// The health check results, keyed by target group ARN and then by target address.
     pub(super) groups: BTreeMap<String, BTreeMap<SocketAddrV4, Ballot>>,
-    /// For each proxy, the target groups in which it may have a result.
+    /// For each proxy, the target groups for which it may have reported health check results.
     reported: BTreeMap<Arc<str>, BTreeSet<String>>,
     /// The target groups whose results have changed since the last plan.
     pub(super) changed: BTreeSet<String>,
-    /// Whether a proxy has joined, left, or changed `has_whole_tables` or `has_error` since the last plan.
+    /// Whether, since the last plan, a proxy has joined or left, or its `has_whole_tables` or `has_error` flag has
+    /// changed.
     pub(super) has_new_roster: bool,
 }
 
-/// Returns the majority verdict of `count` checkers, some of which may not have reported: `Ok` if the target is
-/// healthy, or else the failure reason. Returns `None` if there is no majority.
+/// Returns the majority result of the `count` proxies that check a target, some of which may not have reported: `Ok` if
+/// the target is healthy, or else the failure reason. Returns `None` if there is no majority.
 ///
 /// A tie counts as healthy. A passed check proves that the target works, while a failed check may be the fault of the
 /// proxy.
@@ -107,7 +108,7 @@ impl Votes {
         }
     }
 
-    /// Removes a proxy that is no longer live, together with its results.
+    /// Removes a proxy that is no longer live, together with its health check results.
     pub fn forget(&mut self, id: &str) {
         self.has_new_roster |= self.proxies.remove(id).is_some();
         self.withdraw(id);
@@ -147,7 +148,7 @@ mod tests {
 
     #[test]
     fn healthy_needs_half_of_the_checkers_and_unhealthy_more_than_half() {
-        // Each character is one checker's result: `h` healthy, `u` unhealthy, `i` initial, `-` no report.
+        // Each character is one proxy's health check result: `h` healthy, `u` unhealthy, `i` initial, `-` no report.
         let rows = [
             ("", None),
             ("h", Some(true)),

@@ -207,7 +207,8 @@ pub(super) fn health_in(
         let verdict = stored.and_then(|(health, at)| health.verdict(at, one.task.map(|task| task.id)));
         let health = match verdict {
             _ if !is_used => Health::UNUSED,
-            // The target has no verdict yet, so most proxies send it no traffic. Report it as `initial`.
+            // The controllers have stored no health result for the target yet, so most proxies send it no traffic.
+            // Report it as `initial`.
             None if stored.is_some() && !seen.is_empty() && !one.is_leaving => Health::initial(),
             _ => judge(one, verdict, seen),
         };
@@ -266,8 +267,8 @@ impl Health {
     }
 }
 
-/// Determines a target's health from its stored verdict. If there is no verdict, uses the proxies' reports. If there
-/// are no reports either, uses the status recorded on the task.
+/// Determines a target's health from the result in the replicated state. If none is stored, uses the proxies' reports.
+/// If there are no reports either, uses the status recorded on the task.
 fn judge(one: &Known<'_>, verdict: Option<&Verdict>, seen: &[&wire::TargetReport]) -> Health {
     if one.is_leaving {
         let reason = "Target.DeregistrationInProgress";

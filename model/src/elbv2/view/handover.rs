@@ -15,14 +15,15 @@ use crate::elbv2::view::target::places;
 use crate::elbv2::{LoadBalancer, Standing};
 use crate::state::State;
 
-/// The minimum duration of the handover after a restore. Until then, the task statuses from the backup cannot be
-/// trusted: agents reconnect within 5 s or are declared lost after 10 s.
+/// The minimum time after a restore for which tasks that are missing from the backup keep serving. Until then, the task
+/// statuses from the backup cannot be trusted: agents reconnect within 5 s or are declared lost after 10 s.
 const SHORTEST: Duration = Duration::from_secs(15);
 /// The maximum duration of the handover after a restore. When it ends, tasks that are missing from the restored state
 /// are stopped, even if their replacements are not healthy.
 const LONGEST: Duration = Duration::from_secs(120);
 
-/// Returns whether a backup was restored recently enough that a handover may still be in progress.
+/// Returns whether a backup was restored so recently that traffic may still be moving from the pre-restore tasks to
+/// their replacements.
 pub fn is_possible(view: &State, now: Timestamp) -> bool {
     view.restored_at.is_some_and(|at| now.since(at) < LONGEST)
 }

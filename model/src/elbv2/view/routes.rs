@@ -1,4 +1,4 @@
-//! The routing table of a region, updated incrementally from one view of the state to the next.
+//! The routing table of a region, updated incrementally as the replicated state changes.
 //!
 //! Each listener, target group and certificate is an entry, which is rendered and encoded once for all proxies. An
 //! entry that has not changed keeps its pointer, so that two versions of the table are compared quickly ([`update`]).
@@ -32,7 +32,7 @@ pub mod update;
 pub struct Routes {
     table: Table,
     members: Members,
-    /// For each resource (`Owner`), the keys of the table entries that were rendered from it.
+    /// For each resource, the keys of the routing table entries that were rendered from it.
     owned: BTreeMap<Owner, Vec<u64>>,
     /// The names of the load balancers whose allowed sources include the addresses of tasks or hosts.
     dynamic: BTreeSet<String>,
@@ -71,7 +71,8 @@ impl Routes {
         &self.table
     }
 
-    /// Updates the routing table to another view of the same region. `unseal` returns the private key of a certificate.
+    /// Updates the routing table to match another version of the region's state. `unseal` returns the private key of a
+    /// certificate.
     pub fn update(
         &mut self,
         view: &State,
@@ -84,8 +85,8 @@ impl Routes {
             || !old.vpcs.resources.ptr_eq(&view.vpcs.resources);
         let has_certificates = !old.certificates.ptr_eq(&view.certificates) || !touched.balancers.is_empty();
         let has_addresses = touched.has_addresses || has_rules;
-        // In a VPC, the addresses that a CIDR block stands for depend on the hosts' networks. So a change to a
-        // container instance can affect every listener.
+        // In a VPC, the addresses that a CIDR block matches depend on the hosts' networks. So a change to a container
+        // instance can affect every listener.
         let has_everything = has_rules || (touched.has_instances && view.vpcs.has_resources());
         self.widen(&old, view, has_everything, &mut touched);
         self.hand_over(view, now, &mut touched);
@@ -237,8 +238,8 @@ impl Routes {
             }
             group.targets.push(address.to_string());
         }
-        // All proxies get the target group in two cases. If it uses TLS, the proxy at the far end of the tunnel needs
-        // it too. After a restore, proxies may have to keep its current targets.
+        // The target group is sent to all proxies in two cases: if it uses TLS, because the proxy at the far end of the
+        // mTLS tunnel needs it too; and after a restore, when proxies may have to keep its current targets.
         let is_for_all = group.is_secure || self.handovers.contains_key(&group.arn);
         let (policy, needs_keys) = ((!is_for_all).then(|| Arc::clone(policy)), group.is_secure);
         Entry { policy, needs_keys, ..self.group_entry(group) }
@@ -256,8 +257,8 @@ impl Routes {
     }
 
     fn replace(&mut self, owner: Owner, entries: Vec<Entry>) {
-        // A listener's key includes the resource that it is rendered from. A port that moves to another resource
-        // therefore gets a new key, and the order of rendering does not matter.
+        // A listener's key in the routing table includes the resource that owns the listener. A port that moves to
+        // another resource therefore gets a new key, so resources can be updated in any order.
         let name = if entries.is_empty() { String::new() } else { format!("{owner:?}") };
         let keys: Vec<u64> = entries.into_iter().map(|entry| self.table.put(&name, entry)).collect();
         for gone in self.owned.remove(&owner).into_iter().flatten().filter(|key| !keys.contains(key)) {

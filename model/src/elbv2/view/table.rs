@@ -229,7 +229,8 @@ pub(super) fn target_group(
             duration_s: own.number(attribute::STICKY_APP_S),
             cookie: own.text(attribute::STICKY_COOKIE).to_owned(),
         },
-        // Also covers TCP and UDP groups, which have no cookies and use the client's address for stickiness.
+        // This default case also covers TCP and UDP target groups, whose stickiness uses the client's address instead
+        // of a cookie.
         _ => wire::Stickiness { duration_s: own.number(attribute::STICKY_S), cookie: String::new() },
     });
     wire::TargetGroup {

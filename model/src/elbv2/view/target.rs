@@ -111,8 +111,8 @@ impl Service {
         })
     }
 
-    /// Returns whether [`Self::balancers_of`] may return the target group `arn` for any of the service's tasks,
-    /// including those of earlier revisions.
+    /// Returns whether any of the service's tasks, including those of earlier revisions, may be in the target group
+    /// `arn` according to [`Self::balancers_of`].
     pub(crate) fn may_be_in(&self, arn: &str) -> bool {
         let revisions = self.records.revisions.values().flat_map(|revision| revision.balancers());
         self.target_groups().chain(revisions.map(|(_, group)| group)).any(|group| group == arn)

@@ -103,7 +103,7 @@ fn divided(actions: &[pb::Action], groups: [&str; 2], share: u32) -> Option<Vec<
     }
     let others: Vec<(&str, u32)> = shares(actions).filter(|(group, _)| !groups.contains(group)).collect();
     let heaviest = others.iter().map(|(_, weight)| *weight).max().unwrap_or(0);
-    // Scale small weights up, so that the share can be expressed in whole numbers.
+    // Scale small weights up, so that the requested share of traffic can be expressed with whole-number weights.
     let factor =
         if (total * share).is_multiple_of(ALL) { 1 } else { (MAX_WEIGHT / heaviest.max(total)).max(1) };
     let total = (total * factor).min(MAX_WEIGHT);

@@ -35,7 +35,8 @@ impl Before {
         })
     }
 
-    /// Compares the state with this earlier copy, and records the events of the command that was just applied.
+    /// Compares the current state with this copy from before the last command, and records the events that the command
+    /// caused.
     pub(crate) fn emit(self, context: &mut Context<'_>) {
         let state = &*context.state;
         let (mut tasks, mut instances, mut services) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());

@@ -72,7 +72,8 @@ impl Matcher {
         matches!(self, Self::Exists(false))
     }
 
-    /// Returns the number of budget steps that [`Self::matches`] takes for `leaf`.
+    /// Returns the cost of [`Self::matches`] for the JSON value `leaf`, in steps that count against the limit on
+    /// matching work.
     pub(super) fn cost(&self, leaf: &Value) -> usize {
         let scan = leaf.as_str().map_or(0, str::len) / BYTES_PER_STEP;
         match self {

@@ -11,7 +11,7 @@ fn hashed(hash: &str) -> HashedToken {
     HashedToken { id: "BKJ1".to_owned(), hash: hash.to_owned() }
 }
 
-/// Creates a world with a cluster `prod` and a join token for that cluster.
+/// Creates a test state with a cluster `prod` and a join token for that cluster.
 fn world(max_uses: u32) -> (World, Timestamp) {
     let mut world = World::new();
     world.cluster("prod");

@@ -45,12 +45,13 @@ pub struct Policies<'a> {
     pub session: Option<Vec<Attached<'a>>>,
     /// The policy of the resource.
     pub resource: Option<Attached<'a>>,
-    /// The trust policy, for a request to assume a role. Unlike a resource policy, it must allow the request.
+    /// The role's trust policy, if the request assumes a role. The request is denied unless this policy allows it,
+    /// which is not so for other resource policies.
     pub trust: Option<Attached<'a>>,
 }
 
-/// The `Allow` statement, if any, that applies to the request among the policies of one type. Of several, it is the one
-/// that names the caller most specifically.
+/// The `Allow` statement, if any, that applies to the request among the policies of one type. If several apply, this is
+/// the one that names the caller most specifically.
 type Allow<'a> = Option<(Naming, Match<'a>)>;
 
 /// Decides whether the policies allow a request.
@@ -118,8 +119,8 @@ fn decide<'a>(query: &Query<'_>, policies: &Policies<'a>) -> Result<Match<'a>, D
 fn scan<'a>(query: &Query<'_>, layer: Layer, policies: &[Attached<'a>]) -> Result<Allow<'a>, Decision<'a>> {
     let kind = match layer {
         Layer::Identity | Layer::Boundary | Layer::Session => Kind::Identity,
-        // The policy kind `Repository` is less strict than `Resource`. Each policy was already validated as its own
-        // kind when it was stored.
+        // Parse every resource policy as the less strict `Repository` kind. Each policy was already validated as its
+        // own kind when it was stored.
         Layer::Resource => Kind::Repository,
         Layer::Trust => Kind::Trust,
     };

@@ -27,7 +27,7 @@ pub(super) enum Value {
     Object(Vec<Field>),
 }
 
-/// An entry of an object.
+/// A field of a JSON object.
 pub(super) struct Field {
     pub(super) name: String,
     /// The byte offset of the name.

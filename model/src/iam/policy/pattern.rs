@@ -7,7 +7,7 @@ use std::cell::Cell;
 use super::Context;
 use crate::iam::limits::EVALUATION_STEPS;
 
-/// Comparing this many bytes counts as one step.
+/// The number of compared bytes that count as one step towards the limit on policy evaluation.
 const BYTES_PER_STEP: usize = 32;
 
 /// A parsed pattern.

@@ -141,7 +141,7 @@ fn check(request: &pb::SimulateCustomPolicyRequest, view: &Installation) -> Resu
     Ok(())
 }
 
-/// Parses the documents of a request field, and names them as IAM does.
+/// Parses the policy documents in a request field, and gives each the name that IAM would give it.
 fn parse(field: &str, texts: &[String], kind: Kind) -> Result<Vec<(String, Document)>, ApiError> {
     if texts.len() > SIMULATED_POLICIES {
         return Err(invalid(format!("{field} can have at most {SIMULATED_POLICIES} policies.")));

@@ -98,7 +98,7 @@ fn only_a_permanent_administrator_key_can_replace_the_last_one() {
 
 #[test]
 fn an_older_controller_cannot_read_a_limited_key_as_an_administrator() {
-    /// The access key roles that existed before feature level 13.
+    /// The access key roles that older controllers know (before feature level 13).
     #[derive(Debug, PartialEq, Deserialize)]
     enum OldRole {
         Admin,

@@ -289,8 +289,8 @@ impl Read {
                 (edge, edge)
             }
             None => {
-                // `from` advances as old events expire. A reader at the end of the stream must still get the same token
-                // back.
+                // Reuse the reader's earlier position if there is one, because `from` advances as old events expire. A
+                // reader at the end of the stream must get back the token that it sent.
                 let edge = self.reached.unwrap_or(from);
                 (edge, edge)
             }

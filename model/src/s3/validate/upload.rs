@@ -47,7 +47,7 @@ pub fn find<'a>(request: &pb::UploadRequest, view: &'a Installation) -> Result<&
     Ok(upload)
 }
 
-/// Runs the checks of a part that are possible before its bytes are received.
+/// Runs the checks on a part of a multipart upload that are possible before its bytes are received.
 pub fn check_part<'a>(
     request: &pb::UploadRequest,
     (number, size): (u32, u64),

@@ -1,4 +1,4 @@
-//! Builds the outbox deliveries that start an attempt of a run.
+//! Builds the queued deliveries that invoke a scheduled job's target, for one attempt of a run.
 
 use std::sync::Arc;
 
@@ -44,7 +44,8 @@ pub(super) fn start(job: &Job<'_>, run: &mut Run, view: &State, now: Timestamp) 
     deliveries
 }
 
-/// Fails a run whose delivery was removed from the outbox without a result, which happens when the job is deleted.
+/// Marks a job's run as failed if its delivery was removed from the outbox without a result, which happens when the job
+/// is deleted.
 pub(super) fn note_dropped(run: &mut Run, job: Option<&Job<'_>>, view: &State) {
     let origins = || job.into_iter().flat_map(|job| &job.targets).map(|(origin, _)| origin);
     let before = run.pending.len();

@@ -35,7 +35,7 @@ pub struct Explanation {
     pub summary: String,
     /// The instance on which the next identical task would be placed, if any.
     pub chosen: Option<InstanceId>,
-    /// The placement result for every instance. Instances that could run the task have no obstacle.
+    /// The placement result for every instance. An instance that could run the task has no rejection reason.
     pub answers: Vec<Refusal>,
     /// The number of rejected instances for each reason.
     pub groups: Vec<(String, u32)>,

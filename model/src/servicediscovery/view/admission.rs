@@ -23,7 +23,8 @@ use crate::state::State;
 /// Builds the proxy listeners and access policies of the Service Connect ports, from one view of the state.
 pub(crate) struct Ports<'a> {
     view: &'a State,
-    /// A copy of the view without tasks, so that security group rules expand only to their literal CIDR blocks.
+    /// A copy of the region's state without tasks, so that security group rules expand only to their literal CIDR
+    /// blocks.
     bare: State,
     /// The security groups that restrict egress.
     strict: Vec<&'a SecurityGroup>,
@@ -53,8 +54,8 @@ pub(crate) struct Clients {
     restricted: BTreeMap<Ipv4Addr, Vec<String>>,
 }
 
-/// A category of client tasks. If no task on a host is in a category that an access policy mentions, the policy treats
-/// the host as having no tasks.
+/// A category of client tasks that an access policy can mention. To a policy, a host with no task in any of the
+/// policy's categories is the same as a host without tasks.
 #[derive(Hash, PartialEq, Eq)]
 pub(crate) enum Caller<'a> {
     InGroup(&'a str),
@@ -111,8 +112,8 @@ impl Policy {
         !self.is_closed || self.admitted(clients).next().is_some()
     }
 
-    /// Returns the allowed and blocked task addresses for one host, or `None` if there are none. They are added to the
-    /// port's listener, which is otherwise the same on all hosts.
+    /// Returns the task addresses on one host that are allowed to use the Service Connect port or are blocked from it,
+    /// or `None` if there are none. They are added to the port's listener, which is otherwise the same on all hosts.
     pub(crate) fn additions(&self, clients: &Clients) -> Option<wire::Listener> {
         let admitted: BTreeSet<&Ipv4Addr> = self.admitted(clients).collect();
         let may = |groups: &[String]| groups.iter().any(|group| self.egress.contains(group));
@@ -129,7 +130,7 @@ impl Policy {
         one.restricted != other.restricted || !self.admitted(one).eq(self.admitted(other))
     }
 
-    /// Returns the categories of tasks that the policy admits or blocks.
+    /// Returns the categories of client tasks that this Service Connect port admits or blocks.
     pub(crate) fn callers(&self) -> impl Iterator<Item = Caller<'_>> {
         let in_vpc = (!self.blocks.is_empty()).then_some(Caller::InVpc(&self.vpc_id));
         self.groups.iter().map(|id| Caller::InGroup(id)).chain(in_vpc).chain([Caller::WithRestrictedEgress])
@@ -167,7 +168,7 @@ impl Clients {
         clients
     }
 
-    /// Returns the categories of the host's tasks.
+    /// Returns the categories that access rules match the host's tasks by: security group, VPC and restricted egress.
     pub(crate) fn callers(&self) -> impl Iterator<Item = Caller<'_>> {
         let in_vpcs = self.by_subnet.keys().map(|(id, _)| Caller::InVpc(id));
         let restricted = (!self.restricted.is_empty()).then_some(Caller::WithRestrictedEgress);

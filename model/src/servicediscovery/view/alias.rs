@@ -42,12 +42,12 @@ pub(super) fn networks(view: &State) -> BTreeMap<String, wire::AliasNetwork> {
     networks
 }
 
-/// Returns an empty alias network for a security group, without services or member tasks.
+/// Returns an empty message for a security group's network aliases, without services or member tasks.
 pub(super) fn network(group: &SecurityGroup) -> wire::AliasNetwork {
     wire::AliasNetwork { group_id: group.id.clone(), group_name: group.name.clone(), ..Default::default() }
 }
 
-/// Returns a service's entry for each security group in which it has aliases.
+/// Returns the service's network aliases, as one entry for each security group in which it has any.
 pub(super) fn entries<'a>(
     view: &'a State,
     service: &Service,

@@ -92,7 +92,7 @@ impl<'a> Wanted<'a> {
             && rule.ports.is_none_or(|(from, to)| (from..=to).contains(&self.port));
         is_fitting
             && match &rule.peer {
-                // The proxy has not chosen a target task yet, so the egress rule must cover every possible target.
+                // The proxy chooses the target task only later, so the egress rule must cover every possible target.
                 Peer::Addresses(block) => {
                     self.addresses.iter().all(|address| block.contains(*address))
                         || (!self.subnets.is_empty() && self.subnets.iter().all(|cidr| block.holds(*cidr)))

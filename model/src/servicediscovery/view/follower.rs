@@ -30,11 +30,11 @@ pub struct Follower {
     /// The DNS domain under which load balancers are named.
     domain: String,
     table: Table,
-    /// The state tables from which `table` was last computed.
+    /// The parts of the replicated state from which the DNS name table, `table`, was last computed.
     inputs: Inputs,
     hosted: route53::Tables,
     access: Access,
-    /// The contribution of each Cloud Map service to the table, keyed by the service's id.
+    /// The entries that each Cloud Map service contributes to the DNS name table, keyed by the service's id.
     sources: BTreeMap<String, Source>,
     /// For each DNS name, the ids of the Cloud Map services that provide an entry for it.
     claimants: Links<String, String>,

@@ -26,11 +26,11 @@ const PIECE_BYTES: usize = 32 << 10;
 pub struct Table {
     /// The DNS zones, which are included in every update.
     pub(super) zones: Arc<[wire::NameZone]>,
-    /// The encoded entries. The map key is the entry's part (a one-byte hash of the entry's key), its kind and its key,
-    /// so that each part is a contiguous range.
+    /// The encoded entries, keyed by partition, kind and entry key, so that each partition is a contiguous range. The
+    /// partition is a one-byte hash of the entry key.
     entries: OrdMap<(u8, Kind, Arc<str>), Entry>,
     digests: OrdMap<u8, u64>,
-    /// The addresses in each address set, with the number of tasks that have each address. A set also appears in
+    /// The named sets of IP addresses, with the number of tasks that have each address. A set is also written to
     /// `entries` only if a Service Connect relay's access rules refer to it.
     pub(super) sets: OrdMap<Arc<str>, OrdMap<Ipv4Addr, u32>>,
 }
@@ -95,7 +95,7 @@ impl Table {
         Update { head: head.written(), entries: entries.into_iter(), last: Some(last) }
     }
 
-    /// Returns the update for an agent that has the table version `told`, or `None` if nothing differs.
+    /// Returns the update for an agent that last received the DNS table `told`, or `None` if nothing has changed.
     pub fn since(&self, told: &Self) -> Option<Update> {
         let (head, entries) = self.difference(told)?;
         let digests = changes(&told.digests, &self.digests);
@@ -146,8 +146,8 @@ impl Table {
             .extend(addresses(std::mem::take(&mut relay.barred_sets)).difference(&exempt).map(written));
     }
 
-    /// Compares the table with the older version `told`. Returns a message with the zones and the deleted keys, and the
-    /// new or changed entries.
+    /// Compares the DNS table with its older version `told`. Returns a message with the zones and the deleted keys, and
+    /// a list of the new or changed entries.
     fn difference(&self, told: &Self) -> Option<(wire::Names, Vec<Entry>)> {
         let (mut head, mut entries) = (wire::Names::default(), Vec::new());
         let mut differs = !Arc::ptr_eq(&self.zones, &told.zones) && self.zones != told.zones;
@@ -162,7 +162,7 @@ impl Table {
                     let old = old.and_then(|entry| wire::Names::read(&entry.0.bytes).ok());
                     head.gone_records.extend(old.into_iter().flat_map(|old| old.records));
                 }
-                // The hosted zones entry is never removed.
+                // The table's entry for hosted zones is never removed.
                 (None, Kind::HostedZones) => {}
             }
         }

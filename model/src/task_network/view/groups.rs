@@ -22,8 +22,8 @@ use crate::state::State;
 /// The security groups of one region and the addresses of their members, maintained incrementally.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Groups {
-    /// The state's security groups as of the last update, retained to detect changes. `balancers` serves the same
-    /// purpose for load balancers.
+    /// The stored security groups as of the last update, retained to detect changes. `balancers` retains the load
+    /// balancers for the same reason.
     stored: OrdMap<String, Arc<SecurityGroup>>,
     balancers: OrdMap<String, Arc<LoadBalancer>>,
     /// The stored security groups, plus the synthetic groups that allow traffic from proxies.
@@ -294,7 +294,8 @@ impl Groups {
         delta.gone_security_groups.extend(gone.map(|id| (*id).to_owned()));
     }
 
-    /// Returns the addresses that joined or left `group` since the version `told`, or `None` if there are none.
+    /// Returns the addresses that joined or left the security group since the earlier version `told`, or `None` if
+    /// there are none.
     fn moves(&self, told: &Self, group: &str) -> Option<pb::SecurityGroupMembers> {
         let nobody = OrdMap::new();
         let (before, now) =
@@ -304,7 +305,7 @@ impl Groups {
             match (before, now) {
                 (None, _) => joined.push(*address),
                 (_, None) => left.push(*address),
-                // Only the number of tasks with this address changed, so it is still a member.
+                // Only the number of tasks with this address changed, so the address is still in the security group.
                 (Some(_), Some(_)) => {}
             }
         }

@@ -1,8 +1,8 @@
-//! Digests of the parts of an agent's network. They depend only on the content, so an agent that reconnects to any
-//! controller receives only the parts that differ.
+//! Digests of the parts of an agent's network configuration. They depend only on the content, so an agent that
+//! reconnects to any controller receives only the parts that differ.
 //!
-//! The parts are the agent's own settings, its peers, each security group, the VPC layout, and the VPC tasks by the first
-//! byte of their ids.
+//! The parts are the agent's own settings, its peers, each security group, the VPC layout, and the VPC tasks, grouped
+//! by the first byte of their ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +16,10 @@ use crate::ec2::network::{Addressing, Place};
 const OWN: &str = "own";
 const PEERS: &str = "peers";
 const LAYOUT: &str = "layout";
-/// The prefix of a security group's digest key. The group id follows it.
+/// The prefix of the key under which a security group's digest is stored. The group id follows it.
 const GROUP: &str = "g/";
-/// The prefix of the digest key for a set of VPC tasks. It is followed by the two hexadecimal digits with which their
-/// task ids start.
+/// VPC tasks are grouped by the first two hexadecimal digits of their ids. The key of each group's digest is this
+/// prefix followed by those digits.
 const TASKS: &str = "t/";
 
 pub(super) fn hash_of_place(place: &Place) -> u64 {
@@ -72,7 +72,7 @@ impl Fleet {
         Some(News::Delta(delta))
     }
 
-    /// Takes an update from [`Self::news`], and adds the new digest of each network part that the update changes.
+    /// Adds to a task network update from [`Self::news`] the new digest of each part of the network that it changes.
     pub fn add_digests(&self, news: &mut News, region: Option<&Region>, instance: InstanceId) {
         let delta = match news {
             News::Whole(whole) => {

@@ -196,7 +196,7 @@ fn sorted(mut message: pb::FleetNetwork) -> pb::FleetNetwork {
     message
 }
 
-/// A simulated agent, with the `Fleet` version that its session last sent to it.
+/// A simulated agent, with the version of the task network's state that was last sent to it.
 #[derive(Default)]
 struct Agent {
     told: Option<Fleet>,
@@ -266,7 +266,8 @@ proptest! {
                 }
                 if let Some(whole) = expected.whole(None, id) {
                     prop_assert_eq!(agent.knows.clone().map(sorted), Some(sorted(whole)));
-                    // An immediate reconnect transfers nothing, except the digest of peers that the agent cannot reach.
+                    // An agent that reconnects immediately is sent nothing again, except for the digest of the peer
+                    // hosts that it cannot reach.
                     let digests = agent.knows.clone().unwrap_or_default().digests;
                     let Some(News::Delta(again)) = expected.resume(&digests, None, id) else { panic!("whole") };
                     prop_assert!(again.digests.keys().all(|part| part == "peers"), "{again:?}");

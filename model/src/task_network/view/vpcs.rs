@@ -29,8 +29,8 @@ use crate::state::State;
 /// The subnets, listeners and tasks of one region's VPCs, maintained incrementally for agents.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Vpcs {
-    /// The state's VPC resources as of the last update, retained to detect changes. `balancers` and `target_groups`
-    /// serve the same purpose.
+    /// The VPC resources as of the last update, retained to detect changes. The next two fields do the same for load
+    /// balancers and target groups.
     resources: OrdMap<String, Arc<Resource>>,
     balancers: OrdMap<String, Arc<LoadBalancer>>,
     target_groups: OrdMap<String, Arc<TargetGroup>>,
@@ -48,8 +48,8 @@ pub(super) struct Vpcs {
     used: Counts<InstanceId, String>,
 }
 
-/// The checksum key for tasks that are sent to every host. It is empty, like the default VPC's id in agent messages,
-/// since all tasks of that VPC are sent to every host.
+/// The key under which the tasks that are sent to every host are checksummed. It equals the default VPC's id in agent
+/// messages, the empty string, because all tasks of that VPC are sent to every host.
 const SERVED: &str = "";
 
 #[derive(Clone, Debug, PartialEq)]
@@ -66,7 +66,7 @@ struct Part {
 // === impl Vpcs ===
 
 impl Vpcs {
-    /// Computes the VPC view of a region from scratch.
+    /// Computes from scratch what agents need to know about a region's VPCs.
     pub(super) fn of(region: &State) -> Self {
         let mut vpcs = Self::default();
         vpcs.follow_resources(region);
@@ -100,7 +100,7 @@ impl Vpcs {
         is_changed
     }
 
-    /// Updates the view for a service that changed. Returns whether agents are affected.
+    /// Updates the VPC data sent to agents after a service has changed. Returns whether agents are affected.
     pub(super) fn follow_service(&mut self, region: &State, key: &ServiceKey) -> bool {
         let listeners = |vpcs: &Self| vpcs.served.get(key).cloned().unwrap_or_default();
         let before = listeners(self);
@@ -141,8 +141,8 @@ impl Vpcs {
         let now: BTreeSet<Ipv4Addr> = targets.filter_map(|target| target.id.parse().ok()).collect();
         let changed = &now ^ self.targets.as_ref();
         self.targets = Arc::new(now);
-        // A load balancer target is sent to all hosts only if its address comes from its VPC subnet. So it is enough to
-        // search the index of subnet addresses.
+        // A task that is a load balancer target is announced to all hosts only if its address comes from its VPC
+        // subnet. So it is enough to search the index of subnet addresses.
         let index = &region.index.tasks_by_address;
         let holders =
             changed.iter().flat_map(|it| index.range((*it, TaskId::new(0))..=(*it, TaskId::new(u128::MAX))));
@@ -150,14 +150,14 @@ impl Vpcs {
         !changed.is_empty()
     }
 
-    /// Calls [`Self::follow`] for each of `tasks`.
+    /// Updates the VPC data that is sent to agents for each of `tasks`.
     pub(super) fn follow_all<'a>(&mut self, region: &State, tasks: impl Iterator<Item = &'a Arc<Task>>) {
         for task in tasks {
             self.follow(region, task.id);
         }
     }
 
-    /// Updates the view for a task that changed. Returns whether agents are affected.
+    /// Updates the VPC data sent to agents after a task has changed. Returns whether agents are affected.
     pub(super) fn follow(&mut self, region: &State, id: TaskId) -> bool {
         let part = self.part(region, id);
         if self.tasks.get(&id) == part.as_ref() {
@@ -192,7 +192,8 @@ impl Vpcs {
         self.layout_digest
     }
 
-    /// Returns the VPC tasks that the agent of `instance` needs and whose ids start with `byte`.
+    /// Returns the tasks in VPCs that the agent of `instance` needs to know about, limited to task ids whose first byte
+    /// is `byte`.
     pub(super) fn tasks_from(&self, byte: u8, instance: InstanceId) -> impl Iterator<Item = pb::VpcTask> {
         let from = self.tasks.range(TaskId::new(u128::from(byte) << 120)..).map(|(id, _)| *id);
         let ids = from.take_while(move |id| id.number().to_be_bytes()[0] == byte);

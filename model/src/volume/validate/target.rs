@@ -18,7 +18,7 @@ use crate::volume::{CAPABILITY, view};
 /// reserved.
 pub(super) struct Targets<'a> {
     view: &'a State,
-    /// The instances that the volumes are leaving, which cannot be targets.
+    /// The instances that the volumes are leaving, which cannot be chosen as destinations.
     excluded: &'a [InstanceId],
     held: BTreeMap<InstanceId, Requirements>,
 }

@@ -18,7 +18,7 @@ use super::{invalid, poll_append};
 use crate::limits::{COPIED_BYTES, GATHER, HEAD_BYTES};
 use crate::transport::socket::Stream;
 
-/// A client connection that the relay serves.
+/// A client connection that is served by the proxy's HTTP/1.1 fast path.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) stream: Stream,
@@ -42,7 +42,7 @@ impl Peer {
         poll_append(&mut self.stream, context, &mut self.unread, room)
     }
 
-    /// Reads the request that has started to arrive. Returns `None` if hyper must read it instead.
+    /// Reads the client's next request on the HTTP/1.1 fast path. Returns `None` if hyper must read it instead.
     pub(crate) async fn request(&mut self) -> io::Result<Option<Request>> {
         let mut deadline = None;
         loop {

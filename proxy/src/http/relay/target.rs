@@ -24,7 +24,8 @@ use crate::transport::socket::Stream;
 pub(crate) struct Exchange {
     /// The connection to the target. `None` after it has been released.
     stream: Option<Stream>,
-    /// The rest of the request, until it is flushed. A target may respond before it has read everything.
+    /// The part of the request that has not been sent and flushed yet. A target may respond before it has read the
+    /// whole request.
     unsent: Option<Vec<u8>>,
     unread: Bytes,
     decoder: Decoder,

@@ -155,7 +155,7 @@ async fn move_acl(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Fail
     Ok(Progress::Done)
 }
 
-/// Returns the subnet to its VPC's default ACL.
+/// Associates the subnet with its VPC's default network ACL again.
 async fn restore_acl(r: Step<'_>) -> Result<Progress, Failure> {
     let (acl, association) = associated(r, "DescribeNetworkAcls", "networkAclSet/0").await?;
     if acl["networkAclId"] == r["NetworkAclId"] {

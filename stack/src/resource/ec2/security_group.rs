@@ -119,7 +119,8 @@ fn own_request(r: Step<'_>) -> Value {
     request(&r["GroupId"], &r.except("", Value::Null))
 }
 
-/// Builds the request that creates a rule. Its only tag is the token, which lets a retried creation find the rule.
+/// Builds the request that creates a security group rule. The rule's only tag is an idempotency token, which lets a
+/// retried creation find it.
 fn authorization(r: Step<'_>) -> Value {
     let mark = json!({"Key": tag::TOKEN, "Value": r.token()});
     merged(

@@ -46,8 +46,8 @@ pub(super) async fn roll_back(r: Step<'_>, deployment: &Value) -> Result<bool, F
     match r.call("StopServiceDeployment", request).await {
         Ok(_) => Ok(true),
         Err(failure) if failure.is_transient => Err(failure),
-        // The deployment has just ended, or has no earlier revision. Updating the service has the same effect, only
-        // more slowly.
+        // The rollback was rejected: the deployment has just ended, or has no earlier revision. Fall back to updating
+        // the service, which has the same effect but is slower.
         Err(_) => Ok(false),
     }
 }
@@ -135,7 +135,7 @@ fn judge(r: Step<'_>, service: &Value, record: &Value) -> Result<Progress, Strin
     if record["status"] == "SUCCESSFUL" || is_rolled_out {
         return Ok(Progress::Done);
     }
-    // Fail only while the next attempt is in backoff: a task that is running now may still succeed.
+    // Fail only while the service is waiting to retry, because a task that is running now may still succeed.
     let attempts = number(&primary["failedAttempts"]);
     let is_failing = attempts >= limits::FAILED_ATTEMPTS && !primary["nextAttemptAt"].is_null();
     if is_failing && r.context.elapsed >= limits::CRASH_GRACE {

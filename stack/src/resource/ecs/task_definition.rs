@@ -86,8 +86,8 @@ async fn delete(r: Step<'_>) -> Result<Progress, Failure> {
         for arn in revisions(r).await?.into_iter().filter(|arn| arn != r.id()) {
             let tags = tags_of(r, &arn).await?;
             let has = |key: &str, value: &str| tags.get(key).is_some_and(|found| found == value);
-            // Only this resource's revisions count. The checks below allow for a deployment pipeline that registered
-            // its own revision with a copy of this resource's tags.
+            // Skip task definition revisions that lack this stack resource's tags. The checks below handle revisions
+            // that a deployment pipeline registered with a copy of those tags.
             if !has(tag::STACK, r.context.stack_name) || !has(tag::LOGICAL_ID, r.context.logical_id) {
                 continue;
             }

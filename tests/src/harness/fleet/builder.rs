@@ -352,7 +352,8 @@ impl Builder {
             arguments.extend(["--docker-cgroup-parent".to_owned(), above]);
         }
         if !self.on_hosts {
-            // Disable task networking on loopback, because a test must not change the test machine's own network.
+            // Without simulated hosts, disable task networking, because a test must not change the test machine's own
+            // network.
             arguments.extend(["--task-network", "false"].map(str::to_owned));
         }
         arguments.extend(self.agent_flags.iter().cloned());

@@ -20,7 +20,7 @@ pub(super) struct Network {
     slot: u8,
 }
 
-/// Removes the network namespaces of the fleet with this slot number, and the test process's interface to them.
+/// Removes the network namespaces of the test fleet with this number, and the test process's interface to them.
 pub(super) fn sweep(slot: u8) {
     // Delete the interface explicitly. It would disappear with the switch's namespace, but the kernel does that only
     // after a delay.

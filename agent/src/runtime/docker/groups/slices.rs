@@ -4,7 +4,7 @@ use crate::program::run;
 
 /// The suffix of a slice unit's name.
 pub(super) const SUFFIX: &str = ".slice";
-/// The root slice. Unlike other parents, its name is not a prefix of its children's names.
+/// The root systemd slice. Unlike other slices, its name is not a prefix of its children's names.
 const ROOT: &str = "-.slice";
 
 /// Returns the unit name of a child slice. systemd derives a slice's parent from its name.
@@ -34,7 +34,7 @@ pub(super) async fn make(slice: &str, properties: &[String]) -> Result<(), Strin
     systemctl(&set).await
 }
 
-/// Removes a slice and stops everything in it. Its directory is removed last.
+/// Removes a systemd slice and stops everything in it. Its directory is removed last.
 pub(super) async fn remove(slice: &str) -> Result<(), String> {
     // Without `--no-reload`, systemd would needlessly reload all other units.
     systemctl(&["revert", "--no-reload", slice]).await?;

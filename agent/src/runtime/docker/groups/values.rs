@@ -116,7 +116,7 @@ mod tests {
         assert!(told(Version::One).contains(&"cpu/cpu.cfs_quota_us=9765".to_owned()));
     }
 
-    /// Source: the tests of runc's own conversion.
+    /// Source of the expected values: runc's tests of its conversion from CPU shares to CPU weights.
     #[test]
     fn cpu_weights_match_the_formula_of_the_runc_version() {
         let straight = [2, 1_024, 262_144].map(|shares| Weights::Straight.of(shares));

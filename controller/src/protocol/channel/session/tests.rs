@@ -54,8 +54,8 @@ async fn the_handshake_is_acknowledged_before_it_is_completed() {
             payload: Bytes::from_static(READY.as_bytes()),
         };
         client.send(Frame::Binary(answer.encode(1))).await.expect("the session is receiving frames");
-        // After HandshakeComplete the plugin sets up port forwarding, and stops reading permanently if an
-        // acknowledgement arrives then.
+        // After HandshakeComplete, the Session Manager plugin sets up port forwarding. If an acknowledgement arrives at
+        // that point, the plugin stops reading for good.
         assert_eq!(hear(&mut frames).await, (Kind::Acknowledge, 0));
         assert_eq!(hear(&mut frames).await, (Kind::Output, payload::HANDSHAKE_COMPLETE));
     };

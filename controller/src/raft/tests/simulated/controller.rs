@@ -111,8 +111,8 @@ impl Shared {
         }
     }
 
-    /// Returns the view to validate a write on and the write's condition, chosen at random. `None` means an
-    /// unconditional write.
+    /// Randomly chooses the state against which a write is validated, and the condition under which the leader accepts
+    /// it. `None` means an unconditional write.
     async fn basis(&self, consensus: &Consensus) -> Option<(View, Condition)> {
         let view = consensus.view();
         match self.entropy.below(3) {
@@ -120,8 +120,8 @@ impl Shared {
                 Some((view, Condition::Term(consensus.leadership().borrow().term)))
             }
             0 => consensus.basis().await,
-            // Use a revision condition even where production code would not try it: the leader's revision check alone
-            // must be sufficient.
+            // Make the write conditional on the state revision, even where production code would not. The leader's
+            // check of that revision must by itself reject stale writes.
             1 => Some((view.clone(), Condition::Revision(view.revision()))),
             _ => None,
         }

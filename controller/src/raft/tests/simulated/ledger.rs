@@ -14,8 +14,8 @@ use berth_model::core::id::Revision;
 use berth_model::state::View;
 use parking_lot::Mutex;
 
-/// States are compared only at revisions that are a multiple of this. Encoding a state is slow, and diverged states
-/// stay diverged.
+/// Controllers' states are compared only at revisions that are a multiple of this number. That is enough, because
+/// states that have diverged stay diverged, and encoding a state is slow.
 const COMPARED_EVERY: Revision = 8;
 
 /// The record of the writes and observations of a simulation. Clones are cheap and share the record.
@@ -79,7 +79,7 @@ impl Ledger {
         self.0.lock().violations.push(violation);
     }
 
-    /// Records that a controller has published a view at `revision`.
+    /// Records that a controller has made the state at `revision` visible to readers.
     pub(super) fn shows(&self, revision: Revision) {
         let mut entries = self.0.lock();
         entries.shown = entries.shown.max(Some(revision));
@@ -122,7 +122,7 @@ impl Ledger {
         let entries = self.0.lock();
         assert_eq!(entries.newest.len(), controllers);
         assert!(entries.compared > 10, "states were hardly compared: {}", entries.compared);
-        // Skip the last 5% of the writes, which may be newer than the last recorded view of a controller.
+        // Skip the last 5% of the writes, which may be newer than the last state recorded for a controller.
         let settled = entries.acknowledged.len() - entries.acknowledged.len() / 20;
         for (controller, view) in &entries.newest {
             for (name, revision) in &entries.acknowledged[..settled] {

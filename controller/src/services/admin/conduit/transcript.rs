@@ -50,7 +50,7 @@ struct Keeper {
     chunks: mpsc::Receiver<Chunk>,
     lost_bytes: Arc<AtomicUsize>,
     lines: Lines,
-    /// The `order` field of the last stored event's `Position`. It orders events that have the same timestamp.
+    /// The sequence number of the last stored log event, which orders events that have the same timestamp.
     order: u64,
     origin: u64,
 }

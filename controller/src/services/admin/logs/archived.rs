@@ -58,7 +58,7 @@ struct Reader {
     place: Place,
     part: Part,
     from: Position,
-    /// The earliest position that a poll may read again.
+    /// The earliest log position from which a poll for new events may re-read.
     floor: Position,
     /// The positions of the sent events that the next poll will read again. They are used to skip duplicates.
     shown: BTreeSet<Position>,
@@ -140,7 +140,7 @@ impl Reader {
             if self.is_over {
                 return None;
             }
-            // Check before polling, so that the task's last output is not missed.
+            // Check whether the task has ended before polling its log, so that its last output is not missed.
             let has_ended = self.has_ended();
             let is_partial = match self.look().await {
                 Ok(is_partial) => is_partial,
@@ -164,7 +164,7 @@ impl Reader {
         if let Some(tail) = self.part.tail.take() {
             let found = self.last(tail.clamp(1, ARCHIVE_TAIL)).await?;
             let first = found.events.first().and_then(|found| found.event.as_ref()?.key.as_ref());
-            // Events before the requested tail must not be read later.
+            // Remember where the requested tail of the log begins, so that later reads never return older events.
             self.floor = first.map_or(self.floor, Position::from_message);
             self.note(found);
             if tail == 0 {
@@ -223,7 +223,8 @@ impl Reader {
             }
         }
         if let Some(last) = self.shown.last().copied() {
-            // While more events are available, only move forward. At the end of the log, read the last second again.
+            // If more events are available, continue after the last one shown. At the end of the log, go back and read
+            // the last second again.
             let again = Position::at(last.timestamp_ms - OVERLAP_MS);
             self.from = if found.is_partial { last.next() } else { self.floor.max(again) };
             self.shown = self.shown.split_off(&again);

@@ -25,8 +25,7 @@ use crate::services::host::NewToken;
 
 /// How long a join token lasts beyond the group's join timeout. It covers `create` and its retries.
 const TOKEN_MARGIN: Duration = Duration::from_secs(30 * 60);
-/// While a machine is stopping, `delete` is repeated. These are the interval between the calls and their total time
-/// limit.
+/// The interval and the total time limit for repeating the driver's `delete` call while a machine is stopping.
 const DELETE_POLL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
 
 /// The minimum delay between scans, so that a busy installation does not trigger a scan for every Raft log entry.

@@ -22,7 +22,7 @@ pub(super) const STEPS: usize = 16;
 /// The size at which a batch of edits accepts no more resources. This keeps it below the size limit of a proposal.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// The state of a stack, and the edits that have been decided from it.
+/// The current state of a stack, and the edits to it that have been planned so far.
 pub(super) struct Planner<'a> {
     pub(super) stack: &'a Stack,
     pub(super) operation: &'a Operation,
@@ -43,7 +43,7 @@ pub(super) struct Planner<'a> {
 enum Parent {
     Updating,
     RollingBack,
-    /// The outcome of the parent's operation is final, or there is no parent operation.
+    /// The outcome of the parent stack's operation is final, or there is no such operation.
     Decided,
 }
 
@@ -147,8 +147,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Ends a phase of the operation after it was stopped. It waits until no API call is in progress and the result of
-    /// every resource creation is recorded.
+    /// Ends the current phase of a stack operation that has been stopped. Does nothing until all API calls have
+    /// finished and the result of every resource creation is recorded.
     fn wind_down(&mut self, reason: &str) {
         let stack = self.stack;
         let unfinished = || stack.resources.values().filter(|resource| resource.step.is_some());

@@ -24,8 +24,8 @@ use crate::proposer::ProposeError;
 
 /// The polling interval for changes to the stack, such as a cancellation, and to its parent stack.
 const TICK: Duration = Duration::from_millis(100);
-/// The minimum and maximum delay between two calls of a waiting step. Within these bounds, the delay is a tenth of the
-/// step's age.
+/// The minimum and maximum polling delay while a stack step waits for its resource. Within these bounds, the delay is a
+/// tenth of the time since the step began.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
 
 /// The evaluated template of a stack definition, or the error from evaluating it.
@@ -35,15 +35,16 @@ pub(super) struct Runner {
     job: Job,
     region: Option<Region>,
     id: String,
-    /// The definition that was evaluated last, with the result.
+    /// The stack definition that was evaluated most recently, and the result of that evaluation.
     evaluated: Option<(Arc<Definition>, Evaluated)>,
-    /// The operation id and phase that `settled` and `due` apply to.
+    /// The id and phase of the stack operation that the fields `settled` and `due` describe.
     pass: Option<(String, Phase)>,
     /// The logical ids of the resources that were found to match the stack's definition.
     settled: BTreeSet<String>,
     /// The time of the next call of each waiting step, keyed by the resource's unique token.
     due: BTreeMap<String, Instant>,
-    /// The unique tokens of the resources whose steps this runner has recorded but not yet called.
+    /// The unique tokens of the resources whose next step this runner has recorded, but whose API call it has not made
+    /// yet.
     fresh: BTreeSet<String>,
     /// The unique tokens of the resources that have a call in progress, or a result that has not been recorded.
     busy: BTreeSet<String>,
@@ -119,7 +120,8 @@ impl Runner {
         result
     }
 
-    /// Proposes the edits, and returns whether they are known to be applied. Calls in progress continue meanwhile.
+    /// Proposes the stack edits, and returns whether they are known to be applied. The stack's API calls keep running
+    /// meanwhile.
     async fn write(&mut self, stack: &Stack, edits: Vec<Edit>) -> bool {
         let mut started = Vec::new();
         for edit in &edits {
@@ -162,7 +164,8 @@ impl Runner {
         }
     }
 
-    /// Drops the first `count` results, which have been recorded, and schedules the next call of steps that still wait.
+    /// Drops the first `count` results of stack steps, which have been recorded. For each step that is still waiting on
+    /// its resource, schedules the next call.
     fn release(&mut self, count: usize) {
         for finished in self.finished.drain(..count) {
             let token = &finished.resource.token;
@@ -176,8 +179,8 @@ impl Runner {
         }
     }
 
-    /// Starts the calls of all steps that are due. While a phase is stopping, only creations continue, so that no
-    /// resource is left unrecorded.
+    /// Starts the API calls of all resource steps that are due. While the stack operation's current phase is being
+    /// stopped, only creations continue, so that no resource is left unrecorded.
     fn call(
         &mut self,
         stack: &Arc<Stack>,

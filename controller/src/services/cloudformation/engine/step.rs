@@ -40,16 +40,16 @@ pub(super) struct Call {
 
 /// The result of a call for one step of a resource.
 pub(super) struct Finished {
-    /// The resource before the call.
+    /// The stack resource as it was before the API call.
     pub(super) resource: Arc<Resource>,
-    /// The resource's step after the call. `physical` is its physical resource after the call.
+    /// The resource's progress after the API call. `physical` is its physical resource after the call.
     step: Step,
     physical: Option<Physical>,
     result: Next,
     elapsed: Duration,
 }
 
-/// The action that follows a call.
+/// What the stack engine does next, after a call for a resource has returned.
 enum Next {
     /// Continue with the next stage at once.
     Proceed,
@@ -211,13 +211,13 @@ async fn advance(
 // === impl Finished ===
 
 impl Finished {
-    /// Returns the age of the step if it is waiting, otherwise `None`.
+    /// Returns how long the resource's current step has taken if it is still waiting, otherwise `None`.
     pub(super) fn waited(&self) -> Option<Duration> {
         matches!(self.result, Next::Wait(_)).then_some(self.elapsed)
     }
 
-    /// Adds the stack edits that record this result. Adds nothing if an earlier write, whose outcome was unknown, has
-    /// already applied them.
+    /// Adds the stack edits that record this result. Adds nothing if the stack already has them, because an earlier
+    /// write succeeded without confirmation.
     pub(super) fn record(&self, planner: &mut Planner<'_>) {
         let (stack, old) = (planner.stack, &self.resource);
         let current = if old.retired.is_some() {

@@ -43,7 +43,8 @@ impl Points {
                 .unwrap_or(u32::MAX)
         };
         for enabled in &group.spec.enabled_metrics {
-            // Machines have no weights, and there are no standby machines and no warm pools.
+            // Berth has no instance weights, standby instances or warm pools, so the metrics for them are plain machine
+            // counts or zero.
             let value = match enabled.metric() {
                 "GroupMinSize" => group.min,
                 "GroupMaxSize" => group.max,

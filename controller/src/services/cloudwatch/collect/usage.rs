@@ -74,7 +74,7 @@ pub(super) fn flow(tasks: &[&Tally], at: usize) -> f64 {
 // === impl Minute ===
 
 impl Minute {
-    /// Starts minute `number`, carrying over the containers' restart counts.
+    /// Returns empty usage totals for minute `number`, carrying over the containers' restart counts.
     pub(super) fn next(&self, number: u32) -> Self {
         let containers = self.services.values().flatten().flat_map(|(id, tally)| {
             tally.containers.iter().map(|(name, container)| ((*id, name.clone()), container.all_restarts))

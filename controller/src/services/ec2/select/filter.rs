@@ -13,7 +13,7 @@ use super::Listed;
 /// would exceed this budget, the request is rejected before that filter runs.
 const BUDGET: usize = 100_000_000;
 
-/// The cost, in steps, of fetching a field or starting a match.
+/// The number of steps deducted from the filter's work budget for fetching a field or starting a match.
 const OVERHEAD: usize = 100;
 
 /// The values of one filter.

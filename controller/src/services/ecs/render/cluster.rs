@@ -70,7 +70,7 @@ impl Include {
     pub(crate) const ECHO: Self =
         Self { attachments: true, configurations: true, settings: true, statistics: false, tags: true };
 
-    /// Creates the selection from a request's `include` list.
+    /// Selects the optional cluster fields that a request's `include` list names.
     pub(crate) fn new(fields: &[ClusterField]) -> Self {
         Self {
             attachments: fields.contains(&ClusterField::Attachments),

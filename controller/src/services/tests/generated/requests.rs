@@ -80,7 +80,7 @@ impl Generator {
         request
     }
 
-    /// Records the strings in a message for use in later requests.
+    /// Remembers the string values in a message, so that later generated requests can reuse them.
     pub(super) fn learn(&mut self, message: &DynamicMessage) {
         for (field, value) in message.fields() {
             for value in value.as_list().unwrap_or_else(|| std::slice::from_ref(value)) {

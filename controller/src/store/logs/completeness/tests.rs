@@ -1,4 +1,5 @@
-//! Tests of the completeness rule, with a random simulation of controllers that join, leave, miss writes and copy.
+//! Tests the rule that decides whether a copy of the log archive is complete. A random simulation has controllers join,
+//! leave, miss writes and copy from each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +42,8 @@ struct Simulation {
     disks: BTreeMap<u64, Disk>,
     acknowledged: BTreeSet<u64>,
     next: u64,
-    /// Whether to use a deliberately wrong rule, in which any majority is enough for a read.
+    /// Whether to simulate a deliberately wrong rule, in which any majority of the disks is enough to read the log
+    /// archive.
     counts_everybody: bool,
 }
 
@@ -76,7 +78,7 @@ impl Simulation {
                 let gone = self.some();
                 self.disks.remove(&gone);
                 self.disks.values_mut().for_each(|disk| disk.copied.retain(|id, _| *id != gone));
-                // An event that no remaining disk holds is lost under any rule, so stop expecting it.
+                // If no remaining disk holds an event, no quorum rule could recover it, so stop expecting it.
                 let left: BTreeSet<u64> = self.disks.values().flat_map(|disk| disk.events.clone()).collect();
                 self.acknowledged.retain(|event| left.contains(event));
             }
@@ -125,8 +127,8 @@ impl Simulation {
         }
     }
 
-    /// Returns an acknowledged event that a read could miss, because the completeness rule accepts a set of disks that
-    /// all lack it.
+    /// Returns an acknowledged event that a read could miss, because some set of disks counts as sufficient for a read
+    /// although none of them has the event.
     fn lost(&self) -> Option<u64> {
         let disks: Vec<&Disk> = self.disks.values().collect();
         let majority = disks.len() / 2 + 1;

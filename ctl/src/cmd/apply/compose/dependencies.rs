@@ -7,7 +7,8 @@ use super::{Scope, entries, service_name, text};
 
 const COMPLETED: &str = "service_completed_successfully";
 
-/// Returns the service keys in dependency order. Services at the same depth are adjacent, so they start together.
+/// Returns the names of the Compose services in dependency order. Services at the same depth are adjacent, so they
+/// start together.
 pub(super) fn order<'a>(scope: &mut Scope<'a>) -> Vec<&'a str> {
     let services = scope.services();
     let (mut ordered, mut left): (Vec<&str>, Vec<&str>) =

@@ -31,7 +31,7 @@ pub(super) fn map(
     }
     let (mut mapped, mut published) = (BTreeSet::new(), Vec::<Exposed>::new());
     let others: Vec<&Exposed> = others.iter().flat_map(|other| &other.exposed).collect();
-    // Finding a free port scans all other ports, so stop as soon as the limit is exceeded.
+    // Stop as soon as there are too many published ports, because each search for a free port scans all the others.
     for one in given {
         if published.len() > PUBLISHED {
             break;

@@ -3,7 +3,8 @@
 //! A field that is never read is reported as having no effect, because Copilot also skips fields that it does not know.
 //! Source: Copilot 1.34, `internal/pkg/manifest` and its templates.
 //!
-//! This module uses only `compose::load` of the crate: the fuzz target compiles the two on their own.
+//! This module may use nothing from the crate except `compose::load`, because the fuzz target compiles only these two
+//! modules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -55,7 +56,7 @@ pub(crate) struct Workload {
     /// The stack parameters that need a free listener rule priority. Each comes with the first priority of the range to
     /// choose from.
     pub(crate) priorities: Vec<(String, u32)>,
-    /// With auto scaling, the bounds of the parameter `DesiredCount`.
+    /// The minimum and maximum of the `DesiredCount` parameter, if auto scaling is configured.
     pub(crate) range: Option<(i64, i64)>,
     pub(crate) job: Option<Job>,
     pub(crate) notes: Vec<String>,

@@ -345,14 +345,14 @@ fn executing_a_step_policy_counts_the_machines_that_are_starting() {
 
 #[test]
 fn scheduled_actions_follow_their_time_zone_and_catch_up_in_order() {
-    // START is 23:13:20 in Berlin, and ten minutes have passed.
+    // The test's `START` time is 23:13:20 in Berlin, and the clock is already ten minutes past it.
     let mut fleet = Fleet::new(1);
     fleet.put_action("day", recurring("30 23 * * *", 5)).unwrap();
     fleet.put_action("night", recurring("35 23 * * *", 2)).unwrap();
     assert_eq!(fleet.run(395), [0; 0]);
     assert_eq!(fleet.run(5), [5]);
     assert_eq!(fleet.run(300), [2]);
-    // After an outage of 40 days, the local time is 23:32.
+    // Simulate an outage of almost 40 days, which ends at 23:32 local time.
     fleet.log.now = fleet.log.now.plus(Duration::from_secs(40 * 86_400 - 180));
     assert_eq!(fleet.run(60), [5]);
     fleet.change(|group| group.suspended.extend(["ScheduledActions".to_owned()]));

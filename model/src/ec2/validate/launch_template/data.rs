@@ -22,7 +22,7 @@ const ATTRIBUTE_LENGTH: usize = 128;
 /// Prefixes of the attributes that only the agent and the machine's Auto Scaling group may set.
 const RESERVED: [&str; 4] = ["ecs.", "com.amazonaws.", "berth.isolation.", "berth.capacity-provider"];
 
-/// Checks the contents of a version, and returns the settings in its user data.
+/// Checks the contents of a launch template version, and returns the ECS settings in its user data.
 pub(super) fn check(data: &pb::LaunchTemplateData, view: &State) -> Result<Settings, ApiError> {
     let malformed = |text: String| ApiError::new(Ec2Error::UserDataMalformed.into(), text);
     let bytes = user_data::decode(data.user_data());
@@ -53,7 +53,7 @@ pub(super) fn check(data: &pb::LaunchTemplateData, view: &State) -> Result<Setti
     Ok(settings)
 }
 
-/// Returns the encoded size of the template data in the state, in bytes.
+/// Returns the size in bytes of the launch template data, as encoded in the replicated state.
 pub(super) fn size(data: &pb::LaunchTemplateData) -> usize {
     data.written().len()
 }

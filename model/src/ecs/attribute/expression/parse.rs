@@ -319,7 +319,7 @@ fn is_attribute_name(name: &str) -> bool {
     (1..=128).contains(&name.len()) && name.bytes().all(allowed)
 }
 
-/// Returns whether a subject supports an operator. Source: ECS developer guide.
+/// Returns whether `operator` may be applied to `subject` in a cluster query expression. Source: ECS developer guide.
 fn has_operator(subject: &Subject, operator: Operator) -> bool {
     let ordered = matches!(operator, Operator::Compares(_));
     let compared = matches!(operator, Operator::Compares(Comparison::Equal | Comparison::NotEqual));

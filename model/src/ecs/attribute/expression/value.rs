@@ -17,7 +17,8 @@ const PATTERN_BYTES: usize = 256 * 1024;
 // === impl Value ===
 
 impl Value {
-    /// Parses a value of the subject's type. The error is a description of the expected value.
+    /// Parses a value of the type that `subject`, the attribute or field being tested, requires. The error describes
+    /// the expected value.
     pub(super) fn read(subject: &Subject, text: &str) -> Result<Self, &'static str> {
         match subject {
             Subject::RunningTasksCount => text.parse().map(Self::Count).map_err(|_| "a number of tasks"),

@@ -17,7 +17,8 @@ fn current(count: u32, counts: Counts) -> Counts {
 
 #[test]
 fn rolling_deployments_start_and_stop_tasks_as_ecs_documents() {
-    // Columns: the counts, tasks started now, starts blocked by the ceiling, healthy old tasks stopped.
+    // Columns: the service's task counts, tasks started now, starts blocked by `maximumPercent`, healthy old tasks
+    // stopped.
     let rows = [
         // Minimum 100%, maximum 200%: all new tasks start at once, and the old tasks stay until the new ones are
         // healthy.

@@ -56,7 +56,7 @@ fn service_spot_tasks_get_their_notice_and_other_tasks_keep_running() {
     assert_eq!((carry_out(&mut machine), wanted(&machine)), (None, vec![1, 2, 3]));
     let interruption = Interruption { since: machine.now, by_hours: false };
     machine.must(Command::PutAttributes(vec![(InstanceId::new(1), interruption.attributes())]));
-    // The service's task is stopped 30 seconds, the default stop timeout, before the notice period ends.
+    // The service's task is stopped 30 seconds (the default stop timeout) before the Spot interruption notice expires.
     let last = Interruption::of(machine.state.instance(InstanceId::new(1)).unwrap()).unwrap().since;
     let last = last.plus(NOTICE - Duration::from_secs(30));
     assert_eq!((carry_out(&mut machine), wanted(&machine)), (Some(last), vec![1, 3]));

@@ -39,7 +39,8 @@ pub(super) struct Distance {
     gravity: u8,
     /// The number of rejection reasons.
     reasons: usize,
-    /// The missing fraction of each required resource, in millionths, summed over all resources.
+    /// How much of the task's requirements the instance lacks: the missing fraction of each resource, in millionths,
+    /// summed over all resources.
     missing_ppm: u64,
     instance: InstanceId,
 }
@@ -47,7 +48,7 @@ pub(super) struct Distance {
 // === impl Refusals ===
 
 impl Refusals {
-    /// Collects the refusals of all instances that are not deregistered.
+    /// Wraps the reasons why each registered instance rejected the task.
     pub(crate) fn new(refused: Vec<Refusal>) -> Self {
         Self { refused, provider: None }
     }
@@ -80,7 +81,7 @@ impl Refusals {
         self.refused.iter()
     }
 
-    /// Returns the refusal of the instance that came closest to fitting the task.
+    /// Returns the rejection reasons of the instance that came closest to fitting the task.
     pub fn closest(&self) -> Option<&Refusal> {
         self.refused.iter().min_by_key(|refusal| refusal.distance())
     }

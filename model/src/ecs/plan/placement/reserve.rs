@@ -24,7 +24,7 @@ pub(super) fn set_aside<'a>(request: &Request<'a>, candidates: &mut [Candidate<'
         Counted::Service { key, .. } => Some(key),
         Counted::Group(_) => None,
     };
-    // A candidate may be borrowed from another cluster, in which case that cluster's daemons apply to it.
+    // A candidate instance may be borrowed from another cluster, in which case that cluster's daemons apply to it.
     let mut clusters: Vec<&ClusterName> = candidates.iter().map(|one| &one.instance.cluster).collect();
     clusters.sort_unstable();
     clusters.dedup();

@@ -12,8 +12,8 @@ use crate::ecs::view::fit::Situation;
 // === impl Placer ===
 
 impl Placer<'_> {
-    /// Records that another placer placed a task on instance `id`. `same_group` says whether the task is in this
-    /// placer's group.
+    /// Records a task that a different `Placer` placed on instance `id`. `same_group` says whether that task is in the
+    /// task group being placed here.
     pub(crate) fn note(&mut self, id: InstanceId, needs: &Requirements, same_group: bool) {
         let Some(at) = self.find(id) else { return };
         let candidate = &mut self.candidates[at];

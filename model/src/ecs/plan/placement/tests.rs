@@ -72,8 +72,8 @@ fn case(dice: &mut Dice) -> Case {
         definition.facts.containers[0].gpus = if dice.percent(15) { 1 + dice.small(2) } else { 0 };
         definition
     });
-    // Both task definitions share one placer, which takes its required attributes and architecture from one definition.
-    // So the second may differ only in its resource requirements.
+    // The same placer handles both task definitions, but reads the required attributes and CPU architecture from only
+    // one. The two definitions may therefore differ only in their resource requirements.
     let first = definitions[0].facts.clone();
     definitions[1].facts.required_attributes = first.required_attributes;
     definitions[1].facts.cpu_architecture = first.cpu_architecture;
@@ -117,8 +117,8 @@ fn host(number: u128, dice: &mut Dice) -> ContainerInstance {
     host
 }
 
-/// Starts tasks of the service, the group `g` and another group on random hosts. Returns the ids of the tasks to treat
-/// as leaving.
+/// Starts tasks on random hosts, for the service, the task group `g` and another task group. Returns the ids of the
+/// tasks that placement should treat as about to leave their hosts.
 fn populate(
     machine: &mut Machine,
     hosts: u64,
@@ -216,8 +216,8 @@ impl Case {
             && !(distinct && has_one)
     }
 
-    /// Counts the tasks of the service or group that will keep running on the instances for which `shares` returns
-    /// true.
+    /// Counts the tasks of the service or task group that will keep running. Only instances for which `shares` returns
+    /// true are included.
     fn staying(&self, state: &State, shares: impl Fn(&ContainerInstance) -> bool) -> u64 {
         let stays = |task: &&std::sync::Arc<Task>| {
             let instance = state.instance(task.instance).expect("the task's instance exists");
@@ -333,7 +333,8 @@ proptest! {
     fn places_where_a_full_scan_would(seed in any::<u64>()) {
         let mut dice = Dice::new(seed);
         let case = case(&mut dice);
-        // The placer reads the view only once, while the full scan reads a state with every placement applied.
+        // The optimised placer reads the state only once. The full scan that it is compared with needs a copy of the
+        // state to which every placement is applied.
         let mut applied = case.machine.clone();
         let key = service_key("web");
         let cluster = ClusterName::new(CLUSTER);

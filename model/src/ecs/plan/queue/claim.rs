@@ -19,8 +19,8 @@ pub(super) fn kept<'a>(task: &'a Task, now: Timestamp, kinds: &mut Kinds<'a>) ->
     nearest.iter().copied().take(extent(now.since(claimed_at)).min(most)).collect()
 }
 
-/// Returns whether instances may be reserved for an overtaken task: it has waited for `PATIENCE`, and would fit once
-/// standalone tasks end.
+/// Returns whether instances may be reserved for a queued task that later tasks have overtaken. It must have waited for
+/// `PATIENCE`, and must fit once standalone tasks end.
 pub(super) fn is_due<'a>(task: &'a Task, now: Timestamp, kinds: &mut Kinds<'a>) -> bool {
     claimed_at(task).is_none() && now.since(task.created_at) >= PATIENCE && !kinds.nearest(task).is_empty()
 }

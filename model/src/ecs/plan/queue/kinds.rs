@@ -1,5 +1,5 @@
-//! Keeps one placer for each kind of task in the queue. The placers share the instances, so each records the placements
-//! of the others.
+//! Keeps one `Placer`, which chooses instances, for each kind of task in the queue. All placers choose from the same
+//! instances, so each is told of every placement that the others make.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use crate::ecs::view::capacity_provider::Supply;
 use crate::ecs::view::fargate;
 use crate::state::State;
 
-/// The kinds of queued task seen so far in a planning pass, each with its own placer.
+/// The queued tasks seen so far in a planning pass, grouped into kinds with identical placement needs. Each kind has
+/// its own placement state.
 pub(super) struct Kinds<'a> {
     view: &'a State,
     cluster: &'a ClusterName,
@@ -20,8 +21,8 @@ pub(super) struct Kinds<'a> {
     kept: BTreeSet<InstanceId>,
     /// The requirements, instance and group of each task placed so far. Replayed into placers that are created later.
     placed: Vec<(&'a Requirements, InstanceId, &'a str)>,
-    /// The kinds of queued task, keyed by task definition and group. Kinds with the same key are searched linearly,
-    /// because their other properties have no ordering.
+    /// The classes of queued tasks that are identical for placement, keyed by task definition and group. Classes with
+    /// the same key are searched linearly, because their other properties have no ordering.
     known: BTreeMap<(&'a TaskDefinitionKey, &'a str), Vec<Kind<'a>>>,
 }
 
@@ -34,7 +35,7 @@ struct Kind<'a> {
     /// Set once a task of this kind fails to fit. Later ones cannot fit either, because placements only use up
     /// resources.
     is_refused: bool,
-    /// The cached list of instances that could take this kind of task once standalone tasks have ended.
+    /// The cached list of instances that would have room for this kind of task after their standalone tasks have ended.
     nearest: Option<Vec<InstanceId>>,
 }
 

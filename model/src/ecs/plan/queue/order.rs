@@ -1,5 +1,5 @@
-//! The order of the queue: by priority, then tasks with a claim (reserved instances) first, then by fair share, then by
-//! age.
+//! The order of the task queue: first by priority, then by whether instances are reserved for the task, then by fair
+//! share, then by age.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,8 @@ use crate::ecs::task::Task;
 use crate::ecs::view::fargate;
 use crate::state::State;
 
-/// The sort key that takes precedence over fair share: higher priority first, then tasks with a claim.
+/// The sort key of a queued task, compared before fair share: higher priority first, then tasks that have instances
+/// reserved.
 type Class = (Reverse<i32>, Reverse<bool>);
 
 /// The unit of fair sharing: a task's `startedBy` value and its group.
@@ -80,7 +81,7 @@ impl<'a> Line<'a> {
         Some(task)
     }
 
-    /// Adds a task that was just placed to the cluster share of its party (`startedBy` and group).
+    /// Counts a newly placed task towards the fair share of the tasks with the same `startedBy` and group.
     pub(super) fn count(&mut self, task: &'a Task) {
         self.add(party(task), &task.needs);
     }
@@ -91,7 +92,7 @@ impl<'a> Line<'a> {
         let memory = share(held.memory_mib, self.total.memory_mib);
         let gpus = share(held.gpus, self.total.gpus);
         let disk = share(held.disk_mib, self.total.disk_mib);
-        // Count at least 1, so that each party (`startedBy` and group) takes turns even if its tasks need no resources.
+        // Add at least 1, so that fair sharing also works for tasks that need no resources.
         *self.shares.entry(party).or_default() += cpu.max(memory).max(gpus).max(disk).max(1);
     }
 }

@@ -148,8 +148,8 @@ fn parties_take_turns_by_their_share_of_the_cluster() {
     world.wait(Duration::from_secs(1));
     let few: Vec<TaskId> = (0..2).map(|_| world.queue(&errand, "few", 0)).collect();
     assert_eq!(world.settle(), [many[0], few[0], many[1], few[1], many[2], many[3]]);
-    // A `startedBy` value that already runs many tasks yields to a new value, even though its own tasks were queued
-    // earlier.
+    // A task with a new `startedBy` value is placed before older queued tasks whose `startedBy` value already has many
+    // running tasks.
     let late = world.queue(&errand, "late", 0);
     world.machine.end(few[0]);
     assert_eq!(world.settle(), [late]);

@@ -60,8 +60,8 @@ impl<'a> Hosts<'a> {
         })
     }
 
-    /// Returns the attribute values (or instances) of the spread strategy `level` where tasks can be placed. Only
-    /// instances of the capacity provider `pool` are considered.
+    /// Returns the attribute values (such as zones) or instances over which one spread strategy can distribute tasks.
+    /// Only instances of the capacity provider `pool` are considered.
     fn places(
         &mut self,
         view: &'a State,
@@ -133,7 +133,8 @@ impl<'a> Spread<'a> {
             if most <= least {
                 return None;
             }
-            // With a difference of one, the move would only swap the two counts, so the next strategy decides.
+            // If the two task counts differ by one, moving a task would only swap them, so the next spread strategy
+            // decides.
         }
         None
     }

@@ -88,7 +88,7 @@ impl World {
         }
     }
 
-    /// Simulates one second, and returns the number of moves that started.
+    /// Simulates one second, and returns the number of task moves that rebalancing started.
     fn second(&mut self) -> usize {
         let key = service_key("web");
         let (now, policy) = (self.machine.now, self.policy.clone());

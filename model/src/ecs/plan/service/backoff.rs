@@ -1,8 +1,8 @@
 //! Computes the backoff before crashed tasks are replaced.
 //!
-//! The first crashed task is replaced at once. The delay then doubles with each further round of crashes, up to a cap.
-//! Tasks that fail together count as one round. ECS backs off only for tasks that never reached RUNNING; Berth also
-//! backs off for tasks that keep crashing shortly after they start.
+//! The first crashed task is replaced at once. The delay then doubles with each further crash, up to a cap. Tasks that
+//! fail together count as one crash. ECS backs off only for tasks that never reached RUNNING; Berth also backs off for
+//! tasks that keep crashing shortly after they start.
 
 use std::time::Duration;
 

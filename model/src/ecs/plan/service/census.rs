@@ -19,7 +19,7 @@ use crate::state::{Ended, State};
 /// A service's tasks, classified for one planning pass.
 #[derive(Default)]
 pub(super) struct Census<'a> {
-    /// The tasks that should run, and that are on a connected instance or queued for one.
+    /// The tasks that should be running and that are either on a connected instance or queued for an instance.
     pub(super) present: Vec<Present<'a>>,
     /// The tasks that still have desired status RUNNING although their deployment has ended, including those on lost
     /// instances.
@@ -28,8 +28,8 @@ pub(super) struct Census<'a> {
     leaving: u32,
     /// The deployments that still have a task that has not stopped.
     pub(super) deployments: BTreeSet<DeploymentId>,
-    /// The number of tasks of the primary deployment that failed at or after the deployment's last counted crash. The
-    /// crash backoff delays only this many replacements; other tasks start at once.
+    /// The number of the primary deployment's tasks that failed at or after its last recorded crash. The crash backoff
+    /// delays only this many replacement tasks; other tasks start at once.
     pub(super) crashed: u32,
     /// When every RUNNING task will have been running for at least `STABLE_RUN`.
     pub(super) stable_at: Option<Timestamp>,
@@ -221,7 +221,7 @@ impl<'a> Census<'a> {
 // === impl Present ===
 
 impl Present<'_> {
-    /// Returns the task's class in the scale-in order.
+    /// Returns the task's category, which determines how early scale-in stops it.
     pub(super) fn standing(&self) -> Standing {
         match self.fitness {
             _ if self.is_on_draining => Standing::Draining,

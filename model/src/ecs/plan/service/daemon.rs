@@ -42,7 +42,8 @@ use crate::state::State;
 
 /// What happens to the deployment once every matching instance runs its daemon task.
 pub(super) enum End {
-    /// The deployment completes, because it is the one being rolled out. The step, if any, ends the service deployment.
+    /// The deployment completes, because it is the one being rolled out. Holds the rollout step, if any, that marks the
+    /// service deployment as finished.
     Reached(Option<RolloutStep>),
     /// The deployment does not complete yet, because a lifecycle hook has not finished or the bake time has not
     /// elapsed.
@@ -91,7 +92,8 @@ struct Survey {
     matching: u32,
     /// The number of matching instances with a healthy task of any deployment.
     healthy: u32,
-    /// The number of matching instances whose only task is a healthy task of the primary deployment.
+    /// The number of instances that should run the daemon and have exactly one of its tasks, which is healthy and
+    /// belongs to the primary deployment.
     settled: u32,
     /// The matching instances that have no daemon task, so that one can be started.
     vacant: Vec<InstanceId>,
@@ -105,7 +107,7 @@ struct Survey {
     is_leaving: bool,
     /// The deployments that still have a task that has not stopped.
     deployments: BTreeSet<DeploymentId>,
-    /// The instances whose daemon task was among the latest tasks to fail together. The crash backoff applies to these
+    /// The instances whose daemon task failed in the latest batch of failures. The crash backoff applies to these
     /// instances.
     crashed: BTreeSet<InstanceId>,
 }
@@ -359,7 +361,7 @@ impl<'a> Round<'a> {
 // === impl Survey ===
 
 impl Survey {
-    /// Classifies a matching instance and its daemon tasks by the action that they need.
+    /// Decides which action an eligible instance and its daemon tasks need, and records them under that action.
     fn add(&mut self, id: InstanceId, here: &Here<'_>) {
         let is_healthy = |(_, fitness): &&(&Task, Fitness)| *fitness == Fitness::Healthy;
         let healthy = here.current.iter().chain(&here.old).find(is_healthy);

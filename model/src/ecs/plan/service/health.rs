@@ -84,7 +84,7 @@ impl Examination<'_> {
         }
     }
 
-    /// Returns `Warming` before the time `at`, and `then` from that time on.
+    /// Returns the task's fitness: `Warming` until the time `at`, and the given value afterwards.
     fn until(&self, at: Timestamp, then: Fitness) -> (Fitness, Option<Timestamp>) {
         if self.now < at { (Fitness::Warming, Some(at)) } else { (then, None) }
     }

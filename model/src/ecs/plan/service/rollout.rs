@@ -82,7 +82,8 @@ impl Round<'_, '_> {
         let unhealthy = newly_unhealthy(census);
         if !unhealthy.is_empty() {
             let mut tasks = unhealthy.iter().filter_map(|id| self.view.task(*id));
-            // Use half of `STABLE_RUN` as a margin, because `apply` measures the task's run time slightly later.
+            // Count a task as long-running from half the crash loop threshold (`STABLE_RUN`). This leaves a margin,
+            // because `apply` measures the task's run time slightly later.
             let is_late = self.record().is_some()
                 && tasks.any(|task| self.now.since(started_at(task)) >= STABLE_RUN / 2);
             let step = if is_late { RolloutStep::UnhealthyLate } else { RolloutStep::Unhealthy };
@@ -99,7 +100,8 @@ impl Round<'_, '_> {
             && record.stage == Stage::CleanUp
             && record.stop_requested != Some(StopKind::RollBack)
         {
-            // The previous revision's tasks are stopping, and only an explicit rollback returns to that revision.
+            // The previous revision's tasks are already stopping, so return to that revision only if a user requests a
+            // rollback.
             return false;
         }
         match record.stop_requested {
@@ -203,8 +205,8 @@ impl Round<'_, '_> {
         counts.current_healthy >= needed
     }
 
-    /// Returns whether the early success setting lets the deployment succeed before it has finished, because enough
-    /// tasks are healthy.
+    /// Returns whether enough tasks are healthy for the deployment to count as successful before it finishes. This
+    /// applies only if the service has early success criteria.
     pub(super) fn succeeds_early(&self, census: &Census<'_>, counts: &Counts) -> bool {
         let Some(early) = self.service.settings.early_success else { return false };
         let is_cleaned_up = || census.present.iter().all(|present| present.part != Part::Old);
@@ -280,8 +282,9 @@ impl Round<'_, '_> {
         true
     }
 
-    /// Returns whether the target deployment has no tasks, and a task would not fit even on an empty instance. The
-    /// result is only true if the cluster has at least one instance, and more instances have had `PATIENCE` to join.
+    /// Returns whether the deployment being rolled out has no tasks, and a task would not fit even on an empty
+    /// instance. Returns false if the cluster has no instances, or if the deployment is younger than `PATIENCE`, since
+    /// more instances may still join.
     fn fits_nowhere(&self, census: &Census<'_>) -> bool {
         let is_due = self.now.since(self.target.created_at) >= PATIENCE;
         let is_missing = self.service.desired_count > 0
@@ -298,7 +301,7 @@ impl Round<'_, '_> {
         let (view, cluster) = (self.view, &self.service.key.cluster);
         let launching = Launching::of(view, self.service, self.target.id);
         let (pools, is_fargate) = (launching.pools(), launching.is_fargate);
-        // The capacity provider may still add a larger instance.
+        // Do not give up yet: the capacity provider may still add an instance that is large enough for the task.
         if pools.iter().any(|pool| Supply::of(view, cluster, is_fargate, *pool).is_some()) {
             return false;
         }

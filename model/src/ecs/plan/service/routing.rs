@@ -42,8 +42,8 @@ impl Round<'_, '_> {
     /// Returns whether it planned a change.
     pub(super) fn reroute(&mut self, census: &Census<'_>) -> bool {
         let service = self.service;
-        // A pass without service deployment records plans a single deployment or task set, and does not see the tasks
-        // of the others.
+        // If the service has no deployment records, this planning pass covers a single deployment or task set, and
+        // cannot see the service's other tasks.
         if self.keeps_old() || service.records.deployments.is_empty() {
             return false;
         }
@@ -115,8 +115,8 @@ impl Round<'_, '_> {
         rules.len()
     }
 
-    /// Returns the ARNs of the listener rules that move with the service, each with the traffic share of the second
-    /// target group.
+    /// Returns the ARNs of the listener rules whose weights a deployment of the service shifts, each with the second
+    /// target group's share of the traffic.
     pub(super) fn rules(&self, pair: &Pair<'_>) -> Vec<(String, u32)> {
         self.movable(pair, weight::rules_to(self.view, pair.groups))
     }

@@ -98,8 +98,8 @@ impl Round<'_, '_> {
         let before = before.and_then(|id| self.service.deployment(id));
         let Some(before) = before.filter(|_| self.keeps_old()) else { return };
         let plan = keep((self.view, self.service), before, self.now, self.policy, self.ids);
-        // The service stores placement failures only for the deployment in progress. Otherwise the two deployments
-        // would keep overwriting each other's record.
+        // Drop the previous deployment's placement failures. The service stores only one such record, so the previous
+        // and the new deployment would keep overwriting each other's.
         let of_it = |command: &Command| !matches!(command, Command::RecordRefusal(_));
         self.plan.commands.extend(plan.commands.into_iter().filter(of_it));
         self.plan.notes.extend(plan.notes);
@@ -149,7 +149,7 @@ impl Round<'_, '_> {
         }
         let before = self.busy_deployment(&in_use).filter(|_| is_shifting);
         if before.is_some() {
-            // The new revision takes the free target group of each pair: the one that is not in use.
+            // From each pair of primary and alternate target groups, the new revision takes the one that is not in use.
             for (group, balancer) in groups.iter_mut().zip(&balancers) {
                 let free = pair(balancer).and_then(|pair| pair.groups.into_iter().find(|one| one != group));
                 free.into_iter().for_each(|free| free.clone_into(group));
@@ -161,7 +161,7 @@ impl Round<'_, '_> {
     }
 
     /// Returns the index of the target group that had all traffic before the previous deployment began. Returns `None`
-    /// unless that deployment was interrupted at exactly this `share` of the traffic.
+    /// unless that deployment was interrupted with the traffic split exactly as `share` specifies.
     fn interrupted(&self, groups: [&str; 2], share: u32) -> Option<usize> {
         let last = self.service.records.deployments.iter().rev().nth(1)?;
         last.shift.before?;
@@ -233,9 +233,9 @@ impl Round<'_, '_> {
         }
     }
 
-    /// Stops the leftover tasks of deployments other than the serving and the target deployment. If the serving
-    /// deployment has too few healthy tasks, some leftover tasks are kept to make up the difference. Returns whether
-    /// any stops were planned, or `None` once no leftover tasks remain.
+    /// Stops leftover tasks: those that belong neither to the deployment serving traffic nor to the one being rolled
+    /// out. Keeps some if the serving deployment has too few healthy tasks. Returns whether any stops were planned, or
+    /// `None` once no leftover tasks remain.
     fn clear(&mut self, record: &ServiceDeployment) -> Option<bool> {
         let staying = [Some(record.target), record.shift.before];
         let others = self.view.tasks_of(&self.service.key).filter(|task| {
@@ -321,7 +321,8 @@ impl Round<'_, '_> {
         true
     }
 
-    /// Returns the ARNs of a revision's production listener rules, each with its target groups as `[other, own]`.
+    /// Returns the ARNs of a revision's production listener rules. Each comes with its pair of target groups: first the
+    /// one that this revision does not use, then the one that it does.
     fn pairs(&self, id: DeploymentId) -> Vec<(String, [String; 2])> {
         let Some(revision) = self.revision(id) else { return Vec::new() };
         let pairs = revision.balancers().filter_map(|(balancer, own)| {
@@ -342,7 +343,8 @@ impl Round<'_, '_> {
             let of_second = |share| if pair.groups[1] == own { share } else { ALL - share };
             for (arn, found) in self.rules(&pair) {
                 let is_test = pair.test.is_some_and(|test| weight::is_same_rule(self.view, test, &arn));
-                // A rule that was pointed at the new revision by hand stays there.
+                // Only ever increase the revision's share, so that a listener rule that an operator already pointed at
+                // the new revision is left alone.
                 if is_test == matches!(of, Traffic::Test) && of_second(found) < share {
                     weights.set(&arn, pair.groups, of_second(share));
                 }
@@ -350,11 +352,12 @@ impl Round<'_, '_> {
         }
     }
 
-    /// Returns all traffic to the previous revision `to`, in the same log entry as the `advance` command.
+    /// Shifts all traffic back to the previous revision `to`, in the same Raft log entry as the `advance` command.
     pub(super) fn give_back(&mut self, to: DeploymentId, advance: AdvanceService) {
         let mut weights = Weights::new(self.view);
         let is_running = self.keeps_old() && self.before().is_some_and(|before| before.id == to);
-        // Use the new revision's target group pairs, because the previous revision may have had only one target group.
+        // Take the pairs of primary and alternate target groups from the new revision, because the previous revision
+        // may have had only one target group.
         let failed = self.revision(self.target.id).filter(|_| is_running);
         for (balancer, own) in failed.into_iter().flat_map(ServiceRevision::balancers) {
             let Some(pair) = pair(balancer) else { continue };
@@ -363,7 +366,7 @@ impl Round<'_, '_> {
         self.together(weights, advance);
     }
 
-    /// Adds the weight changes and `advance` to the plan as one atomic log entry.
+    /// Adds the listener rules' weight changes and the command `advance` to the plan, as one atomic log entry.
     pub(super) fn together(&mut self, weights: Weights<'_>, advance: AdvanceService) {
         let mut commands = weights.commands();
         let advance = Command::AdvanceService(advance);

@@ -12,7 +12,7 @@ use crate::ecs::task::DesiredStatus;
 use crate::ecs::view::launch;
 use crate::state::State;
 
-/// Plans for all task sets of an ACTIVE service.
+/// Plans the next changes to all task sets of an ACTIVE service.
 pub(super) fn plan(view: &State, service: &Service, now: Timestamp, policy: &Policy, ids: &mut Ids) -> Plan {
     let mut all = Plan::default();
     let (mut stable, mut gone) = (Vec::new(), Vec::new());

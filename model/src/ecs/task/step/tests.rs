@@ -206,7 +206,8 @@ fn undergo(seen: &mut Seen, fate: &Fate) {
     }
 }
 
-/// Applies a step's actions to `seen`, and asserts that none of them violates an invariant.
+/// Applies the actions of one step to the observed container states in `seen`, and asserts that no action violates an
+/// invariant.
 fn carry_out(containers: &[Container], seen: &mut [Seen], stopping: bool, acts: &[(usize, Action)]) {
     let before = seen.to_vec();
     for (at, action) in acts {

@@ -43,8 +43,8 @@ pub fn register(
     offer(id, cluster, spec, (attributes, None), admission.now)
 }
 
-/// Validates `Hello`, the first message of an agent session, which registers or reconnects the instance. `place` is the
-/// instance's address and address block in the task network, as returned by [`place`].
+/// Validates `Hello`, the first message of an agent session, which registers or reconnects the instance. The instance's
+/// address and address block in the task network come from the function [`place`].
 pub fn from_hello(
     hello: &agent::Hello,
     place: Option<Place>,

@@ -76,8 +76,8 @@ impl Tasks {
         }
     }
 
-    /// Returns the task definition for these settings. That is the one named by `definition`, or the service's current
-    /// one if nothing changed. Otherwise a new revision is added to `draft`.
+    /// Returns the task definition for these settings: the one named by `definition`, or the service's current one if
+    /// nothing changed. Otherwise adds a command to `draft` that registers a new revision.
     pub(super) fn register(
         self,
         service: &ServiceKey,

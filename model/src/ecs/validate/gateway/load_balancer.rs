@@ -21,7 +21,7 @@ use crate::state::State;
 use crate::validate::Admission;
 use crate::validate::draft::Draft;
 
-/// The maximum number of characters of a gateway's name that appear in its load balancer's name.
+/// The maximum number of characters of a gateway's name that are used to name the load balancer created for it.
 const LABEL: usize = 14;
 /// The plain HTTP port, on which an HTTPS gateway redirects clients to HTTPS.
 const PLAIN_PORT: i32 = 80;
@@ -34,7 +34,8 @@ pub(super) struct Front {
     is_secure: bool,
 }
 
-/// Returns the regional subdomain of `domain` that contains the host names of gateway services.
+/// Returns the regional subdomain of `domain` that holds the host names of services behind gateways (managed load
+/// balancers).
 pub(super) fn domain(view: &State, domain: &str) -> String {
     format!("ecs.{}.{domain}", view.scope().region)
 }
@@ -68,8 +69,8 @@ fn covering(host: &str, view: &State, admission: &Admission) -> Option<String> {
     found.map(|known| crate::acm::arn(&known.id, view.scope()))
 }
 
-/// Ensures that the gateway has a listener and, for HTTPS, a certificate for `host`. Returns the listener, and the
-/// certificate's ARN if it was newly requested for this host.
+/// Ensures that the gateway (a managed load balancer) has a listener and, for HTTPS, a certificate for `host`. Returns
+/// the listener, and the certificate's ARN if it was newly requested for this host.
 pub(super) fn open(
     gateway: &Gateway,
     host: &str,
@@ -100,8 +101,8 @@ pub(super) fn open(
             )));
         }
     };
-    // Hide the address pool so that the load balancer gets no virtual IP: service host names resolve to the hosts that
-    // run a proxy.
+    // Hide the address pool so that the load balancer gets no virtual IP. It needs none, because services' host names
+    // resolve to the hosts that run a proxy.
     let pool = std::mem::take(&mut admission.pool);
     let opened = listen(gateway, certificate, draft, admission);
     admission.pool = pool;
@@ -217,7 +218,8 @@ fn create(gateway: &Gateway, draft: &mut Draft, admission: &mut Admission) -> Re
     made.ok_or_else(|| ApiError::invalid("The gateway's load balancer no longer exists."))
 }
 
-/// Applies a gateway's deletion protection, access log and desync mitigation settings to its load balancer.
+/// Applies the deletion protection, access log and desync mitigation settings of an ECS gateway to the load balancer
+/// that implements it.
 pub(super) fn configure(
     arn: &str,
     spec: &pb::Gateway,

@@ -15,7 +15,7 @@ use crate::validate::given;
 /// The page size, in load balancers. Source: ECS API, `DescribeGatewayResources.maxResults`.
 const PAGE: usize = 10;
 
-/// Serves DescribeGateway.
+/// Serves DescribeGateway, which describes an automatically managed load balancer.
 pub fn describe(request: &pb::DescribeGatewayRequest, view: &State) -> Result<pb::Gateway, ApiError> {
     let gateway = find(request.gateway.as_deref(), view)?;
     let mut own = gateway.balancing();
@@ -88,7 +88,8 @@ pub fn describe_route(
     })
 }
 
-/// Renders a service's gateway connections: one for each of its gateway routes that appears in `balancers`.
+/// Renders a service's ECS gateway connections: one for each of its routes on a gateway (a managed load balancer) that
+/// appears in `balancers`.
 pub fn connections(
     key: &ServiceKey,
     balancers: &[pb::LoadBalancer],

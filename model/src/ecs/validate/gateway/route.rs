@@ -21,8 +21,8 @@ use crate::state::State;
 use crate::validate::Admission;
 use crate::validate::draft::Draft;
 
-/// The maximum number of services behind one gateway. Each service needs two listener rules on the gateway's load
-/// balancer.
+/// The maximum number of services behind one gateway (a managed load balancer). Each service needs two listener rules
+/// on it.
 const SERVICES: usize = RULES_PER_BALANCER / 2;
 /// The allowed deregistration delay, in seconds. Source: ECS API, `GatewayConnectorDeregistrationDelay`.
 const DELAY_S: std::ops::RangeInclusive<i32> = 0..=3_600;

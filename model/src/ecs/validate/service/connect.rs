@@ -231,7 +231,7 @@ fn name(
     }))
 }
 
-/// Combines the commands in `names` and then `command` into one log entry.
+/// Combines the service discovery commands in `names`, followed by `command`, into one Raft log entry.
 pub(crate) fn together(names: Vec<Command>, command: Command) -> Command {
     if names.is_empty() { command } else { Command::Together(names.into_iter().chain([command]).collect()) }
 }

@@ -104,8 +104,8 @@ fn launch_type(request: &pb::CreateServiceRequest, cluster: &Cluster) -> Result<
     Ok(request.launch_type.or_else(|| ignores_default.then_some(pb::LaunchType::Ec2.into())))
 }
 
-/// Creates the service's gateway routes, and returns a copy of the request with their load balancers added. Returns
-/// `None` if the request has no `gatewayConnectors`.
+/// Creates the service's routes on ECS gateways (managed load balancers), and returns a copy of the request with those
+/// load balancers added. Returns `None` if the request has no `gatewayConnectors`.
 fn connected(
     request: &pb::CreateServiceRequest,
     (key, definition): (&ServiceKey, Option<&TaskDefinition>),

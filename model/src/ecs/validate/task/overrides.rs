@@ -12,7 +12,7 @@ use crate::ecs::validate::launch::gpus;
 use crate::ecs::validate::task_definition::container::check_environment_files;
 use crate::ecs::validate::task_definition::size;
 
-/// Returns the requirements and settings derived from the task definition (`Facts`), with the overrides applied.
+/// Returns the task definition's resource requirements and settings, with the overrides applied.
 pub(super) fn facts(
     definition: &TaskDefinition,
     overrides: Option<&pb::TaskOverride>,
@@ -118,7 +118,7 @@ fn change_container(
     Ok(())
 }
 
-/// Adds the instance attributes that the overrides require to the task's requirements (`facts`).
+/// Adds the instance attributes that a task's overrides need to its placement requirements.
 fn require(facts: &mut Facts, overrides: &pb::TaskOverride) {
     let role = overrides.task_role_arn.as_deref().is_some_and(|role| !role.is_empty());
     let files = overrides.container_overrides.iter().any(|change| !change.environment_files.is_empty());

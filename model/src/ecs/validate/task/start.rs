@@ -84,7 +84,8 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
     for (pool, providers) in by_pool {
         let rules = template.rules_in(pool);
         let mut placer = Placer::new(&request_of(&template, &rules, view, seed));
-        // A placed task also gets queue settings, so that it waits if a concurrent request takes its capacity first.
+        // Give queue settings even to a task that was placed, so that it can wait in the queue if a concurrent request
+        // takes its capacity first.
         let queue = may_wait(pool).then(|| capacity_provider::queueing(admission.now));
         for provider in providers {
             let (instance, decision) = match placer.decide(&template.needs) {
@@ -201,7 +202,7 @@ fn of_start<'a>(request: &'a pb::StartTaskRequest, cluster: &'a Cluster) -> Call
     Call {
         task_definition: request.task_definition.as_deref(),
         launch: Launch {
-            // StartTask names the caller's own instances, so the launch type is always EC2.
+            // StartTask names the container instances to use, so the launch type is always EC2.
             launch_type: Some(pb::LaunchType::Ec2.into()),
             strategy: &[],
             cluster,

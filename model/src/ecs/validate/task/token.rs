@@ -26,14 +26,14 @@ const TOKEN_LENGTH: usize = 64;
 pub(super) struct Call {
     /// A hash of the cluster, its region and the client token.
     token: u128,
-    /// A hash of the request parameters, which is the lower half of every task id of the call.
+    /// A hash of the request parameters. It forms the lower half of the id of every task that the call starts.
     parameters: u128,
 }
 
 // === impl Call ===
 
 impl Call {
-    /// Returns the identity of a RunTask request, or `None` if it has no client token.
+    /// Returns the hashes that identify a RunTask request and its retries, or `None` if it has no client token.
     pub(super) fn of(
         request: &pb::RunTaskRequest,
         cluster: &ClusterName,
@@ -62,7 +62,8 @@ impl Call {
         TaskId::new(self.upper(place) | self.parameters)
     }
 
-    /// Returns the upper half of the id of the task at index `place`. It does not depend on the request parameters.
+    /// Returns the upper 64 bits of the task id for the call's task number `place`. They do not depend on the request
+    /// parameters.
     fn upper(self, place: usize) -> u128 {
         let place = u128::try_from(place).unwrap_or(u128::MAX);
         spread(self.token.wrapping_add(place)) << 64

@@ -20,7 +20,7 @@ use crate::elbv2::{
 use crate::state::State;
 use crate::validate::Admission;
 
-/// A mutable draft of the next generation of a Classic Load Balancer, which a request edits.
+/// A mutable copy of a Classic Load Balancer, which a request edits to produce its next version.
 pub(super) struct Edit {
     pub(super) balancer: LoadBalancer,
     pub(super) description: pb::LoadBalancerDescription,

@@ -69,8 +69,8 @@ impl Entry {
         }
     }
 
-    /// Returns whether the entry is sent to a proxy with these `clients`. `has_keys` is whether the proxy may receive
-    /// private keys.
+    /// Returns whether this routing table entry is sent to a proxy that serves these `clients`. `has_keys` is whether
+    /// the proxy may receive private keys.
     pub(super) fn is_for(&self, has_keys: bool, clients: &Clients) -> bool {
         let is_unused = matches!(self.value, Value::Group(_))
             && self.policy.as_ref().is_some_and(|policy| !policy.has_callers(clients));

@@ -31,8 +31,8 @@ enum Feature<'a> {
     Caller(Caller<'a>),
 }
 
-/// Returns the version of an entry for a plain proxy (one with no health checks and no local tasks), or `None` if such
-/// a proxy does not receive the entry.
+/// Returns the version of a routing table entry for a proxy that runs no health checks and has no local tasks, or
+/// `None` if such a proxy does not receive the entry.
 pub(super) fn plain_version(entry: &Entry, has_keys: bool) -> Option<u64> {
     let clients = Clients::default();
     entry.is_for(has_keys, &clients).then(|| entry.render("", &clients).version)
@@ -72,8 +72,8 @@ impl Index {
         &self.digests[usize::from(has_keys)]
     }
 
-    /// Returns the keys of the entries that `proxy` may receive differently from a plain proxy, because of its health
-    /// checks or its local `clients`.
+    /// Returns the keys of the routing table entries that may be specific to `proxy`, because of the health checks that
+    /// it runs or the client tasks on its host.
     pub(super) fn particular(&self, proxy: &str, clients: &Clients) -> BTreeSet<u64> {
         let features = clients.callers().map(Feature::Caller).chain([Feature::Checker(proxy)]);
         let mentions = |feature: u64| self.mentions.range((feature, 0)..=(feature, u64::MAX));

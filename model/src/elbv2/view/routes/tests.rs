@@ -239,7 +239,8 @@ fn normal(mut table: wire::Table) -> wire::Table {
     table
 }
 
-/// Returns the reference routing table, reduced to the callers on one host. Host 0 (`h0`) has no agent.
+/// Returns the expected routing table for one host, whose client address lists cover only that host's tasks. Host 0
+/// (`h0`) has no agent, and gets the full lists.
 fn expected(state: &State, host: usize) -> wire::Table {
     let mut table = table::table(state);
     let is_here = |block: &String| host == 0 || block.starts_with(&format!("10.0.{host}."));

@@ -162,10 +162,11 @@ impl Difference<'_> {
         self.0.is_empty()
     }
 
-    /// Returns whether this difference may result in an update for `proxy`.
+    /// Returns whether these routing table changes may require sending an update to `proxy`.
     pub fn affects(&self, proxy: &Subscriber) -> bool {
         self.0.iter().any(|pair| match pair {
-            // Often only a group's checkers have changed. That affects only the proxies that start or stop checking it.
+            // Often a target group differs only in which proxies run its health checks. That affects only the proxies
+            // that start or stop checking it.
             [Some(Shared(old)), Some(Shared(new))]
                 if old.checkers != new.checkers && old.hash == new.hash =>
             {

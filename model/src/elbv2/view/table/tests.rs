@@ -7,8 +7,8 @@ use super::*;
 use crate::elbv2::view::target::{places, registered};
 use crate::servicediscovery::view::connect::{self, is_of_names};
 
-/// Builds the whole routing table of a region from scratch, without verdicts or private keys. Tests compare the
-/// incremental table with it.
+/// Builds the whole routing table of a region from scratch, without target health results or private keys. Tests
+/// compare the incrementally updated table with it.
 pub(crate) fn table(view: &State) -> wire::Table {
     let tables = view.elb();
     let used: BTreeSet<&str> = tables.balancers().flat_map(LoadBalancer::groups).collect();

@@ -26,7 +26,8 @@ use crate::state::State;
 /// The id of the address set of all tasks with restricted egress.
 const RESTRICTED: &str = "restricted";
 
-/// Incrementally maintains the address sets that the access rules of Service Connect relays refer to.
+/// Incrementally maintains the sets of task addresses that are used in the access rules for relayed Service Connect
+/// connections.
 #[derive(Debug, Default)]
 pub(super) struct Access {
     /// For each security group id or name, the tasks that list it and have an IP address.
@@ -43,7 +44,8 @@ pub(super) struct Access {
     /// The address sets whose reference count changed since the last `publish`. The value is whether the set was
     /// referenced at that `publish`.
     was_referred: BTreeMap<SetId, bool>,
-    /// The address sets and /24 blocks whose table entries the next `publish` must rewrite.
+    /// The blocks of IP addresses that the next `publish` must rewrite in the DNS name table, each identified by its
+    /// address set and /24 prefix.
     outdated: BTreeSet<(SetId, Block)>,
 }
 
@@ -166,8 +168,8 @@ impl Access {
         }
     }
 
-    /// Writes changed address sets to the DNS name table. A set has entries there only if the access rules of a Service
-    /// Connect relay refer to it.
+    /// Writes the changed sets of IP addresses to the DNS name table. A set is written only if the access rules of a
+    /// Service Connect relay refer to it.
     pub(super) fn publish(&mut self, table: &mut Table) {
         for (set, was_referred) in std::mem::take(&mut self.was_referred) {
             if was_referred != self.references.contains_key(&set) {

@@ -127,7 +127,8 @@ impl Marks {
 
     fn add_task(&mut self, view: &State, task: &Task) {
         self.services.extend(task.service());
-        // An alias network lists every task that refers to its security group by id or by name, in any VPC.
+        // Network aliases are scoped by security group, so mark every group that the task refers to by id or by name,
+        // in any VPC.
         for one in task.network.iter().flat_map(|network| &network.security_groups) {
             let by_name = view.index.groups_by_name.get(one).into_iter().flatten();
             self.networks.extend(by_name.chain([one]).cloned());
@@ -137,7 +138,8 @@ impl Marks {
     fn add_services(&mut self, old: &Inputs, view: &State) {
         for (key, before, now) in changes(&old.services, &view.services) {
             self.services.insert(key.clone());
-            // A namespace change affects alias networks, because they list the DNS search domain of each member task.
+            // A change of namespace affects the service's network aliases, because their DNS entries list the search
+            // domain of each task.
             if before.and_then(|it| it.namespace()) != now.and_then(|it| it.namespace()) {
                 view.tasks_of(key).for_each(|task| self.add_task(view, task));
             }

@@ -67,8 +67,8 @@ fn expected(view: &Installation) -> wire::Names {
     meaning(names)
 }
 
-/// Normalises `names` for comparison: sorts the entries, and replaces each relay's rules with the addresses that it
-/// admits.
+/// Normalises a DNS name table for comparison: sorts the entries, and replaces the access rules of each Service Connect
+/// relay with the client addresses that they admit.
 fn meaning(mut names: wire::Names) -> wire::Names {
     let sets = std::mem::take(&mut names.sets);
     for relay in names.names.iter_mut().filter_map(|name| name.relay.as_mut()) {

@@ -133,7 +133,7 @@ fn last_status(task: &Task, seen: Option<&ContainerObservation>) -> ContainerSta
 fn binding(binding: &PortBinding) -> pb::NetworkBinding {
     let protocol = if binding.udp { pb::TransportProtocol::Udp } else { pb::TransportProtocol::Tcp };
     let range = |first| PortRange::new(first, binding.further).map(|range| range.to_string());
-    // A port range is reported only in the range fields, without single ports.
+    // Report a port range only in the range fields, and leave the single-port fields unset.
     let single = |port: u16| (binding.further == 0).then(|| port.into());
     pb::NetworkBinding {
         bind_ip: Some(binding.bind_ip.clone()),

@@ -4,7 +4,7 @@ use berth_model::ec2::network::{self, Membership, Source};
 use berth_model::ecs::task::{Task, TaskStatus};
 use berth_proto::ecs::v1 as pb;
 
-/// Source: ECS API, `Attachment.type`.
+/// The attachment type of a task's network interface. Source: ECS API, `Attachment.type`.
 const KIND: &str = "ElasticNetworkInterface";
 /// A Berth-specific attachment detail: why the task's address is from the task network and not from its subnet.
 const OUTSIDE_SUBNET: &str = "addressOutsideSubnetReason";

@@ -103,7 +103,7 @@ fn content(mapping: &Mapping<'_>, source: &Value) -> Result<Vec<u8>, String> {
     source["content"].as_str().map(Vec::from).ok_or_else(|| "needs a `source`".to_owned())
 }
 
-/// Splits content into secrets, and makes the file refer to them.
+/// Splits a file's content into parts to store as secrets, and makes `file` refer to those secrets.
 fn parts(file: &mut ecs::DockerFile, family: &str, key: &str, mut bytes: Vec<u8>) -> Vec<(String, Vec<u8>)> {
     let key = key.replace(|char: char| !char.is_ascii_alphanumeric() && !"._-".contains(char), "-");
     let prefix = format!("compose/{family}/{key}");

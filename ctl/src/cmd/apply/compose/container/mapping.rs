@@ -92,7 +92,8 @@ impl<'a> Mapping<'a> {
         }
     }
 
-    /// Returns the value of a service key, if it is set. Rejects a value that is not in `allowed`.
+    /// Returns the value of the Compose service's setting `key`, if it is set. Rejects a value that is not in
+    /// `allowed`.
     pub(super) fn choice(&mut self, key: &str, allowed: &[&str]) -> Option<&'a str> {
         let value = self.service[key].as_str()?;
         if !allowed.contains(&value) {

@@ -10,7 +10,8 @@ pub(super) const DEPTH: usize = 32;
 pub(super) const KEY_BYTES: usize = 1_024;
 /// The maximum number of errors, and of warnings, to report. Later ones are dropped.
 pub(super) const MESSAGES: usize = 200;
-/// The fixed cost that each value adds to the work budget, on top of the length of its text.
+/// The bytes that each value counts against the size limit for loading a Compose project, on top of the length of its
+/// text.
 pub(super) const VALUE_COST: usize = 64;
 /// The fixed cost that opening a file adds to the work budget, on top of its size.
 pub(super) const FILE_COST: usize = 4_096;

@@ -28,7 +28,7 @@ pub(super) enum Shape {
     Test,
     /// A mapping of strings, or a list of `KEY=VALUE`.
     Pairs,
-    /// Like `Pairs`, but a key may have no value.
+    /// A mapping or a list of `KEY=VALUE`, like `Pairs`, but a key may have no value.
     Environment,
     /// The host-to-address entries of `extra_hosts`.
     Hosts,
@@ -47,7 +47,7 @@ pub(super) enum Shape {
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
-    /// A plain string is shorthand for a mapping with this single key.
+    /// In this part of a Compose file, a plain string is shorthand for a mapping that has only the given key.
     ShortFor(&'static str),
     Build,
     Config,

@@ -13,7 +13,7 @@ pub(super) struct Document {
     pub(super) value: Value,
     /// The paths tagged `!reset` or `!override`. The values that earlier files have at these paths are dropped.
     pub(super) resets: Vec<Vec<String>>,
-    /// Whether this value is tagged `!reset`, so that the value itself is dropped too.
+    /// Whether this YAML value is tagged `!reset`, which drops it along with the values from earlier files.
     is_removed: bool,
 }
 
@@ -108,7 +108,8 @@ impl Builder<'_> {
                 return Err(error_at(key_node, &format!("the key `{key}` is defined twice")));
             }
             if key == "<<" {
-                // The merged entries end up in this mapping, so the levels around them do not count.
+                // A YAML merge key (`<<`) puts its entries directly into this mapping, so the mapping or list that
+                // encloses them does not add to the nesting depth.
                 let levels = if matches!(value.content(), Content::Sequence(_)) { 2 } else { 1 };
                 let part = self.value(value, depth.saturating_sub(levels))?;
                 resets.extend(part.resets);

@@ -13,8 +13,8 @@ const DEREGISTRATION_DELAY_S: u64 = 60;
 /// Listener rule priorities are allocated in ranges of this size, so that longer paths are matched first regardless of
 /// the order of deployment.
 pub(crate) const BAND: u32 = 4_000;
-/// The maximum number of path segments that affect a rule's priority. Paths with more segments all share the first
-/// priority ranges.
+/// The maximum number of path segments that affect a listener rule's priority. A longer path is ranked as if it had
+/// this many segments.
 const SEGMENTS: u32 = 5;
 
 /// The load balancer settings and dependencies of a workload's ECS service.
@@ -22,7 +22,7 @@ const SEGMENTS: u32 = 5;
 pub(super) struct Attached {
     /// The entries of the service's `LoadBalancers` property.
     pub(super) groups: Vec<Value>,
-    /// The rules and listeners that must exist before the service.
+    /// The listener rules and listeners that must be created before the service.
     pub(super) routes: Vec<String>,
     /// The target group and the container port of the main rule.
     pub(super) main_group: Option<String>,

@@ -254,7 +254,8 @@ fn log_group() -> Value {
     }})
 }
 
-/// Sends the main container's output through FireLens, if `logging` has more than `retention`.
+/// Sends the main container's output through FireLens, if the manifest's `logging` section sets anything besides
+/// `retention`.
 fn log_router(
     given: &Node<'_>,
     main: &mut Value,

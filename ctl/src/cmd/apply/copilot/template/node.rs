@@ -35,7 +35,8 @@ pub(super) struct Node<'a> {
 // === impl Report ===
 
 impl Report {
-    /// Returns the notes, including one for each field that was never read, or the errors if there are any.
+    /// Returns the errors, if there are any. Otherwise returns the notes for the user, including one for each field of
+    /// the document that was never read.
     pub(super) fn finish(&self, document: &Value) -> Result<Vec<String>, Vec<String>> {
         self.note_unread(document, "");
         let errors = self.errors.take();

@@ -89,11 +89,11 @@ fn api_failures_leave_out_draining_instances() {
 #[test]
 fn the_closest_instance_has_the_smallest_shortfall() {
     let rows: [(&[Row<'_>], u128); 5] = [
-        // The instance with the smaller shortfall is closer.
+        // The instance that lacks less memory is closer to fitting the task.
         (&[(1, &[memory(1000, 10)]), (2, &[memory(1000, 900)])], 2),
-        // An instance with one rejection reason is closer than an instance with two.
+        // An instance with one rejection reason is closer to fitting the task than an instance with two.
         (&[(1, &[cpu(100, 99), memory(100, 99)]), (2, &[memory(1000, 0)])], 2),
-        // A temporary shortage is closer than a problem that an operator must fix.
+        // An instance with a temporary shortage is a closer match than one with a problem that an operator must fix.
         (&[(1, &[Reason::Attribute("gpu".into())]), (2, &[cpu(9, 0), memory(9, 0)])], 2),
         (&[(1, &[Reason::Disconnected]), (2, &[Reason::Attribute("gpu".into())])], 2),
         // The lower instance id breaks a tie.

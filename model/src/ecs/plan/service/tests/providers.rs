@@ -88,7 +88,8 @@ impl World {
         self.machine.register(host);
     }
 
-    /// Runs the planner and the simulated agents for a minute. Unlike `come_to_rest`, it allows tasks to remain queued.
+    /// Runs the planner and the simulated agents for a minute. Tasks may still be queued afterwards, which
+    /// `come_to_rest` does not allow.
     fn pass(&mut self) {
         for _ in 0..30 {
             self.settle();

@@ -25,7 +25,7 @@ const SETTLE_SECONDS: u32 = 30;
 
 #[derive(Clone, Copy, Debug)]
 enum Action {
-    /// Deploys with both target groups. `None` selects the ROLLING strategy.
+    /// Starts a deployment of the service with both of its target groups. `None` selects the ROLLING strategy.
     Deploy(Option<Steps>),
     /// Starts a rolling deployment with only the target group at this index.
     Single(usize),
@@ -176,8 +176,8 @@ impl World {
         }
     }
 
-    /// Returns whether a user can expect the service to stay reachable after `action`. A service with a single target
-    /// group does not own the other group, and the fixture's first revision has no load balancer at all.
+    /// Returns whether a user can expect the service to stay reachable after `action`. The fixture has two target
+    /// groups, but the service may own only one of them, and its first revision has no load balancer at all.
     fn allows(&self, action: Action) -> bool {
         let service = self.service();
         let owns = |at: usize| service.target_groups().any(|group| group == self.groups()[at]);

@@ -180,7 +180,8 @@ fn ten_deployments_alternate_target_groups_without_downtime() {
         let share = if groups[round] == world.groups()[1] { 1_000 } else { 0 };
         assert_eq!(world.shares(), [share; 2], "both rules lead there");
     }
-    // The initial tasks had no target group. After that, each deployment takes the group that has no traffic.
+    // The initial tasks had no target group. Each later deployment uses whichever of the two target groups has no
+    // traffic.
     let alternate = groups.windows(2).all(|two| two[0] != two[1]);
     assert!(alternate, "{groups:?}");
 }

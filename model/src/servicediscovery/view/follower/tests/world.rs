@@ -85,8 +85,8 @@ impl World {
         world
     }
 
-    /// Creates a world of Service Connect services whose tasks are all in one security group, which allows traffic from
-    /// its own members.
+    /// Creates a test state with Service Connect services whose tasks are all in one security group, which allows
+    /// traffic from its own members.
     pub(super) fn of_one_group(services: u64, tasks: u64) -> Self {
         let mut world = Self::new();
         let ingress = vec![Rule::new(Protocol::Tcp, None, Peer::Group("sg-0".to_owned()))];
@@ -135,8 +135,8 @@ impl World {
         self.rebuild_index();
     }
 
-    /// Rebuilds the state's index on a copy of the state, and takes only the index from that copy. Rebuilding in place
-    /// would touch every task, which would hide any dependency that the incremental `Follower` overlooks.
+    /// Rebuilds the lookup index on a copy of the state, and takes only the index from that copy. Rebuilding in place
+    /// would make every task look changed, which would hide bugs where the incremental `Follower` misses a change.
     fn rebuild_index(&mut self) {
         let mut copy = self.state.clone();
         copy.rebuild_index();
@@ -257,8 +257,8 @@ impl World {
     fn change_host(&mut self, dice: &mut Dice) {
         let mut host = fixture::instance((dice.below(HOSTS) + 1).into(), "a", 1024, 1024);
         host.connected = dice.percent(70);
-        // The first address is inside the VPC's CIDR block, which changes the clients that a rule with that block
-        // matches.
+        // The first address is inside the VPC's CIDR block, so choosing it changes which clients match a rule for that
+        // block.
         host.address = Some((*dice.pick(&[[10, 0, 9, 1], [192, 168, 0, 1], [192, 168, 0, 2]])).into());
         self.state.put_instance(host);
     }
