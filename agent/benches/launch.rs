@@ -13,11 +13,11 @@ use std::time::Duration;
 use berth_agent::definition::Interner;
 use berth_agent::engine::{self, Engine, Handle};
 use berth_agent::ledger::Ledger;
-use berth_agent::ledger::disk::Disk;
-use berth_agent::pause::Pauses;
+use berth_agent::ledger::disk::DiskStore;
+use berth_agent::pause::PauseContainers;
 use berth_agent::report::Outbox;
 use berth_agent::runtime::docker::Docker;
-use berth_agent::runtime::{Launch, Runtime, label};
+use berth_agent::runtime::{ContainerSpec, Runtime, label};
 use berth_agent::task::hooks::image::{Images, PullBehavior};
 use berth_model::ecs::resource::Capacity;
 use berth_process::clock::Clock;
@@ -45,13 +45,13 @@ fn container(image: &str) -> ecs::ContainerDefinition {
 async fn bare(runtime: &Arc<Docker>, instance_id: &str, image: &str, count: usize) -> Duration {
     let begun = Instant::now();
     let launches = (0..count).map(|number| {
-        let launch = Launch {
+        let launch = ContainerSpec {
             name: format!("berth-bench-{number}-{}", &instance_id[..12]),
             labels: [(label::CONTAINER_INSTANCE.to_owned(), instance_id.to_owned())].into(),
             definition: container(image),
             network_mode: ecs::NetworkMode::Bridge,
             cpu_shares: 2,
-            ..Launch::default()
+            ..ContainerSpec::default()
         };
         async move {
             let id = runtime.create(&launch).await.expect("Docker creates the container");
@@ -80,7 +80,7 @@ async fn engine(ledger: &Ledger, outbox: &Outbox, handle: &Handle, image: &str, 
     let mut missing: BTreeSet<String> = tasks.iter().map(|task| task.task_id.clone()).collect();
     let verdict =
         ledger.accept(wire::Manifest { generation, tasks }).await.expect("the ledger stores the manifest");
-    handle.follow(verdict.set.expect("the manifest has a newer generation")).await;
+    handle.apply_manifest(verdict.set.expect("the manifest has a newer generation")).await;
     while !missing.is_empty() {
         while let Some(message) = outbox.next_message() {
             let wire::agent_message::Message::Reports(reports) = message else { continue };
@@ -116,7 +116,7 @@ async fn main() {
     let (clock, entropy) = (Clock::system(), Entropy::system());
     let endpoint =
         std::env::var("BERTH_TEST_DOCKER_HOST").unwrap_or_else(|_| "unix:///var/run/docker.sock".to_owned());
-    let store = Box::new(Disk::open(dir.path()).expect("the disk store opens"));
+    let store = Box::new(DiskStore::open(dir.path()).expect("the disk store opens"));
     let ledger =
         Ledger::open(store, Arc::new(Interner::default()), &entropy).await.expect("the ledger opens").0;
     let ledger = Arc::new(ledger);
@@ -125,7 +125,7 @@ async fn main() {
     let images =
         Images::new(PullBehavior::Default, 4, runtime.clone(), ledger.clone(), clock.clone(), Vec::new());
     let outbox = Arc::new(Outbox::default());
-    let pauses = Pauses::new(runtime.clone(), ledger.instance_id());
+    let pauses = PauseContainers::new(runtime.clone(), ledger.instance_id());
     let parts = engine::Parts {
         volumes: Default::default(),
         lease: Arc::default(),

@@ -15,9 +15,9 @@ use std::time::Duration;
 use berth_agent::agent::{self, Setup};
 use berth_agent::channels::Channels;
 use berth_agent::definition::Interner;
-use berth_agent::ledger::memory::Forgetful;
-use berth_agent::presence::Presence;
+use berth_agent::ledger::memory::NullStore;
 use berth_agent::runtime::sim::{self, Sim};
+use berth_agent::session_counter::SessionCounter;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::ops::Readiness;
@@ -99,7 +99,7 @@ async fn main() {
     let controller = Arc::new(Controller::start(&network, "a:1", &shutdown));
     let (clock, entropy) = (Clock::system(), Entropy::system());
     let interner = Arc::new(Interner::default());
-    let presence = Presence::new(agents, Readiness::new());
+    let presence = SessionCounter::new(agents, Readiness::new());
     let metrics = Arc::default();
     let (go, running) = (CancellationToken::new(), Arc::new(AtomicUsize::new(0)));
     let empty = memory_mib();
@@ -117,7 +117,7 @@ async fn main() {
         };
         let setup = Setup {
             options,
-            store: Box::new(Forgetful),
+            store: Box::new(NullStore),
             runtime: Box::new(move |_| Arc::new(sim)),
             channels: channels.clone(),
             signer: Signer::new("BKA", "secret", clock.clone()),
@@ -125,7 +125,7 @@ async fn main() {
             clock: clock.clone(),
             entropy: entropy.clone(),
             metrics: Arc::clone(&metrics),
-            presence: presence.clone(),
+            session_counter: presence.clone(),
         };
         agent::start(setup, &shutdown).await.expect("an in-memory ledger always opens");
         let (peer, _) = controller.welcome().await;

@@ -17,35 +17,35 @@ use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::Signer;
 
-use crate::answers;
 use crate::channels::Channels;
 use crate::cleanup::{self, Cleanup};
-use crate::conduit::{self, Conduits};
 use crate::controllers::Controllers;
 use crate::definition::Interner;
+use crate::dns::Dns;
 use crate::endpoint;
 use crate::engine::{self, Engine};
+use crate::exec_stream::{self, ExecStreams};
 use crate::fault::{self, Faults};
 use crate::file_system::FileSystems;
 use crate::firelens;
 use crate::health::Health;
-use crate::inventory::{Declared, Inventory};
-use crate::lease::{Guarded, Lease};
+use crate::inventory::{InstanceConfig, Inventory};
+use crate::lease::{GuardConfig, Lease};
 use crate::ledger::{self, Ledger, Store};
 use crate::logs::{self, Logs};
+use crate::metadata_server;
 use crate::metrics::Metrics;
-use crate::names::Names;
 use crate::network::{Network, SimulatedNetwork};
-use crate::pause::Pauses;
-use crate::presence::Presence;
+use crate::pause::PauseContainers;
 use crate::pull;
 use crate::report::Outbox;
 use crate::runtime::{Host, Runtime};
 use crate::session::{self, Session};
+use crate::session_counter::SessionCounter;
 use crate::task::hooks::image::{Images, PullBehavior};
 use crate::task::hooks::secrets;
 use crate::task_files::TaskFiles;
-use crate::usage::{Usage, Watcher};
+use crate::usage::{Sampler, Usage};
 use crate::volume::{self, registry::Registry};
 
 /// The settings of an agent.
@@ -54,7 +54,7 @@ pub struct Options {
     /// Controller addresses, as `host:port`.
     pub controllers: Vec<String>,
     /// The instance properties that the operator configured, such as its cluster, zone and capacity.
-    pub declared: Declared,
+    pub declared: InstanceConfig,
     /// The time between SIGTERM and SIGKILL, unless the task definition sets `stopTimeout`.
     pub stop_timeout: Duration,
     /// The size of the log buffer that the container runtime retains for each container in blocking log mode.
@@ -94,7 +94,7 @@ pub struct Options {
     /// different DNS names to their tasks.
     pub deployment: String,
     /// Whether the agent can mount files into containers, which requires Docker to run on this host.
-    pub gives_files: bool,
+    pub mounts_task_files: bool,
     /// Whether the agent can enforce task-level resource limits, which requires Docker to run on this host.
     pub limits_tasks: bool,
     /// Whether container output is sent to the controllers if the container definition requests it. Simulated
@@ -125,7 +125,7 @@ pub struct Setup {
     pub entropy: Entropy,
     pub metrics: Arc<Metrics>,
     /// Counts the open controller sessions of the process.
-    pub presence: Arc<Presence>,
+    pub session_counter: Arc<SessionCounter>,
 }
 
 /// A running agent.
@@ -143,8 +143,18 @@ pub struct Agent {
 /// indefinitely for the container runtime to become available. The agent stops on shutdown, but its containers keep
 /// running.
 pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::Error> {
-    let Setup { options, store, runtime, channels, signer, interner, clock, entropy, metrics, presence } =
-        setup;
+    let Setup {
+        options,
+        store,
+        runtime,
+        channels,
+        signer,
+        interner,
+        clock,
+        entropy,
+        metrics,
+        session_counter,
+    } = setup;
     let (ledger, remembered) = Ledger::open(store, interner, &entropy).await?;
     let ledger = Arc::new(ledger);
     let instance_id = ledger.instance_id().to_owned();
@@ -162,18 +172,18 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     if opened.is_some() {
         host.capabilities.extend(endpoint::CAPABILITIES.map(str::to_owned));
     }
-    let files = options.gives_files.then(|| TaskFiles::open(&instance_id)).flatten().map(Arc::new);
+    let files = options.mounts_task_files.then(|| TaskFiles::open(&instance_id)).flatten().map(Arc::new);
     if files.is_some() {
         host.capabilities.push(SECRET_FILES.to_owned());
         host.capabilities.extend(firelens::CAPABILITIES.map(str::to_owned));
         host.log_drivers.push(firelens::DRIVER.to_owned());
     }
     let names = options.endpoint_dir.as_ref().filter(|_| opened.is_some());
-    let names = names.map(|folder| Names::open(folder, &options.deployment));
-    let pauses = Pauses::new(runtime.clone(), &instance_id);
+    let names = names.map(|folder| Dns::open(folder, &options.deployment));
+    let pauses = PauseContainers::new(runtime.clone(), &instance_id);
     if let Some(names) = &names {
         names.start(shutdown);
-        pauses.resolve_with(names.clone());
+        pauses.set_resolver(names.clone());
     }
     let network = match &options.task_network_dir {
         Some(dir) => Network::open(dir, pauses.clone(), shutdown).await,
@@ -212,7 +222,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let volumes =
         options.docker.as_ref().map(|(dir, _)| Registry::new(dir, &instance_id)).unwrap_or_default();
     volume::toolbox::remove_leftovers(&*runtime).await;
-    let guarded = |(dir, docker_host): (PathBuf, _)| Guarded {
+    let guarded = |(dir, docker_host): (PathBuf, _)| GuardConfig {
         file: dir.join("lease"),
         docker_host,
         instance_id: instance_id.clone(),
@@ -230,7 +240,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         clock.clone(),
         remembered.images,
     );
-    images.pull_builtin_with(pull::Registry {
+    images.set_registry(pull::Registry {
         instance_id: instance_id.clone(),
         controllers: controllers.clone(),
         channels: channels.clone(),
@@ -241,7 +251,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let log_parts = logs::Parts {
         runtime: runtime.clone(),
         ledger: ledger.clone(),
-        remembered: remembered.logs,
+        stored_progress: remembered.logs,
         controllers: controllers.clone(),
         collector: options.log_collector.clone(),
         host: logs::collector::Host {
@@ -284,7 +294,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         logs.resume().await;
     }
     if let Some(opened) = opened {
-        let parts = answers::Parts {
+        let parts = metadata_server::Parts {
             engine: handle.clone(),
             runtime: runtime.clone(),
             controllers: controllers.clone(),
@@ -296,7 +306,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
             files: files.clone(),
             clock: clock.clone(),
         };
-        let server = answers::Server::run(opened, parts, shutdown.child());
+        let server = metadata_server::Server::run(opened, parts, shutdown.child());
         shutdown.spawn("task endpoint", OnError::Shutdown, server);
         let (engine, token) = (handle.clone(), shutdown.token().clone());
         shutdown.spawn("faults", OnError::Shutdown, async move {
@@ -309,7 +319,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         health.start(runtime.clone(), pauses.clone(), options.deployment.clone(), shutdown);
     }
     let usage = Arc::<Usage>::default();
-    let watcher = Watcher::new(usage.clone(), handle.clone(), runtime.clone(), pauses.clone(), clock.clone());
+    let watcher = Sampler::new(usage.clone(), handle.clone(), runtime.clone(), pauses.clone(), clock.clone());
     if options.watches_usage {
         let (delay, token) = (options.usage_delay, shutdown.token().clone());
         shutdown.spawn("usage", OnError::Shutdown, async move {
@@ -332,11 +342,11 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         let run = cleanup::limits::run(runtime.clone(), handle.clone(), shutdown.token().clone());
         shutdown.spawn("task limits", OnError::Shutdown, run);
     }
-    let copies = conduit::Volumes::new(runtime.clone(), pauses, volumes.clone());
+    let copies = exec_stream::Volumes::new(runtime.clone(), pauses, volumes.clone());
     if !runtime.is_simulated() {
         shutdown.spawn("volume sweep", OnError::Shutdown, copies.clone().sweep(shutdown.token().clone()));
     }
-    let conduits = Conduits::new(
+    let exec_streams = ExecStreams::new(
         handle.clone(),
         runtime.clone(),
         (channels.clone(), signer.clone()),
@@ -345,21 +355,21 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     );
     let session = Session::new(session::Parts {
         controllers: options.controllers,
-        controllers_told: remembered.controllers,
+        learned_controllers: remembered.controllers,
         channels,
         signer,
         inventory,
         report_delay: options.report_delay,
         ledger,
         engine: handle.clone(),
-        asked: controllers,
+        task_controllers: controllers,
         outbox,
         network: network.clone(),
         simulated_network: options.simulated_network,
         names,
         address: options.address,
         runtime,
-        conduits,
+        exec_streams,
         volumes,
         lease,
         images,
@@ -367,7 +377,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         clock,
         entropy,
         metrics,
-        presence,
+        session_counter,
         health: health.clone(),
         shutdown: shutdown.clone(),
     });
@@ -404,7 +414,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             controllers: Vec::new(),
-            declared: Declared { cluster: "default".to_owned(), ..Declared::default() },
+            declared: InstanceConfig { cluster: "default".to_owned(), ..InstanceConfig::default() },
             stop_timeout: Duration::from_secs(30),
             log_spool_bytes: crate::limits::LOG_SPOOL_MIB << 20,
             file_systems: FileSystems::new(),
@@ -423,7 +433,7 @@ impl Default for Options {
             address: None,
             endpoint_dir: None,
             deployment: String::new(),
-            gives_files: false,
+            mounts_task_files: false,
             limits_tasks: false,
             sends_logs: true,
             log_collector: None,

@@ -30,7 +30,7 @@ impl Channels {
 
     /// Returns a new, unshared connection to the controller at `address`, so that a stall on it blocks no other
     /// traffic.
-    pub(crate) fn apart(&self, address: &str) -> Channel {
+    pub(crate) fn dedicated(&self, address: &str) -> Channel {
         self.connector.channel(address)
     }
 

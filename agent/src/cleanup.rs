@@ -10,10 +10,10 @@ use std::time::Duration;
 use berth_process::clock::Clock;
 use tokio_util::sync::CancellationToken;
 
-use crate::engine::{Active, Handle};
+use crate::engine::{ActiveTasks, Handle};
 use crate::logs::Logs;
 use crate::metrics::Metrics;
-use crate::runtime::{Error, Listed, Runtime, Status, label};
+use crate::runtime::{Error, ListedContainer, Runtime, Status, label};
 use crate::task::hooks::image::Images;
 use crate::task_files::TaskFiles;
 
@@ -21,9 +21,9 @@ pub(crate) mod limits;
 
 /// How long a stopped container is retained even under disk pressure, so that its exit status and last log lines can be
 /// read.
-const LEAST_CONTAINER_AGE: Duration = Duration::from_secs(60);
+const MIN_CONTAINER_AGE: Duration = Duration::from_secs(60);
 /// How long an image is retained even under disk pressure, so that the task that needs it can create its container.
-const LEAST_IMAGE_AGE: Duration = Duration::from_secs(5 * 60);
+const MIN_IMAGE_AGE: Duration = Duration::from_secs(5 * 60);
 /// The longest interval between checks of disk usage.
 const DISK_PERIOD: Duration = Duration::from_secs(60);
 
@@ -63,7 +63,7 @@ pub struct Cleanup {
     options: Options,
     parts: Parts,
     /// When each stopped container exited, or was first seen if it never ran, in Unix milliseconds by runtime id.
-    ended: BTreeMap<String, i64>,
+    exited_at_ms: BTreeMap<String, i64>,
     /// When images were last cleaned up.
     images_at_ms: i64,
 }
@@ -88,7 +88,7 @@ impl Cleanup {
     #[must_use]
     pub fn new(options: Options, parts: Parts) -> Self {
         let images_at_ms = parts.clock.unix_ms();
-        Self { options, parts, ended: BTreeMap::new(), images_at_ms }
+        Self { options, parts, exited_at_ms: BTreeMap::new(), images_at_ms }
     }
 
     /// Runs cleanup passes periodically until shutdown.
@@ -102,32 +102,32 @@ impl Cleanup {
                 () = token.cancelled() => return Ok(()),
                 _ = ticks.tick() => {}
             }
-            if let Err(error) = self.look().await {
+            if let Err(error) = self.run_once().await {
                 tracing::debug!(error = %error, "cleanup failed");
             }
         }
     }
 
     /// Runs one cleanup pass.
-    pub async fn look(&mut self) -> Result<(), Error> {
+    pub async fn run_once(&mut self) -> Result<(), Error> {
         let is_under_pressure = self.is_under_pressure().await;
         // List volumes and files before querying the active tasks. If a task starts in between, its volumes and files
         // are not in the lists, and so are not removed.
         let volumes = self.parts.runtime.task_volumes().await?;
         let with_files = self.tasks_with_files();
         // If the task engine has stopped, the active tasks are unknown, so nothing is safe to remove.
-        let Some(Active { tasks: active, .. }) = self.parts.engine.active().await else { return Ok(()) };
+        let Some(ActiveTasks { tasks: active, .. }) = self.parts.engine.active().await else { return Ok(()) };
         if let Some(files) = &self.parts.files {
             with_files.iter().filter(|task| !active.contains(*task)).for_each(|task| files.remove(task));
         }
         let wait = if is_under_pressure {
-            self.options.container_wait.min(LEAST_CONTAINER_AGE)
+            self.options.container_wait.min(MIN_CONTAINER_AGE)
         } else {
             self.options.container_wait
         };
         let kept = self.remove_containers(&active, wait).await?;
         for (volume, _) in volumes.iter().filter(|(_, task)| !kept.contains(*task)) {
-            go_on(self.parts.runtime.remove_volume(volume).await)?;
+            tolerate_failure(self.parts.runtime.remove_volume(volume).await)?;
         }
         let now = self.parts.clock.unix_ms();
         self.images_at_ms = self.images_at_ms.min(now);
@@ -146,7 +146,7 @@ impl Cleanup {
     }
 
     async fn is_under_pressure(&self) -> bool {
-        let disk = self.parts.runtime.disk_use().await;
+        let disk = self.parts.runtime.disk_usage().await;
         let percent = disk.map_or(0, |disk| disk.percent());
         let is_under_pressure = percent >= self.options.disk_pressure_percent;
         if is_under_pressure {
@@ -171,21 +171,21 @@ impl Cleanup {
         wait: Duration,
     ) -> Result<BTreeSet<String>, Error> {
         let listed = self.parts.runtime.list().await?;
-        let task_of = |listed: &Listed| listed.labels.get(label::TASK).cloned().unwrap_or_default();
-        self.ended.retain(|id, _| listed.iter().any(|listed| listed.runtime_id == *id));
+        let task_of = |listed: &ListedContainer| listed.labels.get(label::TASK).cloned().unwrap_or_default();
+        self.exited_at_ms.retain(|id, _| listed.iter().any(|listed| listed.runtime_id == *id));
         let mut kept = active.clone();
         let mut removed = 0;
         for container in &listed {
             let is_dead = !active.contains(&task_of(container)) && !self.is_running(container).await?;
             let id = &container.runtime_id;
-            // Check last whether unsent logs delay the removal (`is_held`): the first such check starts the timeout for
+            // Check last whether unsent logs delay the removal (`has_unsent_logs`): the first such check starts the timeout for
             // sending them to the OpenTelemetry collector.
-            if !is_dead || !self.is_due(id, wait).await? || self.is_held(id) {
+            if !is_dead || !self.is_due(id, wait).await? || self.has_unsent_logs(id) {
                 kept.insert(task_of(container));
                 continue;
             }
-            if go_on(self.parts.runtime.remove(&container.runtime_id).await)? {
-                self.ended.remove(&container.runtime_id);
+            if tolerate_failure(self.parts.runtime.remove(&container.runtime_id).await)? {
+                self.exited_at_ms.remove(&container.runtime_id);
                 removed += 1;
             } else {
                 kept.insert(task_of(container));
@@ -200,7 +200,7 @@ impl Cleanup {
 
     /// Returns whether the container is really running. Docker keeps listing a container as running if it exited while
     /// the disk was full, so the container is inspected too.
-    async fn is_running(&self, container: &Listed) -> Result<bool, Error> {
+    async fn is_running(&self, container: &ListedContainer) -> Result<bool, Error> {
         if container.status != Status::Running {
             return Ok(false);
         }
@@ -209,13 +209,13 @@ impl Cleanup {
     }
 
     /// Returns whether the container has logs that have not been sent yet.
-    fn is_held(&self, runtime_id: &str) -> bool {
-        self.parts.logs.as_ref().is_some_and(|logs| logs.holds(runtime_id))
+    fn has_unsent_logs(&self, runtime_id: &str) -> bool {
+        self.parts.logs.as_ref().is_some_and(|logs| logs.blocks_removal(runtime_id))
     }
 
     async fn is_due(&mut self, runtime_id: &str, wait: Duration) -> Result<bool, Error> {
         let now = self.parts.clock.unix_ms();
-        let ended = match self.ended.get(runtime_id) {
+        let ended = match self.exited_at_ms.get(runtime_id) {
             Some(ended) => *ended,
             None => {
                 let found = self.parts.runtime.inspect(runtime_id).await?;
@@ -225,18 +225,20 @@ impl Cleanup {
         // A timestamp can be in the future if it was recorded while the clock was ahead. Clamp it, so that the removal
         // is not delayed.
         let ended = ended.min(now);
-        self.ended.insert(runtime_id.to_owned(), ended);
+        self.exited_at_ms.insert(runtime_id.to_owned(), ended);
         Ok(now - ended >= millis(wait))
     }
 
     async fn remove_images(&self, is_under_pressure: bool) -> Result<(), Error> {
         let least_age = if is_under_pressure {
-            self.options.image_minimum_age.min(LEAST_IMAGE_AGE)
+            self.options.image_minimum_age.min(MIN_IMAGE_AGE)
         } else {
             self.options.image_minimum_age
         };
         let now = self.parts.clock.unix_ms();
-        let Some(Active { images: wanted, .. }) = self.parts.engine.active().await else { return Ok(()) };
+        let Some(ActiveTasks { images: wanted, .. }) = self.parts.engine.active().await else {
+            return Ok(());
+        };
         let mut removed = 0;
         for image in self.parts.images.pulled().into_iter().filter(|image| !wanted.contains(&image.reference))
         {
@@ -263,7 +265,7 @@ impl Cleanup {
 
 /// Returns whether a removal succeeded. A failure is logged and retried in the next pass, so that it does not block
 /// other removals. Returns an error only if the container runtime is unavailable.
-fn go_on(removed: Result<(), Error>) -> Result<bool, Error> {
+fn tolerate_failure(removed: Result<(), Error>) -> Result<bool, Error> {
     match removed {
         Err(error @ Error::Unavailable(_)) => Err(error),
         Err(error) => {

@@ -10,7 +10,7 @@ use berth_process::region::is_well_formed;
 use serde::{Deserialize, Serialize};
 
 use crate::channels::is_address;
-use crate::endpoint::NAMES_PORT;
+use crate::endpoint::DNS_PORT;
 use crate::file_system::FileSystems;
 use crate::logs::collector;
 use crate::network::{OVERLAY_PORT, TUNNEL_PORT};
@@ -139,11 +139,11 @@ pub struct Config {
 impl Config {
     /// Validates the configuration and returns all errors. The result is empty if the configuration is valid.
     #[must_use]
-    pub fn mistakes(&self) -> Vec<String> {
+    pub fn validation_errors(&self) -> Vec<String> {
         let is_sim = self.runtime == RuntimeKind::Sim;
         let bad: Vec<_> = self.controllers.iter().filter(|text| !is_address(text)).cloned().collect();
         let headers = self.log_collector_headers.metadata().err();
-        let docker = docker_host::resolve(&self.docker_host, variable).err().filter(|_| !is_sim);
+        let docker = docker_host::resolve(&self.docker_host, env_var).err().filter(|_| !is_sim);
         let checks = [
             (self.identity.as_os_str().is_empty(), "identity: the path of agent.json is required".to_owned()),
             (self.controllers.is_empty(), "controllers: at least one HOST:PORT is required".to_owned()),
@@ -166,7 +166,7 @@ impl Config {
                 "region: must contain only lower-case letters, digits and hyphens".to_owned(),
             ),
         ];
-        checks.into_iter().filter(|(is_wrong, _)| *is_wrong).map(|(_, mistake)| mistake).collect()
+        checks.into_iter().filter(|(is_wrong, _)| *is_wrong).map(|(_, error)| error).collect()
     }
 
     /// Returns the options of the agent with index `number`. A process runs several agents only with the simulated
@@ -188,7 +188,7 @@ impl Config {
             resync_period: (self.runtime == RuntimeKind::Docker).then_some(crate::limits::RESYNC_PERIOD),
             report_delay: self.report_delay.get(),
             // The agent cannot enter the network namespaces of a remote Docker daemon's containers.
-            task_network_dir: (self.task_network && self.is_docker_here()).then(|| self.data_dir.clone()),
+            task_network_dir: (self.task_network && self.is_docker_local()).then(|| self.data_dir.clone()),
             docker: (self.runtime == RuntimeKind::Docker)
                 .then(|| (self.data_dir.clone(), self.docker_host.clone())),
             address: self.address,
@@ -200,10 +200,10 @@ impl Config {
             }),
             // These features need a local Docker daemon: simulated containers do not use them, and remote containers
             // cannot reach this host.
-            gives_files: self.is_docker_here(),
-            limits_tasks: self.is_docker_here(),
+            mounts_task_files: self.is_docker_local(),
+            limits_tasks: self.is_docker_local(),
             deployment: String::new(),
-            endpoint_dir: (self.task_endpoint && self.is_docker_here()).then(|| self.data_dir.clone()),
+            endpoint_dir: (self.task_endpoint && self.is_docker_local()).then(|| self.data_dir.clone()),
             watches_usage: self.runtime == RuntimeKind::Docker || self.sim_full,
             usage_delay: crate::limits::USAGE_PERIOD.mul_f64(number as f64 / self.sim_count.max(1) as f64),
             simulated_network: None,
@@ -217,15 +217,15 @@ impl Config {
         }
     }
 
-    fn is_docker_here(&self) -> bool {
+    fn is_docker_local(&self) -> bool {
         self.runtime == RuntimeKind::Docker && self.docker_host.starts_with("unix://")
     }
 
-    fn declared(&self, number: usize) -> inventory::Declared {
+    fn declared(&self, number: usize) -> inventory::InstanceConfig {
         let zone = self.zones.get(number % self.zones.len().max(1)).cloned();
-        let host_name = if self.host_name.is_empty() { own_name() } else { self.host_name.clone() };
+        let host_name = if self.host_name.is_empty() { system_host_name() } else { self.host_name.clone() };
         let host_name = if self.sim_count > 1 { format!("{host_name}-{number}") } else { host_name };
-        inventory::Declared {
+        inventory::InstanceConfig {
             cluster: self.cluster.clone(),
             host_name,
             zone,
@@ -266,7 +266,7 @@ impl Default for Config {
             // The ports of SSH and Docker, and those that the ECS agent reserves.
             reserve_ports: vec![22, 2375, 2376, 51678, 51679, 51680],
             // The ports for task traffic between hosts, plain and encrypted, and for the DNS queries of tasks.
-            reserve_ports_udp: vec![OVERLAY_PORT, TUNNEL_PORT, NAMES_PORT],
+            reserve_ports_udp: vec![OVERLAY_PORT, TUNNEL_PORT, DNS_PORT],
             runtime: RuntimeKind::Docker,
             docker_host: String::new(),
             docker_cgroup_parent: None,
@@ -301,14 +301,14 @@ impl Default for Config {
     }
 }
 
-fn own_name() -> String {
+fn system_host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname")
         .map(|name| name.trim().to_owned())
         .unwrap_or_default()
 }
 
 /// Reads an environment variable that belongs to another tool, such as `DOCKER_HOST`.
-fn variable(name: &str) -> Option<String> {
+fn env_var(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
@@ -320,9 +320,9 @@ mod tests {
     fn all_configuration_errors_are_reported_at_once() {
         let config =
             Config { controllers: vec!["nowhere".to_owned()], launch_concurrency: 0, ..Config::default() };
-        let mistakes = config.mistakes().join("\n");
+        let errors = config.validation_errors().join("\n");
         for name in ["identity", "not HOST:PORT: nowhere", "data-dir", "launch-concurrency"] {
-            assert!(mistakes.contains(name), "{name} is missing in {mistakes}");
+            assert!(errors.contains(name), "{name} is missing in {errors}");
         }
     }
 

@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 /// The timeout of a call to a controller.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for resolving a controller's host name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ pub struct Controllers {
 }
 
 /// A guard that keeps the session's connection available in [`Controllers`] until it is dropped.
-pub struct Connected<'a>(&'a Controllers);
+pub struct ConnectionGuard<'a>(&'a Controllers);
 
 // === impl Controllers ===
 
@@ -70,7 +70,7 @@ impl Controllers {
     }
 
     /// Replaces the list of controller addresses.
-    pub(crate) fn know(&self, addresses: Vec<String>) {
+    pub(crate) fn set_addresses(&self, addresses: Vec<String>) {
         *self.known.lock() = addresses;
     }
 
@@ -90,27 +90,27 @@ impl Controllers {
     }
 
     /// Makes the session's `channel` available to other callers until the returned guard is dropped.
-    pub(crate) fn connect(&self, channel: Channel, signer: Signer) -> Connected<'_> {
+    pub(crate) fn connect(&self, channel: Channel, signer: Signer) -> ConnectionGuard<'_> {
         self.current.send_replace(Some((channel, signer)));
-        Connected(self)
+        ConnectionGuard(self)
     }
 }
 
-// === impl Connected ===
+// === impl ConnectionGuard ===
 
-impl Drop for Connected<'_> {
+impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
         self.0.current.send_replace(None);
     }
 }
 
 /// The delay between retries of a call to the controllers.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Calls the current controller, retrying on transient errors. Returns `None` if the timeout `patience` expires first.
-pub(crate) async fn patiently<T, F>(
+pub(crate) async fn call_with_retries<T, F>(
     controllers: &Controllers,
-    patience: Duration,
+    timeout: Duration,
     ask: impl Fn(Client) -> F,
 ) -> Option<Result<T, Status>>
 where
@@ -119,25 +119,25 @@ where
     let asking = async {
         loop {
             match ask(controllers.connected().await).await {
-                Err(status) if is_passing(status.code()) => tokio::time::sleep(PAUSE).await,
+                Err(status) if is_transient(status.code()) => tokio::time::sleep(RETRY_DELAY).await,
                 answer => return answer.map(Response::into_inner),
             }
         }
     };
-    tokio::time::timeout(patience, asking).await.ok()
+    tokio::time::timeout(timeout, asking).await.ok()
 }
 
 /// Returns whether the error is transient, so that a retry on this or another controller may succeed.
-fn is_passing(code: Code) -> bool {
+fn is_transient(code: Code) -> bool {
     matches!(
         code,
         Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown | Code::Aborted
     )
 }
 
-/// Wraps `message` in a gRPC request that times out after [`ANSWER_TIMEOUT`].
+/// Wraps `message` in a gRPC request that times out after [`REQUEST_TIMEOUT`].
 pub fn request<M>(message: M) -> tonic::Request<M> {
     let mut request = tonic::Request::new(message);
-    request.set_timeout(ANSWER_TIMEOUT);
+    request.set_timeout(REQUEST_TIMEOUT);
     request
 }

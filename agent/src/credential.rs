@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use berth_process::credential::{Call, Credential, Refreshed};
+use berth_process::credential::{Credential, RefreshCall, RefreshResponse};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::host::v1::RefreshHostCredentialRequest;
 use berth_proto::host::v1::host_credentials_client::HostCredentialsClient;
@@ -17,11 +17,13 @@ pub(crate) fn maintain(credential: Credential, shutdown: &Shutdown) {
     });
 }
 
-async fn refresh(Call { channel, signer, new_public_key }: Call) -> Result<Refreshed, Status> {
+async fn refresh(
+    RefreshCall { channel, signer, new_public_key }: RefreshCall,
+) -> Result<RefreshResponse, Status> {
     let mut client = HostCredentialsClient::with_interceptor(channel, signer);
     let response =
         client.refresh_host_credential(RefreshHostCredentialRequest { new_public_key }).await?.into_inner();
-    Ok(Refreshed {
+    Ok(RefreshResponse {
         ca_pem: response.ca_pem,
         ca_version: response.ca_version,
         renew_in_ms: response.renew_in_ms,

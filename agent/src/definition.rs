@@ -33,7 +33,7 @@ pub struct Definition {
     /// The ephemeral storage limit for all containers of a task, if the definition sets one.
     pub disk_mib: Option<u32>,
     /// The reason why tasks of this definition cannot start, or `None` if the definition is valid.
-    pub fault: Option<String>,
+    pub invalid_reason: Option<String>,
 }
 
 /// A cache that deduplicates the task definitions in use.
@@ -59,8 +59,8 @@ impl Definition {
         let gib = message.ephemeral_storage.and_then(|storage| u32::try_from(storage.size_in_gib()).ok());
         let disk_mib = gib.map(|gib| gib.saturating_mul(1_024));
         let order = dependencies::order(&containers);
-        let fault = dependencies::fault(&containers, &order);
-        Self { message, overrides, containers, order, cpu_units, memory_mib, disk_mib, fault }
+        let invalid_reason = dependencies::invalid_reason(&containers, &order);
+        Self { message, overrides, containers, order, cpu_units, memory_mib, disk_mib, invalid_reason }
     }
 
     /// Builds a placeholder definition for an orphan task (one that runs on this host but is not in the manifest). Only

@@ -16,18 +16,18 @@ use crate::manifest::DesiredTask;
 use crate::secret_file;
 
 mod address;
-mod admission;
 pub(crate) mod credentials;
+mod firewall;
 mod id;
 mod redirect;
 pub(crate) mod standby;
 
-pub(crate) use address::{ADDRESS, NAMES_PORT, has_names, is_served};
+pub(crate) use address::{ADDRESS, DNS_PORT, has_dns_listener, is_served};
 use address::{Interface, PORT};
-use id::Ids;
+use id::IdSigner;
 use redirect::Redirect;
 
-/// The file that stores the endpoint's key and port, as a [`Remembered`].
+/// The file that stores the endpoint's key and port, as a [`StoredEndpoint`].
 const FILE: &str = "endpoint.json";
 
 /// The ECS capabilities that an instance advertises if it has a task endpoint.
@@ -37,22 +37,22 @@ pub const CAPABILITIES: [&str; 2] =
 /// Creates the task endpoint URLs that containers are given, and verifies the ids in them.
 #[derive(Debug)]
 pub struct Endpoint {
-    ids: Ids,
+    ids: IdSigner,
     /// The port in the URLs that containers are given. `None` means the standard port, 80.
     port: Option<u16>,
 }
 
 /// A task endpoint whose address is set up and bound, but which does not serve requests yet.
-pub(crate) struct Opened {
+pub(crate) struct BoundEndpoint {
     pub(crate) endpoint: Arc<Endpoint>,
     /// The endpoint's listening socket.
     pub(crate) listen: TcpListen,
-    pub(crate) place: Place,
+    pub(crate) routing: HostRouting,
 }
 
 /// The host network configuration that routes containers to the task endpoint: an interface, a port redirect and
 /// firewall rules.
-pub(crate) struct Place {
+pub(crate) struct HostRouting {
     interface: Interface,
     redirect: Option<Redirect>,
     /// The port on which the endpoint listens.
@@ -61,7 +61,7 @@ pub(crate) struct Place {
 
 /// The endpoint's settings that are stored across agent restarts.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
-struct Remembered {
+struct StoredEndpoint {
     key_hex: String,
     #[serde(default)]
     instance_id: String,
@@ -70,7 +70,7 @@ struct Remembered {
 
 /// Sets up the endpoint's address and listens on it. On failure, logs the error and returns `None`, and tasks run
 /// without an endpoint.
-pub(crate) async fn open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Option<Opened> {
+pub(crate) async fn open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Option<BoundEndpoint> {
     match try_open(dir, instance_id, entropy).await {
         Ok(opened) => Some(opened),
         Err(error) => {
@@ -80,9 +80,9 @@ pub(crate) async fn open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Op
     }
 }
 
-async fn try_open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Result<Opened, String> {
+async fn try_open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Result<BoundEndpoint, String> {
     let path = dir.join(FILE);
-    let known = recall(&path);
+    let known = load_stored(&path);
     let interface = Interface::add(instance_id).await?;
     let listen = address::listen(known.as_ref().map(|known| known.port));
     let (listen, port) = match listen {
@@ -93,14 +93,14 @@ async fn try_open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Result<Op
         }
     };
     let key_hex = known.map_or_else(|| id::new_key(entropy), |known| known.key_hex);
-    let ids = Ids::new(&key_hex);
-    let remembered = Remembered { key_hex, instance_id: instance_id.to_owned(), port };
+    let ids = IdSigner::new(&key_hex);
+    let remembered = StoredEndpoint { key_hex, instance_id: instance_id.to_owned(), port };
     let text = serde_json::to_vec(&remembered).expect("strings and integers always serialise to JSON");
     secret_file::write(&path, &text).map_err(|error| format!("write the endpoint's key: {error}"))?;
     let redirect = redirect_to(port).await;
-    let told = redirect.is_none().then_some(port);
-    let place = Place { interface, redirect, port };
-    Ok(Opened { endpoint: Arc::new(Endpoint { ids, port: told }), listen, place })
+    let reported = redirect.is_none().then_some(port);
+    let routing = HostRouting { interface, redirect, port };
+    Ok(BoundEndpoint { endpoint: Arc::new(Endpoint { ids, port: reported }), listen, routing })
 }
 
 /// Redirects port 80 to `port`, but only if `port` is the reserved [`PORT`]. Only one agent on a host can listen on
@@ -109,7 +109,7 @@ async fn redirect_to(port: u16) -> Option<Redirect> {
     if port != PORT {
         return None;
     }
-    standby::switch(false).await;
+    standby::set_diverted(false).await;
     match Redirect::add(port).await {
         Ok(redirect) => Some(redirect),
         Err(error) => {
@@ -119,44 +119,44 @@ async fn redirect_to(port: u16) -> Option<Redirect> {
     }
 }
 
-fn recall(path: &Path) -> Option<Remembered> {
+fn load_stored(path: &Path) -> Option<StoredEndpoint> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
 /// Removes the endpoint interfaces and firewall rules left behind by agents that have exited.
-pub(crate) async fn remove_left() -> Result<(), String> {
+pub(crate) async fn remove_leftovers() -> Result<(), String> {
     redirect::remove().await;
-    standby::switch(false).await;
-    admission::remove_left().await;
-    address::remove_left().await
+    standby::set_diverted(false).await;
+    firewall::remove_leftovers().await;
+    address::remove_leftovers().await
 }
 
-// === impl Place ===
+// === impl HostRouting ===
 
-impl Place {
+impl HostRouting {
     /// Restores the endpoint's interface and firewall rules whenever another process removes them. Never returns.
-    pub(crate) async fn keep(&self) {
+    pub(crate) async fn maintain(&self) {
         let redirect = async {
             if let Some(redirect) = &self.redirect {
-                redirect.keep().await;
+                redirect.maintain().await;
             }
         };
-        tokio::join!(self.interface.keep(), redirect, admission::keep(self.port));
+        tokio::join!(self.interface.maintain(), redirect, firewall::maintain(self.port));
     }
 
     /// Diverts new connections to the standby credentials server, before the agent stops listening.
     pub(crate) async fn hand_over(&self) {
         if self.redirect.is_some() {
-            standby::switch(true).await;
+            standby::set_diverted(true).await;
         }
     }
 
     /// Removes the endpoint's firewall rules, port redirect and interface.
     pub(crate) async fn remove(self) {
-        admission::remove(self.port).await;
+        firewall::remove(self.port).await;
         if self.redirect.is_some() {
             redirect::remove().await;
-            standby::switch(false).await;
+            standby::set_diverted(false).await;
         }
         self.interface.remove().await;
     }

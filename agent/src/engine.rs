@@ -27,12 +27,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ledger::{self, Ledger};
 use crate::limits;
-use crate::manifest::{self, DesiredTask, Set};
+use crate::manifest::{self, DesiredSet, DesiredTask};
 use crate::metrics::Metrics;
 use crate::report::Outbox;
 use crate::runtime::{self, Event};
 use crate::task::container::{Exit, KILLED};
-use crate::task::{Standing, Task};
+use crate::task::{ManifestStatus, Task};
 
 mod admission;
 mod adoption;
@@ -44,14 +44,14 @@ mod ports;
 mod restore;
 mod resync;
 
-pub use handle::{Active, Engine, Handle, Known, Located};
+pub use handle::{ActiveTasks, ContainerRef, Engine, Handle, TaskSnapshot};
 pub use parts::{Options, Parts};
 
 use handle::Message;
-use operation::{Answer, Created, Operator};
+use operation::{CreatedContainer, Operator, Outcome};
 
 /// The state of the task engine's event loop.
-struct Loop {
+struct EventLoop {
     options: Options,
     ledger: Arc<Ledger>,
     outbox: Arc<Outbox>,
@@ -64,14 +64,14 @@ struct Loop {
     generation: u64,
     waiting: BTreeSet<String>,
     /// Timers for re-evaluating tasks, as the due time in Unix milliseconds and the task id.
-    wakes: BTreeSet<(i64, String)>,
+    timers: BTreeSet<(i64, String)>,
     dirty: BTreeSet<String>,
     is_recording: bool,
     resync: resync::State,
     /// For each task that this agent does not know, the version of the outdated report that the controllers hold, by
     /// task id. Taken from `Welcome.stale_reports`.
     stale_reports: BTreeMap<String, u64>,
-    operations: FuturesUnordered<BoxFuture<'static, Answer>>,
+    operations: FuturesUnordered<BoxFuture<'static, Outcome>>,
 }
 
 /// A fatal error of the task engine.
@@ -82,9 +82,9 @@ pub enum Error {
     Ledger(#[from] ledger::Error),
 }
 
-// === impl Loop ===
+// === impl EventLoop ===
 
-impl Loop {
+impl EventLoop {
     fn new(options: Options, parts: Parts) -> Self {
         let metrics = parts.metrics.clone();
         let operator = Operator::new(&options, &parts);
@@ -99,7 +99,7 @@ impl Loop {
             by_runtime_id: HashMap::new(),
             generation: 0,
             waiting: BTreeSet::new(),
-            wakes: BTreeSet::new(),
+            timers: BTreeSet::new(),
             dirty: BTreeSet::new(),
             is_recording: false,
             resync: resync::State::default(),
@@ -119,7 +119,7 @@ impl Loop {
         let clock = self.clock.clone();
         loop {
             self.record();
-            let wake = self.wakes.first().map(|(at_ms, _)| *at_ms);
+            let wake = self.timers.first().map(|(at_ms, _)| *at_ms);
             tokio::select! {
                 biased;
                 // Cancel-safe: the token stays cancelled.
@@ -127,11 +127,11 @@ impl Loop {
                 // Cancel-safe: a message that is not received stays in the channel.
                 Some(message) = mailbox.recv() => self.receive(message),
                 // Cancel-safe: a result that is not taken stays in the set of operations.
-                Some(answer) = self.operations.next() => self.answer(answer)?,
+                Some(response) = self.operations.next() => self.apply_outcome(response)?,
                 // Cancel-safe: the stream keeps an event that is not taken.
-                Some(event) = events.next() => self.event(event),
+                Some(event) = events.next() => self.on_event(event),
                 // Cancel-safe: the wake time is recomputed in every iteration.
-                () = until(&clock, wake) => self.wake(),
+                () = sleep_until_ms(&clock, wake) => self.fire_timers(),
                 // Cancel-safe: the deadline is stored outside the future.
                 () = sleep_until(resync_at) => {
                     resync_at = tokio::time::Instant::now().checked_add(period);
@@ -143,7 +143,7 @@ impl Loop {
 
     fn receive(&mut self, message: Message) {
         match message {
-            Message::Follow(set) => self.follow(&set),
+            Message::ApplyManifest(set) => self.apply_manifest(&set),
             Message::Confirm(confirmation) => self.confirm(confirmation),
             Message::Acknowledge(reports) => self.acknowledge(reports),
             Message::Supersede(versions) => self.supersede(versions),
@@ -155,7 +155,7 @@ impl Loop {
                 let _ = reply.send(self.active());
             }
             Message::Task(task_id, reply) => {
-                let _ = reply.send(self.tasks.get(&task_id).map(Known::of));
+                let _ = reply.send(self.tasks.get(&task_id).map(TaskSnapshot::of));
             }
             Message::Locate { task_id, container, reply } => {
                 let _ = reply.send(self.locate(&task_id, &container));
@@ -163,19 +163,19 @@ impl Loop {
         }
     }
 
-    fn follow(&mut self, set: &Set) {
-        self.generation = set.generation;
-        self.metrics.manifest_generation(set.generation);
-        let difference = manifest::difference(set, self.tasks.keys());
+    fn apply_manifest(&mut self, desired_set: &DesiredSet) {
+        self.generation = desired_set.generation;
+        self.metrics.manifest_generation(desired_set.generation);
+        let difference = manifest::difference(desired_set, self.tasks.keys());
         for id in difference.wanted.iter().chain(&difference.stopped) {
-            self.change(id, |task, _| task.set_standing(Standing::Wanted));
+            self.update_task(id, |task, _| task.set_manifest_status(ManifestStatus::InManifest));
         }
         for id in difference.stopped {
             self.advance_with(&id, |task, _| task.stop());
         }
         for id in difference.removed {
-            self.change(&id, |task, _| task.set_standing(Standing::Orphan));
-            self.forget_if_over(&id);
+            self.update_task(&id, |task, _| task.set_manifest_status(ManifestStatus::Orphan));
+            self.forget_if_finished(&id);
         }
         for desired in difference.added {
             self.add(desired);
@@ -190,7 +190,8 @@ impl Loop {
             return;
         }
         for id in confirmation.task_ids {
-            let is_orphan = self.tasks.get(&id).is_some_and(|task| task.standing() == Standing::Orphan);
+            let is_orphan =
+                self.tasks.get(&id).is_some_and(|task| task.manifest_status() == ManifestStatus::Orphan);
             if is_orphan {
                 tracing::info!(task = id, "stopping a task that is not on the manifest");
                 self.advance_with(&id, |task, _| task.stop());
@@ -200,13 +201,13 @@ impl Loop {
 
     fn acknowledge(&mut self, reports: Vec<(String, u64)>) {
         for (id, version) in reports {
-            self.change(&id, |task, _| task.acknowledge(version));
-            self.forget_if_over(&id);
+            self.update_task(&id, |task, _| task.acknowledge(version));
+            self.forget_if_finished(&id);
         }
     }
 
-    fn forget_if_over(&mut self, id: &str) {
-        if !self.tasks.get(id).is_some_and(Task::is_over) {
+    fn forget_if_finished(&mut self, id: &str) {
+        if !self.tasks.get(id).is_some_and(Task::can_be_forgotten) {
             return;
         }
         if let Some(task) = self.tasks.remove(id) {
@@ -214,7 +215,7 @@ impl Loop {
                 self.by_runtime_id.remove(runtime_id);
             }
         }
-        self.wakes.retain(|(_, of)| of != id);
+        self.timers.retain(|(_, of)| of != id);
         self.operations.push(operation::forget(self.ledger.clone(), id.to_owned()));
     }
 
@@ -225,7 +226,7 @@ impl Loop {
         self.advance(&id);
     }
 
-    fn event(&mut self, event: Event) {
+    fn on_event(&mut self, event: Event) {
         match event {
             Event::Resync => self.resync(),
             // Exit code 137 may be an out-of-memory kill, so inspect the container to find out.
@@ -235,29 +236,29 @@ impl Loop {
             Event::Exited { runtime_id, exit_code, at_ms } => {
                 let exit = Exit::with_code(exit_code, at_ms);
                 if self.is_pause(&runtime_id) {
-                    self.lose_pause(&runtime_id);
-                } else if exit_code != 0 && self.is_unasked(&runtime_id) {
-                    self.operations.push(self.operator.read_last_words(runtime_id, exit));
+                    self.on_pause_exit(&runtime_id);
+                } else if exit_code != 0 && self.is_unexpected_exit(&runtime_id) {
+                    self.operations.push(self.operator.read_last_log_lines(runtime_id, exit));
                 } else {
-                    self.exited(&runtime_id, &exit);
+                    self.on_exit(&runtime_id, &exit);
                 }
             }
             Event::Health { runtime_id, health } => {
                 if let Some((id, at)) = self.by_runtime_id.get(&runtime_id).cloned() {
-                    self.advance_with(&id, |task, _| task.checked(at, health));
+                    self.advance_with(&id, |task, _| task.set_container_health(at, health));
                 }
             }
         }
     }
 
     /// Returns whether this container's exit is unexpected, because its task is not being stopped.
-    fn is_unasked(&self, runtime_id: &str) -> bool {
+    fn is_unexpected_exit(&self, runtime_id: &str) -> bool {
         let task = self.by_runtime_id.get(runtime_id).and_then(|(id, _)| self.tasks.get(id));
         task.is_some_and(|task| !task.is_stopping())
     }
 
-    fn exited(&mut self, runtime_id: &str, exit: &Exit) {
-        self.operator.note_end(runtime_id);
+    fn on_exit(&mut self, runtime_id: &str, exit: &Exit) {
+        self.operator.notify_exit(runtime_id);
         let Some((id, at)) = self.by_runtime_id.get(runtime_id).cloned() else { return };
         tracing::debug!(task = id, runtime_id, exit_code = exit.code, "container exited");
         self.advance_with(&id, |task, _| task.exited(at, exit));
@@ -265,21 +266,21 @@ impl Loop {
         self.admit_waiting();
     }
 
-    fn answer(&mut self, answer: Answer) -> Result<(), Error> {
+    fn apply_outcome(&mut self, answer: Outcome) -> Result<(), Error> {
         match answer {
-            Answer::Pulled { id, at, image } => {
+            Outcome::Pulled { id, at, image } => {
                 self.advance_with(&id, |task, now| task.pulled(at, image, now))
             }
-            Answer::Created(created) => self.created(created),
-            Answer::Released(id) => {
-                self.change(&id, Task::left_network);
+            Outcome::Created(created) => self.on_created(created),
+            Outcome::Released(id) => {
+                self.update_task(&id, Task::left_network);
                 self.dirty.insert(id);
             }
-            Answer::Started { id, at, bindings } => {
+            Outcome::Started { id, at, bindings } => {
                 self.advance_with(&id, |task, now| task.started(at, bindings, now));
             }
-            Answer::Listening(id) => self.advance_with(&id, Task::listens),
-            Answer::PortsLost { id, at, runtime_id } => {
+            Outcome::Listening(id) => self.advance_with(&id, Task::end_port_wait),
+            Outcome::PortsLost { id, at, runtime_id } => {
                 tracing::info!(
                     task = id,
                     runtime_id,
@@ -288,18 +289,18 @@ impl Loop {
                 self.by_runtime_id.remove(&runtime_id);
                 self.advance_with(&id, |task, _| task.lost_ports(at));
             }
-            Answer::Failed { id, at, action, reason } => {
+            Outcome::Failed { id, at, action, reason } => {
                 tracing::info!(task = id, reason, "container failed to start");
                 self.metrics.launch_failed();
-                self.leave_namespaces(&id);
+                self.release_pause(&id);
                 self.advance_with(&id, |task, _| task.failed(at, action, &reason));
                 self.admit_waiting();
             }
-            Answer::Ended { runtime_id, exit } => self.exited(&runtime_id, &exit),
-            Answer::Inspected { runtime_id, found } => self.inspected(&runtime_id, found.as_ref()),
-            Answer::Listed(listed) => self.listed(listed),
-            Answer::Resynced(found) => self.resynced(found),
-            Answer::Recorded(reports, result) => {
+            Outcome::Ended { runtime_id, exit } => self.on_exit(&runtime_id, &exit),
+            Outcome::Inspected { runtime_id, found } => self.on_inspected(&runtime_id, found.as_ref()),
+            Outcome::Listed(listed) => self.on_listed(listed),
+            Outcome::Resynced(found) => self.on_resynced(found),
+            Outcome::Recorded(reports, result) => {
                 result?;
                 self.is_recording = false;
                 let has_stopped = reports.iter().any(|report| report.stopped_at.is_some());
@@ -310,40 +311,40 @@ impl Loop {
                     self.admit_waiting();
                 }
             }
-            Answer::Forgotten(result) => result?,
+            Outcome::Forgotten(result) => result?,
         }
         Ok(())
     }
 
-    fn created(&mut self, created: Created) {
-        let Created { id, at, runtime_id, address, permit } = created;
-        self.leave_namespaces(&id);
-        self.by_runtime_id.insert(runtime_id.clone(), (id.clone(), at));
-        self.change(&id, |task, _| {
-            task.created(at, runtime_id);
-            address.into_iter().for_each(|address| task.addressed(address));
+    fn on_created(&mut self, created: CreatedContainer) {
+        let CreatedContainer { id, index, runtime_id, address, permit } = created;
+        self.release_pause(&id);
+        self.by_runtime_id.insert(runtime_id.clone(), (id.clone(), index));
+        self.update_task(&id, |task, _| {
+            task.created(index, runtime_id);
+            address.into_iter().for_each(|address| task.set_address(address));
         });
         // Hand the permit that limits concurrent launches to the operation that starts this container. If no such
         // operation begins, the permit is released.
         self.advance_holding(&id, permit);
     }
 
-    fn inspected(&mut self, runtime_id: &str, found: Option<&runtime::Container>) {
+    fn on_inspected(&mut self, runtime_id: &str, found: Option<&runtime::Container>) {
         let now = self.clock.unix_ms();
         match found {
-            None => self.exited(runtime_id, &Exit::vanished(now)),
+            None => self.on_exit(runtime_id, &Exit::vanished(now)),
             Some(found) if found.status == runtime::Status::Exited => {
-                self.exited(runtime_id, &Exit::of(found, now))
+                self.on_exit(runtime_id, &Exit::of(found, now))
             }
             Some(found) => {
                 if let Some((id, at)) = self.by_runtime_id.get(runtime_id).cloned() {
-                    self.advance_with(&id, |task, _| task.checked(at, found.health));
+                    self.advance_with(&id, |task, _| task.set_container_health(at, found.health));
                 }
             }
         }
     }
 
-    fn change(&mut self, id: &str, change: impl FnOnce(&mut Task, i64)) {
+    fn update_task(&mut self, id: &str, change: impl FnOnce(&mut Task, i64)) {
         let now = self.clock.unix_ms();
         if let Some(task) = self.tasks.get_mut(id) {
             change(task, now);
@@ -351,7 +352,7 @@ impl Loop {
     }
 
     fn advance_with(&mut self, id: &str, change: impl FnOnce(&mut Task, i64)) {
-        self.change(id, change);
+        self.update_task(id, change);
         self.advance(id);
     }
 
@@ -375,18 +376,18 @@ impl Loop {
             }
         }
         self.await_ports(id);
-        self.wakes.extend(wake);
-        self.leave_namespaces(id);
+        self.timers.extend(wake);
+        self.release_pause(id);
         self.dirty.insert(id.to_owned());
     }
 
-    fn wake(&mut self) {
+    fn fire_timers(&mut self) {
         let now = self.clock.unix_ms();
-        while let Some((at_ms, id)) = self.wakes.first().cloned() {
+        while let Some((at_ms, id)) = self.timers.first().cloned() {
             if at_ms > now {
                 break;
             }
-            self.wakes.pop_first();
+            self.timers.pop_first();
             self.advance(&id);
         }
     }
@@ -411,7 +412,7 @@ impl Loop {
     }
 }
 
-async fn until(clock: &Clock, wake_at_ms: Option<i64>) {
+async fn sleep_until_ms(clock: &Clock, wake_at_ms: Option<i64>) {
     match wake_at_ms {
         None => std::future::pending().await,
         Some(at_ms) => {
@@ -429,7 +430,7 @@ async fn sleep_until(at: Option<tokio::time::Instant>) {
 }
 
 /// Returns the backoff for retrying calls to an unavailable container runtime.
-pub(crate) fn retries(entropy: &Entropy) -> Backoff {
+pub(crate) fn runtime_backoff(entropy: &Entropy) -> Backoff {
     Backoff::new(Duration::from_millis(100), Duration::from_secs(5), entropy.clone())
 }
 

@@ -19,17 +19,17 @@ use crate::controllers::Controllers;
 use crate::engine;
 use crate::limits::{FAULT_PERIOD, FAULT_RETRY, FAULT_TIMEOUT};
 use crate::manifest::DesiredTask;
-use crate::network::INSIDE;
+use crate::network::TASK_INTERFACE;
 use crate::network::namespace::Namespace;
-use crate::pause::Pauses;
+use crate::pause::PauseContainers;
 
 mod kernel;
 mod request;
 mod rules;
 
-use request::{Fault, Subject};
-pub(crate) use request::{Order, parse, title};
-use rules::{Observed, Site, TABLES};
+use request::{Fault, FaultId};
+pub(crate) use request::{FaultRequest, parse, title};
+use rules::{FaultTarget, Observed, TABLE_PREFIX};
 
 /// The ECS capability of an instance that supports every fault type for tasks with `enableFaultInjection`.
 pub(crate) const CAPABILITY: &str = "ecs.capability.fault-injection";
@@ -42,17 +42,17 @@ const ID_CHARACTERS: usize = 8;
 pub(crate) struct Faults {
     /// The name prefix of this instance's nftables tables.
     prefix: String,
-    pauses: Arc<Pauses>,
+    pauses: Arc<PauseContainers>,
     controllers: Arc<Controllers>,
     /// A lock that is held while network faults are added or removed, so that changes do not overlap.
-    turn: Arc<Mutex<()>>,
+    change_lock: Arc<Mutex<()>>,
     /// Wakes the cleanup loop when there may be faults in the host's network namespace.
-    begun: Notify,
+    sweep_needed: Notify,
 }
 
 /// The reason why a fault request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum FaultError {
     /// A latency or packet loss fault is already running, and only one is allowed at a time. Holds the type of the
     /// running fault.
     Running(&'static str),
@@ -64,10 +64,10 @@ pub(crate) enum Refusal {
 /// Checks that this host supports fault injection, by injecting test faults in a temporary network namespace.
 pub(crate) async fn check() -> Result<(), String> {
     let trial = || async {
-        kernel::carry_out(&rules::trial()).await?;
+        kernel::apply(&rules::trial()).await?;
         let observed = kernel::observe().await?;
-        let all = [Subject::Latency, rules::TRIAL_PORT];
-        let missing = all.into_iter().find(|subject| !observed.runs(*subject));
+        let all = [FaultId::Latency, rules::TRIAL_PORT];
+        let missing = all.into_iter().find(|subject| !observed.is_running(*subject));
         missing.map_or(Ok(()), |missing| Err(format!("the test fault {missing:?} did not take effect")))
     };
     Namespace::New.run(trial).await
@@ -76,53 +76,62 @@ pub(crate) async fn check() -> Result<(), String> {
 /// Removes the faults of all agents on this host from the host's network namespace.
 pub(crate) async fn remove_all() -> Result<(), String> {
     let observed = kernel::observe().await?;
-    kernel::carry_out(&rules::sweep(&observed, |_| false)).await
+    kernel::apply(&rules::sweep(&observed, |_| false)).await
 }
 
 // === impl Faults ===
 
 impl Faults {
-    pub(crate) fn new(instance_id: &str, pauses: Arc<Pauses>, controllers: Arc<Controllers>) -> Self {
+    pub(crate) fn new(
+        instance_id: &str,
+        pauses: Arc<PauseContainers>,
+        controllers: Arc<Controllers>,
+    ) -> Self {
         let short = instance_id.get(..ID_CHARACTERS).unwrap_or(instance_id);
-        let prefix = format!("{TABLES}{short}-");
-        Self { prefix, pauses, controllers, turn: Arc::default(), begun: Notify::new() }
+        let prefix = format!("{TABLE_PREFIX}{short}-");
+        Self { prefix, pauses, controllers, change_lock: Arc::default(), sweep_needed: Notify::new() }
     }
 
     /// Executes a fault request from a container of `task`. Returns the fault's resulting status as ECS names it, such
     /// as `running`.
-    pub(crate) async fn carry_out(&self, task: &DesiredTask, order: Order) -> Result<&'static str, Refusal> {
+    pub(crate) async fn execute(
+        &self,
+        task: &DesiredTask,
+        fault_request: FaultRequest,
+    ) -> Result<&'static str, FaultError> {
         let in_host = task.definition.network_mode() == ecs::NetworkMode::Host;
         let namespace = if in_host {
             Namespace::Own
         } else {
             let holder = self.pauses.holder(&task.id).and_then(|holder| holder.pid);
             let process =
-                holder.ok_or_else(|| Refusal::Failed("the task has no network namespace".into()))?;
+                holder.ok_or_else(|| FaultError::Failed("the task has no network namespace".into()))?;
             Namespace::OfProcess(process)
         };
-        let site = Site {
+        let site = FaultTarget {
             table: format!("{}{}", self.prefix, task.id),
-            interfaces: if in_host { Vec::new() } else { vec![INSIDE.to_owned()] },
+            interfaces: if in_host { Vec::new() } else { vec![TASK_INTERFACE.to_owned()] },
             controllers: if in_host { self.controllers.addresses().await } else { Vec::new() },
         };
-        let turn = self.turn.clone().lock_owned().await;
-        let done = namespace.run(move || async { Ok(within_time(site, order, turn).await) }).await;
+        let turn = self.change_lock.clone().lock_owned().await;
+        let done =
+            namespace.run(move || async { Ok(execute_with_timeout(site, fault_request, turn).await) }).await;
         if in_host {
-            self.begun.notify_one();
+            self.sweep_needed.notify_one();
         }
-        done.map_err(Refusal::Failed)?
+        done.map_err(FaultError::Failed)?
     }
 
     /// Removes the faults that stopped tasks left in the host's network namespace, until shutdown. The faults of active
     /// tasks stay.
     pub(crate) async fn run(&self, engine: engine::Handle, token: CancellationToken) {
-        sweep_until_shutdown(|| self.sweep(&engine), &self.begun, &token).await;
+        sweep_until_shutdown(|| self.sweep(&engine), &self.sweep_needed, &token).await;
     }
 
     /// Removes the faults of stopped tasks from the host's network namespace. Returns whether it found any faults of
     /// this instance's tasks there.
     async fn sweep(&self, engine: &engine::Handle) -> Result<bool, String> {
-        let _turn = self.turn.lock().await;
+        let _turn = self.change_lock.lock().await;
         let observed = kernel::observe().await?;
         // Query the active tasks after reading the injected faults from the kernel, so that every running task with
         // such a fault is listed as active.
@@ -132,7 +141,7 @@ impl Faults {
         };
         let steps = rules::sweep(&observed, is_wanted);
         if !steps.is_empty() {
-            kernel::carry_out(&steps).await?;
+            kernel::apply(&steps).await?;
             tracing::info!("removed injected network faults of stopped tasks");
         }
         Ok(observed.chains.keys().any(|table| table.starts_with(&self.prefix)))
@@ -146,15 +155,15 @@ async fn sweep_until_shutdown<F: Future<Output = Result<bool, String>>>(
     begun: &Notify,
     token: &CancellationToken,
 ) {
-    let mut told = String::new();
+    let mut reported = String::new();
     loop {
         let delay = match sweep().await {
             Ok(are_left) => are_left.then_some(FAULT_PERIOD),
             Err(error) => {
                 // Do not log the same error repeatedly.
-                if error != told {
+                if error != reported {
                     tracing::info!(error, "cannot check the host's network for leftover injected faults");
-                    told = error;
+                    reported = error;
                 }
                 Some(FAULT_RETRY)
             }
@@ -174,28 +183,37 @@ async fn sweep_until_shutdown<F: Future<Output = Result<bool, String>>>(
 
 /// Executes a fault injection request in the current network namespace, with a timeout. Holds the lock until the work
 /// ends, even if the caller has stopped waiting.
-async fn within_time(site: Site, order: Order, turn: OwnedMutexGuard<()>) -> Result<&'static str, Refusal> {
-    let done = timeout(FAULT_TIMEOUT, carry_out(site, order)).await;
+async fn execute_with_timeout(
+    fault_target: FaultTarget,
+    fault_request: FaultRequest,
+    turn: OwnedMutexGuard<()>,
+) -> Result<&'static str, FaultError> {
+    let done = timeout(FAULT_TIMEOUT, execute(fault_target, fault_request)).await;
     drop(turn);
-    done.unwrap_or(Err(Refusal::TimedOut))
+    done.unwrap_or(Err(FaultError::TimedOut))
 }
 
-async fn carry_out(mut site: Site, order: Order) -> Result<&'static str, Refusal> {
-    let observed = kernel::observe().await.map_err(Refusal::Failed)?;
-    match order {
-        Order::Status(subject) => Ok(if observed.runs(subject) { "running" } else { "not-running" }),
-        Order::Stop(subject) => {
-            kernel::carry_out(&rules::end(subject, &observed)).await.map_err(Refusal::Failed)?;
+async fn execute(
+    mut fault_target: FaultTarget,
+    fault_request: FaultRequest,
+) -> Result<&'static str, FaultError> {
+    let observed = kernel::observe().await.map_err(FaultError::Failed)?;
+    match fault_request {
+        FaultRequest::Status(subject) => {
+            Ok(if observed.is_running(subject) { "running" } else { "not-running" })
+        }
+        FaultRequest::Stop(subject) => {
+            kernel::apply(&rules::end(subject, &observed)).await.map_err(FaultError::Failed)?;
             Ok("stopped")
         }
-        Order::Start(fault) => {
+        FaultRequest::Start(fault) => {
             if is_running(&fault, &observed)? {
                 return Ok("running");
             }
-            if matches!(fault, Fault::Impairment(_)) && site.interfaces.is_empty() {
-                site.interfaces = kernel::default_interfaces().await.map_err(Refusal::Failed)?;
+            if matches!(fault, Fault::Impairment(_)) && fault_target.interfaces.is_empty() {
+                fault_target.interfaces = kernel::default_interfaces().await.map_err(FaultError::Failed)?;
             }
-            begin(&fault, &site, &observed).await.map_err(Refusal::Failed)?;
+            begin(&fault, &fault_target, &observed).await.map_err(FaultError::Failed)?;
             Ok("running")
         }
     }
@@ -203,22 +221,24 @@ async fn carry_out(mut site: Site, order: Order) -> Result<&'static str, Refusal
 
 /// Returns whether the requested fault is already running. As in ECS, only one latency or packet loss fault can run at
 /// a time, and a second is rejected.
-fn is_running(fault: &Fault, observed: &Observed) -> Result<bool, Refusal> {
+fn is_running(fault: &Fault, observed: &Observed) -> Result<bool, FaultError> {
     match fault {
-        Fault::BlackholePort { .. } => Ok(observed.runs(fault.subject())),
-        Fault::Impairment(_) if observed.runs(Subject::Latency) => Err(Refusal::Running("latency")),
-        Fault::Impairment(_) if observed.runs(Subject::PacketLoss) => Err(Refusal::Running("packet loss")),
+        Fault::BlackholePort { .. } => Ok(observed.is_running(fault.id())),
+        Fault::Impairment(_) if observed.is_running(FaultId::Latency) => Err(FaultError::Running("latency")),
+        Fault::Impairment(_) if observed.is_running(FaultId::PacketLoss) => {
+            Err(FaultError::Running("packet loss"))
+        }
         Fault::Impairment(_) => Ok(false),
     }
 }
 
-async fn begin(fault: &Fault, site: &Site, observed: &Observed) -> Result<(), String> {
-    let begun = kernel::carry_out(&rules::begin(fault, site, observed)).await;
+async fn begin(fault: &Fault, fault_target: &FaultTarget, observed: &Observed) -> Result<(), String> {
+    let begun = kernel::apply(&rules::begin(fault, fault_target, observed)).await;
     if begun.is_err() {
         // Roll back the partly applied fault. If the rollback fails, the leftovers are removed when the next fault
         // starts or the task ends.
         if let Ok(half) = kernel::observe().await {
-            let _ = kernel::carry_out(&rules::end(fault.subject(), &half)).await;
+            let _ = kernel::apply(&rules::end(fault.id(), &half)).await;
         }
     }
     begun

@@ -21,7 +21,7 @@ pub const CAPABILITIES: [&str; 4] = [
 /// The name of the FireLens log driver in a task definition.
 pub const DRIVER: &str = "awsfirelens";
 /// The directory of the log router's socket, inside the router's container.
-pub const SOCKET_FOLDER: &str = "/var/run";
+pub const SOCKET_DIR: &str = "/var/run";
 /// The file name of the log router's socket.
 pub const SOCKET: &str = "fluent.sock";
 /// The TCP port on which a log router accepts records directly from applications.
@@ -39,7 +39,7 @@ const EXCLUDE: &str = "exclude-pattern";
 
 /// The task metadata that a log router adds to every record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct About {
+pub struct TaskMetadata {
     /// The name of the task's cluster.
     pub cluster: String,
     pub task_arn: String,
@@ -49,14 +49,14 @@ pub struct About {
 
 /// Which containers can reach a log router over TCP. This determines the router's listen address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum Reachability {
     /// Containers that share the log router's network namespace can reach it. The router listens on loopback.
-    Inside,
+    SameNamespace,
     /// Containers that have a Docker link to the log router. The router listens on all its addresses.
     Linked,
     /// No container can reach the log router over TCP. The router does not listen on TCP, because it must not occupy a
     /// port of the host.
-    Nobody,
+    Unreachable,
 }
 
 /// The key-value pairs of one section of a log router's configuration.
@@ -70,7 +70,7 @@ pub fn router(containers: &[ecs::ContainerDefinition]) -> Option<(usize, &ecs::C
 
 /// Returns the container's log configuration if it uses the FireLens log driver.
 #[must_use]
-pub fn routed(container: &ecs::ContainerDefinition) -> Option<&ecs::LogConfiguration> {
+pub fn log_configuration(container: &ecs::ContainerDefinition) -> Option<&ecs::LogConfiguration> {
     container.log_configuration.as_ref().filter(|log| log.log_driver() == ecs::LogDriver::Awsfirelens)
 }
 
@@ -109,24 +109,28 @@ pub fn variable(option: &str, position: usize) -> String {
 
 /// Generates the configuration of a task's log router, or returns `None` if the task has no router.
 #[must_use]
-pub fn configuration(containers: &[ecs::ContainerDefinition], about: &About, reach: Reach) -> Option<String> {
+pub fn configuration(
+    containers: &[ecs::ContainerDefinition],
+    task_metadata: &TaskMetadata,
+    reachability: Reachability,
+) -> Option<String> {
     let (_, router) = router(containers)?;
     let options = &router.firelens_configuration.as_ref()?.options;
     let has_metadata = options.get("enable-ecs-log-metadata").is_none_or(|value| value != "false");
     let records = [
-        ("ecs_cluster", &about.cluster),
-        ("ecs_task_arn", &about.task_arn),
-        ("ecs_task_definition", &about.definition),
+        ("ecs_cluster", &task_metadata.cluster),
+        ("ecs_task_arn", &task_metadata.task_arn),
+        ("ecs_task_definition", &task_metadata.definition),
     ];
     let records = records.map(|(name, value)| (name.to_owned(), value.clone()));
     let records = if has_metadata { records.to_vec() } else { Entries::new() };
     let file = options.get("config-file-type").filter(|kind| *kind == "file");
     let include = file.and_then(|_| options.get("config-file-value")).map(String::as_str);
     let include = include.or_else(|| external_path(router));
-    let bind = match reach {
-        Reach::Inside => Some("127.0.0.1"),
-        Reach::Linked => Some("0.0.0.0"),
-        Reach::Nobody => None,
+    let bind = match reachability {
+        Reachability::SameNamespace => Some("127.0.0.1"),
+        Reachability::Linked => Some("0.0.0.0"),
+        Reachability::Unreachable => None,
     };
     let write = if is_fluentd(router) { fluentd } else { fluent_bit };
     Some(write(containers, bind, &records, include))
@@ -154,11 +158,11 @@ fn output(position: usize, log: &ecs::LogConfiguration, variable_text: fn(&str) 
         .secret_options
         .iter()
         .map(|secret| (secret.name().to_owned(), variable_text(&variable(secret.name(), position))));
-    options.map(|(name, value)| (name.clone(), line(value))).chain(secrets).collect()
+    options.map(|(name, value)| (name.clone(), single_line(value))).chain(secrets).collect()
 }
 
 /// Replaces control characters with spaces, so that a value cannot add lines to the configuration.
-fn line(value: &str) -> String {
+fn single_line(value: &str) -> String {
     value.chars().map(|char| if char.is_control() { ' ' } else { char }).collect()
 }
 
@@ -166,7 +170,7 @@ fn line(value: &str) -> String {
 fn sources(
     containers: &[ecs::ContainerDefinition],
 ) -> impl Iterator<Item = (usize, &str, &ecs::LogConfiguration)> {
-    let routed = |(at, container)| routed(container).map(|log| (at, container.name(), log));
+    let routed = |(at, container)| log_configuration(container).map(|log| (at, container.name(), log));
     containers.iter().enumerate().filter_map(routed)
 }
 
@@ -177,8 +181,8 @@ fn fluent_bit(
     include: Option<&str>,
 ) -> String {
     let mut text = String::new();
-    let entry = |name: &str, value: &str| (name.to_owned(), line(value));
-    let socket = format!("{SOCKET_FOLDER}/{SOCKET}");
+    let entry = |name: &str, value: &str| (name.to_owned(), single_line(value));
+    let socket = format!("{SOCKET_DIR}/{SOCKET}");
     // The health check that AWS recommends for the log router connects to this input.
     let port = HEALTH_PORT.to_string();
     let health =
@@ -206,7 +210,7 @@ fn fluent_bit(
         section(&mut text, "FILTER", entries);
     }
     if let Some(include) = include {
-        let _ = writeln!(text, "@INCLUDE {}\n", line(include));
+        let _ = writeln!(text, "@INCLUDE {}\n", single_line(include));
     }
     section(&mut text, "OUTPUT", [entry("Name", "null"), entry("Match", HEALTH)]);
     for (position, container, log) in sources(containers) {
@@ -234,13 +238,13 @@ fn fluentd(
     records: &[(String, String)],
     include: Option<&str>,
 ) -> String {
-    let mut text = format!("<source>\n  @type unix\n  path {SOCKET_FOLDER}/{SOCKET}\n</source>\n\n");
+    let mut text = format!("<source>\n  @type unix\n  path {SOCKET_DIR}/{SOCKET}\n</source>\n\n");
     if let Some(bind) = bind {
         let _ = writeln!(text, "<source>\n  @type forward\n  bind {bind}\n  port {PORT}\n</source>\n");
     }
     for (_, container, log) in sources(containers) {
         for (option, tag) in [(INCLUDE, "regexp"), (EXCLUDE, "exclude")] {
-            let Some(pattern) = log.options.get(option).map(|pattern| line(pattern)) else { continue };
+            let Some(pattern) = log.options.get(option).map(|pattern| single_line(pattern)) else { continue };
             let _ = writeln!(
                 text,
                 "<filter {container}-firelens**>\n  @type grep\n  <{tag}>\n    key log\n    pattern {pattern}\n  </{tag}>\n</filter>\n"
@@ -250,12 +254,12 @@ fn fluentd(
     if !records.is_empty() {
         text.push_str("<filter **>\n  @type record_transformer\n  <record>\n");
         for (name, value) in records {
-            let _ = writeln!(text, "    {name} {}", line(value));
+            let _ = writeln!(text, "    {name} {}", single_line(value));
         }
         text.push_str("  </record>\n</filter>\n\n");
     }
     if let Some(include) = include {
-        let _ = writeln!(text, "@include {}\n", line(include));
+        let _ = writeln!(text, "@include {}\n", single_line(include));
     }
     for (position, container, log) in sources(containers) {
         let entries = output(position, log, |variable| format!("\"#{{ENV['{variable}']}}\""));

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::limits::{PROXY_TIMEOUT, RUNTIME_TIMEOUT};
-use crate::pause::Pauses;
+use crate::pause::PauseContainers;
 use crate::runtime::Runtime;
 
 /// The interval between health checks.
@@ -42,7 +42,7 @@ impl Health {
     pub(crate) fn start(
         self: &Arc<Self>,
         runtime: Arc<dyn Runtime>,
-        pauses: Arc<Pauses>,
+        pauses: Arc<PauseContainers>,
         deployment: String,
         shutdown: &Shutdown,
     ) {
@@ -78,11 +78,11 @@ impl Health {
         self.progress.notified().await;
     }
 
-    async fn check_runtime(&self, runtime: &dyn Runtime, pauses: &Pauses) {
+    async fn check_runtime(&self, runtime: &dyn Runtime, pause_containers: &PauseContainers) {
         let needs_trial = AtomicBool::new(false);
         let check = || async {
             runtime.probe().await.is_ok()
-                && can_start(runtime.is_stalled(), &needs_trial, pauses.try_container()).await
+                && can_start(runtime.is_stalled(), &needs_trial, pause_containers.probe_runtime()).await
         };
         let report = |is_impaired: bool| {
             let was_impaired = std::mem::replace(&mut self.current.lock().is_runtime_impaired, is_impaired);

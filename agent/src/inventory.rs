@@ -15,7 +15,7 @@ const CPU_UNITS_PER_CORE: u32 = 1_024;
 
 /// The instance properties that the operator configured.
 #[derive(Clone, Debug, Default)]
-pub struct Declared {
+pub struct InstanceConfig {
     /// The name of the ECS cluster that the instance joins.
     pub cluster: String,
     /// The host's display name.
@@ -62,24 +62,25 @@ pub struct Inventory {
 impl Inventory {
     /// Combines the operator's settings with the detected properties of the host.
     #[must_use]
-    pub fn new(declared: &Declared, host: &Host) -> Self {
-        let cpu_units = declared.cpu_units.unwrap_or_else(|| host.cpus.saturating_mul(CPU_UNITS_PER_CORE));
+    pub fn new(instance_config: &InstanceConfig, host: &Host) -> Self {
+        let cpu_units =
+            instance_config.cpu_units.unwrap_or_else(|| host.cpus.saturating_mul(CPU_UNITS_PER_CORE));
         let memory_mib =
-            declared.memory_mib.unwrap_or_else(|| u32::try_from(host.memory_mib).unwrap_or(u32::MAX));
+            instance_config.memory_mib.unwrap_or_else(|| u32::try_from(host.memory_mib).unwrap_or(u32::MAX));
         let host_disk_mib = host.disk_mib.map(|mib| u32::try_from(mib).unwrap_or(u32::MAX));
-        let disk_mib = declared.disk_mib.or(host_disk_mib);
+        let disk_mib = instance_config.disk_mib.or(host_disk_mib);
         Self {
-            cluster: declared.cluster.clone(),
-            host_name: declared.host_name.clone(),
+            cluster: instance_config.cluster.clone(),
+            host_name: instance_config.host_name.clone(),
             capacity: Capacity {
-                cpu_units: cpu_units.saturating_sub(declared.reserved_cpu_units),
-                memory_mib: memory_mib.saturating_sub(declared.reserved_memory_mib),
-                reserved_tcp_ports: declared.reserved_ports.iter().copied().collect(),
-                reserved_udp_ports: declared.reserved_ports_udp.iter().copied().collect(),
-                gpu_ids: gpu::ids(Path::new(gpu::FOLDER)),
-                disk_mib: disk_mib.map(|mib| mib.saturating_sub(declared.reserved_disk_mib)),
+                cpu_units: cpu_units.saturating_sub(instance_config.reserved_cpu_units),
+                memory_mib: memory_mib.saturating_sub(instance_config.reserved_memory_mib),
+                reserved_tcp_ports: instance_config.reserved_ports.iter().copied().collect(),
+                reserved_udp_ports: instance_config.reserved_ports_udp.iter().copied().collect(),
+                gpu_ids: gpu::ids(Path::new(gpu::DRIVER_DIR)),
+                disk_mib: disk_mib.map(|mib| mib.saturating_sub(instance_config.reserved_disk_mib)),
             },
-            attributes: attributes(declared, host),
+            attributes: attributes(instance_config, host),
             version_info: ecs::VersionInfo {
                 agent_version: Some(env!("CARGO_PKG_VERSION").to_owned()),
                 agent_hash: None,
@@ -122,14 +123,14 @@ impl Inventory {
     }
 }
 
-fn attributes(declared: &Declared, host: &Host) -> Vec<ecs::Attribute> {
+fn attributes(instance_config: &InstanceConfig, host: &Host) -> Vec<ecs::Attribute> {
     let own = |name: &str| Some(name.to_owned()).filter(|name| !name.is_empty());
     let mut attributes: BTreeMap<String, Option<String>> = BTreeMap::from([
         ("ecs.os-type".to_owned(), own(&host.os_type)),
         ("ecs.os-family".to_owned(), own(&host.os_type.to_uppercase())),
         ("ecs.cpu-architecture".to_owned(), own(&host.cpu_architecture)),
     ]);
-    if let Some(zone) = &declared.zone {
+    if let Some(zone) = &instance_config.zone {
         attributes.insert("ecs.availability-zone".to_owned(), own(zone));
     }
     attributes.extend(host.capabilities.iter().map(|name| (name.clone(), None)));
@@ -140,7 +141,7 @@ fn attributes(declared: &Declared, host: &Host) -> Vec<ecs::Attribute> {
     attributes.extend(
         host.volume_drivers.iter().map(|driver| (format!("ecs.capability.docker-plugin.{driver}"), None)),
     );
-    attributes.extend(declared.attributes.iter().map(|(name, value)| (name.clone(), own(value))));
+    attributes.extend(instance_config.attributes.iter().map(|(name, value)| (name.clone(), own(value))));
     attributes
         .into_iter()
         .map(|(name, value)| ecs::Attribute { name: Some(name), value, ..Default::default() })
@@ -165,12 +166,12 @@ mod tests {
 
     #[test]
     fn reserved_resources_are_not_offered() {
-        let declared = Declared {
+        let declared = InstanceConfig {
             reserved_cpu_units: 48,
             reserved_memory_mib: 96,
             reserved_disk_mib: 480,
             reserved_ports: BTreeSet::from([22]),
-            ..Declared::default()
+            ..InstanceConfig::default()
         };
         let resources = Inventory::new(&declared, &host()).resources();
         assert_eq!((resources[0].integer_value(), resources[1].integer_value()), (2_000, 4_000));
@@ -180,17 +181,17 @@ mod tests {
 
     #[test]
     fn reserving_more_than_the_host_has_leaves_zero() {
-        let declared = Declared { reserved_memory_mib: 10_000, ..Declared::default() };
+        let declared = InstanceConfig { reserved_memory_mib: 10_000, ..InstanceConfig::default() };
         assert_eq!(Inventory::new(&declared, &host()).capacity.memory_mib, 0);
     }
 
     #[test]
     fn custom_attributes_override_detected_ones() {
         let attribute = ("ecs.os-family".to_owned(), "FLATCAR".to_owned());
-        let declared = Declared {
+        let declared = InstanceConfig {
             zone: Some("a".to_owned()),
             attributes: BTreeMap::from([attribute]),
-            ..Declared::default()
+            ..InstanceConfig::default()
         };
         let attributes = Inventory::new(&declared, &host()).attributes;
         let value = |name: &str| {

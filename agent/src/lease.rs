@@ -22,12 +22,12 @@ pub mod guard;
 #[derive(Debug, Default)]
 pub struct Lease {
     expires_at: watch::Sender<Duration>,
-    guard: Option<Guarded>,
+    guard: Option<GuardConfig>,
 }
 
 /// The arguments of the separate process that stops `atMostOne` tasks when the host's lease expires.
 #[derive(Clone, Debug)]
-pub struct Guarded {
+pub struct GuardConfig {
     /// The file that holds the lease's expiry time. The guard process holds a lock on it.
     pub file: PathBuf,
     /// The address of the Docker daemon.
@@ -48,7 +48,7 @@ pub(crate) fn now() -> Option<Duration> {
 impl Lease {
     /// Creates a lease that is initially expired.
     #[must_use]
-    pub fn new(guard: Option<Guarded>) -> Self {
+    pub fn new(guard: Option<GuardConfig>) -> Self {
         Self { expires_at: watch::Sender::default(), guard }
     }
 
@@ -71,9 +71,9 @@ impl Lease {
     }
 }
 
-// === impl Guarded ===
+// === impl GuardConfig ===
 
-impl Guarded {
+impl GuardConfig {
     /// Writes the lease's expiry time to its file, and starts the process that enforces the expiry unless it is already
     /// running.
     fn extend(&self, expires_at: Duration) -> io::Result<()> {

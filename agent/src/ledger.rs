@@ -17,14 +17,14 @@ use berth_proto::agent::v1 as wire;
 use parking_lot::Mutex;
 
 use crate::definition::Interner;
-use crate::manifest::Set;
+use crate::manifest::DesiredSet;
 
 pub mod disk;
 pub mod memory;
-mod room;
+mod reserve;
 pub mod rules;
 
-use rules::Judgement;
+use rules::Decision;
 
 /// A storage failure of the agent's on-disk task ledger. An agent must not act without its ledger.
 #[derive(Debug, thiserror::Error)]
@@ -87,7 +87,7 @@ pub struct LogProgress {
 
 /// The records that the agent loads from its durable task store at startup.
 #[derive(Debug, Default)]
-pub struct Stored {
+pub struct StoredRecords {
     /// The secret that proves the instance's identity. Empty before the agent's first start.
     pub proof: String,
     /// The generation of the last accepted manifest.
@@ -109,11 +109,11 @@ pub struct Stored {
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// Returns whether there is enough disk space for the records of new tasks.
-    fn has_room(&self) -> bool {
+    fn has_disk_space(&self) -> bool {
         true
     }
     /// Reads all records.
-    fn load(&self) -> Result<Stored, Error>;
+    fn load(&self) -> Result<StoredRecords, Error>;
     /// Stores the secret from which the instance id is derived.
     async fn put_proof(&self, proof: &str) -> Result<(), Error>;
     /// Atomically updates the manifest's tasks and generation.
@@ -143,12 +143,12 @@ pub struct Ledger {
     proof: Proof,
     interner: Arc<Interner>,
     store: Box<dyn Store>,
-    manifest: Mutex<Arc<Set>>,
+    manifest: Mutex<Arc<DesiredSet>>,
 }
 
 /// The records of the agent's previous run, as loaded from its task ledger at startup.
 #[derive(Debug, Default)]
-pub struct Remembered {
+pub struct RestoredRecords {
     /// The latest report of every task that the agent still tracks.
     pub reports: Vec<wire::TaskReport>,
     /// Images that the agent pulled.
@@ -165,7 +165,7 @@ pub struct Verdict {
     /// The reply to send to the controller.
     pub reply: wire::ManifestReply,
     /// The tasks that the agent must run, or `None` if the controller's manifest was not accepted.
-    pub set: Option<Arc<Set>>,
+    pub set: Option<Arc<DesiredSet>>,
 }
 
 // === impl LogProgress ===
@@ -188,7 +188,7 @@ impl Ledger {
         store: Box<dyn Store>,
         interner: Arc<Interner>,
         entropy: &Entropy,
-    ) -> Result<(Self, Remembered), Error> {
+    ) -> Result<(Self, RestoredRecords), Error> {
         let stored = store.load()?;
         let proof = match stored.proof {
             text if !text.is_empty() => Proof::from_text(text),
@@ -200,10 +200,10 @@ impl Ledger {
         };
         let instance_id = proof.id();
         let manifest = wire::Manifest { generation: stored.generation, tasks: stored.tasks };
-        let set = Set::from_message(manifest, &interner);
+        let set = DesiredSet::from_message(manifest, &interner);
         let ledger = Self { instance_id, proof, interner, store, manifest: Mutex::new(Arc::new(set)) };
-        let Stored { reports, images, controllers, logs, .. } = stored;
-        Ok((ledger, Remembered { reports, images, controllers, logs }))
+        let StoredRecords { reports, images, controllers, logs, .. } = stored;
+        Ok((ledger, RestoredRecords { reports, images, controllers, logs }))
     }
 
     /// Returns the container instance id, which never changes.
@@ -220,28 +220,28 @@ impl Ledger {
 
     /// Returns whether there is enough disk space for the records of new tasks.
     #[must_use]
-    pub fn has_room(&self) -> bool {
-        self.store.has_room()
+    pub fn has_disk_space(&self) -> bool {
+        self.store.has_disk_space()
     }
 
     /// Returns the last accepted manifest.
     #[must_use]
-    pub fn manifest(&self) -> Arc<Set> {
+    pub fn manifest(&self) -> Arc<DesiredSet> {
         self.manifest.lock().clone()
     }
 
     /// Validates a full manifest, and stores it if it is accepted.
     pub async fn accept(&self, manifest: wire::Manifest) -> Result<Verdict, Error> {
         let generation = manifest.generation;
-        let judgement = rules::judge(&self.manifest(), manifest, &self.interner);
-        self.follow(generation, judgement).await
+        let judgement = rules::evaluate(&self.manifest(), manifest, &self.interner);
+        self.apply_decision(generation, judgement).await
     }
 
     /// Validates a manifest delta, and stores the resulting manifest if it is accepted.
     pub async fn accept_delta(&self, delta: wire::ManifestDelta) -> Result<Verdict, Error> {
         let generation = delta.to_generation;
-        let judgement = rules::judge_delta(&self.manifest(), delta, &self.interner);
-        self.follow(generation, judgement).await
+        let judgement = rules::evaluate_delta(&self.manifest(), delta, &self.interner);
+        self.apply_decision(generation, judgement).await
     }
 
     /// Stores task reports. Call this before sending them.
@@ -275,9 +275,9 @@ impl Ledger {
         self.store.put_logs(changed, gone).await
     }
 
-    async fn follow(&self, generation: u64, judgement: Judgement) -> Result<Verdict, Error> {
-        let (verdict, reason, set) = match judgement {
-            Judgement::Accepted { set, changed, removed } => {
+    async fn apply_decision(&self, generation: u64, decision: Decision) -> Result<Verdict, Error> {
+        let (verdict, reason, set) = match decision {
+            Decision::Accepted { set, changed, removed } => {
                 self.store.put_manifest(generation, changed, removed).await?;
                 let set = Arc::new(set);
                 *self.manifest.lock() = set.clone();
@@ -285,11 +285,11 @@ impl Ledger {
             }
             // Pass the task manifest to the task engine even though it is a repeat. The engine then asks the controller
             // again whether to stop tasks that are not in the manifest, in case its earlier request was lost.
-            Judgement::Known => {
+            Decision::Unchanged => {
                 (wire::manifest_reply::Verdict::Accepted, String::new(), Some(self.manifest()))
             }
-            Judgement::Refused(reason) => (wire::manifest_reply::Verdict::Refused, reason, None),
-            Judgement::Gap(reason) => (wire::manifest_reply::Verdict::Gap, reason, None),
+            Decision::Rejected(reason) => (wire::manifest_reply::Verdict::Refused, reason, None),
+            Decision::Gap(reason) => (wire::manifest_reply::Verdict::Gap, reason, None),
         };
         Ok(Verdict { reply: wire::ManifestReply { generation, verdict: verdict.into(), reason }, set })
     }

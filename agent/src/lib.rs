@@ -28,19 +28,19 @@ use prometheus_client::registry::Registry;
 use tracing::info;
 
 pub mod agent;
-mod answers;
 mod arn;
 pub mod channels;
 pub mod cleanup;
-pub mod conduit;
 pub mod config;
 pub mod controllers;
 mod credential;
 pub mod definition;
-mod detour;
 pub mod disk;
+mod diversion;
+pub mod dns;
 pub mod endpoint;
 pub mod engine;
+pub mod exec_stream;
 mod fault;
 pub mod file_system;
 pub mod firelens;
@@ -52,11 +52,10 @@ pub mod limits;
 mod listening;
 pub mod logs;
 pub mod manifest;
+mod metadata_server;
 pub mod metrics;
-pub mod names;
 pub mod network;
 pub mod pause;
-pub mod presence;
 mod program;
 pub mod pull;
 pub mod report;
@@ -64,6 +63,7 @@ pub mod runtime;
 pub mod sandbox;
 mod secret_file;
 pub mod session;
+pub mod session_counter;
 pub mod task;
 pub mod task_files;
 pub mod usage;
@@ -73,33 +73,33 @@ use agent::{MakeRuntime, Setup};
 use channels::Channels;
 use config::{Config, RuntimeKind};
 use definition::Interner;
-use disk::DiskUse;
+use disk::DiskUsage;
 use ledger::Store;
 use metrics::Metrics;
 use network::{SimulatedNetwork, WatchedName};
-use presence::Presence;
 use runtime::docker::Docker;
 use runtime::sim::{self, Sim};
+use session_counter::SessionCounter;
 
 /// The time that sessions and operations get to finish at shutdown.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of simulated agents that share one connection, each with a separate stream. HTTP/2 servers allow at least
 /// 100 streams.
 const AGENTS_PER_CONNECTION: usize = 100;
 /// The disk usage of a simulated host, low enough not to trigger an early cleanup.
-const SIMULATED_DISK: DiskUse = DiskUse { total_bytes: 100 << 30, available_bytes: 80 << 30 };
+const SIMULATED_DISK: DiskUsage = DiskUsage { total_bytes: 100 << 30, available_bytes: 80 << 30 };
 
 /// Runs the agent, or all simulated agents, until a shutdown signal arrives. Containers keep running after that.
 pub async fn run(config: Config) -> anyhow::Result<()> {
     let shutdown = Shutdown::new();
-    shutdown.end_process_in_time();
+    shutdown.enforce_exit_deadline();
     let credential = Credential::open(Component::Agent, &config.identity, &config.data_dir, Clock::system())
         .context("load the identity")?;
     let mut registry = Registry::default();
     let metrics = Arc::new(Metrics::register(&mut registry));
     let watched = config.sim_watch.as_ref().map(|name| WatchedName::register(name, &mut registry));
     let readiness = Readiness::new();
-    let presence = Presence::new(config.sim_count, readiness.clone());
+    let presence = SessionCounter::new(config.sim_count, readiness.clone());
     let listen = net::bind(config.ops_listen).with_context(|| format!("listen on {}", config.ops_listen))?;
     let ops_address = listen.local_addr().context("read the address of the metrics port")?;
     let (scope, ready, watchdog) = (shutdown.clone(), readiness.clone(), Watchdog::start(&shutdown));
@@ -128,7 +128,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         }
         signal.await;
     }
-    shutdown.drain(DRAIN).await.context("end")?;
+    shutdown.drain(DRAIN_TIMEOUT).await.context("end")?;
     anyhow::ensure!(!shutdown.failed(), "an agent component failed");
     Ok(())
 }
@@ -140,8 +140,8 @@ pub async fn leave_host() -> Result<(), String> {
     if endpoint::is_served() {
         tracing::info!("another agent on this host is serving the task endpoint; leaving it in place");
     } else {
-        endpoint::remove_left().await?;
-        names::remove().await;
+        endpoint::remove_leftovers().await?;
+        dns::remove().await;
     }
     fault::remove_all().await
 }
@@ -150,7 +150,7 @@ pub async fn leave_host() -> Result<(), String> {
 /// make progress.
 fn add_probes(agent: agent::Agent, readiness: &Readiness, watchdog: &Watchdog) {
     let health = agent.health.clone();
-    readiness.try_with(move || Box::pin(std::future::ready(health.readiness())));
+    readiness.set_probe(move || Box::pin(std::future::ready(health.readiness())));
     let health = agent.health.clone();
     watchdog.require("the session loop", move || {
         let health = health.clone();
@@ -167,7 +167,7 @@ async fn start_all(
     credential: Credential,
     metrics: &Arc<Metrics>,
     watched: Option<Arc<WatchedName>>,
-    presence: &Arc<Presence>,
+    presence: &Arc<SessionCounter>,
     shutdown: &Shutdown,
 ) -> anyhow::Result<Vec<agent::Agent>> {
     let (clock, entropy) = (Clock::system(), Entropy::system());
@@ -182,7 +182,7 @@ async fn start_all(
         if number > 0 && (config.sim_full || number % AGENTS_PER_CONNECTION == 0) {
             channels = Arc::new(Channels::new(connector.clone()));
         }
-        let (store, runtime) = kind(config, &clock, &entropy)?;
+        let (store, runtime) = store_and_runtime(config, &clock, &entropy)?;
         let simulated_network = config.sim_full.then(|| SimulatedNetwork::new(number, watched.clone()));
         let setup = Setup {
             options: agent::Options {
@@ -198,19 +198,23 @@ async fn start_all(
             clock: clock.clone(),
             entropy: entropy.clone(),
             metrics: metrics.clone(),
-            presence: presence.clone(),
+            session_counter: presence.clone(),
         };
         instances.push(agent::start(setup, shutdown).await.context("start the agent")?);
     }
     Ok(instances)
 }
 
-fn kind(config: &Config, clock: &Clock, entropy: &Entropy) -> anyhow::Result<(Box<dyn Store>, MakeRuntime)> {
+fn store_and_runtime(
+    config: &Config,
+    clock: &Clock,
+    entropy: &Entropy,
+) -> anyhow::Result<(Box<dyn Store>, MakeRuntime)> {
     let clock = clock.clone();
     match config.runtime {
         RuntimeKind::Docker => {
             let store =
-                ledger::disk::Disk::open(&config.data_dir.join("ledger")).context("open the ledger")?;
+                ledger::disk::DiskStore::open(&config.data_dir.join("ledger")).context("open the ledger")?;
             let endpoint = config.docker_host.clone();
             info!(docker_host = endpoint, "using the container engine");
             let (parent, docker_config) = (config.docker_cgroup_parent.clone(), config.docker_config.clone());
@@ -228,7 +232,7 @@ fn kind(config: &Config, clock: &Clock, entropy: &Entropy) -> anyhow::Result<(Bo
             let options = sim::Options { start_latency, disk, ..sim::Options::default() };
             let entropy = entropy.clone();
             let runtime: MakeRuntime = Box::new(move |_| Arc::new(Sim::new(options, clock, entropy)));
-            Ok((Box::new(ledger::memory::Forgetful), runtime))
+            Ok((Box::new(ledger::memory::NullStore), runtime))
         }
     }
 }

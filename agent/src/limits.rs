@@ -17,27 +17,27 @@ pub const REPORT_MESSAGES_IN_FLIGHT: usize = 8;
 /// Capacity of the mailbox of an instance's task engine. Senders wait when it is full.
 pub const MAILBOX: usize = 256;
 /// Maximum number of controller addresses that the agent learns from a controller. Further addresses are ignored.
-pub const CONTROLLERS_TOLD: usize = 32;
+pub const LEARNED_CONTROLLERS: usize = 32;
 /// Capacity of the queue of outgoing messages to a controller. The session waits when it is full.
 pub const OUTBOUND: usize = 16;
 /// Maximum number of concurrent container stops. Each holds a connection to the runtime for up to the container's stop
 /// timeout. Further stops wait, but launches are not affected.
-pub const STOPS: usize = 512;
+pub const STOP_CONCURRENCY: usize = 512;
 // Manual section: CloudWatch Logs.
 /// Maximum number of log streams that operators can read concurrently from one instance. Further streams are rejected.
 pub const LOG_STREAMS: usize = 32;
 // Manual section: Exec.
 /// Maximum number of concurrent exec, copy and port-forwarding streams on one instance. Further streams are rejected.
-pub const CONDUITS: usize = 64;
+pub const EXEC_STREAMS: usize = 64;
 /// Number of exec stream ids that are remembered so that no stream is opened twice. The oldest id is evicted first.
 /// Repeated requests for a stream arrive within a minute.
-pub const CONDUITS_REMEMBERED: usize = 4_096;
+pub const RECENT_EXEC_STREAM_IDS: usize = 4_096;
 /// Number of chunks that an exec stream buffers for its peer. The container's output blocks when the buffer is full.
-pub const CONDUIT_CHUNKS: usize = 16;
+pub const EXEC_STREAM_CHUNKS: usize = 16;
 /// Maximum number of bytes in one read from a forwarded connection.
-pub const CONDUIT_CHUNK_BYTES: usize = 32 << 10;
+pub const EXEC_STREAM_CHUNK_BYTES: usize = 32 << 10;
 /// How long to wait for the peer to read the final message of an exec stream and close it.
-pub const CONDUIT_FAREWELL: Duration = Duration::from_secs(10);
+pub const EXEC_STREAM_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for connecting to a port of a container.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 // Manual section: Exec.
@@ -59,7 +59,7 @@ pub const LAST_LOG_LINE_BYTES: usize = 256;
 pub const LAST_LOG_LINES_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of images for which the result of the last pull is cached in memory. Successes and failures each have
 /// this limit. Other images are pulled as if for the first time.
-pub const REMEMBERED_PULLS: usize = 256;
+pub const CACHED_PULL_RESULTS: usize = 256;
 
 /// Maximum number of layers per image whose pull progress is tracked. Further layers are still pulled. Docker itself
 /// allows 127.
@@ -71,10 +71,10 @@ pub const PREFETCHED_IMAGES: usize = 64;
 pub const USAGE_PERIOD: Duration = Duration::from_secs(5);
 /// Interval between measurements of how much ephemeral storage tasks have used. The agent spends at most a tenth of its
 /// time measuring.
-pub const WRITTEN_PERIOD: Duration = Duration::from_secs(60);
+pub const STORAGE_USAGE_PERIOD: Duration = Duration::from_secs(60);
 // Manual section: Hosts.
 /// How long resource usage samples are retained.
-pub const USAGE_KEPT: Duration = Duration::from_secs(60 * 60);
+pub const USAGE_RETENTION: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of containers whose usage samples are retained. An hour of samples takes 41 KB per container.
 pub const USAGE_CONTAINERS: usize = 512;
 /// Maximum number of concurrent resource usage queries to the runtime.
@@ -103,10 +103,10 @@ pub const COLLECTOR_BUFFERS_BYTES: usize = 32 << 20;
 /// specification, `OTEL_EXPORTER_OTLP_TIMEOUT`.
 pub const COLLECTOR_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest retry delay that the log collector can request.
-pub const COLLECTOR_PAUSE: Duration = Duration::from_secs(5 * 60);
+pub const COLLECTOR_MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 /// How long the removal of a container is delayed while the log collector has not accepted its log. The next cleanup
 /// pass then drops the unsent events, and the pass after that removes the container. Passes are at most a minute apart.
-pub const COLLECTOR_PATIENCE: Duration = Duration::from_secs(10);
+pub const COLLECTOR_GRACE: Duration = Duration::from_secs(10);
 /// Maximum size of a batch of log events. The remaining events go into the next batch.
 pub const LOG_BATCH_BYTES: usize = 512 << 10;
 /// How long a log batch that is not full waits for more events.
@@ -114,7 +114,7 @@ pub const LOG_BATCH_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of log batches in flight. Further batches wait.
 pub const LOG_SENDERS: usize = 8;
 /// How long to wait for the end of a partial log line, or for the next line of a multi-line event.
-pub const LOG_LINE_PATIENCE: Duration = Duration::from_secs(2);
+pub const LOG_LINE_TIMEOUT: Duration = Duration::from_secs(2);
 
 // Manual section: Hosts.
 /// How long a container's start waits for a controller to return its secrets.
@@ -143,7 +143,7 @@ pub const CACHED_IMAGE_TIMEOUT: Duration = Duration::from_secs(20);
 pub const IMAGE_RETRY_PERIOD: Duration = Duration::from_secs(60);
 /// How long an image download may receive no data and no heartbeat before it moves to another controller. Equals three
 /// heartbeat intervals.
-pub const IMAGE_SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
+pub const IMAGE_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum size of a response from the built-in registry: ECR's 4 MiB limit for a manifest, plus a margin.
 pub const IMAGE_MESSAGE_BYTES: usize = 5 << 20;
 /// Timeout for unpacking a downloaded layer. Some container runtimes report no progress while they unpack.
@@ -151,7 +151,7 @@ pub const PULL_UNPACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Time that the runtime gets to stop a container, in addition to the stop timeout, before the stop is retried.
 pub const STOP_GRACE: Duration = Duration::from_secs(60);
 /// Timeout for a query to the container runtime, or for a run of an external command.
-pub const QUESTION_TIMEOUT: Duration = Duration::from_secs(60);
+pub const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the runtime may fail its health check before the host is marked impaired. Longer than a restart of Docker.
 pub const RUNTIME_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often the runtime's health check includes `docker info`. That call detects more deadlocks than listing
@@ -175,7 +175,7 @@ pub const NETWORK_PERIOD: Duration = Duration::from_secs(3);
 /// Interval between sweeps that remove the cgroups of tasks that have ended.
 pub const TASK_LIMITS_PERIOD: Duration = Duration::from_secs(5);
 /// How long a task waits for an IP address. Controllers send the host's address block at the start of a session.
-pub const ADDRESS_PATIENCE: Duration = Duration::from_secs(60);
+pub const ADDRESS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for starting or stopping an injected fault, after which the request is rejected. Source: ECS agent,
 /// `requestTimeoutSeconds`.
 pub const FAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -197,10 +197,10 @@ pub const FAULT_DELAY_MS: u64 = 60 * 60 * 1_000;
 /// of 1,000 each.
 pub const FAULT_QUEUE: u32 = 100_000;
 /// How long a released IP address stays unused before another task gets it.
-pub const ADDRESS_REST: Duration = Duration::from_secs(10);
+pub const ADDRESS_REUSE_DELAY: Duration = Duration::from_secs(10);
 /// Interval between comparisons of the agent's container state with the runtime's, in case an event was missed.
 pub const RESYNC_PERIOD: Duration = Duration::from_secs(60);
 
 /// Timeout for looking up the controller's IP addresses, which must not be assigned to tasks. If the lookup times out,
 /// the session starts without these addresses.
-pub const SERVER_LOOKUP: Duration = Duration::from_secs(2);
+pub const SERVER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -24,6 +24,7 @@ use crate::metrics::Metrics;
 use crate::runtime::{Runtime, Status};
 
 mod archive;
+mod backpressure;
 mod buffer;
 pub mod collector;
 mod follower;
@@ -32,7 +33,6 @@ pub(crate) mod options;
 mod pipeline;
 mod progress;
 mod timeformat;
-mod valve;
 
 pub(crate) use archive::open;
 pub use options::Options;
@@ -55,7 +55,7 @@ pub struct Parts {
     /// Stores how far each log has been sent.
     pub ledger: Arc<Ledger>,
     /// The log positions that were stored on disk when the agent started.
-    pub remembered: Vec<LogProgress>,
+    pub stored_progress: Vec<LogProgress>,
     /// The controllers, which receive all logs.
     pub controllers: Arc<Controllers>,
     /// An optional OpenTelemetry collector that also receives the logs.
@@ -109,10 +109,10 @@ impl Logs {
             }
         };
         for pipeline in self.pipelines() {
-            pipeline.progress.forget_all_but(|id| listed.iter().any(|listed| listed.runtime_id == id));
+            pipeline.progress.retain(|id| listed.iter().any(|listed| listed.runtime_id == id));
         }
         for listed in &listed {
-            if let Some(options) = Options::of_labels(&listed.labels, &listed.runtime_id) {
+            if let Some(options) = Options::from_labels(&listed.labels, &listed.runtime_id) {
                 self.follow_where(|pipeline| !pipeline.progress.is_done(&listed.runtime_id), &options);
                 if listed.status != Status::Running {
                     self.ended(&listed.runtime_id);
@@ -149,15 +149,15 @@ impl Logs {
     }
 
     /// Returns whether the removal of a container must wait because its log is not fully sent. The wait for the
-    /// controllers has no deadline. The wait for the OpenTelemetry collector ends [`limits::COLLECTOR_PATIENCE`] after
+    /// controllers has no deadline. The wait for the OpenTelemetry collector ends [`limits::COLLECTOR_GRACE`] after
     /// the first call for the container.
     #[must_use]
-    pub fn holds(&self, runtime_id: &str) -> bool {
+    pub fn blocks_removal(&self, runtime_id: &str) -> bool {
         if self.archive.is_followed(runtime_id) {
             return true;
         }
         self.collector.as_ref().is_some_and(|collector| {
-            collector.give_up_after(limits::COLLECTOR_PATIENCE, runtime_id);
+            collector.give_up_after(limits::COLLECTOR_GRACE, runtime_id);
             collector.is_followed(runtime_id)
         })
     }

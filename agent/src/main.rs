@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use berth_agent::config::{Config, Flags};
-use berth_agent::{lease, names, sandbox, volume};
+use berth_agent::{dns, lease, sandbox, volume};
 use berth_process::{config, files, telemetry};
 use clap::Parser as _;
 
@@ -14,8 +14,8 @@ fn main() -> anyhow::Result<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     match arguments.next() {
         Some(first) if first == sandbox::COMMAND => return Ok(sandbox::run(arguments).into()),
-        Some(first) if first == names::process::COMMAND => {
-            names::process::run(arguments).context("run the DNS resolver")?;
+        Some(first) if first == dns::process::COMMAND => {
+            dns::process::run(arguments).context("run the DNS resolver")?;
             return Ok(ExitCode::SUCCESS);
         }
         Some(first) if first == volume::tool::COMMAND => return Ok(volume::tool::run(arguments)),
@@ -39,12 +39,12 @@ async fn run() -> anyhow::Result<()> {
         None => (Config::default(), Vec::new()),
     };
     let (check, print) = (flags.check_config, flags.print_config);
-    let config = flags.over(file);
-    let mut mistakes = config.mistakes();
+    let config = flags.apply_to(file);
+    let mut errors = config.validation_errors();
     if check {
-        mistakes.extend(unknown.iter().map(|key| format!("{key}: unknown")));
+        errors.extend(unknown.iter().map(|key| format!("{key}: unknown")));
     }
-    anyhow::ensure!(mistakes.is_empty(), "invalid configuration:\n{}", mistakes.join("\n"));
+    anyhow::ensure!(errors.is_empty(), "invalid configuration:\n{}", errors.join("\n"));
     if print {
         use std::io::Write as _;
         let text = serde_json::to_string_pretty(&config).context("print the configuration")?;
@@ -53,7 +53,7 @@ async fn run() -> anyhow::Result<()> {
     if check || print {
         return Ok(());
     }
-    files::open_as_many_as_allowed();
+    files::raise_open_file_limit();
     let _guard = telemetry::init(&telemetry::Config {
         service_name: "berth-agent",
         log: config.log.clone(),

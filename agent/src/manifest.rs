@@ -32,7 +32,7 @@ pub struct DesiredTask {
     /// The task's network interface in a VPC. `None` for an ordinary task in the default VPC.
     pub interface: Option<wire::TaskInterface>,
     /// Whether the task is blocked from reaching this host, except for the services that the host provides to tasks.
-    pub keeps_off_host: bool,
+    pub is_host_isolated: bool,
     /// Ports that other tasks reach through DNS names. The task counts as running once it listens on them.
     pub awaited_ports: Vec<u16>,
     /// The first DNS search domain of the task's containers, or empty if there is none.
@@ -49,7 +49,7 @@ pub struct BuiltinImages(Vec<String>);
 
 /// The desired tasks of an instance at one manifest generation.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Set {
+pub struct DesiredSet {
     /// The manifest generation, or 0 if no manifest has been accepted yet.
     pub generation: u64,
     /// The tasks, by id.
@@ -72,9 +72,9 @@ pub struct Difference {
 
 /// Compares the set of desired tasks with the ids of the tasks that the agent already knows.
 #[must_use]
-pub fn difference<'a>(set: &Set, known: impl Iterator<Item = &'a String>) -> Difference {
+pub fn difference<'a>(desired_set: &DesiredSet, known: impl Iterator<Item = &'a String>) -> Difference {
     let mut difference = Difference::default();
-    let mut unknown: BTreeMap<&String, &Arc<DesiredTask>> = set.tasks.iter().collect();
+    let mut unknown: BTreeMap<&String, &Arc<DesiredTask>> = desired_set.tasks.iter().collect();
     for id in known {
         match unknown.remove(id) {
             None => difference.removed.push(id.clone()),
@@ -93,7 +93,7 @@ impl DesiredTask {
     /// Fargate tasks.
     #[must_use]
     pub const fn launch_type(&self) -> &'static str {
-        if self.keeps_off_host { "FARGATE" } else { "EC2" }
+        if self.is_host_isolated { "FARGATE" } else { "EC2" }
     }
 
     /// Converts a task from a controller's manifest message.
@@ -113,7 +113,7 @@ impl DesiredTask {
             is_fenced: message.fenced,
             security_groups: message.security_groups,
             interface: message.interface,
-            keeps_off_host: message.keeps_off_host,
+            is_host_isolated: message.keeps_off_host,
             search_domain: message.search_domain,
             builtin_images: BuiltinImages(message.builtin_images),
             awaited_ports: message
@@ -143,7 +143,7 @@ impl DesiredTask {
             fenced: self.is_fenced,
             security_groups: self.security_groups.clone(),
             interface: self.interface.clone(),
-            keeps_off_host: self.keeps_off_host,
+            keeps_off_host: self.is_host_isolated,
             search_domain: self.search_domain.clone(),
             builtin_images: self.builtin_images.0.clone(),
             awaited_ports: self.awaited_ports.iter().copied().map(u32::from).collect(),
@@ -167,9 +167,9 @@ impl PartialEq for BuiltinImages {
     }
 }
 
-// === impl Set ===
+// === impl DesiredSet ===
 
-impl Set {
+impl DesiredSet {
     /// Converts a controller's full manifest message.
     #[must_use]
     pub fn from_message(manifest: wire::Manifest, interner: &Interner) -> Self {
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn every_task_is_in_exactly_one_part_of_the_difference() {
-        let set = Set {
+        let set = DesiredSet {
             generation: 1,
             tasks: BTreeMap::from([task("new", false), task("old", true), task("same", false)]),
         };

@@ -17,14 +17,14 @@ pub struct Metrics {
     session_attempts: Counter,
     session_failures: Counter,
     reports: Counter,
-    manifests_refused: Counter,
+    manifests_rejected: Counter,
     manifest_generation: Gauge,
     containers_removed: Counter,
     images_removed: Counter,
     log_events: Counter,
     log_events_dropped: Counter,
     collector_log_events: Counter,
-    collector_log_events_refused: Counter,
+    collector_log_events_rejected: Counter,
     collector_log_events_lost: Counter,
     log_pauses: Counter,
     containers_paused: Gauge,
@@ -46,14 +46,14 @@ impl Metrics {
             session_attempts: Counter::default(),
             session_failures: Counter::default(),
             reports: Counter::default(),
-            manifests_refused: Counter::default(),
+            manifests_rejected: Counter::default(),
             manifest_generation: Gauge::default(),
             containers_removed: Counter::default(),
             images_removed: Counter::default(),
             log_events: Counter::default(),
             log_events_dropped: Counter::default(),
             collector_log_events: Counter::default(),
-            collector_log_events_refused: Counter::default(),
+            collector_log_events_rejected: Counter::default(),
             collector_log_events_lost: Counter::default(),
             log_pauses: Counter::default(),
             containers_paused: Gauge::default(),
@@ -80,7 +80,7 @@ impl Metrics {
                 &metrics.session_failures,
             ),
             ("reports", "Task reports that controllers acknowledged", &metrics.reports),
-            ("manifests_refused", "Manifests that were rejected", &metrics.manifests_refused),
+            ("manifests_refused", "Manifests that were rejected", &metrics.manifests_rejected),
             ("containers_removed", "Dead containers that were removed", &metrics.containers_removed),
             ("images_removed", "Unused images that were removed", &metrics.images_removed),
             ("log_events", "Log events that were sent", &metrics.log_events),
@@ -97,7 +97,7 @@ impl Metrics {
             (
                 "collector_log_events_refused",
                 "Log events permanently rejected by the log collector",
-                &metrics.collector_log_events_refused,
+                &metrics.collector_log_events_rejected,
             ),
             (
                 "collector_log_events_lost",
@@ -128,9 +128,9 @@ impl Metrics {
     }
 
     /// Counts the log events that the collector accepted and those that it permanently rejected.
-    pub fn collector_answered(&self, taken: u64, refused: u64) {
+    pub fn collector_responded(&self, taken: u64, refused: u64) {
         self.collector_log_events.inc_by(taken);
-        self.collector_log_events_refused.inc_by(refused);
+        self.collector_log_events_rejected.inc_by(refused);
     }
 
     /// Counts log events that were dropped before the collector accepted them.
@@ -140,7 +140,7 @@ impl Metrics {
 
     /// Records that a container was paused or resumed because of its log backlog. The arguments are its previous and
     /// current paused state.
-    pub fn paused_for_its_log(&self, before: bool, now: bool) {
+    pub fn log_pause_changed(&self, before: bool, now: bool) {
         match (before, now) {
             (false, true) => {
                 self.log_pauses.inc();
@@ -192,8 +192,8 @@ impl Metrics {
     }
 
     /// Counts a rejected manifest.
-    pub fn manifest_refused(&self) {
-        self.manifests_refused.inc();
+    pub fn manifest_rejected(&self) {
+        self.manifests_rejected.inc();
     }
 
     /// Records the generation of the current manifest.

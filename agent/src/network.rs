@@ -13,7 +13,7 @@
 //! kernel objects by a name or a mark: links by [`link::is_ours`], routes by [`kernel::PROTOCOL`], the nftables table
 //! by its name `berth`, and the iptables rules that bypass Docker's by a comment.
 //!
-//! A task's namespace belongs to its pause container ([`Pauses`]). That container has the task's address as a label,
+//! A task's namespace belongs to its pause container ([`PauseContainers`]). That container has the task's address as a label,
 //! from which a restarted agent recovers it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,10 +30,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::dns::Dns;
 use crate::limits;
 use crate::manifest::DesiredTask;
-use crate::names::Names;
-use crate::pause::Pauses;
+use crate::pause::PauseContainers;
 
 mod aliases;
 mod attach;
@@ -41,7 +41,6 @@ mod filter;
 mod firewall;
 mod firewalld;
 mod fleet;
-mod inside;
 mod kernel;
 mod link;
 mod lock;
@@ -49,12 +48,13 @@ pub(crate) mod namespace;
 mod plan;
 mod pool;
 mod simulated;
+mod task_interface;
 mod tunnel;
 mod virtual_ip;
 mod vpc;
 
 pub use attach::Attached;
-pub(crate) use kernel::{INSIDE, OVERLAY_PORT};
+pub(crate) use kernel::{OVERLAY_PORT, TASK_INTERFACE};
 pub use simulated::{SimulatedNetwork, WatchedName};
 pub(crate) use tunnel::PORT as TUNNEL_PORT;
 
@@ -70,7 +70,7 @@ pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 /// The task network of one instance.
 pub struct Network {
     /// The pause containers that hold the tasks' network namespaces.
-    pauses: Arc<Pauses>,
+    pauses: Arc<PauseContainers>,
     state: Mutex<State>,
     fleet: watch::Sender<Option<Arc<Fleet>>>,
     aliases: watch::Sender<Vec<wire::AliasNetwork>>,
@@ -88,7 +88,7 @@ struct State {
     pool: Pool,
     reserved: Reserved,
     /// The DNS resolver, which needs to know the VPC of each task address.
-    names: Option<Arc<Names>>,
+    names: Option<Arc<Dns>>,
 }
 
 /// A task that has been assigned an IP address, whether or not its link is set up yet.
@@ -96,7 +96,7 @@ struct State {
 struct Member {
     address: Ipv4Addr,
     groups: Vec<String>,
-    keeps_off_host: bool,
+    is_host_isolated: bool,
     interface: Option<wire::TaskInterface>,
     /// Whether the task's link, routes and rules have been set up. Reconciliation maintains them from then on.
     is_attached: bool,
@@ -114,8 +114,12 @@ struct Failure {
 impl Network {
     /// Takes over this host's task network, with the WireGuard key in `folder`. If that is not possible, logs the
     /// reason and returns `None`. Tasks that need their own IP address are then placed on other hosts.
-    pub(crate) async fn open(folder: &Path, pauses: Arc<Pauses>, shutdown: &Shutdown) -> Option<Arc<Self>> {
-        match Self::try_open(folder, pauses, shutdown).await {
+    pub(crate) async fn open(
+        dir: &Path,
+        pauses: Arc<PauseContainers>,
+        shutdown: &Shutdown,
+    ) -> Option<Arc<Self>> {
+        match Self::try_open(dir, pauses, shutdown).await {
             Ok(network) => Some(Arc::new(network)),
             Err(error) => {
                 tracing::info!(error, "task networking (awsvpc) is unavailable on this host");
@@ -124,12 +128,12 @@ impl Network {
         }
     }
 
-    async fn try_open(folder: &Path, pauses: Arc<Pauses>, shutdown: &Shutdown) -> Result<Self, String> {
+    async fn try_open(dir: &Path, pauses: Arc<PauseContainers>, shutdown: &Shutdown) -> Result<Self, String> {
         let lock = lock::Lock::take()?;
         firewall::check().await?;
         let mut kernel =
             Kernel::connect(shutdown).map_err(|error| format!("open a netlink connection: {error}"))?;
-        let public_key = kernel.identify(folder).await;
+        let public_key = kernel.load_identity(dir).await;
         let mut state = State::default();
         // Errors are ignored, because the next reconciliation reads the host's networks again.
         state.reserve(&kernel.observe().await.unwrap_or_default(), None);
@@ -159,7 +163,7 @@ impl Network {
     async fn run(&self, token: &CancellationToken) {
         let mut ticks = tokio::time::interval(limits::NETWORK_PERIOD);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut told = String::new();
+        let mut reported = String::new();
         loop {
             // All three branches are cancel-safe: a pending notification is retained, and a missed tick fires in the
             // next iteration.
@@ -176,21 +180,21 @@ impl Network {
                 Err(_) => self.reconcile().await,
             };
             match outcome {
-                Ok(()) => told.clear(),
+                Ok(()) => reported.clear(),
                 // The shutdown has closed the netlink connection.
                 Err(_) if token.is_cancelled() => return,
                 // Do not log the same error repeatedly.
-                Err(error) if error == told => {}
+                Err(error) if error == reported => {}
                 Err(error) => {
                     tracing::warn!(error, "cannot configure the task network");
-                    told = error;
+                    reported = error;
                 }
             }
         }
     }
 
     /// Applies a controller's network configuration, unless its generation is older than the current one.
-    pub fn follow(&self, message: &wire::FleetNetwork) {
+    pub fn apply_update(&self, message: &wire::FleetNetwork) {
         let fleet = match Fleet::from_message(message) {
             Ok(fleet) => fleet,
             Err(error) => {
@@ -257,11 +261,11 @@ impl Network {
             text: format!("hosts now use the task address {}; replace the task", task.address),
         }));
         // Apply the firewall rules before creating links, so that forbidden traffic never passes, even briefly.
-        if let Err(text) = kernel.firewall.follow(&filter).await {
+        if let Err(text) = kernel.firewall.apply(&filter).await {
             failures.push(Failure { link: None, text });
         }
         for step in plan::plan(&wanted, &observed) {
-            if let Err(error) = kernel.carry_out(&step, &observed).await {
+            if let Err(error) = kernel.apply(&step, &observed).await {
                 failures
                     .push(Failure { link: Some(step.link().to_owned()), text: format!("{step:?}: {error}") });
             }
@@ -270,7 +274,7 @@ impl Network {
     }
 
     /// Computes the desired links and routes, and the desired packet filter.
-    fn wanted(&self, observed: &plan::Observed) -> (plan::Wanted, filter::Filter) {
+    fn wanted(&self, observed: &plan::Observed) -> (plan::Desired, filter::Filter) {
         let fleet = self.fleet.borrow().clone();
         let mut state = self.state.lock();
         state.reserve(observed, fleet.as_deref());
@@ -282,11 +286,11 @@ impl Network {
             .filter_map(|(id, member)| Some(TaskLink::new(id, member.address, process(id)?)));
         // A task whose pause process has exited has lost its network. The task engine is notified of the exit, and
         // there is nothing to repair.
-        let tasks: Vec<TaskLink> = links.filter(TaskLink::has_end).collect();
+        let tasks: Vec<TaskLink> = links.filter(TaskLink::has_namespace).collect();
         let said = |(id, member): (&String, &Member)| {
-            let said = filter::Said {
+            let said = filter::TaskSettings {
                 groups: member.groups.clone(),
-                keeps_off_host: member.keeps_off_host,
+                is_host_isolated: member.is_host_isolated,
                 interface: member.interface.clone(),
             };
             (link::name(id), said)
@@ -298,7 +302,7 @@ impl Network {
             &state.reserved,
         );
         filter.virtual_ips = self.virtual_ips(&state);
-        let wanted = plan::Wanted {
+        let wanted = plan::Desired {
             tasks,
             routed: fleet.as_ref().map(|fleet| fleet.vpcs.routes(&state.reserved)).unwrap_or_default(),
             hidden: state
@@ -323,18 +327,18 @@ impl Network {
     }
 
     /// Fills in an adopted task's security groups, host isolation and VPC interface from the manifest.
-    pub(crate) fn know_groups(&self, desired: &DesiredTask) {
+    pub(crate) fn restore_task_settings(&self, desired: &DesiredTask) {
         let mut state = self.state.lock();
         if let Some(member) = state.members.get_mut(&desired.id) {
             member.groups.clone_from(&desired.security_groups);
-            member.keeps_off_host = desired.keeps_off_host;
+            member.is_host_isolated = desired.is_host_isolated;
             member.interface.clone_from(&desired.interface);
         }
         state.announce();
     }
 
     /// Registers the DNS resolver, which is then sent the VPC of each task after every change.
-    pub(crate) fn announce_tasks_to(&self, names: Arc<Names>) {
+    pub(crate) fn announce_tasks_to(&self, names: Arc<Dns>) {
         self.state.lock().names = Some(names);
     }
 
@@ -343,7 +347,7 @@ impl Network {
     pub(crate) fn host_networks(&self, servers: Vec<Ipv4Addr>) -> ecs::Attribute {
         let reserved = &mut self.state.lock().reserved;
         reserved.servers = servers.into_iter().collect();
-        let servers = reserved.servers.iter().map(|server| Block::around(*server, 32));
+        let servers = reserved.servers.iter().map(|server| Block::containing(*server, 32));
         let value = list_networks(reserved.networks.iter().copied().chain(servers));
         ecs::Attribute {
             name: Some(HOST_NETWORKS.to_owned()),
@@ -357,7 +361,7 @@ impl Network {
 
 impl Member {
     fn new(address: Ipv4Addr) -> Self {
-        Self { address, groups: Vec::new(), keeps_off_host: false, interface: None, is_attached: false }
+        Self { address, groups: Vec::new(), is_host_isolated: false, interface: None, is_attached: false }
     }
 
     /// Returns the task's address if it was allocated from the task's VPC subnet.
@@ -370,7 +374,7 @@ impl Member {
 
 impl State {
     /// Returns a task's address, and allocates one if it has none. Returns `None` if no address is free.
-    fn enter(&mut self, task: &DesiredTask, block: Block) -> Option<Ipv4Addr> {
+    fn assign_address(&mut self, task: &DesiredTask, block: Block) -> Option<Ipv4Addr> {
         if let Some(member) = self.members.get(&task.id) {
             return Some(member.address);
         }
@@ -379,10 +383,10 @@ impl State {
         // example after a restore.
         let given = task.interface.as_ref().and_then(|interface| interface.address.parse().ok());
         let given = given.filter(|given| !used.contains(given) && !self.reserved.contains(*given));
-        let address = given.or_else(|| self.pool.take(block, &used, Instant::now()))?;
+        let address = given.or_else(|| self.pool.allocate(block, &used, Instant::now()))?;
         let member = Member {
             groups: task.security_groups.clone(),
-            keeps_off_host: task.keeps_off_host,
+            is_host_isolated: task.is_host_isolated,
             interface: task.interface.clone(),
             ..Member::new(address)
         };
@@ -416,9 +420,9 @@ pub(crate) async fn remove_all() -> Result<(), String> {
     let mut kernel =
         Kernel::connect(&shutdown).map_err(|error| format!("open a netlink connection: {error}"))?;
     let observed = kernel.observe().await?;
-    let nothing = plan::Wanted { peers: Some(Vec::new()), ..plan::Wanted::default() };
+    let nothing = plan::Desired { peers: Some(Vec::new()), ..plan::Desired::default() };
     for step in plan::plan(&nothing, &observed) {
-        kernel.carry_out(&step, &observed).await?;
+        kernel.apply(&step, &observed).await?;
     }
     kernel.firewall.remove().await?;
     firewalld::remove().await;

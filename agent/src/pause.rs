@@ -15,9 +15,9 @@ use berth_model::ec2::network::host_name;
 use berth_proto::ecs::v1 as ecs;
 use parking_lot::Mutex;
 
+use crate::dns::Dns;
 use crate::manifest::DesiredTask;
-use crate::names::Names;
-use crate::runtime::{self, Launch, Runtime, Status, label};
+use crate::runtime::{self, ContainerSpec, Runtime, Status, label};
 
 mod image;
 mod sandbox;
@@ -30,18 +30,18 @@ pub const NETWORK: &str = "~internal~ecs~pause";
 pub const NAMESPACE: &str = "~internal~ecs~pause~namespace";
 
 /// The pause containers of one instance.
-pub struct Pauses {
+pub struct PauseContainers {
     runtime: Arc<dyn Runtime>,
     instance_id: String,
-    of_tasks: Mutex<BTreeMap<String, Pause>>,
+    by_task: Mutex<BTreeMap<String, Pause>>,
     has_sandboxes: AtomicBool,
     /// The DNS resolver for tasks whose network namespace belongs to a pause container.
-    names: OnceLock<Arc<Names>>,
+    names: OnceLock<Arc<Dns>>,
 }
 
 /// A running pause container.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Holder {
+pub(crate) struct RunningPause {
     pub(crate) runtime_id: String,
     /// The container's process id, if it runs on this host.
     pub(crate) pid: Option<u32>,
@@ -53,15 +53,15 @@ struct Pause {
     runtime_id: Option<String>,
     address: Option<Ipv4Addr>,
     /// The running container. `None` before it starts and after it exits.
-    holder: Option<Holder>,
+    holder: Option<RunningPause>,
     has_ended: bool,
     /// The gVisor sandbox, if the task's containers are isolated from the host's kernel.
     sandbox: Option<Sandbox>,
     /// Whether the task has ended and the pause container is being removed.
-    is_leaving: bool,
+    is_releasing: bool,
     /// Serialises the creation and removal of the pause container, because a task's containers can be created
     /// concurrently.
-    gate: Arc<tokio::sync::Mutex<()>>,
+    lifecycle_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Returns whether a task's containers share a process or IPC namespace, which requires a pause container in any
@@ -70,37 +70,37 @@ pub(crate) fn is_needed(definition: &ecs::TaskDefinition) -> bool {
     definition.pid_mode() == ecs::PidMode::Task || definition.ipc_mode() == ecs::IpcMode::Task
 }
 
-// === impl Pauses ===
+// === impl PauseContainers ===
 
-impl Pauses {
+impl PauseContainers {
     /// Creates an empty set of pause containers for an instance.
     #[must_use]
     pub fn new(runtime: Arc<dyn Runtime>, instance_id: &str) -> Arc<Self> {
         Arc::new(Self {
             runtime,
             instance_id: instance_id.to_owned(),
-            of_tasks: Mutex::default(),
+            by_task: Mutex::default(),
             has_sandboxes: AtomicBool::default(),
             names: OnceLock::new(),
         })
     }
 
     /// Sets the DNS resolver for tasks that have their own IP address.
-    pub(crate) fn resolve_with(&self, names: Arc<Names>) {
+    pub(crate) fn set_resolver(&self, names: Arc<Dns>) {
         let _ = self.names.set(names);
     }
 
     /// Recovers the pause containers and sandboxes among the existing containers, by their labels.
     pub(crate) fn adopt(&self, found: &[runtime::Container]) {
-        let mut of_tasks = self.of_tasks.lock();
+        let mut of_tasks = self.by_task.lock();
         for container in found {
             if let Some(task_id) = container.labels.get(label::SANDBOX) {
-                let runs = container.status == Status::Running;
-                let sandbox = Sandbox { runtime_id: container.runtime_id.clone(), runs };
+                let is_running = container.status == Status::Running;
+                let sandbox = Sandbox { runtime_id: container.runtime_id.clone(), is_running };
                 of_tasks.entry(task_id.clone()).or_default().sandbox = Some(sandbox);
             }
             let Some(task_id) = container.labels.get(label::PAUSE) else { continue };
-            let holder = Holder { runtime_id: container.runtime_id.clone(), pid: container.pid };
+            let holder = RunningPause { runtime_id: container.runtime_id.clone(), pid: container.pid };
             let pause = Pause {
                 runtime_id: Some(container.runtime_id.clone()),
                 address: container.labels.get(label::ADDRESS).and_then(|address| address.parse().ok()),
@@ -114,41 +114,45 @@ impl Pauses {
     }
 
     /// Creates and starts a task's pause container, or returns the one that is already running.
-    pub(crate) async fn hold(&self, task: &DesiredTask, address: Option<Ipv4Addr>) -> Result<Holder, String> {
+    pub(crate) async fn ensure_running(
+        &self,
+        task: &DesiredTask,
+        address: Option<Ipv4Addr>,
+    ) -> Result<RunningPause, String> {
         let gate = self.change(&task.id, |pause| {
             pause.address = address;
-            pause.gate.clone()
+            pause.lifecycle_lock.clone()
         });
         let _turn = gate.lock().await;
         if let Some(holder) = self.holder(&task.id) {
             return Ok(holder);
         }
-        let told = |error: runtime::Error| error.to_string();
-        self.bring_image().await?;
+        let reported = |error: runtime::Error| error.to_string();
+        self.ensure_image().await?;
         let mut launch = launch(task, &self.instance_id, address);
         if let Some(names) = self.names.get().filter(|_| address.is_some()) {
-            names.lead(&mut launch.definition, &task.search_domain).await;
+            names.configure_container(&mut launch.definition, &task.search_domain).await;
         }
-        let runtime_id = self.runtime.create(&launch).await.map_err(told)?;
+        let runtime_id = self.runtime.create(&launch).await.map_err(reported)?;
         self.change(&task.id, |pause| pause.runtime_id = Some(runtime_id.clone()));
-        self.runtime.start(&runtime_id).await.map_err(told)?;
-        let found = self.runtime.inspect(&runtime_id).await.map_err(told)?;
+        self.runtime.start(&runtime_id).await.map_err(reported)?;
+        let found = self.runtime.inspect(&runtime_id).await.map_err(reported)?;
         let found = found.filter(|found| found.status == Status::Running);
         let pid = found.ok_or("its namespaces disappeared right after they were created")?.pid;
-        let holder = Holder { runtime_id, pid };
+        let holder = RunningPause { runtime_id, pid };
         self.change(&task.id, |pause| pause.holder = Some(holder.clone()));
         Ok(holder)
     }
 
     /// Marks a task's pause container for removal. Returns true only on the first call, and only if the task has one.
     pub(crate) fn begin_release(&self, task_id: &str) -> bool {
-        let mut of_tasks = self.of_tasks.lock();
-        of_tasks.get_mut(task_id).is_some_and(|pause| !std::mem::replace(&mut pause.is_leaving, true))
+        let mut of_tasks = self.by_task.lock();
+        of_tasks.get_mut(task_id).is_some_and(|pause| !std::mem::replace(&mut pause.is_releasing, true))
     }
 
     /// Stops and removes a task's pause container and sandbox.
     pub(crate) async fn release(&self, task_id: &str) -> Result<(), runtime::Error> {
-        let Some(gate) = self.of_tasks.lock().get(task_id).map(|pause| pause.gate.clone()) else {
+        let Some(gate) = self.by_task.lock().get(task_id).map(|pause| pause.lifecycle_lock.clone()) else {
             return Ok(());
         };
         let _turn = gate.lock().await;
@@ -159,48 +163,48 @@ impl Pauses {
             }
             self.runtime.remove(&runtime_id).await?;
         }
-        self.of_tasks.lock().remove(task_id);
+        self.by_task.lock().remove(task_id);
         Ok(())
     }
 
     /// Returns the runtime id of a task's pause container, whether or not it is running.
     #[must_use]
     pub fn runtime_id(&self, task_id: &str) -> Option<String> {
-        self.of_tasks.lock().get(task_id)?.runtime_id.clone()
+        self.by_task.lock().get(task_id)?.runtime_id.clone()
     }
 
     /// Returns a task's pause container if it is running and not being removed.
-    pub(crate) fn holder(&self, task_id: &str) -> Option<Holder> {
-        self.of_tasks.lock().get(task_id).filter(|pause| !pause.is_leaving)?.holder.clone()
+    pub(crate) fn holder(&self, task_id: &str) -> Option<RunningPause> {
+        self.by_task.lock().get(task_id).filter(|pause| !pause.is_releasing)?.holder.clone()
     }
 
     /// Returns the id of a process in the network namespace of a task that has its own IP address.
-    pub(crate) fn in_network_of(&self, task_id: &str) -> Option<u32> {
-        let of_tasks = self.of_tasks.lock();
+    pub(crate) fn network_pid(&self, task_id: &str) -> Option<u32> {
+        let of_tasks = self.by_task.lock();
         of_tasks.get(task_id).filter(|pause| pause.address.is_some())?.holder.as_ref()?.pid
     }
 
     /// Returns the task that owns a pause container or a sandbox container, unless that task has ended.
     pub(crate) fn task_of(&self, runtime_id: &str) -> Option<String> {
-        let of_tasks = self.of_tasks.lock();
+        let of_tasks = self.by_task.lock();
         let is_it = |pause: &Pause| {
             let sandbox = pause.sandbox.as_ref().map(|sandbox| sandbox.runtime_id.as_str());
             [pause.runtime_id.as_deref(), sandbox].contains(&Some(runtime_id))
         };
         let found = of_tasks.iter().find(|(_, pause)| is_it(pause));
-        found.filter(|(_, pause)| !pause.is_leaving).map(|(id, _)| id.clone())
+        found.filter(|(_, pause)| !pause.is_releasing).map(|(id, _)| id.clone())
     }
 
     /// Returns the runtime ids of the pause containers that are running and not being removed.
     pub(crate) fn running(&self) -> Vec<String> {
-        let of_tasks = self.of_tasks.lock();
-        let staying = of_tasks.values().filter(|pause| !pause.is_leaving);
+        let of_tasks = self.by_task.lock();
+        let staying = of_tasks.values().filter(|pause| !pause.is_releasing);
         staying.filter_map(|pause| Some(pause.holder.as_ref()?.runtime_id.clone())).collect()
     }
 
     /// Records that a task's pause container has exited, and forgets its process id, which may soon be reused.
-    pub(crate) fn lose(&self, task_id: &str) {
-        if let Some(pause) = self.of_tasks.lock().get_mut(task_id) {
+    pub(crate) fn mark_exited(&self, task_id: &str) {
+        if let Some(pause) = self.by_task.lock().get_mut(task_id) {
             pause.holder = None;
             pause.has_ended = true;
         }
@@ -208,22 +212,22 @@ impl Pauses {
 
     /// Returns whether a task's pause container has exited. False if it was never started, because it can still start.
     pub(crate) fn has_ended(&self, task_id: &str) -> bool {
-        self.of_tasks.lock().get(task_id).is_some_and(|pause| pause.has_ended)
+        self.by_task.lock().get(task_id).is_some_and(|pause| pause.has_ended)
     }
 
     /// Returns the id and address of every task that has a pause container, including tasks that have ended.
     pub(crate) fn tasks(&self) -> Vec<(String, Option<Ipv4Addr>)> {
-        self.of_tasks.lock().iter().map(|(id, pause)| (id.clone(), pause.address)).collect()
+        self.by_task.lock().iter().map(|(id, pause)| (id.clone(), pause.address)).collect()
     }
 
     /// Returns whether a task has a pause container that has not been removed yet.
-    pub(crate) fn is_there(&self, task_id: &str) -> bool {
-        self.of_tasks.lock().contains_key(task_id)
+    pub(crate) fn exists(&self, task_id: &str) -> bool {
+        self.by_task.lock().contains_key(task_id)
     }
 
     /// Tests the runtime by starting and removing an idle container. Returns false if the runtime did not respond.
-    pub(crate) async fn try_container(&self) -> bool {
-        let launch = Launch {
+    pub(crate) async fn probe_runtime(&self) -> bool {
+        let launch = ContainerSpec {
             name: format!("berth-health-check-{}", self.instance_id.get(..12).unwrap_or(&self.instance_id)),
             labels: BTreeMap::from([(label::CONTAINER_INSTANCE.to_owned(), self.instance_id.clone())]),
             definition: ecs::ContainerDefinition {
@@ -231,10 +235,10 @@ impl Pauses {
                 ..Default::default()
             },
             network_mode: ecs::NetworkMode::None,
-            ..Launch::default()
+            ..ContainerSpec::default()
         };
         let trial = async {
-            self.bring_image().await.map_err(runtime::Error::Unavailable)?;
+            self.ensure_image().await.map_err(runtime::Error::Unavailable)?;
             let runtime_id = self.runtime.create(&launch).await?;
             self.runtime.start(&runtime_id).await?;
             self.runtime.stop(&runtime_id, Some(Duration::ZERO)).await?;
@@ -250,26 +254,26 @@ impl Pauses {
 
     /// Returns the name of the pause image, after importing the image if it is missing.
     pub(crate) async fn image(&self) -> Result<&'static str, String> {
-        self.bring_image().await.map(|()| image::NAME)
+        self.ensure_image().await.map(|()| image::NAME)
     }
 
-    async fn bring_image(&self) -> Result<(), String> {
-        let told = |error: runtime::Error| error.to_string();
-        if self.runtime.image(image::NAME).await.map_err(told)?.is_some() {
+    async fn ensure_image(&self) -> Result<(), String> {
+        let reported = |error: runtime::Error| error.to_string();
+        if self.runtime.image(image::NAME).await.map_err(reported)?.is_some() {
             return Ok(());
         }
-        let host = self.runtime.host().await.map_err(told)?;
+        let host = self.runtime.host().await.map_err(reported)?;
         let archive = image::archive(&host.cpu_architecture)
             .ok_or_else(|| format!("there is no pause binary for {}", host.cpu_architecture))?;
-        self.runtime.import(image::NAME, archive, image::PROGRAM).await.map_err(told)
+        self.runtime.import(image::NAME, archive, image::PROGRAM).await.map_err(reported)
     }
 
     fn change<T>(&self, task_id: &str, change: impl FnOnce(&mut Pause) -> T) -> T {
-        change(self.of_tasks.lock().entry(task_id.to_owned()).or_default())
+        change(self.by_task.lock().entry(task_id.to_owned()).or_default())
     }
 }
 
-fn launch(task: &DesiredTask, instance_id: &str, address: Option<Ipv4Addr>) -> Launch {
+fn launch(task: &DesiredTask, instance_id: &str, address: Option<Ipv4Addr>) -> ContainerSpec {
     let message = &task.definition.message;
     let short = task.id.get(..12).unwrap_or(&task.id);
     let name = if address.is_some() { NETWORK } else { NAMESPACE };
@@ -287,7 +291,7 @@ fn launch(task: &DesiredTask, instance_id: &str, address: Option<Ipv4Addr>) -> L
         hostname: Some(host_name(address)),
         ip_address: Some(address.to_string()),
     };
-    Launch {
+    ContainerSpec {
         name: format!("berth-pause-{short}"),
         labels: labels.map(|(key, value)| (key.to_owned(), value)).collect(),
         definition: ecs::ContainerDefinition {
@@ -306,7 +310,7 @@ fn launch(task: &DesiredTask, instance_id: &str, address: Option<Ipv4Addr>) -> L
         },
         cpu_shares: 2,
         stop_timeout: Duration::ZERO,
-        ..Launch::default()
+        ..ContainerSpec::default()
     }
 }
 

@@ -47,7 +47,7 @@ pub struct Registry {
 
 /// The reason why an image of the built-in registry could not be resolved to a digest.
 #[derive(Debug)]
-pub(crate) enum Unresolved {
+pub(crate) enum ResolveError {
     /// The workload may not use the image, even if it is cached.
     Denied(Error),
     /// The image does not exist, or no controller responded.
@@ -71,7 +71,7 @@ impl Registry {
         image_use: &wire::ImageUse,
         authorize_only: bool,
         limit: Duration,
-    ) -> Result<String, Unresolved> {
+    ) -> Result<String, ResolveError> {
         let request = wire::GetImageDigestRequest { image_use: Some(image_use.clone()), authorize_only };
         let (deadline, mut retry) = (Instant::now() + limit, Retry::new(limit, &self.entropy));
         let call = || async {
@@ -91,9 +91,9 @@ impl Registry {
         let (image, cause) = (&image_use.image, last.message());
         Err(match last.code() {
             Code::PermissionDenied => {
-                Unresolved::Denied(Error::Refused(format!("pull access denied: {cause}")))
+                ResolveError::Denied(Error::Rejected(format!("pull access denied: {cause}")))
             }
-            _ => Unresolved::Failed(Error::Refused(format!("failed to resolve ref {image}: {cause}"))),
+            _ => ResolveError::Failed(Error::Rejected(format!("failed to resolve ref {image}: {cause}"))),
         })
     }
 
@@ -106,7 +106,7 @@ impl Registry {
         progress: &PullProgress,
     ) -> Result<(), Error> {
         let image = &image_use.image;
-        let failed = |cause: &str| Error::Refused(format!("failed to pull {image}: {cause}"));
+        let failed = |cause: &str| Error::Rejected(format!("failed to pull {image}: {cause}"));
         let endpoint = Endpoint::open(self.source(image_use), digest, &self.entropy, &self.shutdown)
             .map_err(|error| failed(&format!("cannot listen on a loopback port: {error}")))?;
         let (from, name) =
@@ -115,7 +115,7 @@ impl Registry {
             match runtime.pull_as(&from, endpoint.credentials(), &name, progress).await {
                 // Retry once. Docker shares a layer's download among concurrent pulls, so it may have connected to the
                 // closed loopback endpoint of an abandoned pull.
-                Err(Error::Refused(text))
+                Err(Error::Rejected(text))
                     if text.contains("connection refused") && endpoint.was_reached() =>
                 {
                     runtime.pull_as(&from, endpoint.credentials(), &name, progress).await
@@ -126,7 +126,7 @@ impl Registry {
         // Cancel-safe: Docker abandons a pull whose client has left, and the token stays cancelled.
         let pulled = tokio::select! {
             pulled = pull => pulled,
-            () = endpoint.aborted() => Err(Error::Refused(String::new())),
+            () = endpoint.aborted() => Err(Error::Rejected(String::new())),
         };
         pulled.map_err(|error| match (error, endpoint.failure()) {
             (error @ Error::Unavailable(_), _) => error,
@@ -143,7 +143,7 @@ impl Registry {
     /// Creates the client that downloads the image for one pull. It has its own controller connections, so that layer
     /// downloads do not delay the session's heartbeats.
     fn source(&self, image_use: &wire::ImageUse) -> Source {
-        let channels = self.controllers.names().into_iter().map(|address| self.channels.apart(&address));
+        let channels = self.controllers.names().into_iter().map(|address| self.channels.dedicated(&address));
         Source::new(channels, &self.signer, image_use.clone(), self.entropy.clone())
     }
 }

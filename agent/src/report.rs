@@ -56,13 +56,13 @@ impl Outbox {
     /// Prepares for a new session: requeues all unacknowledged reports and restarts the sequence numbers at 1.
     pub fn begin_session(&self) {
         let mut state = self.state.lock();
-        state.take_back();
+        state.requeue_sent();
         state.sequence = 0;
     }
 
     /// Requeues all unacknowledged reports. Called when the acknowledgement times out.
     pub fn resend(&self) {
-        self.state.lock().take_back();
+        self.state.lock().requeue_sent();
         self.changed.notify_one();
     }
 
@@ -131,7 +131,7 @@ impl State {
         }
     }
 
-    fn take_back(&mut self) {
+    fn requeue_sent(&mut self) {
         while let Some(sent) = self.sent.pop_front() {
             sent.reports.into_iter().for_each(|report| self.keep(report));
         }

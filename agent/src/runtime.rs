@@ -19,12 +19,12 @@ use parking_lot::Mutex;
 use progress::PullProgress;
 use tokio_util::sync::CancellationToken;
 
-pub use crate::disk::DiskUse;
+pub use crate::disk::DiskUsage;
 
+pub mod access;
 pub mod docker;
 pub mod image_name;
 pub mod progress;
-pub mod reach;
 pub mod sim;
 pub(crate) mod size;
 
@@ -80,7 +80,7 @@ pub enum Error {
     PortTaken(String),
     /// The runtime rejected the operation.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
 }
 
 /// The resources and capabilities of a host and its container runtime.
@@ -154,7 +154,7 @@ pub struct TaskLimits {
 /// The parameters for creating one container. Settings that come unchanged from the task definition are read from
 /// `definition`.
 #[derive(Clone, Default)]
-pub struct Launch {
+pub struct ContainerSpec {
     /// The container's name, which is unique on the host.
     pub name: String,
     /// Berth's labels ([`label`]) and the labels from the container definition.
@@ -173,7 +173,7 @@ pub struct Launch {
     /// The IPC namespace that the container uses.
     pub ipc_mode: ecs::IpcMode,
     /// The runtime's name for the task-level limits that apply to this container, as returned by
-    /// [`Runtime::limit_task`].
+    /// [`Runtime::create_task_cgroup`].
     pub limited_by: Option<String>,
     /// CPU shares, already clamped to the runtime's range.
     pub cpu_shares: i64,
@@ -271,7 +271,7 @@ pub struct HealthDetails {
 
 /// A container in a listing. It has fewer fields than [`Container`], and is cheaper to get.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedContainer {
     pub runtime_id: String,
     pub labels: BTreeMap<String, String>,
     pub status: Status,
@@ -322,22 +322,22 @@ pub struct LogRecord {
 
 /// The amount of a container's log that has been written but not read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Unread {
+pub struct UnreadBytes {
     /// The number of unread bytes.
     pub bytes: u64,
     /// The maximum number of bytes that the runtime retains. Beyond that, it discards the oldest data.
-    pub most_bytes: u64,
+    pub max_bytes: u64,
 }
 
-type AskUnread = Box<dyn Fn() -> Option<Unread> + Send + Sync>;
+type UnreadProbe = Box<dyn Fn() -> Option<UnreadBytes> + Send + Sync>;
 
 /// A shared handle for measuring how far a log reader is behind the container's output.
 #[derive(Clone, Default)]
-pub struct Backlog(Arc<Mutex<Option<AskUnread>>>);
+pub struct Backlog(Arc<Mutex<Option<UnreadProbe>>>);
 
 /// A container runtime, which runs the containers of one instance.
 #[async_trait]
-pub trait Runtime: reach::Reach + Send + Sync + 'static {
+pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     /// Returns whether containers are only simulated. If so, the resources that they would be given need not exist.
     fn is_simulated(&self) -> bool {
         false
@@ -388,21 +388,21 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
     async fn task_volumes(&self) -> Result<BTreeMap<String, String>, Error>;
     /// Removes a volume, unless a container uses it.
     async fn remove_volume(&self, name: &str) -> Result<(), Error>;
-    /// Creates limits that a task's containers share, and returns their name for [`Launch::limited_by`]. Idempotent.
+    /// Creates limits that a task's containers share, and returns their name for [`ContainerSpec::limited_by`]. Idempotent.
     /// Returns `None` if the runtime cannot enforce such limits.
-    async fn limit_task(&self, _task_id: &str, _limits: TaskLimits) -> Result<Option<String>, Error> {
+    async fn create_task_cgroup(&self, _task_id: &str, _limits: TaskLimits) -> Result<Option<String>, Error> {
         Ok(None)
     }
     /// Returns the ids of this instance's tasks that have task-level limits.
-    async fn limited_tasks(&self) -> Vec<String> {
+    async fn tasks_with_cgroups(&self) -> Vec<String> {
         Vec::new()
     }
     /// Removes a task's shared limits, unless one of its processes is still running.
-    async fn unlimit_task(&self, _task_id: &str) -> Result<(), Error> {
+    async fn remove_task_cgroup(&self, _task_id: &str) -> Result<(), Error> {
         Ok(())
     }
     /// Creates a container and returns its id. If an earlier attempt already created it, returns that container's id.
-    async fn create(&self, launch: &Launch) -> Result<String, Error>;
+    async fn create(&self, launch: &ContainerSpec) -> Result<String, Error>;
     /// Starts a container. Succeeds if it is already running.
     async fn start(&self, runtime_id: &str) -> Result<(), Error>;
     /// Signals a container to stop, kills it after the timeout, and waits until it has exited. `None` uses the
@@ -410,7 +410,7 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
     async fn stop(&self, runtime_id: &str, timeout: Option<Duration>) -> Result<(), Error>;
     /// Pauses a running container. Succeeds if it is already paused.
     async fn pause(&self, _runtime_id: &str) -> Result<(), Error> {
-        Err(Error::Refused("this runtime cannot pause containers".to_owned()))
+        Err(Error::Rejected("this runtime cannot pause containers".to_owned()))
     }
     /// Resumes a paused container. Succeeds if it is not paused.
     async fn resume(&self, _runtime_id: &str) -> Result<(), Error> {
@@ -426,7 +426,7 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
         false
     }
     /// Lists all containers of this instance.
-    async fn list(&self) -> Result<Vec<Listed>, Error>;
+    async fn list(&self) -> Result<Vec<ListedContainer>, Error>;
     /// Returns an endless stream of future container events. Only one reader may consume events at a time.
     fn events(&self) -> BoxStream<'static, Event>;
     /// Streams the log of a container.
@@ -441,7 +441,7 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
         _ended: CancellationToken,
         backlog: Backlog,
     ) -> BoxStream<'static, Result<LogRecord, Error>> {
-        backlog.ask(|| None);
+        backlog.set_probe(|| None);
         self.logs(runtime_id, LogOptions { follow: true, tail: None, since_ns })
     }
     /// Returns further details of a container of this instance, or `None` if there is no container with this id.
@@ -450,16 +450,16 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
     async fn stats(&self, runtime_id: &str) -> Result<Option<serde_json::Value>, Error>;
     /// Returns the size in bytes of a container's writable layer, or `None` if it is unknown. This is slow, because it
     /// examines every file.
-    async fn written(&self, _runtime_id: &str) -> Result<Option<u64>, Error> {
+    async fn writable_layer_bytes(&self, _runtime_id: &str) -> Result<Option<u64>, Error> {
         Ok(None)
     }
     /// Returns how full the runtime's disk is, or `None` if that is unknown.
-    async fn disk_use(&self) -> Option<DiskUse>;
+    async fn disk_usage(&self) -> Option<DiskUsage>;
 }
 
-// === impl Launch ===
+// === impl ContainerSpec ===
 
-impl fmt::Debug for Launch {
+impl fmt::Debug for ContainerSpec {
     /// Prints only the name, because the container's environment may contain secrets.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Launch").field("name", &self.name).finish_non_exhaustive()
@@ -470,21 +470,21 @@ impl fmt::Debug for Launch {
 
 impl Backlog {
     /// Sets the function that measures the unread part of the log.
-    pub fn ask(&self, unread: impl Fn() -> Option<Unread> + Send + Sync + 'static) {
+    pub fn set_probe(&self, unread: impl Fn() -> Option<UnreadBytes> + Send + Sync + 'static) {
         *self.0.lock() = Some(Box::new(unread));
     }
 
     /// Returns whether a reader has started and has set the function that measures the backlog.
     #[must_use]
-    pub fn is_asked(&self) -> bool {
+    pub fn has_probe(&self) -> bool {
         self.0.lock().is_some()
     }
 
     /// Returns the amount of unread log data, or `None` if it cannot be measured.
-    pub async fn unread(&self) -> Option<Unread> {
+    pub async fn unread(&self) -> Option<UnreadBytes> {
         let ask = self.0.clone();
         // The measurement makes a few blocking file system calls. If its task fails, the backlog counts as unknown.
-        let asked = tokio::task::spawn_blocking(move || ask.lock().as_ref().and_then(|ask| ask())).await;
-        asked.unwrap_or_default()
+        let requested = tokio::task::spawn_blocking(move || ask.lock().as_ref().and_then(|ask| ask())).await;
+        requested.unwrap_or_default()
     }
 }

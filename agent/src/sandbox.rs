@@ -35,7 +35,7 @@ pub const VARIABLE: &str = "BERTH_SANDBOX";
 /// The option that gives the path of `runsc`. It precedes the runc arguments.
 const PROGRAM: &str = "--runsc";
 /// The internal command that runs a container's supervisor process.
-const KEEP: &str = "keep";
+const SUPERVISE: &str = "keep";
 /// The `runsc` flags that send a container's writes to the host's file system, where Docker can read and measure them.
 const FLAGS: [&str; 2] = ["--overlay2=none", "--file-access=shared"];
 
@@ -48,20 +48,20 @@ const SANDBOX_ID: &str = "io.kubernetes.cri.sandbox-id";
 const START: u8 = b's';
 const LEAVE: u8 = b'x';
 /// The interval and the number of attempts when polling for a supervisor's socket.
-const LOOK: (Duration, usize) = (Duration::from_millis(5), 1_000);
+const SOCKET_POLL: (Duration, usize) = (Duration::from_millis(5), 1_000);
 
 /// How long a container's exit is delayed, so that its exec commands are seen to exit first.
-const PARTING: Duration = Duration::from_millis(150);
+const EXEC_EXIT_GRACE: Duration = Duration::from_millis(150);
 
 /// The interval and the number of attempts for deleting a container while its sandbox is still shutting down.
-const FAREWELL: (Duration, usize) = (Duration::from_millis(200), 10);
+const DELETE_RETRY: (Duration, usize) = (Duration::from_millis(200), 10);
 
 /// The exit code of a container whose sandbox has died.
 const KILLED: u8 = 137;
 
 /// A parsed runc command line.
 #[derive(Debug, PartialEq, Eq)]
-struct Call {
+struct Invocation {
     runsc: OsString,
     /// The global options, which precede the command.
     global: Vec<OsString>,
@@ -71,7 +71,7 @@ struct Call {
 
 /// Runs a runc command line and returns the exit code.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
-    let done = Call::read(arguments).and_then(|call| call.carry_out());
+    let done = Invocation::parse(arguments).and_then(|call| call.execute());
     done.unwrap_or_else(|error| {
         // Docker shows the runtime's stderr to the user.
         let _ = writeln!(io::stderr(), "{RUNTIME}: {error}");
@@ -79,10 +79,10 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     })
 }
 
-// === impl Call ===
+// === impl Invocation ===
 
-impl Call {
-    fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, String> {
+impl Invocation {
+    fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, String> {
         let mut arguments = arguments.into_iter().peekable();
         let runsc = match arguments.next_if(|first| first == PROGRAM) {
             Some(_) => arguments.next().ok_or_else(|| format!("{PROGRAM} needs the path of runsc"))?,
@@ -100,33 +100,33 @@ impl Call {
         Ok(Self { runsc, global, command, arguments: arguments.collect() })
     }
 
-    fn carry_out(&self) -> Result<u8, String> {
+    fn execute(&self) -> Result<u8, String> {
         match self.command.as_str() {
-            "create" => match enclose(&self.bundle()?)? {
+            "create" => match annotate_sandbox(&self.bundle()?)? {
                 Some(sandbox) if !sandbox.is_empty() => self.create_member(),
-                _ => self.replace(),
+                _ => self.exec_runsc(),
             },
-            "start" => match ask(&self.bundle()?, START) {
+            "start" => match send_to_supervisor(&self.bundle()?, START) {
                 Some(status) => Ok(status),
-                None => self.replace(),
+                None => self.exec_runsc(),
             },
             "kill" => {
                 // If the container was never started, its supervisor is still waiting and must be told to exit.
-                ask(&self.bundle()?, LEAVE);
-                self.replace()
+                send_to_supervisor(&self.bundle()?, LEAVE);
+                self.exec_runsc()
             }
             "delete" => {
-                ask(&self.bundle()?, LEAVE);
+                send_to_supervisor(&self.bundle()?, LEAVE);
                 self.delete()
             }
             "exec" => {
                 if let Some(process) = self.value_of("--process") {
-                    change(Path::new(process), |process| drop(take_variable(process)))?;
+                    edit_json(Path::new(process), |process| drop(take_variable(process)))?;
                 }
-                self.replace()
+                self.exec_runsc()
             }
-            KEEP => self.keep(),
-            _ => self.replace(),
+            SUPERVISE => self.supervise(),
+            _ => self.exec_runsc(),
         }
     }
 
@@ -151,7 +151,7 @@ impl Call {
     }
 
     /// Replaces this process with `runsc`. Returns only on error.
-    fn replace(&self) -> Result<u8, String> {
+    fn exec_runsc(&self) -> Result<u8, String> {
         let error = self.runsc(&self.command).args(&self.arguments).exec();
         Err(format!("start {}: {error}", self.runsc.display()))
     }
@@ -168,48 +168,49 @@ impl Call {
             return Ok(code(status));
         }
         let bundle = self.bundle()?;
-        let told = |error: io::Error| format!("start the container's supervisor: {error}");
-        let keeper = Command::new(std::env::current_exe().map_err(told)?)
+        let reported = |error: io::Error| format!("start the container's supervisor: {error}");
+        let keeper = Command::new(std::env::current_exe().map_err(reported)?)
             .args([COMMAND, PROGRAM])
             .arg(&self.runsc)
             .args(&self.global)
-            .arg(KEEP)
+            .arg(SUPERVISE)
             .arg(id)
             .current_dir(&bundle)
             .process_group(0)
             .spawn();
-        fs::write(pid_file, keeper.map_err(told)?.id().to_string()).map_err(told)?;
-        for _ in 0..LOOK.1 {
+        fs::write(pid_file, keeper.map_err(reported)?.id().to_string()).map_err(reported)?;
+        for _ in 0..SOCKET_POLL.1 {
             if bundle.join(SOCKET).exists() {
                 return Ok(0);
             }
-            std::thread::sleep(LOOK.0);
+            std::thread::sleep(SOCKET_POLL.0);
         }
         Err("start the container's supervisor: it is not listening".to_owned())
     }
 
     /// Runs the supervisor: starts the container on request and waits until it exits. This process holds the
     /// container's standard streams, and runs in its bundle directory.
-    fn keep(&self) -> Result<u8, String> {
-        let told = |error: io::Error| format!("supervise a container: {error}");
-        let listener = UnixListener::bind(SOCKET).map_err(told)?;
-        let (mut caller, _) = listener.accept().map_err(told)?;
+    fn supervise(&self) -> Result<u8, String> {
+        let reported = |error: io::Error| format!("supervise a container: {error}");
+        let listener = UnixListener::bind(SOCKET).map_err(reported)?;
+        let (mut caller, _) = listener.accept().map_err(reported)?;
         let mut order = [LEAVE];
-        caller.read_exact(&mut order).map_err(told)?;
+        caller.read_exact(&mut order).map_err(reported)?;
         if order != [START] {
             return Ok(KILLED);
         }
-        let started = self.runsc("start").args(&self.arguments).status().map_err(told)?;
-        fs::remove_file(SOCKET).map_err(told)?;
+        let started = self.runsc("start").args(&self.arguments).status().map_err(reported)?;
+        fs::remove_file(SOCKET).map_err(reported)?;
         // The caller may have disconnected, which does not affect the container.
         let _ = caller.write_all(&[code(started)]);
         drop((caller, listener));
         if !started.success() {
             return Ok(code(started));
         }
-        let waited = self.runsc("wait").args(&self.arguments).stderr(Stdio::null()).output().map_err(told)?;
+        let waited =
+            self.runsc("wait").args(&self.arguments).stderr(Stdio::null()).output().map_err(reported)?;
         // Give exec clients time to see their commands exit before the container does, as they would without a sandbox.
-        std::thread::sleep(PARTING);
+        std::thread::sleep(EXEC_EXIT_GRACE);
         let ended = serde_json::from_slice::<Value>(&waited.stdout).ok();
         let status = ended.as_ref().and_then(|ended| ended["exitStatus"].as_u64());
         Ok(status.and_then(|status| u8::try_from(status).ok()).unwrap_or(KILLED))
@@ -218,13 +219,13 @@ impl Call {
     /// Deletes a container, with retries: if its sandbox was killed, deletion fails until the sandbox has fully exited.
     fn delete(&self) -> Result<u8, String> {
         let mut last = Ok(1);
-        for _ in 0..FAREWELL.1 {
+        for _ in 0..DELETE_RETRY.1 {
             let status = self.runsc(&self.command).args(&self.arguments).status();
             last = status.map(code).map_err(|error| format!("start {}: {error}", self.runsc.display()));
             if last == Ok(0) {
                 break;
             }
-            std::thread::sleep(FAREWELL.0);
+            std::thread::sleep(DELETE_RETRY.0);
         }
         last
     }
@@ -232,21 +233,21 @@ impl Call {
 
 /// Sends a command to the supervisor process of a container that has not started, and returns the reply. Returns `None`
 /// if no supervisor is listening.
-fn ask(bundle: &Path, order: u8) -> Option<u8> {
+fn send_to_supervisor(bundle: &Path, order: u8) -> Option<u8> {
     // Use a relative path, because the bundle's full path is too long for a Unix socket address.
     std::env::set_current_dir(bundle).ok()?;
     let mut keeper = UnixStream::connect(SOCKET).ok()?;
     keeper.write_all(&[order]).ok()?;
-    let mut answer = [KILLED];
-    let _ = keeper.read_exact(&mut answer);
-    Some(answer[0])
+    let mut response = [KILLED];
+    let _ = keeper.read_exact(&mut response);
+    Some(response[0])
 }
 
 /// Adds the sandbox annotations to a container's OCI specification if it sets [`VARIABLE`], and returns the variable's
 /// value.
-fn enclose(bundle: &Path) -> Result<Option<String>, String> {
+fn annotate_sandbox(bundle: &Path) -> Result<Option<String>, String> {
     let mut sandbox = None;
-    change(&bundle.join("config.json"), |specification| {
+    edit_json(&bundle.join("config.json"), |specification| {
         sandbox = specification.get_mut("process").and_then(take_variable);
         let Some(of) = &sandbox else { return };
         let annotations = match of.as_str() {
@@ -269,12 +270,12 @@ fn take_variable(process: &mut Value) -> Option<String> {
     found
 }
 
-fn change(path: &Path, change: impl FnOnce(&mut Value)) -> Result<(), String> {
-    let told = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-    let text = fs::read(path).map_err(|error| told(&error))?;
-    let mut document: Value = serde_json::from_slice(&text).map_err(|error| told(&error))?;
+fn edit_json(path: &Path, change: impl FnOnce(&mut Value)) -> Result<(), String> {
+    let reported = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+    let text = fs::read(path).map_err(|error| reported(&error))?;
+    let mut document: Value = serde_json::from_slice(&text).map_err(|error| reported(&error))?;
     change(&mut document);
-    fs::write(path, document.to_string()).map_err(|error| told(&error))
+    fs::write(path, document.to_string()).map_err(|error| reported(&error))
 }
 
 fn code(status: ExitStatus) -> u8 {
@@ -286,8 +287,8 @@ fn code(status: ExitStatus) -> u8 {
 mod tests {
     use super::*;
 
-    fn call(arguments: &[&str]) -> Call {
-        Call::read(arguments.iter().map(OsString::from)).expect("the command line is valid")
+    fn call(arguments: &[&str]) -> Invocation {
+        Invocation::parse(arguments.iter().map(OsString::from)).expect("the command line is valid")
     }
 
     #[test]
@@ -314,7 +315,7 @@ mod tests {
         assert_eq!(create.bundle().as_deref(), Ok(Path::new("/b")));
         assert_eq!(create.value_of("--pid-file"), Some(&OsString::from("/b/init.pid")));
         assert_eq!(call(&["--version"]).global, ["--version"]);
-        assert!(Call::read(["--runsc".into()]).is_err());
+        assert!(Invocation::parse(["--runsc".into()]).is_err());
     }
 
     #[test]
@@ -337,11 +338,11 @@ mod tests {
             ),
         ];
         for (environment, expected, annotations) in rows {
-            let folder = tempfile::tempdir().unwrap();
-            let path = folder.path().join("config.json");
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("config.json");
             let specification = json!({ "process": { "env": environment }, "annotations": { "k": "v" } });
             fs::write(&path, specification.to_string()).unwrap();
-            assert_eq!(enclose(folder.path()).unwrap().as_deref(), expected);
+            assert_eq!(annotate_sandbox(dir.path()).unwrap().as_deref(), expected);
             let after: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
             assert_eq!(after["annotations"], annotations);
             assert_eq!(after["process"]["env"], json!(["A=b"]));

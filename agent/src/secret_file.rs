@@ -25,13 +25,13 @@ mod tests {
 
     #[test]
     fn a_write_replaces_the_file_and_only_the_owner_can_read_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a.key");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.key");
         for text in ["first", "second"] {
             write(&path, text.as_bytes()).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
         }
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, OWNER_ONLY);
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "nothing is left beside it");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "nothing is left beside it");
     }
 }

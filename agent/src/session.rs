@@ -25,40 +25,40 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::channels::{Channels, Client};
-use crate::conduit::Conduits;
 use crate::controllers::Controllers;
+use crate::dns::Dns;
 use crate::engine::Handle;
+use crate::exec_stream::ExecStreams;
 use crate::health::Health;
 use crate::inventory::Inventory;
 use crate::lease::Lease;
 use crate::ledger::{self, Ledger};
 use crate::limits;
 use crate::metrics::Metrics;
-use crate::names::Names;
 use crate::network::{Network, SimulatedNetwork};
-use crate::presence::Presence;
 use crate::report::Outbox;
 use crate::runtime::Runtime;
+use crate::session_counter::SessionCounter;
 use crate::task::hooks::image::Images;
 use crate::usage::Usage;
 use crate::volume::registry::Registry;
 
-mod directory;
+mod address_book;
 mod logs;
 mod prefetch;
 mod resume;
 mod stream;
 mod usage;
 
-use directory::Directory;
-use resume::Retained;
+use address_book::AddressBook;
+use resume::RetainedState;
 
 /// The dependencies and settings of a [`Session`].
 pub struct Parts {
     /// The configured controller addresses, as `host:port`.
     pub controllers: Vec<String>,
     /// The controller addresses that the agent's previous run learned from a controller.
-    pub controllers_told: Vec<String>,
+    pub learned_controllers: Vec<String>,
     /// The gRPC channels to the controllers.
     pub channels: Arc<Channels>,
     /// Signs requests to the controllers.
@@ -75,19 +75,19 @@ pub struct Parts {
     pub outbox: Arc<Outbox>,
     /// The controllers that the agent calls on behalf of its tasks. The session records here which controller it is
     /// connected to.
-    pub asked: Arc<Controllers>,
+    pub task_controllers: Arc<Controllers>,
     /// The task network, which gives tasks their own IP addresses. `None` if this host does not support it.
     pub network: Option<Arc<Network>>,
     /// The stand-in for the task network and the resolver on a simulated instance.
     pub simulated_network: Option<Arc<SimulatedNetwork>>,
     /// The DNS resolver for tasks. `None` if this host does not support it.
-    pub names: Option<Arc<Names>>,
+    pub names: Option<Arc<Dns>>,
     /// The address at which other hosts reach this host. `None` means the local address of the route to the controller.
     pub address: Option<Ipv4Addr>,
     /// The container runtime, from which logs are read.
     pub runtime: Arc<dyn Runtime>,
     /// The exec, copy and port forwarding streams. They outlive the session that requested them.
-    pub conduits: Conduits,
+    pub exec_streams: ExecStreams,
     /// This host's copies of persistent volumes.
     pub volumes: Registry,
     /// The host's lease from the controllers. Tasks of `atMostOne` services need it in order to run.
@@ -101,7 +101,7 @@ pub struct Parts {
     pub entropy: Entropy,
     pub metrics: Arc<Metrics>,
     /// Shows operators whether the agent has an open session.
-    pub presence: Arc<Presence>,
+    pub session_counter: Arc<SessionCounter>,
     /// The results of the host's health checks.
     pub health: Arc<Health>,
     /// The shutdown scope in which log streams are spawned.
@@ -111,9 +111,9 @@ pub struct Parts {
 /// The agent's controller session, which reconnects whenever it ends.
 pub struct Session {
     parts: Parts,
-    directory: Directory,
+    address_book: AddressBook,
     backoff: Backoff,
-    retained: Retained,
+    retained: RetainedState,
 }
 
 /// The reason why a session ended or could not be opened.
@@ -134,13 +134,13 @@ pub enum Error {
     #[error("the controller ended the session")]
     Ended,
     #[error("no heartbeat from the controller for {silent_ms} ms")]
-    Silent { silent_ms: u128 },
+    HeartbeatTimeout { silent_ms: u128 },
     /// An update of DNS names cannot be decoded, or is too large.
     #[error("the controller sent an invalid update of DNS names")]
     InvalidNames,
     /// The outbound channel to the controller is full.
     #[error("the controller is not reading messages")]
-    Stuck,
+    OutboundFull,
 }
 
 // === impl Session ===
@@ -150,21 +150,22 @@ impl Session {
     #[must_use]
     pub fn new(mut parts: Parts) -> Self {
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5), parts.entropy.clone());
-        let (named, told) = (mem::take(&mut parts.controllers), mem::take(&mut parts.controllers_told));
-        let directory = Directory::new(named, told, parts.entropy.u64());
-        parts.asked.know(directory.all());
-        Self { parts, directory, backoff, retained: Retained::default() }
+        let (named, reported) =
+            (mem::take(&mut parts.controllers), mem::take(&mut parts.learned_controllers));
+        let address_book = AddressBook::new(named, reported, parts.entropy.u64());
+        parts.task_controllers.set_addresses(address_book.all());
+        Self { parts, address_book, backoff, retained: RetainedState::default() }
     }
 
     /// Keeps a session open until shutdown, reconnecting as needed.
     pub async fn run(mut self) -> Result<(), Error> {
         let token = self.parts.shutdown.token().clone();
         while !token.is_cancelled() {
-            let Some(controller) = self.directory.next() else { return Ok(()) };
-            match self.hold(&controller, &token).await {
+            let Some(controller) = self.address_book.next() else { return Ok(()) };
+            match self.run_once(&controller, &token).await {
                 Ok(()) => return Ok(()),
                 Err(error @ Error::Ledger(_)) => return Err(error),
-                Err(error) => self.lost(&controller, &error),
+                Err(error) => self.record_failure(&controller, &error),
             }
             let delay = self.backoff.next_delay();
             // Both branches are cancel-safe.
@@ -176,7 +177,7 @@ impl Session {
         Ok(())
     }
 
-    fn lost(&self, controller: &str, error: &Error) {
+    fn record_failure(&self, controller: &str, error: &Error) {
         self.parts.metrics.session_failed();
         if matches!(error, Error::Status(status) if status.code() == tonic::Code::Unauthenticated) {
             self.parts.signer.request_refresh(controller);
@@ -196,7 +197,7 @@ impl Session {
     }
 
     /// Runs one session with a controller, from the hello to its end. Returns `Ok` only on shutdown.
-    async fn hold(&mut self, controller: &str, token: &CancellationToken) -> Result<(), Error> {
+    async fn run_once(&mut self, controller: &str, token: &CancellationToken) -> Result<(), Error> {
         self.parts.metrics.session_attempted();
         self.parts.health.note_progress();
         let client = self.client(controller);
@@ -206,7 +207,7 @@ impl Session {
         let mut hello = self.hello(controller).await;
         self.parts.simulated_network.iter().for_each(|network| network.complete(&mut hello));
         if sender.try_send(Box::new(wire::AgentMessage { message: Some(Up::Hello(hello)) })).is_err() {
-            return Err(Error::Stuck);
+            return Err(Error::OutboundFull);
         }
         let opening = async {
             let mut inbound = client.clone().session(outbound).await?.into_inner();
@@ -233,11 +234,11 @@ impl Session {
             container_instance = welcome.container_instance_arn,
             "session opened"
         );
-        let _open = self.parts.presence.open(controller);
+        let _open = self.parts.session_counter.open(controller);
         let channel = self.parts.channels.get(controller);
-        let _connected = self.parts.asked.connect(channel, self.parts.signer.clone());
+        let _connected = self.parts.task_controllers.connect(channel, self.parts.signer.clone());
         self.parts.metrics.session_opened();
-        let kept = (&mut self.directory, &mut self.retained);
+        let kept = (&mut self.address_book, &mut self.retained);
         let stream = stream::Stream::new(&self.parts, kept, (controller, client), sender, &welcome);
         let result = stream.run(inbound, token).await;
         self.parts.metrics.session_closed();
@@ -254,14 +255,15 @@ impl Session {
     /// Returns the IPv4 addresses of the controllers and of the host's DNS servers. Only the name of `controller` is
     /// resolved.
     async fn servers(&self, controller: &str) -> Vec<Ipv4Addr> {
-        let resolved = tokio::time::timeout(limits::SERVER_LOOKUP, tokio::net::lookup_host(controller)).await;
+        let resolved =
+            tokio::time::timeout(limits::SERVER_LOOKUP_TIMEOUT, tokio::net::lookup_host(controller)).await;
         let resolved = resolved.into_iter().flatten().flatten();
-        let known = self.directory.all().into_iter().filter_map(|address| address.parse().ok());
+        let known = self.address_book.all().into_iter().filter_map(|address| address.parse().ok());
         let addresses = resolved.chain(known).filter_map(|address| match address {
             SocketAddr::V4(address) => Some(*address.ip()),
             SocketAddr::V6(_) => None,
         });
-        addresses.chain(crate::names::host_resolvers()).collect()
+        addresses.chain(crate::dns::host_resolvers()).collect()
     }
 
     async fn hello(&self, controller: &str) -> wire::Hello {

@@ -24,7 +24,7 @@ pub use report::{timestamp, unix_ms};
 
 /// The actions that a task needs next, and when to call [`Task::next`] again.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Next {
+pub struct NextActions {
     /// The actions to start, each with the index of its container.
     pub begin: Vec<(usize, Action)>,
     /// The time in Unix milliseconds at which the task's next timeout expires, if any.
@@ -33,9 +33,9 @@ pub struct Next {
 
 /// Whether a task is in the controller's manifest for this instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ManifestStatus {
     /// The task is in the manifest.
-    Wanted,
+    InManifest,
     /// The task is on this host but not in the manifest. It keeps running until a controller confirms that it should
     /// stop.
     Orphan,
@@ -43,7 +43,7 @@ pub enum Standing {
 
 /// The reason why a task is stopping or has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stopping {
+pub(crate) struct StopReason {
     /// `None` if the controller requested the stop, and so already knows the reason.
     code: Option<ecs::TaskStopCode>,
     reason: String,
@@ -65,38 +65,38 @@ pub(crate) struct Times {
 pub struct Task {
     desired: Arc<DesiredTask>,
     desired_status: DesiredStatus,
-    standing: Standing,
+    manifest_status: ManifestStatus,
     /// Whether the task's resources are reserved on this host.
     is_admitted: bool,
     /// When the task started waiting for its resources, in Unix milliseconds.
     arrived_at_ms: i64,
     containers: Vec<Container>,
-    stopping: Option<Stopping>,
+    stopping: Option<StopReason>,
     times: Times,
     /// The task's own IP address, once it is assigned.
     address: Option<Ipv4Addr>,
     is_finished: bool,
     /// Whether the task's containers have exited but its IP address has not been released yet.
-    is_leaving: bool,
+    is_releasing: bool,
     /// The version of the latest report.
     version: u64,
     /// The latest report version that a controller has acknowledged.
     acknowledged: u64,
     /// Whether the task has changed since its latest report.
     is_dirty: bool,
-    waiting: Waiting,
+    port_wait: PortWait,
 }
 
 /// The state of the wait for a task to listen on its `awaited_ports`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Waiting {
+enum PortWait {
     /// The agent has not started to check whether the task listens on its ports.
     #[default]
-    No,
+    NotStarted,
     /// The task's ports are being polled to see whether it listens on them.
-    Yes,
+    Polling,
     /// The task listens on its ports, or the wait timed out.
-    Over,
+    Done,
 }
 
 // === impl Task ===
@@ -110,7 +110,7 @@ impl Task {
         Self {
             desired,
             desired_status: status,
-            standing: Standing::Wanted,
+            manifest_status: ManifestStatus::InManifest,
             is_admitted: false,
             arrived_at_ms: now_ms,
             containers,
@@ -118,11 +118,11 @@ impl Task {
             times: Times::default(),
             address: None,
             is_finished: false,
-            is_leaving: false,
+            is_releasing: false,
             version: 0,
             acknowledged: 0,
             is_dirty: false,
-            waiting: Waiting::No,
+            port_wait: PortWait::NotStarted,
         }
     }
 
@@ -140,13 +140,13 @@ impl Task {
 
     /// Returns whether the task is in the manifest.
     #[must_use]
-    pub fn standing(&self) -> Standing {
-        self.standing
+    pub fn manifest_status(&self) -> ManifestStatus {
+        self.manifest_status
     }
 
     /// Records whether the task is in the manifest.
-    pub fn set_standing(&mut self, standing: Standing) {
-        self.standing = standing;
+    pub fn set_manifest_status(&mut self, manifest_status: ManifestStatus) {
+        self.manifest_status = manifest_status;
     }
 
     /// Returns whether all of the task's containers have stopped for good.
@@ -176,18 +176,18 @@ impl Task {
     /// Returns whether the container at index `at` has exited or will never be launched.
     #[must_use]
     pub fn has_ended(&self, at: usize) -> bool {
-        self.containers.get(at).is_none_or(|container| container.seen.stage == Stage::Stopped)
+        self.containers.get(at).is_none_or(|container| container.observed.stage == Stage::Stopped)
     }
 
     /// Returns the resources that the task currently holds: the requirements of the containers that have not stopped,
     /// and the host ports that were chosen for them.
     #[must_use]
-    pub fn held(&self) -> Requirements {
+    pub fn reserved_resources(&self) -> Requirements {
         if !self.is_admitted {
             return Requirements::default();
         }
         let mut held = self.desired.definition.requirements(|at| !self.has_ended(at));
-        let live = self.containers.iter().filter(|container| container.seen.stage != Stage::Stopped);
+        let live = self.containers.iter().filter(|container| container.observed.stage != Stage::Stopped);
         for binding in live.flat_map(|container| &container.network_bindings) {
             let ports = match binding.protocol() {
                 ecs::TransportProtocol::Udp => &mut held.udp_ports,
@@ -211,17 +211,17 @@ impl Task {
     }
 
     /// Stops the task with `TaskFailedToStart`, before any container is launched.
-    pub fn refuse(&mut self, reason: impl Into<String>, now_ms: i64) {
+    pub fn reject(&mut self, reason: impl Into<String>, now_ms: i64) {
         self.begin_stopping(Some(ecs::TaskStopCode::TaskFailedToStart), reason.into(), now_ms);
     }
 
     /// Decides the task's next step. The actions that it tells the caller to begin are recorded as started.
-    pub fn next(&mut self, now_ms: i64) -> Next {
-        if let Some(fault) = &self.desired.definition.fault {
+    pub fn next(&mut self, now_ms: i64) -> NextActions {
+        if let Some(fault) = &self.desired.definition.invalid_reason {
             let fault = format!("{fault}, taskArn: {}", self.desired.arn);
-            self.refuse(fault, now_ms);
+            self.reject(fault, now_ms);
         }
-        let mut next = Next::default();
+        let mut next = NextActions::default();
         while !self.is_finished {
             match self.step(now_ms) {
                 Step::Wait { until_ms } => {
@@ -263,21 +263,21 @@ impl Task {
     }
 
     /// Records the IP address that was assigned to the task.
-    pub fn addressed(&mut self, address: Ipv4Addr) {
+    pub fn set_address(&mut self, address: Ipv4Addr) {
         self.is_dirty |= self.address != Some(address);
         self.address = Some(address);
     }
 
     /// Records that the task has no IP address. If its containers have exited, the task becomes STOPPED.
     pub fn left_network(&mut self, now_ms: i64) {
-        if std::mem::take(&mut self.is_leaving) {
+        if std::mem::take(&mut self.is_releasing) {
             self.times.stopped = Some(now_ms);
             self.is_dirty = true;
         }
     }
 
     /// Stops the task because its pause container exited. The other containers cannot rejoin the shared namespaces.
-    pub fn lose_namespaces(&mut self, now_ms: i64) {
+    pub fn on_pause_exit(&mut self, now_ms: i64) {
         let reason = if self.desired.definition.network_mode() == ecs::NetworkMode::Awsvpc {
             "The network interface of the task was lost: its pause container exited"
         } else {
@@ -290,24 +290,24 @@ impl Task {
     pub fn started(&mut self, at: usize, bindings: Vec<ecs::NetworkBinding>, now_ms: i64) {
         self.update(at, |container| container.started(bindings, now_ms));
         self.is_dirty = true;
-        self.note_running(now_ms);
+        self.mark_running(now_ms);
     }
 
     /// Returns whether the caller should now start polling the task's ports for a listener. Returns true only once.
-    pub fn begins_to_wait(&mut self) -> bool {
-        let is_due = self.waiting == Waiting::No && !self.desired.awaited_ports.is_empty();
+    pub fn begin_port_wait(&mut self) -> bool {
+        let is_due = self.port_wait == PortWait::NotStarted && !self.desired.awaited_ports.is_empty();
         let begins = is_due && self.times.started.is_none() && self.stopping.is_none() && self.is_up();
         if begins {
-            self.waiting = Waiting::Yes;
+            self.port_wait = PortWait::Polling;
         }
         begins
     }
 
     /// Records that the task is now listening on the ports that the agent was waiting for.
-    pub fn listens(&mut self, now_ms: i64) {
-        self.waiting = Waiting::Over;
+    pub fn end_port_wait(&mut self, now_ms: i64) {
+        self.port_wait = PortWait::Done;
         self.is_dirty = true;
-        self.note_running(now_ms);
+        self.mark_running(now_ms);
     }
 
     /// Records that a container was removed before it started, because its chosen host ports were already in use.
@@ -328,9 +328,9 @@ impl Task {
     }
 
     /// Records the result of a container's health check.
-    pub fn checked(&mut self, at: usize, health: step::Health) {
-        if self.containers.get(at).is_some_and(|container| container.seen.health != health) {
-            self.update(at, |container| container.seen.health = health);
+    pub fn set_container_health(&mut self, at: usize, health: step::Health) {
+        if self.containers.get(at).is_some_and(|container| container.observed.health != health) {
+            self.update(at, |container| container.observed.health = health);
             self.is_dirty = true;
         }
     }
@@ -343,16 +343,16 @@ impl Task {
     /// Returns whether the agent can drop its record of the task: the task has stopped, its last report is
     /// acknowledged, and it has left the manifest.
     #[must_use]
-    pub fn is_over(&self) -> bool {
+    pub fn can_be_forgotten(&self) -> bool {
         self.is_finished
-            && !self.is_leaving
+            && !self.is_releasing
             && !self.is_dirty
             && self.acknowledged >= self.version
-            && self.standing == Standing::Orphan
+            && self.manifest_status == ManifestStatus::Orphan
     }
 
     fn step(&self, now_ms: i64) -> Step {
-        let seen: Vec<_> = self.containers.iter().map(|container| container.seen.clone()).collect();
+        let seen: Vec<_> = self.containers.iter().map(|container| container.observed.clone()).collect();
         let desired =
             step::Desired { status: self.desired_status, containers: &self.desired.definition.order };
         next_step(desired, step::Observed { containers: &seen, stopping: self.stopping.is_some(), now_ms })
@@ -367,7 +367,7 @@ impl Task {
         }
         if action == Action::Discard && self.stopping.is_none() {
             let reason = self.unresolvable();
-            self.update(at, |container| container.give_up(&reason));
+            self.update(at, |container| container.abandon_launch(&reason));
         } else {
             self.update(at, |container| container.begin(action));
         }
@@ -398,7 +398,7 @@ impl Task {
 
     fn begin_stopping(&mut self, code: Option<ecs::TaskStopCode>, reason: String, now_ms: i64) {
         if self.stopping.is_none() {
-            self.stopping = Some(Stopping { code, reason });
+            self.stopping = Some(StopReason { code, reason });
             self.times.stopping = Some(now_ms);
             self.is_dirty = true;
         }
@@ -407,18 +407,18 @@ impl Task {
     fn finish(&mut self, now_ms: i64) {
         self.is_finished = true;
         self.is_dirty = true;
-        let last_exit = self.containers.iter().filter_map(|container| container.seen.exited_at_ms).max();
+        let last_exit = self.containers.iter().filter_map(|container| container.observed.exited_at_ms).max();
         self.times.execution_stopped = Some(last_exit.unwrap_or(now_ms));
-        self.is_leaving = self.desired.definition.network_mode() == ecs::NetworkMode::Awsvpc;
-        if !self.is_leaving {
+        self.is_releasing = self.desired.definition.network_mode() == ecs::NetworkMode::Awsvpc;
+        if !self.is_releasing {
             self.times.stopped = Some(now_ms);
         }
     }
 
     /// Marks the task as running once all its essential containers have started, as ECS does. If the task has
     /// `awaited_ports`, it must also listen on them, because its DNS name resolves as soon as it counts as running.
-    fn note_running(&mut self, now_ms: i64) {
-        let is_awaited = !self.desired.awaited_ports.is_empty() && self.waiting != Waiting::Over;
+    fn mark_running(&mut self, now_ms: i64) {
+        let is_awaited = !self.desired.awaited_ports.is_empty() && self.port_wait != PortWait::Done;
         if self.is_up() && !is_awaited {
             self.times.started.get_or_insert(now_ms);
         }
@@ -426,7 +426,7 @@ impl Task {
 
     fn is_up(&self) -> bool {
         let order = self.desired.definition.order.iter().zip(&self.containers);
-        let has_started = |container: &Container| container.seen.started_at_ms.is_some();
+        let has_started = |container: &Container| container.observed.started_at_ms.is_some();
         let mut essential = order.filter(|(order, _)| order.essential);
         essential.all(|(_, container)| has_started(container))
     }

@@ -15,18 +15,18 @@ use berth_proto::ecs::v1 as ecs;
 /// The default file mode, which lets any user in the container read a mounted file.
 const FILE_MODE: u32 = 0o444;
 /// The mode of a task's directory. Only root can enter it, so containers see only what is mounted from it.
-const FOLDER_MODE: u32 = 0o700;
+const DIR_MODE: u32 = 0o700;
 /// The mode of a directory that is mounted into a container, which lets any container user create files in it.
-const OPEN_FOLDER_MODE: u32 = 0o777;
+const SHARED_DIR_MODE: u32 = 0o777;
 /// The mount points that are usually tmpfs, each with the subdirectory to use.
-const PLACES: [(&str, &str); 2] = [("/run", "berth"), ("/dev/shm", "berth")];
+const TMPFS_LOCATIONS: [(&str, &str); 2] = [("/run", "berth"), ("/dev/shm", "berth")];
 /// Linux's file system type number for tmpfs (`TMPFS_MAGIC`).
-const MEMORY: u64 = 0x0102_1994;
+const TMPFS_MAGIC: u64 = 0x0102_1994;
 
 /// The in-memory files of one container instance's tasks.
 #[derive(Debug)]
 pub struct TaskFiles {
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 // === impl TaskFiles ===
@@ -35,16 +35,16 @@ impl TaskFiles {
     /// Opens the directory for an instance's task files. Returns `None` if the host has no writable tmpfs.
     #[must_use]
     pub fn open(instance_id: &str) -> Option<Self> {
-        let places = PLACES.iter().filter(|(place, _)| is_memory(Path::new(place)));
-        let mut folders = places.map(|(place, name)| Path::new(place).join(name).join(instance_id));
-        let folder = folders.find(|folder| make_folder(folder).is_ok())?;
-        Some(Self { folder })
+        let places = TMPFS_LOCATIONS.iter().filter(|(place, _)| is_tmpfs(Path::new(place)));
+        let mut dirs = places.map(|(place, name)| Path::new(place).join(name).join(instance_id));
+        let dir = dirs.find(|dir| create_private_directory(dir).is_ok())?;
+        Some(Self { dir })
     }
 
     /// Returns the path of a task's file or directory, without creating it.
     #[must_use]
     pub fn path(&self, task_id: &str, name: &str) -> PathBuf {
-        self.folder.join(task_id).join(name)
+        self.dir.join(task_id).join(name)
     }
 
     /// Writes a file of a task and returns its path.
@@ -52,7 +52,7 @@ impl TaskFiles {
     /// # Errors
     /// If the file cannot be written, for example because the tmpfs is full.
     pub fn write(&self, task_id: &str, name: &str, content: &[u8]) -> io::Result<PathBuf> {
-        make_folder(&self.folder.join(task_id))?;
+        create_private_directory(&self.dir.join(task_id))?;
         let path = self.path(task_id, name);
         fs::write(&path, content)?;
         fs::set_permissions(&path, Permissions::from_mode(FILE_MODE))?;
@@ -61,7 +61,7 @@ impl TaskFiles {
 
     /// Atomically writes a file of a task that only the agent reads.
     pub(crate) fn write_private(&self, task_id: &str, name: &str, content: &[u8]) -> io::Result<()> {
-        make_folder(&self.folder.join(task_id))?;
+        create_private_directory(&self.dir.join(task_id))?;
         crate::secret_file::write(&self.path(task_id, name), content)
     }
 
@@ -95,10 +95,10 @@ impl TaskFiles {
     ///
     /// # Errors
     /// If the directory cannot be created.
-    pub fn make(&self, task_id: &str, name: &str) -> io::Result<PathBuf> {
+    pub fn create_directory(&self, task_id: &str, name: &str) -> io::Result<PathBuf> {
         let path = self.path(task_id, name);
-        make_folder(&path)?;
-        fs::set_permissions(&path, Permissions::from_mode(OPEN_FOLDER_MODE))?;
+        create_private_directory(&path)?;
+        fs::set_permissions(&path, Permissions::from_mode(SHARED_DIR_MODE))?;
         Ok(path)
     }
 
@@ -108,24 +108,25 @@ impl TaskFiles {
     /// If the directory cannot be read.
     pub fn tasks(&self) -> io::Result<Vec<String>> {
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
-        fs::read_dir(&self.folder)?.map(name).collect()
+        fs::read_dir(&self.dir)?.map(name).collect()
     }
 
     /// Removes the files of a task. A failure is only logged, and the call can be retried.
     pub fn remove(&self, task_id: &str) {
-        let folder = self.folder.join(task_id);
+        let folder = self.dir.join(task_id);
         if let Err(error) = fs::remove_dir_all(&folder) {
             tracing::warn!(folder = %folder.display(), error = %error, "cannot remove a task's files");
         }
     }
 }
 
-fn make_folder(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
+fn create_private_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(DIR_MODE).create(path)
 }
 
-fn is_memory(path: &Path) -> bool {
-    rustix::fs::statfs(path).is_ok_and(|about| u64::try_from(about.f_type).is_ok_and(|kind| kind == MEMORY))
+fn is_tmpfs(path: &Path) -> bool {
+    rustix::fs::statfs(path)
+        .is_ok_and(|about| u64::try_from(about.f_type).is_ok_and(|kind| kind == TMPFS_MAGIC))
 }
 
 #[cfg(test)]
@@ -135,14 +136,14 @@ mod tests {
     #[test]
     fn files_have_the_right_modes_and_are_removed_with_their_task() {
         let scratch = tempfile::tempdir().unwrap();
-        let files = TaskFiles { folder: scratch.path().join("instance") };
+        let files = TaskFiles { dir: scratch.path().join("instance") };
         let first = files.write("t1", "web-0", b"secret").unwrap();
         assert_eq!(files.write("t1", "web-0", b"again").unwrap(), first);
         assert_eq!(fs::read(&first).unwrap(), b"again");
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-        assert_eq!((mode(&first), mode(first.parent().unwrap())), (FILE_MODE, FOLDER_MODE));
-        let folder = files.make("t2", "log").unwrap();
-        assert_eq!((mode(&folder), mode(folder.parent().unwrap())), (OPEN_FOLDER_MODE, FOLDER_MODE));
+        assert_eq!((mode(&first), mode(first.parent().unwrap())), (FILE_MODE, DIR_MODE));
+        let folder = files.create_directory("t2", "log").unwrap();
+        assert_eq!((mode(&folder), mode(folder.parent().unwrap())), (SHARED_DIR_MODE, DIR_MODE));
 
         files.remove("t1");
         assert!(!first.exists() && folder.exists());
@@ -151,7 +152,7 @@ mod tests {
 
     #[test]
     fn other_file_systems_are_not_mistaken_for_tmpfs() {
-        assert!(!is_memory(Path::new("/proc")));
-        assert!(!is_memory(Path::new("/does-not-exist")));
+        assert!(!is_tmpfs(Path::new("/proc")));
+        assert!(!is_tmpfs(Path::new("/does-not-exist")));
     }
 }

@@ -1,6 +1,6 @@
 //! Samples the resource usage of containers every few seconds, retains it for an hour, and serves it on request.
 //!
-//! A single [`Watcher`] queries the container runtime for a few containers at a time, and skips those whose query
+//! A single [`Sampler`] queries the container runtime for a few containers at a time, and skips those whose query
 //! fails. A sample is the difference between two readings, so it covers all usage in between, whatever the sampling
 //! rate.
 
@@ -17,33 +17,35 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::Handle;
-use crate::limits::{USAGE_CONCURRENCY, USAGE_CONTAINERS, USAGE_KEPT, USAGE_PERIOD, WRITTEN_PERIOD};
-use crate::pause::Pauses;
+use crate::limits::{
+    STORAGE_USAGE_PERIOD, USAGE_CONCURRENCY, USAGE_CONTAINERS, USAGE_PERIOD, USAGE_RETENTION,
+};
+use crate::pause::PauseContainers;
 use crate::runtime::Runtime;
 use crate::task::timestamp;
 
 mod host;
 pub(crate) mod interfaces;
-pub(crate) mod look;
+pub(crate) mod reading;
 
-use look::Look;
+use reading::Reading;
 
 /// The recent resource usage of an instance's containers. It is cheap to share.
 #[derive(Debug, Default)]
 pub struct Usage {
-    kept: Mutex<BTreeMap<Key, Kept>>,
+    histories: Mutex<BTreeMap<Key, ContainerHistory>>,
     host: Mutex<Option<wire::HostSample>>,
     /// The bytes that each task with ephemeral storage has written, by task id.
     written: Mutex<BTreeMap<String, u64>>,
-    looked: Notify,
+    sampled: Notify,
 }
 
 /// A task id and a container name.
 type Key = (String, String);
 
 #[derive(Debug)]
-struct Kept {
-    last: Look,
+struct ContainerHistory {
+    last: Reading,
     restarts: u32,
     samples: VecDeque<Sample>,
 }
@@ -62,23 +64,23 @@ struct Sample {
 }
 
 /// The background task that samples resource usage and records it in [`Usage`].
-pub struct Watcher {
+pub struct Sampler {
     usage: Arc<Usage>,
     engine: Handle,
     runtime: Arc<dyn Runtime>,
-    pauses: Arc<Pauses>,
+    pauses: Arc<PauseContainers>,
     clock: Clock,
 }
 
-// === impl Watcher ===
+// === impl Sampler ===
 
-impl Watcher {
+impl Sampler {
     #[must_use]
     pub fn new(
         usage: Arc<Usage>,
         engine: Handle,
         runtime: Arc<dyn Runtime>,
-        pauses: Arc<Pauses>,
+        pauses: Arc<PauseContainers>,
         clock: Clock,
     ) -> Self {
         Self { usage, engine, runtime, pauses, clock }
@@ -95,7 +97,7 @@ impl Watcher {
     }
 
     async fn watch(&self, token: &CancellationToken) {
-        let mut host = host::Watch::default();
+        let mut host = host::HostSampler::default();
         let mut ticks = tokio::time::interval(USAGE_PERIOD);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -107,13 +109,13 @@ impl Watcher {
             }
             // Abandon the sampling pass at shutdown, because it takes seconds if Docker is busy. Its remaining samples
             // are not needed.
-            if token.run_until_cancelled(self.round()).await.is_none() {
+            if token.run_until_cancelled(self.sample_all()).await.is_none() {
                 return;
             }
             // Cancel-safe: the host sample is not needed after shutdown.
-            let Some(sample) = token.run_until_cancelled(host.look(&*self.runtime)).await else { return };
+            let Some(sample) = token.run_until_cancelled(host.sample(&*self.runtime)).await else { return };
             *self.usage.host.lock() = sample;
-            self.usage.looked.notify_one();
+            self.usage.sampled.notify_one();
         }
     }
 
@@ -131,18 +133,18 @@ impl Watcher {
                 let begun = Instant::now();
                 let mut sum = None;
                 for container in task.containers.iter().filter(|container| !container.runtime_id.is_empty()) {
-                    let bytes = self.runtime.written(&container.runtime_id).await.ok().flatten();
+                    let bytes = self.runtime.writable_layer_bytes(&container.runtime_id).await.ok().flatten();
                     sum = bytes.map(|bytes| sum.unwrap_or(0) + bytes).or(sum);
                 }
                 written.extend(sum.map(|bytes| (task.task_id, bytes)));
                 tokio::time::sleep(begun.elapsed() * 9).await;
             }
             *self.usage.written.lock() = written;
-            tokio::time::sleep_until(round + WRITTEN_PERIOD).await;
+            tokio::time::sleep_until(round + STORAGE_USAGE_PERIOD).await;
         }
     }
 
-    async fn round(&self) {
+    async fn sample_all(&self) {
         let mut running = Vec::new();
         for task in self.engine.snapshot().await {
             let sharers = task.containers.len();
@@ -157,20 +159,20 @@ impl Watcher {
             let sandbox = self.pauses.sandbox(&key.0);
             let counted = sandbox.as_deref().unwrap_or(&runtime_id);
             let mut stats = self.runtime.stats(counted).await.ok().flatten()?;
-            let is_shared = interfaces::add(&mut stats, self.pauses.in_network_of(&key.0));
-            let look = Look::new(runtime_id, &stats, self.clock.unix_ms());
+            let is_shared = interfaces::add(&mut stats, self.pauses.network_pid(&key.0));
+            let look = Reading::new(runtime_id, &stats, self.clock.unix_ms());
             // Shared usage cannot be attributed to one container, so split it equally. The parts add up to the task's
             // total.
-            let look = if is_shared { look.with_part_of_network(sharers) } else { look };
-            Some((key, if sandbox.is_some() { look.with_part(sharers) } else { look }))
+            let look = if is_shared { look.split_network_among(sharers) } else { look };
+            Some((key, if sandbox.is_some() { look.split_among(sharers) } else { look }))
         });
         let mut looks = std::pin::pin!(looks.buffer_unordered(USAGE_CONCURRENCY));
         while let Some(look) = looks.next().await {
             if let Some((key, look)) = look {
-                self.usage.note(key, look);
+                self.usage.record(key, look);
             }
         }
-        self.usage.forget(self.clock.unix_ms());
+        self.usage.evict_expired(self.clock.unix_ms());
     }
 }
 
@@ -179,7 +181,7 @@ impl Watcher {
 impl Usage {
     /// Returns the samples of a task's containers after `since_ms`, including containers that have exited.
     pub fn of_task(&self, task_id: &str, since_ms: i64) -> Vec<wire::ContainerUsage> {
-        let kept = self.kept.lock();
+        let kept = self.histories.lock();
         let from = (task_id.to_owned(), String::new());
         let of_task = kept.range(from..).take_while(|((task, _), _)| task == task_id);
         of_task
@@ -191,8 +193,8 @@ impl Usage {
     }
 
     /// Waits until the next sampling pass over all containers has finished.
-    pub(crate) async fn looked(&self) {
-        self.looked.notified().await;
+    pub(crate) async fn sampled(&self) {
+        self.sampled.notified().await;
     }
 
     /// Returns the host's utilisation and each task's latest sample. Samples older than two sampling periods are
@@ -210,7 +212,7 @@ impl Usage {
         let oldest = now_ms - i64::try_from(2 * USAGE_PERIOD.as_millis()).unwrap_or(i64::MAX);
         let mut tasks: Vec<wire::TaskSample> = Vec::new();
         // The map is sorted by task id, so the containers of a task are adjacent.
-        for ((task, name), kept) in &*self.kept.lock() {
+        for ((task, name), kept) in &*self.histories.lock() {
             let Some(sample) = kept.samples.back().filter(|sample| sample.at_ms > oldest) else { continue };
             if tasks.last().is_none_or(|last| last.task_id != *task) {
                 tasks.push(wire::TaskSample { task_id: task.clone(), ..wire::TaskSample::default() });
@@ -233,31 +235,31 @@ impl Usage {
     }
 
     fn restarted(&self, task: &str, container: &wire::ContainerReport) {
-        if let Some(kept) = self.kept.lock().get_mut(&(task.to_owned(), container.name.clone())) {
+        if let Some(kept) = self.histories.lock().get_mut(&(task.to_owned(), container.name.clone())) {
             kept.restarts = container.restart_count;
         }
     }
 
-    fn note(&self, key: Key, look: Look) {
-        let mut kept = self.kept.lock();
+    fn record(&self, key: Key, reading: Reading) {
+        let mut kept = self.histories.lock();
         let has_room = kept.len() < USAGE_CONTAINERS;
         match kept.get_mut(&key) {
             Some(known) => {
-                if let Some(sample) = sample(&known.last, &look) {
+                if let Some(sample) = sample(&known.last, &reading) {
                     known.samples.push_back(sample);
                 }
-                known.last = look;
+                known.last = reading;
             }
             None if has_room => {
-                kept.insert(key, Kept { last: look, restarts: 0, samples: VecDeque::new() });
+                kept.insert(key, ContainerHistory { last: reading, restarts: 0, samples: VecDeque::new() });
             }
             None => {}
         }
     }
 
-    fn forget(&self, now_ms: i64) {
-        let oldest = now_ms - i64::try_from(USAGE_KEPT.as_millis()).unwrap_or(i64::MAX);
-        self.kept.lock().retain(|_, kept| {
+    fn evict_expired(&self, now_ms: i64) {
+        let oldest = now_ms - i64::try_from(USAGE_RETENTION.as_millis()).unwrap_or(i64::MAX);
+        self.histories.lock().retain(|_, kept| {
             let old = kept.samples.iter().take_while(|sample| sample.at_ms < oldest).count();
             kept.samples.drain(..old);
             kept.last.at_ms >= oldest
@@ -266,7 +268,7 @@ impl Usage {
 }
 
 /// Returns the usage between two readings of a container, or `None` if it was restarted in between.
-fn sample(before: &Look, now: &Look) -> Option<Sample> {
+fn sample(before: &Reading, now: &Reading) -> Option<Sample> {
     let is_same_run = before.runtime_id == now.runtime_id && now.cpu_ns >= before.cpu_ns;
     let period_ms = u32::try_from(now.at_ms - before.at_ms).ok().filter(|period| *period > 0);
     let grown = |now: u64, before: u64| capped(now.saturating_sub(before));
@@ -307,27 +309,27 @@ mod tests {
         (task.to_owned(), container.to_owned())
     }
 
-    fn look(runtime_id: &str, at_ms: i64, cpu_ns: u64) -> Look {
-        Look {
+    fn look(runtime_id: &str, at_ms: i64, cpu_ns: u64) -> Reading {
+        Reading {
             runtime_id: runtime_id.to_owned(),
             at_ms,
             cpu_ns,
             network_sent: cpu_ns / 10,
-            ..Look::default()
+            ..Reading::default()
         }
     }
 
     #[test]
     fn a_sample_is_the_difference_between_two_readings() {
         let usage = Usage::default();
-        usage.note(key("t", "app"), look("r", 1_000, 5_000_000));
+        usage.record(key("t", "app"), look("r", 1_000, 5_000_000));
         assert!(usage.of_task("t", 0)[0].samples.is_empty());
-        usage.note(key("t", "app"), look("r", 6_000, 9_000_000));
-        usage.note(key("t", "app"), look("r", 11_000, 9_500_000));
-        usage.note(key("u", "app"), look("s", 11_000, 1));
-        let told = usage.of_task("t", 0);
-        assert_eq!(told.len(), 1, "another task is another's");
-        let seen: Vec<_> = told[0]
+        usage.record(key("t", "app"), look("r", 6_000, 9_000_000));
+        usage.record(key("t", "app"), look("r", 11_000, 9_500_000));
+        usage.record(key("u", "app"), look("s", 11_000, 1));
+        let reported = usage.of_task("t", 0);
+        assert_eq!(reported.len(), 1, "another task is another's");
+        let seen: Vec<_> = reported[0]
             .samples
             .iter()
             .map(|sample| (sample.period_ms, sample.cpu_us, sample.network_sent_bytes))
@@ -340,13 +342,15 @@ mod tests {
     fn a_tasks_latest_sample_is_the_sum_of_its_containers() {
         let usage = Usage::default();
         for (at_ms, cpu_ns) in [(0, 0), (5_000, 2_000_000), (10_000, 3_000_000)] {
-            usage.note(key("t", "app"), look("r", at_ms, cpu_ns));
-            usage.note(key("t", "proxy"), look("s", at_ms, cpu_ns * 2));
+            usage.record(key("t", "app"), look("r", at_ms, cpu_ns));
+            usage.record(key("t", "proxy"), look("s", at_ms, cpu_ns * 2));
         }
-        usage.note(key("u", "app"), look("v", 10_000, 0));
-        let [told] = &usage.latest(12_000).tasks[..] else { panic!("of the other there was one look only") };
-        assert_eq!((told.task_id.as_str(), told.cpu_us), ("t", 3_000));
-        let containers = told.containers.iter().map(|container| {
+        usage.record(key("u", "app"), look("v", 10_000, 0));
+        let [reported] = &usage.latest(12_000).tasks[..] else {
+            panic!("of the other there was one look only")
+        };
+        assert_eq!((reported.task_id.as_str(), reported.cpu_us), ("t", 3_000));
+        let containers = reported.containers.iter().map(|container| {
             (container.name.as_str(), container.used.as_ref().map_or(0, |used| used.cpu_us))
         });
         assert_eq!(containers.collect::<Vec<_>>(), [("app", 1_000), ("proxy", 2_000)]);
@@ -356,24 +360,24 @@ mod tests {
     #[test]
     fn a_container_restart_resets_the_baseline() {
         let usage = Usage::default();
-        usage.note(key("t", "app"), look("r", 1_000, 9_000));
-        usage.note(key("t", "app"), look("r", 6_000, 10));
-        usage.note(key("t", "app"), look("another", 11_000, 5_000));
+        usage.record(key("t", "app"), look("r", 1_000, 9_000));
+        usage.record(key("t", "app"), look("r", 6_000, 10));
+        usage.record(key("t", "app"), look("another", 11_000, 5_000));
         assert!(usage.of_task("t", 0)[0].samples.is_empty());
-        usage.note(key("t", "app"), look("another", 16_000, 8_000));
+        usage.record(key("t", "app"), look("another", 16_000, 8_000));
         assert_eq!(usage.of_task("t", 0)[0].samples[0].cpu_us, 3);
     }
 
     #[test]
     fn samples_older_than_an_hour_are_dropped() {
         let usage = Usage::default();
-        let hour = i64::try_from(USAGE_KEPT.as_millis()).unwrap();
+        let hour = i64::try_from(USAGE_RETENTION.as_millis()).unwrap();
         for at in [0, 5_000, 10_000] {
-            usage.note(key("t", "app"), look("r", at, 0));
+            usage.record(key("t", "app"), look("r", at, 0));
         }
-        usage.forget(hour + 7_000);
+        usage.evict_expired(hour + 7_000);
         assert_eq!(usage.of_task("t", -1)[0].samples.len(), 1);
-        usage.forget(hour + 10_001);
+        usage.evict_expired(hour + 10_001);
         assert!(usage.of_task("t", -1).is_empty());
     }
 
@@ -381,8 +385,8 @@ mod tests {
     fn the_number_of_tracked_containers_is_bounded() {
         let usage = Usage::default();
         for number in 0..=USAGE_CONTAINERS {
-            usage.note(key(&format!("{number:04}"), "app"), look("r", 0, 0));
+            usage.record(key(&format!("{number:04}"), "app"), look("r", 0, 0));
         }
-        assert_eq!(usage.kept.lock().len(), USAGE_CONTAINERS);
+        assert_eq!(usage.histories.lock().len(), USAGE_CONTAINERS);
     }
 }

@@ -2,7 +2,7 @@
 
 use berth_proto::agent::v1::PersistentVolume;
 
-use crate::runtime::{Error, Listed, Runtime, Status, label};
+use crate::runtime::{Error, ListedContainer, Runtime, Status, label};
 
 pub mod registry;
 pub mod tool;
@@ -18,7 +18,7 @@ pub const LAUNCH_CAPABILITY: &str = "ecs.capability.storage.ebs-task-volume-atta
 pub(crate) async fn containers(
     runtime: &dyn Runtime,
     volumes: &[PersistentVolume],
-) -> Result<Vec<Listed>, Error> {
+) -> Result<Vec<ListedContainer>, Error> {
     let mut containers = runtime.list().await?;
     containers.retain(|container| volumes.iter().any(|volume| is_used_by(volume, container)));
     for container in containers.iter_mut().filter(|container| container.status == Status::Running) {
@@ -28,7 +28,7 @@ pub(crate) async fn containers(
     Ok(containers)
 }
 
-fn is_used_by(volume: &PersistentVolume, container: &Listed) -> bool {
+fn is_used_by(volume: &PersistentVolume, container: &ListedContainer) -> bool {
     container.labels.get(label::VOLUMES).is_some_and(|names| names.split(',').any(|name| name == volume.name))
 }
 
@@ -40,7 +40,7 @@ mod tests {
     use berth_process::entropy::Entropy;
 
     use super::*;
-    use crate::runtime::Launch;
+    use crate::runtime::ContainerSpec;
     use crate::runtime::sim::{Options, Sim};
 
     #[tokio::test(start_paused = true)]
@@ -48,7 +48,7 @@ mod tests {
         let options = Options { list_latency: Duration::from_secs(2), ..Options::default() };
         let sim = Sim::new(options, Clock::simulated(1_000), Entropy::seeded(1));
         let labels = [(label::VOLUMES.to_owned(), "rows".to_owned())].into();
-        let id = sim.create(&Launch { labels, ..Launch::default() }).await.unwrap();
+        let id = sim.create(&ContainerSpec { labels, ..ContainerSpec::default() }).await.unwrap();
         sim.start(&id).await.unwrap();
         let volumes = [PersistentVolume { name: "rows".to_owned(), ..PersistentVolume::default() }];
         assert_eq!(containers(&sim, &volumes).await.unwrap()[0].status, Status::Running);

@@ -5,18 +5,18 @@
 
 #[path = "docker/fields.rs"]
 mod fields;
+#[path = "docker/foreign_containers.rs"]
+mod foreign_containers;
 #[path = "docker/host.rs"]
 mod host;
 #[path = "docker/image.rs"]
 mod image;
-#[path = "docker/life.rs"]
-mod life;
+#[path = "docker/lifecycle.rs"]
+mod lifecycle;
 #[path = "docker/network.rs"]
 mod network;
 #[path = "docker/options.rs"]
 mod options;
-#[path = "docker/others.rs"]
-mod others;
 #[path = "docker/process.rs"]
 mod process;
 #[path = "docker/sandbox.rs"]

@@ -9,9 +9,9 @@ use std::time::Duration;
 use berth_agent::agent::{self, Agent, Setup};
 use berth_agent::channels::Channels;
 use berth_agent::definition::Interner;
-use berth_agent::ledger::memory::Shared;
-use berth_agent::presence::Presence;
+use berth_agent::ledger::memory::MemoryStore;
 use berth_agent::runtime::sim::{self, Sim};
+use berth_agent::session_counter::SessionCounter;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::ops::Readiness;
@@ -25,13 +25,13 @@ use wire::manifest_reply::Verdict;
 
 use controller::{Controller, Network, Peer};
 
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 struct World {
     network: Network,
     readiness: Readiness,
     sim: Sim,
-    store: Shared,
+    store: MemoryStore,
     clock: Clock,
     entropy: Entropy,
 }
@@ -44,7 +44,7 @@ impl World {
             network: Network::default(),
             readiness: Readiness::new(),
             sim,
-            store: Shared::default(),
+            store: MemoryStore::default(),
             clock,
             entropy,
         }
@@ -67,7 +67,7 @@ impl World {
             clock: self.clock.clone(),
             entropy: self.entropy.clone(),
             metrics: Arc::default(),
-            presence: Presence::new(1, self.readiness.clone()),
+            session_counter: SessionCounter::new(1, self.readiness.clone()),
         };
         agent::start(setup, shutdown).await.expect("the agent starts with an in-memory ledger")
     }
@@ -106,7 +106,7 @@ async fn until<T>(peer: &mut Peer, wanted: impl Fn(Up) -> Option<T>) -> T {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, read).await.expect("the message arrives before the deadline")
+    tokio::time::timeout(TIMEOUT, read).await.expect("the message arrives before the deadline")
 }
 
 async fn reply(peer: &mut Peer) -> (u64, Verdict) {
@@ -138,8 +138,8 @@ async fn a_manifest_is_applied_and_its_outcome_is_reported() {
     assert_eq!(names, ["CPU", "MEMORY", "PORTS", "PORTS_UDP"]);
     peer.send(manifest(3, vec![task("t", "nginx")])).await;
     assert_eq!(reply(&mut peer).await, (3, Verdict::Accepted));
-    let told = reports(&mut peer).await;
-    assert_eq!((told.sequence, told.tasks[0].last_status.as_str()), (1, "RUNNING"));
+    let reported = reports(&mut peer).await;
+    assert_eq!((reported.sequence, reported.tasks[0].last_status.as_str()), (1, "RUNNING"));
     assert!(world.readiness.current().ready);
     peer.send(manifest(2, Vec::new())).await;
     assert_eq!(reply(&mut peer).await, (2, Verdict::Refused));
@@ -206,7 +206,7 @@ async fn learned_controllers_are_used_even_after_a_restart() {
     drop(peer);
     world.network.cut("a:1");
     scope.trigger();
-    let found = || tokio::time::timeout(PATIENCE, second.welcome());
+    let found = || tokio::time::timeout(TIMEOUT, second.welcome());
     let (peer, _) = found().await.expect("the agent connects to the learned controller");
     drop(peer);
     life.trigger();
@@ -223,7 +223,7 @@ async fn the_agent_reconnects_when_controller_heartbeats_stop() {
     let (peer, _) = controller.welcome().await;
     peer.send(Down::Heartbeat(wire::Heartbeat {})).await;
     let (_again, hello) =
-        tokio::time::timeout(PATIENCE, controller.welcome()).await.expect("the agent reconnects");
+        tokio::time::timeout(TIMEOUT, controller.welcome()).await.expect("the agent reconnects");
     assert_eq!(hello.manifest_generation, 0);
 }
 
@@ -233,9 +233,9 @@ async fn an_agent_waits_for_its_cluster_to_be_created() {
     let controller = Controller::start(&world.network, "a:1", &shutdown);
     let captured = berth_process::telemetry::test::capture();
     world.agent(&["a:1"], &shutdown).await;
-    controller.refuse(tonic::Status::not_found("Cluster not found.")).await;
+    controller.reject(tonic::Status::not_found("Cluster not found.")).await;
     let (_peer, hello) =
-        tokio::time::timeout(PATIENCE, controller.welcome()).await.expect("the agent retries");
+        tokio::time::timeout(TIMEOUT, controller.welcome()).await.expect("the agent retries");
     assert_eq!(hello.cluster, "default");
     assert!(captured.contains("the cluster does not exist yet"), "{:?}", captured.lines());
 }
@@ -258,8 +258,8 @@ async fn stop_candidates_are_stopped_when_confirmed() {
     let confirmation = wire::StopConfirmation { generation: 2, task_ids: candidates.task_ids };
     peer.send(Down::StopConfirmation(confirmation)).await;
     loop {
-        let told = reports(&mut peer).await;
-        if told.tasks.iter().any(|task| task.last_status == "STOPPED") {
+        let reported = reports(&mut peer).await;
+        if reported.tasks.iter().any(|task| task.last_status == "STOPPED") {
             break;
         }
     }
@@ -344,9 +344,9 @@ async fn the_log_of_a_finished_task_can_still_be_read() {
     stopped.desired_status = wire::DesiredTaskStatus::Stopped.into();
     peer.send(manifest(2, vec![stopped])).await;
     loop {
-        let told = reports(&mut peer).await;
-        peer.send(Down::ReportsAck(wire::ReportsAck { sequence: told.sequence })).await;
-        if told.tasks.iter().any(|task| task.last_status == "STOPPED") {
+        let reported = reports(&mut peer).await;
+        peer.send(Down::ReportsAck(wire::ReportsAck { sequence: reported.sequence })).await;
+        if reported.tasks.iter().any(|task| task.last_status == "STOPPED") {
             break;
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use berth_controller::raft::consensus::Setup;
 use berth_controller::raft::service::PeerService;
 use berth_controller::raft::sessions::{LogStream, Sessions};
-use berth_controller::raft::{Config, Consensus, ControllerId, Origin, Storage};
+use berth_controller::raft::{ClusterOptions, Config, Consensus, ControllerId, Storage};
 use berth_model::command::Command;
 use berth_model::core::time::Timestamp;
 use berth_model::iam::access_key::{AccessKey as StoredKey, KeyStatus, Role};
@@ -172,7 +172,7 @@ async fn start(key: &AccessKey, entropy: &Entropy) -> anyhow::Result<Controller>
         entropy: entropy.clone(),
         connector: Connector::tcp(None),
         peer_key: key.clone(),
-        origin: Origin::default(),
+        cluster: ClusterOptions::default(),
         readiness: Readiness::new(),
         shutdown: shutdown.clone(),
     }))

@@ -18,11 +18,11 @@ const SERIES: usize = 200;
 const DAYS: u32 = 14;
 const BEGIN: u32 = 29_000_000;
 const HALF_AN_HOUR: u32 = 30;
-const QUESTIONS: u32 = 20;
+const QUERIES: u32 = 20;
 
 fn main() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let store = MetricStore::open(Some(folder.path()));
+    let dir = tempfile::tempdir()?;
+    let store = MetricStore::open(Some(dir.path()));
     let end = BEGIN + DAYS * 1_440;
     let mut noise = 1_u64;
     let mut storing = Duration::ZERO;
@@ -31,7 +31,7 @@ fn main() -> anyhow::Result<()> {
         let began = Instant::now();
         store.store(&StoreMetricsRequest { points, is_whole: true });
         if minute % HALF_AN_HOUR == 0 {
-            store.tidy(minute)?;
+            store.maintain_once(minute)?;
         }
         storing += began.elapsed();
     }
@@ -42,15 +42,15 @@ fn main() -> anyhow::Result<()> {
     );
     println!(
         "on the disk: {:.2} bytes a minute of a metric",
-        f64::from(u32::try_from(size(folder.path())?)?) / count
+        f64::from(u32::try_from(size(dir.path())?)?) / count
     );
     let (metric, time) = (metric(7), |minute: u32| Timestamp::from_unix_ms(i64::from(minute) * 60_000));
     let began = Instant::now();
-    for _ in 0..QUESTIONS {
-        let points = store.of("r").points(&metric, "", time(BEGIN), time(end));
+    for _ in 0..QUERIES {
+        let points = store.for_region("r").points(&metric, "", time(BEGIN), time(end));
         anyhow::ensure!(points.len() == usize::try_from(end - BEGIN)?, "{} points", points.len());
     }
-    println!("two weeks of a metric: read in {:.1?}", began.elapsed() / QUESTIONS);
+    println!("two weeks of a metric: read in {:.1?}", began.elapsed() / QUERIES);
     let status = std::fs::read_to_string("/proc/self/status")?;
     let memory = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
     println!("memory with {SERIES} metrics: {}", memory.trim());
@@ -87,8 +87,8 @@ fn point(number: usize, minute: u32, noise: &mut u64) -> MetricPoint {
     }
 }
 
-fn size(folder: &Path) -> std::io::Result<u64> {
-    std::fs::read_dir(folder)?
+fn size(dir: &Path) -> std::io::Result<u64> {
+    std::fs::read_dir(dir)?
         .map(|file| {
             let file = file?;
             if file.file_type()?.is_dir() { size(&file.path()) } else { Ok(file.metadata()?.len()) }

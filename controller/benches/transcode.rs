@@ -7,7 +7,7 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use berth_controller::protocol::json::{Times, read, write};
+use berth_controller::protocol::json::{TimeFormat, read, write};
 use berth_controller::protocol::schema::Schema;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -24,13 +24,13 @@ fn main() {
                 .expect("the request JSON is valid")
                 .len()
         });
-        let answer = json!({"tasks": (0..tasks).map(task).collect::<Vec<_>>(), "failures": []}).to_string();
+        let response = json!({"tasks": (0..tasks).map(task).collect::<Vec<_>>(), "failures": []}).to_string();
         let encoded =
-            read(message("DescribeTasksResponse"), answer.as_bytes()).expect("the response JSON is valid");
-        let mut document = Vec::with_capacity(answer.len());
-        measure(&format!("write a DescribeTasks answer of {tasks}"), answer.len(), || {
+            read(message("DescribeTasksResponse"), response.as_bytes()).expect("the response JSON is valid");
+        let mut document = Vec::with_capacity(response.len());
+        measure(&format!("write a DescribeTasks answer of {tasks}"), response.len(), || {
             document.clear();
-            write(message("DescribeTasksResponse"), &encoded, Times::EpochSeconds, &mut document)
+            write(message("DescribeTasksResponse"), &encoded, TimeFormat::EpochSeconds, &mut document)
                 .expect("the encoded response is valid");
             document.len()
         });

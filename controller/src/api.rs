@@ -31,14 +31,14 @@ pub mod audit;
 pub mod auth;
 pub(crate) mod authorization;
 pub(crate) mod chain;
+pub(crate) mod concurrency;
 pub mod dependencies;
 pub(crate) mod descriptors;
 pub mod edge;
 pub(crate) mod error;
-mod exclusive;
 pub(crate) mod handlers;
+mod keyed_lock;
 pub mod lengths;
-pub(crate) mod load;
 mod metrics;
 mod reflection;
 mod region;
@@ -49,16 +49,16 @@ pub(crate) mod trace;
 pub(crate) mod transport;
 pub(crate) mod usage;
 
-use auth::{Authenticator, NotASealingKey};
+use auth::{Authenticator, InvalidSealingKey};
 use authorization::{Authorizer, Operations};
 use chain::Next;
+use concurrency::ConcurrencyLimits;
 pub use dependencies::{
-    Basis, Condition, ConduitSource, Consensus, LogSource, Membership, MetricSource, ProposeError,
+    Basis, Condition, Consensus, ExecStreamSource, LogSource, Membership, MetricSource, ProposeError,
     ProxySource, Reconcilers, RemoveError, UsageSource,
 };
 use edge::Edge;
 use handlers::Handlers;
-use load::Load;
 use metrics::Metrics;
 use state_budget::StateBudget;
 use usage::Usage;
@@ -77,7 +77,7 @@ pub struct Parts {
     /// Streams container output from agents.
     pub logs: Arc<dyn LogSource>,
     /// Opens exec, copy and port forwarding streams to containers.
-    pub conduits: Arc<dyn ConduitSource>,
+    pub exec_streams: Arc<dyn ExecStreamSource>,
     /// Reads the resource usage of containers from agents.
     pub usage: Arc<dyn UsageSource>,
     /// The health of load balancer targets, as the proxies report it.
@@ -132,7 +132,7 @@ pub struct Api {
     handlers: Handlers,
     authenticator: Arc<Authenticator>,
     edge: Edge,
-    load: Load,
+    concurrency: ConcurrencyLimits,
     usage: Usage,
     budget: StateBudget,
     regions: Regions,
@@ -143,7 +143,7 @@ pub struct Api {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot use the sealing key of the identity file")]
-    SealingKey(#[from] NotASealingKey),
+    SealingKey(#[from] InvalidSealingKey),
 }
 
 // === impl Api ===
@@ -156,17 +156,17 @@ impl Api {
         let authenticator = Arc::new(authenticator);
         let edge = Edge { entropy: parts.entropy.clone(), metrics: Metrics::register(registry) };
         parts.audit.register_metrics(registry);
-        let load = Load::new();
+        let concurrency = ConcurrencyLimits::new();
         let usage = Usage::new(parts.calls_per_key, parts.clock.clone());
         let budget = StateBudget::new(parts.state_budget_mib, Arc::clone(&parts.consensus));
         registry.register_collector(Box::new(budget.clone()));
         let regions = parts.regions.clone();
-        let handlers = Handlers::new(parts, load.clone(), Arc::clone(&authenticator));
+        let handlers = Handlers::new(parts, concurrency.clone(), Arc::clone(&authenticator));
         Ok(Self {
             handlers,
             authenticator,
             edge,
-            load,
+            concurrency,
             usage,
             budget,
             regions,
@@ -212,8 +212,8 @@ impl Api {
 
     /// Returns the handle that opens exec streams to containers, even if their agent's session is with another
     /// controller.
-    pub(crate) fn conduits(&self) -> Arc<dyn ConduitSource> {
-        Arc::clone(&self.handlers.shared().parts.conduits)
+    pub(crate) fn exec_streams(&self) -> Arc<dyn ExecStreamSource> {
+        Arc::clone(&self.handlers.shared().parts.exec_streams)
     }
 
     /// Returns the shared `Handlers` value, on which every service implements its gRPC methods.
@@ -238,19 +238,19 @@ impl Api {
         let router = reflection::add_to(routes.add_service(health).into_axum_router());
         let (authenticator, authorizer) = (self.authenticator(), self.authorizer(operations));
         let (audit, regions, usage) = (self.audit(), self.regions(), self.usage());
-        let (load, edge) = (self.load.clone(), self.edge.clone());
+        let (load, edge) = (self.concurrency.clone(), self.edge.clone());
         let chain = layer_fn(move |route: Route| {
             Next::to(route)
-                .behind((), trace::trace)
-                .behind(Arc::clone(&authenticator), auth::host::confine)
-                .behind(authorizer.clone(), authorization::authorize)
-                .behind(regions.clone(), region::choose)
-                .behind((audit.clone(), regions.clone()), audit::record)
-                .behind((usage.clone(), is_throttled), usage::limit)
-                .behind(Arc::clone(&authenticator), auth::authenticate)
-                .behind(audit.clone(), audit::failures)
-                .behind((load.clone(), is_throttled), load::bound)
-                .behind((edge.clone(), is_throttled), edge::edge)
+                .wrapped_in((), trace::trace)
+                .wrapped_in(Arc::clone(&authenticator), auth::host::restrict_to_own_resources)
+                .wrapped_in(authorizer.clone(), authorization::authorize)
+                .wrapped_in(regions.clone(), region::choose)
+                .wrapped_in((audit.clone(), regions.clone()), audit::record)
+                .wrapped_in((usage.clone(), is_throttled), usage::limit)
+                .wrapped_in(Arc::clone(&authenticator), auth::authenticate)
+                .wrapped_in(audit.clone(), audit::record_auth_failures)
+                .wrapped_in((load.clone(), is_throttled), concurrency::limit_calls)
+                .wrapped_in((edge.clone(), is_throttled), edge::edge)
         });
         Routes::from(router.layer(lengths::layer()).layer(chain)).prepare()
     }

@@ -22,7 +22,7 @@ use futures::{StreamExt as _, stream};
 use tokio::io::AsyncWriteExt as _;
 use tracing::{info, warn};
 
-use crate::budget::Space;
+use crate::disk_budget::DiskSpace;
 use crate::raft::Consensus;
 use crate::store::blobs::{Blobs, ByteStream};
 
@@ -36,9 +36,9 @@ pub struct Schedule {
     /// A directory that is used only for backups.
     pub dir: PathBuf,
     /// The interval between backups.
-    pub every: Duration,
+    pub interval: Duration,
     /// The number of backups to retain. Older ones are deleted.
-    pub kept: usize,
+    pub retained: usize,
     /// Whether backups include images and S3 objects.
     pub images: bool,
 }
@@ -53,10 +53,10 @@ pub(crate) struct Backup {
 const EXTENSION: &str = "berth-backup";
 
 /// The file name of the backup that is being written. If a crash leaves it behind, the next backup overwrites it.
-const DRAFT: &str = "unfinished.tmp";
+const TEMP_FILE: &str = "unfinished.tmp";
 
 /// The delay before a failed backup is retried.
-const AGAIN: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The number of bytes after which a large backup is synced again, because it may share a disk with the Raft log.
 const SYNC_BYTES: u64 = 16 << 20;
@@ -129,18 +129,18 @@ fn encode(
 pub(crate) async fn run(schedule: Schedule, consensus: Consensus, blobs: Blobs) {
     loop {
         let now = Timestamp::from_unix_ms(consensus.clock().unix_ms());
-        let due = due(&schedule, now);
+        let due = time_until_due(&schedule, now);
         if !due.is_zero() {
-            tokio::time::sleep(due.min(AGAIN)).await;
+            tokio::time::sleep(due.min(RETRY_INTERVAL)).await;
             continue;
         }
         let Ok(view) = consensus.linearize().await else {
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             continue;
         };
         let written =
             match take(view, consensus.generation(), now, schedule.images.then(|| blobs.clone())).await {
-                Ok(backup) => keep(&schedule, backup, now).await,
+                Ok(backup) => write_and_prune(&schedule, backup, now).await,
                 Err(error) => Err(error),
             };
         match written {
@@ -149,29 +149,29 @@ pub(crate) async fn run(schedule: Schedule, consensus: Consensus, blobs: Blobs) 
             }
             Err(error) => {
                 warn!(dir = %schedule.dir.display(), %error, "backup failed; retrying in a minute");
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }
 }
 
 /// Returns the time until the next backup is due.
-fn due(schedule: &Schedule, now: Timestamp) -> Duration {
+fn time_until_due(schedule: &Schedule, now: Timestamp) -> Duration {
     let newest = backups(&schedule.dir).unwrap_or_default().pop();
     let taken_ms = newest.and_then(|newest| newest.file_stem()?.to_str()?.parse::<i64>().ok());
     // Ignore a backup dated in the future: the clock was wrong when it was taken.
     let taken_ms = taken_ms.filter(|taken| *taken <= now.unix_ms());
     taken_ms.map_or(Duration::ZERO, |taken| {
         let age = u64::try_from(now.unix_ms() - taken).unwrap_or(0);
-        schedule.every.saturating_sub(Duration::from_millis(age))
+        schedule.interval.saturating_sub(Duration::from_millis(age))
     })
 }
 
 /// Writes a backup atomically, and deletes the oldest backups beyond the retention count.
-async fn keep(schedule: &Schedule, backup: Backup, now: Timestamp) -> io::Result<PathBuf> {
+async fn write_and_prune(schedule: &Schedule, backup: Backup, now: Timestamp) -> io::Result<PathBuf> {
     tokio::fs::create_dir_all(&schedule.dir).await?;
     let (path, draft) =
-        (schedule.dir.join(format!("{:013}.{EXTENSION}", now.unix_ms())), schedule.dir.join(DRAFT));
+        (schedule.dir.join(format!("{:013}.{EXTENSION}", now.unix_ms())), schedule.dir.join(TEMP_FILE));
     if let Err(error) = write(&draft, backup).await {
         let _ = tokio::fs::remove_file(&draft).await;
         return Err(error);
@@ -181,7 +181,7 @@ async fn keep(schedule: &Schedule, backup: Backup, now: Timestamp) -> io::Result
         fs::rename(&draft, &path)?;
         File::open(&schedule.dir)?.sync_all()?;
         let all = backups(&schedule.dir)?;
-        let gone = all.len().saturating_sub(schedule.kept.max(1));
+        let gone = all.len().saturating_sub(schedule.retained.max(1));
         all[..gone].iter().try_for_each(fs::remove_file)?;
         Ok(path)
     };
@@ -199,7 +199,7 @@ async fn write(path: &Path, Backup { mut content, blob_bytes }: Backup) -> io::R
             file.flush().await?;
             file.sync_data().await?;
             synced = Some(written);
-            if blob_bytes > written && !Space::of(path)?.has_room_for_blobs(blob_bytes - written) {
+            if blob_bytes > written && !DiskSpace::of(path)?.has_room_for_blobs(blob_bytes - written) {
                 let message = format!("there is no room for {} MiB of images", blob_bytes.div_ceil(1 << 20));
                 return Err(io::Error::new(io::ErrorKind::StorageFull, message));
             }
@@ -234,21 +234,25 @@ mod tests {
     #[tokio::test]
     async fn writes_backups_when_due_and_deletes_the_oldest() {
         let dir = tempfile::tempdir().unwrap();
-        let schedule = Schedule { dir: dir.path().join("backups"), every: HOUR, kept: 2, images: false };
+        let schedule =
+            Schedule { dir: dir.path().join("backups"), interval: HOUR, retained: 2, images: false };
         let at = |hours: i64| Timestamp::from_unix_ms(1_700_000_000_000 + hours * 3_600_000);
-        assert_eq!(due(&schedule, at(0)), Duration::ZERO);
-        let first = keep(&schedule, backup(b"one"), at(0)).await.unwrap();
-        assert_eq!(due(&schedule, at(0)), HOUR);
-        assert_eq!(due(&schedule, at(3)), Duration::ZERO);
-        assert_eq!(due(&schedule, at(-3)), Duration::ZERO, "the clock was wrong");
-        keep(&schedule, backup(b"two"), at(1)).await.unwrap();
-        let third = keep(&schedule, backup(b"three"), at(2)).await.unwrap();
+        assert_eq!(time_until_due(&schedule, at(0)), Duration::ZERO);
+        let first = write_and_prune(&schedule, backup(b"one"), at(0)).await.unwrap();
+        assert_eq!(time_until_due(&schedule, at(0)), HOUR);
+        assert_eq!(time_until_due(&schedule, at(3)), Duration::ZERO);
+        assert_eq!(time_until_due(&schedule, at(-3)), Duration::ZERO, "the clock was wrong");
+        write_and_prune(&schedule, backup(b"two"), at(1)).await.unwrap();
+        let third = write_and_prune(&schedule, backup(b"three"), at(2)).await.unwrap();
         assert!(!first.exists());
         assert_eq!(backups(&schedule.dir).unwrap().last(), Some(&third));
         assert_eq!(fs::read(third).unwrap(), b"three");
 
         let too_large = Backup { blob_bytes: u64::MAX, ..backup(b"four") };
-        assert_eq!(keep(&schedule, too_large, at(3)).await.unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert_eq!(
+            write_and_prune(&schedule, too_large, at(3)).await.unwrap_err().kind(),
+            io::ErrorKind::StorageFull
+        );
         assert_eq!(
             fs::read_dir(&schedule.dir).unwrap().count(),
             2,

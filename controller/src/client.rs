@@ -12,19 +12,19 @@ use berth_model::iam::access_key::Role;
 pub(crate) use berth_stack::Failure;
 use serde_json::Value;
 
-use crate::api::auth::session::{Assumed, Claims};
+use crate::api::auth::session::{Claims, RoleSession};
 use crate::api::auth::{Origin, Principal};
 use crate::api::authorization::trusts_service;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, Shared};
 use crate::api::transport::Transport;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
 /// The timeout of a call. It is longer than the time that a write may wait for a leader.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a stored caller identity, or an assumed role's session, stays valid. Revoking the access key or deleting
 /// the role invalidates it sooner.
-const SESSION: Duration = Duration::from_secs(24 * 3600);
+const SESSION_DURATION: Duration = Duration::from_secs(24 * 3600);
 
 /// An in-process client of the controller's own API.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ impl Caller {
     /// controller. The result cannot be used as a credential.
     pub(crate) fn stored(&self, now: Timestamp) -> String {
         let claims = self.principal.claims_until(now);
-        let claims = Claims { until_unix_ms: now.plus(SESSION).unix_ms(), ..claims };
+        let claims = Claims { until_unix_ms: now.plus(SESSION_DURATION).unix_ms(), ..claims };
         serde_json::to_string(&claims).expect("the claims are always serialisable as JSON")
     }
 }
@@ -91,16 +91,16 @@ impl Client {
         if !trusts_service(role, service, source_arn, &deployment) {
             return Err(denied(format!("The trust policy of the role {role_arn} does not allow {service}.")));
         }
-        let assumed = Assumed {
+        let assumed = RoleSession {
             role: role_name(role_arn).to_owned(),
             role_id: Some(role.id.clone()),
             session: service.to_owned(),
             is_restricted: true,
             is_service: true,
-            ..Assumed::default()
+            ..RoleSession::default()
         };
-        let until_unix_ms = self.shared.now().plus(SESSION).unix_ms();
-        self.holder(Claims { assumed: Some(assumed), until_unix_ms, ..Claims::default() }, region)
+        let until_unix_ms = self.shared.now().plus(SESSION_DURATION).unix_ms();
+        self.caller_of_claims(Claims { assumed: Some(assumed), until_unix_ms, ..Claims::default() }, region)
     }
 
     /// Returns a caller that acts as `service` with administrator rights. Use it for a stored call that was authorised
@@ -115,7 +115,7 @@ impl Client {
     pub(crate) fn resume(&self, stored: &str, region: Option<&Region>) -> Result<Caller, Failure> {
         let claims = serde_json::from_str(stored)
             .map_err(|_| denied("The stored caller is not readable.".to_owned()))?;
-        self.holder(claims, region)
+        self.caller_of_claims(claims, region)
     }
 
     /// Calls an operation. `service` is the service's name in botocore. See [`berth_stack::Api::call`] for the JSON
@@ -127,7 +127,7 @@ impl Client {
         operation: &str,
         input: &Value,
     ) -> Result<Value, Failure> {
-        let caller = (caller.principal.clone(), Chosen(caller.region.clone()));
+        let caller = (caller.principal.clone(), SelectedRegion(caller.region.clone()));
         let call = self.transport.call(caller, service, operation, input);
         tokio::time::timeout(TIMEOUT, call).await.unwrap_or_else(|_| {
             Err(Failure {
@@ -143,15 +143,18 @@ impl Client {
         &*self.transport
     }
 
-    fn holder(&self, claims: Claims, region: Option<&Region>) -> Result<Caller, Failure> {
+    fn caller_of_claims(&self, claims: Claims, region: Option<&Region>) -> Result<Caller, Failure> {
         if self.shared.now().unix_ms() >= claims.until_unix_ms {
             return Err(denied(Error::from(Unauthenticated::SessionExpired).to_string()));
         }
         // Disable the API's own check for session expiry: it uses the host's clock, so a clock jump could fail a stack
         // operation. The check above is enough, because it runs again for each step of the operation.
         let claims = Claims { until_unix_ms: i64::MAX, ..claims };
-        let principal =
-            self.shared.authenticator.holder(claims).map_err(|error| denied(error.to_string()))?;
+        let principal = self
+            .shared
+            .authenticator
+            .principal_of_claims(claims)
+            .map_err(|error| denied(error.to_string()))?;
         Ok(Caller::new(principal, region))
     }
 }

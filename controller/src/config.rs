@@ -14,7 +14,7 @@ use crate::limits::{AUDIT_MIB, CALLS_PER_KEY, LOG_ARCHIVE_MIB, LOG_MIB_BEFORE_SN
 
 pub mod blobs;
 mod derived;
-mod mistakes;
+mod validation;
 
 /// A Berth controller: replicates the cluster's state and serves the API.
 #[derive(Clone, Debug, Parser)]
@@ -314,7 +314,7 @@ pub enum Error {
     File(#[from] berth_process::config::Error),
     /// Settings are missing, invalid or inconsistent.
     #[error("invalid configuration:\n{}", .0.join("\n"))]
-    Mistakes(Vec<String>),
+    Invalid(Vec<String>),
 }
 
 // === impl Config ===
@@ -389,15 +389,15 @@ impl Args {
             Some(path) => load_file::<Config>(path)?,
             None => (Config::default(), Vec::new()),
         };
-        let config = self.over(file);
-        let mut mistakes = config.mistakes();
+        let config = self.apply_to(file);
+        let mut errors = config.validation_errors();
         if check_config {
-            mistakes.extend(unknown.iter().map(|key| format!("{key} is not a setting")));
+            errors.extend(unknown.iter().map(|key| format!("{key} is not a setting")));
         } else if !unknown.is_empty() {
             tracing::warn!(keys = ?unknown, "the configuration file has unknown settings");
         }
-        if !mistakes.is_empty() {
-            return Err(Error::Mistakes(mistakes));
+        if !errors.is_empty() {
+            return Err(Error::Invalid(errors));
         }
         if check_config {
             return Ok(Intent::Checked);
@@ -411,7 +411,7 @@ impl Args {
     }
 
     /// Overrides the settings from the file with these arguments.
-    fn over(self, file: Config) -> Config {
+    fn apply_to(self, file: Config) -> Config {
         Config {
             identity: self.identity.unwrap_or(file.identity),
             data_dir: self.data_dir.unwrap_or(file.data_dir),
@@ -466,8 +466,8 @@ impl Args {
             log: self.log.unwrap_or(file.log),
             log_json: self.log_json || file.log_json,
             otlp_endpoint: self.otlp_endpoint.or(file.otlp_endpoint),
-            blob: self.blob.over(file.blob),
-            smtp: self.smtp.over(file.smtp),
+            blob: self.blob.apply_to(file.blob),
+            smtp: self.smtp.apply_to(file.smtp),
         }
     }
 }

@@ -32,10 +32,10 @@ mod calls;
 mod live;
 mod login;
 mod origin;
-mod rights;
+mod permissions;
 mod terminal;
 
-use login::Attempts;
+use login::LoginAttempts;
 
 use crate::api::Api;
 use crate::api::audit::Trail;
@@ -43,10 +43,10 @@ use crate::api::auth::Authenticator;
 use crate::api::authorization::Authorizer;
 use crate::api::edge::RequestId;
 use crate::feed::Feed;
-use crate::limits::{BODIES_BYTES, CONSOLE_PAGES, STRANGERS_BYTES};
+use crate::limits::{ANONYMOUS_BODIES_BYTES, BODIES_BYTES, CONSOLE_PAGES};
 use crate::protocol::Transport;
-use crate::protocol::direct::{self, Fault, Room};
-use crate::region::{Chosen, Regions};
+use crate::protocol::direct::{self, BodyBudget, Fault};
+use crate::region::{Regions, SelectedRegion};
 
 /// The state that the console's HTTP handlers share.
 pub(crate) struct Console {
@@ -58,9 +58,9 @@ pub(crate) struct Console {
     clock: Clock,
     entropy: Entropy,
     transport: Transport,
-    room: Room,
-    strangers: Room,
-    attempts: Attempts,
+    body_budget: BodyBudget,
+    anonymous_body_budget: BodyBudget,
+    attempts: LoginAttempts,
     trail: Trail,
     pages: Arc<Semaphore>,
     shutdown: Shutdown,
@@ -90,9 +90,9 @@ impl Console {
             clock,
             entropy,
             transport,
-            room: Room::new(BODIES_BYTES),
-            strangers: Room::new(STRANGERS_BYTES),
-            attempts: Attempts::default(),
+            body_budget: BodyBudget::new(BODIES_BYTES),
+            anonymous_body_budget: BodyBudget::new(ANONYMOUS_BODIES_BYTES),
+            attempts: LoginAttempts::default(),
             trail: api.audit(),
             pages: Arc::new(Semaphore::new(CONSOLE_PAGES)),
             shutdown,
@@ -100,25 +100,25 @@ impl Console {
     }
 
     /// Adds the console's routes to `others`, and redirects browsers from `/` to the console.
-    pub(crate) fn beside(self, others: Routes) -> Routes {
+    pub(crate) fn add_routes(self, others: Routes) -> Routes {
         let console = Router::new()
-            .route("/console", get(async || lead()))
+            .route("/console", get(async || redirect_to_console()))
             .route("/console/", get(assets::page))
             .route("/console/assets/{version}/{name}", get(assets::asset))
             .route("/console/login", post(login::login))
             .route("/console/logout", post(login::logout))
             .route("/console/session", get(login::session))
             .route("/console/call/{service}/{operation}", post(calls::call))
-            .route("/console/may/{service}/{operation}", post(rights::may))
+            .route("/console/may/{service}/{operation}", post(permissions::check_permissions))
             .route("/console/live", get(live::live))
             .route("/console/terminal", get(terminal::connect))
             .with_state(Arc::new(self));
-        Routes::from(others.into_axum_router().layer(from_fn(lead_browsers)).merge(console))
+        Routes::from(others.into_axum_router().layer(from_fn(redirect_browsers)).merge(console))
     }
 
     /// Resolves the region that a request names. An absent or empty name means the home region.
-    fn region(&self, name: Option<&str>) -> Result<Chosen, Fault> {
-        let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(Chosen::default()) };
+    fn region(&self, name: Option<&str>) -> Result<SelectedRegion, Fault> {
+        let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(SelectedRegion::default()) };
         let unknown = || Fault::new("ClientException", format!("Region {name} is not enabled."));
         self.regions.choose(name).ok_or_else(unknown)
     }
@@ -133,21 +133,21 @@ fn text(headers: &HeaderMap, name: impl header::AsHeaderName) -> Option<&str> {
 }
 
 /// Middleware that redirects a browser which opens the API's root URL to the console.
-async fn lead_browsers(request: Request, next: Next) -> Response {
-    if is_of_browser(&request) { lead() } else { next.run(request).await }
+async fn redirect_browsers(request: Request, next: Next) -> Response {
+    if is_from_browser(&request) { redirect_to_console() } else { next.run(request).await }
 }
 
-fn is_of_browser(request: &Request) -> bool {
+fn is_from_browser(request: &Request) -> bool {
     let is_page = || text(request.headers(), header::ACCEPT).is_some_and(|kinds| kinds.contains("text/html"));
     request.method() == Method::GET && request.uri().path() == "/" && is_page()
 }
 
-fn lead() -> Response {
+fn redirect_to_console() -> Response {
     (StatusCode::SEE_OTHER, [(header::LOCATION, "/console/")]).into_response()
 }
 
 /// Builds a JSON response that must not be cached.
-fn answer(status: StatusCode, document: impl Into<Body>) -> Response {
+fn json_response(status: StatusCode, document: impl Into<Body>) -> Response {
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("application/json")),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
@@ -156,6 +156,6 @@ fn answer(status: StatusCode, document: impl Into<Body>) -> Response {
 }
 
 /// Builds an error response in the AWS JSON format.
-fn refusal(status: StatusCode, fault: &Fault) -> Response {
-    answer(status, serde_json::json!({ "__type": fault.name, "message": fault.message }).to_string())
+fn error_response(status: StatusCode, fault: &Fault) -> Response {
+    json_response(status, serde_json::json!({ "__type": fault.name, "message": fault.message }).to_string())
 }

@@ -37,16 +37,16 @@ pub(crate) fn json(bytes: &[u8]) -> Result<Value, serde_json::Error> {
 impl Size {
     pub(crate) fn add_structure(&mut self) -> Result<(), TooLarge> {
         self.structures += 1;
-        within(self.structures, REQUEST_STRUCTURES, "structures")
+        check_limit(self.structures, REQUEST_STRUCTURES, "structures")
     }
 
     pub(crate) fn add_value(&mut self) -> Result<(), TooLarge> {
         self.values += 1;
-        within(self.values, REQUEST_VALUES, "values")
+        check_limit(self.values, REQUEST_VALUES, "values")
     }
 }
 
-fn within(count: usize, limit: usize, unit: &'static str) -> Result<(), TooLarge> {
+fn check_limit(count: usize, limit: usize, unit: &'static str) -> Result<(), TooLarge> {
     if count <= limit { Ok(()) } else { Err(TooLarge(limit, unit)) }
 }
 

@@ -68,7 +68,7 @@ pub struct Changes {
 /// The error that the change feed returns once it has closed, because this controller is stopping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this controller is stopping")]
-pub struct Ended;
+pub struct FeedClosed;
 
 /// The writing side of the change feed. There is only one publisher.
 #[derive(Debug)]
@@ -139,7 +139,7 @@ impl Feed {
 
     /// Waits until the local state has reached `revision`, and returns that state. The caller must apply its own
     /// timeout.
-    pub async fn wait_for_revision(&self, revision: Revision) -> Result<View, Ended> {
+    pub async fn wait_for_revision(&self, revision: Revision) -> Result<View, FeedClosed> {
         self.views().wait_for(|view| view.revision() >= revision).await
     }
 
@@ -172,13 +172,13 @@ impl Views {
     }
 
     /// Waits for a version of the state that this receiver has not seen yet. Cancel-safe.
-    pub async fn changed(&mut self) -> Result<(), Ended> {
-        self.0.changed().await.map_err(|_closed| Ended)
+    pub async fn changed(&mut self) -> Result<(), FeedClosed> {
+        self.0.changed().await.map_err(|_closed| FeedClosed)
     }
 
     /// Waits for a version of the replicated state that meets `condition`, checking the current version first.
     /// Cancel-safe.
-    pub async fn wait_for(&mut self, mut condition: impl FnMut(&View) -> bool) -> Result<View, Ended> {
+    pub async fn wait_for(&mut self, mut condition: impl FnMut(&View) -> bool) -> Result<View, FeedClosed> {
         loop {
             let view = self.latest();
             if condition(&view) {
@@ -211,13 +211,13 @@ impl Recording {
 
 impl Subscription {
     /// Waits for the next event. Cancel-safe: no event is lost if the future is dropped.
-    pub async fn next(&mut self) -> Result<Event, Ended> {
-        match self.changes.as_mut().ok_or(Ended)?.recv().await {
+    pub async fn next(&mut self) -> Result<Event, FeedClosed> {
+        match self.changes.as_mut().ok_or(FeedClosed)?.recv().await {
             Ok(Published::Changes(changes)) => Ok(Event::Changed(changes)),
             Ok(Published::Everything) | Err(RecvError::Lagged(_)) => {
                 Ok(Event::Missed { revision: self.views.borrow().revision() })
             }
-            Err(RecvError::Closed) => Err(Ended),
+            Err(RecvError::Closed) => Err(FeedClosed),
         }
     }
 }
@@ -316,8 +316,8 @@ mod tests {
         let (publisher, feed) = channel();
         let (_before, mut subscription) = feed.subscribe();
         drop(publisher);
-        assert_eq!(subscription.next().await, Err(Ended));
-        assert_eq!(feed.wait_for_revision(1).await.map(|_view| ()), Err(Ended));
-        assert_eq!(feed.subscribe().1.next().await, Err(Ended));
+        assert_eq!(subscription.next().await, Err(FeedClosed));
+        assert_eq!(feed.wait_for_revision(1).await.map(|_view| ()), Err(FeedClosed));
+        assert_eq!(feed.subscribe().1.next().await, Err(FeedClosed));
     }
 }

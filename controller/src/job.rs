@@ -10,7 +10,7 @@ use std::time::Duration;
 use berth_driver::Drivers;
 use berth_model::core::time::Timestamp;
 use berth_model::state::{State, View};
-use berth_process::reconcile::{self, Handle, Key, Row, Status};
+use berth_process::reconcile::{self, Handle, Key, ReconcilerSpec, Status};
 pub(crate) use berth_process::reconcile::{Outcome, progress, without_timeout};
 use berth_process::shutdown::Shutdown;
 use futures::future::BoxFuture;
@@ -21,10 +21,10 @@ use crate::client::Client;
 use crate::feed::Feed;
 use crate::proposer::Proposer;
 use crate::reconcile::Group;
-pub(crate) use crate::reconcile::{At, Everything};
+pub(crate) use crate::reconcile::{RegionalKey, WholeRegion};
 use crate::samples::Samples;
 use crate::store::metrics::MetricStore;
-use crate::traffic::Heard;
+use crate::traffic::ProxyReports;
 use crate::web;
 
 /// The dependencies that are available to background jobs. Cheap to clone.
@@ -36,7 +36,7 @@ pub(crate) struct Job {
     pub(crate) proposer: Proposer,
     pub(crate) web: web::Client,
     /// The reports received from proxies.
-    pub(crate) heard: Heard,
+    pub(crate) proxy_reports: ProxyReports,
     /// The resource usage samples received from agents.
     pub(crate) samples: Samples,
     pub(crate) metrics: MetricStore,
@@ -77,7 +77,7 @@ pub(crate) trait Worker: Send + Sync + Sized + 'static {
     fn round(&self, key: Self::Key, now: Timestamp) -> impl Future<Output = Outcome> + Send;
 }
 
-/// The scheduling settings of a job. [`Row`] documents the fields.
+/// The scheduling settings of a job. [`ReconcilerSpec`] documents the fields.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     pub(crate) name: &'static str,
@@ -114,19 +114,19 @@ pub(crate) fn start<W: Worker>(job: &Job, epoch: &Shutdown) -> Box<dyn Group> {
             Box::pin(worker.round(key, now)).await
         }
     };
-    let row = Row::new(name, resync, keys, round)
+    let row = ReconcilerSpec::new(name, resync, keys, round)
         .concurrency(concurrency)
         .timeout(timeout)
         .backoff(backoff.0, backoff.1)
-        .listing_pause(on_change.unwrap_or_default());
-    Box::new(Running { handle: row.start(epoch), follows_state: on_change.is_some() })
+        .listing_interval(on_change.unwrap_or_default());
+    Box::new(RunningJob { handle: row.start(epoch), follows_state: on_change.is_some() })
 }
 
 /// Runs `list` on every region, and returns the listed resource keys, each with its region.
-pub(crate) fn in_regions<K>(view: &View, list: impl Fn(&State) -> Vec<K>) -> Vec<At<K>> {
+pub(crate) fn in_regions<K>(view: &View, list: impl Fn(&State) -> Vec<K>) -> Vec<RegionalKey<K>> {
     let mut keys = Vec::new();
     for state in view.every_region() {
-        keys.extend(list(state).into_iter().map(|key| At { region: state.region().cloned(), key }));
+        keys.extend(list(state).into_iter().map(|key| RegionalKey { region: state.region().cloned(), key }));
     }
     keys
 }
@@ -155,25 +155,25 @@ impl Settings {
     }
 }
 
-struct Running<K> {
+struct RunningJob<K> {
     handle: Handle<K>,
     follows_state: bool,
 }
 
-impl<K> std::fmt::Debug for Running<K> {
+impl<K> std::fmt::Debug for RunningJob<K> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.handle.fmt(formatter)
     }
 }
 
-impl<K: Key> Group for Running<K> {
+impl<K: Key> Group for RunningJob<K> {
     fn statuses(&self) -> Vec<Status> {
         vec![self.handle.status()]
     }
 
     fn view_changed(&self) {
         if self.follows_state {
-            self.handle.poke_all();
+            self.handle.wake_all();
         }
     }
 }

@@ -38,7 +38,7 @@ pub struct HostCredential {
 
 /// A guard that keeps a session in the list of sessions with a shared key, until the guard is dropped.
 #[derive(Debug)]
-pub(crate) struct Tracked(Keyring, u64);
+pub(crate) struct SessionGuard(Keyring, u64);
 
 // === impl Keyring ===
 
@@ -141,7 +141,7 @@ impl HostCredential {
     }
 
     /// Tracks a session that uses a shared key. Returns `None` for a per-host key.
-    pub(crate) fn track(&self, component: &str, host_name: &str) -> Option<Tracked> {
+    pub(crate) fn track(&self, component: &str, host_name: &str) -> Option<SessionGuard> {
         if self.host().is_some() {
             return None;
         }
@@ -153,11 +153,11 @@ impl HostCredential {
         let mut sessions = self.keyring.0.sessions.lock();
         let number = sessions.last_key_value().map_or(0, |(last, _)| last + 1);
         sessions.insert(number, session);
-        Some(Tracked(self.keyring.clone(), number))
+        Some(SessionGuard(self.keyring.clone(), number))
     }
 }
 
-impl Drop for Tracked {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
         self.0.0.sessions.lock().remove(&self.1);
     }

@@ -13,7 +13,7 @@ use berth_process::reconcile::Status;
 use berth_process::shutdown::{OnError, Shutdown};
 use parking_lot::Mutex;
 
-use crate::feed::{Ended, Event, Feed};
+use crate::feed::{Event, Feed, FeedClosed};
 use crate::job::Job;
 use crate::raft::Consensus;
 use crate::reconcile::{Context, Reconcilers};
@@ -21,21 +21,21 @@ use crate::services;
 
 /// How long the reconcilers and jobs may take to stop when leadership ends. They need no clean-up, so they only have to
 /// notice the cancellation.
-const END_OF_EPOCH: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The retry delay when the linearizable read at the start of leadership fails.
 const RETRY: Duration = Duration::from_millis(50);
 
 /// The reconcilers and jobs that are running, if this controller is the leader. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Current(Arc<Mutex<Option<Reconcilers>>>);
+pub(crate) struct ActiveReconcilers(Arc<Mutex<Option<Reconcilers>>>);
 
 /// Runs the reconcilers and jobs whenever this controller is the leader, until Raft shuts down.
 pub(crate) async fn run(
     consensus: Consensus,
     (context, job): (Context, Job),
     begin: impl Fn() + Send + Sync,
-    current: Current,
+    active_reconcilers: ActiveReconcilers,
     shutdown: Shutdown,
 ) {
     let mut leadership = consensus.leadership();
@@ -53,12 +53,12 @@ pub(crate) async fn run(
         let epoch = shutdown.child();
         let planners = services::reconcilers().map(|start| start(&context, &epoch));
         let running = Reconcilers::new(planners.chain(services::jobs().map(|start| start(&job, &epoch))));
-        *current.0.lock() = Some(running.clone());
+        *active_reconcilers.0.lock() = Some(running.clone());
         epoch.spawn("wake-ups", OnError::Shutdown, wake(consensus.feed().clone(), running, epoch.clone()));
         let over = leadership.wait_for(|now| !now.is_leader || now.term != term).await.is_err();
-        *current.0.lock() = None;
+        *active_reconcilers.0.lock() = None;
         tracing::info!(term, controller = %consensus.id(), "leader epoch ended");
-        if let Err(error) = epoch.drain(END_OF_EPOCH).await {
+        if let Err(error) = epoch.drain(STOP_TIMEOUT).await {
             tracing::error!(%error, "reconcilers of an earlier term have not stopped");
         }
         if over {
@@ -67,9 +67,9 @@ pub(crate) async fn run(
     }
 }
 
-// === impl Current ===
+// === impl ActiveReconcilers ===
 
-impl Current {
+impl ActiveReconcilers {
     /// Returns the status of each reconciler and job, or `None` if this controller is not the leader.
     pub(crate) fn statuses(&self) -> Option<Vec<Status>> {
         let running = self.0.lock().clone();
@@ -98,7 +98,7 @@ async fn wake(feed: Feed, reconcilers: Reconcilers, epoch: Shutdown) -> Result<(
                     }
                 }
                 Ok(Event::Missed { .. }) => reconcilers.wake_all(),
-                Err(Ended) => return Ok(()),
+                Err(FeedClosed) => return Ok(()),
             }
         }
     }

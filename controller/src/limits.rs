@@ -82,35 +82,35 @@ pub const KEY_BURST_SECONDS: f64 = 2.0;
 pub const KEY_USE_RESOLUTION: Duration = Duration::from_secs(300);
 
 /// How long task network changes are batched before they are sent, so that a burst costs one message per agent.
-pub const NETWORK_PAUSE: Duration = Duration::from_millis(50);
+pub const NETWORK_DEBOUNCE: Duration = Duration::from_millis(50);
 
 /// The interval between broadcasts of network or DNS updates grows by this much for each connected agent.
 pub const BROADCAST_PER_SESSION: Duration = Duration::from_micros(750);
 
 /// The maximum interval between broadcasts of network or DNS updates.
-pub const BROADCAST_PAUSE: Duration = Duration::from_millis(250);
+pub const BROADCAST_MAX_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The retry delay that is suggested to clients in throttling and unavailability errors.
 pub const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// How many times a request that conflicts with a concurrent write is revalidated on a newer view, before the client
 /// gets a retryable error.
-pub const RACES_PER_CALL: usize = 3;
+pub const CONFLICT_RETRIES: usize = 3;
 
 /// How many times a write that often conflicts is revalidated, such as concurrent registrations of a task definition
-/// revision. It applies instead of [`RACES_PER_CALL`].
-pub const RACES_PER_REGISTRATION: usize = 50;
+/// revision. It applies instead of [`CONFLICT_RETRIES`].
+pub const CONTENDED_RETRIES: usize = 50;
 
 /// How long a write waits until this controller has applied it. After that, the client is told that the write succeeded
 /// but its result cannot be returned. A follower lags by about a heartbeat unless it is partitioned.
-pub const CATCH_UP: Duration = Duration::from_secs(10);
+pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The capacity of the cache of verified tokens. When it is full, expired entries are evicted, or all entries if none
 /// has expired.
 pub const VERIFIED_TOKENS: usize = 4_096;
 
 /// How long a verified token is cached. It can be short, because a cache hit saves only an HMAC.
-pub const VERIFIED_TOKEN_LIFE: Duration = Duration::from_secs(30);
+pub const VERIFIED_TOKEN_TTL: Duration = Duration::from_secs(30);
 
 /// The maximum number of events in one WatchEvents batch. A stream holds no more in memory, apart from transport
 /// buffers.
@@ -159,7 +159,7 @@ pub const ENTRIES_IN_FLIGHT: usize = 2;
 /// How long a follower waits for the response to a forwarded command after the leader's term has ended. Most former
 /// leaders are unreachable or reply at once that nothing was proposed, and either result is definite. Without a
 /// response, the outcome is unknown.
-pub const LAST_WORD: Duration = Duration::from_millis(250);
+pub const FORWARD_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// The maximum number of commands that are forwarded to the leader in one call. Their replies, which may each list
 /// hundreds of rejected tasks, must fit into one message.
@@ -204,11 +204,11 @@ pub const REPORTS_PER_COMMAND: usize = 500;
 ///
 /// It is the size limit for JWT signing keys, which are the largest responses. Source: ELB user guide, "Verify JWTs
 /// using an Application Load Balancer".
-pub const WEB_ANSWER_BYTES: usize = 150 << 10;
+pub const WEB_RESPONSE_BYTES: usize = 150 << 10;
 
 /// How long an identity provider's signing keys are cached. They are fetched again sooner if they fail to verify a
 /// token.
-pub const PROVIDER_KEYS_FRESH: Duration = Duration::from_secs(3_600);
+pub const PROVIDER_KEYS_TTL: Duration = Duration::from_secs(3_600);
 
 /// The minimum interval between fetches of an identity provider's keys, when a token matches no cached key.
 pub const PROVIDER_RETRY: Duration = Duration::from_secs(30);
@@ -217,11 +217,11 @@ pub const PROVIDER_RETRY: Duration = Duration::from_secs(30);
 pub const JWKS_REFETCH: Duration = Duration::from_secs(10);
 
 /// The timeout for fetching an identity provider's keys.
-pub const PROVIDER_PATIENCE: Duration = Duration::from_secs(10);
+pub const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum total size of the bodies of unauthenticated requests in progress, such as web identity logins. Further
 /// requests are rejected.
-pub const STRANGERS_BYTES: usize = 256 << 10;
+pub const ANONYMOUS_BODIES_BYTES: usize = 256 << 10;
 
 /// The longest that any request to an outside server may take, from name lookup to the end of the response.
 pub const WEB_TIMEOUT: Duration = Duration::from_secs(20);
@@ -233,11 +233,11 @@ pub const ACME_CONCURRENCY: usize = 16;
 pub const ACME_ORDER_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The longest `Retry-After` delay that is honoured. A longer delay is reduced to this.
-pub const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(7 * 24 * 3_600);
+pub const MAX_RETRY_AFTER: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// The longest `Retry-After` delay that is honoured for an identity provider's signing keys, because logins fail
 /// without them.
-pub const WEB_DEFERRAL: Duration = Duration::from_secs(600);
+pub const WEB_MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 
 /// The maximum number of signing key URLs whose `Retry-After` is remembered. Other URLs are retried at their usual
 /// interval.
@@ -263,32 +263,32 @@ pub const LOG_STREAMS: usize = 256;
 
 /// The maximum number of concurrent resource usage queries to agents through one controller. Further queries are
 /// rejected.
-pub const USAGE_QUESTIONS: usize = 256;
+pub const USAGE_QUERIES: usize = 256;
 
 /// How long a new deployment has to place its tasks. After that, hosts that have none of its tasks prefetch its images.
-pub const PREFETCH_PAUSE: Duration = Duration::from_secs(1);
+pub const PREFETCH_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum number of services whose last prefetched deployment is remembered. Beyond it, agents may get duplicate
 /// prefetch requests.
-pub const PREFETCHES_REMEMBERED: usize = 10_000;
+pub const TRACKED_PREFETCHES: usize = 10_000;
 
 /// The maximum number of chunks buffered in one container log stream. When the buffer is full, the agent waits.
 pub const LOG_CHUNKS_IN_FLIGHT: usize = 64;
 
 // Manual section: Exec.
 /// The maximum number of exec streams to the agents of one controller. Further streams are rejected.
-pub const CONDUITS: usize = 256;
+pub const EXEC_STREAMS: usize = 256;
 
 /// The maximum number of chunks buffered in each direction of an exec stream. When the buffer is full, the sender
 /// waits.
-pub const CONDUIT_CHUNKS_IN_FLIGHT: usize = 16;
+pub const EXEC_CHUNKS_IN_FLIGHT: usize = 16;
 
 /// How long an agent may take to open the exec stream that the controller requested.
-pub const CONDUIT_CALL_BACK: Duration = Duration::from_secs(10);
+pub const EXEC_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 // Manual section: Exec.
 /// The idle timeout of an interactive terminal, after which its command is ended. It is the same as on ECS.
-pub const IDLE_TERMINAL: Duration = Duration::from_secs(20 * 60);
+pub const TERMINAL_IDLE_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
 // Manual section: Exec.
 /// The maximum number of forwarded connections that share one Session Manager data channel. Further connections are
@@ -299,7 +299,7 @@ pub const CHANNEL_CONNECTIONS: usize = 64;
 pub const OPENING_CHANNELS: usize = 128;
 
 /// The lifetime of a Session Manager session's token. It can be short, because the client connects immediately.
-pub const SESSION_TOKEN_LIFE: Duration = Duration::from_secs(60);
+pub const SESSION_TOKEN_TTL: Duration = Duration::from_secs(60);
 
 /// The maximum number of exec output chunks queued for the log archive. Further output is left out of the transcript.
 pub const TRANSCRIPT_CHUNKS: usize = 256;
@@ -335,10 +335,10 @@ pub const ARCHIVE_READS: usize = 8;
 
 /// The number of bytes that one archive read scans before it returns a partial result. It bounds the cost of a filter
 /// that matches nothing.
-pub const ARCHIVE_LOOKED_AT_BYTES: usize = 32 << 20;
+pub const ARCHIVE_SCAN_BYTES: usize = 32 << 20;
 
 /// How long one read of the log archive may scan before it returns a partial result.
-pub const ARCHIVE_LOOKED_FOR: Duration = Duration::from_secs(1);
+pub const ARCHIVE_SCAN_TIME: Duration = Duration::from_secs(1);
 
 // Manual section: CloudWatch Logs.
 /// The maximum number of lines that can be requested from the end of a container's archived log.
@@ -363,13 +363,13 @@ pub const PROXIES: usize = 5_000;
 
 /// A proxy that has not reported for this long is assigned no health checks, and draining does not wait for it. Proxies
 /// report every second.
-pub const PROXY_SILENCE: Duration = Duration::from_secs(5);
+pub const PROXY_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of proxies that receive their initial routing table concurrently. Further proxies wait.
 pub const PROXY_SYNCS: usize = 16;
 
 /// How long a proxy that receives its initial routing table may count against the [`PROXY_SYNCS`] limit.
-pub const PROXY_SYNC_TURN: Duration = Duration::from_secs(2);
+pub const PROXY_SYNC_SLOT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An update of a routing table is split into messages of about this size.
 pub const ROUTE_PART_BYTES: usize = 1 << 20;
@@ -411,7 +411,7 @@ pub const AUTHORIZATION_CHECKS: usize = 2_000;
 /// The interval at which the credential and the permissions of an open stream are re-checked.
 pub const STREAM_RECHECK: Duration = Duration::from_secs(1);
 /// How long a controller waits for an up-to-date state before it rejects an unknown credential.
-pub const UNKNOWN_CREDENTIAL: Duration = Duration::from_secs(1);
+pub const UNKNOWN_CREDENTIAL_WAIT: Duration = Duration::from_secs(1);
 
 // Manual section: Console.
 /// The maximum number of console pages that receive live updates concurrently. Further pages get HTTP 429.
@@ -419,7 +419,7 @@ pub const CONSOLE_PAGES: usize = 1_000;
 /// Changes within this time are sent to a console page as one batch.
 pub const CONSOLE_BATCH: Duration = Duration::from_millis(250);
 /// The interval between heartbeats to a console page while nothing changes.
-pub const CONSOLE_BEAT: Duration = Duration::from_secs(3);
+pub const CONSOLE_HEARTBEAT: Duration = Duration::from_secs(3);
 /// The maximum number of changed resources listed in one batch. With more, the console page reloads everything.
 pub const CONSOLE_CHANGES: usize = 1_000;
 /// The maximum size of the list of requests in one permission check by the console. A longer list is rejected.

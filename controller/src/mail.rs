@@ -87,7 +87,7 @@ struct Login {
 
 impl Args {
     /// Overrides the settings from the file with these flags.
-    pub(crate) fn over(self, file: Config) -> Config {
+    pub(crate) fn apply_to(self, file: Config) -> Config {
         Config {
             url: self.smtp_url.or(file.url),
             from: self.smtp_from.or(file.from),
@@ -101,7 +101,7 @@ impl Args {
 
 impl Config {
     /// Validates the SMTP settings, and returns a message for each error.
-    pub(crate) fn mistakes(&self) -> Vec<String> {
+    pub(crate) fn validation_errors(&self) -> Vec<String> {
         if self.url.is_none() {
             let has_others = self.from.is_some() || self.credentials.is_some() || self.ca.is_some();
             return has_others.then(|| "the --smtp-* flags need --smtp-url".to_owned()).into_iter().collect();
@@ -218,9 +218,9 @@ mod tests {
 
     #[test]
     fn wrong_settings_are_reported() {
-        assert_eq!(Config::default().mistakes(), Vec::<String>::new());
+        assert_eq!(Config::default().validation_errors(), Vec::<String>::new());
         assert_eq!(
-            config("smtp+plain://[::1]:2525", "Berth <b@example.com>").mistakes(),
+            config("smtp+plain://[::1]:2525", "Berth <b@example.com>").validation_errors(),
             Vec::<String>::new()
         );
         assert_eq!(server("smtps://example.com"), Some((Encryption::Tls, "example.com".to_owned(), 465)));
@@ -236,7 +236,7 @@ mod tests {
             Config { from: Some("b@example.com".to_owned()), ..Config::default() },
         ];
         for config in invalid {
-            assert_eq!(config.mistakes().len(), 1, "{config:?}");
+            assert_eq!(config.validation_errors().len(), 1, "{config:?}");
         }
     }
 

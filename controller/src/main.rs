@@ -22,7 +22,7 @@ fn main() -> ExitCode {
     match start() {
         Ok(code) => code,
         Err(error) => {
-            complain(&format!("berth-controller: {error:#}"));
+            print_error(&format!("berth-controller: {error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -37,7 +37,7 @@ fn start() -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
     };
-    files::open_as_many_as_allowed();
+    files::raise_open_file_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let handlers = tokio::runtime::Builder::new_multi_thread().thread_name("handler").enable_all().build()?;
     runtime.block_on(serve(&config, Threads::separate(handlers.handle().clone())))
@@ -57,7 +57,7 @@ async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
         net::bind(config.ops_listen).with_context(|| format!("cannot listen on {}", config.ops_listen))?;
     let certificate = identity.authority.issue(&config.certificate_names())?;
     let shutdown = Shutdown::new();
-    shutdown.end_process_in_time();
+    shutdown.enforce_exit_deadline();
     let signalled = shutdown.clone();
     let environment = Environment {
         listen,
@@ -80,7 +80,7 @@ async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
 }
 
 #[expect(clippy::print_stderr, reason = "there is no log before there is a configuration")]
-fn complain(message: &str) {
+fn print_error(message: &str) {
     eprintln!("{message}");
 }
 

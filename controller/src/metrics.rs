@@ -1,7 +1,7 @@
 //! The Prometheus gauges of the state and the agent sessions. Raft and the API register their metrics separately.
 
 use berth_model::ecs::task::TaskStatus;
-use berth_model::ecs::view::task_count::{self, Tally};
+use berth_model::ecs::view::task_count::{self, TaskCounts};
 use berth_model::state::State;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -42,7 +42,7 @@ impl Collector for StateCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let view = self.feed.view();
         let tallies = view.every_region().map(|region| task_count::of_instances(region, region.instances()));
-        let Tally { running, pending, lost } = tallies.sum();
+        let TaskCounts { running, pending, lost } = tallies.sum();
         let instances = view.every_region().flat_map(State::instances);
         let connected = instances.filter(|instance| instance.connected).count();
         let tasks = view.every_region().flat_map(State::tasks);

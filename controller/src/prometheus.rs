@@ -44,7 +44,7 @@ pub(crate) struct Sample {
 
 /// The reason why a remote write request cannot be decoded.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unreadable {
+pub(crate) enum UnpackError {
     #[error("invalid snappy compression: {0}")]
     Snappy(#[from] snap::Error),
     #[error("invalid WriteRequest: {0}")]
@@ -69,9 +69,9 @@ impl WriteRequest {
     }
 
     /// Decompresses and decodes a request. Fails if its decompressed size exceeds `limit`.
-    pub(crate) fn unpack(bytes: &[u8], limit: usize) -> Result<Self, Unreadable> {
+    pub(crate) fn unpack(bytes: &[u8], limit: usize) -> Result<Self, UnpackError> {
         if snap::raw::decompress_len(bytes)? > limit {
-            return Err(Unreadable::TooLarge(limit));
+            return Err(UnpackError::TooLarge(limit));
         }
         Ok(Self::decode(snap::raw::Decoder::new().decompress_vec(bytes)?.as_slice())?)
     }

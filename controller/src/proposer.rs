@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::limits::PROPOSAL_BYTES;
-use crate::raft::{Answer, Condition, Consensus, Leader, Leadership, Refusal};
+use crate::raft::{Condition, Consensus, Leader, Leadership, ProposalResult, SubmitError};
 
 /// Proposes commands. Cheap to clone.
 #[derive(Clone)]
@@ -62,7 +62,7 @@ pub enum ProposeError {
 
 /// An encoded command, and the timestamp in it.
 #[derive(Clone)]
-struct Sealed {
+struct EncodedCommand {
     bytes: Bytes,
     issued_at: Timestamp,
 }
@@ -91,7 +91,7 @@ impl Proposer {
         command: Command,
         deadline: Instant,
     ) -> Result<(Revision, Outcome), ProposeError> {
-        let envelope = self.seal(command)?;
+        let envelope = self.encode_command(command)?;
         let (revision, reply) = self.attempt_until(envelope, deadline).await?;
         // Wait until this controller has applied the command. The outcome is already known, so respond at the deadline
         // even if it has not.
@@ -109,16 +109,16 @@ impl Proposer {
         command: Command,
     ) -> Result<(Revision, Outcome), ProposeError> {
         let deadline = Instant::now() + self.consensus.config().propose_timeout.get();
-        let envelope = self.seal(command)?;
+        let envelope = self.encode_command(command)?;
         let leads = self.consensus.leadership().borrow().is_led_by(self.consensus.id());
         match self.submit(leads, (envelope, Some(condition)), deadline).await {
             Ok((revision, reply)) => Ok((revision, reply?)),
-            Err(Refusal::Unknown) => Err(ProposeError::Unknown),
-            Err(Refusal::NotProposed) => {
+            Err(SubmitError::Unknown) => Err(ProposeError::Unknown),
+            Err(SubmitError::NotProposed) => {
                 self.consensus.note_rejection();
                 Err(ProposeError::NoLeader)
             }
-            Err(Refusal::Overloaded) => Err(ProposeError::Overloaded),
+            Err(SubmitError::Overloaded) => Err(ProposeError::Overloaded),
         }
     }
 
@@ -132,7 +132,7 @@ impl Proposer {
         Timestamp::from_unix_ms(self.consensus.expiry_clock().unix_ms())
     }
 
-    fn seal(&self, command: Command) -> Result<Sealed, ProposeError> {
+    fn encode_command(&self, command: Command) -> Result<EncodedCommand, ProposeError> {
         if command.level() > self.consensus.view().level() {
             return Err(ProposeError::TooNew);
         }
@@ -145,12 +145,12 @@ impl Proposer {
             return Err(ProposeError::DiskFull(directory.display().to_string()));
         }
         // Drop the buffer's spare capacity, because the bytes stay in memory with the log.
-        Ok(Sealed { bytes: bytes.into_boxed_slice().into(), issued_at: envelope.issued_at })
+        Ok(EncodedCommand { bytes: bytes.into_boxed_slice().into(), issued_at: envelope.issued_at })
     }
 
     async fn attempt_until(
         &self,
-        envelope: Sealed,
+        envelope: EncodedCommand,
         deadline: Instant,
     ) -> Result<(Revision, Reply), ProposeError> {
         let mut leadership = self.consensus.leadership();
@@ -161,12 +161,14 @@ impl Proposer {
             if let Some(leader) = leader {
                 failure = match self.attempt(&leader, envelope.clone(), deadline).await {
                     Ok(answered) => return Ok(answered),
-                    Err(Refusal::Unknown) => return Err(ProposeError::Unknown),
-                    Err(Refusal::NotProposed) if self.consensus.time().is_in_future(envelope.issued_at) => {
+                    Err(SubmitError::Unknown) => return Err(ProposeError::Unknown),
+                    Err(SubmitError::NotProposed)
+                        if self.consensus.time().is_in_future(envelope.issued_at) =>
+                    {
                         return Err(ProposeError::ClockSetBack);
                     }
-                    Err(Refusal::NotProposed) => ProposeError::NoLeader,
-                    Err(Refusal::Overloaded) => ProposeError::Overloaded,
+                    Err(SubmitError::NotProposed) => ProposeError::NoLeader,
+                    Err(SubmitError::Overloaded) => ProposeError::Overloaded,
                 };
                 debug!(leader = %leader.id, %failure, "retrying a proposal");
             }
@@ -176,20 +178,20 @@ impl Proposer {
         Err(failure)
     }
 
-    async fn attempt(&self, leader: &Leader, envelope: Sealed, deadline: Instant) -> Answer {
+    async fn attempt(&self, leader: &Leader, envelope: EncodedCommand, deadline: Instant) -> ProposalResult {
         self.submit(leader.id == self.consensus.id(), (envelope, None), deadline).await
     }
 
     async fn submit(
         &self,
         leads: bool,
-        (envelope, condition): (Sealed, Option<Condition>),
+        (envelope, condition): (EncodedCommand, Option<Condition>),
         deadline: Instant,
-    ) -> Answer {
+    ) -> ProposalResult {
         let submitter = if leads { self.consensus.submitter() } else { self.consensus.forwarder() };
-        let admitted = submitter.admit().ok_or(Refusal::Overloaded)?;
+        let admitted = submitter.try_acquire().ok_or(SubmitError::Overloaded)?;
         let submitted = submitter.submit_own(envelope.bytes, envelope.issued_at, condition, admitted);
-        tokio::time::timeout_at(deadline, submitted).await.unwrap_or(Err(Refusal::Unknown))
+        tokio::time::timeout_at(deadline, submitted).await.unwrap_or(Err(SubmitError::Unknown))
     }
 }
 

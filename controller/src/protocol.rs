@@ -30,7 +30,7 @@ mod cbor;
 mod channel;
 mod codec;
 mod confirm;
-mod declared;
+mod declared_exceptions;
 pub(crate) mod direct;
 mod event_stream;
 pub(crate) mod exec;
@@ -40,7 +40,6 @@ mod form;
 pub mod fuzz;
 pub(crate) mod internal;
 pub mod json;
-mod members;
 mod query;
 mod remote_write;
 mod rest;
@@ -50,21 +49,22 @@ mod s3;
 pub mod schema;
 pub mod sigv4;
 pub mod target;
-mod unoffered;
+mod unimplemented_fields;
+mod unsupported;
 
 use channel::Channels;
 use codec::{Codec, Response};
 use fault::Fault;
-use sigv4::{Authorization, Refusal, SESSION_TOKEN};
+use sigv4::{Authorization, SESSION_TOKEN, SignatureError};
 
 use crate::api::Api;
 use crate::api::audit::Trail;
-use crate::api::auth::grant::Door;
-use crate::api::auth::{Authenticator, Held, is_open_to_all};
+use crate::api::auth::grant::WebSocketBaseUrl;
+use crate::api::auth::{Authenticator, ResolvedCredential, allows_anonymous};
 use crate::api::edge::RequestId;
 use crate::api::error::{Error, IntoStatus, Unauthenticated};
-use crate::limits::{BODIES_BYTES, STRANGERS_BYTES};
-use crate::region::{Chosen, Regions};
+use crate::limits::{ANONYMOUS_BODIES_BYTES, BODIES_BYTES};
+use crate::region::{Regions, SelectedRegion};
 use crate::services::definition::AwsService;
 
 /// The state that the handlers of the AWS endpoint share.
@@ -76,10 +76,10 @@ pub struct Endpoint {
     entropy: Entropy,
     scheme: &'static str,
     channels: Arc<Channels>,
-    room: body::Room,
-    strangers: body::Room,
+    body_budget: body::BodyBudget,
+    anonymous_body_budget: body::BodyBudget,
     trail: Trail,
-    s3: s3::Site,
+    s3: s3::S3Context,
 }
 
 /// Whether the endpoint is served over TLS.
@@ -109,7 +109,7 @@ impl Endpoint {
             routes: routes.clone(),
             authenticator: Arc::clone(&authenticator),
             sessions: api.sessions(),
-            conduits: api.conduits(),
+            exec_streams: api.exec_streams(),
             trail: api.audit(),
             regions: regions.clone(),
             clock: clock.clone(),
@@ -120,7 +120,8 @@ impl Endpoint {
             Transport::Plain => "ws",
             Transport::Tls => "wss",
         };
-        let (room, strangers) = (body::Room::new(BODIES_BYTES), body::Room::new(STRANGERS_BYTES));
+        let (body_budget, anonymous_body_budget) =
+            (body::BodyBudget::new(BODIES_BYTES), body::BodyBudget::new(ANONYMOUS_BODIES_BYTES));
         let channels = Arc::new(channels);
         Self {
             routes,
@@ -130,10 +131,10 @@ impl Endpoint {
             entropy,
             scheme,
             channels,
-            room,
-            strangers,
+            body_budget,
+            anonymous_body_budget,
             trail: api.audit(),
-            s3: s3::Site::of(api),
+            s3: s3::S3Context::of(api),
         }
     }
 
@@ -149,101 +150,112 @@ impl Endpoint {
             .with_state(Arc::clone(&endpoint));
         let routes =
             beside(Routes::from(channels.merge(written).fallback(serve).with_state(Arc::clone(&endpoint))));
-        let router =
-            routes.into_axum_router().layer(from_fn_with_state(Arc::clone(&endpoint), unoffered::intercept));
+        let router = routes
+            .into_axum_router()
+            .layer(from_fn_with_state(Arc::clone(&endpoint), unsupported::intercept));
         Routes::from(router.layer(from_fn_with_state(endpoint, s3::intercept)))
     }
 
     /// Returns the WebSocket base URL at which the caller reached this endpoint, for the stream URLs of its sessions.
-    fn door(&self, headers: &HeaderMap) -> Door {
+    fn websocket_base_url(&self, headers: &HeaderMap) -> WebSocketBaseUrl {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         // A reverse proxy that terminates TLS sets this header.
         let scheme = if text("x-forwarded-proto") == Some("https") { "wss" } else { self.scheme };
-        text("host").map_or_else(Door::default, |host| Door(format!("{scheme}://{host}")))
+        text("host")
+            .map_or_else(WebSocketBaseUrl::default, |host| WebSocketBaseUrl(format!("{scheme}://{host}")))
     }
 
-    async fn answer(&self, codec: Codec, request: Request, id: &RequestId) -> Result<Response, Fault> {
+    async fn dispatch(&self, codec: Codec, request: Request, id: &RequestId) -> Result<Response, Fault> {
         let (request, body) = request.into_parts();
         if !request.headers.contains_key(http::header::AUTHORIZATION) && !codec.is_signed() {
-            return self.answer_stranger(codec, &request, body, id).await;
+            return self.dispatch_anonymous(codec, &request, body, id).await;
         }
         // Look up the access key first, so that no body is buffered for an unknown key.
-        let (authorization, held) = match self.held(&request.headers).await {
+        let (authorization, held) = match self.resolve_credential(&request.headers).await {
             Ok(known) => known,
             Err(fault) => {
                 body::discard(body).await;
                 return Err(fault);
             }
         };
-        let sent = self.room.collect(body).await?;
+        let sent = self.body_budget.collect(body).await?;
         authorization.verify(&request, &sent.bytes, &held.secret, self.clock.unix_ms())?;
-        let principal = held.principal.connected(&request.extensions);
-        let body = body::unpack(&request.headers, sent.bytes.clone())?;
+        let principal = held.principal.with_origin(&request.extensions);
+        let body = body::decompress(&request.headers, sent.bytes.clone())?;
         let found = codec.operation(&request, &body);
         let (service, operation) = found.ok_or_else(|| codec.not_served(&request, &body))?;
         let region = self.region(&authorization, service)?;
         let message = codec.read(operation, &request, &body)?;
-        let caller = (Some(principal), region, id.clone(), self.door(&request.headers));
-        let known = |fault| declared::known(service, operation, fault);
+        let caller = (Some(principal), region, id.clone(), self.websocket_base_url(&request.headers));
+        let known = |fault| declared_exceptions::as_declared(service, operation, fault);
         if operation.is_stream {
-            let body = call::begin(&self.routes, operation, &message, caller, &request.headers).await;
+            let body =
+                call::call_streaming(&self.routes, operation, &message, caller, &request.headers).await;
             return Ok(codec::stream(operation, body.map_err(known)?, id));
         }
         let answer = call::call(&self.routes, operation, &message, caller, &request.headers).await;
-        codec.answer(service, operation, &answer.map_err(known)?, id)
+        codec.encode_response(service, operation, &answer.map_err(known)?, id)
     }
 
     /// Serves an unsigned request, if its operation needs no authentication.
-    async fn answer_stranger(
+    async fn dispatch_anonymous(
         &self,
         codec: Codec,
         request: &Parts,
         body: Body,
         id: &RequestId,
     ) -> Result<Response, Fault> {
-        let sent = self.strangers.collect(body).await?;
+        let sent = self.anonymous_body_budget.collect(body).await?;
         let found = codec.operation(request, &sent.bytes);
-        let (service, operation) =
-            found.filter(|(_, operation)| is_open_to_all(&operation.path)).ok_or(Refusal::Missing)?;
+        let (service, operation) = found
+            .filter(|(_, operation)| allows_anonymous(&operation.path))
+            .ok_or(SignatureError::Missing)?;
         let message = codec.read(operation, request, &sent.bytes)?;
-        let caller = (None, Chosen::default(), id.clone(), self.door(&request.headers));
-        let answer = call::call(&self.routes, operation, &message, caller, &request.headers).await;
-        codec.answer(service, operation, &answer?, id)
+        let caller = (None, SelectedRegion::default(), id.clone(), self.websocket_base_url(&request.headers));
+        let response = call::call(&self.routes, operation, &message, caller, &request.headers).await;
+        codec.encode_response(service, operation, &response?, id)
     }
 
     /// Returns the region in the request's signature. Rejects a region that is not served, and a signature for the
     /// wrong service.
-    fn region(&self, signed: &Authorization<'_>, service: &AwsService) -> Result<Chosen, Refusal> {
+    fn region(
+        &self,
+        signed: &Authorization<'_>,
+        service: &AwsService,
+    ) -> Result<SelectedRegion, SignatureError> {
         if signed.service != service.signing_name {
             let text = format!("Credential should be scoped to correct service: '{}'.", service.signing_name);
-            return Err(Refusal::Invalid(text));
+            return Err(SignatureError::Invalid(text));
         }
         if service.is_global {
-            return Ok(Chosen::default());
+            return Ok(SelectedRegion::default());
         }
         self.regions.choose(signed.region).ok_or_else(|| {
             let names = self.regions.names();
-            Refusal::Invalid(format!("Credential should be scoped to a valid region: {names}."))
+            SignatureError::Invalid(format!("Credential should be scoped to a valid region: {names}."))
         })
     }
 
     /// Parses the `Authorization` header and looks up its access key. The signature is not verified yet.
-    async fn held<'a>(&self, headers: &'a HeaderMap) -> Result<(Authorization<'a>, Held), Fault> {
+    async fn resolve_credential<'a>(
+        &self,
+        headers: &'a HeaderMap,
+    ) -> Result<(Authorization<'a>, ResolvedCredential), Fault> {
         let authorization = Authorization::of(headers)?;
         let token = headers.get(SESSION_TOKEN).map(|token| token.to_str());
-        let token = token.transpose().map_err(|_| Refusal::Unrecognized)?;
+        let token = token.transpose().map_err(|_| SignatureError::Unrecognized)?;
         let held =
             || self.authenticator.credentials(authorization.access_key_id, token, self.clock.unix_ms());
-        let held = self.authenticator.current(held).await;
-        Ok((authorization, held.map_err(not_held)?))
+        let held = self.authenticator.retry_if_unknown(held).await;
+        Ok((authorization, held.map_err(credential_fault)?))
     }
 }
 
 /// Converts an authentication error into a fault, with AWS's wording for unknown keys and expired sessions.
-fn not_held(error: Error) -> Fault {
+fn credential_fault(error: Error) -> Fault {
     match error {
-        Error::Unauthenticated(Unauthenticated::UnknownKey(_)) => Refusal::Unrecognized.into(),
-        Error::Unauthenticated(Unauthenticated::SessionExpired) => Refusal::Expired.into(),
+        Error::Unauthenticated(Unauthenticated::UnknownKey(_)) => SignatureError::Unrecognized.into(),
+        Error::Unauthenticated(Unauthenticated::SessionExpired) => SignatureError::Expired.into(),
         other => Fault::from(&other.into_status()),
     }
 }
@@ -251,7 +263,7 @@ fn not_held(error: Error) -> Fault {
 async fn serve(State(endpoint): State<Arc<Endpoint>>, request: Request) -> Response {
     let id = RequestId::new(endpoint.entropy.u128());
     let (codec, claim) = (Codec::of(request.headers()), audit::Claim::of(request.headers()));
-    match endpoint.answer(codec, request, &id).await {
+    match endpoint.dispatch(codec, request, &id).await {
         Ok(response) => response,
         Err(fault) => {
             if fault.status().is_server_error() {

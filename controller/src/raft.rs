@@ -15,7 +15,7 @@
 //! | **snapshots** | files in `snapshots/` | The entries that a snapshot covers are deleted. | synced and renamed before openraft is notified |
 //! | **controller id** | sled, tree `identity` | Other controllers attribute this controller's votes and acknowledgements to it. | before the first startup continues |
 //! | the synced end of the log | the file `synced` | Corrupt bytes look like the end of the log. See [`log_store`]. | within a second |
-//! | the data's owner, and the other controllers | the file `standing.json` | The startup check needs them before Raft runs, see [`entrance`]. | when it changes |
+//! | the data's owner, and the other controllers | the file `standing.json` | The startup check needs them before Raft runs, see [`startup_check`]. | when it changes |
 //!
 //! Everything else is derived or can be requested again: the membership is in the log and in snapshots, and the leases
 //! of container instances are only in the leader's memory ("liveness never enters the log").
@@ -24,7 +24,7 @@
 //!
 //! A flush is one write to the journal and one `fdatasync` of it. Only the [log writer](log_store) flushes. It performs
 //! every write and acknowledges writes in order of arrival. Each change also goes to sled, which is synced when the
-//! journal is full ([`disk::Disk::sync`]). sled's own `flush()` survives a killed process but not a machine crash, so
+//! journal is full ([`disk::DiskStore::sync`]). sled's own `flush()` survives a killed process but not a machine crash, so
 //! an `fdatasync` of its `db` file follows. After a failed flush the contents of the device are unknown, so nothing is
 //! acknowledged any more: openraft stops, and the process exits.
 //!
@@ -35,9 +35,9 @@
 //! # Modules
 //!
 //! [`consensus::Consensus`] is the handle that the rest of the controller holds. All writes enter through
-//! [`crate::proposer::Proposer`] and go through [`submit`], which batches concurrent commands into one log entry. The
+//! [`crate::proposer::Proposer`] and go through [`proposal_queue`], which batches concurrent commands into one log entry. The
 //! [`state_machine`] applies entries, and publishes views and changes to [`crate::feed::Feed`]. [`read_index`] makes
-//! reads linearizable, and [`basis`] does so for writes. [`membership`] adds and removes controllers. [`network`] and
+//! reads linearizable, and [`write_condition`] does so for writes. [`membership`] adds and removes controllers. [`network`] and
 //! [`service`] are the client and the server side of the RPCs between controllers.
 //!
 //! The index of a log entry is the **revision** of the state that results from it. An entry may hold several commands.
@@ -45,60 +45,60 @@
 
 #![allow(clippy::result_large_err, reason = "openraft's own error types are large, and rare")]
 
-mod basis;
 mod commits;
 mod compaction;
 mod comparison;
 pub mod config;
 pub mod consensus;
 mod digests;
-pub mod directory;
 mod disk;
-mod entrance;
+mod feature_level;
 mod forward;
 mod full_disk;
 mod greeting;
 mod identity;
 mod keys;
 pub mod leadership;
-mod level;
 mod log_store;
 pub mod membership;
+mod membership_file;
 mod memory;
 mod metrics;
 mod network;
 mod overlap;
+pub mod peer_addresses;
 mod peers;
 mod progress;
 mod proposal;
+mod proposal_queue;
 mod read_index;
-mod salvage;
+mod recovery;
 pub mod service;
 pub mod sessions;
 mod snapshot_store;
-mod standing;
 mod start_error;
+mod startup_check;
 mod state_machine;
 mod storage_error;
-mod submit;
 #[cfg(test)]
 pub(crate) mod tests;
 mod time;
 mod vote_store;
+mod write_condition;
 
-pub use basis::Condition;
 pub use config::Config;
-pub use consensus::{Consensus, Origin, Storage};
+pub use consensus::{ClusterOptions, Consensus, Storage};
 pub use disk::DiskError;
 pub use identity::ControllerId;
 pub use leadership::{Leader, Leadership};
 pub use memory::MemoryDisk;
-pub use salvage::{Salvage, SalvageError};
+pub use recovery::{RecoveryError, RecoverySource};
 pub use snapshot_store::{FormatError, SnapshotError};
 pub use start_error::StartError;
+pub use write_condition::Condition;
 
 pub(crate) use peers::PeerClient;
-pub(crate) use submit::{Answer, Refusal};
+pub(crate) use proposal_queue::{ProposalResult, SubmitError};
 
 use proposal::{Proposal, Replies};
 use snapshot_store::SnapshotIo;

@@ -16,7 +16,7 @@ use berth_model::elbv2;
 use berth_model::plan::{Plan, Policy};
 use berth_model::state::{State, View};
 use berth_process::entropy::Entropy;
-use berth_process::reconcile::{Handle, Outcome, Row, Status};
+use berth_process::reconcile::{Handle, Outcome, ReconcilerSpec, Status};
 use berth_process::shutdown::Shutdown;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use crate::compute;
 use crate::feed::Changes;
 use crate::proposer::{ProposeError, Proposer};
-use crate::store::metrics::OfRegion;
+use crate::store::metrics::RegionMetrics;
 
 /// The delay before the next reconcile run after a proposal has failed.
 const RETRY: Duration = Duration::from_millis(200);
@@ -35,10 +35,10 @@ pub type Liveness = Arc<dyn Fn(&State) -> (BTreeMap<InstanceId, Duration>, Vec<I
 
 /// A function that turns the reports of a region's proxies into commands that update the health of load balancer
 /// targets.
-pub type Sight = Arc<dyn Fn(&State, Timestamp) -> Plan + Send + Sync>;
+pub type TargetHealthPlanner = Arc<dyn Fn(&State, Timestamp) -> Plan + Send + Sync>;
 
 /// Returns the proxies of a region that can hold virtual IPs, or `None` while some proxies may not have reported yet.
-pub type Holders = Arc<dyn Fn(&State) -> Option<Vec<elbv2::plan::address::Live>> + Send + Sync>;
+pub type AddressHolders = Arc<dyn Fn(&State) -> Option<Vec<elbv2::plan::address::LiveProxy>> + Send + Sync>;
 
 /// Returns the recent load samples of a service that has auto scaling.
 pub type Loads = Arc<dyn Fn(&State, &ServiceKey, Timestamp) -> Vec<Sample> + Send + Sync>;
@@ -47,7 +47,7 @@ pub type Loads = Arc<dyn Fn(&State, &ServiceKey, Timestamp) -> Vec<Sample> + Sen
 pub type GroupLoads = Arc<dyn Fn(&State, &str, Timestamp) -> Vec<Sample> + Send + Sync>;
 
 /// Returns the metrics of a region.
-pub type Measured = Arc<dyn Fn(&State) -> OfRegion + Send + Sync>;
+pub type RegionMetricsFn = Arc<dyn Fn(&State) -> RegionMetrics + Send + Sync>;
 
 /// The dependencies of every reconcile run.
 #[derive(Clone)]
@@ -63,21 +63,21 @@ pub struct Context {
     /// Reports which instances have stopped sending heartbeats.
     pub liveness: Liveness,
     /// Returns the commands that update the health of load balancer targets.
-    pub sight: Sight,
+    pub target_health: TargetHealthPlanner,
     /// Lists the proxies that can hold the virtual IPs of load balancers.
-    pub holders: Holders,
+    pub holders: AddressHolders,
     /// Returns the recent load of an ECS service.
     pub loads: Loads,
     /// Returns the recent load of an Auto Scaling group.
     pub group_loads: GroupLoads,
     /// Returns the stored metrics of a region.
-    pub measured: Measured,
+    pub metrics: RegionMetricsFn,
 }
 
 /// The key of a reconciled resource (such as one service) together with its region, because a planner sees only one
 /// region.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct At<K> {
+pub(crate) struct RegionalKey<K> {
     /// The resource's region. `None` is the installation's home region.
     pub(crate) region: Option<Region>,
     pub(crate) key: K,
@@ -85,7 +85,7 @@ pub(crate) struct At<K> {
 
 /// The key for a reconciler that checks a whole region in each run, instead of one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Everything;
+pub(crate) struct WholeRegion;
 
 /// The running reconcilers of a service. Each also runs at its own interval, so it need not be notified of changes.
 pub(crate) trait Group: std::fmt::Debug + Send + Sync {
@@ -160,7 +160,7 @@ impl<K: berth_process::reconcile::Key> Group for Handle<K> {
     }
 }
 
-impl<K: std::fmt::Display> std::fmt::Display for At<K> {
+impl<K: std::fmt::Display> std::fmt::Display for RegionalKey<K> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.region {
             None => self.key.fmt(formatter),
@@ -169,14 +169,14 @@ impl<K: std::fmt::Display> std::fmt::Display for At<K> {
     }
 }
 
-impl std::fmt::Display for Everything {
+impl std::fmt::Display for WholeRegion {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("everything")
     }
 }
 
-pub(crate) fn once(_: &State) -> Vec<Everything> {
-    vec![Everything]
+pub(crate) fn whole_region(_: &State) -> Vec<WholeRegion> {
+    vec![WholeRegion]
 }
 
 pub(crate) fn row<K: berth_process::reconcile::Key>(
@@ -185,22 +185,24 @@ pub(crate) fn row<K: berth_process::reconcile::Key>(
     keys: fn(&State) -> Vec<K>,
     context: &Context,
     plan: fn(&Context, &State, &K, Timestamp) -> Plan,
-) -> Row<At<K>> {
+) -> ReconcilerSpec<RegionalKey<K>> {
     let (context, view) = (context.clone(), Arc::clone(&context.view));
     let of_region = move |state: &State| {
         let region = state.region().cloned();
-        keys(state).into_iter().map(move |key| At { region: region.clone(), key })
+        keys(state).into_iter().map(move |key| RegionalKey { region: region.clone(), key })
     };
     let keys = move || view().every_region().flat_map(&of_region).collect();
     let planning = Arc::default();
-    Row::new(name, resync, keys, move |key| round(context.clone(), Arc::clone(&planning), key, plan))
+    ReconcilerSpec::new(name, resync, keys, move |key| {
+        round(context.clone(), Arc::clone(&planning), key, plan)
+    })
 }
 
 /// A guard that records a resource as being planned. A hanging planner cannot be cancelled, so the guard outlives the
 /// reconcile run and stops retries from occupying more threads.
-struct Planning<K: Ord>(Arc<Mutex<BTreeSet<K>>>, K);
+struct PlanningGuard<K: Ord>(Arc<Mutex<BTreeSet<K>>>, K);
 
-impl<K: Ord> Drop for Planning<K> {
+impl<K: Ord> Drop for PlanningGuard<K> {
     fn drop(&mut self) {
         self.0.lock().remove(&self.1);
     }
@@ -209,14 +211,14 @@ impl<K: Ord> Drop for Planning<K> {
 /// Reconciles the resource `key` once: plans commands from the newest state, and proposes them.
 async fn round<K: berth_process::reconcile::Key>(
     context: Context,
-    planning: Arc<Mutex<BTreeSet<At<K>>>>,
-    key: At<K>,
+    planning: Arc<Mutex<BTreeSet<RegionalKey<K>>>>,
+    key: RegionalKey<K>,
     plan: fn(&Context, &State, &K, Timestamp) -> Plan,
 ) -> Outcome {
     if !planning.lock().insert(key.clone()) {
         return Outcome::failed("the planner of an earlier round has not returned");
     }
-    let (mark, shared) = (Planning(planning, key.clone()), context.clone());
+    let (mark, shared) = (PlanningGuard(planning, key.clone()), context.clone());
     let (plan, view, now) = compute::run(move || {
         // Read the replicated state only once a thread is available, so that the plan uses the newest state.
         let (mark, now) = (mark, shared.proposer.now());
@@ -233,15 +235,15 @@ async fn round<K: berth_process::reconcile::Key>(
     tracing::debug!(%key, commands, reason, "a plan has commands");
     let planned = plan.commands.into_iter().map(|command| view.addressed(command)).collect();
     drop(view);
-    match carry_out(&context.proposer, planned).await {
-        Carried::Applied => Outcome::acted(commands, reason),
-        Carried::Unchanged => Outcome { next_wake, ..Outcome::done(commands, reason) },
-        Carried::Failed(error) => Outcome { commands, ..Outcome::failed(error).wake_in(RETRY) },
+    match propose_all(&context.proposer, planned).await {
+        PlanResult::Applied => Outcome::acted(commands, reason),
+        PlanResult::Unchanged => Outcome { next_wake, ..Outcome::done(commands, reason) },
+        PlanResult::Failed(error) => Outcome { commands, ..Outcome::failed(error).wake_in(RETRY) },
     }
 }
 
 /// The result of proposing the commands of a plan.
-enum Carried {
+enum PlanResult {
     /// The state has changed, so another reconcile run is needed.
     Applied,
     /// The state has not changed, so another reconcile run would produce the same plan.
@@ -251,7 +253,7 @@ enum Carried {
 }
 
 /// Proposes the commands in order and waits for all results.
-async fn carry_out(proposer: &Proposer, commands: Vec<Command>) -> Carried {
+async fn propose_all(proposer: &Proposer, commands: Vec<Command>) -> PlanResult {
     let replies = join_all(commands.into_iter().map(|command| proposer.propose(command))).await;
     let mut changed = false;
     for reply in replies {
@@ -263,8 +265,8 @@ async fn carry_out(proposer: &Proposer, commands: Vec<Command>) -> Carried {
                 tracing::debug!(%rejection, "a planned command was rejected");
                 changed = true;
             }
-            Err(error) => return Carried::Failed(error.to_string()),
+            Err(error) => return PlanResult::Failed(error.to_string()),
         }
     }
-    if changed { Carried::Applied } else { Carried::Unchanged }
+    if changed { PlanResult::Applied } else { PlanResult::Unchanged }
 }

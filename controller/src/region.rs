@@ -18,7 +18,7 @@ pub struct Regions {
 /// The validated region of a request; `None` is the home region. Stored in the extensions of every request that names a
 /// region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Chosen(pub(crate) Option<Region>);
+pub struct SelectedRegion(pub(crate) Option<Region>);
 
 // === impl Regions ===
 
@@ -30,12 +30,12 @@ impl Regions {
     }
 
     /// Returns the region called `name`, or `None` if it is not served.
-    pub fn choose(&self, name: &str) -> Option<Chosen> {
+    pub fn choose(&self, name: &str) -> Option<SelectedRegion> {
         if name == self.own {
-            return Some(Chosen(None));
+            return Some(SelectedRegion(None));
         }
         let is_served = self.others.contains(name) || self.others.contains(ANY);
-        (is_served && is_well_formed(name)).then(|| Chosen(Some(Region::new(name))))
+        (is_served && is_well_formed(name)).then(|| SelectedRegion(Some(Region::new(name))))
     }
 
     /// Returns the names of all served regions, separated by commas, for messages.
@@ -50,9 +50,9 @@ impl Regions {
     }
 }
 
-// === impl Chosen ===
+// === impl SelectedRegion ===
 
-impl Chosen {
+impl SelectedRegion {
     /// Returns the region of a request, or `None` for the home region.
     pub(crate) fn of(extensions: &http::Extensions) -> Option<&Region> {
         extensions.get::<Self>().and_then(|chosen| chosen.0.as_ref())
@@ -65,11 +65,11 @@ mod tests {
 
     #[test]
     fn listed_regions_are_served_and_a_star_matches_all() {
-        let named = |name: &str| Some(Chosen(Some(Region::new(name))));
+        let named = |name: &str| Some(SelectedRegion(Some(Region::new(name))));
         let (alone, listed) = (Regions::new("home", &[]), Regions::new("home", &["eu-west-1".to_owned()]));
         let any = Regions::new("home", &["*".to_owned()]);
         for regions in [&alone, &listed, &any] {
-            assert_eq!(regions.choose("home"), Some(Chosen(None)), "{regions:?}");
+            assert_eq!(regions.choose("home"), Some(SelectedRegion(None)), "{regions:?}");
             assert_eq!(regions.choose("*"), None, "{regions:?}");
             assert_eq!(regions.choose("no such"), None, "{regions:?}");
         }

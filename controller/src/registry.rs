@@ -24,8 +24,8 @@ use crate::api::edge::RequestId;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::Handlers;
 use crate::limits::BODIES_BYTES;
-use crate::protocol::direct::{self, Room};
-use crate::region::Chosen;
+use crate::protocol::direct::{self, BodyBudget};
+use crate::region::SelectedRegion;
 use crate::services::ecr::token;
 
 mod blobs;
@@ -48,7 +48,7 @@ pub(crate) struct Registry {
     handlers: Handlers,
     routes: Routes,
     /// Limits the total size of the manifest bodies that are being received.
-    room: Room,
+    body_budget: BodyBudget,
 }
 
 /// An authenticated request.
@@ -56,7 +56,7 @@ struct Call<'a> {
     registry: &'a Registry,
     request: &'a Parts,
     principal: Principal,
-    region: Chosen,
+    region: SelectedRegion,
     id: RequestId,
 }
 
@@ -65,11 +65,11 @@ struct Call<'a> {
 impl Registry {
     /// Creates the endpoint. `routes` are the gRPC routes of `api`, which it calls in-process.
     pub(crate) fn new(api: &Api, routes: Routes) -> Self {
-        Self { handlers: api.handlers().clone(), routes, room: Room::new(BODIES_BYTES) }
+        Self { handlers: api.handlers().clone(), routes, body_budget: BodyBudget::new(BODIES_BYTES) }
     }
 
     /// Returns routes that serve `/v2/` and pass all other paths to `others`.
-    pub(crate) fn beside(self, others: Routes) -> Routes {
+    pub(crate) fn add_routes(self, others: Routes) -> Routes {
         Routes::from(others.into_axum_router().layer(from_fn_with_state(Arc::new(self), serve)))
     }
 
@@ -122,16 +122,16 @@ impl Registry {
                 "Log in first, with `aws ecr get-login-password` and `docker login`.",
             )
         };
-        let (user, password) = basic(&request.headers).ok_or_else(missing)?;
+        let (user, password) = basic_credentials(&request.headers).ok_or_else(missing)?;
         let shared = self.handlers.shared();
-        let known = shared.authenticator.current(|| {
+        let known = shared.authenticator.retry_if_unknown(|| {
             if user == token::USER {
                 return token::open_password(shared, &password);
             }
             let held = shared.authenticator.credentials(&user, None, shared.now().unix_ms())?;
             let is_right: bool = held.secret.as_bytes().ct_eq(password.as_bytes()).into();
             if is_right {
-                Ok((held.principal, Chosen::default()))
+                Ok((held.principal, SelectedRegion::default()))
             } else {
                 Err(Unauthenticated::UnknownKey(user.clone()).into())
             }
@@ -141,7 +141,7 @@ impl Registry {
             Ok((principal, region)) => Ok(Call {
                 registry: self,
                 request,
-                principal: principal.connected(&request.extensions),
+                principal: principal.with_origin(&request.extensions),
                 region,
                 id,
             }),
@@ -199,7 +199,7 @@ async fn serve(State(registry): State<Arc<Registry>>, request: Request, next: Ne
     response
 }
 
-fn basic(headers: &HeaderMap) -> Option<(String, String)> {
+fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let (scheme, encoded) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let text = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
     let (user, password) = text.split_once(':').filter(|(user, _)| !user.is_empty())?;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::application_autoscaling::sample::{Sample, Use};
+use berth_model::application_autoscaling::sample::{Sample, TaskUsage};
 use berth_model::application_autoscaling::target_tracking::{PERIOD, WINDOW};
 use berth_model::autoscaling::plan::scaling;
 use berth_model::core::id::{InstanceId, Region, ServiceKey, TaskId};
@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The age at which a sample is stale. It covers two sampling periods of an agent plus the time in transit.
-const FRESH: Duration = Duration::from_secs(13);
+const MAX_SAMPLE_AGE: Duration = Duration::from_secs(13);
 
 /// The recent resource usage of tasks and hosts. Clones are cheap and share the data.
 #[derive(Clone, Debug, Default)]
@@ -28,9 +28,9 @@ pub struct Samples(Arc<Mutex<Inner>>);
 #[derive(Debug, Default)]
 struct Inner {
     /// The samples that this controller has received and not yet forwarded to the leader, at most one per task.
-    news: BTreeMap<TaskId, wire::TaskSample>,
-    news_of_hosts: BTreeMap<InstanceId, wire::HostSample>,
-    uses: BTreeMap<TaskId, (Instant, wire::TaskSample)>,
+    pending_tasks: BTreeMap<TaskId, wire::TaskSample>,
+    pending_hosts: BTreeMap<InstanceId, wire::HostSample>,
+    tasks: BTreeMap<TaskId, (Instant, wire::TaskSample)>,
     hosts: BTreeMap<InstanceId, (Instant, wire::HostSample)>,
     series: BTreeMap<(Option<Region>, ServiceKey), Series>,
     /// The recent samples of each Auto Scaling group that has a target tracking policy.
@@ -41,7 +41,7 @@ struct Inner {
 
 /// A batch of agents' samples that a controller forwards to the leader.
 #[derive(Debug, Default)]
-pub struct News {
+pub struct SampleBatch {
     /// The resource usage of tasks.
     pub tasks: Vec<wire::TaskSample>,
     /// The resource usage of hosts.
@@ -54,41 +54,41 @@ struct Series {
     samples: VecDeque<Sample>,
     /// The request counter of each proxy and target group, as of the last sample. `looked` is the time of that sample.
     requests: BTreeMap<(String, Arc<str>), u64>,
-    looked: Option<Instant>,
+    sampled_at: Option<Instant>,
 }
 
 // === impl Samples ===
 
 impl Samples {
     /// Queues the samples of a connected agent for the leader. Samples of tasks on other instances are ignored.
-    pub fn note(&self, view: &State, instance: InstanceId, told: wire::TaskSamples) {
+    pub fn enqueue(&self, view: &State, instance: InstanceId, reported: wire::TaskSamples) {
         let mut inner = self.0.lock();
-        if let Some(host) = told.host {
+        if let Some(host) = reported.host {
             let host = wire::HostSample { container_instance_id: instance.to_string(), ..host };
-            inner.news_of_hosts.insert(instance, host);
+            inner.pending_hosts.insert(instance, host);
         }
-        for sample in told.tasks {
+        for sample in reported.tasks {
             let Ok(id) = sample.task_id.parse() else { continue };
             if view.task(id).is_some_and(|task| task.instance == instance) {
-                inner.news.insert(id, sample);
+                inner.pending_tasks.insert(id, sample);
             }
         }
     }
 
     /// Removes and returns the samples that have not been forwarded to the leader yet.
-    pub fn take_news(&self) -> News {
+    pub fn take_pending(&self) -> SampleBatch {
         let mut inner = self.0.lock();
-        News {
-            tasks: std::mem::take(&mut inner.news).into_values().collect(),
-            hosts: std::mem::take(&mut inner.news_of_hosts).into_values().collect(),
+        SampleBatch {
+            tasks: std::mem::take(&mut inner.pending_tasks).into_values().collect(),
+            hosts: std::mem::take(&mut inner.pending_hosts).into_values().collect(),
         }
     }
 
     /// Stores the samples that a controller has forwarded to the leader.
-    pub fn hear(&self, News { tasks, hosts }: News) {
+    pub fn receive(&self, SampleBatch { tasks, hosts }: SampleBatch) {
         let now = Instant::now();
         let mut inner = self.0.lock();
-        inner.uses.extend(
+        inner.tasks.extend(
             tasks.into_iter().filter_map(|sample| Some((sample.task_id.parse().ok()?, (now, sample)))),
         );
         inner.hosts.extend(
@@ -96,10 +96,10 @@ impl Samples {
                 .into_iter()
                 .filter_map(|host| Some((host.container_instance_id.parse().ok()?, (now, host)))),
         );
-        if inner.swept_at.is_none_or(|at| now - at > FRESH) {
+        if inner.swept_at.is_none_or(|at| now - at > MAX_SAMPLE_AGE) {
             inner.swept_at = Some(now);
-            inner.uses.retain(|_, (at, _)| now - *at <= FRESH);
-            inner.hosts.retain(|_, (at, _)| now - *at <= FRESH);
+            inner.tasks.retain(|_, (at, _)| now - *at <= MAX_SAMPLE_AGE);
+            inner.hosts.retain(|_, (at, _)| now - *at <= MAX_SAMPLE_AGE);
             inner.series.retain(|_, series| series.is_current());
         }
     }
@@ -107,20 +107,24 @@ impl Samples {
     /// Returns the latest sample of each host, unless it is stale.
     pub fn hosts(&self) -> Vec<(InstanceId, wire::HostSample)> {
         let inner = self.0.lock();
-        let fresh = inner.hosts.iter().filter(|(_, (at, _))| at.elapsed() <= FRESH);
+        let fresh = inner.hosts.iter().filter(|(_, (at, _))| at.elapsed() <= MAX_SAMPLE_AGE);
         fresh.map(|(id, (_, host))| (*id, host.clone())).collect()
     }
 
     /// Returns the latest sample of a task, or `None` if there is no fresh one.
     pub fn latest(&self, task: TaskId) -> Option<wire::TaskSample> {
         let inner = self.0.lock();
-        inner.uses.get(&task).filter(|(at, _)| at.elapsed() <= FRESH).map(|(_, sample)| sample.clone())
+        inner
+            .tasks
+            .get(&task)
+            .filter(|(at, _)| at.elapsed() <= MAX_SAMPLE_AGE)
+            .map(|(_, sample)| sample.clone())
     }
 
     /// Returns the latest fresh sample of every task, without the per-container values.
     pub fn all(&self) -> Vec<wire::TaskSample> {
         let inner = self.0.lock();
-        let fresh = inner.uses.values().filter(|(at, _)| at.elapsed() <= FRESH);
+        let fresh = inner.tasks.values().filter(|(at, _)| at.elapsed() <= MAX_SAMPLE_AGE);
         let whole = |sample: &wire::TaskSample| wire::TaskSample {
             task_id: sample.task_id.clone(),
             containers: Vec::new(),
@@ -139,7 +143,10 @@ impl Samples {
         let Inner { hosts, groups, .. } = &mut *self.0.lock();
         groups.retain(|_, samples| samples.back().is_some_and(|last| now.since(last.at) < WINDOW));
         let used = |id| {
-            hosts.get(&id).filter(|(at, _)| at.elapsed() <= FRESH).map(|(_, host)| (host.cpu, host.memory))
+            hosts
+                .get(&id)
+                .filter(|(at, _)| at.elapsed() <= MAX_SAMPLE_AGE)
+                .map(|(_, host)| (host.cpu, host.memory))
         };
         let key = (view.region().cloned(), name.to_owned());
         let Some(sample) = view.asg().group(name).and_then(|group| scaling::sample(view, group, used, now))
@@ -157,23 +164,27 @@ impl Samples {
     }
 
     /// Takes a sample of a service if one is due, and returns the service's recent samples.
-    pub fn of(
+    pub fn of_service(
         &self,
         view: &State,
         key: &ServiceKey,
         reports: &[traffic::Report],
         now: Timestamp,
     ) -> Vec<Sample> {
-        let Inner { uses, series, .. } = &mut *self.0.lock();
+        let Inner { tasks, series, .. } = &mut *self.0.lock();
         let series = series.entry((view.region().cloned(), key.clone())).or_default();
         if !series.is_current() {
             *series = Series::default();
         }
         // A call between two sampling times returns the existing samples without adding one.
-        let is_due = series.looked.is_none_or(|looked| looked.elapsed() >= PERIOD / 2);
+        let is_due = series.sampled_at.is_none_or(|looked| looked.elapsed() >= PERIOD / 2);
         if let Some(service) = view.service(key).filter(|_| is_due) {
-            let of_task =
-                |id| uses.get(&id).filter(|(at, _)| at.elapsed() <= FRESH).map(|(_, sample)| used(sample));
+            let of_task = |id| {
+                tasks
+                    .get(&id)
+                    .filter(|(at, _)| at.elapsed() <= MAX_SAMPLE_AGE)
+                    .map(|(_, sample)| used(sample))
+            };
             let requests = series.requests(view, service, reports);
             series.samples.push_back(Sample::take(view, service, of_task, requests, now));
             // After the clock is set back, samples can be dated in the future. Drop those too.
@@ -188,7 +199,7 @@ impl Samples {
 impl Series {
     /// Returns whether the service was sampled within `WINDOW`. Sampling ends when the service's auto scaling stops.
     fn is_current(&self) -> bool {
-        self.looked.is_some_and(|looked| looked.elapsed() < WINDOW)
+        self.sampled_at.is_some_and(|looked| looked.elapsed() < WINDOW)
     }
 
     /// Returns the requests per minute of each of the service's target groups since the last sample. Groups that no
@@ -200,7 +211,7 @@ impl Series {
         reports: &[traffic::Report],
     ) -> BTreeMap<Arc<str>, f64> {
         let now = Instant::now();
-        let minutes = self.looked.replace(now).map(|looked| (now - looked).as_secs_f64() / 60.0);
+        let minutes = self.sampled_at.replace(now).map(|looked| (now - looked).as_secs_f64() / 60.0);
         let here = reports.iter().filter(|report| report.region == view.scope().region);
         let mut seen = BTreeMap::new();
         for report in here {
@@ -226,7 +237,7 @@ impl Series {
 }
 
 /// Returns the total usage of all containers of a task.
-pub fn whole(sample: &wire::TaskSample) -> wire::UsageSample {
+pub fn task_total(sample: &wire::TaskSample) -> wire::UsageSample {
     wire::UsageSample {
         time: None,
         period_ms: sample.period_ms,
@@ -240,15 +251,15 @@ pub fn whole(sample: &wire::TaskSample) -> wire::UsageSample {
 }
 
 /// Returns a task's usage in the units of reservations: CPU units and MiB.
-pub fn used(sample: &wire::TaskSample) -> Use {
-    reserved_as(&whole(sample))
+pub fn used(sample: &wire::TaskSample) -> TaskUsage {
+    in_reservation_units(&task_total(sample))
 }
 
 /// Converts a usage sample to the units of reservations: CPU units and MiB.
-pub fn reserved_as(sample: &wire::UsageSample) -> Use {
+pub fn in_reservation_units(sample: &wire::UsageSample) -> TaskUsage {
     // Integers below 2⁵³ convert to `f64` exactly, and no host reaches that.
     #[expect(clippy::cast_precision_loss, reason = "see above")]
     let (cpu_us, memory) = (sample.cpu_us as f64, sample.memory_bytes as f64);
     let period_us = f64::from(sample.period_ms.max(1)) * 1_000.0;
-    Use { cpu_units: 1_024.0 * cpu_us / period_us, memory_mib: memory / f64::from(1 << 20) }
+    TaskUsage { cpu_units: 1_024.0 * cpu_us / period_us, memory_mib: memory / f64::from(1 << 20) }
 }

@@ -14,12 +14,12 @@ use berth_model::command::{Command, Rejection};
 use berth_model::core::error::ApiError;
 use berth_model::core::id::{Generation, InstanceId, Region};
 use berth_model::ec2::network::Addressing;
-use berth_model::ecs::validate::container_instance::{from_hello, place};
+use berth_model::ecs::validate::container_instance::{from_hello, instance_network};
 use berth_model::state::RegionView;
 use berth_model::task_network::view::Fleet;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
-use berth_process::token::proof::Proven;
+use berth_process::token::proof::ProvenId;
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::agents_server::Agents;
 use berth_proto::agent::v1::{agent_message, controller_message};
@@ -29,26 +29,27 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::feed::{Ended, Event, Feed};
+use crate::feed::{Event, Feed, FeedClosed};
 use crate::keyring::HostCredential;
 use crate::limits::{
-    BROADCAST_PAUSE, BROADCAST_PER_SESSION, NETWORK_PAUSE, RACES_PER_CALL, SESSION_QUEUE, SESSIONS,
+    BROADCAST_MAX_INTERVAL, BROADCAST_PER_SESSION, CONFLICT_RETRIES, NETWORK_DEBOUNCE, SESSION_QUEUE,
+    SESSIONS,
 };
+use crate::pacing::TurnQueue;
 use crate::proposer::{ProposeError, Proposer};
 use crate::raft::Consensus;
 use crate::raft::consensus::ReadError;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 use crate::samples::Samples;
-use crate::turns::Turns;
 
-pub mod conduits;
 mod connection;
 mod credential;
+mod dns;
+pub mod exec_streams;
 pub mod leases;
 pub mod liveness;
 pub mod logs;
 mod manifest;
-mod names;
 mod network;
 mod prefetch;
 pub mod registry;
@@ -56,11 +57,11 @@ mod reports;
 mod restore;
 pub mod usage;
 
-use conduits::Conduits;
-use connection::{Connection, Place};
+use connection::{AgentIdentity, Connection};
+use exec_streams::ExecStreams;
 use logs::Logs;
 use registry::{Entry, Registry};
-use usage::Questions;
+use usage::UsageQueries;
 
 /// How often agents send a heartbeat. A session ends after three missed heartbeats, well before the instance would be
 /// declared lost.
@@ -79,15 +80,15 @@ pub struct Sessions {
     proposer: Proposer,
     registry: Registry,
     logs: Logs,
-    conduits: Conduits,
+    exec_streams: ExecStreams,
     addressing: Addressing,
     /// The task network of the whole fleet, computed from the local replica.
     fleet: Arc<watch::Sender<Arc<Fleet>>>,
     /// The DNS names that tasks can resolve, in each region.
-    names: Arc<watch::Sender<names::All>>,
-    usage: Questions,
+    names: Arc<watch::Sender<dns::NamesByRegion>>,
+    usage: UsageQueries,
     samples: Samples,
-    turns: Turns,
+    turns: TurnQueue,
     /// Whether liveness reports to the leader keep failing. New sessions are rejected meanwhile.
     is_cut_off: Arc<AtomicBool>,
     shutdown: Shutdown,
@@ -100,15 +101,15 @@ impl Sessions {
     pub fn new(
         consensus: Consensus,
         addressing: Addressing,
-        turns: Turns,
+        turns: TurnQueue,
         entropy: Entropy,
         shutdown: Shutdown,
     ) -> Self {
         let proposer = consensus.proposer();
         let registry = Registry::default();
-        let conduits = Conduits::new(registry.clone());
+        let exec_streams = ExecStreams::new(registry.clone());
         let logs = Logs::new(registry.clone(), entropy.clone());
-        let usage = Questions::new(registry.clone(), entropy);
+        let usage = UsageQueries::new(registry.clone(), entropy);
         let fleet = Arc::new(watch::channel(Arc::new(Fleet::new(addressing))).0);
         let names = Arc::default();
         let samples = Samples::default();
@@ -117,7 +118,7 @@ impl Sessions {
             proposer,
             registry,
             logs,
-            conduits,
+            exec_streams,
             usage,
             samples,
             turns,
@@ -140,12 +141,12 @@ impl Sessions {
     }
 
     /// Returns the exec streams to the agents that are connected to this controller.
-    pub fn conduits(&self) -> &Conduits {
-        &self.conduits
+    pub fn exec_streams(&self) -> &ExecStreams {
+        &self.exec_streams
     }
 
     /// Returns the handle for querying connected agents about their tasks' resource usage.
-    pub fn usage(&self) -> &Questions {
+    pub fn usage(&self) -> &UsageQueries {
         &self.usage
     }
 
@@ -165,7 +166,7 @@ impl Sessions {
                 event = changes.next() => event,
                 // Cancel-safe: an image prefetch hint stays queued until it is returned.
                 (region, service) = hints.next() => {
-                    prefetch::tell(&self.view(region.as_ref()), &service, &self.registry);
+                    prefetch::send_hints(&self.view(region.as_ref()), &service, &self.registry);
                     continue;
                 }
             };
@@ -175,7 +176,7 @@ impl Sessions {
                         match change {
                             Change::Manifest(instance) => self.registry.wake(*instance),
                             Change::Service(service) => {
-                                hints.notice(&self.view(changes.region.as_ref()), service);
+                                hints.schedule(&self.view(changes.region.as_ref()), service);
                             }
                             _ => {}
                         }
@@ -184,16 +185,16 @@ impl Sessions {
                 // Some state changes were missed, so every agent session must check whether its list of tasks has
                 // changed.
                 Ok(Event::Missed { .. }) => self.registry.wake_all(),
-                Err(Ended) => return,
+                Err(FeedClosed) => return,
             }
         }
     }
 
     /// Returns the minimum time between two updates that go to every session. The time grows with the number of
     /// sessions, so that even continuous changes use a bounded share of the CPU.
-    fn broadcast_pause(&self) -> Duration {
+    fn broadcast_interval(&self) -> Duration {
         let sessions = u32::try_from(self.registry.len()).unwrap_or(u32::MAX);
-        BROADCAST_PER_SESSION.saturating_mul(sessions).clamp(NETWORK_PAUSE, BROADCAST_PAUSE)
+        BROADCAST_PER_SESSION.saturating_mul(sessions).clamp(NETWORK_DEBOUNCE, BROADCAST_MAX_INTERVAL)
     }
 
     /// Returns this controller's latest copy of a region's state.
@@ -204,7 +205,7 @@ impl Sessions {
     /// Returns the region's state, once it has caught up with the `generation` of the agent's task manifest. A
     /// controller that has just started may lag behind what another controller sent to the agent, and the agent rejects
     /// older manifests.
-    async fn caught_up(
+    async fn view_with_generation(
         &self,
         region: Option<&Region>,
         instance: InstanceId,
@@ -226,19 +227,19 @@ impl Sessions {
             let view = whole.in_region(region);
             let now = self.proposer.now();
             let refuse = |error: ApiError| Status::failed_precondition(error.message);
-            let place = place(hello, &whole, &self.addressing).map_err(refuse)?;
+            let place = instance_network(hello, &whole, &self.addressing).map_err(refuse)?;
             let (id, command) = from_hello(hello, place, &self.addressing, &view, now).map_err(refuse)?;
             let command = command.at_level(whole.level());
-            if is_known(&view, &command) {
+            if is_already_registered(&view, &command) {
                 return Ok(id);
             }
             match self.proposer.propose(view.addressed(command)).await {
                 Ok(_) => return Ok(id),
                 // Another instance took the same addresses first. Retry with different ones.
-                Err(ProposeError::Rejected(Rejection::AddressesTaken { .. })) if races < RACES_PER_CALL => {
+                Err(ProposeError::Rejected(Rejection::AddressesTaken { .. })) if races < CONFLICT_RETRIES => {
                     races += 1;
                 }
-                Err(error) => return Err(unrecorded(error)),
+                Err(error) => return Err(proposal_status(error)),
             }
         }
     }
@@ -256,7 +257,7 @@ impl Sessions {
         let view = whole.in_region(region);
         let copies = credential::credible_copies(id, copies, (&view, &whole));
         for command in berth_model::volume::validate::adoptions(id, &copies, &view) {
-            self.proposer.propose(view.addressed(command)).await.map_err(unrecorded)?;
+            self.proposer.propose(view.addressed(command)).await.map_err(proposal_status)?;
         }
         Ok(())
     }
@@ -272,7 +273,7 @@ impl Sessions {
     async fn open(
         &self,
         region: Option<Region>,
-        (proven, credential): (Proven, HostCredential),
+        (proven, credential): (ProvenId, HostCredential),
         mut inbound: Streaming<pb::AgentMessage>,
     ) -> Result<Outbound, Status> {
         if self.registry.len() >= SESSIONS {
@@ -300,7 +301,7 @@ impl Sessions {
             outbound: outbound.clone(),
         };
         self.registry.insert(id, entry);
-        let place = Place { region, instance: id, credential };
+        let place = AgentIdentity { region, instance: id, credential };
         let connection = Connection::new(self.clone(), place, end.clone(), manifest_changed, outbound);
         let sessions = self.clone();
         self.shutdown.spawn("agent session", OnError::Log, async move {
@@ -325,8 +326,8 @@ impl Agents for Sessions {
         &self,
         request: Request<Streaming<pb::AgentMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let region = Chosen::of(request.extensions()).cloned();
-        let proven = Proven::of(request.metadata());
+        let region = SelectedRegion::of(request.extensions()).cloned();
+        let proven = ProvenId::of(request.metadata());
         let credential = HostCredential::of(request.extensions())?;
         self.open(region, (proven, credential), request.into_inner()).await.map(Response::new)
     }
@@ -344,7 +345,7 @@ impl Agents for Sessions {
         request: Request<Streaming<pb::ConduitOutput>>,
     ) -> Result<Response<Self::PushConduitStream>, Status> {
         let (input, pass_on) =
-            self.conduits.attach(Proven::of(request.metadata()), request.into_inner()).await?;
+            self.exec_streams.attach(ProvenId::of(request.metadata()), request.into_inner()).await?;
         let token = self.shutdown.token().clone();
         self.shutdown.spawn("conduit", OnError::Log, async move {
             token.run_until_cancelled(pass_on).await;
@@ -365,7 +366,7 @@ async fn first_message(inbound: &mut Streaming<pb::AgentMessage>) -> Result<pb::
 }
 
 /// Returns whether the registration `command` would change nothing.
-fn is_known(view: &RegionView, command: &Command) -> bool {
+fn is_already_registered(view: &RegionView, command: &Command) -> bool {
     let Command::RegisterInstance(offer) = command else { return false };
     view.instance(offer.id).is_some_and(|known| {
         known.has_agent()
@@ -381,7 +382,7 @@ fn is_known(view: &RegionView, command: &Command) -> bool {
 
 /// Converts a failed proposal to the status that rejects the session. The agent retries, with this or another
 /// controller.
-fn unrecorded(error: ProposeError) -> Status {
+fn proposal_status(error: ProposeError) -> Status {
     match error {
         ProposeError::Rejected(rejection) => Status::failed_precondition(rejection.to_string()),
         ProposeError::Unknown

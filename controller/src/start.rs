@@ -17,40 +17,40 @@ use berth_process::watchdog::Watchdog;
 use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 
-use crate::api::auth::NotASealingKey;
+use crate::api::auth::InvalidSealingKey;
 use crate::config::Config;
 use crate::job::BeforeRound;
+use crate::pacing::PacedListener;
 use crate::proposer::ProposeError;
 use crate::raft::consensus::Setup;
 use crate::raft::membership::MembershipError;
-use crate::raft::{Consensus, Origin, StartError, Storage};
+use crate::raft::{ClusterOptions, Consensus, StartError, Storage};
 use crate::services::acm::acme;
 use crate::store::blobs::{self, Blobs};
 use crate::store::logs;
 use crate::store::metrics::MetricStore;
 use crate::threads::Threads;
-use crate::turns::PacedListener;
 use crate::{api, backup, web, wiring};
 
-mod assembled;
 mod audit;
 mod bootstrap;
 mod certificates;
+mod components;
 mod serve;
 
-use assembled::Assembled;
 use audit::Audit;
 use certificates::Certificates;
+use components::Components;
 use serve::{
-    as_others_see, follow_readiness, listen_error, local_address, serve_aws, serve_ops, write_ready_file,
+    advertised_address, follow_readiness, listen_error, local_address, serve_aws, serve_ops, write_ready_file,
 };
 
 /// How long calls and sessions may take to finish at shutdown, while Raft still runs. The server gives calls two
 /// seconds.
-const SERVING_DRAIN: Duration = Duration::from_secs(4);
+const SERVER_DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long the remaining background tasks may take to finish at shutdown, after Raft has stopped.
-const DRAIN: Duration = Duration::from_secs(4);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A controller's external dependencies, such as network, storage and clock, which a simulation replaces.
 pub struct Environment<L> {
@@ -114,9 +114,9 @@ pub enum Error {
     #[error("cannot bootstrap the cluster")]
     Bootstrap(#[source] MembershipError),
     #[error("cannot write the initial state of the new cluster")]
-    Birth(#[source] ProposeError),
+    InitialState(#[source] ProposeError),
     #[error("cannot use the sealing key of the identity file")]
-    SealingKey(#[from] NotASealingKey),
+    SealingKey(#[from] InvalidSealingKey),
     /// The credentials for ACME external account binding cannot be read.
     #[error(transparent)]
     AcmeBinding(#[from] acme::BindingError),
@@ -181,7 +181,7 @@ pub async fn run<L: Listen>(
         entropy: entropy.clone(),
         connector,
         peer_key: certificates.peer_key(),
-        origin: origin(config, identity),
+        cluster: origin(config, identity),
         readiness: readiness.clone(),
         shutdown: shutdown.clone(),
     };
@@ -204,12 +204,12 @@ pub async fn run<L: Listen>(
         bind(config.aws_listen).map_err(|source| listen_error(config.aws_listen, source))?
     };
     let aws_address = local_address(&aws_listen, "--aws-listen")?;
-    let parts = Assembled::new(
+    let parts = Components::new(
         config,
         identity,
         &consensus,
         (clock.clone(), entropy.clone(), web),
-        (archive, &audit, metrics, blobs.clone(), as_others_see(&aws_address, &advertise)),
+        (archive, &audit, metrics, blobs.clone(), advertised_address(&aws_address, &advertise)),
         &shutdown,
         &mut registry,
     )?;
@@ -226,7 +226,7 @@ pub async fn run<L: Listen>(
     let addresses = serde_json::json!({ "grpc": address, "ops": ops_address, "aws": aws_address });
     let entering = async {
         write_ready_file(config.ready_file.as_deref(), &addresses)?;
-        bootstrap::enter(config, identity, &consensus, (&clock, &entropy)).await
+        bootstrap::bootstrap_or_join(config, identity, &consensus, (&clock, &entropy)).await
     };
     let entered = tokio::select! {
         // Poll `signal` first, so that signal handlers are installed before the ready file exists.
@@ -251,25 +251,25 @@ pub async fn run<L: Listen>(
         }
     }
     // Calls in flight depend on Raft, so drain them before stopping it.
-    end_within(SERVING_DRAIN, &serving).await;
+    drain_within(SERVER_DRAIN_TIMEOUT, &serving).await;
     audit.stop().await;
     consensus.stop().await;
-    end_within(DRAIN, &shutdown).await;
+    drain_within(DRAIN_TIMEOUT, &shutdown).await;
     entered
 }
 
 /// Returns what the flags and the identity file specify about this controller's Raft cluster, before any stored data is
 /// read.
-fn origin(config: &Config, identity: &ClusterIdentity) -> Origin {
-    Origin {
+fn origin(config: &Config, identity: &ClusterIdentity) -> ClusterOptions {
+    ClusterOptions {
         cluster_id: identity.cluster_id.clone(),
         seeds: config.join.iter().chain(&identity.endpoints).cloned().collect(),
         joins: !config.join.is_empty(),
-        salvage: config.salvage(),
+        recovery: config.recovery_source(),
     }
 }
 
-async fn end_within(time: Duration, scope: &Shutdown) {
+async fn drain_within(time: Duration, scope: &Shutdown) {
     if let Err(error) = scope.drain(time).await {
         tracing::warn!(%error, "shutdown timed out");
     }

@@ -23,8 +23,8 @@ use tonic::service::Routes;
 pub struct Threads(Option<Handle>);
 
 /// The gRPC services whose calls run on the same Tokio runtime as Raft. Their agent and proxy sessions are throttled by
-/// [`crate::turns`].
-const WITH_RAFT: [&str; 3] =
+/// [`crate::pacing`].
+const RAFT_RUNTIME_SERVICES: [&str; 3] =
     ["/berth.peer.v1.Peers/", "/berth.agent.v1.Agents/", "/berth.traffic.v1.Proxies/"];
 
 /// The number of response frames buffered for the connection: one message and the trailers, so that a unary call never
@@ -50,7 +50,7 @@ impl Threads {
         if self.0.is_none() {
             return routes;
         }
-        let layer = from_fn_with_state((self.clone(), scope.clone()), hand_over);
+        let layer = from_fn_with_state((self.clone(), scope.clone()), dispatch);
         Routes::from(routes.into_axum_router().layer(layer))
     }
 
@@ -62,12 +62,12 @@ impl Threads {
     }
 }
 
-async fn hand_over(
+async fn dispatch(
     State((threads, scope)): State<(Threads, Shutdown)>,
     request: Request,
     next: Next,
 ) -> Response {
-    if WITH_RAFT.iter().any(|service| request.uri().path().starts_with(service)) {
+    if RAFT_RUNTIME_SERVICES.iter().any(|service| request.uri().path().starts_with(service)) {
         return next.run(request).await;
     }
     let (head, response) = oneshot::channel();

@@ -27,13 +27,13 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::api::auth::{NotASealingKey, Principal, SealingKey};
+use crate::api::auth::{InvalidSealingKey, Principal, SealingKey};
 use crate::keyring::HostCredential;
 use crate::limits::{PROXIES, PROXY_SYNCS};
+use crate::pacing::TurnQueue;
 use crate::raft::Consensus;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 use crate::store::logs::LogArchive;
-use crate::turns::Turns;
 
 mod access_log;
 mod connection;
@@ -43,14 +43,14 @@ pub mod heartbeat;
 mod jwks;
 pub mod observations;
 mod publisher;
+mod registry;
 mod reports;
-mod roster;
 
 use connection::Connection;
 use jwks::KeySets;
-use publisher::{Progress, Slot};
-pub use reports::Heard;
-use roster::Roster;
+use publisher::{Progress, SessionHandle};
+use registry::ProxyRegistry;
+pub use reports::ProxyReports;
 
 /// The timeout for the first report of a proxy session.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,13 +62,13 @@ pub struct Proxies {
     /// The key that all proxies use to create and read client cookies.
     cookie_key: Arc<[u8]>,
     sealing_key: Arc<SealingKey>,
-    roster: Arc<Mutex<Roster>>,
+    registry: Arc<Mutex<ProxyRegistry>>,
     /// New sessions that the routing table publisher has not picked up yet.
-    joining: Arc<Mutex<Vec<Slot>>>,
+    joining: Arc<Mutex<Vec<SessionHandle>>>,
     joined: Arc<Notify>,
     /// Limits how many initial routing tables are in memory at a time.
     syncs: Arc<Semaphore>,
-    turns: Turns,
+    turns: TurnQueue,
     entropy: Entropy,
     /// The log archive that stores access logs.
     archive: Arc<dyn LogArchive>,
@@ -88,10 +88,10 @@ impl Proxies {
         consensus: Consensus,
         identity: &ClusterIdentity,
         (archive, web): (Arc<dyn LogArchive>, crate::web::Client),
-        turns: Turns,
+        turns: TurnQueue,
         entropy: Entropy,
         shutdown: Shutdown,
-    ) -> Result<Self, NotASealingKey> {
+    ) -> Result<Self, InvalidSealingKey> {
         let scope = Arc::new(Mutex::new(shutdown.child()));
         let (cookie_key, feed) = (identity.cookie_key().into(), consensus.feed().clone());
         let sealing_key = Arc::new(SealingKey::of(identity, move || feed.view())?);
@@ -101,7 +101,7 @@ impl Proxies {
             consensus,
             cookie_key,
             sealing_key,
-            roster: Arc::default(),
+            registry: Arc::default(),
             joining: Arc::default(),
             joined: Arc::default(),
             syncs: Arc::new(Semaphore::new(PROXY_SYNCS)),
@@ -117,7 +117,7 @@ impl Proxies {
 
     /// Returns a heartbeat for each proxy that is connected to this controller and has reported recently.
     pub fn live(&self) -> Vec<pb::Beat> {
-        self.roster.lock().live()
+        self.registry.lock().live()
     }
 
     /// Ends all proxy sessions, so that the proxies reconnect to another controller.
@@ -133,7 +133,7 @@ impl ProxiesService for Proxies {
         &self,
         request: Request<Streaming<pb::Report>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let region = Chosen::of(request.extensions()).cloned();
+        let region = SelectedRegion::of(request.extensions()).cloned();
         // Only the proxy role receives private keys. A proxy that uses an agent's identity either predates certificate
         // support, or was given the wrong identity file.
         let principal = request.extensions().get::<Principal>();
@@ -146,7 +146,7 @@ impl ProxiesService for Proxies {
         let first = first.filter(|report| credential::is_valid_id(&report.proxy_id));
         let first = first
             .ok_or_else(|| Status::invalid_argument("the first message of a session must be a report"))?;
-        if self.roster.lock().len() >= PROXIES {
+        if self.registry.lock().len() >= PROXIES {
             return Err(Status::resource_exhausted(
                 "this controller has reached its limit of proxy sessions; try another",
             ));
@@ -157,14 +157,14 @@ impl ProxiesService for Proxies {
             self.consensus.linearize().await.map_err(|error| Status::unavailable(error.to_string()))?;
         credential.check(&view).map_err(|error| Status::permission_denied(error.message))?;
         let host = credential.host_name(&first.host_name, &view)?;
-        let mut first = credential::own(first, &credential, &host);
+        let mut first = credential::scope_to_host(first, &credential, &host);
         first.region.clone_from(&view.in_region(region.as_ref()).scope().region);
         let (id, level, tracked) = (first.proxy_id.clone(), first.level, credential.track("proxy", &host));
         let (digests, progress) = (std::mem::take(&mut first.digests), Arc::<Progress>::default());
-        self.roster.lock().open(first, Arc::clone(&progress), self.entropy.u64());
+        self.registry.lock().open(first, Arc::clone(&progress), self.entropy.u64());
         let (desired, updates) = watch::channel(None);
         let (host_name, shared) = (host.clone(), Arc::clone(&progress));
-        self.joining.lock().push(Slot {
+        self.joining.lock().push(SessionHandle {
             region,
             id: id.clone(),
             host_name,
@@ -182,7 +182,7 @@ impl ProxiesService for Proxies {
             let running = Box::pin(connection.run((reports, digests), updates, sender));
             let reason = token.run_until_cancelled(running).await.unwrap_or("this controller closed it");
             tracing::info!(proxy = id, reason, "a proxy's session ended");
-            proxies.roster.lock().close(id, progress);
+            proxies.registry.lock().close(id, progress);
             drop(tracked);
             Ok::<(), std::convert::Infallible>(())
         });
@@ -193,11 +193,11 @@ impl ProxiesService for Proxies {
         &self,
         request: Request<pb::KeepAccessLogRequest>,
     ) -> Result<Response<pb::KeepAccessLogResponse>, Status> {
-        let region = Chosen::of(request.extensions()).cloned();
+        let region = SelectedRegion::of(request.extensions()).cloned();
         let credential = HostCredential::of(request.extensions())?;
         let mut request = request.into_inner();
         request.host_name = credential.host_name(&request.host_name, &self.consensus.view())?;
-        self.keep(region.as_ref(), request).await?;
+        self.store_access_log(region.as_ref(), request).await?;
         Ok(Response::new(pb::KeepAccessLogResponse {}))
     }
 }

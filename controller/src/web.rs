@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use aws_smithy_types::date_time::{DateTime, Format};
 use berth_process::clock::Clock;
-use berth_process::net::Web;
+use berth_process::net::WebConnector;
 use berth_process::telemetry::chain;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -21,7 +21,7 @@ use reqwest::Url;
 use tokio::time::Instant;
 
 use crate::limits::{
-    LONGEST_RETRY_AFTER, WEB_ANSWER_BYTES, WEB_DEFERRAL, WEB_DEFERRED_URLS, WEB_TIMEOUT, WEBHOOK_TIMEOUT,
+    MAX_RETRY_AFTER, WEB_DEFERRED_URLS, WEB_MAX_RETRY_AFTER, WEB_RESPONSE_BYTES, WEB_TIMEOUT, WEBHOOK_TIMEOUT,
 };
 
 /// The header with which a receiver can drop a repeated delivery.
@@ -36,7 +36,7 @@ pub trait Transport: Send + Sync + std::fmt::Debug {
 /// The HTTP client for requests to outside servers. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
-    tls: Web,
+    tls: WebConnector,
     proxied: reqwest::Client,
     direct: reqwest::Client,
     transport: Option<Arc<dyn Transport>>,
@@ -55,8 +55,8 @@ pub(crate) enum Error {
     #[error("cannot connect")]
     Connect(#[source] io::Error),
     #[error("the connection was lost")]
-    Lost(#[source] io::Error),
-    #[error("the response is larger than {WEB_ANSWER_BYTES} bytes")]
+    ConnectionLost(#[source] io::Error),
+    #[error("the response is larger than {WEB_RESPONSE_BYTES} bytes")]
     TooLarge,
     #[error("no response within {0:?}")]
     Timeout(Duration),
@@ -67,13 +67,13 @@ pub(crate) enum Error {
 /// How to handle the body of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Body {
-    /// Read the body, which must not exceed [`WEB_ANSWER_BYTES`].
+    /// Read the body, which must not exceed [`WEB_RESPONSE_BYTES`].
     Read,
     /// Discard the body, and return only the status and headers.
     Ignored,
 }
 
-/// Returns the delay from the response's `Retry-After` header, capped at [`LONGEST_RETRY_AFTER`].
+/// Returns the delay from the response's `Retry-After` header, capped at [`MAX_RETRY_AFTER`].
 pub(crate) fn retry_after(response: &Response<Bytes>) -> Option<Duration> {
     response.extensions().get::<RetryAfter>().map(|it| it.0)
 }
@@ -88,7 +88,7 @@ pub(crate) fn post_json(url: &str, body: String) -> Result<Request<Bytes>, Error
 
 impl Client {
     /// Creates a client that trusts the CAs of `tls`. If `transport` is given, requests use it instead of the network.
-    pub fn new(tls: Web, clock: Clock, transport: Option<Arc<dyn Transport>>) -> io::Result<Self> {
+    pub fn new(tls: WebConnector, clock: Clock, transport: Option<Arc<dyn Transport>>) -> io::Result<Self> {
         // Disable connection pooling, so that no request is sent on a connection that the server has just closed.
         let strict = || builder(&tls).redirect(reqwest::redirect::Policy::none()).pool_max_idle_per_host(0);
         let proxied = strict().build().map_err(io::Error::other)?;
@@ -115,7 +115,7 @@ impl Client {
             let (mut deferred, now) = (self.deferred.lock(), Instant::now());
             deferred.retain(|_, until| now < *until);
             if deferred.len() < WEB_DEFERRED_URLS {
-                deferred.insert(url.to_owned(), now + delay.min(WEB_DEFERRAL));
+                deferred.insert(url.to_owned(), now + delay.min(WEB_MAX_RETRY_AFTER));
             }
         }
         Ok((response.status(), response.into_body()))
@@ -152,7 +152,7 @@ impl Client {
                 let response = transport.send(request).await.map_err(Error::Connect)?;
                 match body {
                     Body::Ignored => Ok(response.map(|_| Bytes::new())),
-                    Body::Read if response.body().len() > WEB_ANSWER_BYTES => Err(Error::TooLarge),
+                    Body::Read if response.body().len() > WEB_RESPONSE_BYTES => Err(Error::TooLarge),
                     Body::Read => Ok(response),
                 }
             }),
@@ -178,7 +178,7 @@ impl Client {
         while wanted == Body::Read
             && let Some(chunk) = received.chunk().await?
         {
-            if body.len() + chunk.len() > WEB_ANSWER_BYTES {
+            if body.len() + chunk.len() > WEB_RESPONSE_BYTES {
                 return Err(Error::TooLarge);
             }
             body.extend_from_slice(&chunk);
@@ -199,14 +199,14 @@ impl From<reqwest::Error> for Error {
         let causes = std::iter::successors(std::error::Error::source(&error), |cause| cause.source());
         let cause =
             io::Error::other(causes.last().map_or_else(|| "no cause is known".into(), ToString::to_string));
-        if error.is_connect() { Self::Connect(cause) } else { Self::Lost(cause) }
+        if error.is_connect() { Self::Connect(cause) } else { Self::ConnectionLost(cause) }
     }
 }
 
 #[derive(Clone, Copy)]
 struct RetryAfter(Duration);
 
-fn builder(tls: &Web) -> reqwest::ClientBuilder {
+fn builder(tls: &WebConnector) -> reqwest::ClientBuilder {
     reqwest::Client::builder()
         .tls_backend_preconfigured(tls.tls_config())
         .user_agent(concat!("berth/", env!("CARGO_PKG_VERSION")))
@@ -229,7 +229,7 @@ fn parse_retry_after(headers: &HeaderMap, now_unix_ms: i64) -> Option<Duration> 
             Duration::from_millis(u64::try_from(then.saturating_sub(now_unix_ms)).unwrap_or(0))
         }
     };
-    Some(delay.min(LONGEST_RETRY_AFTER))
+    Some(delay.min(MAX_RETRY_AFTER))
 }
 
 #[cfg(test)]

@@ -22,31 +22,31 @@ use tonic::{Code, Status, async_trait};
 use crate::api;
 use crate::api::auth::grant::Sessions as Channels;
 use crate::api::dependencies::RemoveError;
-use crate::conduit::{self, Outputs};
+use crate::client_connection::ClientConnection;
 use crate::config::Config;
 use crate::error::Unavailable;
+use crate::exec_stream::{self, Outputs};
 use crate::feed::{Recording, Views};
-use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
-use crate::line::Line;
+use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
 use crate::proposer::Proposer;
 use crate::raft::membership::MembershipError;
 use crate::raft::sessions::{AuditStore, LogStream as PeerLogStream, Sessions as PeerSessions};
 use crate::raft::{Consensus, ControllerId, Storage};
-use crate::samples::News;
+use crate::samples::SampleBatch;
 use crate::services::cloudwatch::collect;
 use crate::session::Sessions;
 use crate::session::leases::Leases;
 use crate::session::logs::{LogStream, OpenError};
-use crate::store::logs::{self, Disk, Quorum};
-use crate::store::metrics::{MetricStore, OfRegion};
-use crate::traffic::Heard;
+use crate::store::logs::{self, Disk, ReplicatedArchive};
+use crate::store::metrics::{MetricStore, RegionMetrics};
+use crate::traffic::ProxyReports;
 
-mod conduits;
+mod exec_streams;
 mod reconcilers;
 mod usage;
 
-pub(crate) use conduits::Ways;
-pub(crate) use reconcilers::Reconciling;
+pub(crate) use exec_streams::ExecStreamRouter;
+pub(crate) use reconcilers::ReconcilerStatuses;
 
 /// The timeout for a call to another controller, such as asking whether it has an agent's session.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,7 +63,7 @@ pub(crate) struct Store {
 pub(crate) struct Members(pub(crate) Consensus);
 
 /// Serves the calls from other controllers that are not part of Raft.
-pub(crate) struct PeerDoor {
+pub(crate) struct PeerBackend {
     /// The agent sessions on this controller.
     pub(crate) sessions: Sessions,
     /// The Session Manager data channels on this controller.
@@ -71,12 +71,12 @@ pub(crate) struct PeerDoor {
     /// The liveness leases of the container instances whose sessions controllers have reported.
     pub(crate) leases: Leases,
     /// The reports and heartbeats received from proxies.
-    pub(crate) heard: Heard,
+    pub(crate) proxy_reports: ProxyReports,
     /// The status of the reconcilers and jobs.
-    pub(crate) reconciling: Arc<Reconciling>,
+    pub(crate) reconcilers: Arc<ReconcilerStatuses>,
     pub(crate) metrics: MetricStore,
     /// The container log archive.
-    pub(crate) archive: Quorum,
+    pub(crate) archive: ReplicatedArchive,
     /// This controller's replica of the audit trail, if it stores one.
     pub(crate) audit: Option<Disk>,
 }
@@ -90,7 +90,7 @@ pub(crate) struct LogStreams {
 }
 
 /// Serves the API's reads and writes of metrics. Every controller stores a copy of all metrics.
-pub(crate) struct Measures {
+pub(crate) struct ReplicatedMetrics {
     /// This controller's metric store.
     pub(crate) store: MetricStore,
     /// Used to find and call the other controllers.
@@ -98,7 +98,7 @@ pub(crate) struct Measures {
 }
 
 /// Reads the resource usage of tasks through whichever controller has the agent's session.
-pub(crate) struct Usages {
+pub(crate) struct UsageRouter {
     /// The agent sessions on this controller.
     pub(crate) sessions: Sessions,
     /// Used to find and call the other controllers.
@@ -154,9 +154,9 @@ impl api::Membership for Members {
         let leader = self.0.leadership().borrow().leader.clone();
         if let Some(leader) = leader.filter(|leader| leader.id != self.0.id()) {
             let mut leader = self.0.peer_at(&leader.address);
-            let answer = leader.list_controllers(admin::ListControllersRequest {});
-            if let Ok(Ok(answer)) = tokio::time::timeout(PEER_TIMEOUT, answer).await {
-                return Ok(answer.into_inner().controllers);
+            let response = leader.list_controllers(admin::ListControllersRequest {});
+            if let Ok(Ok(response)) = tokio::time::timeout(PEER_TIMEOUT, response).await {
+                return Ok(response.into_inner().controllers);
             }
         }
         // The leader has the most accurate list of controllers. Use the local list if this controller is the leader, or
@@ -183,35 +183,35 @@ impl api::Membership for Members {
         if leader.id == self.0.id() {
             return self.0.remove(id).await.map_err(|error| match error {
                 MembershipError::Unknown(_) => RemoveError::Unknown(controller_id),
-                MembershipError::NoMajority { .. } => RemoveError::Refused(error.to_string()),
+                MembershipError::NoMajority { .. } => RemoveError::Rejected(error.to_string()),
                 other => RemoveError::Unavailable(unavailable(other)),
             });
         }
         let request = admin::RemoveControllerRequest { controller_id: id.to_string() };
-        let answer = self.0.peer_at(&leader.address).remove_controller(request).await;
-        answer.map(drop).map_err(|status| match status.code() {
+        let response = self.0.peer_at(&leader.address).remove_controller(request).await;
+        response.map(drop).map_err(|status| match status.code() {
             Code::NotFound => RemoveError::Unknown(controller_id),
-            Code::FailedPrecondition => RemoveError::Refused(status.message().to_owned()),
+            Code::FailedPrecondition => RemoveError::Rejected(status.message().to_owned()),
             _ => RemoveError::Unavailable(unavailable(status.message())),
         })
     }
 }
 
-// === impl PeerDoor ===
+// === impl PeerBackend ===
 
 #[async_trait]
-impl PeerSessions for PeerDoor {
+impl PeerSessions for PeerBackend {
     async fn report(
         &self,
         _controller: ControllerId,
         container_instance_ids: Vec<String>,
     ) -> Result<(), Status> {
-        self.leases.vouch(container_instance_ids.iter().filter_map(|id| id.parse().ok()));
+        self.leases.renew(container_instance_ids.iter().filter_map(|id| id.parse().ok()));
         Ok(())
     }
 
-    fn vouch_for_proxies(&self, proxies: Vec<traffic::Beat>) {
-        self.heard.vouch(proxies);
+    fn report_live_proxies(&self, proxies: Vec<traffic::Beat>) {
+        self.proxy_reports.record_live(proxies);
     }
 
     async fn observe_proxies(
@@ -219,15 +219,15 @@ impl PeerSessions for PeerDoor {
         statuses: Vec<peer::ProxyStatus>,
         counters: Vec<traffic::Report>,
     ) -> Vec<String> {
-        self.heard.unblocked(move |heard| heard.observe(statuses, &counters)).await
+        self.proxy_reports.on_blocking_thread(move |heard| heard.observe(statuses, &counters)).await
     }
 
-    fn hear_proxies(&self, reports: Vec<traffic::Report>) {
-        self.heard.hear(reports);
+    fn receive_proxy_reports(&self, reports: Vec<traffic::Report>) {
+        self.proxy_reports.record_full_reports(reports);
     }
 
     async fn describe_targets(&self, arn: String) -> Vec<traffic::Report> {
-        self.heard.unblocked(move |heard| heard.targets(&arn)).await
+        self.proxy_reports.on_blocking_thread(move |heard| heard.targets(&arn)).await
     }
 
     async fn store_metrics(&self, request: peer::StoreMetricsRequest) {
@@ -244,71 +244,77 @@ impl PeerSessions for PeerDoor {
         Ok(crate::compute::run_now(move || metrics.page(&request)).await)
     }
 
-    fn hear_samples(&self, news: News) {
-        if !news.tasks.is_empty() || !news.hosts.is_empty() {
-            self.sessions.samples().hear(news);
+    fn receive_samples(&self, sample_batch: SampleBatch) {
+        if !sample_batch.tasks.is_empty() || !sample_batch.hosts.is_empty() {
+            self.sessions.samples().receive(sample_batch);
         }
     }
 
-    fn hear_beats(&self, beats: Vec<traffic::Beat>) {
-        self.heard.beat(beats);
+    fn receive_heartbeats(&self, beats: Vec<traffic::Beat>) {
+        self.proxy_reports.record_heartbeats(beats);
     }
 
     async fn read_logs(&self, request: agent::OpenLogs) -> Result<PeerLogStream, Status> {
         let task = request.task_id.parse().map_err(|_| Status::invalid_argument("not a task id"))?;
-        let view = self.reconciling.consensus.view();
+        let view = self.reconcilers.consensus.view();
         let task = view.task_anywhere(task).ok_or_else(|| Status::not_found("no such task"))?;
         let stream = self.sessions.logs().open(task.instance, request);
         stream.map(chunks).map_err(|error| Status::unavailable(error.to_string()))
     }
 
     fn has_session(&self, container_instance_id: &str) -> bool {
-        container_instance_id.parse().is_ok_and(|instance| self.sessions.conduits().reaches(instance))
+        container_instance_id
+            .parse()
+            .is_ok_and(|instance| self.sessions.exec_streams().is_agent_connected(instance))
     }
 
-    fn open_conduit(
+    fn open_exec_stream(
         &self,
         start: peer::OpenConduitStart,
         inputs: BoxStream<'static, agent::ConduitInput>,
     ) -> Result<Outputs, Status> {
         let instance = start.container_instance_id.parse();
         let instance = instance.map_err(|_| Status::invalid_argument("not a container instance id"))?;
-        let (sender, input) = mpsc::channel(CONDUIT_CHUNKS_IN_FLIGHT);
-        let outputs = self.sessions.conduits().open(instance, start.open.unwrap_or_default(), input);
+        let (sender, input) = mpsc::channel(EXEC_CHUNKS_IN_FLIGHT);
+        let outputs = self.sessions.exec_streams().open(instance, start.open.unwrap_or_default(), input);
         let outputs = outputs.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(conduit::join(inputs, sender, outputs, None))
+        Ok(exec_stream::relay(inputs, sender, outputs, None))
     }
 
-    fn end_conduit(&self, request_id: &str) -> bool {
-        let has_channel = self.channels.end(request_id);
-        self.sessions.conduits().end(request_id) || has_channel
+    fn end_exec_stream(&self, request_id: &str) -> bool {
+        let has_channel = self.channels.terminate(request_id);
+        self.sessions.exec_streams().end(request_id) || has_channel
     }
 
     fn has_channel(&self, session_id: &str) -> bool {
-        self.channels.has(session_id)
+        self.channels.contains(session_id)
     }
 
-    async fn resume_channel(&self, session_id: &str, line: Line) -> Result<(), Status> {
-        let resumed = self.channels.resume(session_id, line).await;
+    async fn resume_channel(
+        &self,
+        session_id: &str,
+        client_connection: ClientConnection,
+    ) -> Result<(), Status> {
+        let resumed = self.channels.resume(session_id, client_connection).await;
         resumed.map_err(|_| Status::not_found("the session is not on this controller"))
     }
 
     async fn read_usage(&self, question: agent::ReadUsage) -> Result<agent::Usage, Status> {
         let task = question.task_id.parse().map_err(|_| Status::invalid_argument("not a task id"))?;
-        let view = self.reconciling.consensus.view();
+        let view = self.reconcilers.consensus.view();
         let instance = view.task_anywhere(task).ok_or_else(|| Status::not_found("no such task"))?.instance;
-        let answer = self.sessions.usage().ask(instance, question).await;
-        answer.map_err(|error| Status::unavailable(error.to_string()))
+        let response = self.sessions.usage().query(instance, question).await;
+        response.map_err(|error| Status::unavailable(error.to_string()))
     }
 
     fn list_task_samples(&self) -> Result<agent::TaskSamples, Status> {
-        let leads = self.reconciling.consensus.leadership().borrow().is_leader;
+        let leads = self.reconcilers.consensus.leadership().borrow().is_leader;
         let samples = || agent::TaskSamples { tasks: self.sessions.samples().all(), host: None };
         leads.then(samples).ok_or_else(|| Status::unavailable("this controller is not the leader"))
     }
 
     async fn list_reconcilers(&self) -> Result<Vec<admin::Reconciler>, Status> {
-        self.reconciling.here().ok_or_else(|| Status::unavailable("this controller is not the leader"))
+        self.reconcilers.local().ok_or_else(|| Status::unavailable("this controller is not the leader"))
     }
 
     fn audit(&self) -> Option<&dyn AuditStore> {
@@ -337,7 +343,7 @@ impl PeerSessions for PeerDoor {
         &self,
         request: &peer::MeasureLogGroupsRequest,
     ) -> Result<peer::MeasureLogGroupsResponse, Status> {
-        Ok(self.disk()?.measure(request))
+        Ok(self.disk()?.group_sizes(request))
     }
 
     async fn copy_logs(&self, request: peer::CopyLogsRequest) -> Result<peer::CopyLogsResponse, Status> {
@@ -345,7 +351,7 @@ impl PeerSessions for PeerDoor {
     }
 }
 
-impl PeerDoor {
+impl PeerBackend {
     fn disk(&self) -> Result<&Disk, Status> {
         self.archive.disk().map_err(|error| Status::unavailable(error.0))
     }
@@ -363,7 +369,7 @@ impl api::LogSource for LogStreams {
         match self.sessions.logs().open(instance, request.clone()) {
             Ok(stream) => return Ok(chunks(stream)),
             Err(error @ OpenError::TooMany) => return Err(unavailable(error)),
-            Err(OpenError::NotHere) => {}
+            Err(OpenError::AgentNotConnected) => {}
         }
         let others = self.consensus.members().into_iter().filter(|member| member.id != self.consensus.id());
         for member in others {
@@ -377,16 +383,16 @@ impl api::LogSource for LogStreams {
     }
 }
 
-// === impl Measures ===
+// === impl ReplicatedMetrics ===
 
 #[async_trait]
-impl api::MetricSource for Measures {
-    fn of(&self, region: &str) -> OfRegion {
-        self.store.of(region)
+impl api::MetricSource for ReplicatedMetrics {
+    fn for_region(&self, region: &str) -> RegionMetrics {
+        self.store.for_region(region)
     }
 
     async fn put(&self, request: peer::StoreMetricsRequest) -> usize {
-        collect::spread(&self.store, &self.consensus, request).await
+        collect::replicate(&self.store, &self.consensus, request).await
     }
 }
 

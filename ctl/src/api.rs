@@ -28,16 +28,16 @@ use crate::names::{is_id_prefix, short, without_kind};
 
 /// The maximum number of resources per describe call. The limits are lower for services and deployments, which are
 /// large.
-const SERVICES_AT_ONCE: usize = 10;
-const DEPLOYMENTS_AT_ONCE: usize = 20;
-const THINGS_AT_ONCE: usize = 100;
+const SERVICES_PER_DESCRIBE: usize = 10;
+const DEPLOYMENTS_PER_DESCRIBE: usize = 20;
+const RESOURCES_PER_DESCRIBE: usize = 100;
 
 /// A paginated list operation.
 pub(crate) trait Paged: Operation {
     /// The type of the listed items.
     type Entry;
     /// Sets the pagination token, so that the request fetches the next page.
-    fn go_on(&mut self, token: String);
+    fn set_next_token(&mut self, token: String);
     /// Splits a response into its entries and the token for the next page.
     fn entries(page: Self::Response) -> (Vec<Self::Entry>, Option<String>);
 }
@@ -46,7 +46,7 @@ macro_rules! paged {
     ($($request:ident . $member:ident: $entry:ty;)*) => { $(
         impl Paged for $request {
             type Entry = $entry;
-            fn go_on(&mut self, token: String) {
+            fn set_next_token(&mut self, token: String) {
                 self.next_token = Some(token);
             }
             fn entries(page: Self::Response) -> (Vec<$entry>, Option<String>) {
@@ -75,13 +75,13 @@ paged! {
 }
 
 /// Fetches all pages of a list operation, and returns their entries.
-pub(crate) async fn every<R: Paged>(client: &Client, mut request: R) -> Result<Vec<R::Entry>, Failure> {
+pub(crate) async fn list_all<R: Paged>(client: &Client, mut request: R) -> Result<Vec<R::Entry>, Failure> {
     let mut all = Vec::new();
     loop {
         let (entries, next) = R::entries(client.call(request.clone()).await?);
         all.extend(entries);
         match next {
-            Some(token) if !token.is_empty() => request.go_on(token),
+            Some(token) if !token.is_empty() => request.set_next_token(token),
             _ => return Ok(all),
         }
     }
@@ -99,11 +99,11 @@ pub(crate) async fn service_deployments(
         max_results: Some(100),
         ..ListServiceDeploymentsRequest::default()
     };
-    let mut briefs = every(&session.client, request).await?;
+    let mut briefs = list_all(&session.client, request).await?;
     briefs.truncate(newest);
     let arns: Vec<String> = briefs.iter().map(|brief| brief.service_deployment_arn().to_owned()).collect();
     let mut all = Vec::new();
-    for arns in arns.chunks(DEPLOYMENTS_AT_ONCE) {
+    for arns in arns.chunks(DEPLOYMENTS_PER_DESCRIBE) {
         let request = DescribeServiceDeploymentsRequest { service_deployment_arns: arns.to_vec() };
         all.extend(session.client.call(request).await?.service_deployments);
     }
@@ -116,7 +116,7 @@ pub(crate) async fn services(
     names: &[String],
 ) -> Result<DescribeServicesResponse, Failure> {
     let mut all = DescribeServicesResponse::default();
-    for names in names.chunks(SERVICES_AT_ONCE) {
+    for names in names.chunks(SERVICES_PER_DESCRIBE) {
         let request = DescribeServicesRequest {
             cluster: session.cluster(),
             services: names.iter().map(|name| service_name(name)).collect(),
@@ -132,7 +132,7 @@ pub(crate) async fn services(
 /// Describes the tasks with these ids, splitting a long list into several requests.
 pub(crate) async fn tasks(session: &Session, ids: &[String]) -> Result<DescribeTasksResponse, Failure> {
     let mut all = DescribeTasksResponse::default();
-    for ids in ids.chunks(THINGS_AT_ONCE) {
+    for ids in ids.chunks(RESOURCES_PER_DESCRIBE) {
         let request = DescribeTasksRequest {
             cluster: session.cluster(),
             tasks: ids.to_vec(),
@@ -151,7 +151,7 @@ pub(crate) async fn instances(
     ids: &[String],
 ) -> Result<DescribeContainerInstancesResponse, Failure> {
     let mut all = DescribeContainerInstancesResponse::default();
-    for ids in ids.chunks(THINGS_AT_ONCE) {
+    for ids in ids.chunks(RESOURCES_PER_DESCRIBE) {
         let request = DescribeContainerInstancesRequest {
             cluster: session.cluster(),
             container_instances: ids.to_vec(),
@@ -171,7 +171,7 @@ pub(crate) async fn instances(
 pub(crate) async fn clusters(client: &Client, names: &[String]) -> Result<DescribeClustersResponse, Failure> {
     use berth_proto::ecs::v1::ClusterField::{Configurations, Settings, Statistics, Tags};
     let mut all = DescribeClustersResponse::default();
-    for names in names.chunks(THINGS_AT_ONCE) {
+    for names in names.chunks(RESOURCES_PER_DESCRIBE) {
         let include = [Configurations, Settings, Statistics, Tags].map(i32::from).to_vec();
         let page = client.call(DescribeClustersRequest { clusters: names.to_vec(), include }).await?;
         all.clusters.extend(page.clusters);
@@ -188,10 +188,10 @@ pub(crate) async fn task_arns(
     stopped: bool,
 ) -> Result<Vec<String>, Failure> {
     let filter = ListTasksRequest { cluster: session.cluster(), max_results: Some(100), ..filter };
-    let mut arns = every(&session.client, filter.clone()).await?;
+    let mut arns = list_all(&session.client, filter.clone()).await?;
     if stopped {
         let desired_status = Some(DesiredStatus::Stopped.into());
-        arns.extend(every(&session.client, ListTasksRequest { desired_status, ..filter }).await?);
+        arns.extend(list_all(&session.client, ListTasksRequest { desired_status, ..filter }).await?);
     }
     Ok(arns)
 }
@@ -203,7 +203,7 @@ pub(crate) async fn service_arns(session: &Session) -> Result<Vec<String>, Failu
         max_results: Some(100),
         ..ListServicesRequest::default()
     };
-    every(&session.client, request).await
+    list_all(&session.client, request).await
 }
 
 /// Returns the ARNs of the cluster's container instances, of any status.
@@ -214,7 +214,7 @@ pub(crate) async fn instance_arns(session: &Session, filter: Option<String>) -> 
         max_results: Some(100),
         ..ListContainerInstancesRequest::default()
     };
-    every(&session.client, request).await
+    list_all(&session.client, request).await
 }
 
 /// Strips a `service/` or `svc/` prefix from a service name. Other tools print `service/web`, but the API expects
@@ -224,27 +224,27 @@ pub(crate) fn service_name(name: &str) -> String {
 }
 
 /// Expands task id prefixes to full ids. Returns an error if a prefix is unknown or ambiguous.
-pub(crate) async fn whole_task_ids(session: &Session, ids: &[String]) -> Result<Vec<String>, Failure> {
+pub(crate) async fn expand_task_ids(session: &Session, ids: &[String]) -> Result<Vec<String>, Failure> {
     let ids: Vec<String> = ids.iter().map(|id| without_kind(id, &["task"]).to_owned()).collect();
     if !ids.iter().any(|id| is_id_prefix(id)) {
         return Ok(ids);
     }
     let known = task_arns(session, ListTasksRequest::default(), true).await?;
-    whole_ids(&ids, &known, "task", "`berth ps --all` shows the tasks of the cluster")
+    expand_ids(&ids, &known, "task", "`berth ps --all` shows the tasks of the cluster")
 }
 
 /// Expands container instance id prefixes to full ids. Returns an error if a prefix is unknown or ambiguous.
-pub(crate) async fn whole_instance_ids(session: &Session, ids: &[String]) -> Result<Vec<String>, Failure> {
+pub(crate) async fn expand_instance_ids(session: &Session, ids: &[String]) -> Result<Vec<String>, Failure> {
     let ids: Vec<String> =
         ids.iter().map(|id| without_kind(id, &["instance", "container-instance"]).to_owned()).collect();
     if !ids.iter().any(|id| is_id_prefix(id)) {
         return Ok(ids);
     }
     let known = instance_arns(session, None).await?;
-    whole_ids(&ids, &known, "container instance", "`berth instance list` shows the instances of the cluster")
+    expand_ids(&ids, &known, "container instance", "`berth instance list` shows the instances of the cluster")
 }
 
-fn whole_ids(ids: &[String], known: &[String], what: &str, remedy: &str) -> Result<Vec<String>, Failure> {
+fn expand_ids(ids: &[String], known: &[String], what: &str, remedy: &str) -> Result<Vec<String>, Failure> {
     let whole = |id: &String| {
         if !is_id_prefix(id) {
             return Ok(id.clone());
@@ -255,16 +255,16 @@ fn whole_ids(ids: &[String], known: &[String], what: &str, remedy: &str) -> Resu
         let mut fits = fits.into_iter();
         match (fits.next(), fits.next()) {
             (Some(one), None) => Ok(one.to_owned()),
-            (Some(_), Some(_)) => Err(Failure::refused(format!("more than one {what} begins with `{id}`"))
+            (Some(_), Some(_)) => Err(Failure::rejected(format!("more than one {what} begins with `{id}`"))
                 .hint("use a longer ID prefix")),
-            (None, _) => Err(Failure::refused(format!("no {what} begins with `{id}`")).hint(remedy)),
+            (None, _) => Err(Failure::rejected(format!("no {what} begins with `{id}`")).hint(remedy)),
         }
     };
     ids.iter().map(whole).collect()
 }
 
 /// Returns an error that names the resources which a describe call did not find, if there are any.
-pub(crate) fn all_found(missing: &[Missing], what: &str, remedy: &str) -> Result<(), Failure> {
+pub(crate) fn ensure_all_found(missing: &[Missing], what: &str, remedy: &str) -> Result<(), Failure> {
     if missing.is_empty() {
         return Ok(());
     }
@@ -273,12 +273,12 @@ pub(crate) fn all_found(missing: &[Missing], what: &str, remedy: &str) -> Result
         reason => format!("{what} `{}`: {reason}", short(missing.arn())),
     };
     let all: Vec<String> = missing.iter().map(one).collect();
-    Err(Failure::refused(all.join("; ")).hint(remedy))
+    Err(Failure::rejected(all.join("; ")).hint(remedy))
 }
 
 /// Returns the service discovery names of the services. Returns none if the call fails, as it does on controllers that
 /// predate service discovery.
-pub(crate) async fn names_of(
+pub(crate) async fn discovery_names(
     session: &Session,
     services: impl IntoIterator<Item = &Service>,
 ) -> Vec<ServiceName> {
@@ -293,7 +293,7 @@ pub(crate) async fn names_of(
 }
 
 /// Returns the URLs of a service that is exposed through gateways, or an empty list if they cannot be determined.
-pub(crate) async fn addresses_of(session: &Session, service: &Service) -> Vec<String> {
+pub(crate) async fn service_urls(session: &Session, service: &Service) -> Vec<String> {
     let revisions = service.current_service_revisions.iter().map(|one| one.arn().to_owned()).collect();
     let request = DescribeServiceRevisionsRequest { service_revision_arns: revisions };
     let found = session.client.call(request).await.unwrap_or_default().service_revisions;
@@ -312,7 +312,7 @@ mod tests {
             "arn:aws:ecs:r:0:task/default/aaaa1111aaaa1111aaaa1111aaaa1111".to_owned(),
             "arn:aws:ecs:r:0:task/default/aaaa2222aaaa2222aaaa2222aaaa2222".to_owned(),
         ];
-        let resolve = |id: &str| whole_ids(&[id.to_owned()], &known, "task", "look");
+        let resolve = |id: &str| expand_ids(&[id.to_owned()], &known, "task", "look");
         assert_eq!(resolve("aaaa1").expect("the prefix is unique"), ["aaaa1111aaaa1111aaaa1111aaaa1111"]);
         assert_eq!(
             resolve("aaaa").expect_err("the prefix is ambiguous").message,
@@ -335,8 +335,9 @@ mod tests {
             reason: Some("MISSING".to_owned()),
             detail: None,
         };
-        let failure = all_found(&[missing], "service", "look").expect_err("a missing service is an error");
+        let failure =
+            ensure_all_found(&[missing], "service", "look").expect_err("a missing service is an error");
         assert_eq!(failure.message, "there is no service `web`");
-        assert!(all_found(&[], "service", "look").is_ok());
+        assert!(ensure_all_found(&[], "service", "look").is_ok());
     }
 }

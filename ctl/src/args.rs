@@ -47,7 +47,7 @@ pub(crate) struct Cli {
 
 /// The global options that only the top-level `berth --help` shows. In a subcommand's help they would crowd out its own
 /// options.
-const SHOWN_ONCE: [&str; 5] = ["profile", "region", "endpoints", "quiet", "color"];
+const TOP_LEVEL_ONLY: [&str; 5] = ["profile", "region", "endpoints", "quiet", "color"];
 
 /// Parses the command line. A usage error exits the process with code 2.
 pub(crate) fn parse() -> Cli {
@@ -57,7 +57,7 @@ pub(crate) fn parse() -> Cli {
 /// Builds the command tree, with some global options hidden from the help of subcommands.
 fn command() -> clap::Command {
     let root = groups::with_grouped_help(Cli::command());
-    let is_hidden = |argument: &&Arg| SHOWN_ONCE.contains(&argument.get_id().as_str());
+    let is_hidden = |argument: &&Arg| TOP_LEVEL_ONLY.contains(&argument.get_id().as_str());
     let hidden: Vec<Arg> =
         root.get_arguments().filter(is_hidden).map(|argument| argument.clone().hide(true)).collect();
     root.mut_subcommands(|below| with_hidden(below, &hidden))

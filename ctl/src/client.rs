@@ -37,7 +37,7 @@ mod warning;
 pub(crate) use operations::{Operation, StreamOperation};
 
 /// A channel on which every call is signed.
-pub(crate) type Signed = InterceptedService<Channel, Signature>;
+pub(crate) type SignedChannel = InterceptedService<Channel, SigningInterceptor>;
 
 /// The timeout of an ordinary call. On a healthy controller, only calls that deliberately wait for something take
 /// longer.
@@ -48,22 +48,22 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// How long a call is retried while controllers respond that they are unavailable, as during an election.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(5);
+const ELECTION_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a command that waits for a result keeps retrying while no controller responds. Long enough to survive a
 /// restart of all controllers.
-const WAIT_PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum accepted response size. A full description of 100 tasks is far smaller.
-pub(crate) const MAX_ANSWER_BYTES: usize = 64 * 1024 * 1024;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
 
 /// The number of outgoing chunks buffered for an exec stream or a volume restore. The sender waits when the buffer is
 /// full.
-const CONDUIT_CHUNKS: usize = 16;
+const STREAM_BUFFER_CHUNKS: usize = 16;
 
 /// Whether a request is idempotent, and so safe to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Repeat {
+pub(crate) enum RetrySafety {
     Safe,
     Unsafe,
 }
@@ -76,38 +76,38 @@ pub(crate) struct Client {
     preferred: Arc<AtomicUsize>,
     /// Opens a dedicated connection to a controller.
     connect: Connect,
-    patient: bool,
+    for_waits: bool,
     call_timeout: Duration,
 }
 
-type Connect = Arc<dyn Fn(&str) -> Signed + Send + Sync>;
+type Connect = Arc<dyn Fn(&str) -> SignedChannel + Send + Sync>;
 
 #[derive(Clone)]
 struct Controller {
     address: String,
-    channel: Signed,
+    channel: SignedChannel,
 }
 
 /// An interceptor that adds a signed token to each call, if the profile has an access key.
 #[derive(Clone)]
-pub(crate) struct Signature(Option<Signer>);
+pub(crate) struct SigningInterceptor(Option<Signer>);
 
 /// A call in flight, with its response type erased.
-type Sent = Pin<Box<dyn Future<Output = Result<Box<dyn Any + Send>, Status>> + Send>>;
+type PendingCall = Pin<Box<dyn Future<Output = Result<Box<dyn Any + Send>, Status>> + Send>>;
 
 /// The reason why a call to one controller failed.
-enum Refusal {
+enum CallError {
     /// The call may succeed on another controller.
-    Elsewhere {
+    TryNext {
         reason: String,
         unreachable: bool,
     },
-    Final(Failure),
+    Fatal(Failure),
 }
 
-// === impl Signature ===
+// === impl SigningInterceptor ===
 
-impl Interceptor for Signature {
+impl Interceptor for SigningInterceptor {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         match &mut self.0 {
             Some(signer) => signer.call(request),
@@ -121,12 +121,12 @@ impl Interceptor for Signature {
 impl Client {
     /// Creates a client. It does not connect until the first call.
     pub(crate) fn new(connection: &Connection, clock: &Clock) -> Self {
-        Self::through(Connector::tcp(connection.ca_pem.clone()), connection, clock)
+        Self::with_connector(Connector::tcp(connection.ca_pem.clone()), connection, clock)
     }
 
     /// Creates a client that connects through `connector`, which is responsible for verifying the controllers.
-    pub(crate) fn through(connector: Connector, connection: &Connection, clock: &Clock) -> Self {
-        let signature = Signature(
+    pub(crate) fn with_connector(connector: Connector, connection: &Connection, clock: &Clock) -> Self {
+        let signature = SigningInterceptor(
             connection
                 .access_key
                 .as_ref()
@@ -144,15 +144,15 @@ impl Client {
             controllers: controllers.collect(),
             preferred: Arc::default(),
             connect,
-            patient: false,
+            for_waits: false,
             call_timeout: CALL_TIMEOUT,
         }
     }
 
     /// Returns a copy of this client that keeps retrying while the controllers are briefly unreachable. Used by
     /// commands that wait for a result.
-    pub(crate) fn patient(&self) -> Self {
-        Self { patient: true, ..self.clone() }
+    pub(crate) fn for_waits(&self) -> Self {
+        Self { for_waits: true, ..self.clone() }
     }
 
     /// Returns a client for large requests. It has separate connections, so that transfers delay no other call.
@@ -170,7 +170,10 @@ impl Client {
 
     /// Calls a unary operation, with retries and failover between controllers.
     pub(crate) async fn call<R: Operation>(&self, request: R) -> Result<R::Response, Failure> {
-        self.ask(request.repeat(), |controller| R::send(controller.channel.clone(), request.clone())).await
+        self.call_with_failover(request.retry_safety(), |controller| {
+            R::send(controller.channel.clone(), request.clone())
+        })
+        .await
     }
 
     /// Opens a response stream. The caller must handle the stream ending; it is not reopened.
@@ -178,24 +181,27 @@ impl Client {
         &self,
         request: R,
     ) -> Result<tonic::Streaming<R::Item>, Failure> {
-        self.ask(Repeat::Safe, |controller| R::open(controller.channel.clone(), request.clone())).await
+        self.call_with_failover(RetrySafety::Safe, |controller| {
+            R::open(controller.channel.clone(), request.clone())
+        })
+        .await
     }
 
     /// Opens an exec stream into a container, and returns its input and output. It uses a dedicated connection, so that
     /// a slow reader blocks no other stream. A retry does not open a second stream, because `start` has an id.
-    pub(crate) async fn conduit(
+    pub(crate) async fn open_exec_stream(
         &self,
         start: ConduitStart,
     ) -> Result<(mpsc::Sender<ConduitRequest>, tonic::Streaming<ConduitOutput>), Failure> {
-        self.ask(Repeat::Safe, |controller| {
+        self.call_with_failover(RetrySafety::Safe, |controller| {
             let channel = (self.connect)(&controller.address);
             let start = start.clone();
             async move {
-                let (sender, requests) = mpsc::channel(CONDUIT_CHUNKS);
+                let (sender, requests) = mpsc::channel(STREAM_BUFFER_CHUNKS);
                 let first = ConduitRequest { message: Some(conduit_request::Message::Start(start)) };
                 // The channel is empty, so this cannot fail.
                 let _ = sender.try_send(first);
-                let mut client = AdminClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES);
+                let mut client = AdminClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
                 let outputs = client.open_conduit(ReceiverStream::new(requests)).await?.into_inner();
                 Ok((sender, outputs))
             }
@@ -209,9 +215,9 @@ impl Client {
         &self,
         first: RestoreVolumeRequest,
     ) -> Result<(mpsc::Sender<RestoreVolumeRequest>, tonic::Streaming<VolumesResponse>), Failure> {
-        self.ask(Repeat::Safe, |controller| {
+        self.call_with_failover(RetrySafety::Safe, |controller| {
             let mut client = VolumesClient::new((self.connect)(&controller.address));
-            let (sender, requests) = mpsc::channel(CONDUIT_CHUNKS);
+            let (sender, requests) = mpsc::channel(STREAM_BUFFER_CHUNKS);
             // The channel is empty, so this cannot fail.
             let _ = sender.try_send(first.clone());
             async move { Ok((sender, client.restore_volume(ReceiverStream::new(requests)).await?.into_inner())) }
@@ -219,24 +225,28 @@ impl Client {
         .await
     }
 
-    async fn ask<T, F>(&self, repeat: Repeat, send: impl Fn(&Controller) -> F + Sync) -> Result<T, Failure>
+    async fn call_with_failover<T, F>(
+        &self,
+        retry_safety: RetrySafety,
+        send: impl Fn(&Controller) -> F + Sync,
+    ) -> Result<T, Failure>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Status>> + Send + 'static,
     {
-        let send = |controller: &Controller| -> Sent {
+        let send = |controller: &Controller| -> PendingCall {
             let sent = send(controller);
-            Box::pin(async { sent.await.map(|answer| Box::new(answer) as Box<dyn Any + Send>) })
+            Box::pin(async { sent.await.map(|response| Box::new(response) as Box<dyn Any + Send>) })
         };
-        let answer = self.attempt(repeat, &send).await?;
-        Ok(*answer.downcast().expect("the response has the type that `send` boxed"))
+        let response = self.attempt(retry_safety, &send).await?;
+        Ok(*response.downcast().expect("the response has the type that `send` boxed"))
     }
 
     /// Runs the retry and failover loop. The call is type-erased, so that the loop is compiled once for all operations.
     async fn attempt(
         &self,
-        repeat: Repeat,
-        send: &(dyn Fn(&Controller) -> Sent + Sync),
+        retry_safety: RetrySafety,
+        send: &(dyn Fn(&Controller) -> PendingCall + Sync),
     ) -> Result<Box<dyn Any + Send>, Failure> {
         let started = Instant::now();
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1), Entropy::system());
@@ -247,25 +257,29 @@ impl Client {
             for step in 0..self.controllers.len() {
                 let index = (first + step) % self.controllers.len();
                 let controller = &self.controllers[index];
-                match outcome(repeat, self.call_timeout, timeout(self.call_timeout, send(controller)).await) {
-                    Ok(answer) => {
+                match outcome(
+                    retry_safety,
+                    self.call_timeout,
+                    timeout(self.call_timeout, send(controller)).await,
+                ) {
+                    Ok(response) => {
                         self.preferred.store(index, Ordering::Relaxed);
-                        return Ok(answer);
+                        return Ok(response);
                     }
-                    Err(Refusal::Final(failure)) => return Err(failure),
-                    Err(Refusal::Elsewhere { reason, unreachable }) => {
+                    Err(CallError::Fatal(failure)) => return Err(failure),
+                    Err(CallError::TryNext { reason, unreachable }) => {
                         any_reached |= !unreachable;
                         refusals.push((controller.address.as_str(), reason));
                     }
                 }
             }
-            let patience = match (self.patient, any_reached) {
-                (true, _) => WAIT_PATIENCE,
-                (false, true) => ELECTION_PATIENCE,
+            let patience = match (self.for_waits, any_reached) {
+                (true, _) => WAIT_RETRY_TIMEOUT,
+                (false, true) => ELECTION_RETRY_TIMEOUT,
                 (false, false) => Duration::ZERO,
             };
             if started.elapsed() >= patience {
-                return Err(nobody(&refusals, any_reached));
+                return Err(all_controllers_failed(&refusals, any_reached));
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
@@ -273,13 +287,13 @@ impl Client {
 }
 
 /// Builds the error for a call that failed on every controller.
-fn nobody(refusals: &[(&str, String)], any_reached: bool) -> Failure {
-    let detail = told(refusals);
+fn all_controllers_failed(refusals: &[(&str, String)], any_reached: bool) -> Failure {
+    let detail = format_errors(refusals);
     if any_reached {
         return Failure::unreachable(format!("no controller can serve the request now: {detail}"))
             .hint("is a quorum of controllers running? Check with `berth controller list`");
     }
-    if CLOCKS.iter().any(|word| detail.contains(word)) {
+    if CLOCK_SKEW_PHRASES.iter().any(|word| detail.contains(word)) {
         return Failure::unreachable(format!(
             "this host's clock differs too much from the controllers': {detail}"
         ))
@@ -300,7 +314,7 @@ fn nobody(refusals: &[(&str, String)], any_reached: bool) -> Failure {
 
 /// Formats the errors of several controllers: `a:7400, b:7400: connection refused` if all are equal, otherwise
 /// `a:7400 (…), b:7400 (…)`.
-fn told(refusals: &[(&str, String)]) -> String {
+fn format_errors(refusals: &[(&str, String)]) -> String {
     let all_same = refusals.windows(2).all(|pair| pair[0].1 == pair[1].1);
     if let (true, Some((_, reason))) = (all_same, refusals.first()) {
         let addresses: Vec<&str> = refusals.iter().map(|(address, _)| *address).collect();
@@ -310,28 +324,28 @@ fn told(refusals: &[(&str, String)]) -> String {
 }
 
 fn outcome<T>(
-    repeat: Repeat,
+    retry_safety: RetrySafety,
     limit: Duration,
-    answer: Result<Result<T, Status>, tokio::time::error::Elapsed>,
-) -> Result<T, Refusal> {
-    match answer {
-        Ok(Ok(answer)) => Ok(answer),
+    response: Result<Result<T, Status>, tokio::time::error::Elapsed>,
+) -> Result<T, CallError> {
+    match response {
+        Ok(Ok(response)) => Ok(response),
         Ok(Err(status)) if was_not_sent(&status) => {
-            Err(Refusal::Elsewhere { reason: cause(&status), unreachable: true })
+            Err(CallError::TryNext { reason: cause(&status), unreachable: true })
         }
-        Ok(Err(status)) if repeat == Repeat::Safe && is_passing(&status) => {
-            Err(Refusal::Elsewhere { reason: cause(&status), unreachable: false })
+        Ok(Err(status)) if retry_safety == RetrySafety::Safe && is_transient(&status) => {
+            Err(CallError::TryNext { reason: cause(&status), unreachable: false })
         }
         // The token was rejected because of clock skew. Try another controller, whose clock may be closer to this
         // host's.
-        Ok(Err(status)) if is_of_clocks(&status) => {
-            Err(Refusal::Elsewhere { reason: cause(&status), unreachable: true })
+        Ok(Err(status)) if is_clock_skew(&status) => {
+            Err(CallError::TryNext { reason: cause(&status), unreachable: true })
         }
-        Ok(Err(status)) => Err(Refusal::Final(from_status(&status))),
-        Err(_) if repeat == Repeat::Safe => {
-            Err(Refusal::Elsewhere { reason: format!("no response in {limit:?}"), unreachable: true })
+        Ok(Err(status)) => Err(CallError::Fatal(from_status(&status))),
+        Err(_) if retry_safety == RetrySafety::Safe => {
+            Err(CallError::TryNext { reason: format!("no response in {limit:?}"), unreachable: true })
         }
-        Err(_) => Err(Refusal::Final(
+        Err(_) => Err(CallError::Fatal(
             Failure::timed_out(format!("the controller did not respond within {limit:?}"))
                 .hint("the request may have taken effect: check before you retry it"),
         )),
@@ -339,16 +353,17 @@ fn outcome<T>(
 }
 
 /// Returns whether a controller rejected the token as expired or not yet valid, which indicates clock skew.
-fn is_of_clocks(status: &Status) -> bool {
-    status.code() == Code::Unauthenticated && CLOCKS.iter().any(|word| status.message().contains(word))
+fn is_clock_skew(status: &Status) -> bool {
+    status.code() == Code::Unauthenticated
+        && CLOCK_SKEW_PHRASES.iter().any(|word| status.message().contains(word))
 }
 
 /// Phrases in a controller's error message that indicate clock skew.
-const CLOCKS: [&str; 2] = ["token expired", "check the clocks"];
+const CLOCK_SKEW_PHRASES: [&str; 2] = ["token expired", "check the clocks"];
 
 /// Returns whether an error is transient, so that a retry may succeed: a broken connection, or an unavailable
 /// controller. A `Status` has a source error only if this client created it for a broken connection.
-fn is_passing(status: &Status) -> bool {
+fn is_transient(status: &Status) -> bool {
     status.code() == Code::Unavailable || std::error::Error::source(status).is_some()
 }
 
@@ -372,10 +387,10 @@ mod tests {
 
     #[test]
     fn identical_controller_errors_are_reported_once() {
-        let refusal = |address, reason: &str| (address, reason.to_owned());
-        let same = [refusal("a:1", "connection refused"), refusal("b:1", "connection refused")];
-        assert_eq!(told(&same), "a:1, b:1: connection refused");
-        let different = [refusal("a:1", "connection refused"), refusal("b:1", "timed out")];
-        assert_eq!(told(&different), "a:1 (connection refused), b:1 (timed out)");
+        let rejection = |address, reason: &str| (address, reason.to_owned());
+        let same = [rejection("a:1", "connection refused"), rejection("b:1", "connection refused")];
+        assert_eq!(format_errors(&same), "a:1, b:1: connection refused");
+        let different = [rejection("a:1", "connection refused"), rejection("b:1", "timed out")];
+        assert_eq!(format_errors(&different), "a:1 (connection refused), b:1 (timed out)");
     }
 }

@@ -56,7 +56,7 @@ impl Session {
 
     /// Returns a copy of the session for long waits. Its calls are retried while the controllers are briefly
     /// unreachable.
-    pub(crate) fn patient(&self) -> Self {
-        Self { client: self.client.patient(), cluster: self.cluster.clone() }
+    pub(crate) fn for_waits(&self) -> Self {
+        Self { client: self.client.for_waits(), cluster: self.cluster.clone() }
     }
 }

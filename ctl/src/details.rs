@@ -1,6 +1,6 @@
 //! The human-readable description of one resource: labelled fields, followed by sections.
 
-use crate::table::{Surface, Table};
+use crate::table::{RenderOptions, Table};
 
 /// A builder for the description of one resource.
 #[derive(Debug, Default)]
@@ -56,13 +56,16 @@ impl Details {
     }
 
     /// Renders the description as text. Every line ends with a newline.
-    pub(crate) fn render(&self, surface: Surface) -> String {
+    pub(crate) fn render(&self, render_options: RenderOptions) -> String {
         let label_width = self.fields.iter().map(|(label, _)| label.len()).max().unwrap_or_default() + 1;
         let mut text = String::new();
         for (label, value) in &self.fields {
             text.push_str(&format!("{:label_width$}  {value}\n", format!("{label}:")));
         }
-        let inner = Surface { width: surface.width.map(|width| width.saturating_sub(INDENT)), ..surface };
+        let inner = RenderOptions {
+            width: render_options.width.map(|width| width.saturating_sub(INDENT)),
+            ..render_options
+        };
         for (title, section) in &self.sections {
             text.push_str(&format!("{title}:\n"));
             match section {
@@ -85,18 +88,18 @@ fn indent<'a>(text: &mut String, lines: impl Iterator<Item = &'a str>) {
 }
 
 /// Renders several descriptions, separated by empty lines.
-pub(crate) fn render_all(all: &[Details], surface: Surface) -> String {
-    all.iter().map(|details| details.render(surface)).collect::<Vec<_>>().join("\n")
+pub(crate) fn render_all(all: &[Details], render_options: RenderOptions) -> String {
+    all.iter().map(|details| details.render(render_options)).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::Keep;
+    use crate::table::Visibility;
 
     #[test]
     fn labels_are_aligned_and_empty_values_left_out() {
-        let mut table = Table::new(&[("ID", Keep::Always), ("STATUS", Keep::Always)]);
+        let mut table = Table::new(&[("ID", Visibility::Always), ("STATUS", Visibility::Always)]);
         table.row(["ecs-svc/1".into(), "PRIMARY".into()]);
         let mut details = Details::new();
         details
@@ -117,6 +120,6 @@ Deployments:
 Events:
   started 1 tasks
 ";
-        assert_eq!(details.render(Surface::default()), expected);
+        assert_eq!(details.render(RenderOptions::default()), expected);
     }
 }

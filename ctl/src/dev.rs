@@ -9,7 +9,7 @@ mod state;
 mod stop;
 mod up;
 
-pub(crate) use layout::Wanted;
+pub(crate) use layout::DevOptions;
 pub(crate) use state::{Kind, Member, State};
 pub(crate) use stop::{down, stop_processes};
-pub(crate) use up::{first_ended, up};
+pub(crate) use up::{first_exited, up};

@@ -7,14 +7,14 @@ use std::fmt;
 
 mod status;
 
-pub(crate) use status::{from_status, is_loss, was_not_sent};
+pub(crate) use status::{from_status, is_connection_loss, was_not_sent};
 
 /// The exit status of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     Success,
     /// The cluster understood the request and rejected it.
-    Refused,
+    Rejected,
     /// A flag, file or profile is invalid, so no request was sent.
     Usage,
     /// No controller could be reached, or authentication failed.
@@ -56,7 +56,7 @@ impl Exit {
     pub(crate) fn code(self) -> u8 {
         match self {
             Exit::Success => 0,
-            Exit::Refused => 1,
+            Exit::Rejected => 1,
             Exit::Usage => 2,
             Exit::Unreachable => 3,
             Exit::TimedOut => 4,
@@ -73,8 +73,8 @@ impl Failure {
         Self { exit, message: message.into(), hint: None, silent: false }
     }
 
-    pub(crate) fn refused(message: impl Into<String>) -> Self {
-        Self::new(Exit::Refused, message)
+    pub(crate) fn rejected(message: impl Into<String>) -> Self {
+        Self::new(Exit::Rejected, message)
     }
 
     pub(crate) fn usage(message: impl Into<String>) -> Self {

@@ -6,7 +6,7 @@ use berth_yaml::core_schema::{self, Keys};
 use serde_json::Value;
 
 use crate::failure::{Failure, OrUsage as _};
-use crate::json::{self, Described};
+use crate::json::{self, HasDescriptor};
 
 /// The maximum size of what YAML aliases add to a document. It is far more than any request can hold.
 const ALIAS_BYTES: usize = 64 << 20;
@@ -17,7 +17,7 @@ const MAX_BYTES: u64 = 4 * 1024 * 1024;
 /// Reads the document at `path`; `-` is standard input.
 pub(crate) fn read_document(path: &str) -> Result<Value, Failure> {
     let text = read_text(path)?;
-    parse_document(&text).map_err(|problem| Failure::usage(format!("{}: {problem}", shown(path))))
+    parse_document(&text).map_err(|problem| Failure::usage(format!("{}: {problem}", display_name(path))))
 }
 
 /// Returns `given`, or else the content of `file` or standard input. If the content is a single line, strips the
@@ -32,17 +32,18 @@ pub(crate) fn value_of(given: Option<String>, file: Option<&str>) -> Result<Stri
 }
 
 /// Parses a document into a message. `path` names the document in error messages.
-pub(crate) fn message_of<M: Described>(document: &Value, path: &str) -> Result<M, Failure> {
-    json::from_value(document).map_err(|mistakes| Failure::usage(format!("{}:\n  {mistakes}", shown(path))))
+pub(crate) fn message_of<M: HasDescriptor>(document: &Value, path: &str) -> Result<M, Failure> {
+    json::from_value(document)
+        .map_err(|errors| Failure::usage(format!("{}:\n  {errors}", display_name(path))))
 }
 
-fn shown(path: &str) -> &str {
+fn display_name(path: &str) -> &str {
     if path == "-" { "standard input" } else { path }
 }
 
 pub(crate) fn read_text(path: &str) -> Result<String, Failure> {
     let mut bytes = Vec::new();
-    let reading = || format!("reading {}", shown(path));
+    let reading = || format!("reading {}", display_name(path));
     if path == "-" {
         std::io::stdin().take(MAX_BYTES + 1).read_to_end(&mut bytes).or_usage(reading)?;
     } else {
@@ -53,10 +54,10 @@ pub(crate) fn read_text(path: &str) -> Result<String, Failure> {
         let limit = MAX_BYTES >> 20;
         return Err(Failure::usage(format!(
             "{} is larger than {limit} MiB: is it the right file?",
-            shown(path)
+            display_name(path)
         )));
     }
-    decode(bytes).map_err(|problem| Failure::usage(format!("{}: {problem}", shown(path))))
+    decode(bytes).map_err(|problem| Failure::usage(format!("{}: {problem}", display_name(path))))
 }
 
 /// Decodes UTF-8 or UTF-16 text, and strips the byte order mark that some editors write.

@@ -18,17 +18,17 @@ mod render;
 mod tests;
 
 #[cfg(test)]
-pub(crate) use parse::Mistakes;
+pub(crate) use parse::ParseErrors;
 pub(crate) use parse::from_value;
 pub(crate) use render::{render, to_value};
 
 /// A protobuf message whose descriptor can be found in the schema by name.
-pub(crate) trait Described: Portable {
+pub(crate) trait HasDescriptor: Portable {
     /// The full name, such as `berth.ecs.v1.Task`.
     const NAME: &'static str;
 
     /// Returns the descriptor of the message.
-    fn described() -> MessageDescriptor {
+    fn schema_descriptor() -> MessageDescriptor {
         SCHEMA.pool.get_message_by_name(Self::NAME).expect("`Described::NAME` is a message of the schema")
     }
 }
@@ -49,7 +49,7 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
 });
 
 /// Returns the AWS spelling of an enum value, or its protobuf name if it has no `aws_name` option.
-fn spelling(value: &EnumValueDescriptor) -> String {
+fn aws_spelling(value: &EnumValueDescriptor) -> String {
     match value.options().get_extension(&SCHEMA.aws_name).as_str() {
         Some(name) if !name.is_empty() => name.to_owned(),
         _ => value.name().to_owned(),
@@ -61,7 +61,7 @@ fn is_bare_list(message: &MessageDescriptor) -> bool {
     message.options().get_extension(&SCHEMA.bare_list).as_bool() == Some(true)
 }
 
-fn to_dynamic<M: Described>(message: &M) -> DynamicMessage {
-    DynamicMessage::decode(M::described(), message.encode_to_vec().as_slice())
+fn to_dynamic<M: HasDescriptor>(message: &M) -> DynamicMessage {
+    DynamicMessage::decode(M::schema_descriptor(), message.encode_to_vec().as_slice())
         .expect("the bytes were just encoded from this message type")
 }

@@ -4,5 +4,5 @@
 mod lines;
 mod stream;
 
-pub(crate) use lines::{Lines, Prefix};
+pub(crate) use lines::{LinePrinter, Prefix};
 pub(crate) use stream::{LogStream, Source, Start, open};

@@ -13,8 +13,8 @@ use std::io::{IsTerminal as _, Write as _};
 use clap::ValueEnum;
 
 use crate::failure::Failure;
-use crate::json::{self, Described};
-use crate::table::{Surface, Table};
+use crate::json::{self, HasDescriptor};
+use crate::table::{RenderOptions, Table};
 
 /// The output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -55,18 +55,18 @@ pub(crate) struct Output {
 
 /// A terminal text style: a colour or a font weight.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Ink {
+pub(crate) enum TextStyle {
     Bold,
     Dim,
     Red,
     Green,
     /// One of six easily distinguished colours, selected by index.
-    Lane(usize),
+    Palette(usize),
 }
 
-// === impl Ink ===
+// === impl TextStyle ===
 
-impl Ink {
+impl TextStyle {
     fn code(self) -> &'static str {
         const LANES: [&str; 6] = ["36", "33", "35", "32", "34", "31"];
         match self {
@@ -74,7 +74,7 @@ impl Ink {
             Self::Dim => "2",
             Self::Red => "1;31",
             Self::Green => "32",
-            Self::Lane(number) => LANES[number % LANES.len()],
+            Self::Palette(number) => LANES[number % LANES.len()],
         }
     }
 }
@@ -104,7 +104,7 @@ impl Output {
     }
 
     /// Returns whether the output format is a human-readable table.
-    pub(crate) fn is_for_people(&self) -> bool {
+    pub(crate) fn is_human_readable(&self) -> bool {
         matches!(self.format, Format::Table | Format::Wide)
     }
 
@@ -118,23 +118,23 @@ impl Output {
     }
 
     /// Returns the width and style with which tables are rendered.
-    pub(crate) fn surface(&self) -> Surface {
-        Surface { width: self.width, color: self.color, wide: self.format == Format::Wide }
+    pub(crate) fn render_options(&self) -> RenderOptions {
+        RenderOptions { width: self.width, color: self.color, wide: self.format == Format::Wide }
     }
 
     /// Applies a style to text for standard output, if colours are enabled there.
-    pub(crate) fn ink(&self, ink: Ink, text: &str) -> String {
-        inked(self.color, ink, text)
+    pub(crate) fn styled(&self, ink: TextStyle, text: &str) -> String {
+        apply_style(self.color, ink, text)
     }
 
     /// Applies a style to text for standard error, if colours are enabled there.
-    pub(crate) fn error_ink(&self, ink: Ink, text: &str) -> String {
-        inked(self.error_color, ink, text)
+    pub(crate) fn styled_for_stderr(&self, text_style: TextStyle, text: &str) -> String {
+        apply_style(self.error_color, text_style, text)
     }
 
     /// Prints a result in the selected format: `message` as JSON or YAML, `names` for `-o name`, or the human-readable
     /// text from the `people` callback for tables.
-    pub(crate) fn result<M: Described>(
+    pub(crate) fn result<M: HasDescriptor>(
         &self,
         message: &M,
         names: impl FnOnce() -> Vec<String>,
@@ -151,7 +151,7 @@ impl Output {
         people: impl FnOnce() -> String,
     ) -> Result<(), Failure> {
         match self.format {
-            Format::Table | Format::Wide => self.text(&whole_lines(people())),
+            Format::Table | Format::Wide => self.text(&with_trailing_newline(people())),
             Format::Json | Format::Yaml => self.text(&self.serialised(document)?),
             Format::Name => {
                 let mut text = names().join("\n");
@@ -171,12 +171,12 @@ impl Output {
             }
             return String::new();
         }
-        table.render(self.surface())
+        table.render(self.render_options())
     }
 
     /// Prints one record of a stream: as a line of JSON, as a YAML document, or as the human-readable text from the
     /// `people` callback.
-    pub(crate) fn record<M: Described>(
+    pub(crate) fn record<M: HasDescriptor>(
         &self,
         message: &M,
         people: impl FnOnce() -> String,
@@ -224,7 +224,7 @@ impl Output {
     /// Prints a message to standard error, unless `--quiet` is set.
     pub(crate) fn note(&self, line: &str) {
         if !self.quiet {
-            self.say(line);
+            self.write_stderr(line);
         }
     }
 
@@ -233,26 +233,30 @@ impl Output {
         if failure.silent {
             return;
         }
-        self.say(&format!("{} {}", self.error_ink(Ink::Red, "error:"), failure.message));
+        self.write_stderr(&format!(
+            "{} {}",
+            self.styled_for_stderr(TextStyle::Red, "error:"),
+            failure.message
+        ));
         if let Some(hint) = &failure.hint {
-            self.say(&format!("{} {hint}", self.error_ink(Ink::Green, "hint:")));
+            self.write_stderr(&format!("{} {hint}", self.styled_for_stderr(TextStyle::Green, "hint:")));
         }
     }
 
     /// Prints a line to standard error. Write errors are ignored, because there is nowhere else to report them.
-    fn say(&self, line: &str) {
+    fn write_stderr(&self, line: &str) {
         let _ = writeln!(std::io::stderr().lock(), "{line}");
     }
 }
 
 /// Appends a newline to non-empty text that lacks one.
-fn whole_lines(mut text: String) -> String {
+fn with_trailing_newline(mut text: String) -> String {
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');
     }
     text
 }
 
-fn inked(color: bool, ink: Ink, text: &str) -> String {
-    if color { format!("\u{1b}[{}m{text}\u{1b}[0m", ink.code()) } else { text.to_owned() }
+fn apply_style(color: bool, text_style: TextStyle, text: &str) -> String {
+    if color { format!("\u{1b}[{}m{text}\u{1b}[0m", text_style.code()) } else { text.to_owned() }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::time::Instant;
 
-use crate::output::{Ink, Output};
+use crate::output::{Output, TextStyle};
 use crate::time::span_ms;
 
 /// The progress display of a long-running operation.
@@ -56,7 +56,7 @@ impl Progress {
     }
 
     /// Prints a permanent line above the progress display.
-    pub(crate) fn say(&self, line: &str) {
+    pub(crate) fn print_above(&self, line: &str) {
         match &self.bar {
             Some(bar) => bar.suspend(|| self.output.note(line)),
             None => self.output.note(line),
@@ -64,7 +64,7 @@ impl Progress {
     }
 
     /// Hides the progress line while `print` runs, so that the printed text does not mix with it.
-    pub(crate) fn aside<T>(&self, print: impl FnOnce() -> T) -> T {
+    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
         match &self.bar {
             Some(bar) => bar.suspend(print),
             None => print(),
@@ -74,8 +74,8 @@ impl Progress {
     /// Ends the progress display with a success message and the elapsed time.
     pub(crate) fn done(mut self, message: &str) {
         self.clear();
-        let mark = self.output.error_ink(Ink::Green, "✓");
-        let took = self.output.error_ink(Ink::Dim, &format!("({})", self.took()));
+        let mark = self.output.styled_for_stderr(TextStyle::Green, "✓");
+        let took = self.output.styled_for_stderr(TextStyle::Dim, &format!("({})", self.elapsed_text()));
         self.output.note(&format!("{mark} {message} {took}"));
     }
 
@@ -86,7 +86,7 @@ impl Progress {
         }
     }
 
-    fn took(&self) -> String {
+    fn elapsed_text(&self) -> String {
         let elapsed = self.started.elapsed();
         if elapsed < Duration::from_secs(10) {
             return format!("{:.1}s", elapsed.as_secs_f64());

@@ -66,7 +66,7 @@ pub(crate) fn port_mapping(text: &str) -> Result<PortMapping, String> {
 /// Parses a placement strategy: `spread=zone`, `spread=attribute:rack`, `binpack=memory`, `random`, or the AWS CLI's
 /// form `type=spread,field=attribute:rack`.
 pub(crate) fn placement_strategy(text: &str) -> Result<PlacementStrategy, String> {
-    let (kind, field) = type_and(text, "field");
+    let (kind, field) = split_type(text, "field");
     let known = PlacementStrategyType::from_aws_name(kind).ok_or_else(|| {
         format!("`{kind}` is not a placement strategy; use random, spread=FIELD or binpack=FIELD")
     })?;
@@ -84,7 +84,7 @@ pub(crate) fn placement_strategy(text: &str) -> Result<PlacementStrategy, String
 
 /// Parses a placement constraint: `distinctInstance`, `memberOf=EXPRESSION`, or `type=memberOf,expression=…`.
 pub(crate) fn placement_constraint(text: &str) -> Result<PlacementConstraint, String> {
-    let (kind, expression) = type_and(text, "expression");
+    let (kind, expression) = split_type(text, "expression");
     let known = PlacementConstraintType::from_aws_name(kind).ok_or_else(|| {
         format!("`{kind}` is not a placement constraint; use distinctInstance or memberOf=EXPRESSION")
     })?;
@@ -112,7 +112,7 @@ pub(crate) fn capacity_provider(text: &str) -> Result<CapacityProviderStrategyIt
 }
 
 /// Splits `KIND`, `KIND=REST` or `type=KIND,MEMBER=REST` into `KIND` and `REST`. `REST` may contain any characters.
-fn type_and<'a>(text: &'a str, member: &str) -> (&'a str, Option<&'a str>) {
+fn split_type<'a>(text: &'a str, member: &str) -> (&'a str, Option<&'a str>) {
     let Some(aws) = text.strip_prefix("type=") else {
         return match text.split_once('=') {
             Some((kind, rest)) => (kind, Some(rest)),

@@ -12,19 +12,19 @@ pub(crate) struct Table {
 #[derive(Debug)]
 struct Column {
     title: &'static str,
-    keep: Keep,
+    visibility: Visibility,
 }
 
 /// The condition under which a table column is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keep {
+pub(crate) enum Visibility {
     /// Always shown, however narrow the terminal is.
     Always,
     /// The column is shown if the terminal is wide enough. Columns with a higher number are dropped first.
     IfRoom(u8),
     /// A last column that holds sentences. As with `IfRoom`, it is shown only if the terminal is wide enough. It takes
     /// the remaining width, and its text wraps.
-    Sentence(u8),
+    Wrapped(u8),
     /// Shown only with `-o wide`.
     Wide,
 }
@@ -48,7 +48,7 @@ pub(crate) enum Tone {
 
 /// The properties of the output to which a table is printed.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Surface {
+pub(crate) struct RenderOptions {
     /// The terminal's width in characters. `None` means unlimited.
     pub(crate) width: Option<u16>,
     pub(crate) color: bool,
@@ -56,7 +56,7 @@ pub(crate) struct Surface {
 }
 
 /// The minimum useful width of a column that wraps sentences.
-const SENTENCE: usize = 24;
+const MIN_WRAPPED_WIDTH: usize = 24;
 
 /// The number of spaces between two columns.
 const GAP: u16 = 2;
@@ -65,13 +65,13 @@ const GAP: u16 = 2;
 
 impl Cell {
     /// Creates a cell whose colour is given explicitly by `tone`.
-    pub(crate) fn toned(text: impl Into<String>, tone: Tone) -> Self {
+    pub(crate) fn with_tone(text: impl Into<String>, tone: Tone) -> Self {
         Self { text: text.into(), tone }
     }
 
     /// Creates a cell for an ECS status, coloured according to that status.
     pub(crate) fn status(text: &str) -> Self {
-        Self::toned(text, Tone::of_status(text))
+        Self::with_tone(text, Tone::of_status(text))
     }
 }
 
@@ -131,8 +131,8 @@ impl Tone {
 
 impl Table {
     /// Creates an empty table with these columns.
-    pub(crate) fn new(columns: &[(&'static str, Keep)]) -> Self {
-        let columns = columns.iter().map(|(title, keep)| Column { title, keep: *keep }).collect();
+    pub(crate) fn new(columns: &[(&'static str, Visibility)]) -> Self {
+        let columns = columns.iter().map(|(title, keep)| Column { title, visibility: *keep }).collect();
         Self { columns, rows: Vec::new() }
     }
 
@@ -147,28 +147,29 @@ impl Table {
     }
 
     /// Renders the table as text. Every line ends with a newline.
-    pub(crate) fn render(&self, surface: Surface) -> String {
-        let shown = self.fitting(surface);
+    pub(crate) fn render(&self, render_options: RenderOptions) -> String {
+        let shown = self.visible_columns(render_options);
         let mut grid = Grid::new();
         grid.load_preset(presets::NOTHING);
-        if surface.color {
+        if render_options.color {
             grid.enforce_styling();
         } else {
             grid.force_no_tty();
         }
-        let wraps = shown.iter().any(|index| matches!(self.columns[*index].keep, Keep::Sentence(_)));
-        match surface.width.filter(|_| wraps) {
+        let wraps =
+            shown.iter().any(|index| matches!(self.columns[*index].visibility, Visibility::Wrapped(_)));
+        match render_options.width.filter(|_| wraps) {
             Some(width) => grid.set_content_arrangement(ContentArrangement::Dynamic).set_width(width),
             // Leave overlong lines for the terminal to wrap; breaking words inside cells would be harder to read.
             None => grid.set_content_arrangement(ContentArrangement::Disabled),
         };
         grid.set_header(shown.iter().map(|index| TableCell::new(self.columns[*index].title)));
         for row in &self.rows {
-            grid.add_row(shown.iter().map(|index| styled(&row[*index], surface.color)));
+            grid.add_row(shown.iter().map(|index| styled(&row[*index], render_options.color)));
         }
         for (column, index) in grid.column_iter_mut().zip(&shown) {
             column.set_padding((0, GAP));
-            if !matches!(self.columns[*index].keep, Keep::Sentence(_)) {
+            if !matches!(self.columns[*index].visibility, Visibility::Wrapped(_)) {
                 column.set_constraint(ColumnConstraint::ContentWidth);
             }
         }
@@ -181,19 +182,20 @@ impl Table {
     }
 
     /// Returns the indexes of the columns to show, after dropping those that do not fit the terminal.
-    fn fitting(&self, surface: Surface) -> Vec<usize> {
-        let asked = |column: &Column| surface.wide || column.keep != Keep::Wide;
+    fn visible_columns(&self, render_options: RenderOptions) -> Vec<usize> {
+        let requested = |column: &Column| render_options.wide || column.visibility != Visibility::Wide;
         let mut shown: Vec<usize> =
-            (0..self.columns.len()).filter(|index| asked(&self.columns[*index])).collect();
-        let Some(width) = surface.width.filter(|_| !surface.wide) else {
+            (0..self.columns.len()).filter(|index| requested(&self.columns[*index])).collect();
+        let Some(width) = render_options.width.filter(|_| !render_options.wide) else {
             return shown;
         };
         while self.width(&shown) > usize::from(width) {
-            let dispensable =
-                shown.iter().enumerate().filter_map(|(position, index)| match self.columns[*index].keep {
-                    Keep::IfRoom(rank) | Keep::Sentence(rank) => Some((rank, position)),
-                    Keep::Always | Keep::Wide => None,
-                });
+            let dispensable = shown.iter().enumerate().filter_map(|(position, index)| {
+                match self.columns[*index].visibility {
+                    Visibility::IfRoom(rank) | Visibility::Wrapped(rank) => Some((rank, position)),
+                    Visibility::Always | Visibility::Wide => None,
+                }
+            });
             let Some((_, position)) = dispensable.max() else {
                 break;
             };
@@ -207,8 +209,8 @@ impl Table {
             let cells =
                 self.rows.iter().map(|row| row[*index].text.chars().count()).max().unwrap_or_default();
             let content = cells.max(self.columns[*index].title.len());
-            let room = match self.columns[*index].keep {
-                Keep::Sentence(_) => content.min(SENTENCE),
+            let room = match self.columns[*index].visibility {
+                Visibility::Wrapped(_) => content.min(MIN_WRAPPED_WIDTH),
                 _ => content,
             };
             room + usize::from(GAP)
@@ -232,11 +234,11 @@ mod tests {
 
     fn services() -> Table {
         let mut table = Table::new(&[
-            ("NAME", Keep::Always),
-            ("STATUS", Keep::Always),
-            ("TASK DEFINITION", Keep::IfRoom(2)),
-            ("AGE", Keep::IfRoom(1)),
-            ("ARN", Keep::Wide),
+            ("NAME", Visibility::Always),
+            ("STATUS", Visibility::Always),
+            ("TASK DEFINITION", Visibility::IfRoom(2)),
+            ("AGE", Visibility::IfRoom(1)),
+            ("ARN", Visibility::Wide),
         ]);
         table.row([
             "web".into(),
@@ -256,7 +258,7 @@ NAME           STATUS    TASK DEFINITION  AGE
 web            ACTIVE    web:12           3m
 a-longer-name  DRAINING  -                2d
 ";
-        assert_eq!(services().render(Surface::default()), expected);
+        assert_eq!(services().render(RenderOptions::default()), expected);
     }
 
     #[test]
@@ -266,20 +268,23 @@ NAME           STATUS    AGE
 web            ACTIVE    3m
 a-longer-name  DRAINING  2d
 ";
-        let surface = Surface { width: Some(40), ..Surface::default() };
+        let surface = RenderOptions { width: Some(40), ..RenderOptions::default() };
         assert_eq!(services().render(surface), expected);
     }
 
     #[test]
     fn a_sentence_wraps_in_the_room_that_is_left() {
-        let mut table =
-            Table::new(&[("ID", Keep::Always), ("STATUS", Keep::IfRoom(1)), ("REASON", Keep::Sentence(2))]);
+        let mut table = Table::new(&[
+            ("ID", Visibility::Always),
+            ("STATUS", Visibility::IfRoom(1)),
+            ("REASON", Visibility::Wrapped(2)),
+        ]);
         table.row([
             "ecs-svc/1".into(),
             "FAILED".into(),
             "ECS deployment circuit breaker: tasks failed to start.".into(),
         ]);
-        let at = |width| table.render(Surface { width: Some(width), ..Surface::default() });
+        let at = |width| table.render(RenderOptions { width: Some(width), ..RenderOptions::default() });
         let expected = "\
 ID         STATUS  REASON
 ecs-svc/1  FAILED  ECS deployment circuit
@@ -289,12 +294,12 @@ ecs-svc/1  FAILED  ECS deployment circuit
         assert_eq!(at(46), expected);
         assert_eq!(at(40), "ID         STATUS\necs-svc/1  FAILED\n");
         assert_eq!(at(5), "ID\necs-svc/1\n");
-        assert_eq!(table.render(Surface::default()).lines().count(), 2);
+        assert_eq!(table.render(RenderOptions::default()).lines().count(), 2);
     }
 
     #[test]
     fn wide_shows_everything() {
-        let surface = Surface { wide: true, ..Surface::default() };
+        let surface = RenderOptions { wide: true, ..RenderOptions::default() };
         let text = services().render(surface);
         assert!(text.starts_with("NAME           STATUS    TASK DEFINITION  AGE  ARN\n"), "{text}");
         assert!(text.contains("arn:aws:ecs:1"));
@@ -302,8 +307,8 @@ ecs-svc/1  FAILED  ECS deployment circuit
 
     #[test]
     fn colours_appear_only_when_enabled() {
-        assert!(!services().render(Surface::default()).contains('\u{1b}'));
-        let surface = Surface { color: true, ..Surface::default() };
+        assert!(!services().render(RenderOptions::default()).contains('\u{1b}'));
+        let surface = RenderOptions { color: true, ..RenderOptions::default() };
         assert!(services().render(surface).contains('\u{1b}'));
     }
 }

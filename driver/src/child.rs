@@ -34,7 +34,7 @@ pub(crate) async fn run(command: &mut Command, input: &[u8], timeout: Duration) 
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
     let mut child =
         command.spawn().map_err(|error| Error::unknown(format!("cannot run {program}: {error}")))?;
-    let mut group = Group(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
+    let mut group = ProcessGroupGuard(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
     let (Some(mut stdin), Some(stdout), Some(stderr)) =
         (child.stdin.take(), child.stdout.take(), child.stderr.take())
     else {
@@ -69,7 +69,11 @@ pub(crate) async fn run(command: &mut Command, input: &[u8], timeout: Duration) 
 }
 
 /// Like [`run`], but returns the complete standard output if the process exits with 0, and an error otherwise.
-pub(crate) async fn succeed(command: &mut Command, input: &[u8], timeout: Duration) -> Result<String, Error> {
+pub(crate) async fn run_checked(
+    command: &mut Command,
+    input: &[u8],
+    timeout: Duration,
+) -> Result<String, Error> {
     let output = run(command, input, timeout).await?;
     if !output.status.success() {
         return Err(output.failure(&name(command)));
@@ -102,9 +106,9 @@ fn name(command: &Command) -> String {
 
 /// Kills a process group when dropped. The group's leader must not have been reaped yet, because another group could
 /// then have reused the id.
-struct Group(Option<Pid>);
+struct ProcessGroupGuard(Option<Pid>);
 
-impl Drop for Group {
+impl Drop for ProcessGroupGuard {
     fn drop(&mut self) {
         if let Some(group) = self.0 {
             let _ = kill_process_group(group, Signal::KILL);

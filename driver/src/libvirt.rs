@@ -100,7 +100,7 @@ impl Libvirt {
         let shape = self.settings.shapes.get(&request.shape).ok_or_else(unknown)?;
         let (base, files) = (self.base(&request.image).await?, Files::of(name));
         // The scratch directory is private, because the cloud-init seed disk contains the join token.
-        let scratch = scratch()?;
+        let scratch = temp_dir()?;
         let seed = self.seed(request, scratch.path()).await?;
         if !is_defined {
             self.check_max(&request.shape, shape).await?;
@@ -143,7 +143,7 @@ impl Libvirt {
             "meta-data",
             "user-data",
         ]);
-        child::succeed(command.current_dir(directory), &[], SEED_TIMEOUT).await?;
+        child::run_checked(command.current_dir(directory), &[], SEED_TIMEOUT).await?;
         Ok(directory.join("seed").display().to_string())
     }
 
@@ -217,7 +217,7 @@ impl Backend for Libvirt {
         if !self.virsh.refreshed_volumes().await?.contains(&log) {
             return Ok(String::new());
         }
-        let scratch = scratch()?;
+        let scratch = temp_dir()?;
         let copy = scratch.path().join("log");
         let offset =
             self.virsh.capacity_bytes(&log).await?.saturating_sub(crate::limits::CONSOLE_BYTES as u64);
@@ -240,7 +240,7 @@ async fn retry<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F)
     attempt().await
 }
 
-fn scratch() -> Result<tempfile::TempDir, Error> {
+fn temp_dir() -> Result<tempfile::TempDir, Error> {
     use std::os::unix::fs::PermissionsExt as _;
     let private = std::fs::Permissions::from_mode(0o700);
     let directory = tempfile::Builder::new().prefix("berth-libvirt-").permissions(private).tempdir();

@@ -64,7 +64,7 @@ pub async fn check_requirements() -> Result<(), String> {
     }
     let mut unshare = init::command("unshare");
     unshare.args(["--net", "--mount", "--pid", "--fork", "--mount-proc", "true"]);
-    let created = child::succeed(&mut unshare, &[], COMMAND_TIMEOUT).await;
+    let created = child::run_checked(&mut unshare, &[], COMMAND_TIMEOUT).await;
     created.map(drop).map_err(|error| format!("the local driver cannot create namespaces: {error}"))
 }
 
@@ -257,7 +257,7 @@ async fn delete(store: &Store, subnet: Subnet, token: &str) -> Result<State, Err
     drop(lock);
     if record.is_some() {
         let mut remove = Command::new("rm");
-        child::succeed(remove.args(["-rf", "--one-file-system"]).arg(files.disk()), &[], Duration::MAX)
+        child::run_checked(remove.args(["-rf", "--one-file-system"]).arg(files.disk()), &[], Duration::MAX)
             .await?;
     }
     let _lock = store.lock().await?;

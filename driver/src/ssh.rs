@@ -27,12 +27,12 @@ pub(crate) use settings::Settings;
 
 /// The maximum number of concurrent SSH connections per call. With this limit, the largest allowed machine pool needs
 /// four batches of connections, which fit within the timeout of `list` even if every connection times out.
-const CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 /// The interval at which `power_on` is repeated, because a wake-on-LAN packet can be lost.
 const POWER_ON_INTERVAL: Duration = Duration::from_secs(10);
 const BOOT_POLL: Duration = Duration::from_secs(1);
 /// The maximum number of machines listed in one error message.
-const NAMED: usize = 4;
+const MAX_LISTED_PROBLEMS: usize = 4;
 
 pub(crate) struct Ssh {
     members: Vec<Member>,
@@ -47,7 +47,7 @@ pub(crate) struct Ssh {
 }
 
 /// Each machine of the pool with its reported status, or the error from querying it.
-type Survey<'a> = Vec<(&'a Member, Result<Status, Failure>)>;
+type PoolStatuses<'a> = Vec<(&'a Member, Result<Status, Failure>)>;
 
 // === impl Ssh ===
 
@@ -66,9 +66,9 @@ impl Ssh {
     }
 
     /// Queries the status of every machine in the pool. The results are in configuration order.
-    async fn survey(&self) -> Survey<'_> {
+    async fn query_pool(&self) -> PoolStatuses<'_> {
         let probes: Vec<_> = self.members.iter().map(|member| self.connection.status(member)).collect();
-        let statuses: Vec<_> = futures::stream::iter(probes).buffered(CONNECTIONS).collect().await;
+        let statuses: Vec<_> = futures::stream::iter(probes).buffered(MAX_CONNECTIONS).collect().await;
         self.members.iter().zip(statuses).collect()
     }
 
@@ -78,7 +78,7 @@ impl Ssh {
         let name = id.and_then(|id| id.split_once('/')).map(|(name, _)| name);
         match self.members.iter().find(|member| Some(member.name.as_str()) == name) {
             Some(member) => Some(member),
-            None => holder(&self.survey().await, token),
+            None => holder(&self.query_pool().await, token),
         }
     }
 
@@ -186,13 +186,13 @@ impl Backend for Ssh {
             return Err(Error::new(Code::Invalid, format!("the pool has no shape {:?}", request.shape)));
         }
         self.user_data(request)?;
-        let survey = self.survey().await;
+        let survey = self.query_pool().await;
         if let Some(member) = holder(&survey, &request.token) {
             let released = || Error::new(Code::Conflict, format!("{} has just been released", member.name));
             return self.claim(member, request, false).await?.ok_or_else(released);
         }
         let (mut asleep, mut problems) = (Vec::new(), Vec::new());
-        for (member, status) in survey.into_iter().filter(|(member, _)| member.suits(request)) {
+        for (member, status) in survey.into_iter().filter(|(member, _)| member.matches(request)) {
             let unusable = |why: &str| Error::unknown(format!("{} {why}", member.name));
             match status {
                 Ok(Status::Free) => {
@@ -216,7 +216,7 @@ impl Backend for Ssh {
             }
             // Check the pool again: booting takes minutes, during which another call may have claimed a machine for
             // this request token.
-            let member = holder(&self.survey().await, &request.token).unwrap_or(member);
+            let member = holder(&self.query_pool().await, &request.token).unwrap_or(member);
             if let Some(machine) = self.claim(member, request, true).await? {
                 return Ok(machine);
             }
@@ -228,7 +228,7 @@ impl Backend for Ssh {
 
     async fn list(&self, cluster: &str) -> Result<Vec<Machine>, Error> {
         let (mut machines, mut problems) = (Vec::new(), Vec::<Error>::new());
-        for (member, status) in self.survey().await {
+        for (member, status) in self.query_pool().await {
             match status {
                 Ok(status) => machines.extend(machine(member, status).filter(|it| it.belongs_to(cluster))),
                 // An unused machine that has a `power_on` command is normally off, so it is expected to be unreachable.
@@ -269,8 +269,8 @@ impl Backend for Ssh {
     }
 }
 
-fn holder<'a>(survey: &Survey<'a>, token: &str) -> Option<&'a Member> {
-    survey.iter().find_map(|(member, status)| match status {
+fn holder<'a>(pool_statuses: &PoolStatuses<'a>, token: &str) -> Option<&'a Member> {
+    pool_statuses.iter().find_map(|(member, status)| match status {
         Ok(Status::Claimed(_, claim)) if claim.token == token => Some(*member),
         _ => None,
     })
@@ -285,6 +285,11 @@ fn machine(member: &Member, status: Status) -> Option<Machine> {
 
 /// Concatenates the first few error messages, each preceded by a semicolon.
 fn summary(problems: &[Error]) -> String {
-    let named = problems.iter().take(NAMED).map(|problem| format!("; {problem}"));
-    named.chain((problems.len() > NAMED).then(|| format!("; and {} more", problems.len() - NAMED))).collect()
+    let named = problems.iter().take(MAX_LISTED_PROBLEMS).map(|problem| format!("; {problem}"));
+    named
+        .chain(
+            (problems.len() > MAX_LISTED_PROBLEMS)
+                .then(|| format!("; and {} more", problems.len() - MAX_LISTED_PROBLEMS)),
+        )
+        .collect()
 }

@@ -25,7 +25,7 @@ fuzz_target!(init: drop(std::panic::take_hook()), |input: &[u8]| {
         let found = FILES.iter().zip(input.split(|byte| *byte == 0)).find(|(name, _)| Path::new(name) == path);
         found.map(|(_, content)| content.to_vec()).ok_or_else(|| ErrorKind::NotFound.into())
     };
-    let host = Host { current_folder: "/p".into(), environment: [].into(), read: &read };
+    let host = Host { current_dir: "/p".into(), environment: [].into(), read: &read };
     match load_from(&Options::default(), &host) {
         Ok(project) => assert!(project.printable()["services"].is_object()),
         Err(errors) => assert!(!errors.is_empty()),

@@ -18,7 +18,7 @@ mod cmd {
     }
 }
 
-use cmd::apply::copilot::template::{Side, Target, environment, workload};
+use cmd::apply::copilot::template::{Scheme, Target, environment, workload};
 
 // Remove libFuzzer's panic hook, which would abort on the YAML parser panic that the loader catches. An uncaught panic
 // still aborts.
@@ -28,7 +28,7 @@ fuzz_target!(init: drop(std::panic::take_hook()), |input: &str| {
     let read = |_: &str| Ok(own.to_owned());
     let target = Target { application: "shop", environment: "test", variables: &variables, read: &read };
     let Ok(environment) = environment(shared, target) else { return };
-    assert!(environment.template(target, &Side::ALL.into())["Resources"].is_object());
+    assert!(environment.template(target, &Scheme::ALL.into())["Resources"].is_object());
     match workload(own, target, &environment) {
         Ok(mut workload) => workload.set_image("web", "image", Some("ARM64")),
         Err(errors) => assert!(!errors.is_empty()),

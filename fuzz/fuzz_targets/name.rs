@@ -5,5 +5,5 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: (u64, &[u8])| {
     let (chance, question) = input;
-    berth_agent::names::fuzz::question(question, chance);
+    berth_agent::dns::fuzz::question(question, chance);
 });

@@ -17,7 +17,7 @@ use berth_proto::ecs::v1 as pb;
 #[path = "../tests/sim/fixture.rs"]
 mod fixture;
 
-use fixture::{Dice, Machine};
+use fixture::{Machine, SeededRng};
 
 const TASKS: u32 = 10_000;
 const NAME: &str = "pool";
@@ -39,10 +39,10 @@ fn empty_group() -> Machine {
         ..Shape::default()
     };
     let driver = Driver { name: NAME.into(), shapes: [1, 2, 4].map(shape).into(), ..Driver::default() };
-    machine.must(GroupCommand::PutDriver(Box::new(driver)).into());
+    machine.must_apply(GroupCommand::PutDriver(Box::new(driver)).into());
     let zones = ["a", "b", "c"].map(str::to_owned).into();
     let group = Group { name: NAME.into(), driver: NAME.into(), max: TASKS, zones, ..Group::default() };
-    machine.must(GroupCommand::PutGroup(Box::new(group)).into());
+    machine.must_apply(GroupCommand::PutGroup(Box::new(group)).into());
     let status = Some(pb::ManagedScalingStatus::Enabled.into());
     let group = pb::AutoScalingGroupProvider {
         auto_scaling_group_arn: Some(NAME.into()),
@@ -52,13 +52,13 @@ fn empty_group() -> Machine {
     let spec =
         Wire::new(pb::CapacityProvider { auto_scaling_group_provider: Some(group), ..Default::default() });
     let provider = CapacityProvider { name: NAME.into(), cluster: None, created_at: fixture::START, spec };
-    machine.must(Command::PutCapacityProvider(Box::new(provider)));
+    machine.must_apply(Command::PutCapacityProvider(Box::new(provider)));
     machine
 }
 
 #[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "a benchmark reads the clock and prints")]
 fn measure(services: u32) {
-    let (mut machine, mut dice, mut ids) = (empty_group(), Dice::new(1), Ids::from_seed(1));
+    let (mut machine, mut dice, mut ids) = (empty_group(), SeededRng::new(1), Ids::from_seed(1));
     let item = pb::CapacityProviderStrategyItem {
         capacity_provider: Some(NAME.into()),
         weight: Some(1),
@@ -75,7 +75,7 @@ fn measure(services: u32) {
         for command in
             service::plan(&machine.state, &wanted.key, machine.now, &Policy::default(), &mut ids).commands
         {
-            machine.must(command);
+            machine.must_apply(command);
         }
         (cpu_units, memory_mib) = (cpu_units + count * size.0, memory_mib + count * size.1);
     }

@@ -9,7 +9,7 @@ use berth_model::command::Command;
 use berth_model::core::id::{ClusterName, Ids, InstanceId, TaskId};
 use berth_model::ecs::command::TaskReport;
 use berth_model::ecs::placement::{PackField, PlacementRules, SpreadField, Strategy};
-use berth_model::ecs::plan::placement::{Counted, Placer, Request};
+use berth_model::ecs::plan::placement::{CountScope, Placer, Request};
 use berth_model::ecs::plan::service::plan;
 use berth_model::ecs::service::Service;
 use berth_model::ecs::task::TaskStatus;
@@ -75,7 +75,7 @@ fn place(machine: &Machine, instances: u64, name: &str, strategy: Vec<Strategy>)
         is_fargate: false,
         rules: &rules,
         facts: &facts,
-        counted: Counted::Service { key: &key, leaving: &leaving },
+        counted: CountScope::Service { key: &key, leaving: &leaving },
         zone: None,
         seed: 1,
     });
@@ -83,7 +83,7 @@ fn place(machine: &Machine, instances: u64, name: &str, strategy: Vec<Strategy>)
         black_box(placer.place(&needs).expect("the fleet has room for the task"));
     }
     let took = begin.elapsed();
-    say(&format!("{instances:>6} instances  {name:<32} {:>12} placements/s", rate(PLACEMENTS, took)));
+    print_line(&format!("{instances:>6} instances  {name:<32} {:>12} placements/s", rate(PLACEMENTS, took)));
 }
 
 /// Measures the placement work of a RunTask call that starts ten tasks.
@@ -100,7 +100,7 @@ fn call(machine: &Machine, instances: u64) {
             is_fargate: false,
             rules: &rules,
             facts: &facts,
-            counted: Counted::Group("family:web"),
+            counted: CountScope::Group("family:web"),
             zone: None,
             seed: 1,
         });
@@ -108,7 +108,7 @@ fn call(machine: &Machine, instances: u64) {
             black_box(placer.place(&needs).expect("the fleet has room for the task"));
         }
     }
-    say(&format!(
+    print_line(&format!(
         "{instances:>6} instances  calls for ten tasks {:>25} calls/s",
         rate(CALLS, begin.elapsed())
     ));
@@ -127,15 +127,15 @@ fn plan_and_apply(instances: u64, tasks: u32) {
         let begin = now();
         let plan = plan(&view, &key, machine.now, &policy, &mut ids);
         planning += begin.elapsed();
-        if plan.is_quiet() {
+        if plan.has_no_commands() {
             break;
         }
         let begin = now();
-        plan.commands.into_iter().for_each(|command| drop(machine.must(command)));
+        plan.commands.into_iter().for_each(|command| drop(machine.must_apply(command)));
         applying += begin.elapsed();
     }
     let held = resident_bytes().saturating_sub(before) / u64::from(tasks);
-    say(&format!(
+    print_line(&format!(
         "{instances:>6} instances  plan {:>9} tasks/s, apply {:>9} tasks/s, together {:>9} tasks/s, {held} bytes a task",
         rate(tasks, planning),
         rate(tasks, applying),
@@ -151,17 +151,17 @@ fn report_all(machine: &mut Machine, instances: u64, tasks: u32) {
     for number in 1..=instances {
         let instance = InstanceId::new(u128::from(number));
         let on: Vec<TaskId> = machine.state.tasks_on(instance).map(|task| task.id).collect();
-        let observed = fixture::seen(1, TaskStatus::Running, machine.now);
+        let observed = fixture::observation(1, TaskStatus::Running, machine.now);
         let reports = on.into_iter().map(|task| TaskReport { task, observed: observed.clone() });
         commands.push(Command::ReportTasks { instance, reports: reports.collect() });
     }
     let begin = now();
-    commands.into_iter().for_each(|command| drop(machine.must(command)));
+    commands.into_iter().for_each(|command| drop(machine.must_apply(command)));
     let took = begin.elapsed();
     let begin = now();
     let bytes = machine.state.encode_snapshot().len();
     let encoding = begin.elapsed();
-    say(&format!(
+    print_line(&format!(
         "{instances:>6} instances  report {:>9} tasks/s, snapshot {bytes} bytes in {encoding:?}",
         rate(tasks, took)
     ));
@@ -184,6 +184,6 @@ fn now() -> Instant {
 }
 
 #[expect(clippy::print_stdout, reason = "its output is what it is for")]
-fn say(line: &str) {
+fn print_line(line: &str) {
     println!("{line}");
 }

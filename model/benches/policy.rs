@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use berth_model::iam::built_in;
-use berth_model::iam::policy::{Attached, Caller, Context, Policies, Request, evaluate};
+use berth_model::iam::policy::{AttachedPolicy, Caller, Context, Policies, Request, evaluate};
 
 /// Several of the largest built-in policies, with wildcards, conditions, variables and a `Deny`.
 const POLICIES: [&str; 10] = [
@@ -26,7 +26,7 @@ fn main() {
     let attach = |name| {
         let document =
             built_in::get(name).and_then(|policy| policy.document()).expect("the policy is built in");
-        Attached { name, document }
+        AttachedPolicy { name, document }
     };
     let mut context = Context::default();
     context.set("aws:PrincipalTag/berth:cluster", "shop");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_model::core::id::{ClusterName, InstanceId};
 use berth_model::ecs::placement::{PackField, PlacementRules, SpreadField, Strategy};
-use berth_model::ecs::plan::placement::{Counted, Placer, Request};
+use berth_model::ecs::plan::placement::{CountScope, Placer, Request};
 use berth_model::ecs::resource::{Requirements, fits};
 use berth_model::ecs::service::Service;
 use berth_model::ecs::task_definition::TaskDefinition;
@@ -13,7 +13,7 @@ use berth_model::ecs::task_definition::TaskDefinition;
 #[path = "../tests/sim/fixture.rs"]
 mod fixture;
 
-use fixture::{CLUSTER, Dice, Machine, definition, instance, service, service_key, service_task};
+use fixture::{CLUSTER, Machine, SeededRng, definition, instance, service, service_key, service_task};
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 /// The host sizes of two fleets: one uniform, and one with four sizes. The binpack strategy fills the smallest hosts
@@ -47,18 +47,18 @@ fn main() {
 }
 
 fn compare(kind: &str, sizes: &[(u32, u32)], hosts: u64, services: u64, seed: u64) {
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     let (empty, mix) = (fleet(sizes, hosts, &mut dice), mix(services, &mut dice));
     let least = lower_bound(&empty, &mix);
     let first_fit = first_fit(&empty, &mix);
-    say(&format!(
+    print_line(&format!(
         "{hosts:>4} {kind} hosts, {services:>3} services, seed {seed}: at least {least} instances, first fit {} ({})",
         first_fit.used.len(),
         ratio(first_fit.used.len(), least)
     ));
     for (name, strategy) in strategies() {
         let outcome = place(&empty, &mix, &strategy);
-        say(&format!(
+        print_line(&format!(
             "    {name:<30} {:>4} instances ({}), zone imbalance at most {}, {} tasks unplaced",
             outcome.used.len(),
             ratio(outcome.used.len(), least),
@@ -78,22 +78,22 @@ fn strategies() -> [(&'static str, Vec<Strategy>); 4] {
     ]
 }
 
-fn fleet(sizes: &[(u32, u32)], hosts: u64, dice: &mut Dice) -> Machine {
+fn fleet(sizes: &[(u32, u32)], hosts: u64, seeded_rng: &mut SeededRng) -> Machine {
     let mut machine = Machine::new();
     for number in 0..hosts {
-        let (cpu_units, memory_mib) = *dice.pick(sizes);
+        let (cpu_units, memory_mib) = *seeded_rng.pick(sizes);
         let zone = ZONES[usize::try_from(number % 3).expect("a remainder of 3 fits in usize")];
         machine.register(instance(u128::from(number) + 1, zone, cpu_units, memory_mib));
     }
     machine
 }
 
-fn mix(services: u64, dice: &mut Dice) -> Mix {
+fn mix(services: u64, seeded_rng: &mut SeededRng) -> Mix {
     let one = |number: u64| {
-        let (cpu_units, memory_mib) = *dice.pick(&TASKS);
+        let (cpu_units, memory_mib) = *seeded_rng.pick(&TASKS);
         let name = format!("s{number}");
         let definition = definition(&name, 1, cpu_units, memory_mib);
-        let count = 3 + dice.small(9);
+        let count = 3 + seeded_rng.small(9);
         (service(&name, count, &definition.key), definition, count)
     };
     (0..services).map(one).collect()
@@ -194,7 +194,7 @@ fn choose(
         is_fargate: false,
         rules,
         facts: &definition.facts,
-        counted: Counted::Service { key: &key, leaving: &leaving },
+        counted: CountScope::Service { key: &key, leaving: &leaving },
         zone: None,
         seed: 1,
     });
@@ -207,6 +207,6 @@ fn ratio(used: usize, least: usize) -> String {
 }
 
 #[expect(clippy::print_stdout, reason = "its output is what it is for")]
-fn say(line: &str) {
+fn print_line(line: &str) {
     println!("{line}");
 }

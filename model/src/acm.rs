@@ -82,7 +82,7 @@ pub struct Request {
 pub struct PrivateCa {
     /// The CA's self-signed certificate.
     pub certificate_pem: String,
-    /// The CA's private key, encrypted with the encryption context [`CA_SEAL`].
+    /// The CA's private key, encrypted with the encryption context [`CA_SEAL_CONTEXT`].
     pub sealed_key: Vec<u8>,
 }
 
@@ -97,7 +97,7 @@ pub struct Failure {
 
 /// How long Berth tries to issue a requested certificate before validation times out. Source: ACM user guide, "HTTP
 /// validation" and "DNS validation".
-const PATIENCE: Duration = Duration::from_secs(72 * 60 * 60);
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(72 * 60 * 60);
 
 /// A change to the stored certificates or the private CA.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -117,13 +117,13 @@ pub fn arn(id: &str, scope: &Scope) -> String {
 }
 
 /// The encryption context for encrypting the ACME account's key.
-pub const ACCOUNT_SEAL: &str = "acme account";
+pub const ACCOUNT_SEAL_CONTEXT: &str = "acme account";
 
 /// The encryption context for encrypting the private CA's key.
-pub const CA_SEAL: &str = "private ca";
+pub const CA_SEAL_CONTEXT: &str = "private ca";
 
 /// Returns the encryption context for encrypting a certificate's private key.
-pub fn seal_of(id: &str) -> String {
+pub fn seal_context(id: &str) -> String {
     format!("certificate:{id}")
 }
 
@@ -131,7 +131,7 @@ pub fn seal_of(id: &str) -> String {
 
 impl Command {
     /// Returns whether the command requires the feature level that introduced the private CA.
-    pub(crate) fn is_new(&self) -> bool {
+    pub(crate) fn needs_private_ca_level(&self) -> bool {
         match self {
             Self::Put(certificate) => certificate
                 .request
@@ -162,14 +162,14 @@ impl Certificate {
     }
 
     /// Returns whether a requested certificate is still not issued after the validation timeout.
-    pub fn is_given_up(&self, now: Timestamp) -> bool {
-        !self.is_issued() && now.since(self.created_at) >= PATIENCE
+    pub fn has_timed_out(&self, now: Timestamp) -> bool {
+        !self.is_issued() && now.since(self.created_at) >= VALIDATION_TIMEOUT
     }
 
     /// Returns whether a requested certificate needs to be issued: for the first time, or for renewal once a third of
     /// its lifetime remains.
     pub fn is_due(&self, now: Timestamp) -> bool {
-        if self.request.is_none() || self.is_given_up(now) {
+        if self.request.is_none() || self.has_timed_out(now) {
             return false;
         }
         let seconds = |time: &Option<prost_types::Timestamp>| time.as_ref().map_or(0, |time| time.seconds);

@@ -29,7 +29,7 @@ pub mod target_tracking;
 pub mod validate;
 mod view;
 
-use step::Steps;
+use step::StepScaling;
 
 /// The only `ServiceNamespace` that Berth can scale.
 pub const NAMESPACE: &str = "ecs";
@@ -106,14 +106,14 @@ pub struct Policy {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Rule {
     /// Target tracking: holds a metric near a target value.
-    Track(Tracking),
+    Track(TargetTracking),
     /// Step scaling: adjusts the desired count in steps when an alarm fires.
-    Step(Steps),
+    Step(StepScaling),
 }
 
 /// The parameters of a target tracking policy, which holds a metric near a target value.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Tracking {
+pub struct TargetTracking {
     pub metric: Metric,
     /// The target value of the metric.
     pub target: f64,
@@ -188,7 +188,7 @@ pub struct Activity {
     pub inputs: String,
     /// Why the desired count did not change, or `None` if it did.
     #[serde(default)]
-    pub obstacle: Option<Obstacle>,
+    pub obstacle: Option<NotScaledReason>,
 }
 
 /// The trigger of a scaling activity.
@@ -207,7 +207,7 @@ pub enum Cause {
 /// Why the desired count did not change although a policy wanted to scale. Source: Application Auto Scaling API,
 /// `NotScaledReason`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Obstacle {
+pub enum NotScaledReason {
     /// The service already has its maximum number of tasks.
     AlreadyAtMaxCapacity,
 }
@@ -257,7 +257,7 @@ impl Command {
     /// Returns the minimum feature level at which this command may be written to the Raft log.
     pub(crate) fn level(&self) -> u32 {
         let is_custom = |policy: &Policy| {
-            matches!(&policy.rule, Rule::Track(Tracking { metric: Metric::Custom { .. }, .. }))
+            matches!(&policy.rule, Rule::Track(TargetTracking { metric: Metric::Custom { .. }, .. }))
         };
         match self {
             Self::PutTarget(target) if target.policies.values().any(is_custom) => 9,
@@ -290,13 +290,13 @@ impl Tables {
     }
 
     /// Removes the scalable target and the activities of a service that was permanently deleted.
-    pub(crate) fn forget(&mut self, service: &ServiceKey) {
+    pub(crate) fn remove_service(&mut self, service: &ServiceKey) {
         self.targets.remove(service);
         self.activities.remove(service);
     }
 
     /// Returns the services that have scaling activities.
-    pub fn scaled(&self) -> impl Iterator<Item = &ServiceKey> {
+    pub fn scaled_services(&self) -> impl Iterator<Item = &ServiceKey> {
         self.activities.keys()
     }
 }
@@ -379,9 +379,9 @@ impl Activity {
     }
 }
 
-// === impl Obstacle ===
+// === impl NotScaledReason ===
 
-impl Obstacle {
+impl NotScaledReason {
     /// Returns the reason code as the API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -9,8 +9,8 @@ use crate::command::{Outcome, Rejection, Reply};
 use crate::core::id::{ClusterName, Region, Revision, ServiceKey};
 use crate::core::limits::HISTORY_ENTRIES;
 use crate::core::time::Timestamp;
-use crate::state::shared::Shared;
-use crate::state::{Ended, HistoryEntry, Installation, State};
+use crate::state::shared::SharedValues;
+use crate::state::{EndedResource, HistoryEntry, Installation, State};
 
 /// The result of applying a command, and the resources that it changed.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,17 +30,17 @@ pub(crate) struct Context<'a, S = State> {
     pub(crate) state: &'a mut S,
     pub(crate) revision: Revision,
     pub(crate) now: Timestamp,
-    pub(crate) shared: Shared,
+    pub(crate) shared: SharedValues,
     pub(crate) changes: Vec<Change>,
     /// Whether the command added entries to the event history.
-    pub(crate) noted: bool,
+    pub(crate) has_history_entries: bool,
 }
 
 // === impl Context ===
 
 impl<'a, S> Context<'a, S> {
-    pub(crate) fn new(state: &'a mut S, revision: Revision, now: Timestamp, shared: Shared) -> Self {
-        Self { state, revision, now, shared, changes: Vec::new(), noted: false }
+    pub(crate) fn new(state: &'a mut S, revision: Revision, now: Timestamp, shared: SharedValues) -> Self {
+        Self { state, revision, now, shared, changes: Vec::new(), has_history_entries: false }
     }
 
     pub(crate) fn changed(&mut self, change: Change) {
@@ -54,20 +54,21 @@ impl Context<'_, Installation> {
     /// Runs part of an installation-wide command against the state of the home region.
     pub(crate) fn in_home<T>(&mut self, work: impl FnOnce(&mut Context<'_>) -> T) -> T {
         let mut home = Context::<State>::new(self.state, self.revision, self.now, self.shared);
-        (home.changes, home.noted) = (std::mem::take(&mut self.changes), self.noted);
+        (home.changes, home.has_history_entries) =
+            (std::mem::take(&mut self.changes), self.has_history_entries);
         let result = work(&mut home);
-        (self.changes, self.noted) = (home.changes, home.noted);
+        (self.changes, self.has_history_entries) = (home.changes, home.has_history_entries);
         result
     }
 }
 
 impl Context<'_> {
-    pub(crate) fn ended(&mut self, what: Ended) {
+    pub(crate) fn ended(&mut self, what: EndedResource) {
         self.state.ended_at.insert(what, self.now);
     }
 
     /// Appends an entry to the event history, and drops the oldest entries if it is full.
-    pub(crate) fn note(
+    pub(crate) fn record_event(
         &mut self,
         cluster: &ClusterName,
         service: Option<&ServiceKey>,
@@ -88,7 +89,7 @@ impl Context<'_> {
         while self.state.history.len() > HISTORY_ENTRIES {
             self.state.history.pop_front();
         }
-        self.noted = true;
+        self.has_history_entries = true;
     }
 }
 

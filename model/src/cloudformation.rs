@@ -16,7 +16,7 @@ use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
 
 pub use command::{Begin, Command, Edit, Origin, Source};
-pub use resource::{Physical, Policy, Resource, ResourceStatus, Retired, Stage, Step, Verb};
+pub use resource::{PhysicalResource, Policy, Resource, ResourceStatus, RetireReason, Stage, Step, Verb};
 pub use stack::{
     ChangeSet, Definition, Event, OnFailure, Operation, Output, Phase, PlannedChange, Replacement, Sealed,
     Stack, Status,

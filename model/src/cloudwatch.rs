@@ -26,18 +26,18 @@ pub mod limits;
 pub mod math;
 pub mod metric;
 pub mod mute;
-mod order;
 pub mod page;
 pub mod plan;
 pub mod query;
 pub mod rule;
 pub mod search;
 pub mod suppress;
+mod toposort;
 pub mod validate;
 mod view;
 
 use dashboard::Dashboard;
-use evaluate::{AlarmState, Comparison, Missing, Need};
+use evaluate::{AlarmState, Comparison, DatapointsToAlarm, TreatMissingData};
 use metric::{Metric, Statistic};
 use mute::MuteRule;
 use suppress::Suppressor;
@@ -67,7 +67,7 @@ pub struct Alarm {
     /// The configuration as the API returns it. Fields that change over time, such as the state, are empty.
     pub spec: Wire<pb::MetricAlarm>,
     /// The metric data or the other alarms that this alarm watches.
-    pub subject: Subject,
+    pub subject: AlarmInput,
     /// Whether the alarm's actions are enabled.
     pub is_enabled: bool,
     /// When the alarm was created or last updated.
@@ -78,7 +78,7 @@ pub struct Alarm {
     pub generation: Generation,
     /// The alarm's current state and the reason for it. Updating the alarm's configuration preserves both.
     #[serde(default)]
-    pub standing: Standing,
+    pub standing: AlarmStatus,
     /// The alarm that suppresses this alarm's actions, if any.
     #[serde(default)]
     pub suppressor: Option<Suppressor>,
@@ -86,7 +86,7 @@ pub struct Alarm {
 
 /// An alarm's current state, the reason for it, and the progress of its actions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct AlarmStatus {
     pub state: AlarmState,
     /// The human-readable state reason.
     pub reason: String,
@@ -105,32 +105,32 @@ pub struct Standing {
 
 /// The input of an alarm: metric data or other alarms.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Subject {
+pub enum AlarmInput {
     /// A metric alarm, with its threshold condition.
-    Figures(Watch),
+    Figures(MetricCondition),
     /// A composite alarm, with the text of its rule.
     Alarms(String),
 }
 
 /// The threshold condition of a metric alarm.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Watch {
+pub struct MetricCondition {
     /// The source of the data points.
-    pub of: Figures,
+    pub of: MetricInput,
     /// The time that each data point covers.
     pub period: Duration,
     /// The number of data points that must breach the threshold.
-    pub need: Need,
+    pub need: DatapointsToAlarm,
     pub threshold: f64,
     /// The side of the threshold on which a data point is breaching.
     pub comparison: Comparison,
     /// The treatment of missing data points.
-    pub missing: Missing,
+    pub missing: TreatMissingData,
 }
 
 /// The source of the data points that an alarm evaluates.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Figures {
+pub enum MetricInput {
     /// A single metric.
     Metric {
         metric: Metric,
@@ -172,7 +172,7 @@ pub enum Command {
     /// Moves alarms to new states.
     SetStates(Vec<Transition>),
     /// Records that an alarm action has finished.
-    NoteAction(Deed),
+    NoteAction(ActionOutcome),
     /// Creates or replaces an alarm mute rule.
     PutMute(Box<MuteRule>),
     /// Deletes the alarm mute rule with this name.
@@ -205,7 +205,7 @@ pub struct Notification {
 
 /// The outcome of an alarm action that has run, or will never run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Deed {
+pub struct ActionOutcome {
     /// The name of the alarm.
     pub alarm: String,
     /// When the alarm entered the state that triggered the action.
@@ -218,7 +218,7 @@ pub struct Deed {
 
 /// Returns the alarm name in `text`, which is a name or an ARN. An ARN must identify an alarm in this account and
 /// region, or the result is `None`.
-pub fn name_in<'a>(text: &'a str, scope: &Scope) -> Option<&'a str> {
+pub fn parse_alarm_name<'a>(text: &'a str, scope: &Scope) -> Option<&'a str> {
     if text.starts_with("arn:") { text.strip_prefix(scope.alarm("").as_str()) } else { Some(text) }
 }
 
@@ -230,7 +230,7 @@ pub struct Transition {
     /// The generation of the alarm that was evaluated. The transition is ignored if the alarm has been updated since.
     pub generation: Generation,
     /// The alarm's new state and its reason.
-    pub standing: Standing,
+    pub standing: AlarmStatus,
 }
 
 // === impl Tables ===
@@ -294,7 +294,7 @@ impl Alarm {
 
     /// Returns whether this is a composite alarm, whose state depends on other alarms.
     pub fn is_composite(&self) -> bool {
-        matches!(self.subject, Subject::Alarms(_))
+        matches!(self.subject, AlarmInput::Alarms(_))
     }
 
     /// Returns whether one of the alarm's queries has a period below one minute. A leader that runs an older Berth
@@ -310,15 +310,15 @@ impl Alarm {
 
     fn has_percentile(&self) -> bool {
         match &self.subject {
-            Subject::Figures(Watch { of: Figures::Metric { statistic, .. }, .. }) => {
+            AlarmInput::Figures(MetricCondition { of: MetricInput::Metric { statistic, .. }, .. }) => {
                 statistic.percent().is_some()
             }
-            Subject::Figures(_) | Subject::Alarms(_) => false,
+            AlarmInput::Figures(_) | AlarmInput::Alarms(_) => false,
         }
     }
 
     /// Returns the actions of the current state that have not finished.
-    pub fn open_actions(&self) -> impl Iterator<Item = &String> {
+    pub fn pending_actions(&self) -> impl Iterator<Item = &String> {
         let actions = self.actions(self.standing.state).iter();
         actions.filter(|action| !self.standing.done.contains(action))
     }

@@ -111,7 +111,7 @@ impl Tables {
     }
 
     /// Returns a deployment group that uses this deployment configuration, if there is one.
-    pub(crate) fn user_of(&self, config: &str) -> Option<&Group> {
+    pub(crate) fn group_using_config(&self, config: &str) -> Option<&Group> {
         let mut groups = self.applications().flat_map(|application| application.groups.values());
         groups.find(|group| group.spec.deployment_config_name() == config)
     }

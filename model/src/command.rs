@@ -16,14 +16,14 @@ use crate::ecs::capacity_provider::CapacityProvider;
 use crate::ecs::cluster::Cluster;
 use crate::ecs::command::{
     AccountSetting, AdvanceService, ChangeTaskSets, ContinueServiceDeployment, PlaceTasks, QueueTasks,
-    RecordHook, RecordRefusal, RollBackService, ServiceUpdate, SetInstanceStatus, StartTasks,
+    RecordHook, RecordPlacementFailure, RollBackService, ServiceUpdate, SetInstanceStatus, StartTasks,
     StopServiceDeployment, StopTasks, Tagging, TaskNote, TaskProtection, TaskReport,
 };
 use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::gateway;
 use crate::ecs::service::Service;
 use crate::ecs::task_definition::TaskDefinition;
-use crate::elbv2::{self, StandingNote};
+use crate::elbv2::{self, TaskTargetStatusUpdate};
 use crate::iam::access_key::AccessKey;
 use crate::iam::{IdentityProvider, Role};
 use crate::logs::LogGroup;
@@ -33,7 +33,7 @@ use crate::{acm, application_autoscaling, cloudwatch, codedeploy, servicediscove
 
 mod reply;
 
-pub use reply::{Outcome, RefusedTask, Rejection, Reply};
+pub use reply::{Outcome, RejectedTask, Rejection, Reply};
 
 /// A command with its metadata, as stored in a Raft log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -121,7 +121,7 @@ pub enum Command {
     /// Removes finished resources whose retention period has ended. Proposed by the reaper.
     Forget(Forget),
     /// Records why tasks of a service could not be placed, or clears that record. Proposed by the service planner.
-    RecordRefusal(Box<RecordRefusal>),
+    RecordRefusal(Box<RecordPlacementFailure>),
     /// Stops a service deployment.
     StopServiceDeployment(StopServiceDeployment),
     /// Resolves a lifecycle hook that is waiting for a user's decision.
@@ -205,7 +205,7 @@ pub enum Command {
     /// Applies several commands atomically in one log entry: if one is rejected, none takes effect.
     Together(Vec<Self>),
     /// Records the load balancer target health of service tasks. Proposed by the traffic planner.
-    NoteStandings(Vec<StandingNote>),
+    NoteStandings(Vec<TaskTargetStatusUpdate>),
     /// Changes Application Auto Scaling targets and policies, or scales a service.
     Autoscaling(Box<application_autoscaling::Command>),
     /// Changes CodeDeploy applications, deployments or deployment configurations.
@@ -285,7 +285,7 @@ impl Command {
     }
 
     /// Returns whether the command applies to the whole installation rather than to a region.
-    pub(crate) fn is_of_deployment(&self) -> bool {
+    pub(crate) fn is_installation_wide(&self) -> bool {
         matches!(
             self,
             Self::Bootstrap(_)
@@ -298,8 +298,8 @@ impl Command {
                 | Self::ResetTime(_)
                 | Self::Access(_)
                 | Self::InRegion(_)
-        ) || matches!(self, Self::Host(command) if command.is_of_deployment())
-            || matches!(self, Self::Asg(command) if command.is_of_deployment())
+        ) || matches!(self, Self::Host(command) if command.is_installation_wide())
+            || matches!(self, Self::Asg(command) if command.is_installation_wide())
     }
 }
 

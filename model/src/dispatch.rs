@@ -6,12 +6,12 @@ use crate::command::{Command, Envelope, Rejection, Reply};
 use crate::core::id::Revision;
 use crate::core::time::Timestamp;
 use crate::ecs::apply::{
-    capacity_provider, cluster, container_instance, forget, gateway, queue, report, rollout, service, tag,
+    capacity_provider, cluster, container_instance, gateway, purge, queue, report, rollout, service, tag,
     task, task_definition, task_set,
 };
-use crate::events::apply::ecs::Before;
+use crate::events::apply::ecs::EcsSnapshot;
 use crate::iam::apply::access_key;
-use crate::state::shared::Shared;
+use crate::state::shared::SharedValues;
 use crate::state::{Installation, State};
 use crate::{
     acm, application_autoscaling, cloudwatch, codedeploy, ec2, elbv2, iam, logs, secretsmanager,
@@ -36,7 +36,7 @@ impl Installation {
 
     /// Applies a command that names no region. It applies to the whole installation or to the home region.
     fn apply_at_home(&mut self, revision: Revision, now: Timestamp, command: &Command) -> Applied {
-        let (shared, before) = (Shared::of(self, None), Before::of(self));
+        let (shared, before) = (SharedValues::of(self, None), EcsSnapshot::of(self));
         let mut context = Context::new(self, revision, now, shared);
         let reply = context.dispatch(command);
         context.in_home(|home| home.finish(reply, before))
@@ -53,16 +53,16 @@ impl Installation {
 
 impl State {
     /// Applies a command to the tables of this region.
-    pub(crate) fn apply_here(
+    pub(crate) fn apply_in_region(
         &mut self,
         revision: Revision,
         now: Timestamp,
-        shared: Shared,
+        shared_values: SharedValues,
         command: &Command,
     ) -> Applied {
         self.revision = revision;
-        let before = Before::of(self);
-        let mut context = Context::new(self, revision, now, shared);
+        let before = EcsSnapshot::of(self);
+        let mut context = Context::new(self, revision, now, shared_values);
         let reply = context.dispatch(command);
         context.finish(reply, before)
     }
@@ -72,11 +72,11 @@ impl State {
 
 impl Context<'_> {
     /// Emits a command's EventBridge events if it succeeded, and collects the list of resources that it changed.
-    fn finish(&mut self, reply: Reply, before: Option<Before>) -> Applied {
+    fn finish(&mut self, reply: Reply, before: Option<EcsSnapshot>) -> Applied {
         if let Some(before) = before.filter(|_| reply.is_ok()) {
             before.emit(self);
         }
-        if self.noted {
+        if self.has_history_entries {
             self.changes.push(Change::History);
         }
         let changes = if reply.is_ok() { std::mem::take(&mut self.changes) } else { Vec::new() };
@@ -106,10 +106,10 @@ impl Context<'_> {
             Command::PutAttributes(puts) => container_instance::put_attributes(self, puts),
             Command::DeleteAttributes(deletes) => container_instance::delete_attributes(self, deletes),
             Command::ReportTasks { instance, reports } => report::report(self, *instance, reports),
-            Command::Forget(forget) => forget::forget(self, forget),
-            Command::RecordRefusal(record) => service::record_refusal(self, record),
+            Command::Forget(forget) => purge::purge(self, forget),
+            Command::RecordRefusal(record) => service::record_placement_failure(self, record),
             Command::StopServiceDeployment(stop) => rollout::stop(self, stop),
-            Command::ContinueServiceDeployment(go_on) => rollout::go_on(self, go_on),
+            Command::ContinueServiceDeployment(go_on) => rollout::continue_deployment(self, go_on),
             Command::RecordHook(record) => rollout::record_hook(self, record),
             Command::RollBackService(back) => rollout::roll_back(self, back),
             Command::ChangeTaskSets(change) => task_set::change(self, change),
@@ -127,14 +127,14 @@ impl Context<'_> {
             Command::ChangeSecret(change) => secretsmanager::apply::change(self, change),
             Command::LabelParameter(change) => ssm::apply::label_parameter(self, change),
             Command::MoveSecretStage(change) => secretsmanager::apply::move_stage(self, change),
-            Command::NoteTask(note) => task::note(self, note),
+            Command::NoteTask(note) => task::record_note(self, note),
             Command::EndAgent(id) => container_instance::end_agent(self, *id),
             Command::SetInstanceHealth(id, checks) => container_instance::set_health(self, *id, *checks),
             Command::SetSecretPolicy(change) => secretsmanager::apply::set_policy(self, change),
             Command::Elb(command) => elbv2::apply::apply(self, command),
             Command::Acm(command) => acm::apply::apply(self, command),
             Command::Volume(command) => volume::apply::apply(self, command),
-            Command::Together(commands) => self.together(commands, Self::dispatch),
+            Command::Together(commands) => self.apply_atomically(commands, Self::dispatch),
             Command::Gateway(command) => gateway::apply(self, command),
             Command::Discovery(command) => servicediscovery::apply::apply(self, command),
             Command::Autoscaling(command) => application_autoscaling::apply::apply(self, command),
@@ -149,7 +149,7 @@ impl Context<'_> {
             Command::Daemon(command) => crate::ecs::apply::daemon::apply(self, command),
             Command::CodeDeploy(command) => codedeploy::apply::apply(self, command),
             Command::Cloudwatch(command) => cloudwatch::apply::apply(self, command),
-            Command::NoteStandings(notes) => elbv2::apply::note(self, notes),
+            Command::NoteStandings(notes) => elbv2::apply::record_target_statuses(self, notes),
             Command::PutSecurityGroup(group) => ec2::apply::put(self, group),
             Command::DeleteSecurityGroup(id) => ec2::apply::delete(self, id),
             Command::PutLogGroup(group) => logs::apply::put(self, group),
@@ -176,7 +176,11 @@ impl Context<'_> {
 
 impl<S: Clone> Context<'_, S> {
     /// Applies commands atomically. If one is rejected, the changes of the earlier ones are rolled back.
-    fn together(&mut self, commands: &[Command], dispatch: fn(&mut Self, &Command) -> Reply) -> Reply {
+    fn apply_atomically(
+        &mut self,
+        commands: &[Command],
+        dispatch: fn(&mut Self, &Command) -> Reply,
+    ) -> Reply {
         let before = self.state.clone();
         for command in commands {
             if let Err(rejection) = dispatch(self, command) {
@@ -196,7 +200,7 @@ impl Context<'_, Installation> {
             Command::Bootstrap(bootstrap) => cluster::bootstrap(self, bootstrap),
             Command::PutAccessKey(key) => access_key::put(self, key),
             Command::DeleteAccessKey(id) => access_key::delete(self, id),
-            Command::NoteKeyUse(uses) => access_key::note_use(self, uses),
+            Command::NoteKeyUse(uses) => access_key::record_use(self, uses),
             Command::Iam(command) => iam::apply::entity::apply(self, command),
             Command::PutRole(role) => iam::apply::put_role(self, role),
             Command::DeleteRole(name) => iam::apply::delete_role(self, name),
@@ -210,7 +214,7 @@ impl Context<'_, Installation> {
             // Nothing to do here: `time::advance`, which runs after every command, resets the time.
             Command::ResetTime(_) => APPLIED,
             Command::Acm(acm::Command::CreateCa(ca)) => acm::apply::create_ca(self, ca),
-            Command::Together(commands) => self.together(commands, Self::dispatch),
+            Command::Together(commands) => self.apply_atomically(commands, Self::dispatch),
             _ => self.in_home(|home| home.dispatch(command)),
         }
     }

@@ -26,8 +26,8 @@ pub mod validate;
 pub mod view;
 
 pub use command::{Command, Deletion, PutImage, Setting};
-pub use name::{Local, Reference};
-pub use repository::{Image, Layer, Mutability, Repository, Tagged};
+pub use name::{LocalImage, Reference};
+pub use repository::{Image, Layer, Mutability, Repository, TagTarget};
 
 /// The prefix of a cache rule that applies to every repository without a more specific rule. Source: ECR API.
 pub const ROOT: &str = "ROOT";

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use self::address::Holder;
 use self::attribute::{ACCESS_LOGS, Attributes, Kind};
 use self::classic::Classic;
-use self::health::{GroupHealth, HealthNote};
+use self::health::{GroupHealth, HealthUpdate};
 use crate::core::arn::Scope;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{Generation, TaskId};
@@ -170,13 +170,13 @@ pub enum Command {
     /// Assigns virtual IPs to proxies.
     HoldAddresses(Vec<(Ipv4Addr, Holder)>),
     /// Records the health checkers of target groups, and their verdicts on targets.
-    NoteHealth(Vec<HealthNote>),
+    NoteHealth(Vec<HealthUpdate>),
 }
 
 /// Whether a task is healthy and receives traffic from its service's load balancers. Derived from the health check
 /// results of the task's targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
+pub enum TaskTargetStatus {
     /// The task passes the health checks and receives requests.
     Healthy,
     /// The task fails the load balancers' health checks.
@@ -186,7 +186,7 @@ pub enum Standing {
 }
 
 /// Returns the ARN and weight of each target group that `actions` forward to.
-pub fn shares(actions: &[pb::Action]) -> impl Iterator<Item = (&str, u32)> {
+pub fn group_weights(actions: &[pb::Action]) -> impl Iterator<Item = (&str, u32)> {
     let configs = actions.iter().flat_map(|action| &action.forward_config);
     let tuples = configs.flat_map(|config| &config.target_groups);
     tuples.map(|tuple| (tuple.target_group_arn(), u32::try_from(tuple.weight.unwrap_or(1)).unwrap_or(0)))
@@ -204,7 +204,7 @@ pub fn is_secure(protocol: &str) -> bool {
 
 /// Returns the slash-separated part of an ARN at index `from_end`, counted from the end. In `targetgroup/NAME/ID`, the
 /// name is at index 1.
-fn part(arn: &str, from_end: usize) -> Option<&str> {
+fn arn_segment(arn: &str, from_end: usize) -> Option<&str> {
     arn.rsplit('/').nth(from_end)
 }
 
@@ -228,13 +228,13 @@ impl Tables {
 
     /// Looks up a load balancer by its ARN.
     pub fn balancer(&self, arn: &str, scope: &Scope) -> Option<&LoadBalancer> {
-        let found = self.balancers.get(part(arn, 1)?).map(AsRef::as_ref);
+        let found = self.balancers.get(arn_segment(arn, 1)?).map(AsRef::as_ref);
         found.filter(|balancer| balancer.arn(scope) == arn)
     }
 
     /// Looks up a listener by its ARN, and returns it with its load balancer.
     pub fn listener(&self, arn: &str, scope: &Scope) -> Option<(&LoadBalancer, &Listener)> {
-        let balancer = self.balancers.get(part(arn, 2)?)?;
+        let balancer = self.balancers.get(arn_segment(arn, 2)?)?;
         let found = balancer.listeners.iter().find(|one| balancer.listener_arn(one, scope) == arn)?;
         Some((balancer, found))
     }
@@ -242,7 +242,7 @@ impl Tables {
     /// Looks up a rule by its ARN, and returns its load balancer, listener and priority. The priority is `None` for the
     /// default rule.
     pub fn rule(&self, arn: &str, scope: &Scope) -> Option<(&LoadBalancer, &Listener, Option<u32>)> {
-        let balancer = self.balancers.get(part(arn, 3)?)?;
+        let balancer = self.balancers.get(arn_segment(arn, 3)?)?;
         let is_it = |listener: &Listener, id| balancer.rule_arn(listener, id, scope) == arn;
         balancer.listeners.iter().find_map(|listener| {
             let default = is_it(listener, listener.id).then_some(None);
@@ -254,13 +254,13 @@ impl Tables {
 
     /// Looks up a target group by its ARN.
     pub fn group(&self, arn: &str, scope: &Scope) -> Option<&TargetGroup> {
-        let found = self.groups.get(part(arn, 1)?).map(AsRef::as_ref);
+        let found = self.groups.get(arn_segment(arn, 1)?).map(AsRef::as_ref);
         found.filter(|group| group.arn(scope) == arn)
     }
 
     /// Returns the load balancers that have a listener or a rule that forwards to the target group with the ARN
     /// `group`.
-    pub fn users<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a LoadBalancer> {
+    pub fn balancers_using<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a LoadBalancer> {
         self.balancers().filter(move |balancer| balancer.groups().any(|named| named == group))
     }
 }
@@ -333,11 +333,11 @@ impl LoadBalancer {
 
     /// Returns the ARNs of the target groups that the load balancer forwards to. May contain duplicates.
     pub fn groups(&self) -> impl Iterator<Item = &str> {
-        self.listeners.iter().flat_map(Listener::actions).flat_map(shares).map(|(group, _)| group)
+        self.listeners.iter().flat_map(Listener::actions).flat_map(group_weights).map(|(group, _)| group)
     }
 
     /// Returns the JWKS URLs that the load balancer uses to verify clients' JWTs. May contain duplicates.
-    pub fn key_sets(&self) -> impl Iterator<Item = &str> {
+    pub fn jwks_endpoints(&self) -> impl Iterator<Item = &str> {
         let actions = self.listeners.iter().flat_map(Listener::actions).flatten();
         let checks = actions.filter_map(|action| action.jwt_validation_config.as_ref());
         checks.map(pb::JwtValidationConfig::jwks_endpoint)
@@ -353,12 +353,12 @@ impl LoadBalancer {
 
     /// Returns whether the load balancer needs feature level 4. That is the case if it uses a feature added after Berth
     /// first released load balancers.
-    pub fn is_new(&self) -> bool {
+    pub fn needs_level_4(&self) -> bool {
         !self.settings.is_empty()
             || !self.spec.security_groups.is_empty()
             || self.spec.scheme() == "internal"
             || self.is_network()
-            || self.listeners.iter().any(Listener::is_new)
+            || self.listeners.iter().any(Listener::needs_level_4)
     }
 }
 
@@ -381,12 +381,12 @@ impl Listener {
     pub fn kind(&self) -> Kind {
         match self.spec.protocol() {
             "HTTP" | "HTTPS" => Kind::Listener,
-            "UDP" => Kind::DatagramListener,
+            "UDP" => Kind::UdpListener,
             _ => Kind::NetworkListener,
         }
     }
 
-    fn is_new(&self) -> bool {
+    fn needs_level_4(&self) -> bool {
         let is_new = |action: &pb::Action| {
             let sticks = |config: &pb::ForwardConfig| config.target_group_stickiness_config.is_some();
             action.r#type() != "forward" || action.forward_config.as_ref().is_some_and(sticks)
@@ -409,7 +409,7 @@ impl TargetGroup {
     pub fn kind(&self) -> Kind {
         match self.spec.protocol() {
             "HTTP" | "HTTPS" => Kind::Group,
-            "UDP" | "TCP_UDP" => Kind::DatagramGroup,
+            "UDP" | "TCP_UDP" => Kind::UdpGroup,
             _ => Kind::NetworkGroup,
         }
     }
@@ -426,7 +426,7 @@ impl TargetGroup {
 
     /// Returns whether the target group needs feature level 4. That is the case if it uses a feature added after Berth
     /// first released target groups.
-    pub fn is_new(&self) -> bool {
+    pub fn needs_level_4(&self) -> bool {
         !self.settings.is_empty() || !self.targets.is_empty() || self.spec.protocol_version() != "HTTP1"
     }
 }
@@ -454,7 +454,7 @@ impl Command {
             Self::NoteHealth(_) => health::LEVEL,
             Self::PutBalancer(balancer) if balancer.has_fields_of_level_16() => 16,
             Self::PutBalancer(balancer) if !balancer.spec.host_addresses.is_empty() => 12,
-            Self::PutBalancer(balancer) if balancer.key_sets().next().is_some() => 6,
+            Self::PutBalancer(balancer) if balancer.jwks_endpoints().next().is_some() => 6,
             Self::HoldAddresses(_) => 5,
             Self::PutBalancer(balancer)
                 if balancer.address.is_some() || balancer.settings.attributes.contains_key(ACCESS_LOGS) =>
@@ -462,8 +462,8 @@ impl Command {
                 5
             }
             Self::CreateGroup(group) | Self::PutGroup(group) if group.is_secure() => 5,
-            Self::PutBalancer(balancer) if balancer.is_new() => 4,
-            Self::CreateGroup(group) if group.is_new() => 4,
+            Self::PutBalancer(balancer) if balancer.needs_level_4() => 4,
+            Self::CreateGroup(group) if group.needs_level_4() => 4,
             Self::PutGroup(_) => 4,
             Self::PutBalancer(_) | Self::CreateGroup(_) | Self::DeleteBalancer(_) | Self::DeleteGroup(_) => 3,
         }
@@ -478,8 +478,8 @@ pub(crate) fn in_use(arn: &str) -> ApiError {
 
 /// An update of a task's load balancer status, such as becoming healthy or being cleared to stop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StandingNote {
+pub struct TaskTargetStatusUpdate {
     pub task: TaskId,
     /// The task's new load balancer status.
-    pub standing: Standing,
+    pub standing: TaskTargetStatus,
 }

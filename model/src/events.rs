@@ -32,9 +32,9 @@ mod tests;
 pub mod validate;
 pub mod view;
 
-pub use command::{Command, Routed, Settled, Tagged};
+pub use command::{AttemptResult, Command, RoutedEvent, TaggedResource};
 pub use connection::{ApiDestination, Connection};
-use inbox::{Fact, Inbox, Kind};
+use inbox::{EventPayload, Inbox, Kind};
 use outbox::Outbox;
 pub use rule::{Bus, Rule, RuleKey, RuleSpec, RuleTarget};
 
@@ -100,7 +100,7 @@ impl Tables {
         kind: Kind,
         revision: Revision,
         now: Timestamp,
-        fact: impl FnOnce() -> Fact,
+        fact: impl FnOnce() -> EventPayload,
     ) {
         if self.wants(kind) {
             self.inbox.push(revision, now, fact());

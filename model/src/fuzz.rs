@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::cloudwatch::mute::length;
+use crate::cloudwatch::mute::parse_duration;
 use crate::cloudwatch::rule::Rule;
 use crate::cloudwatch::search::Search;
 use crate::codedeploy::validate::is_app_spec;
@@ -34,10 +34,10 @@ pub fn text(text: &str) -> usize {
     if let Ok(schedule) = Schedule::parse_mute(text, "") {
         schedule.next(now, now);
     }
-    assert!(length(text).is_none_or(|length| length > Duration::ZERO), "{text:?}");
+    assert!(parse_duration(text).is_none_or(|length| length > Duration::ZERO), "{text:?}");
     let rule = Rule::parse(text, &Scope::default());
     if let Ok(rule) = &rule {
-        rule.holds(&|_| None);
+        rule.evaluate(&|_| None);
         let named = |alarm: &str| text.contains(alarm) || text.contains('\\');
         assert!(rule.alarms().into_iter().all(named), "{text:?}");
     }
@@ -56,7 +56,10 @@ pub fn text(text: &str) -> usize {
     }
     crate::ecr::name::split_image(text);
     for (kind, _) in crate::route53::record::TYPES {
-        assert!(crate::route53::record::data(kind, text).is_none_or(|data| !data.is_empty()), "{text:?}");
+        assert!(
+            crate::route53::record::encode_rdata(kind, text).is_none_or(|data| !data.is_empty()),
+            "{text:?}"
+        );
     }
     let read = [
         crate::ecr::manifest::Manifest::parse(text.as_bytes(), None).is_ok(),
@@ -77,12 +80,12 @@ pub fn text(text: &str) -> usize {
 /// index agrees with direct matching. The event is the part of the text after the first newline, or the whole text if
 /// it has no newline. Returns whether the text is a valid pattern.
 pub fn event_pattern(text: &str) -> bool {
-    use crate::events::input::{Input, Predefined};
+    use crate::events::input::{Input, PredefinedVariables};
     use crate::events::pattern::{Fields, Index, Pattern};
     let (text, event) = text.split_once('\n').unwrap_or((text, text));
     let paths = [("a".to_owned(), "$.*[*]".to_owned())].into();
     for input in [Input::Path(text.to_owned()), Input::Template { paths, template: text.to_owned() }] {
-        drop((input.check(), input.render(event, Predefined::default())));
+        drop((input.check(), input.render(event, PredefinedVariables::default())));
     }
     let Ok(pattern) = Pattern::parse(text) else { return false };
     let event = serde_json::from_str(event).unwrap_or_default();
@@ -114,7 +117,7 @@ pub fn entry(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use crate::command::{Command, Envelope};
-    use crate::fixture::{Dice, START, cluster};
+    use crate::fixture::{START, SeededRng, cluster};
 
     const TEXTS: [&str; 13] = [
         "{\"a.b\":[{\"wildcard\":\"x*y\"},{\"numeric\":[\">\",1]}],\"$or\":[{\"c\":[null]},{\"d\":[{\"anything-but\":\"<a>\"}]}]}\n{\"a\":[{\"b\":\"xzy\"}],\"d\":1}",
@@ -132,8 +135,8 @@ mod tests {
         "SEARCH('{AWS/ECS} Errors', 'Sum', 300)",
     ];
 
-    fn place(dice: &mut Dice, letters: &[char]) -> usize {
-        usize::try_from(dice.below(letters.len() as u64)).expect("the index fits in a usize")
+    fn place(seeded_rng: &mut SeededRng, letters: &[char]) -> usize {
+        usize::try_from(seeded_rng.below(letters.len() as u64)).expect("the index fits in a usize")
     }
 
     #[test]
@@ -141,7 +144,7 @@ mod tests {
         let (mut read, mut all) = (0, 0);
         for (seed, whole) in (0..).zip(TEXTS) {
             assert!(super::text(whole) > 0, "{whole}");
-            let mut dice = Dice::new(seed);
+            let mut dice = SeededRng::new(seed);
             for _ in 0..500 {
                 let mut letters: Vec<char> = whole.chars().collect();
                 for _ in 0..=dice.below(3) {
@@ -164,7 +167,7 @@ mod tests {
         let whole =
             Envelope { command: Command::CreateCluster(cluster()), issued_at: START, traceparent: None };
         let whole = whole.encode();
-        let mut dice = Dice::new(0);
+        let mut dice = SeededRng::new(0);
         for at in 0..whole.len() {
             let mut damaged = whole.clone();
             damaged[at] ^= 1 << dice.below(8);

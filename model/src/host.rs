@@ -137,12 +137,12 @@ pub enum Command {
         keys: Vec<AccessKey>,
     },
     /// Replaces ciphertexts in one region with re-encrypted ones. Values that have changed in the meantime are skipped.
-    Reseal(Vec<Resealed>),
+    Reseal(Vec<ResealedValue>),
 }
 
 /// Identifies a record that holds encrypted values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SealedIn {
+pub enum SealedRecord {
     /// An access key, by id.
     AccessKey(String),
     /// A Secrets Manager secret, by name.
@@ -167,9 +167,9 @@ pub enum SealedIn {
 
 /// A stored value, re-encrypted with another encryption key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resealed {
+pub struct ResealedValue {
     /// The record that holds the encrypted value.
-    pub record: SealedIn,
+    pub record: SealedRecord,
     /// The first bytes of the old ciphertext. They contain its random nonce, and so identify it.
     pub old_prefix: Vec<u8>,
     /// The new ciphertext.
@@ -249,7 +249,7 @@ impl PublicKey {
 
 impl Command {
     /// Whether the command applies to the whole installation, and so is rejected outside the home region.
-    pub(crate) fn is_of_deployment(&self) -> bool {
+    pub(crate) fn is_installation_wide(&self) -> bool {
         !matches!(self, Self::Reseal(_))
     }
 }

@@ -19,7 +19,7 @@ use crate::state::Installation;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const KNOWN: u32 = 18;
+pub const SUPPORTED: u32 = 18;
 
 // === impl Installation ===
 
@@ -31,7 +31,7 @@ impl Installation {
 }
 
 /// Whether a task is placed on an instance of another cluster.
-fn is_lent(decision: Option<&Arc<Decision>>) -> bool {
+fn is_cross_cluster(decision: Option<&Arc<Decision>>) -> bool {
     decision.is_some_and(|decision| decision.lender.is_some())
 }
 
@@ -48,12 +48,12 @@ fn has_compose_settings(spec: &pb::Service) -> bool {
 }
 
 /// Whether a service has two target groups of one load balancer.
-fn is_paired(spec: &pb::Service) -> bool {
+fn has_alternate_target_group(spec: &pb::Service) -> bool {
     spec.load_balancers.iter().any(|balancer| balancer.advanced_configuration.is_some())
 }
 
 /// Whether a service uses Service Connect with a deployment strategy that shifts traffic to the new revision.
-fn shifts_names(spec: &pb::Service) -> bool {
+fn shifts_service_connect_traffic(spec: &pb::Service) -> bool {
     let strategy = spec.deployment_configuration.as_ref().map(|it| it.strategy());
     let moves = !matches!(
         strategy,
@@ -126,7 +126,7 @@ impl Command {
                 ACTION_LEVEL
             }
             Self::Route53(_) => crate::route53::LEVEL,
-            Self::Acm(command) if command.is_new() => crate::route53::LEVEL,
+            Self::Acm(command) if command.needs_private_ca_level() => crate::route53::LEVEL,
             Self::Access(_) => crate::access::LEVEL,
             Self::SetInstanceHealth(..) => 12,
             Self::Volume(_) => 12,
@@ -159,13 +159,17 @@ impl Command {
             | Self::DeleteRole(_)
             | Self::PutIdentityProvider(_)
             | Self::DeleteIdentityProvider(_) => 2,
-            Self::PutSecurityGroup(group) if group.is_new() => 2,
+            Self::PutSecurityGroup(group) if group.needs_level_2() => 2,
             Self::StartTasks(start)
-                if start.tasks.iter().any(|task| is_lent(task.scheduling.decision.as_ref())) =>
+                if start.tasks.iter().any(|task| is_cross_cluster(task.scheduling.decision.as_ref())) =>
             {
                 3
             }
-            Self::PlaceTasks(place) if place.placings.iter().any(|one| is_lent(one.decision.as_ref())) => 3,
+            Self::PlaceTasks(place)
+                if place.placings.iter().any(|one| is_cross_cluster(one.decision.as_ref())) =>
+            {
+                3
+            }
             Self::RegisterInstance(offer) if offer.address.is_some() => 3,
             Self::CreateService(service) if has_compose_settings(&service.spec) => 12,
             Self::UpdateService(update)
@@ -176,18 +180,24 @@ impl Command {
             Self::CreateService(service) if is_encrypted(&service.spec) => 11,
             Self::UpdateService(update) if update.spec.as_ref().is_some_and(|spec| is_encrypted(spec)) => 11,
             // An older controller would route requests to the new revision from the start of the deployment.
-            Self::CreateService(service) if service.settings.shifting.is_some() && service.is_connected() => {
+            Self::CreateService(service)
+                if service.settings.shifting.is_some() && service.has_connect_ports() =>
+            {
                 10
             }
-            Self::UpdateService(update) if update.spec.as_ref().is_some_and(|spec| shifts_names(spec)) => 10,
+            Self::UpdateService(update)
+                if update.spec.as_ref().is_some_and(|spec| shifts_service_connect_traffic(spec)) =>
+            {
+                10
+            }
             Self::CreateService(service)
-                if service.settings.shifting.is_some() || is_paired(&service.spec) =>
+                if service.settings.shifting.is_some() || has_alternate_target_group(&service.spec) =>
             {
                 9
             }
             Self::UpdateService(update)
                 if update.settings.as_ref().is_some_and(|settings| settings.shifting.is_some())
-                    || update.spec.as_ref().is_some_and(|spec| is_paired(spec)) =>
+                    || update.spec.as_ref().is_some_and(|spec| has_alternate_target_group(spec)) =>
             {
                 9
             }

@@ -47,7 +47,7 @@ pub struct Policy {
 
 impl Plan {
     /// Whether the plan has no commands.
-    pub fn is_quiet(&self) -> bool {
+    pub fn has_no_commands(&self) -> bool {
         self.commands.is_empty()
     }
 
@@ -57,7 +57,7 @@ impl Plan {
     }
 
     /// Merges another plan's commands, notes and wake time into this plan.
-    pub fn join(&mut self, other: Self) {
+    pub fn merge(&mut self, other: Self) {
         self.commands.extend(other.commands);
         self.notes.extend(other.notes);
         if let Some(at) = other.next_wake {

@@ -58,7 +58,7 @@ pub struct Object {
     pub attributes: Wire<pb::Attributes>,
     /// The verified checksum of the whole object, if the client sent one.
     pub checksum: Option<Wire<pb::Checksum>>,
-    /// The object's data key, encrypted with the result of [`seal_of`] as the AEAD associated data.
+    /// The object's data key, encrypted with the result of [`associated_data`] as the AEAD associated data.
     pub sealed_key: Vec<u8>,
     /// The object's parts, in order. There is at least one.
     pub parts: Vec<Part>,
@@ -189,7 +189,7 @@ pub struct Write {
 }
 
 /// Returns the associated data with which an object's data key is encrypted.
-pub fn seal_of(bucket: &str, key: &str) -> String {
+pub fn associated_data(bucket: &str, key: &str) -> String {
     format!("s3://{bucket}/{key}")
 }
 

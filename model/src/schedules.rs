@@ -106,14 +106,14 @@ pub enum Command {
     /// Sets the run policy of a job.
     SetPolicy(JobKey, RunPolicy),
     /// Adds runs to a scheduled job's history, or updates existing runs.
-    Advance(Advance),
+    Advance(HistoryUpdate),
     /// Deletes the history of a deleted job, if the history is still at this generation.
     DeleteHistory { job: JobKey, generation: Generation },
 }
 
 /// An update of a job's run history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Advance {
+pub struct HistoryUpdate {
     pub job: JobKey,
     /// The generation of the job's run history when this update was planned.
     pub generation: Generation,
@@ -156,7 +156,7 @@ impl Tables {
     }
 
     /// Records the result of a delivery attempt in the job run that is waiting for it, and returns that job.
-    pub(crate) fn settle(
+    pub(crate) fn record_attempt(
         &mut self,
         origin: &Origin,
         token: &str,
@@ -168,7 +168,7 @@ impl Tables {
             Origin::Rule { rule, .. } => JobKey::Rule(rule.name.clone()),
             _ => return None,
         };
-        Arc::make_mut(self.histories.get_mut(&job)?).settle(token, attempt, now).then_some(job)
+        Arc::make_mut(self.histories.get_mut(&job)?).record_attempt(token, attempt, now).then_some(job)
     }
 }
 

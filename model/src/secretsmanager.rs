@@ -66,7 +66,7 @@ pub struct Secret {
 
 impl Secret {
     /// Returns the associated data (AAD) for encrypting the values of the secret `name`.
-    pub fn seal_of(name: &str) -> String {
+    pub fn associated_data(name: &str) -> String {
         format!("secret:{name}")
     }
 

@@ -1,4 +1,4 @@
-//! AWS Cloud Map: namespaces, their services (called [`Name`] here), and the instances of each service.
+//! AWS Cloud Map: namespaces, their services (called [`CloudMapService`] here), and the instances of each service.
 //!
 //! Tasks are not stored as instances. They are derived from the ECS services that have a service registry, so a task
 //! disappears from discovery in the same log entry that requests its stop. Only instances that a client registered
@@ -33,7 +33,7 @@ pub struct Tables {
     pub(crate) namespaces: OrdMap<String, Arc<Namespace>>,
     /// The Cloud Map services, by id.
     #[serde(default)]
-    pub(crate) names: OrdMap<String, Arc<Name>>,
+    pub(crate) names: OrdMap<String, Arc<CloudMapService>>,
     /// The recent operations, oldest first.
     #[serde(default)]
     pub(crate) operations: Vector<Arc<Operation>>,
@@ -73,7 +73,7 @@ pub enum Kind {
 
 /// A Cloud Map service: a name that resolves to instances.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Name {
+pub struct CloudMapService {
     /// `srv-` and 16 letters and digits.
     pub id: String,
     /// The Cloud Map service's name, which is unique within the namespace.
@@ -158,7 +158,7 @@ pub enum Change {
     /// Deletes a namespace that has no services.
     DeleteNamespace(String),
     /// Creates a Cloud Map service, or updates it and increments its generation. Its instances are preserved.
-    PutName(Box<Name>),
+    PutName(Box<CloudMapService>),
     /// Deletes a Cloud Map service. It must have no instances, unless an ECS service owns it.
     DeleteName(String),
     /// Registers an instance, or replaces it.
@@ -196,29 +196,29 @@ impl Tables {
     }
 
     /// Returns all Cloud Map services, sorted by id.
-    pub fn names(&self) -> impl Iterator<Item = &Name> {
+    pub fn services(&self) -> impl Iterator<Item = &CloudMapService> {
         self.names.values().map(AsRef::as_ref)
     }
 
     /// Returns the Cloud Map services in the namespace with this id.
-    pub fn names_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Name> {
-        self.names().filter(move |name| name.namespace == namespace)
+    pub fn services_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a CloudMapService> {
+        self.services().filter(move |name| name.namespace == namespace)
     }
 
     /// Returns the Cloud Map service with this id.
-    pub fn name(&self, id: &str) -> Option<&Name> {
+    pub fn name(&self, id: &str) -> Option<&CloudMapService> {
         self.names.get(id).map(AsRef::as_ref)
     }
 
     /// Looks up a Cloud Map service by ARN, as given in an ECS service's `serviceRegistries`.
-    pub fn registry(&self, arn: &str, scope: &Scope) -> Option<&Name> {
+    pub fn registry(&self, arn: &str, scope: &Scope) -> Option<&CloudMapService> {
         let found = self.name(arn.rsplit('/').next()?)?;
         (found.arn(scope) == arn).then_some(found)
     }
 
     /// Returns a copy of the tables with this Cloud Map service added.
-    pub(crate) fn with(&self, name: Name) -> Self {
-        let names = self.names.update(name.id.clone(), Arc::new(name));
+    pub(crate) fn with_service(&self, cloud_map_service: CloudMapService) -> Self {
+        let names = self.names.update(cloud_map_service.id.clone(), Arc::new(cloud_map_service));
         Self { names, ..self.clone() }
     }
 
@@ -257,9 +257,9 @@ impl Kind {
     }
 }
 
-// === impl Name ===
+// === impl CloudMapService ===
 
-impl Name {
+impl CloudMapService {
     pub fn arn(&self, scope: &Scope) -> String {
         scope.discovery(format_args!("service/{}", self.id))
     }
@@ -281,8 +281,12 @@ impl Name {
 
 /// Returns a copy of a Cloud Map service with its generation incremented, for a `PutName` command. Instances are
 /// omitted, because `apply` preserves the stored ones.
-pub(crate) fn next_of(name: &Name) -> Name {
-    Name { generation: name.generation + 1, instances: imbl::OrdMap::new(), ..name.clone() }
+pub(crate) fn next_generation(cloud_map_service: &CloudMapService) -> CloudMapService {
+    CloudMapService {
+        generation: cloud_map_service.generation + 1,
+        instances: imbl::OrdMap::new(),
+        ..cloud_map_service.clone()
+    }
 }
 
 /// Returns the error for deleting a namespace that still has services.
@@ -292,7 +296,7 @@ pub(crate) fn namespace_in_use() -> ApiError {
 }
 
 /// Returns the error for deleting a Cloud Map service that still has instances.
-pub(crate) fn name_in_use() -> ApiError {
+pub(crate) fn service_in_use() -> ApiError {
     let text = "Service contains registered instances; delete the instances before deleting the service";
     ApiError::new(Exception::DiscoveryInUse, text)
 }

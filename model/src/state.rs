@@ -43,7 +43,7 @@ pub(crate) mod shared;
 pub mod snapshot;
 mod tasks;
 
-pub use history::{Ended, HistoryEntry};
+pub use history::{EndedResource, HistoryEntry};
 pub(crate) use index::Index;
 use index::remove_from;
 pub use installation::Installation;
@@ -145,7 +145,7 @@ pub struct State {
     pub(crate) sns: crate::sns::Tables,
     /// When each cluster, service or container instance became INACTIVE, and when each task stopped. The reaper deletes
     /// them after a retention period.
-    pub(crate) ended_at: OrdMap<Ended, Timestamp>,
+    pub(crate) ended_at: OrdMap<EndedResource, Timestamp>,
     pub(crate) history: Vector<HistoryEntry>,
     /// The identity of this region. `None` for the installation's home region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -378,7 +378,7 @@ impl State {
 
     /// Returns the INACTIVE or stopped resources that the reaper has not deleted yet, each with the time at which it
     /// ended.
-    pub fn ended(&self) -> impl Iterator<Item = (&Ended, Timestamp)> {
+    pub fn ended(&self) -> impl Iterator<Item = (&EndedResource, Timestamp)> {
         self.ended_at.iter().map(|(what, at)| (what, *at))
     }
 
@@ -396,7 +396,7 @@ impl State {
     }
 
     pub(crate) fn put_task(&mut self, mut task: Task) {
-        self.share(&mut task);
+        self.intern_task(&mut task);
         self.index.add(&task);
         self.tasks.insert(task.id, Arc::new(task));
     }
@@ -409,7 +409,7 @@ impl State {
     }
 
     pub(crate) fn put_service(&mut self, service: Service) {
-        self.index.note_service(&service);
+        self.index.update_service(&service);
         self.services.insert(service.key.clone(), Arc::new(service));
     }
 
@@ -437,18 +437,18 @@ impl State {
         self.index = Index::default();
         let ids: Vec<TaskId> = self.tasks.keys().copied().collect();
         for id in ids {
-            self.share_again(id);
+            self.intern_stored_task(id);
             if let Some(task) = self.tasks.get(&id) {
                 self.index.add(task);
             }
         }
         for service in self.services.values() {
-            self.index.note_service(service);
+            self.index.update_service(service);
         }
         for group in self.security_groups.values() {
             self.index.add_group(group);
         }
-        for name in self.discovery.names() {
+        for name in self.discovery.services() {
             self.index.add_name(name);
         }
         for instance in self.instances.values() {

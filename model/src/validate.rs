@@ -46,13 +46,13 @@ pub struct Admission {
 pub type Accepted<T> = Result<(T, Command), ApiError>;
 
 /// Like [`Accepted`], but the command is `None` if the request changes nothing.
-pub type Decided<T> = Result<(T, Option<Command>), ApiError>;
+pub type MaybeAccepted<T> = Result<(T, Option<Command>), ApiError>;
 
 /// The result of a describe request: the resources that were found, and a `MISSING` failure for each that was not.
-pub type Found<'a, T> = Result<(Vec<&'a T>, Vec<pb::Failure>), ApiError>;
+pub type DescribeResult<'a, T> = Result<(Vec<&'a T>, Vec<pb::Failure>), ApiError>;
 
 /// The result of a list request: one page of items.
-pub type Listed<T> = Result<page::Page<T>, ApiError>;
+pub type ListResult<T> = Result<page::Page<T>, ApiError>;
 
 /// Creates an entry for the `failures` list, in which ECS responses report the items that did not succeed.
 pub(crate) fn failure(arn: String, reason: impl Into<String>, detail: Option<&str>) -> pb::Failure {
@@ -66,7 +66,7 @@ pub(crate) fn unsupported(what: &str) -> ApiError {
 }
 
 /// Returns a required string field, or an error such as `Cluster can not be blank.` if it is missing or empty.
-pub(crate) fn given<'a>(what: &str, text: Option<&'a str>) -> Result<&'a str, ApiError> {
+pub(crate) fn required_text<'a>(what: &str, text: Option<&'a str>) -> Result<&'a str, ApiError> {
     text.filter(|text| !text.is_empty()).ok_or_else(|| ApiError::invalid(format!("{what} can not be blank.")))
 }
 

@@ -14,12 +14,12 @@ use berth_model::state::Installation;
 mod fixture;
 
 const SERVICES: usize = 20;
-const TASKS_A_SERVICE: usize = 1_000;
+const TASKS_PER_SERVICE: usize = 1_000;
 const INSTANCES: usize = 200;
 
 /// The memory budget per task, in bytes. It covers only the replicated state, not the other memory that the leader uses
 /// for each task.
-const BYTES_A_TASK: usize = 1_536;
+const BYTES_PER_TASK: usize = 1_536;
 
 /// Returns the resident memory of this process, in bytes.
 fn resident_bytes() -> usize {
@@ -87,8 +87,8 @@ fn a_running_task_costs_little_memory() {
     }
     let before = resident_bytes();
     for (number, service) in services.iter().enumerate() {
-        for place in 0..TASKS_A_SERVICE {
-            let id = number * TASKS_A_SERVICE + place;
+        for place in 0..TASKS_PER_SERVICE {
+            let id = number * TASKS_PER_SERVICE + place;
             let on = u128::try_from(id % INSTANCES).expect("the number fits in u128") + 1;
             let spread = u128::try_from(id)
                 .expect("the number fits in u128")
@@ -105,10 +105,10 @@ fn a_running_task_costs_little_memory() {
             apply(&mut state, Command::ReportTasks { instance, reports });
         }
     }
-    let tasks = SERVICES * TASKS_A_SERVICE;
+    let tasks = SERVICES * TASKS_PER_SERVICE;
     assert_eq!(state.task_count(), tasks);
     let each = resident_bytes().saturating_sub(before) / tasks;
-    assert!(each <= BYTES_A_TASK, "a task costs {each} bytes, {BYTES_A_TASK} are allowed");
+    assert!(each <= BYTES_PER_TASK, "a task costs {each} bytes, {BYTES_PER_TASK} are allowed");
     let bytes = state.encode_snapshot();
     drop(state);
     let read = Installation::decode_snapshot(&bytes).expect("the snapshot was written by this build");

@@ -59,7 +59,7 @@ pub struct Header {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("it is not a Berth backup: it does not begin with `BERTH BACKUP`")]
-    Foreign,
+    NotABackup,
     /// The backup was written by a later release of Berth.
     #[error(
         "it has format version {0}, but this release reads versions 1 and 2: restore it with a newer release"
@@ -67,7 +67,7 @@ pub enum Error {
     Version(String),
     /// The JSON header line is missing or invalid.
     #[error("it is damaged: its metadata cannot be read")]
-    Description,
+    InvalidHeader,
     #[error("it is damaged or truncated: checksum mismatch")]
     Checksum,
     #[error("it cannot be read: {0}")]
@@ -115,17 +115,17 @@ pub fn open<R: BufRead>(mut input: R) -> Result<(Header, Vec<u8>, Blobs<R>), Err
 }
 
 fn read_header(input: &mut impl BufRead) -> Result<Header, Error> {
-    let first = read_line(input)?.ok_or(Error::Foreign)?;
-    let version = first.strip_prefix(MAGIC).ok_or(Error::Foreign)?;
+    let first = read_line(input)?.ok_or(Error::NotABackup)?;
+    let version = first.strip_prefix(MAGIC).ok_or(Error::NotABackup)?;
     if ![VERSION, VERSION_WITH_IMAGES].contains(&version) {
         return Err(Error::Version(version.chars().take(16).collect()));
     }
-    let second = read_line(input)?.ok_or(Error::Description)?;
-    let header: Header = serde_json::from_str(&second).map_err(|_malformed| Error::Description)?;
+    let second = read_line(input)?.ok_or(Error::InvalidHeader)?;
+    let header: Header = serde_json::from_str(&second).map_err(|_malformed| Error::InvalidHeader)?;
     if header.includes_images == (version == VERSION_WITH_IMAGES) {
         Ok(header)
     } else {
-        Err(Error::Description)
+        Err(Error::InvalidHeader)
     }
 }
 
@@ -180,7 +180,7 @@ mod tests {
         *changed.last_mut().unwrap() = b' ';
         assert_eq!(read(&changed), Err(Error::Checksum));
         assert_eq!(read(b"BERTH BACKUP 3\n{}\n"), Err(Error::Version("3".to_owned())));
-        assert_eq!(read(b"PK\x03\x04"), Err(Error::Foreign));
+        assert_eq!(read(b"PK\x03\x04"), Err(Error::NotABackup));
     }
 
     #[test]

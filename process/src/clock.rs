@@ -26,7 +26,7 @@ enum Source {
     System,
     Manual(Arc<AtomicI64>),
     Simulated { start_unix_ms: Arc<AtomicI64>, origin: Instant },
-    Bounded(bounded::Bounded, bounded::Reading),
+    Bounded(bounded::BoundedClock, bounded::Reading),
 }
 
 // === impl Clock ===

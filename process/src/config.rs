@@ -8,8 +8,8 @@
 //! downgrade to an older Berth. They are returned instead, so that startup can warn about them and `--check-config` can
 //! reject them.
 
+mod all_errors;
 mod duration;
-mod mistakes;
 mod quantity;
 mod size;
 
@@ -34,7 +34,7 @@ pub enum Error {
     },
     /// The file is not valid TOML, or contains invalid values.
     #[error("{path} is invalid:\n{}", mistakes.join("\n"))]
-    Mistakes {
+    Invalid {
         path: PathBuf,
         /// Every error in the file, with its line and column.
         mistakes: Vec<String>,
@@ -45,12 +45,12 @@ pub enum Error {
 /// `session.lost_after`.
 pub fn load_file<T: DeserializeOwned + Default>(path: &Path) -> Result<(T, Vec<String>), Error> {
     let text = fs::read_to_string(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
-    load_text(&text).map_err(|mistakes| Error::Mistakes { path: path.to_owned(), mistakes })
+    load_text(&text).map_err(|mistakes| Error::Invalid { path: path.to_owned(), mistakes })
 }
 
 /// Like [`load_file`], but parses a string. On failure, returns every error in `text`.
 pub fn load_text<T: DeserializeOwned + Default>(text: &str) -> Result<(T, Vec<String>), Vec<String>> {
-    mistakes::load(text)
+    all_errors::load(text)
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The minimum time between two credential refreshes. Also the delay before a new key is used, so that every controller
 /// has the key by then.
-const PAUSE: Duration = Duration::from_secs(1);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The signing key and trusted CA certificates of a running agent or proxy, which [`Self::maintain`] keeps up to date.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub struct Credential {
     key_id: String,
     /// The host key from the identity file. `None` if the file holds a shared access key.
     first_key: Option<HostKey>,
-    stored: Stored,
+    stored: StoredCredential,
     path: Option<PathBuf>,
     signer: Signer,
     trust: Trust,
@@ -53,7 +53,7 @@ pub struct Credential {
 
 /// The inputs for one call of the `RefreshHostCredential` RPC.
 #[derive(Debug)]
-pub struct Call {
+pub struct RefreshCall {
     /// The channel to a controller.
     pub channel: Channel,
     /// Signs the request with whichever of the host's keys is being tried.
@@ -62,9 +62,9 @@ pub struct Call {
     pub new_public_key: Vec<u8>,
 }
 
-/// The response to a [`Call`].
+/// The response to a [`RefreshCall`].
 #[derive(Debug)]
-pub struct Refreshed {
+pub struct RefreshResponse {
     /// The CA certificates to trust.
     pub ca_pem: String,
     /// The version of `ca_pem`, which increases with every step of a key rotation.
@@ -86,7 +86,7 @@ pub enum Error {
 
 /// The contents of the credential file in the data directory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Stored {
+struct StoredCredential {
     /// The key id, `HOST_ID/COMPONENT`, to which the stored keys belong.
     key_id: String,
     /// The renewed host keys, newest first.
@@ -110,7 +110,8 @@ impl Credential {
         let path =
             (!data_dir.as_os_str().is_empty()).then(|| data_dir.join(format!("{}-{FILE}", component.name())));
         let existing = path.as_deref().filter(|path| path.exists());
-        let mut stored: Stored = existing.map(|path| file::read(KIND, path)).transpose()?.unwrap_or_default();
+        let mut stored: StoredCredential =
+            existing.map(|path| file::read(KIND, path)).transpose()?.unwrap_or_default();
         if stored.key_id != key_id {
             (stored.key_id, stored.keys, stored.pending) = (key_id.clone(), Vec::new(), None);
         }
@@ -140,9 +141,9 @@ impl Credential {
     }
 
     /// Refreshes the credential periodically, and whenever [`Signer::request_refresh`] is called. Never returns.
-    pub async fn maintain<F>(mut self, call: impl Fn(Call) -> F + Sync)
+    pub async fn maintain<F>(mut self, call: impl Fn(RefreshCall) -> F + Sync)
     where
-        F: Future<Output = Result<Refreshed, Status>>,
+        F: Future<Output = Result<RefreshResponse, Status>>,
     {
         let (mut requests, mut interval) = (self.signer.refresh_requests(), REFRESH_INTERVAL);
         let mut was_rejected = false;
@@ -151,8 +152,10 @@ impl Credential {
             let Some(controller) = requests.borrow_and_update().clone() else { continue };
             let channel = Connector::trusting(self.trust()).channel(&controller);
             let call = |signer, new_public_key| {
-                let response =
-                    timeout(CALL_TIMEOUT, call(Call { channel: channel.clone(), signer, new_public_key }));
+                let response = timeout(
+                    CALL_TIMEOUT,
+                    call(RefreshCall { channel: channel.clone(), signer, new_public_key }),
+                );
                 async { response.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))) }
             };
             let result = self.refresh(call).await;
@@ -172,14 +175,14 @@ impl Credential {
                 Code::Unimplemented | Code::PermissionDenied => REFRESH_INTERVAL,
                 _ => RETRY_INTERVAL,
             });
-            sleep(if is_rejected { RETRY_INTERVAL } else { PAUSE }).await;
+            sleep(if is_rejected { RETRY_INTERVAL } else { MIN_REFRESH_INTERVAL }).await;
         }
     }
 
     /// Refreshes the CA certificates, and renews the host's key if it is due. Returns the time until the next refresh.
     async fn refresh<F>(&mut self, call: impl Fn(Signer, Vec<u8>) -> F) -> Result<Duration, Status>
     where
-        F: Future<Output = Result<Refreshed, Status>>,
+        F: Future<Output = Result<RefreshResponse, Status>>,
     {
         let mut candidates = self.candidates().into_iter().peekable();
         let (key, mut response) = loop {
@@ -190,7 +193,7 @@ impl Credential {
                 response => break (key, response?),
             }
         };
-        self.follow_ca(&response);
+        self.update_ca(&response);
         let Some(key) = key else { return Ok(REFRESH_INTERVAL) };
         self.adopt(key);
         if self.path.is_none() {
@@ -203,7 +206,7 @@ impl Credential {
                 return Ok(REFRESH_INTERVAL);
             }
             response = call(self.signer(), key.public_key()).await?;
-            sleep(PAUSE).await;
+            sleep(MIN_REFRESH_INTERVAL).await;
             self.adopt(key);
             info!(key = self.key_id, "renewed the host's key");
         }
@@ -229,7 +232,7 @@ impl Credential {
         self.save();
     }
 
-    fn follow_ca(&mut self, response: &Refreshed) {
+    fn update_ca(&mut self, response: &RefreshResponse) {
         let is_same = response.ca_pem == self.stored.ca_pem;
         if response.ca_version <= self.stored.ca_version {
             return;

@@ -5,7 +5,7 @@ use tracing::debug;
 
 /// Raises the soft limit on open files to the hard limit. Shells and systemd default to 1,024, which idle client
 /// connections can exhaust.
-pub fn open_as_many_as_allowed() {
+pub fn raise_open_file_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current == maximum {
         return;
@@ -21,7 +21,7 @@ mod tests {
 
     #[test]
     fn soft_limit_is_raised_to_the_hard_limit() {
-        open_as_many_as_allowed();
+        raise_open_file_limit();
         let limit = getrlimit(Resource::Nofile);
         assert_eq!(limit.current, limit.maximum);
     }

@@ -30,7 +30,7 @@ use crate::tls;
 pub use file::Error;
 pub use host::{Component, HostIdentity, HostSeed};
 pub use key::{AccessKey, Role};
-pub use rotation::{History, KeyKind, Next};
+pub use rotation::{History, KeyKind, NextGeneration};
 
 /// The name of the controllers' file in an identity directory.
 pub const CONTROLLER_FILE: &str = "controller.json";
@@ -49,7 +49,7 @@ pub struct ClusterIdentity {
     /// The installation's unique id: 32 hexadecimal digits.
     pub cluster_id: String,
     /// The CA that issues the controllers' certificates.
-    pub authority: tls::Authority,
+    pub authority: tls::CertificateAuthority,
     /// The region in ARNs and signatures.
     pub region: String,
     /// The account in ARNs.
@@ -73,7 +73,7 @@ pub struct ClusterIdentity {
     pub history: History,
     /// The next generation of keys, while a rotation is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next: Option<Box<Next>>,
+    pub next: Option<Box<NextGeneration>>,
 }
 
 /// The contents of the agents' identity file.
@@ -122,7 +122,7 @@ impl ClusterIdentity {
         partition: &str,
     ) -> Result<Self, tls::Error> {
         let cluster_id = format!("{:032x}", entropy.u128());
-        let authority = tls::Authority::generate(&format!("berth {cluster_id}"))?;
+        let authority = tls::CertificateAuthority::generate(&format!("berth {cluster_id}"))?;
         Ok(Self {
             cluster_id,
             authority,

@@ -18,7 +18,6 @@
 
 pub mod backoff;
 pub mod backup;
-pub mod bucket;
 pub mod clock;
 pub mod config;
 pub mod credential;
@@ -36,5 +35,6 @@ pub mod signing_key;
 pub mod telemetry;
 pub mod tls;
 pub mod token;
+pub mod token_bucket;
 pub mod volume_archive;
 pub mod watchdog;

@@ -23,7 +23,7 @@ use crate::tls;
 
 pub use client::{Connector, Dial};
 pub use server::{Encrypted, Error, Protocol, serve, serve_as, serve_with};
-pub use web::Web;
+pub use web::WebConnector;
 
 /// A bidirectional byte stream.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}

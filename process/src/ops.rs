@@ -27,7 +27,7 @@ use crate::shutdown::Shutdown;
 /// Whether the process is ready to receive work, and why. Clones share the value.
 #[derive(Clone)]
 pub struct Readiness {
-    said: Arc<watch::Sender<Ready>>,
+    state: Arc<watch::Sender<Ready>>,
     probe: Arc<OnceLock<Box<Probe>>>,
 }
 
@@ -50,13 +50,13 @@ pub struct Ready {
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// The delay after a failed accept (for example, out of file descriptors). Retrying immediately would busy-loop.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The time limit of a readiness probe. Clients of `/readyz` rarely wait much longer.
-const PROBE_PATIENCE: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a running scrape may continue after shutdown begins.
-const GRACE: Duration = Duration::from_secs(1);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// Serves `metrics` and the state of `readiness` on `listen` until `shutdown`.
 pub async fn serve(
@@ -65,12 +65,12 @@ pub async fn serve(
     readiness: Readiness,
     shutdown: &Shutdown,
 ) -> io::Result<()> {
-    serving(listen, router(metrics.into(), readiness), shutdown.token().clone()).await
+    serve_boxed(listen, router(metrics.into(), readiness), shutdown.token().clone()).await
 }
 
 /// Returns the server as a boxed future, so that the HTTP server code is compiled once in this crate, not in every
 /// calling crate.
-fn serving(
+fn serve_boxed(
     listen: TcpListen,
     router: Router,
     token: CancellationToken,
@@ -84,7 +84,7 @@ fn serving(
             // Not cancel-safe, which is fine: dropping the server closes whatever is still open after the grace period.
             served = server.into_future() => served,
             // Cancel-safe: the token stays cancelled.
-            () = async { token.cancelled().await; tokio::time::sleep(GRACE).await } => Ok(()),
+            () = async { token.cancelled().await; tokio::time::sleep(SHUTDOWN_GRACE).await } => Ok(()),
         }
     })
 }
@@ -111,7 +111,7 @@ async fn metrics(State(metrics): State<Metrics>) -> Response {
 }
 
 async fn ready(State(readiness): State<Readiness>) -> (StatusCode, String) {
-    let Ready { ready, reason } = readiness.asked().await;
+    let Ready { ready, reason } = readiness.check().await;
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, format!("{reason}\n"))
 }
@@ -123,11 +123,11 @@ impl Readiness {
     #[expect(clippy::new_without_default, reason = "not ready is a statement, not a default")]
     pub fn new() -> Self {
         let said = watch::Sender::new(Ready { ready: false, reason: "starting".to_owned() });
-        Self { said: Arc::new(said), probe: Arc::default() }
+        Self { state: Arc::new(said), probe: Arc::default() }
     }
 
     /// Sets a probe that `/readyz` runs before it reports the process as ready.
-    pub fn try_with(
+    pub fn set_probe(
         &self,
         probe: impl Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync + 'static,
     ) {
@@ -137,10 +137,10 @@ impl Readiness {
 
     /// Returns the current readiness. If the process is marked as ready, first runs the readiness probe, and returns
     /// not ready if the probe fails or times out.
-    async fn asked(&self) -> Ready {
+    async fn check(&self) -> Ready {
         let said = self.current();
         let Some(probe) = self.probe.get().filter(|_| said.ready) else { return said };
-        match tokio::time::timeout(PROBE_PATIENCE, probe()).await {
+        match tokio::time::timeout(PROBE_TIMEOUT, probe()).await {
             Ok(Ok(())) => said,
             Ok(Err(reason)) => Ready { ready: false, reason },
             Err(_elapsed) => Ready { ready: false, reason: "no response within a second".to_owned() },
@@ -150,7 +150,7 @@ impl Readiness {
     /// Sets whether the process should be sent work, and the reason.
     pub fn set_ready(&self, ready: bool, reason: impl Into<String>) {
         let now = Ready { ready, reason: reason.into() };
-        self.said.send_if_modified(|current| {
+        self.state.send_if_modified(|current| {
             let changed = *current != now;
             *current = now;
             changed
@@ -159,12 +159,12 @@ impl Readiness {
 
     /// Returns the readiness that was last set, without running the probe.
     pub fn current(&self) -> Ready {
-        self.said.borrow().clone()
+        self.state.borrow().clone()
     }
 
     /// Subscribes to changes of the readiness.
     pub fn watch(&self) -> watch::Receiver<Ready> {
-        self.said.subscribe()
+        self.state.subscribe()
     }
 }
 
@@ -207,7 +207,7 @@ impl axum::serve::Listener for Accept {
                 Ok(accepted) => return accepted,
                 Err(error) => warn!(%error, "cannot accept a connection"),
             }
-            tokio::time::sleep(ACCEPT_PAUSE).await;
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
         }
     }
 
@@ -226,7 +226,7 @@ mod tests {
     use crate::net::bind;
     use crate::shutdown::{OnError, Shutdown};
 
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
     fn start(shutdown: &Shutdown, readiness: &Readiness) -> SocketAddr {
         let listen = bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -266,12 +266,12 @@ mod tests {
         assert!(get(address, "/readyz").await.starts_with("HTTP/1.1 503 "));
         assert!(get(address, "/healthz").await.starts_with("HTTP/1.1 200 "));
         readiness.set_ready(true, "following the leader");
-        readiness.try_with(|| Box::pin(async { Err("the leader is not responding".to_owned()) }));
+        readiness.set_probe(|| Box::pin(async { Err("the leader is not responding".to_owned()) }));
         let response = get(address, "/readyz").await;
         assert!(
             response.starts_with("HTTP/1.1 503 ") && response.ends_with("the leader is not responding\n")
         );
-        shutdown.drain(PATIENCE).await.unwrap();
+        shutdown.drain(DRAIN_TIMEOUT).await.unwrap();
     }
 
     #[tokio::test]
@@ -281,7 +281,7 @@ mod tests {
         let response = get(address, "/metrics").await;
         assert!(response.contains(&format!("content-type: {OPEN_METRICS}")), "{response}");
         assert!(response.contains("\nberth_rounds_total 3\n") && response.ends_with("# EOF\n"), "{response}");
-        shutdown.drain(PATIENCE).await.unwrap();
+        shutdown.drain(DRAIN_TIMEOUT).await.unwrap();
     }
 
     #[tokio::test]
@@ -291,7 +291,7 @@ mod tests {
         let mut idle = TcpStream::connect(address).await.unwrap();
         idle.write_all(b"GET /hea").await.unwrap();
         assert!(get(address, "/healthz").await.starts_with("HTTP/1.1 200 "));
-        shutdown.drain(PATIENCE).await.unwrap();
+        shutdown.drain(DRAIN_TIMEOUT).await.unwrap();
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub enum Status {
 
 /// A guard that advertises the proxy's presence on this host until it is dropped.
 #[derive(Debug)]
-pub struct Sign(#[expect(dead_code, reason = "its being there is what counts")] UnixDatagram);
+pub struct PresenceGuard(#[expect(dead_code, reason = "its being there is what counts")] UnixDatagram);
 
 fn name(deployment: &str, region: Option<&str>) -> Option<SocketAddr> {
     let region = region.unwrap_or_default();
@@ -33,14 +33,14 @@ fn name(deployment: &str, region: Option<&str>) -> Option<SocketAddr> {
 
 /// Advertises that the proxy for this installation and region runs on this host. Returns `None` if the socket name
 /// cannot be bound.
-pub fn sign(deployment: &str, region: Option<&str>) -> Option<Sign> {
-    UnixDatagram::bind_addr(&name(deployment, region)?).ok().map(Sign)
+pub fn advertise(deployment: &str, region: Option<&str>) -> Option<PresenceGuard> {
+    UnixDatagram::bind_addr(&name(deployment, region)?).ok().map(PresenceGuard)
 }
 
 /// Returns whether a proxy for this installation and region runs on this host.
-pub fn is_there(deployment: &str, region: Option<&str>) -> bool {
-    let asked = || UnixDatagram::unbound().ok()?.connect_addr(&name(deployment, region)?).ok();
-    asked().is_some()
+pub fn is_proxy_running(deployment: &str, region: Option<&str>) -> bool {
+    let requested = || UnixDatagram::unbound().ok()?.connect_addr(&name(deployment, region)?).ok();
+    requested().is_some()
 }
 
 /// Returns the name of the proxy's health check socket. The leading NUL makes it an abstract socket name.
@@ -74,7 +74,7 @@ pub async fn check(scope: &str, timeout: Duration) -> Status {
         Err(_) => Status::Unresponsive,
         // Earlier checks have filled the listen backlog of the proxy's socket.
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::WouldBlock => Status::Unresponsive,
-        Ok(Err(_)) if is_there(deployment, Some(region)) => Status::Healthy,
+        Ok(Err(_)) if is_proxy_running(deployment, Some(region)) => Status::Healthy,
         Ok(Err(_)) => Status::Absent,
     }
 }
@@ -87,7 +87,7 @@ mod tests {
     async fn a_proxy_that_exists_but_hangs_is_not_healthy() {
         let (name, long) = (format!("health-test-{}", std::process::id()), Duration::from_secs(60));
         assert_eq!(check(&name, long).await, Status::Absent);
-        let _sign = sign(&name, None);
+        let _sign = advertise(&name, None);
         assert_eq!(check(&name, long).await, Status::Healthy, "an older proxy");
         for (hangs, timeout, expected) in
             [(false, long, Status::Healthy), (true, Duration::from_millis(20), Status::Unresponsive)]
@@ -108,10 +108,10 @@ mod tests {
 
     #[test]
     fn a_proxy_is_detected_only_while_it_holds_its_socket() {
-        let is_there = || is_there("presence-test", None);
+        let is_there = || is_proxy_running("presence-test", None);
         assert!(!is_there());
-        let sign = sign("presence-test", None);
-        assert!(is_there() && !super::is_there("presence-test", Some("eu-west-1")));
+        let sign = advertise("presence-test", None);
+        assert!(is_there() && !super::is_proxy_running("presence-test", Some("eu-west-1")));
         drop(sign);
         assert!(!is_there());
     }

@@ -1,6 +1,6 @@
 //! The reconcile driver: calls a function for a key whenever that key may need work.
 //!
-//! A [`Row`] defines a reconciler: a name, a function that lists all keys, and `act`, an asynchronous function from a
+//! A [`ReconcilerSpec`] defines a reconciler: a name, a function that lists all keys, and `act`, an asynchronous function from a
 //! key to an [`Outcome`]. One call of `act` is a *round*. Keys are opaque to the driver. It guarantees:
 //!
 //! * **A wake-up carries only a key.** `act` works out what to do, so the first round after a start is like any other.
@@ -13,9 +13,9 @@
 //!   makes no [`progress`] within the reconciler's timeout, it is also *quarantined*: logged as an error and reported.
 //!   Either way it ignores wake-ups until its retry, and other keys continue.
 //!
-//! A key is woken by [`Handle::poke`], by the `next_wake` of its last round, and by the resync. A round that is not
-//! quiescent and sets no `next_wake` is followed by another immediately. After `restless_after` such rounds the key is
-//! *restless* (not converging): the driver logs one warning and spaces those rounds by [`RESTLESS_PAUSE`], so a command
+//! A key is woken by [`Handle::wake`], by the `next_wake` of its last round, and by the resync. A round that is not
+//! quiescent and sets no `next_wake` is followed by another immediately. After `unconverged_after` such rounds the key is
+//! *restless* (not converging): the driver logs one warning and spaces those rounds by [`UNCONVERGED_DELAY`], so a command
 //! that is always rejected costs little.
 
 mod driver;
@@ -46,7 +46,7 @@ pub trait Key: Ord + Clone + fmt::Display + Send + Sync + 'static {}
 impl<K: Ord + Clone + fmt::Display + Send + Sync + 'static> Key for K {}
 
 /// The delay between reconcile runs for a resource that is not converging, unless something else wakes the resource.
-pub const RESTLESS_PAUSE: Duration = Duration::from_secs(1);
+pub const UNCONVERGED_DELAY: Duration = Duration::from_secs(1);
 
 /// The default limit on a reconciler's concurrent runs.
 pub const CONCURRENCY: usize = 16;
@@ -54,7 +54,7 @@ pub const CONCURRENCY: usize = 16;
 /// The default number of consecutive reconcile runs that may leave work unfinished before the resource is rate-limited.
 /// At 200 commands per run this allows 40,000 commands for one resource, more than any single step of a large service
 /// needs.
-const RESTLESS_AFTER: u32 = 200;
+const UNCONVERGED_AFTER: u32 = 200;
 
 /// The default limit on how long a reconcile run may take without calling [`progress`].
 pub const TIMEOUT: Duration = Duration::from_secs(300);
@@ -65,7 +65,7 @@ pub const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 
 /// The cap on all wake-up delays. A delay may come from the network, and adding an arbitrary duration to an `Instant`
 /// can overflow.
-pub const LONGEST_DELAY: Duration = Duration::from_secs(7 * 24 * 3_600);
+pub const MAX_DELAY: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// The result of one reconcile run for one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,16 +88,16 @@ pub struct Outcome {
 
 /// The definition of a reconciler: how to list the keys of its resources, and how to reconcile one resource.
 #[must_use = "it does nothing until it is started"]
-pub struct Row<K> {
+pub struct ReconcilerSpec<K> {
     name: &'static str,
     resync: Duration,
     concurrency: usize,
-    restless_after: u32,
+    unconverged_after: u32,
     timeout: Duration,
     backoff: (Duration, Duration),
-    listing_pause: Duration,
+    listing_interval: Duration,
     keys: Box<dyn Fn() -> Vec<K> + Send + Sync>,
-    act: Box<dyn Fn(K) -> BoxFuture<'static, Outcome> + Send + Sync>,
+    reconcile: Box<dyn Fn(K) -> BoxFuture<'static, Outcome> + Send + Sync>,
 }
 
 /// A handle to a running reconciler, for requesting reconcile runs and reading its status. Cheap to clone.
@@ -143,9 +143,9 @@ impl Outcome {
     }
 }
 
-// === impl Row ===
+// === impl ReconcilerSpec ===
 
-impl<K: Key> Row<K> {
+impl<K: Key> ReconcilerSpec<K> {
     /// Creates a reconciler that calls `act` for each resource that `keys` lists. All resources are reconciled every
     /// `resync`, which should be greater than zero.
     pub fn new<A, F>(
@@ -162,12 +162,12 @@ impl<K: Key> Row<K> {
             name,
             resync,
             concurrency: CONCURRENCY,
-            restless_after: RESTLESS_AFTER,
+            unconverged_after: UNCONVERGED_AFTER,
             timeout: TIMEOUT,
             backoff: BACKOFF,
-            listing_pause: Duration::ZERO,
+            listing_interval: Duration::ZERO,
             keys: Box::new(keys),
-            act: Box::new(move |key| act(key).boxed()),
+            reconcile: Box::new(move |key| act(key).boxed()),
         }
     }
 
@@ -178,14 +178,14 @@ impl<K: Key> Row<K> {
 
     /// Sets how many consecutive reconcile runs (at least 1) may leave work unfinished before the resource is
     /// rate-limited.
-    pub fn restless_after(self, rounds: u32) -> Self {
-        Self { restless_after: rounds.max(1), ..self }
+    pub fn unconverged_after(self, rounds: u32) -> Self {
+        Self { unconverged_after: rounds.max(1), ..self }
     }
 
     /// Sets how long a reconcile run may take without calling [`progress`]. A run that exceeds this is cancelled. Its
     /// resource is then quarantined: reported as an error and retried with backoff.
     pub fn timeout(self, timeout: Duration) -> Self {
-        Self { timeout: timeout.min(LONGEST_DELAY), ..self }
+        Self { timeout: timeout.min(MAX_DELAY), ..self }
     }
 
     /// Sets the retry delay after the first error in reconciling a resource. The delay doubles with each further error,
@@ -194,10 +194,10 @@ impl<K: Key> Row<K> {
         Self { backoff: (first, longest), ..self }
     }
 
-    /// Sets the minimum interval at which [`Handle::poke_all`] lists the resources again, so that frequent calls are
+    /// Sets the minimum interval at which [`Handle::wake_all`] lists the resources again, so that frequent calls are
     /// cheap.
-    pub fn listing_pause(self, pause: Duration) -> Self {
-        Self { listing_pause: pause, ..self }
+    pub fn listing_interval(self, pause: Duration) -> Self {
+        Self { listing_interval: pause, ..self }
     }
 
     /// Starts the reconciler as a task of `shutdown`. On shutdown, reconcile runs in progress are cancelled at their
@@ -214,7 +214,7 @@ impl<K: Key> Row<K> {
     }
 }
 
-impl<K> fmt::Debug for Row<K> {
+impl<K> fmt::Debug for ReconcilerSpec<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Row").field("name", &self.name).field("resync", &self.resync).finish_non_exhaustive()
     }
@@ -229,17 +229,17 @@ impl<K: Key> Handle<K> {
     }
 
     /// Schedules a reconcile run for the resource `key` as soon as possible. Never blocks.
-    pub fn poke(&self, key: K) {
+    pub fn wake(&self, key: K) {
         self.shared.wake(key, Instant::now());
     }
 
     /// Schedules a reconcile run for the resource `key`, no later than `delay` from now.
-    pub fn poke_in(&self, key: K, delay: Duration) {
-        self.shared.wake(key, Instant::now() + delay.min(LONGEST_DELAY));
+    pub fn wake_in(&self, key: K, delay: Duration) {
+        self.shared.wake(key, Instant::now() + delay.min(MAX_DELAY));
     }
 
     /// Lists the resources again and schedules a reconcile run for each.
-    pub fn poke_all(&self) {
+    pub fn wake_all(&self) {
         self.shared.wake_all();
     }
 

@@ -45,12 +45,12 @@ pub enum OnError {
 
 /// The time from the start of shutdown until the process is forced to exit. It is longer than any wait for tasks to
 /// finish, and shorter than the stop timeouts of supervisors.
-const LATEST_END: Duration = Duration::from_secs(12);
+const EXIT_DEADLINE: Duration = Duration::from_secs(12);
 
 /// The error of a drain that timed out while tasks were still running.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("still running: {}", names.join(", "))]
-pub struct Undrained {
+pub struct DrainTimeout {
     /// The sorted names of the tasks. A name that several tasks share is followed by their count.
     pub names: Vec<String>,
 }
@@ -76,11 +76,11 @@ impl Shutdown {
         Self { process, token, tasks: Arc::new(Registry::root()) }
     }
 
-    /// Forces the process to exit `LATEST_END` after the root scope is cancelled. Drained tasks finish in time, but a
+    /// Forces the process to exit `EXIT_DEADLINE` after the root scope is cancelled. Drained tasks finish in time, but a
     /// library may still be reorganising its files, or a trace collector may not respond. Exiting loses nothing,
     /// because writes are acknowledged only once they are on disk.
-    pub fn end_process_in_time(&self) {
-        self.end_process_within(LATEST_END);
+    pub fn enforce_exit_deadline(&self) {
+        self.end_process_within(EXIT_DEADLINE);
     }
 
     fn end_process_within(&self, time: Duration) {
@@ -104,7 +104,7 @@ impl Shutdown {
         Self {
             process: Arc::clone(&self.process),
             token: self.token.child_token(),
-            tasks: Arc::new(Registry::below(&self.tasks)),
+            tasks: Arc::new(Registry::child_of(&self.tasks)),
         }
     }
 
@@ -161,11 +161,11 @@ impl Shutdown {
     }
 
     /// Cancels this scope, and waits up to `timeout` for all tasks in it and its descendants to end.
-    pub async fn drain(&self, timeout: Duration) -> Result<(), Undrained> {
+    pub async fn drain(&self, timeout: Duration) -> Result<(), DrainTimeout> {
         self.trigger();
-        match tokio::time::timeout(timeout, self.tasks.emptied()).await {
+        match tokio::time::timeout(timeout, self.tasks.wait_until_empty()).await {
             Ok(()) => Ok(()),
-            Err(_elapsed) => Err(Undrained { names: self.tasks.names() }),
+            Err(_elapsed) => Err(DrainTimeout { names: self.tasks.names() }),
         }
     }
 

@@ -14,7 +14,7 @@ use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 struct P521(SecretKey);
 
 /// Pairs a certificate chain with its key. Fails if the key is not supported or belongs to another certificate.
-pub fn certified(
+pub fn certified_key(
     chain: Vec<CertificateDer<'static>>,
     key: &PrivateKeyDer<'_>,
 ) -> Result<CertifiedKey, Error> {

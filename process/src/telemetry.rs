@@ -27,7 +27,7 @@ use tracing_subscriber::{EnvFilter, Layer};
 
 pub use propagation::{set_parent, traceparent};
 
-use crate::net::Web;
+use crate::net::WebConnector;
 use crate::tls;
 
 /// The logging and tracing settings of a process.
@@ -74,7 +74,7 @@ pub enum Error {
         source: tls::Error,
     },
     #[error("telemetry is already set up")]
-    Twice(#[source] TryInitError),
+    AlreadyInitialized(#[source] TryInitError),
 }
 
 /// Displays an error and all its sources on one line.
@@ -90,7 +90,7 @@ pub fn init(config: &Config) -> Result<Guard, Error> {
         .with(spans(&provider))
         .with(log_layer(config.json).with_filter(filter))
         .try_init()
-        .map_err(Error::Twice)?;
+        .map_err(Error::AlreadyInitialized)?;
     Ok(Guard(provider))
 }
 
@@ -112,7 +112,7 @@ pub fn chain<'a>(error: &'a (dyn StdError + 'static)) -> Chain<'a> {
 
 fn tracer_provider(config: &Config) -> Result<SdkTracerProvider, Error> {
     let Some(endpoint) = &config.otlp_endpoint else {
-        return Ok(unexported());
+        return Ok(provider_without_exporter());
     };
     if tokio::runtime::Handle::try_current().is_err() {
         return Err(Error::NoRuntime { endpoint: endpoint.clone() });
@@ -121,7 +121,8 @@ fn tracer_provider(config: &Config) -> Result<SdkTracerProvider, Error> {
     let builder = match endpoint.parse::<Uri>() {
         // Use our own channel, because the exporter's default channel trusts no CAs.
         Ok(url) if url.scheme_str() == Some("https") => {
-            let web = Web::new(None).map_err(|source| Error::Trust { endpoint: endpoint.clone(), source })?;
+            let web = WebConnector::new(None)
+                .map_err(|source| Error::Trust { endpoint: endpoint.clone(), source })?;
             builder.with_channel(web.channel(&url))
         }
         _ => builder,
@@ -137,7 +138,7 @@ fn tracer_provider(config: &Config) -> Result<SdkTracerProvider, Error> {
 
 /// Returns a tracer provider that creates span contexts but exports nothing. A trace that the caller sampled stays
 /// sampled when it is propagated.
-fn unexported() -> SdkTracerProvider {
+fn provider_without_exporter() -> SdkTracerProvider {
     SdkTracerProvider::builder().with_sampler(Sampler::ParentBased(Box::new(Sampler::AlwaysOff))).build()
 }
 

@@ -46,7 +46,7 @@ pub(crate) const ALPN_HTTP1: &[u8] = b"http/1.1";
 
 /// The installation's private certificate authority.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Authority {
+pub struct CertificateAuthority {
     /// The CA certificate, which clients trust.
     pub certificate_pem: String,
     /// The CA's private key. Secret.
@@ -99,9 +99,9 @@ pub enum Error {
     },
 }
 
-// === impl Authority ===
+// === impl CertificateAuthority ===
 
-impl Authority {
+impl CertificateAuthority {
     /// Generates a self-signed CA with a new key.
     pub fn generate(common_name: &str) -> Result<Self, Error> {
         Self::create(common_name, None)
@@ -176,7 +176,7 @@ impl Authority {
     }
 }
 
-impl fmt::Debug for Authority {
+impl fmt::Debug for CertificateAuthority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Authority").finish_non_exhaustive()
     }
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn issues_for_names_and_addresses() {
-        let authority = Authority::generate("berth test").unwrap();
+        let authority = CertificateAuthority::generate("berth test").unwrap();
         let names = ["controller-1.example.org", "10.0.0.7", "fd00::7", "berth"].map(str::to_owned);
         let certificate = authority.issue(&names).unwrap();
         ServerCertificate::new(&certificate).unwrap();
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn the_error_quotes_an_invalid_certificate_name() {
-        let authority = Authority::generate("berth test").unwrap();
+        let authority = CertificateAuthority::generate("berth test").unwrap();
         let error = authority.issue(&["höst".to_owned()]).unwrap_err();
         assert_eq!(error.to_string(), "cannot issue a certificate for höst");
     }
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn debug_output_contains_no_private_key() {
-        let authority = Authority::generate("berth test").unwrap();
+        let authority = CertificateAuthority::generate("berth test").unwrap();
         let certificate = authority.issue(&[]).unwrap();
         assert!(!format!("{authority:?} {certificate:?}").contains("PRIVATE"));
     }

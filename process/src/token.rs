@@ -79,7 +79,7 @@ pub enum Error {
     Expired { expired_s: i64 },
     /// The token is not valid yet, which means that the client's and the server's clocks disagree.
     #[error("the token is not valid for another {early_s} seconds: check the clocks of both hosts")]
-    Early { early_s: i64 },
+    NotYetValid { early_s: i64 },
 }
 
 /// Returns a token for `access_key_id`, signed with `secret` and valid for `ttl` from `now_unix_ms`.
@@ -93,14 +93,14 @@ pub fn sign(access_key_id: &str, secret: &str, now_unix_ms: i64, ttl: Duration) 
 /// Returns the access key id in `token` without verifying the token, so that the caller can look up the secret.
 pub fn access_key_id(token: &str) -> Result<String, Error> {
     let decoded = jsonwebtoken::dangerous::insecure_decode::<Claims>(token);
-    decoded.map(|decoded| decoded.claims.access_key_id).map_err(|error| refusal(&error))
+    decoded.map(|decoded| decoded.claims.access_key_id).map_err(|error| from_jwt_error(&error))
 }
 
 /// Verifies the token's signature in constant time, then its validity period, and returns its claims.
 pub fn verify(token: &str, secret: &str, now_unix_ms: i64) -> Result<Claims, Error> {
     let key = DecodingKey::from_secret(secret.as_bytes());
     let decoded = jsonwebtoken::decode::<Claims>(token, &key, &signature_only());
-    check_times(decoded.map_err(|error| refusal(&error))?.claims, now_unix_ms)
+    check_times(decoded.map_err(|error| from_jwt_error(&error))?.claims, now_unix_ms)
 }
 
 fn claims(access_key_id: &str, now_unix_ms: i64, ttl: Duration) -> Claims {
@@ -120,7 +120,7 @@ fn check_times(claims: Claims, now_unix_ms: i64) -> Result<Claims, Error> {
         return Err(Error::Expired { expired_s: now.saturating_sub(claims.expires_at) });
     }
     if now.saturating_add(leeway) < claims.not_before {
-        return Err(Error::Early { early_s: claims.not_before.saturating_sub(now) });
+        return Err(Error::NotYetValid { early_s: claims.not_before.saturating_sub(now) });
     }
     // A creation time in the future must not extend the token's validity.
     let lifetime_s = claims.expires_at.saturating_sub(claims.issued_at.min(now));
@@ -148,7 +148,7 @@ fn signature_only() -> Validation {
     validation
 }
 
-fn refusal(error: &jsonwebtoken::errors::Error) -> Error {
+fn from_jwt_error(error: &jsonwebtoken::errors::Error) -> Error {
     match error.kind() {
         jsonwebtoken::errors::ErrorKind::InvalidSignature => Error::Signature,
         jsonwebtoken::errors::ErrorKind::Json(cause) if cause.is_data() => Error::Invalid(cause.to_string()),
@@ -192,7 +192,7 @@ mod tests {
         let token = token();
         let after = |seconds: i64| verify(&token, "secret", NOW + seconds * 1_000).map(|_| ());
         assert_eq!(after(-60), Ok(()));
-        assert_eq!(after(-61), Err(Error::Early { early_s: 61 }));
+        assert_eq!(after(-61), Err(Error::NotYetValid { early_s: 61 }));
         assert_eq!(after(359), Ok(()));
         assert_eq!(after(360), Err(Error::Expired { expired_s: 60 }));
     }

@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The minimum watchdog timeout under systemd. The process's own timeout is set below systemd's, so that the process
 /// can log what is stuck before systemd kills it.
-const SHORTEST_TIMEOUT: Duration = Duration::from_secs(15);
+const MIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 const TICK: Duration = Duration::from_secs(1);
 
@@ -64,7 +64,7 @@ impl Watchdog {
             return watchdog;
         }
         let systemd = sd_notify::watchdog_enabled().filter(|timeout| !timeout.is_zero());
-        let timeout = systemd.map_or(TIMEOUT, |timeout| (timeout * 3 / 4).max(SHORTEST_TIMEOUT));
+        let timeout = systemd.map_or(TIMEOUT, |timeout| (timeout * 3 / 4).max(MIN_TIMEOUT));
         let progress = Arc::new(Mutex::new(Progress { waits_for: RUNTIME, ticks: 0 }));
         let watched = Arc::downgrade(&progress);
         let watching = std::thread::Builder::new().name("watchdog".to_owned()).spawn(move || {

@@ -27,21 +27,21 @@ fn server(code: &mut String, service: &Service) -> std::fmt::Result {
     writeln!(code, "    pub type {name}Server<T> = Server<T, Service>;")?;
     writeln!(code, "    pub trait {name}: Send + Sync + 'static {{")?;
     for method in &service.methods {
-        let (request, answer) = (input(method), output(method));
+        let (request, response) = (input(method), output(method));
         if method.server_streaming {
             writeln!(
                 code,
-                "type {}Stream: Stream<Item = Result<{answer}, Status>> + Send + 'static;",
+                "type {}Stream: Stream<Item = Result<{response}, Status>> + Send + 'static;",
                 method.proto_name
             )?;
         }
         let request = if method.client_streaming { format!("Streaming<{request}>") } else { request };
-        let answer =
-            if method.server_streaming { format!("Self::{}Stream", method.proto_name) } else { answer };
+        let response =
+            if method.server_streaming { format!("Self::{}Stream", method.proto_name) } else { response };
         method.comments.append_with_indent(2, code);
         writeln!(
             code,
-            "fn {}(&self, request: Request<{request}>) -> impl Future<Output = Result<Response<{answer}>, Status>> + Send;",
+            "fn {}(&self, request: Request<{request}>) -> impl Future<Output = Result<Response<{response}>, Status>> + Send;",
             method.name
         )?;
     }
@@ -71,17 +71,17 @@ fn client(code: &mut String, service: &Service) -> std::fmt::Result {
     writeln!(code, "    pub type {name}Client<T> = Client<T, Service>;")?;
     writeln!(code, "    impl<T: Transport> Client<T, Service> {{")?;
     for method in &service.methods {
-        let (request, answer) = (input(method), output(method));
+        let (request, response) = (input(method), output(method));
         let (into, request) = if method.client_streaming {
             ("into_streaming_request", format!("IntoStreamingRequest<Message = {request}>"))
         } else {
             ("into_request", format!("IntoRequest<{request}>"))
         };
-        let answer = if method.server_streaming { format!("Streaming<{answer}>") } else { answer };
+        let response = if method.server_streaming { format!("Streaming<{response}>") } else { response };
         method.comments.append_with_indent(2, code);
         writeln!(
             code,
-            "pub fn {}(&mut self, request: impl {request}) -> impl Future<Output = Result<Response<{answer}>, Status>> {{",
+            "pub fn {}(&mut self, request: impl {request}) -> impl Future<Output = Result<Response<{response}>, Status>> {{",
             method.name
         )?;
         writeln!(code, "self.{}(request.{into}(), {:?}) }}", kind(method), path(service, method))?;

@@ -11,7 +11,7 @@ fn debug_output_omits_secrets() {
         value: value.clone(),
         ..ssm::v1::Parameter::default()
     };
-    let answer = ssm::v1::GetParameterResponse { parameter: Some(parameter) };
+    let response = ssm::v1::GetParameterResponse { parameter: Some(parameter) };
     let put = secretsmanager::v1::PutSecretValueRequest {
         secret_string: value,
         ..secretsmanager::v1::PutSecretValueRequest::default()
@@ -20,7 +20,7 @@ fn debug_output_omits_secrets() {
         secrets: [("DB".to_owned(), "s3cret".to_owned())].into(),
         ..agent::v1::GetContainerSecretsResponse::default()
     };
-    let printed = format!("{answer:?} {put:?} {container:?}");
+    let printed = format!("{response:?} {put:?} {container:?}");
     assert!(printed.contains("/db") && !printed.contains("s3cret"), "{printed}");
 }
 

@@ -7,19 +7,19 @@ use http::Request;
 
 use crate::balancing::rule::Matcher;
 use crate::http::escape::Escaper;
-use crate::http::path::{is_plain, loose_readings, normalise};
+use crate::http::path::{is_plain, lenient_forms, normalize};
 use crate::http::pattern::{Case, Patterns};
 use berth_proto::traffic::v1 as wire;
 pub use relay::relay;
 
 /// The maximum length of a pattern in bytes. Controllers reject longer patterns.
-const LONGEST: usize = 128;
+const MAX_PATTERN_BYTES: usize = 128;
 
 /// Checks that a compiled wildcard pattern agrees with a reference matcher. Returns whether the pattern matches.
 pub fn pattern(pattern: &str, text: &[u8]) -> bool {
-    let pattern = &pattern[..pattern.floor_char_boundary(LONGEST)];
-    let fits = Patterns::new(&[pattern.to_owned()], &[], Case::Counts).fit(text);
-    assert_eq!(fits, is_like(pattern.as_bytes(), text), "{pattern:?} {text:?}");
+    let pattern = &pattern[..pattern.floor_char_boundary(MAX_PATTERN_BYTES)];
+    let fits = Patterns::new(&[pattern.to_owned()], &[], Case::Sensitive).is_match(text);
+    assert_eq!(fits, reference_match(pattern.as_bytes(), text), "{pattern:?} {text:?}");
     fits
 }
 
@@ -44,10 +44,10 @@ pub fn rewrite(expression: &str, replacement: &str, uri: &str) {
 /// Checks that path normalisation is idempotent, and that the fast path agrees with every way of interpreting the path.
 pub fn path(text: &[u8]) {
     let given = [b"/", text].concat();
-    let once = normalise(&given).path;
-    let twice = normalise(&once);
+    let once = normalize(&given).path;
+    let twice = normalize(&once);
     assert!(once.starts_with(b"/") && twice.path == once && !twice.had_dot_segments, "{given:?}");
-    let is_unchanged = loose_readings(&given).iter().all(|reading| reading.path == given);
+    let is_unchanged = lenient_forms(&given).iter().all(|reading| reading.path == given);
     assert!(!is_plain(&given) || (is_unchanged && once == given), "{given:?}");
 }
 
@@ -70,7 +70,7 @@ pub fn request_stream(body: &[u8], read_size: u8) {
 }
 
 /// The reference wildcard matcher. For each pattern character, it tracks which prefixes of the text match so far.
-fn is_like(pattern: &[u8], text: &[u8]) -> bool {
+fn reference_match(pattern: &[u8], text: &[u8]) -> bool {
     let mut covered = vec![false; text.len() + 1];
     covered[0] = true;
     for sign in pattern {

@@ -42,8 +42,8 @@ pub mod transport;
 mod virtual_ip;
 
 use config::Config;
-use control::cache::Kept;
-use control::log_delivery::Courier;
+use control::cache::TableCache;
+use control::log_delivery::AccessLogSender;
 use control::replica::Replica;
 use control::session::Session;
 use threads::Threads;
@@ -56,7 +56,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         return simulate::run(config, count).await;
     }
     let shutdown = Shutdown::new();
-    shutdown.end_process_in_time();
+    shutdown.enforce_exit_deadline();
     let credential = Credential::open(Component::Proxy, &config.identity, &config.data_dir, Clock::system())
         .context("load the identity")?;
     let readiness = Readiness::new();
@@ -72,9 +72,10 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         OnError::Shutdown,
         async move { ops::serve(listen, registry, ready, &scope).await },
     );
-    let kept = Kept::new(&config.data_dir).with_context(|| format!("use {}", config.data_dir.display()))?;
+    let kept =
+        TableCache::new(&config.data_dir).with_context(|| format!("use {}", config.data_dir.display()))?;
     let proxy_id = format!("{:032x}", Entropy::system().u128());
-    let predecessor = kept.succeed(&proxy_id);
+    let predecessor = kept.replace_proxy_id(&proxy_id);
     let (replica, is_cached) = Replica::open(kept, &traffic);
     if is_cached {
         readiness.set_ready(true, "serving the cached configuration");
@@ -82,13 +83,13 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let (signer, entropy) = (credential.signer().in_region(config.region.as_deref()), Entropy::system());
     let connector = control::connector::new(credential.trust());
     control::credential::maintain(credential, &shutdown);
-    let host_name = if config.host_name.is_empty() { own_name() } else { config.host_name };
+    let host_name = if config.host_name.is_empty() { system_host_name() } else { config.host_name };
     shutdown.spawn(
         "addresses",
         OnError::Log,
-        virtual_ip::address::keep(traffic.clone(), shutdown.token().clone()),
+        virtual_ip::address::maintain(traffic.clone(), shutdown.token().clone()),
     );
-    let courier = Courier {
+    let courier = AccessLogSender {
         controllers: config.controllers.clone(),
         connector: connector.clone(),
         signer: signer.clone(),
@@ -122,12 +123,12 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         write_ready_file(path, &ops_address.to_string())?;
     }
     shutdown.wait_for_signal().await;
-    shutdown.drain(limits::DRAIN).await.context("shut down")?;
+    shutdown.drain(limits::DRAIN_TIMEOUT).await.context("shut down")?;
     anyhow::ensure!(!shutdown.failed(), "a proxy component failed");
     Ok(())
 }
 
-fn own_name() -> String {
+fn system_host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
 

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 // Manual section: Load balancers.
 /// The idle timeout of connections and responses, unless the listener configures another.
-pub(crate) const IDLE: Duration = Duration::from_secs(60);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 // Manual section: Load balancers.
 /// The timeout for connecting to a target.
-pub(crate) const CONNECT: Duration = Duration::from_secs(3);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout for connecting to a Service Connect target. It is short, because trying another target is faster than
 /// waiting.
-pub(crate) const QUICK_CONNECT: Duration = Duration::from_secs(1);
+pub(crate) const QUICK_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the host of a Service Connect target may be unreachable before its connections fail.
-pub(crate) const UNREACHABLE: Duration = Duration::from_secs(4);
+pub(crate) const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The interval at which a socket is polled, for example to detect an unreachable peer while data is unacknowledged.
 pub(crate) const SOCKET_SAMPLE: Duration = Duration::from_millis(250);
@@ -31,7 +31,7 @@ pub(crate) const HEADERS: usize = 1_000;
 pub(crate) const RELAYED_HEADERS: usize = 100;
 
 /// How long the relay waits for the rest of a request before hyper reads it. Many clients write the head and the body separately.
-pub(crate) const GATHER: Duration = Duration::from_millis(10);
+pub(crate) const PARTIAL_REQUEST_WAIT: Duration = Duration::from_millis(10);
 
 /// The maximum number of bytes that the relay reads from a target at a time. This also limits what it buffers for a
 /// slow client.
@@ -78,22 +78,22 @@ pub(crate) const ATTEMPTS: usize = 8;
 pub(crate) const HOPS: usize = 30;
 
 /// How long requests in flight get to finish at shutdown.
-pub(crate) const DRAIN: Duration = Duration::from_secs(5);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// At shutdown, how long a newly connected client gets to send its first request.
-pub(crate) const FIRST_REQUEST: Duration = Duration::from_secs(1);
+pub(crate) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The initial interval between attempts to bind a port that is in use. `BIND_RETRY` is the interval between later
-/// attempts, and `BIND_TOLD` the interval between warnings.
-pub(crate) const BIND_AGAIN: Duration = Duration::from_millis(50);
+/// attempts, and `WARNING_INTERVAL` the interval between warnings.
+pub(crate) const BIND_FIRST_RETRY: Duration = Duration::from_millis(50);
 pub(crate) const BIND_RETRY: Duration = Duration::from_secs(2);
-pub(crate) const BIND_TOLD: Duration = Duration::from_secs(60);
+pub(crate) const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The interval at which the proxy reports its counters, which also shows that it is alive.
-pub(crate) const REPORT: Duration = Duration::from_secs(1);
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The initial interval between health checks of a new target that is not healthy yet.
-pub(crate) const EAGER_CHECK: Duration = Duration::from_secs(1);
+pub(crate) const INITIAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum compiled size of a rule's regular expression. Controllers reject expressions above half this size.
 pub(crate) const EXPRESSION_BYTES: usize = 2 << 20;
@@ -103,7 +103,7 @@ pub(crate) const TABLE_LEVEL: u32 = 7;
 
 // Manual section: Load balancers.
 /// The timeout for a client's TLS handshake.
-pub(crate) const HANDSHAKE: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 // Manual section: Load balancers.
 /// The maximum number of concurrent HTTP/2 requests on one connection. Source: ELB user guide, "Connection idle
@@ -118,20 +118,20 @@ pub(crate) const ACCESS_LOG_BATCH_BYTES: usize = 512 << 10;
 pub(crate) const ACCESS_LOG_BATCH: usize = 5_000;
 
 /// How long the host of a load balancer's HTTP/2 target may be unreachable before its connections fail.
-pub(crate) const UNREACHABLE_HTTP2: Duration = Duration::from_secs(20);
+pub(crate) const HTTP2_UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The HTTP/2 flow control window of each stream: how much a target may send before the client has read it.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
 /// How long a connection must be idle before hyper hands it back to the proxy's own HTTP relay, which frees hyper's
 /// buffers.
-pub(crate) const QUIET: Duration = Duration::from_millis(500);
+pub(crate) const PARK_AFTER: Duration = Duration::from_millis(500);
 
 // Manual section: Load balancers.
 /// The maximum number of concurrent client connections of a proxy. Further clients are rejected.
 ///
 /// An idle connection without TLS uses under 2 KB. While hyper serves it, which lasts until it has been idle for
-/// [`QUIET`], it uses 22 KB. A request uses at most a small multiple of [`HEAD_BYTES`].
+/// [`PARK_AFTER`], it uses 22 KB. A request uses at most a small multiple of [`HEAD_BYTES`].
 const CLIENTS: usize = 50_000;
 
 // Manual section: Load balancers.
@@ -143,10 +143,10 @@ pub(crate) const FLOWS: NonZeroUsize = NonZeroUsize::new(8_192).expect("the cons
 // Manual section: Load balancers.
 /// The idle timeout of a UDP flow, after which its client may be assigned another target. Source: ELB user guide,
 /// "Listeners for your Network Load Balancers".
-pub(crate) const SILENT_FLOW: Duration = Duration::from_secs(120);
+pub(crate) const UDP_FLOW_IDLE: Duration = Duration::from_secs(120);
 
 /// The idle timeout of a UDP flow whose target is draining. It lets the last responses through.
-pub(crate) const LAST_ANSWER: Duration = Duration::from_secs(1);
+pub(crate) const UDP_DRAIN_IDLE: Duration = Duration::from_secs(1);
 
 /// Returns the client connection limit: [`CLIENTS`], or fewer if the limit of open files requires it. Each client needs
 /// two sockets, and a third of the limit is left for pipes, pooled connections, health checks and UDP.

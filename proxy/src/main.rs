@@ -13,7 +13,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[tokio::main(worker_threads = 1)]
 async fn main() -> anyhow::Result<()> {
     let config = Config::parse();
-    files::open_as_many_as_allowed();
+    files::raise_open_file_limit();
     let _guard = telemetry::init(&telemetry::Config {
         service_name: "berth-proxy",
         log: config.log.clone(),

@@ -47,7 +47,7 @@ impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let (traffic, routes) = (&self.0, self.0.routes());
         let gauges = [
-            (CONNECTED, traffic.is_told().into()),
+            (CONNECTED, traffic.has_session().into()),
             (ACTIVE, traffic.clients()),
             (LIMIT, traffic.client_limit()),
         ];
@@ -64,7 +64,7 @@ fn listeners(encoder: &mut DescriptorEncoder<'_>, routes: &Routes) -> fmt::Resul
     let all = || {
         routes.listeners().map(|(at, listener)| {
             (
-                with(&[("listener", at.to_string())], "load_balancer", &listener.load_balancer),
+                with_label(&[("listener", at.to_string())], "load_balancer", &listener.load_balancer),
                 &listener.counters,
             )
         })
@@ -76,40 +76,40 @@ fn listeners(encoder: &mut DescriptorEncoder<'_>, routes: &Routes) -> fmt::Resul
         CLASSES
             .iter()
             .zip(&counters.responses)
-            .map(move |(class, count)| (with(&labels, "code", class), count.get()))
+            .map(move |(class, count)| (with_label(&labels, "code", class), count.get()))
     });
     family(encoder, REQUESTS, requests)?;
     let errors = all().flat_map(|(labels, counters)| {
         let errors = counters.errors.lock().clone();
-        errors.into_iter().map(move |(reason, count)| (with(&labels, "reason", reason), count))
+        errors.into_iter().map(move |(reason, count)| (with_label(&labels, "reason", reason), count))
     });
     family(encoder, ERRORS, errors)
 }
 
 fn targets(encoder: &mut DescriptorEncoder<'_>, routes: &Routes) -> fmt::Result {
-    let all = || routes.groups.iter().map(|(arn, group)| (of_group(arn), group.targets()));
+    let all = || routes.groups.iter().map(|(arn, group)| (group_labels(arn), group.targets()));
     family(encoder, TARGETS, all().map(|(labels, targets)| (labels, targets.len() as u64)))?;
     let healthy =
-        all().map(|(labels, targets)| (labels, targets.iter().filter(|it| it.is_well()).count() as u64));
+        all().map(|(labels, targets)| (labels, targets.iter().filter(|it| it.is_healthy()).count() as u64));
     family(encoder, HEALTHY, healthy)?;
     let active = all().map(|(labels, targets)| (labels, targets.iter().map(|it| it.requests() as u64).sum()));
     family(encoder, IN_FLIGHT, active)
 }
 
 fn responses(encoder: &mut DescriptorEncoder<'_>, groups: &[TargetGroupReport]) -> fmt::Result {
-    family(encoder, UNREACHABLE, groups.iter().map(|group| (of_group(&group.arn), group.unreachable)))?;
+    family(encoder, UNREACHABLE, groups.iter().map(|group| (group_labels(&group.arn), group.unreachable)))?;
     let responses = groups.iter().flat_map(|group| {
         CLASSES
             .iter()
             .zip(&group.answers)
-            .map(|(class, count)| (with(&of_group(&group.arn), "code", class), *count))
+            .map(|(class, count)| (with_label(&group_labels(&group.arn), "code", class), *count))
     });
     family(encoder, RESPONSES, responses)?;
     let help = "Time from sending a request to receiving the response headers.";
     let mut metric = encoder.encode_descriptor("target_response_seconds", help, None, Histogram)?;
     for group in groups {
         let (sum, count) = (group.latency_us as f64 / 1e6, group.latencies.iter().sum());
-        metric.encode_family(&of_group(&group.arn))?.encode_histogram::<NoLabelSet>(
+        metric.encode_family(&group_labels(&group.arn))?.encode_histogram::<NoLabelSet>(
             sum,
             count,
             &buckets(&group.latencies),
@@ -148,12 +148,12 @@ fn family(
     Ok(())
 }
 
-fn of_group(arn: &str) -> Labels {
-    with(&[], "target_group", arn)
+fn group_labels(arn: &str) -> Labels {
+    with_label(&[], "target_group", arn)
 }
 
 /// Adds a label, replacing the characters that would break the quoting of its value.
-fn with(labels: &[(&'static str, String)], name: &'static str, value: &str) -> Labels {
+fn with_label(labels: &[(&'static str, String)], name: &'static str, value: &str) -> Labels {
     [labels, &[(name, value.replace(['"', '\\', '\n'], "_"))]].concat()
 }
 

@@ -24,7 +24,7 @@ use prometheus_client::registry::Registry;
 use crate::config::Config;
 use crate::control::session::{Observer, Session};
 use crate::threads::Threads;
-use crate::{control, limits, own_name, write_ready_file};
+use crate::{control, limits, system_host_name, write_ready_file};
 
 /// A target group whose updates all simulated proxies count, so that a benchmark can time them.
 struct WatchedGroup {
@@ -37,7 +37,7 @@ struct WatchedGroup {
 /// Runs `count` simulated proxies until a shutdown signal arrives.
 pub(crate) async fn run(config: Config, count: u32) -> anyhow::Result<()> {
     let shutdown = Shutdown::new();
-    shutdown.end_process_in_time();
+    shutdown.enforce_exit_deadline();
     let credential = Credential::open(Component::Proxy, &config.identity, &config.data_dir, Clock::system())
         .context("load the identity")?;
     let listen = net::bind(config.ops_listen).with_context(|| format!("listen on {}", config.ops_listen))?;
@@ -53,7 +53,7 @@ pub(crate) async fn run(config: Config, count: u32) -> anyhow::Result<()> {
     let signer = credential.signer().in_region(config.region.as_deref());
     let connector = control::connector::new(credential.trust());
     control::credential::maintain(credential, &shutdown);
-    let name = if config.host_name.is_empty() { own_name() } else { config.host_name };
+    let name = if config.host_name.is_empty() { system_host_name() } else { config.host_name };
     let threads = Threads::start().context("start the threads")?;
     for number in 0..count {
         // Matches the names that `berth-agent --sim-count` gives its instances.
@@ -63,7 +63,7 @@ pub(crate) async fn run(config: Config, count: u32) -> anyhow::Result<()> {
         let (connector, signer) = (connector.clone(), signer.clone());
         let session =
             Session::simulated(controllers, connector, signer, host_name, &shutdown, watched.observer());
-        let session = if count == 1 { session.keeping_everything() } else { session };
+        let session = if count == 1 { session.with_full_table() } else { session };
         shutdown.spawn("session", OnError::Shutdown, async move {
             session.run(token).await;
             Ok::<(), Infallible>(())
@@ -73,7 +73,7 @@ pub(crate) async fn run(config: Config, count: u32) -> anyhow::Result<()> {
         write_ready_file(path, &ops_address.to_string())?;
     }
     shutdown.wait_for_signal().await;
-    shutdown.drain(limits::DRAIN).await.context("shut down")?;
+    shutdown.drain(limits::DRAIN_TIMEOUT).await.context("shut down")?;
     anyhow::ensure!(!shutdown.failed(), "a simulated proxy failed");
     Ok(())
 }
@@ -97,12 +97,12 @@ impl WatchedGroup {
         Box::new(move |group: &TargetGroup| {
             if watched.resource.as_ref().is_some_and(|resource| group.arn.contains(resource)) {
                 let size = group.targets.len();
-                watched.note(known.lock().replace(size), size);
+                watched.record(known.lock().replace(size), size);
             }
         })
     }
 
-    fn note(&self, before: Option<usize>, size: usize) {
+    fn record(&self, before: Option<usize>, size: usize) {
         if before == Some(size) {
             return;
         }

@@ -15,8 +15,7 @@ use crate::threads::Threads;
 use crate::traffic::Traffic;
 use crate::transport::socket_store::Sockets;
 
-mod crowd;
-mod early;
+mod early_response;
 mod framing;
 mod grpc;
 mod http2;
@@ -25,11 +24,12 @@ mod parking;
 mod relay;
 mod requests;
 mod rules;
+mod slow_clients;
 mod tcp;
 mod tunnel;
 mod udp;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 const GROUP: &str = "group";
 
 /// A test target that responds according to a [`Behaviour`], and counts the complete requests that it receives.
@@ -84,8 +84,8 @@ fn serve(mut stream: TcpStream, behaviour: Behaviour, requests: &AtomicUsize) {
             continue;
         }
         requests.fetch_add(1, Ordering::SeqCst);
-        let Some((answer, stays)) = behaviour(&request) else { return };
-        if stream.write_all(answer.as_bytes()).is_err() || !stays {
+        let Some((response, stays)) = behaviour(&request) else { return };
+        if stream.write_all(response.as_bytes()).is_err() || !stays {
             return;
         }
     }
@@ -157,7 +157,7 @@ async fn start_with(table: impl Fn(u16) -> wire::Table) -> (Traffic, u16, Shutdo
 }
 
 async fn until(holds: impl Fn() -> bool) {
-    let (deadline, mut looks) = (Instant::now() + PATIENCE, interval(Duration::from_millis(10)));
+    let (deadline, mut looks) = (Instant::now() + TEST_TIMEOUT, interval(Duration::from_millis(10)));
     while !holds() {
         assert!(Instant::now() < deadline, "it does not come true");
         looks.tick().await;
@@ -165,14 +165,14 @@ async fn until(holds: impl Fn() -> bool) {
 }
 
 /// Sends the requests one after another on one connection, and returns the responses.
-async fn ask(port: u16, requests: &'static [&'static str]) -> Vec<String> {
+async fn send_all(port: u16, requests: &'static [&'static str]) -> Vec<String> {
     let asking = move || {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
-        let answers = requests.iter().map(|request| {
+        let responses = requests.iter().map(|request| {
             stream.write_all(request.as_bytes()).expect("the request is sent");
             read(&mut stream).unwrap_or_default()
         });
-        answers.collect()
+        responses.collect()
     };
     tokio::task::spawn_blocking(asking).await.expect("the client does not panic")
 }
@@ -186,7 +186,7 @@ fn send(port: u16, request: &str) -> String {
 
 fn connect(port: u16) -> TcpStream {
     let stream = TcpStream::connect(("127.0.0.1", port)).expect("the port is open");
-    stream.set_read_timeout(Some(PATIENCE * 3)).expect("the read timeout is valid");
+    stream.set_read_timeout(Some(TEST_TIMEOUT * 3)).expect("the read timeout is valid");
     stream
 }
 
@@ -205,41 +205,44 @@ async fn requests_are_balanced_and_carry_forwarded_headers() {
     let one = Server::start(|request| ok(&request.to_lowercase()));
     let other = Server::start(|_| ok("other"));
     let (_traffic, port, shutdown) = start(&[&one, &other]).await;
-    let answers = ask(port, &[GET, POST, GET, POST]).await;
+    let responses = send_all(port, &[GET, POST, GET, POST]).await;
     assert_eq!((one.count(), other.count()), (2, 2));
-    let told = answers
+    let reported = responses
         .iter()
-        .find(|answer| answer.contains("x-forwarded-for: 127.0.0.1"))
+        .find(|response| response.contains("x-forwarded-for: 127.0.0.1"))
         .expect("the target received X-Forwarded-For");
-    assert!(told.contains("host: shop") && told.contains(&format!("x-forwarded-port: {port}")), "{told}");
-    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
+    assert!(
+        reported.contains("host: shop") && reported.contains(&format!("x-forwarded-port: {port}")),
+        "{reported}"
+    );
+    shutdown.drain(TEST_TIMEOUT).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pooled_connection_closed_by_the_target_fails_no_request() {
     // The server closes each connection without announcing it, like a target that restarts.
-    let server = Server::start(|_| ok("once").map(|(answer, _)| (answer, false)));
+    let server = Server::start(|_| ok("once").map(|(response, _)| (response, false)));
     // Health checks are off, because their connections would also count as closed.
     let (_traffic, port, shutdown) = start_with(|port| unchecked(port, &server)).await;
     for request in [&[GET], &[POST], &[GET], &[POST], &[POST]] {
         let closed = server.closed.load(Ordering::SeqCst);
-        let answers = ask(port, request).await;
-        assert!(answers[0].ends_with("once"), "{answers:?}");
+        let responses = send_all(port, request).await;
+        assert!(responses[0].ends_with("once"), "{responses:?}");
         // Wait until the server has closed the connection. A request sent earlier might have been processed, so the
         // proxy could not retry it.
         until(|| server.closed.load(Ordering::SeqCst) > closed).await;
     }
-    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
+    shutdown.drain(TEST_TIMEOUT).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_post_that_may_have_been_processed_is_not_retried() {
     let server = Server::start(|_| None);
     let (_traffic, port, shutdown) = start(&[&server]).await;
-    let answers = ask(port, &[POST]).await;
-    assert!(answers[0].starts_with("HTTP/1.1 502"), "{answers:?}");
+    let responses = send_all(port, &[POST]).await;
+    assert!(responses[0].starts_with("HTTP/1.1 502"), "{responses:?}");
     assert_eq!(server.count(), 1);
-    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
+    shutdown.drain(TEST_TIMEOUT).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -247,13 +250,13 @@ async fn a_get_is_retried_on_another_target_when_the_first_drops_it() {
     let (lost, also, well) =
         (Server::start(|_| None), Server::start(|_| None), Server::start(|_| ok("well")));
     let (traffic, port, shutdown) = start(&[&lost, &well]).await;
-    let answers = ask(port, &[GET, GET, GET, GET]).await;
-    assert!(answers.iter().all(|answer| answer.ends_with("well")), "{answers:?}");
+    let responses = send_all(port, &[GET, GET, GET, GET]).await;
+    assert!(responses.iter().all(|response| response.ends_with("well")), "{responses:?}");
     // A request that two targets drop is not retried again.
     traffic.serve(&table(port, &[&lost, &also]));
-    let answers = ask(port, &[GET]).await;
-    assert!(answers[0].starts_with("HTTP/1.1 502"), "{answers:?}");
-    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
+    let responses = send_all(port, &[GET]).await;
+    assert!(responses[0].starts_with("HTTP/1.1 502"), "{responses:?}");
+    shutdown.drain(TEST_TIMEOUT).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -264,7 +267,7 @@ async fn a_draining_target_finishes_its_requests() {
     });
     let next = Server::start(|_| ok("next"));
     let (traffic, port, shutdown) = start(&[&slow]).await;
-    let asking = ask(port, &[GET, GET]);
+    let asking = send_all(port, &[GET, GET]);
     let leaving = async {
         until(|| slow.count() == 1).await;
         traffic.serve(&table(port, &[&next]));
@@ -279,9 +282,9 @@ async fn a_draining_target_finishes_its_requests() {
         assert_eq!(of_slow(&traffic), Some(TargetHealth::Draining));
         until(|| of_slow(&traffic).is_none()).await;
     };
-    let (answers, ()) = tokio::join!(asking, leaving);
-    assert!(answers[0].ends_with("slow") && answers[1].ends_with("next"), "{answers:?}");
-    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
+    let (responses, ()) = tokio::join!(asking, leaving);
+    assert!(responses[0].ends_with("slow") && responses[1].ends_with("next"), "{responses:?}");
+    shutdown.drain(TEST_TIMEOUT).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -290,18 +293,21 @@ async fn a_newly_connected_client_is_served_during_shutdown() {
     let (_traffic, port, shutdown) = start(&[&server]).await;
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
     // Connections are accepted in order, so this response proves that `stream` has been accepted.
-    ask(port, &[GET]).await;
+    send_all(port, &[GET]).await;
     shutdown.trigger();
     let asking = move || {
         stream.write_all(GET.as_bytes()).expect("the request is sent");
         read(&mut stream)
     };
-    let answer = tokio::task::spawn_blocking(asking)
+    let response = tokio::task::spawn_blocking(asking)
         .await
         .expect("the client does not panic")
         .expect("the proxy responds");
-    assert!(answer.ends_with("welcome") && answer.to_lowercase().contains("connection: close"), "{answer}");
-    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
+    assert!(
+        response.ends_with("welcome") && response.to_lowercase().contains("connection: close"),
+        "{response}"
+    );
+    shutdown.drain(TEST_TIMEOUT).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -335,7 +341,7 @@ async fn an_upgraded_connection_survives_table_changes() {
         tokio::task::spawn_blocking(move || read(&mut stream)).await.expect("the client does not panic");
     assert!(heard.expect("the connection is still open").starts_with("HTTP/1.1 200"));
     until(|| traffic.report().is_empty()).await;
-    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
+    shutdown.drain(TEST_TIMEOUT).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -348,40 +354,40 @@ async fn a_response_sent_before_the_upload_ends_reaches_the_client() {
             std::thread::spawn(move || {
                 let mut head = [0; 4_096];
                 let _ = stream.read(&mut head);
-                let answer: &[u8] = if head.starts_with(b"GET /health") {
+                let response: &[u8] = if head.starts_with(b"GET /health") {
                     b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
                 } else {
                     b"HTTP/1.1 413 Payload Too Large\r\nContent-Length: 3\r\n\r\nbig"
                 };
-                let _ = stream.write_all(answer);
+                let _ = stream.write_all(response);
                 // The server stops reading, but keeps the connection open for a while.
-                std::thread::park_timeout(PATIENCE);
+                std::thread::park_timeout(TEST_TIMEOUT);
             });
         }
     });
     let (_traffic, port, shutdown) = start(&[&server]).await;
-    let answer = tokio::task::spawn_blocking(move || {
+    let response = tokio::task::spawn_blocking(move || {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
         let head = "POST /a HTTP/1.1\r\nHost: shop\r\nContent-Length: 100000000\r\n\r\nbegin";
         stream.write_all(head.as_bytes()).expect("the request is sent");
         read(&mut stream)
     });
-    let answer = answer.await.expect("the client does not panic").expect("the proxy responds");
-    assert!(answer.starts_with("HTTP/1.1 413") && answer.ends_with("big"), "{answer}");
+    let response = response.await.expect("the client does not panic").expect("the proxy responds");
+    assert!(response.starts_with("HTTP/1.1 413") && response.ends_with("big"), "{response}");
     drop(shutdown);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unresponsive_target_gives_504_after_the_idle_timeout() {
     let server = Server::start(|_| {
-        std::thread::park_timeout(PATIENCE);
+        std::thread::park_timeout(TEST_TIMEOUT);
         None
     });
     let (traffic, port, shutdown) = start(&[&server]).await;
     let mut table = table(port, &[&server]);
     table.listeners[0].http = Some(wire::HttpSettings { idle_timeout_s: 1, ..Default::default() });
     traffic.serve(&table);
-    let answers = ask(port, &[GET]).await;
-    assert!(answers[0].starts_with("HTTP/1.1 504"), "{answers:?}");
+    let responses = send_all(port, &[GET]).await;
+    assert!(responses[0].starts_with("HTTP/1.1 504"), "{responses:?}");
     drop(shutdown);
 }

@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, EnterGuard, Handle};
 
 /// The number of per-thread partitions (slots) of a target's connection pool. If there are more threads than this, some
 /// share a partition.
-pub(crate) const PLACES: usize = 16;
+pub(crate) const POOL_SLOTS: usize = 16;
 
 /// The threads that serve clients, each with its own single-threaded runtime.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ thread_local! {
 }
 
 /// Returns the index of the current thread's partition of a target's connection pool.
-pub(crate) fn place() -> usize {
+pub(crate) fn pool_slot() -> usize {
     PLACE.get()
 }
 
@@ -37,7 +37,7 @@ impl Threads {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let handle = runtime.handle().clone();
             std::thread::Builder::new().name(format!("clients-{number}")).spawn(move || {
-                PLACE.set(number % PLACES);
+                PLACE.set(number % POOL_SLOTS);
                 runtime.block_on(std::future::pending::<()>());
             })?;
             Ok(handle)

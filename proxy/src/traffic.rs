@@ -12,15 +12,15 @@ use parking_lot::{Mutex, RwLock};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::watch;
 
-use crate::balancing::routes::{Place, Routes};
-use crate::balancing::signal::News;
+use crate::balancing::routes::{ListenSocket, Routes};
+use crate::balancing::signal::ChangedGroups;
 use crate::balancing::target::Target;
 use crate::limits;
 use crate::threads::Threads;
-use crate::tls::tunnel::Passage;
+use crate::tls::tunnel::Tunnel;
 use crate::traffic::assignment::Assignment;
 use crate::traffic::flows::Flows;
-use crate::traffic::log_buffer::Lines;
+use crate::traffic::log_buffer::AccessLogBuffer;
 use crate::transport::socket_store::Sockets;
 
 mod apply;
@@ -34,23 +34,23 @@ pub struct Traffic(Arc<Inner>);
 
 /// A permit for one client connection. It counts towards the connection limit until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Seat(Traffic);
+pub(crate) struct ClientPermit(Traffic);
 
 #[derive(Debug)]
 struct Inner {
     clients: AtomicUsize,
     client_limit: usize,
     routes: RwLock<Arc<Routes>>,
-    leaving: Mutex<Vec<Arc<Target>>>,
-    places: Mutex<BTreeMap<Place, Shutdown>>,
+    draining: Mutex<Vec<Arc<Target>>>,
+    listeners: Mutex<BTreeMap<ListenSocket, Shutdown>>,
     flows: Flows,
-    passage: Passage,
-    access_logs: Lines,
+    tunnel: Tunnel,
+    access_logs: AccessLogBuffer,
     /// The virtual IPs that this host should hold.
     addresses: watch::Sender<Assignment>,
     /// Whether a controller session is supplying the routing table. If false, the table may be stale.
-    is_told: AtomicBool,
-    news: Arc<News>,
+    has_session: AtomicBool,
+    changed_groups: Arc<ChangedGroups>,
     /// Whether this is a simulated proxy for benchmarks, which opens no sockets.
     is_simulated: bool,
     entropy: Entropy,
@@ -79,14 +79,14 @@ impl Traffic {
             clients: AtomicUsize::new(0),
             client_limit: limits::clients(getrlimit(Resource::Nofile).current),
             routes: RwLock::default(),
-            leaving: Mutex::default(),
-            places: Mutex::default(),
+            draining: Mutex::default(),
+            listeners: Mutex::default(),
             flows: Flows::default(),
-            passage: Passage::default(),
-            access_logs: Lines::default(),
+            tunnel: Tunnel::default(),
+            access_logs: AccessLogBuffer::default(),
             addresses: watch::Sender::default(),
-            is_told: AtomicBool::new(false),
-            news: Arc::default(),
+            has_session: AtomicBool::new(false),
+            changed_groups: Arc::default(),
             is_simulated,
             entropy: Entropy::system(),
             clock: Clock::system(),
@@ -99,16 +99,16 @@ impl Traffic {
     /// Returns reports for the targets that this proxy health-checks, followed by removed targets that still have
     /// requests in flight.
     pub(crate) fn report(&self) -> Vec<wire::TargetReport> {
-        self.report_some(None)
+        self.target_reports(None)
     }
 
     /// Like [`Self::report`], but only for the target group `arn`.
     pub(crate) fn report_group(&self, arn: &str) -> Vec<wire::TargetReport> {
-        self.report_some(Some(arn))
+        self.target_reports(Some(arn))
     }
 
-    fn report_some(&self, arn: Option<&str>) -> Vec<wire::TargetReport> {
-        let mut leaving = self.0.leaving.lock();
+    fn target_reports(&self, arn: Option<&str>) -> Vec<wire::TargetReport> {
+        let mut leaving = self.0.draining.lock();
         let routes = self.routes();
         let groups: Vec<_> = match arn {
             Some(arn) => routes.groups.get(arn).map(|group| group.targets()).into_iter().collect(),
@@ -122,18 +122,18 @@ impl Traffic {
 
     /// Returns the request statistics of each target group.
     pub(crate) fn report_groups(&self) -> Vec<wire::TargetGroupReport> {
-        self.routes().groups.iter().map(|(arn, group)| group.tally.report(arn)).collect()
+        self.routes().groups.iter().map(|(arn, group)| group.counters.report(arn)).collect()
     }
 
     /// Returns, for each load balancer, the counts of responses that the proxy generated itself.
     pub(crate) fn report_balancers(&self) -> Vec<wire::LoadBalancerReport> {
-        self.routes().faults.iter().map(|(arn, faults)| faults.report(arn)).collect()
+        self.routes().error_counters.iter().map(|(arn, faults)| faults.report(arn)).collect()
     }
 
     /// Takes a permit for one more client connection. Returns `None` at the connection limit.
-    pub(crate) fn seat(&self) -> Option<Seat> {
+    pub(crate) fn acquire_permit(&self) -> Option<ClientPermit> {
         let seated = self.0.clients.fetch_add(1, Ordering::Relaxed);
-        let seat = Seat(self.clone());
+        let seat = ClientPermit(self.clone());
         (seated < self.client_limit()).then_some(seat)
     }
 
@@ -145,22 +145,22 @@ impl Traffic {
         self.0.client_limit
     }
 
-    pub(crate) fn news(&self) -> &News {
-        &self.0.news
+    pub(crate) fn changed_groups(&self) -> &ChangedGroups {
+        &self.0.changed_groups
     }
 
     /// Whether no client is connected.
-    pub(crate) fn is_quiet(&self) -> bool {
+    pub(crate) fn has_no_clients(&self) -> bool {
         self.0.clients.load(Ordering::Relaxed) == 0
     }
 
     /// Records whether a controller session is supplying the routing table.
-    pub(crate) fn set_told(&self, is_told: bool) {
-        self.0.is_told.store(is_told, Ordering::Relaxed);
+    pub(crate) fn set_has_session(&self, is_told: bool) {
+        self.0.has_session.store(is_told, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_told(&self) -> bool {
-        self.0.is_told.load(Ordering::Relaxed)
+    pub(crate) fn has_session(&self) -> bool {
+        self.0.has_session.load(Ordering::Relaxed)
     }
 
     /// Subscribes to the virtual IPs that this host should hold.
@@ -181,15 +181,15 @@ impl Traffic {
         &self.0.entropy
     }
 
-    pub(crate) fn passage(&self) -> &Passage {
-        &self.0.passage
+    pub(crate) fn tunnel(&self) -> &Tunnel {
+        &self.0.tunnel
     }
 
     pub(crate) fn flows(&self) -> &Flows {
         &self.0.flows
     }
 
-    pub(crate) fn access_logs(&self) -> &Lines {
+    pub(crate) fn access_logs(&self) -> &AccessLogBuffer {
         &self.0.access_logs
     }
 
@@ -206,8 +206,8 @@ impl Traffic {
     }
 
     /// Returns the shutdown scope of each open listener, by its address.
-    pub(crate) fn listeners(&self) -> &Mutex<BTreeMap<Place, Shutdown>> {
-        &self.0.places
+    pub(crate) fn listeners(&self) -> &Mutex<BTreeMap<ListenSocket, Shutdown>> {
+        &self.0.listeners
     }
 
     pub(crate) fn is_simulated(&self) -> bool {
@@ -215,9 +215,9 @@ impl Traffic {
     }
 }
 
-// === impl Seat ===
+// === impl ClientPermit ===
 
-impl Drop for Seat {
+impl Drop for ClientPermit {
     fn drop(&mut self) {
         self.0.0.clients.fetch_sub(1, Ordering::Relaxed);
     }

@@ -16,10 +16,10 @@ pub trait Api: Send + Sync {
 
     /// Returns the problems that [`Self::call`] would find in the field names of `input`, one sentence each. Values are
     /// not checked.
-    fn unknown_members(&self, service: &str, operation: &str, input: &Value) -> Vec<String>;
+    fn unknown_fields(&self, service: &str, operation: &str, input: &Value) -> Vec<String>;
 
     /// Returns the field names of an operation's request, or `None` if the operation is not served.
-    fn members(&self, service: &str, operation: &str) -> Option<Vec<String>>;
+    fn request_fields(&self, service: &str, operation: &str) -> Option<Vec<String>>;
 
     /// Returns the last lines that a container wrote, whatever its log driver. Empty if they are not available.
     async fn last_log_lines(&self, task_arn: &str, container: &str, count: u32) -> Vec<String>;

@@ -21,8 +21,8 @@ use serde_json::{Map, Value};
 use self::evaluate::{Evaluator, size};
 use crate::api::Api;
 use crate::limits::{OUTPUT_BYTES, PROPERTY_BYTES};
-use crate::nested::{self, Nested};
-use crate::resource::{self, Declared, Properties, Type};
+use crate::nested::{self, NestedStack};
+use crate::resource::{self, DeclaredResource, Properties, Type};
 use crate::template::{self, Argument, Template, is_unknown, text};
 
 /// A callback that returns a resource's `Ref` value or one of its attributes, or `None` if the value is not known yet.
@@ -76,7 +76,7 @@ pub struct Scope {
 #[derive(Clone, Debug)]
 pub struct Node {
     /// The resource's logical id, type and properties, as far as they are known.
-    pub declared: Declared,
+    pub declared: DeclaredResource,
     /// The logical ids of the resources that this resource depends on.
     pub depends_on: Vec<String>,
     pub deletion_policy: Policy,
@@ -108,7 +108,7 @@ pub struct Output {
 
 /// Looks up a resource type by name, including the type of nested stacks.
 pub fn type_of(name: &str) -> Option<&'static dyn Type> {
-    if name == nested::TYPE { Some(&Nested) } else { resource::lookup(name) }
+    if name == nested::TYPE { Some(&NestedStack) } else { resource::lookup(name) }
 }
 
 /// Returns the error message for a resource whose type is not supported.
@@ -180,7 +180,7 @@ impl Blueprint {
     pub fn check(&self, api: &dyn Api) -> Vec<String> {
         let mut problems = self.problems.clone();
         let declared: Vec<_> = self.resources.iter().map(|node| node.declared.clone()).collect();
-        for resource @ Declared { logical_id, type_name, .. } in &declared {
+        for resource @ DeclaredResource { logical_id, type_name, .. } in &declared {
             match type_of(type_name) {
                 Some(kind) => {
                     problems.extend(kind.check(api, resource).iter().map(|it| format!("{logical_id}: {it}")))
@@ -188,7 +188,11 @@ impl Blueprint {
                 None => problems.push(unsupported(logical_id, type_name)),
             }
         }
-        problems.extend(resource::review(&declared).iter().map(|(id, problem)| format!("{id}: {problem}")));
+        problems.extend(
+            resource::check_across_resources(&declared)
+                .iter()
+                .map(|(id, problem)| format!("{id}: {problem}")),
+        );
         problems
     }
 

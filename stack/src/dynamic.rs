@@ -14,14 +14,14 @@ const CLOSE: &str = "}}";
 
 /// A resource's properties with their dynamic references resolved.
 #[derive(Debug)]
-pub struct Resolved {
+pub struct ResolvedProperties {
     pub properties: Properties,
     /// The resolved secret values, which must not appear in a stack event.
     pub secrets: Vec<String>,
 }
 
 /// Resolves the dynamic references in all strings of `properties`.
-pub async fn resolve(api: &dyn Api, properties: &Properties) -> Result<Resolved, Failure> {
+pub async fn resolve(api: &dyn Api, properties: &Properties) -> Result<ResolvedProperties, Failure> {
     let (mut properties, mut references) = (properties.clone(), BTreeSet::new());
     for value in properties.values_mut() {
         replace(value, &mut |reference| {
@@ -46,7 +46,7 @@ pub async fn resolve(api: &dyn Api, properties: &Properties) -> Result<Resolved,
     for value in properties.values_mut() {
         replace(value, &mut |reference| values.get(reference).cloned().unwrap_or_default());
     }
-    Ok(Resolved { properties, secrets })
+    Ok(ResolvedProperties { properties, secrets })
 }
 
 /// Replaces each dynamic reference with the result of calling `with` on the text between its braces.

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use serde_json::{Value, json};
 
 use crate::api::{Api, Failure};
-use crate::resource::{Context, Declared, Physical, Progress, Properties, Type};
+use crate::resource::{Context, DeclaredResource, PhysicalResource, Progress, Properties, Type};
 use crate::template::text;
 
 /// The resource type name of a nested stack.
@@ -19,7 +19,7 @@ const PROPERTIES: [&str; 5] = ["TemplateURL", "Parameters", "Tags", "TimeoutInMi
 /// The maximum length of a nested stack's generated name, excluding the token suffix.
 const PREFIX_BYTES: usize = 115;
 
-pub(crate) struct Nested;
+pub(crate) struct NestedStack;
 
 /// Builds the request fields that `CreateStack` and `UpdateStack` share. The engine has already checked the
 /// capabilities on the root stack.
@@ -75,8 +75,8 @@ fn waiting() -> Progress {
 }
 
 #[async_trait]
-impl Type for Nested {
-    fn check(&self, _: &dyn Api, resource: &Declared) -> Vec<String> {
+impl Type for NestedStack {
+    fn check(&self, _: &dyn Api, resource: &DeclaredResource) -> Vec<String> {
         let unknown = resource.properties.keys().filter(|name| !PROPERTIES.contains(&name.as_str()));
         let missing =
             (!resource.properties.contains_key("TemplateURL")).then(|| "TemplateURL is required.".to_owned());
@@ -99,7 +99,11 @@ impl Type for Nested {
         None
     }
 
-    async fn create(&self, context: Context<'_>, properties: &Properties) -> Result<Physical, Failure> {
+    async fn create(
+        &self,
+        context: Context<'_>,
+        properties: &Properties,
+    ) -> Result<PhysicalResource, Failure> {
         let mut prefix = format!("{}-{}", context.stack_name, context.logical_id);
         prefix.truncate(PREFIX_BYTES);
         let mut request = request(context, &format!("{prefix}-{}", context.token), properties);
@@ -109,22 +113,23 @@ impl Type for Nested {
         // Do not roll back a failed nested stack: the parent's rollback deletes it.
         request["OnFailure"] = "DO_NOTHING".into();
         let response = context.api.call(SERVICE, "CreateStack", request).await?;
-        Ok(Physical { id: text(&response["StackId"]).unwrap_or_default(), attributes: BTreeMap::new() })
+        Ok(PhysicalResource {
+            id: text(&response["StackId"]).unwrap_or_default(),
+            attributes: BTreeMap::new(),
+        })
     }
 
     async fn configure(
         &self,
         context: Context<'_>,
-        physical: &mut Physical,
+        physical_resource: &mut PhysicalResource,
         old: Option<&Properties>,
         new: &Properties,
     ) -> Result<Progress, Failure> {
-        let (status, _) = status(context.api, &physical.id).await?;
+        let (status, _) = status(context.api, &physical_resource.id).await?;
         let operation = match status.as_str() {
             _ if old.is_none() => return Ok(Progress::Done),
-            "UPDATE_ROLLBACK_FAILED" if context.is_rollback && !context.is_repeated => {
-                "ContinueUpdateRollback"
-            }
+            "UPDATE_ROLLBACK_FAILED" if context.is_rollback && !context.is_retry => "ContinueUpdateRollback",
             // A nested stack rolls back with its parent automatically, so no call is needed.
             status
                 if context.is_rollback
@@ -135,13 +140,16 @@ impl Type for Nested {
             _ => "UpdateStack",
         };
         let is_update = operation == "UpdateStack";
-        let mut request =
-            if is_update { request(context, &physical.id, new) } else { json!({"StackName": physical.id}) };
+        let mut request = if is_update {
+            request(context, &physical_resource.id, new)
+        } else {
+            json!({"StackName": physical_resource.id})
+        };
         request["ClientRequestToken"] = context.step_id.into();
-        physical.attributes.insert("_updated".to_owned(), true.into());
+        physical_resource.attributes.insert("_updated".to_owned(), true.into());
         match context.api.call(SERVICE, operation, request).await {
             Err(failure) if failure.message == "No updates are to be performed." => {
-                physical.attributes.remove("_updated");
+                physical_resource.attributes.remove("_updated");
                 Ok(Progress::Done)
             }
             Err(failure) if failure.message.contains("_IN_PROGRESS state") => Ok(waiting()),
@@ -152,11 +160,12 @@ impl Type for Nested {
     async fn poll(
         &self,
         context: Context<'_>,
-        physical: &mut Physical,
+        physical_resource: &mut PhysicalResource,
         _: &Properties,
     ) -> Result<Progress, Failure> {
-        let (status, stack) = status(context.api, &physical.id).await?;
-        let may_be_rolled_back = context.is_rollback || !physical.attributes.contains_key("_updated");
+        let (status, stack) = status(context.api, &physical_resource.id).await?;
+        let may_be_rolled_back =
+            context.is_rollback || !physical_resource.attributes.contains_key("_updated");
         match status.as_str() {
             "CREATE_COMPLETE" | "UPDATE_COMPLETE" => {}
             "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS" if !context.is_rollback => {}
@@ -170,25 +179,27 @@ impl Type for Nested {
         let named = outputs.filter_map(|it| {
             Some((format!("Outputs.{}", it["OutputKey"].as_str()?), it["OutputValue"].clone()))
         });
-        physical.attributes = named.collect();
+        physical_resource.attributes = named.collect();
         Ok(Progress::Done)
     }
 
     async fn delete(
         &self,
         context: Context<'_>,
-        physical: &Physical,
+        physical_resource: &PhysicalResource,
         _: &Properties,
     ) -> Result<Progress, Failure> {
-        let Some(stack) = describe(context.api, &physical.id).await? else { return Ok(Progress::Done) };
-        let request = json!({"StackName": physical.id, "ClientRequestToken": context.step_id});
+        let Some(stack) = describe(context.api, &physical_resource.id).await? else {
+            return Ok(Progress::Done);
+        };
+        let request = json!({"StackName": physical_resource.id, "ClientRequestToken": context.step_id});
         match context.api.call(SERVICE, "DeleteStack", request).await {
             Err(failure) if failure.message.contains("_IN_PROGRESS") => return Ok(waiting()),
             result => result?,
         };
         // Repeating `DeleteStack` with the same token starts no new attempt, so a failure that persists belongs to this
         // step.
-        match describe(context.api, &physical.id).await? {
+        match describe(context.api, &physical_resource.id).await? {
             Some(after)
                 if after["StackStatus"] == "DELETE_FAILED" && stack["StackStatus"] == "DELETE_FAILED" =>
             {

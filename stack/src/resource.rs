@@ -43,7 +43,7 @@ mod tag;
 #[cfg(test)]
 mod tests;
 
-pub use cdk::review;
+pub use cdk::check_across_resources;
 pub use order::implied_dependencies;
 
 /// All supported resource types, grouped by service.
@@ -101,11 +101,11 @@ pub struct Context<'a> {
     /// The stack's tags when the resource was last created or updated.
     pub old_tags: &'a BTreeMap<String, String>,
     /// Whether an earlier attempt at this step may have had an effect.
-    pub is_repeated: bool,
+    pub is_retry: bool,
     /// Whether the stack is rolling back.
     pub is_rollback: bool,
     /// When a replacement is being created, the old resource, which is deleted later in the cleanup phase.
-    pub replaces: Option<&'a Physical>,
+    pub replaces: Option<&'a PhysicalResource>,
     /// The resource's `UpdatePolicy`.
     pub update_policy: Option<&'a Value>,
     /// Whether to import an existing resource that has the template's custom name, provided that it belongs to no other
@@ -117,7 +117,7 @@ pub struct Context<'a> {
 
 /// The id and attributes of a resource that has been created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Physical {
+pub struct PhysicalResource {
     /// The `PhysicalResourceId`. It is also the value of `Ref`, unless there is an attribute named `Ref`.
     pub id: String,
     /// The values of `Fn::GetAtt`. Names that start with `_` hold the resource type's internal state. Must not contain
@@ -136,7 +136,7 @@ pub enum Progress {
 
 /// A resource of a template, before anything is created.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Declared {
+pub struct DeclaredResource {
     /// The resource's name in the template.
     pub logical_id: String,
     pub type_name: String,
@@ -151,7 +151,7 @@ pub struct Declared {
 pub trait Type: Send + Sync {
     /// Returns the problems with a resource that can be found before it is created, such as unknown or missing
     /// properties.
-    fn check(&self, api: &dyn Api, resource: &Declared) -> Vec<String>;
+    fn check(&self, api: &dyn Api, resource: &DeclaredResource) -> Vec<String>;
 
     /// Whether `Fn::GetAtt` may name this attribute.
     fn has_attribute(&self, name: &str) -> bool;
@@ -167,10 +167,14 @@ pub trait Type: Send + Sync {
     /// event.
     fn note(&self, properties: &Properties) -> Option<String>;
 
-    /// Creates the resource with one call. If [`Context::is_repeated`] is set, it may find the result of an earlier
+    /// Creates the resource with one call. If [`Context::is_retry`] is set, it may find the result of an earlier
     /// attempt instead. It must not adopt a resource that it did not create. After a permanent failure, no resource
     /// exists.
-    async fn create(&self, context: Context<'_>, properties: &Properties) -> Result<Physical, Failure>;
+    async fn create(
+        &self,
+        context: Context<'_>,
+        properties: &Properties,
+    ) -> Result<PhysicalResource, Failure>;
 
     /// Updates the resource from `old` to `new`, and may change `physical`. It also runs after [`Self::create`], with
     /// `old` as `None`, to apply settings that the create call cannot set. In a rollback, `old` holds the properties
@@ -178,7 +182,7 @@ pub trait Type: Send + Sync {
     async fn configure(
         &self,
         context: Context<'_>,
-        physical: &mut Physical,
+        physical: &mut PhysicalResource,
         old: Option<&Properties>,
         new: &Properties,
     ) -> Result<Progress, Failure>;
@@ -188,7 +192,7 @@ pub trait Type: Send + Sync {
     async fn poll(
         &self,
         context: Context<'_>,
-        physical: &mut Physical,
+        physical: &mut PhysicalResource,
         properties: &Properties,
     ) -> Result<Progress, Failure>;
 
@@ -197,7 +201,7 @@ pub trait Type: Send + Sync {
     async fn delete(
         &self,
         context: Context<'_>,
-        physical: &Physical,
+        physical: &PhysicalResource,
         properties: &Properties,
     ) -> Result<Progress, Failure>;
 }

@@ -2,18 +2,18 @@
 //! renewal.
 
 use berth_process::tls;
-use berth_tests::harness::daemon::Place;
+use berth_tests::harness::daemon::Namespaces;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::{require_aws_clients, require_go_program};
 use serde_json::json;
 
 use crate::clients::Clients;
-use crate::free;
+use crate::free_port;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_order_blocks_no_other_and_retry_after_survives_a_restart() {
     let Some(python) = require_aws_clients() else { return };
-    let port = free();
+    let port = free_port();
     let flag = format!("--acme-directory http://127.0.0.1:{port}/directory");
     let mut fleet = Fleet::builder().controllers(1).agents(0).controller_flag(&flag).start().await;
     fleet.allow("cannot issue a certificate");
@@ -28,12 +28,12 @@ async fn a_failing_order_blocks_no_other_and_retry_after_survives_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bound_account_gets_a_certificate_and_renews_it_when_the_server_asks() {
     let (Some(python), Some(pebble)) = (require_aws_clients(), require_go_program("pebble")) else { return };
-    let (directory, management) = (free(), free());
-    let authority = tls::Authority::generate("acme").unwrap();
+    let (directory, management) = (free_port(), free_port());
+    let authority = tls::CertificateAuthority::generate("acme").unwrap();
     let certificate = authority.issue(&["127.0.0.1".to_owned()]).unwrap();
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         std::fs::write(&path, text).unwrap();
         path.display().to_string()
     };
@@ -46,8 +46,8 @@ async fn a_bound_account_gets_a_certificate_and_renews_it_when_the_server_asks()
         "externalAccountBindingRequired": true,
         "externalAccountMACKeys": { "shop": key },
     }});
-    let log = folder.path().join("log");
-    let mut server = Place::Here.command();
+    let log = dir.path().join("log");
+    let mut server = Namespaces::Current.command();
     server.arg(pebble).args(["-config", &write("settings", &settings.to_string())]);
     server.envs([
         ("PEBBLE_VA_NOSLEEP", "1"),

@@ -4,7 +4,7 @@ use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::{require_aws_clients, require_docker};
 
 use super::clients::Clients;
-use super::free;
+use super::free_port;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_classic_load_balancer_serves_a_service() {
@@ -15,7 +15,8 @@ async fn a_classic_load_balancer_serves_a_service() {
     let fleet =
         Fleet::builder().controllers(1).agents(1).controller_flag("--task-healthy-after 1s").start().await;
     let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
-    let clients = Clients::new(&python, &fleet).with("PORTS", &[free(), free(), free()].join(" "));
+    let clients =
+        Clients::new(&python, &fleet).with("PORTS", &[free_port(), free_port(), free_port()].join(" "));
     clients.run("classic.py").await;
     drop(proxy);
     fleet.finish().await;
@@ -27,7 +28,7 @@ async fn load_balancers_accept_the_defaults_of_aws() {
     let fleet = Fleet::builder().controllers(1).agents(0).start().await;
     let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     Clients::new(&python, &fleet)
-        .with("PORTS", &[free(), free()].join(" "))
+        .with("PORTS", &[free_port(), free_port()].join(" "))
         .run("balancer_settings.py")
         .await;
     drop(proxy);

@@ -61,9 +61,9 @@ impl Clients {
 
     /// Like [`Self::run`], with a custom deadline.
     pub(crate) async fn run_within(&self, program: &str, deadline: Duration) {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/clients");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/clients");
         let command = Command::new(&self.python)
-            .arg(folder.join(program))
+            .arg(dir.join(program))
             .envs(self.environment.iter().map(|(name, value)| (*name, value)))
             .stdin(Stdio::null())
             .kill_on_drop(true)

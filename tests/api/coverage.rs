@@ -6,11 +6,11 @@ use std::path::Path;
 use prost_reflect::DescriptorPool;
 
 /// Operations that cannot succeed yet, and so have no golden response. Their handlers explain why.
-const NEVER_ANSWERED: [&str; 2] = ["SubmitAttachmentStateChanges", "UpdateContainerAgent"];
+const NEVER_SUCCEED: [&str; 2] = ["SubmitAttachmentStateChanges", "UpdateContainerAgent"];
 
 fn golden(suffix: &str) -> BTreeSet<String> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/golden");
-    let files = std::fs::read_dir(folder).expect("the directory of golden files exists");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/golden");
+    let files = std::fs::read_dir(dir).expect("the directory of golden files exists");
     let names = files.map(|file| {
         file.expect("the directory entry is readable").file_name().to_string_lossy().into_owned()
     });
@@ -32,7 +32,7 @@ fn every_operation_has_a_golden_response_and_a_golden_error() {
     assert!(operations.len() > 80, "the schema was not read: {operations:?}");
     let (replies, refusals) = (golden(".json"), golden(".refused.json"));
     for operation in &operations {
-        let answered = replies.contains(operation) || NEVER_ANSWERED.contains(&operation.as_str());
+        let answered = replies.contains(operation) || NEVER_SUCCEED.contains(&operation.as_str());
         assert!(answered, "{operation} has no golden reply: add it to operations.py");
         let refused = refusals.contains(operation);
         assert!(refused, "{operation} has no golden refusal: add it to operations.py");

@@ -17,11 +17,11 @@ async fn boto3_manages_users_groups_and_policies() {
 async fn each_role_of_a_key_allows_its_commands_and_no_others() {
     let Some(python) = require_aws_clients() else { return };
     let fleet = super::fleet().await;
-    let folder = |file: &std::path::Path| file.parent().unwrap().display().to_string();
-    let ports: Vec<String> = (0..7).map(|_| super::free()).collect();
+    let dir = |file: &std::path::Path| file.parent().unwrap().display().to_string();
+    let ports: Vec<String> = (0..7).map(|_| super::free_port()).collect();
     let clients = Clients::new(&python, &fleet)
-        .with("BERTH_HOME", &folder(&fleet.ca_file()))
-        .with("BERTH_BIN_DIR", &folder(&binary::path("berth").unwrap()))
+        .with("BERTH_HOME", &dir(&fleet.ca_file()))
+        .with("BERTH_BIN_DIR", &dir(&binary::path("berth").unwrap()))
         .with("PORTS", &ports.join(" "));
     clients.run("key_roles.py").await;
     fleet.finish().await;

@@ -16,7 +16,7 @@ use prost_reflect::{DescriptorPool, MessageDescriptor};
 use crate::clients::Clients;
 
 /// Packages of the schema that do not follow an AWS model. S3's requests are translated by `protocol::s3`.
-const OWN: [&str; 12] = [
+const NON_AWS_PACKAGES: [&str; 12] = [
     "admin",
     "agent",
     "audit",
@@ -38,7 +38,7 @@ fn served() -> Vec<(String, MessageDescriptor)> {
     let mut served = Vec::new();
     for service in pool.services() {
         let name = service.package_name().strip_prefix("berth.").and_then(|name| name.split('.').next());
-        if let Some(package) = name.filter(|package| !OWN.contains(package)) {
+        if let Some(package) = name.filter(|package| !NON_AWS_PACKAGES.contains(package)) {
             served.extend(
                 service.methods().map(|method| (format!("{package}.{}", method.name()), method.input())),
             );

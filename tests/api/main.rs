@@ -31,7 +31,7 @@ mod terraform;
 use std::time::Duration;
 
 use berth_process::tls;
-use berth_tests::harness::daemon::Place;
+use berth_tests::harness::daemon::Namespaces;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::wait::until;
 use berth_tests::harness::{
@@ -88,8 +88,8 @@ async fn boto3_stores_secrets_that_only_containers_see() {
     fleet.kill(Member::Controller(0));
     fleet.start(Member::Controller(0)).await;
     until("the value is there", Duration::from_secs(60), async || {
-        let told = fleet.berth(&["secret", "get", "prod/db"]).await?;
-        anyhow::ensure!(told.contains("s3cret-two"), "{told}");
+        let reported = fleet.berth(&["secret", "get", "prod/db"]).await?;
+        anyhow::ensure!(reported.contains("s3cret-two"), "{reported}");
         Ok(())
     })
     .await;
@@ -186,23 +186,23 @@ async fn scaling_resources_read_back_unchanged_and_scale_a_service() {
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_follow_listener_rules_and_clients_are_sticky() {
     let (Some(python), Some(h2spec)) = (require_aws_clients(), require_go_program("h2spec")) else { return };
-    let authority = tls::Authority::generate("shop").expect("the CA is generated");
+    let authority = tls::CertificateAuthority::generate("shop").expect("the CA is generated");
     let names = ["shop.example", "127.0.0.1"].map(str::to_owned);
     let certificate = authority.issue(&names).expect("the CA issues a certificate");
-    let folder = tempfile::tempdir().expect("the temporary directory is created");
-    let trusted = folder.path().join("ca.pem");
+    let dir = tempfile::tempdir().expect("the temporary directory is created");
+    let trusted = dir.path().join("ca.pem");
     std::fs::write(&trusted, &authority.certificate_pem).expect("the file is written");
     let fleet = Fleet::builder().controllers(1).agents(0);
     let fleet = fleet.controller_flag("--traffic-addresses 127.1.0.0/24");
     let fleet = fleet.controller_flag(&format!("--webhook-ca {}", trusted.display())).start().await;
-    let proxy = fleet.start_kept_proxy("proxy").await.expect("the proxy starts");
+    let proxy = fleet.start_supervised_proxy("proxy").await.expect("the proxy starts");
     let clients = Clients::new(&python, &fleet)
-        .with("LISTENER_PORT", &free())
+        .with("LISTENER_PORT", &free_port())
         .with("H2SPEC", &h2spec.display().to_string())
         .with("KEEPER", &proxy.pid().expect("the proxy is running").to_string())
-        .with("TLS_PORT", &free())
-        .with("TCP_PORT", &free())
-        .with("UDP_PORT", &free())
+        .with("TLS_PORT", &free_port())
+        .with("TCP_PORT", &free_port())
+        .with("UDP_PORT", &free_port())
         .with("AUTHORITY", &authority.certificate_pem)
         .with("CERTIFICATE", &certificate.certificate_pem)
         .with("PRIVATE_KEY", &certificate.key_pem);
@@ -211,32 +211,32 @@ async fn requests_follow_listener_rules_and_clients_are_sticky() {
     fleet.finish().await;
 }
 
-fn free() -> String {
+fn free_port() -> String {
     berth_tests::harness::port::reserve().expect("a port is free").to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acme_certificates_are_issued_to_the_owner_of_a_host_name() {
     let (Some(python), Some(pebble)) = (require_aws_clients(), require_go_program("pebble")) else { return };
-    let (directory, http, names) = (free(), free(), free());
-    let authority = tls::Authority::generate("acme").expect("the CA is generated");
+    let (directory, http, names) = (free_port(), free_port(), free_port());
+    let authority = tls::CertificateAuthority::generate("acme").expect("the CA is generated");
     let certificate = authority.issue(&["127.0.0.1".to_owned()]).expect("the CA issues a certificate");
-    let folder = tempfile::tempdir().expect("the temporary directory is created");
+    let dir = tempfile::tempdir().expect("the temporary directory is created");
     let write = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         std::fs::write(&path, text).expect("the file is written");
         path.display().to_string()
     };
     let settings = serde_json::json!({ "pebble": {
         "listenAddress": format!("127.0.0.1:{directory}"),
-        "managementListenAddress": format!("127.0.0.1:{}", free()),
+        "managementListenAddress": format!("127.0.0.1:{}", free_port()),
         "certificate": write("certificate", &certificate.certificate_pem),
         "privateKey": write("key", &certificate.key_pem),
         "httpPort": http.parse::<u16>().expect("the port is a number"),
         "tlsPort": 5001,
     }});
-    let log = std::fs::File::create(folder.path().join("log")).expect("the log file is created");
-    let mut server = Place::Here
+    let log = std::fs::File::create(dir.path().join("log")).expect("the log file is created");
+    let mut server = Namespaces::Current
         .command()
         .arg(pebble)
         .args(["-config", &write("settings", &settings.to_string())])
@@ -260,7 +260,7 @@ async fn acme_certificates_are_issued_to_the_owner_of_a_host_name() {
     fleet.allow("badNonce");
     let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     let clients = Clients::new(&python, &fleet).with("NAMES_PORT", &names).with("HTTP_PORT", &http);
-    clients.with("TLS_PORT", &free()).run("certificates.py").await;
+    clients.with("TLS_PORT", &free_port()).run("certificates.py").await;
     server.kill().and_then(|()| server.wait()).expect("Pebble stops");
     drop(proxy);
     fleet.finish().await;

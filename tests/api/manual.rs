@@ -65,7 +65,7 @@ fn clients(python: &Path, fleet: &Fleet, suite: &str) -> Clients {
     let home = fleet.ca_file().parent().expect("the CA file has a parent directory").display().to_string();
     Clients::new(python, fleet)
         .with("SUITE", suite)
-        .with("LISTENER_PORT", &super::free())
+        .with("LISTENER_PORT", &super::free_port())
         .with("BERTH_HOME", &home)
         .with("BERTH_BIN_DIR", &binaries())
 }

@@ -19,7 +19,7 @@ async fn vpcs_give_addresses_and_names_and_are_isolated() {
     let fleet = Fleet::builder().controllers(1).agents(2).zones(&["a"]).on_hosts().start().await;
     let mut proxies = Vec::new();
     for agent in 0..2 {
-        proxies.push(fleet.start_proxy_beside(agent).await.expect("a proxy"));
+        proxies.push(fleet.start_proxy_on_host(agent).await.expect("a proxy"));
     }
     Clients::new(&python, &fleet).run("vpc_traffic.py").await;
     drop(proxies);

@@ -12,11 +12,11 @@ use crate::clients::Clients;
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_reach_web_servers_mailboxes_and_chats() {
     let Some(python) = require_aws_clients() else { return };
-    let authority = tls::Authority::generate("mail").unwrap();
+    let authority = tls::CertificateAuthority::generate("mail").unwrap();
     let certificate = authority.issue(&["127.0.0.1".to_owned()]).unwrap();
-    let (folder, smtp_port) = (tempfile::tempdir().unwrap(), port::reserve().unwrap().to_string());
+    let (dir, smtp_port) = (tempfile::tempdir().unwrap(), port::reserve().unwrap().to_string());
     let write = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         std::fs::write(&path, text).unwrap();
         path.display().to_string()
     };
@@ -27,7 +27,7 @@ async fn messages_reach_web_servers_mailboxes_and_chats() {
     );
     let mut fleet =
         Fleet::builder().controllers(1).agents(2).simulated().controller_flag(&flags).start().await;
-    let marker = folder.path().join("kill");
+    let marker = dir.path().join("kill");
     let clients = Clients::new(&python, &fleet)
         .with("BERTH", &binary::path("berth").unwrap().display().to_string())
         .with("BERTH_ENDPOINTS", fleet.controller_address(0))

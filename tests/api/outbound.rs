@@ -9,10 +9,10 @@ use crate::clients::Clients;
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_use_the_proxy_obey_retry_after_and_show_their_errors() {
     let Some(python) = require_aws_clients() else { return };
-    let authority = tls::Authority::generate("outside").unwrap();
+    let authority = tls::CertificateAuthority::generate("outside").unwrap();
     let certificate = authority.issue(&["outside.invalid".to_owned()]).unwrap();
-    let (folder, port) = (tempfile::tempdir().unwrap(), port::reserve().unwrap().to_string());
-    let (ca, server) = (folder.path().join("ca.pem"), folder.path().join("server.pem"));
+    let (dir, port) = (tempfile::tempdir().unwrap(), port::reserve().unwrap().to_string());
+    let (ca, server) = (dir.path().join("ca.pem"), dir.path().join("server.pem"));
     std::fs::write(&ca, &authority.certificate_pem).unwrap();
     std::fs::write(&server, certificate.certificate_pem + &certificate.key_pem).unwrap();
     let flag = format!("--webhook-ca {}", ca.display());

@@ -5,7 +5,7 @@ use berth_tests::harness::require_aws_clients;
 
 use super::clients::Clients;
 
-const ELSEWHERE: &str = "eu-west-1";
+const OTHER_REGION: &str = "eu-west-1";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn regions_do_not_see_one_another() {
@@ -25,12 +25,12 @@ async fn regions_do_not_see_one_another() {
 /// Checks that the `berth` CLI, which uses gRPC, sees the same regions as the AWS clients.
 async fn command_line(fleet: &Fleet) {
     let names = async |arguments: &[&str]| {
-        let told = fleet.berth(&[&["cluster", "list", "--output", "name"], arguments].concat()).await;
-        told.expect("the clusters are listed").lines().map(str::to_owned).collect::<Vec<_>>()
+        let reported = fleet.berth(&[&["cluster", "list", "--output", "name"], arguments].concat()).await;
+        reported.expect("the clusters are listed").lines().map(str::to_owned).collect::<Vec<_>>()
     };
     assert_eq!(names(&[]).await, ["default", "shop"]);
     assert_eq!(names(&["--region", "us-east-1"]).await, ["default", "shop"]);
-    assert_eq!(names(&["--region", ELSEWHERE]).await, ["default"]);
+    assert_eq!(names(&["--region", OTHER_REGION]).await, ["default"]);
     assert!(names(&["--region", "ap-south-1"]).await.is_empty());
     for (region, expected) in [("mars-north-1", "is not enabled"), ("Mars", "is not a valid region")] {
         let refused = fleet.berth_output(&["ps", "--region", region]).await.expect("the CLI runs");
@@ -44,5 +44,5 @@ async fn command_line(fleet: &Fleet) {
             .await
             .expect("the keys are listed")
     };
-    assert_eq!(keys(&[]).await, keys(&["--region", ELSEWHERE]).await);
+    assert_eq!(keys(&[]).await, keys(&["--region", OTHER_REGION]).await);
 }

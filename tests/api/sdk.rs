@@ -19,7 +19,7 @@ mod client;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The timeout for an SDK waiter whose condition already holds at its first poll.
-const AT_ONCE: Duration = Duration::from_secs(1);
+const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Registers the next revision of a task definition family, and returns its ARN.
 async fn register(ecs: &Client, family: &str) -> String {
@@ -37,7 +37,7 @@ async fn register(ecs: &Client, family: &str) -> String {
 }
 
 /// Waits until the service has `count` running tasks and one deployment.
-async fn steady(ecs: &Client, count: i32) {
+async fn wait_until_steady(ecs: &Client, count: i32) {
     until("the service is steady", DEADLINE, async || {
         let reply = ecs.describe_services().services("web").send().await?;
         let service = reply.services().first().context("no service")?;
@@ -65,14 +65,14 @@ async fn the_rust_sdk_manages_the_lifecycle_of_a_service() {
     assert_eq!(service.task_definition(), Some(first.as_str()));
     assert_eq!(service.launch_type(), Some(&LaunchType::Ec2));
     assert_eq!(service.scheduling_strategy(), Some(&SchedulingStrategy::Replica));
-    steady(&ecs, 2).await;
+    wait_until_steady(&ecs, 2).await;
     let waited = ecs.wait_until_services_stable();
-    waited.services("web").wait(AT_ONCE).await.expect("the service is stable at the first poll");
+    waited.services("web").wait(IMMEDIATE_TIMEOUT).await.expect("the service is stable at the first poll");
 
     let second = register(&ecs, "web").await;
     let updated = ecs.update_service().service("web").task_definition(&second).send().await.unwrap();
     assert_eq!(updated.service.expect("the response has a service").task_definition(), Some(second.as_str()));
-    steady(&ecs, 2).await;
+    wait_until_steady(&ecs, 2).await;
     let listed = ecs.list_tasks().service_name("web").send().await.unwrap();
     let arns = listed.task_arns.expect("the response has task ARNs");
     let tasks = ecs.describe_tasks().set_tasks(Some(arns.clone())).send().await.unwrap();
@@ -82,7 +82,11 @@ async fn the_rust_sdk_manages_the_lifecycle_of_a_service() {
         assert_eq!(task.group(), Some("service:web"));
         assert!(task.started_at().is_some() && task.version > 1);
     }
-    ecs.wait_until_tasks_running().set_tasks(Some(arns)).wait(AT_ONCE).await.expect("the tasks are running");
+    ecs.wait_until_tasks_running()
+        .set_tasks(Some(arns))
+        .wait(IMMEDIATE_TIMEOUT)
+        .await
+        .expect("the tasks are running");
 
     ecs.delete_service().service("web").force(true).send().await.unwrap();
     until("the service is gone", DEADLINE, async || {
@@ -92,7 +96,11 @@ async fn the_rust_sdk_manages_the_lifecycle_of_a_service() {
         Ok(())
     })
     .await;
-    ecs.wait_until_services_inactive().services("web").wait(AT_ONCE).await.expect("the service is inactive");
+    ecs.wait_until_services_inactive()
+        .services("web")
+        .wait(IMMEDIATE_TIMEOUT)
+        .await
+        .expect("the service is inactive");
     ecs.delete_cluster().cluster("life").send().await.unwrap();
     fleet.finish().await;
 }
@@ -141,7 +149,7 @@ async fn the_rust_sdk_runs_and_stops_tasks() {
     .await;
     ecs.wait_until_tasks_stopped()
         .set_tasks(Some(started))
-        .wait(AT_ONCE)
+        .wait(IMMEDIATE_TIMEOUT)
         .await
         .expect("the tasks have stopped");
     fleet.finish().await;

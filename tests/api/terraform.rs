@@ -29,7 +29,7 @@ async fn a_stack_written_for_aws_is_applied_serves_requests_and_is_destroyed() {
         .controller_flag("--task-healthy-after 1s")
         .start()
         .await;
-    let proxy = fleet.start_proxy_beside(0).await.unwrap();
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
     let environment = fleet.berth_json(&["env"]).await.unwrap();
     let mut clients = Clients::new(&python, &fleet)
         .with("TOFU", &tofu.display().to_string())

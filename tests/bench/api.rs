@@ -18,13 +18,13 @@ use signed::Connection;
 
 const TASKS: usize = 10_000;
 /// The maximum number of tasks in one service.
-const TASKS_A_SERVICE: usize = 5_000;
+const TASKS_PER_SERVICE: usize = 5_000;
 const INSTANCES: usize = 1_000;
 const CALLERS: usize = 32;
-const CALLS_A_CALLER: usize = 300;
+const CALLS_PER_CALLER: usize = 300;
 /// The number of `RunTask` calls per caller. It is lower than the number of reads, because every write waits for a disk
 /// sync.
-const RUNS_A_CALLER: usize = 20;
+const RUNS_PER_CALLER: usize = 20;
 const DEADLINE: Duration = Duration::from_secs(300);
 
 /// A function that makes one API call for a benchmark caller.
@@ -40,8 +40,8 @@ pub(crate) async fn measure() {
         .start()
         .await;
     fleet.register("web", "1", &[]).await.expect("register a task definition");
-    for number in 0..TASKS / TASKS_A_SERVICE {
-        let count = i32::try_from(TASKS_A_SERVICE).expect("the count fits an i32");
+    for number in 0..TASKS / TASKS_PER_SERVICE {
+        let count = i32::try_from(TASKS_PER_SERVICE).expect("the count fits an i32");
         let family = format!("web-{number}");
         fleet.register(&family, "1", &[]).await.expect("register a task definition");
         fleet.create_service(&ServiceSpec::new(&family, count)).await.expect("create a service");
@@ -72,9 +72,9 @@ async fn grpc(fleet: &Fleet, arn: &str) {
             })
         }
     };
-    run("DescribeTasks over gRPC", CALLS_A_CALLER, describe).await;
+    run("DescribeTasks over gRPC", CALLS_PER_CALLER, describe).await;
     let api = fleet.api();
-    run("ListTasks over gRPC", CALLS_A_CALLER, || {
+    run("ListTasks over gRPC", CALLS_PER_CALLER, || {
         let api = api.clone();
         Box::new(move || {
             let mut tasks = api.tasks.clone();
@@ -82,7 +82,7 @@ async fn grpc(fleet: &Fleet, arn: &str) {
         })
     })
     .await;
-    run("RunTask over gRPC", RUNS_A_CALLER, || {
+    run("RunTask over gRPC", RUNS_PER_CALLER, || {
         let api = api.clone();
         Box::new(move || {
             let mut tasks = api.tasks.clone();
@@ -96,9 +96,9 @@ async fn grpc(fleet: &Fleet, arn: &str) {
 async fn aws(fleet: &Fleet, arn: &str) {
     let (address, key) = (fleet.aws_address(), Arc::new(fleet.admin_key().clone()));
     let calls: [(&str, usize, String); 3] = [
-        ("DescribeTasks", CALLS_A_CALLER, format!("{{\"tasks\":[\"{arn}\"]}}")),
-        ("ListTasks", CALLS_A_CALLER, "{}".to_owned()),
-        ("RunTask", RUNS_A_CALLER, "{\"taskDefinition\":\"web\"}".to_owned()),
+        ("DescribeTasks", CALLS_PER_CALLER, format!("{{\"tasks\":[\"{arn}\"]}}")),
+        ("ListTasks", CALLS_PER_CALLER, "{}".to_owned()),
+        ("RunTask", RUNS_PER_CALLER, "{\"taskDefinition\":\"web\"}".to_owned()),
     ];
     for (operation, count, body) in calls {
         run(&format!("{operation} as AWS serves it"), count, || {

@@ -19,7 +19,7 @@ async fn roll(tasks: usize) -> Result<()> {
     let fleet = Fleet::builder().agents(2).start().await;
     let proxy = fleet.start_proxy("proxy").await?;
     fleet.register("shop", "1", &[("REVISION", "0")]).await?;
-    let (at, calls) = fleet.open("shop", tasks).await?;
+    let (at, calls) = fleet.expose_service("shop", tasks).await?;
     let clients = Client::of_each_kind(at, &calls);
     let began = Instant::now();
     for revision in 1..=DEPLOYMENTS {
@@ -29,10 +29,10 @@ async fn roll(tasks: usize) -> Result<()> {
     }
     let each = began.elapsed() / DEPLOYMENTS;
     let seen: Vec<_> = clients.into_iter().map(Client::finish).collect();
-    let answers: usize = seen.iter().map(|seen| seen.answers).sum();
+    let responses: usize = seen.iter().map(|seen| seen.successes).sum();
     let failures: Vec<&String> = seen.iter().flat_map(|seen| &seen.failures).collect();
     let what = format!(
-        "{DEPLOYMENTS} deployments of {tasks} tasks, {:.1} s each: failed of {answers}",
+        "{DEPLOYMENTS} deployments of {tasks} tasks, {:.1} s each: failed of {responses}",
         each.as_secs_f64()
     );
     report(&what, &failures.len().to_string());

@@ -9,7 +9,7 @@ use berth_proto::events::v1 as pb;
 use berth_proto::logs::v1::CreateLogGroupRequest;
 use berth_tests::harness::api::Api;
 use berth_tests::harness::fleet::{Fleet, ServiceSpec};
-use berth_tests::harness::wait::{just_until, until};
+use berth_tests::harness::wait::{until, until_precisely};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -44,7 +44,7 @@ pub(crate) async fn measure() {
     let (accepted, ()) = tokio::join!(send(&api, &is_placed), placing);
     report("events accepted", &rate(accepted, began.elapsed()));
     let ended = Instant::now();
-    just_until("all events are delivered", DEADLINE, async || {
+    until_precisely("all events are delivered", DEADLINE, async || {
         let delivered = delivered(api.clone()).await?;
         ensure!(delivered >= accepted, "{delivered} of {accepted}");
         Ok(())
@@ -71,7 +71,7 @@ async fn place(fleet: &Fleet, label: &str) {
     let count = i32::try_from(TASKS).expect("the count fits an i32");
     fleet.create_service(&ServiceSpec::new("web", count)).await.expect("create a service");
     for (stage, counts_pending) in [("placed", true), ("running", false)] {
-        just_until(stage, DEADLINE, async || {
+        until_precisely(stage, DEADLINE, async || {
             let service = fleet.api().service("web").await?;
             let done = service.running_count() + if counts_pending { service.pending_count() } else { 0 };
             ensure!(done == count, "{done} of {count}");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use berth_tests::harness::fleet::{Fleet, Member};
-use berth_tests::harness::wait::{just_until, until};
+use berth_tests::harness::wait::{until, until_precisely};
 use tokio::time::Instant;
 
 use super::report;
@@ -17,7 +17,7 @@ pub(crate) async fn measure() {
         let leader = fleet.leader().await;
         let killed_at = Instant::now();
         fleet.kill(Member::Controller(leader));
-        just_until("somebody takes a write", Duration::from_secs(60), async || {
+        until_precisely("somebody takes a write", Duration::from_secs(60), async || {
             fleet.register("gap", "1", &[]).await
         })
         .await;

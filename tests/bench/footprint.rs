@@ -9,7 +9,7 @@ use berth_tests::harness::wait::until;
 use super::report;
 
 /// The maximum number of tasks in one service.
-const TASKS_A_SERVICE: usize = 5_000;
+const TASKS_PER_SERVICE: usize = 5_000;
 const SERVICES: usize = 8;
 const INSTANCES: usize = 1_000;
 const DEADLINE: Duration = Duration::from_secs(300);
@@ -34,16 +34,16 @@ async fn tasks() {
     for number in 1..=SERVICES {
         let family = format!("web-{number}");
         fleet.register(&family, "1", &[]).await.expect("register a task definition");
-        let count = i32::try_from(TASKS_A_SERVICE).expect("the count fits an i32");
+        let count = i32::try_from(TASKS_PER_SERVICE).expect("the count fits an i32");
         fleet.create_service(&ServiceSpec::new(&family, count)).await.expect("create a service");
         until("all tasks run", DEADLINE, async || {
             let cluster = fleet.api().cluster().await?;
             let running = usize::try_from(cluster.running_tasks_count())?;
-            ensure!(running >= TASKS_A_SERVICE * number, "{running} of {}", TASKS_A_SERVICE * number);
+            ensure!(running >= TASKS_PER_SERVICE * number, "{running} of {}", TASKS_PER_SERVICE * number);
             Ok(())
         })
         .await;
         let mib = fleet.memory_kib(Member::Controller(0)).unwrap_or(0) / 1024;
-        report(&format!("memory: leader with {} tasks", TASKS_A_SERVICE * number), &format!("{mib} MiB"));
+        report(&format!("memory: leader with {} tasks", TASKS_PER_SERVICE * number), &format!("{mib} MiB"));
     }
 }

@@ -7,7 +7,7 @@ use berth_process::clock::Clock;
 use berth_proto::ecs::v1 as ecs;
 use berth_tests::harness::engine::Engine;
 use berth_tests::harness::fleet::{Fleet, ServiceSpec};
-use berth_tests::harness::wait::{just_until, until};
+use berth_tests::harness::wait::{until, until_precisely};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -15,7 +15,7 @@ use super::{rate, report};
 
 const CONTAINERS: usize = 60;
 /// The concurrency of the `docker run` loop. More concurrency than this does not make the loop faster.
-const AT_ONCE: usize = 6;
+const CONCURRENCY: usize = 6;
 /// The number of containers that are started one by one, unless `BUDGET` runs out first.
 const ROUNDS: usize = 100;
 const BUDGET: Duration = Duration::from_secs(30);
@@ -113,7 +113,7 @@ async fn bare() -> Duration {
     let began = Instant::now();
     let mut starting = JoinSet::new();
     for _ in 0..CONTAINERS {
-        if starting.len() == AT_ONCE {
+        if starting.len() == CONCURRENCY {
             starting.join_next().await;
         }
         starting.spawn_blocking(run_bare);
@@ -130,7 +130,7 @@ async fn service() -> Duration {
     let began = Instant::now();
     let count = i32::try_from(CONTAINERS).expect("the count fits an i32");
     fleet.create_service(&ServiceSpec::new("web", count)).await.expect("create a service");
-    just_until("all run", Duration::from_secs(300), async || {
+    until_precisely("all run", Duration::from_secs(300), async || {
         fleet.running("web", CONTAINERS).await.map(drop)
     })
     .await;

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use berth_proto::ecs::v1::LogDriver;
 use berth_tests::harness::api::id_of;
 use berth_tests::harness::fleet::Fleet;
-use berth_tests::harness::wait::{just_until, until};
+use berth_tests::harness::wait::{until, until_precisely};
 use tokio::time::Instant;
 
 use super::{rate, report};
@@ -47,7 +47,7 @@ async fn write(
     let task = fleet.start_task_on(family, 0).await.expect("start a task");
     let (id, began) = (id_of(&task).to_owned(), Instant::now());
     let last = format!("line {LINES}");
-    just_until("the last line can be read", DEADLINE, async || {
+    until_precisely("the last line can be read", DEADLINE, async || {
         let log = fleet.berth(&["logs", &id, "--tail", "1"]).await?;
         ensure!(log.trim() == last, "it is {log}");
         Ok(())

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use berth_proto::ecs::v1::{NetworkMode, Task};
 use berth_tests::harness::command::output;
-use berth_tests::harness::fleet::{Asked, Fleet, Member, asked};
+use berth_tests::harness::fleet::{Fleet, LookupStats, Member, parse_lookup_stats};
 use berth_tests::harness::wait::until;
 
 use super::{rate, report};
@@ -19,28 +19,28 @@ const CALLS: u32 = 5_000;
 
 pub(crate) async fn measure() {
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
-    let proxy = fleet.start_proxy_beside(0).await.expect("start a proxy");
+    let proxy = fleet.start_proxy_on_host(0).await.expect("start a proxy");
     let client = fleet.build_client("e2e/names/ask.c").expect("build the test client");
-    fleet.meet_in("shop").await.expect("create a namespace");
+    fleet.set_default_namespace("shop").await.expect("create a namespace");
     for family in ["api", "client"] {
         fleet.register_named(family, NetworkMode::Awsvpc).await.expect("register a task definition");
     }
-    let to = fleet.start_addressed("api", 1, &[]).await.expect("start the server task");
-    let (_, address) = until("a task runs", SOON, async || fleet.addressed(&to).await).await;
+    let to = fleet.start_awsvpc_task("api", 1, &[]).await.expect("start the server task");
+    let (_, address) = until("a task runs", SOON, async || fleet.task_with_address(&to).await).await;
     fleet.create_named("api", 1, Some(&[])).await.expect("create a service");
-    let from = fleet.start_addressed("client", 0, &[]).await.expect("start the client task");
-    let (from, _) = until("the client runs", SOON, async || fleet.addressed(&from).await).await;
+    let from = fleet.start_awsvpc_task("client", 0, &[]).await.expect("start the client task");
+    let (from, _) = until("the client runs", SOON, async || fleet.task_with_address(&from).await).await;
     until("the service is reached", SOON, async || {
-        let seen = fleet.ask(&from, &client, "api", 1)?;
+        let seen = fleet.resolve_from_task(&from, &client, "api", 1)?;
         ensure!(seen.failures == 0, "{seen:?}");
         Ok(())
     })
     .await;
-    let seen = fleet.ask(&from, &client, "api", LOOKUPS).expect("run the lookups");
-    report("names: lookups, both types at once", &of(seen));
+    let seen = fleet.resolve_from_task(&from, &client, "api", LOOKUPS).expect("run the lookups");
+    report("names: lookups, both types at once", &lookup_rate(seen));
     report(&format!("names: the longest of {LOOKUPS}"), &format!("{} ms", seen.longest_ms));
-    match beside(&fleet, &client) {
-        Ok(seen) => report("names: dnsmasq", &of(seen)),
+    match dnsmasq_baseline(&fleet, &client) {
+        Ok(seen) => report("names: dnsmasq", &lookup_rate(seen)),
         Err(error) => report("names: dnsmasq", &format!("{error:#}")),
     }
     // Alternate the two kinds of call, so that both see the same machine load.
@@ -57,19 +57,19 @@ pub(crate) async fn measure() {
     fleet.finish().await;
 }
 
-fn of(seen: Asked) -> String {
-    rate(usize::try_from(seen.times).unwrap_or(0), Duration::from_micros(seen.total_us))
+fn lookup_rate(seen: LookupStats) -> String {
+    rate(usize::try_from(seen.attempts).unwrap_or(0), Duration::from_micros(seen.total_us))
 }
 
 /// Returns the mean duration of a call to `name`, in microseconds.
 fn call(fleet: &Fleet, from: &Task, client: &Path, name: &str) -> u64 {
     let seen = fleet.fetch(from, client, name, CALLS).expect("run the calls");
     assert_eq!(seen.failures, 0, "{seen:?}");
-    seen.total_us / seen.times
+    seen.total_us / seen.attempts
 }
 
 /// Runs the lookups against dnsmasq as a baseline, with the same client in a container on the same host.
-fn beside(fleet: &Fleet, client: &Path) -> Result<Asked> {
+fn dnsmasq_baseline(fleet: &Fleet, client: &Path) -> Result<LookupStats> {
     let fetch = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/fetch.sh");
     let program = output(Command::new(fetch).args(["dnsmasq-base", "dnsmasq"]))?;
     let host = fleet.address(Member::Agent(0));
@@ -107,7 +107,7 @@ fn beside(fleet: &Fleet, client: &Path) -> Result<Asked> {
         "1",
         &times,
     ];
-    asked(&fleet.engine(0).docker(&container)?).context("dnsmasq does not answer")
+    parse_lookup_stats(&fleet.engine(0).docker(&container)?).context("dnsmasq does not answer")
 }
 
 struct Server(Child);

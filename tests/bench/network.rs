@@ -57,7 +57,7 @@ pub(crate) async fn measure() {
     show("between two hosts", &between(&host, server, client).expect("the measurement completes"));
     show("between two tasks, plain route", &of_tasks(&fleet).await);
     fleet.finish().await;
-    let fleet = start(Fleet::builder().on_hosts_apart()).await;
+    let fleet = start(Fleet::builder().on_routed_hosts()).await;
     show("between two tasks, overlay", &of_tasks(&fleet).await);
     fleet.finish().await;
     if !require_wireguard() {
@@ -70,7 +70,7 @@ pub(crate) async fn measure() {
 
 async fn start(builder: Builder) -> Fleet {
     let fleet = builder.controllers(1).agents(2).start().await;
-    fleet.register_addressed("net", &[]).await.expect("register a task definition");
+    fleet.register_awsvpc("net", &[]).await.expect("register a task definition");
     fleet
 }
 
@@ -83,8 +83,8 @@ async fn of_tasks(fleet: &Fleet) -> String {
 }
 
 async fn task(fleet: &Fleet, agent: usize) -> (Task, String) {
-    let arn = fleet.start_addressed("net", agent, &[]).await.expect("start a task");
-    until("the task runs", SOON, async || fleet.addressed(&arn).await).await
+    let arn = fleet.start_awsvpc_task("net", agent, &[]).await.expect("start a task");
+    until("the task runs", SOON, async || fleet.task_with_address(&arn).await).await
 }
 
 /// Runs the server and client scripts, and returns the client's output.

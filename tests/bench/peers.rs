@@ -29,11 +29,11 @@ mod nomad;
 mod observer;
 mod options;
 mod scenario;
-mod site;
 mod swarm;
+mod testbed;
 
 use options::Options;
-use site::Site;
+use testbed::Testbed;
 
 /// The seconds between SIGTERM and SIGKILL.
 const STOP_TIMEOUT_S: i32 = 10;
@@ -48,13 +48,13 @@ struct Service<'a> {
     image: &'a str,
 }
 
-/// An orchestrator that runs on the hosts of a [`Site`]. In its methods, `host` selects the host whose API gets the
+/// An orchestrator that runs on the hosts of a [`Testbed`]. In its methods, `host` selects the host whose API gets the
 /// request.
-trait System: Sized {
+trait Orchestrator: Sized {
     const NAME: &'static str;
 
     /// Starts the orchestrator on all hosts. It may not have a leader yet when this returns.
-    async fn start(site: &Site) -> Result<Self>;
+    async fn start(site: &Testbed) -> Result<Self>;
 
     /// Returns the leader's host. Fails unless every host is a voter and a worker that accepts tasks.
     async fn leader(&self) -> Result<usize>;
@@ -80,11 +80,11 @@ pub(crate) async fn measure(arguments: &[String]) {
     measure_one::<swarm::Swarm>(&options).await;
 }
 
-async fn measure_one<S: System>(options: &Options) {
+async fn measure_one<S: Orchestrator>(options: &Options) {
     if !options.has_system(S::NAME) {
         return;
     }
-    let site = Site::start().await.expect("start three hosts");
+    let site = Testbed::start().await.expect("start three hosts");
     let baseline = memory::Usage::of(&site).await.expect("read the memory of the Docker daemons");
     match Box::pin(S::start(&site)).await {
         Ok(system) => Box::pin(scenario::run(&site, &system, options, baseline)).await,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use berth_proto::ecs::v1::Service;
 use berth_tests::harness::fleet::{Fleet, Member, ServiceSpec};
-use berth_tests::harness::wait::{just_until, until};
+use berth_tests::harness::wait::{until, until_precisely};
 use tokio::time::Instant;
 
 use super::{rate, report};
@@ -31,12 +31,12 @@ pub(crate) async fn measure() {
     let began = Instant::now();
     let count = i32::try_from(TASKS).expect("the count fits an i32");
     fleet.create_service(&ServiceSpec::new("web", count)).await.expect("create a service");
-    just_until("all tasks are placed", DEADLINE, async || {
+    until_precisely("all tasks are placed", DEADLINE, async || {
         placed(&fleet, |it| it.pending_count() + it.running_count()).await
     })
     .await;
     report(&format!("{TASKS} tasks over {INSTANCES} instances: placed"), &rate(TASKS, began.elapsed()));
-    just_until("all tasks run", DEADLINE, async || placed(&fleet, |it| it.running_count()).await).await;
+    until_precisely("all tasks run", DEADLINE, async || placed(&fleet, |it| it.running_count()).await).await;
     report(&format!("{TASKS} tasks over {INSTANCES} instances: running"), &rate(TASKS, began.elapsed()));
     let full_kib = fleet.memory_kib(Member::Controller(leader)).unwrap_or(0);
     let bytes =

@@ -48,7 +48,7 @@ pub(crate) async fn measure() {
         report("proxy: skipped, needs", "nginx haproxy nghttp2-client");
         return;
     }
-    berth_process::files::open_as_many_as_allowed();
+    berth_process::files::raise_open_file_limit();
     let own = output(Command::new("taskset").args(["-p", &std::process::id().to_string()]))
         .expect("taskset prints the CPU mask");
     Box::pin(compare()).await.expect("the benchmark completes");
@@ -62,14 +62,14 @@ async fn compare() -> Result<()> {
     let rounds = std::env::var("BERTH_BENCH_ROUNDS").map_or(Ok(ROUNDS), |text| text.parse())?.max(1);
     pin(LOAD_CORE)?;
     let fleet = Fleet::builder().controllers(1).agents(0).start().await;
-    let site = setup::Site::new(&fleet)?;
+    let site = setup::Testbed::new(&fleet)?;
     let _targets = peers::start_targets(&site)?;
     pin(PROXY_CORE)?;
     let proxy = fleet.start_proxy("proxy").await?;
     let (_haproxy, haproxy) = peers::start_haproxy(&site)?;
     let (_nginx, nginx) = peers::start_nginx(&site)?;
     pin(LOAD_CORE)?;
-    let (ports, group) = Box::pin(site.balance(&fleet)).await?;
+    let (ports, group) = Box::pin(site.create_balancers(&fleet)).await?;
     let all = [Contender { name: "Berth", pid: proxy.pid().context("it runs")?, ports }, haproxy, nginx];
     // Measure idle connections first, while the proxies have no freed memory to reuse.
     if is_wanted("idle") {

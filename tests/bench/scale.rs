@@ -38,15 +38,15 @@ struct Run {
     timeout: Duration,
     /// The resources used during the idle phase.
     idle: Usage,
-    figures: Figures,
+    results: Results,
 }
 
 /// The names and values of the benchmark's results, in the order in which they were measured.
-type Figures = Vec<(&'static str, f64)>;
+type Results = Vec<(&'static str, f64)>;
 
 pub(crate) async fn measure() {
     // Raise the file limit: the benchmark duplicates a socket of every host when it disconnects them.
-    berth_process::files::open_as_many_as_allowed();
+    berth_process::files::raise_open_file_limit();
     let sizes = std::env::var("BERTH_SCALE_HOSTS").unwrap_or_else(|_| "100,1000".to_owned());
     let mut columns = Vec::new();
     for size in sizes.split(',') {
@@ -59,13 +59,13 @@ pub(crate) async fn measure() {
 
 /// Runs the benchmark for one fleet size. A failing step panics while the fleet still exists, which prints the
 /// controllers' logs.
-async fn run(hosts: usize) -> Figures {
+async fn run(hosts: usize) -> Results {
     let (began, timeout) = (Instant::now(), seconds("BERTH_SCALE_TIMEOUT_SECONDS", 300));
     let fleet = Fleet::builder().agents(0).limit(LIMIT).start().await;
     let services = hosts * TASKS_PER_HOST / TASKS_PER_SERVICE;
     let step = |step: &str| progress(hosts, &format!("{step} after {:.0?}", began.elapsed()));
     let simulation = Box::pin(Simulation::start(fleet, (hosts, services), timeout, step)).await;
-    let mut run = Run { simulation, hosts, timeout, idle: Usage::default(), figures: Vec::new() };
+    let mut run = Run { simulation, hosts, timeout, idle: Usage::default(), results: Vec::new() };
     run.record("set-up, s", began.elapsed().as_secs_f64());
     pause(SETTLE).await;
     run.idle().await.expect("measure the idle phase");
@@ -73,8 +73,8 @@ async fn run(hosts: usize) -> Figures {
     Box::pin(run.reconnect()).await.expect("all hosts reconnect");
     Box::pin(run.count_metrics()).await.expect("list the metrics");
     Box::pin(run.fail_over()).await.expect("measure a failover");
-    run.count_damage().await.expect("read the controllers' metrics");
-    run.figures
+    run.count_side_effects().await.expect("read the controllers' metrics");
+    run.results
 }
 
 // === impl Run ===
@@ -94,8 +94,8 @@ impl Run {
         let (of_leader, of_follower) = (memory(leader), memory(leader + 1).max(memory(leader + 2)));
         self.record("memory of the leader, MiB", of_leader);
         self.record("memory of the larger follower, MiB", of_follower);
-        self.record("one proxy: idle CPU, %", used.percent(used.whole_proxy));
-        self.record("one proxy: memory, MiB", mib(self.simulation.whole_proxy.memory_kib()));
+        self.record("one proxy: idle CPU, %", used.percent(used.full_proxy));
+        self.record("one proxy: memory, MiB", mib(self.simulation.full_proxy.memory_kib()));
         self.record("simulators: idle CPU, %", used.percent(used.simulators));
         let simulators = mib(self.simulation.agents.memory_kib()) + mib(self.simulation.proxies.memory_kib());
         self.record("simulators: memory, MiB", simulators);
@@ -191,7 +191,7 @@ impl Run {
 
     /// Records the hosts declared lost, the stopped tasks and the Raft terms. Only one extra election is expected,
     /// because the benchmark kills one leader and no host or task.
-    async fn count_damage(&mut self) -> Result<()> {
+    async fn count_side_effects(&mut self) -> Result<()> {
         let fleet = &self.simulation.fleet;
         let leader = Member::Controller(fleet.leader().await);
         let lost = fleet.instances_declared_lost() as f64;
@@ -205,13 +205,13 @@ impl Run {
 
     fn record(&mut self, name: &'static str, value: f64) {
         progress(self.hosts, &format!("{name}: {value:.1}"));
-        self.figures.push((name, value));
+        self.results.push((name, value));
     }
 }
 
 /// Prints the results, with one column per fleet size and the ratio of the largest to the smallest.
 #[expect(clippy::print_stdout, reason = "figures are what it is run for")]
-fn print_table(columns: &[(usize, Figures)]) {
+fn print_table(columns: &[(usize, Results)]) {
     let (Some((_, first)), Some((_, last))) = (columns.first(), columns.last()) else { return };
     let sizes: String = columns.iter().map(|(hosts, _)| format!(" {hosts:>10}")).collect();
     println!("{:<52}{sizes} {:>7}", "scale: hosts", "ratio");

@@ -35,7 +35,7 @@ pub(crate) async fn measure_pattern() {
         return;
     }
     let fleet = Fleet::builder().controllers(3).agents(1).on_hosts().start().await;
-    let proxy = fleet.start_proxy_beside(0).await.expect("start a proxy");
+    let proxy = fleet.start_proxy_on_host(0).await.expect("start a proxy");
     let template = include_str!("fargate-pattern.yaml").to_owned();
     let time = create(&fleet, "Shop", template, &[]).await.expect("the stack is created");
     report("stack of CDK's load-balanced Fargate pattern", &format!("{:.2} s", time.as_secs_f64()));

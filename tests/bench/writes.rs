@@ -99,7 +99,7 @@ pub(crate) async fn measure() {
             }
         }
         for (store, rounds) in stores.iter().zip(rounds) {
-            tell(&format!("replicated writes, {load}: {}", store.name), &rounds);
+            report_rounds(&format!("replicated writes, {load}: {}", store.name), &rounds);
         }
     }
     fleet.finish().await;
@@ -182,7 +182,7 @@ fn cpu(pids: &[u32]) -> Result<Duration> {
     Ok(TICK * ticks)
 }
 
-fn tell(what: &str, rounds: &[Round]) {
+fn report_rounds(what: &str, rounds: &[Round]) {
     let sorted = |figure: fn(&Round) -> f64| {
         let mut figures: Vec<f64> = rounds.iter().map(figure).collect();
         figures.sort_by(f64::total_cmp);

@@ -20,7 +20,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 use tonic::{Code, Status};
 
 use crate::cluster::{Cluster, Connection};
-use crate::history::{Call, Operation, Outcome, Stored, is_linearizable};
+use crate::history::{Call, Operation, Outcome, StoredValue, is_linearizable};
 use crate::schedule::HOSTS;
 use crate::violation::{Alarm, Check};
 
@@ -159,7 +159,7 @@ impl Clients {
                 let found = client.get_parameter(request).await?.into_inner().parameter.unwrap_or_default();
                 // Record a value that is not a number as `u64::MAX`. No client writes that, so the linearizability
                 // check fails.
-                Outcome::Found(Stored {
+                Outcome::Found(StoredValue {
                     value: found.value().parse().unwrap_or(u64::MAX),
                     version: found.version(),
                 })

@@ -21,7 +21,7 @@ use berth_process::token::Signer;
 use berth_tests::harness::api::Api;
 use berth_tests::harness::binary;
 use berth_tests::harness::command::{output, signal};
-use berth_tests::harness::daemon::{Daemon, Place};
+use berth_tests::harness::daemon::{Daemon, Namespaces};
 use berth_tests::harness::hosts::Hosts;
 use berth_tests::harness::slot::Slot;
 use berth_tests::harness::software::{POSTGRES, REDIS, SHOP};
@@ -31,7 +31,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 
 use crate::kernel::{self, Kernel};
-use crate::progress::say;
+use crate::progress::print_line;
 use crate::schedule::{Disk, HOSTS, Program};
 use crate::violation::{Alarm, Check};
 
@@ -126,7 +126,7 @@ impl Cluster {
 
     /// Runs a shell script on a host.
     pub(crate) fn on_host(&self, host: usize, script: &str) -> Result<String> {
-        output(self.place(host)?.command().args(["bash", "-ec", script]))
+        output(self.namespaces(host)?.command().args(["bash", "-ec", script]))
     }
 
     pub(crate) fn host_dir(&self, host: usize) -> PathBuf {
@@ -216,7 +216,7 @@ impl Cluster {
                 Err(error) => error,
             };
             if engines_checked.elapsed() >= ENGINE_TIMEOUT {
-                say(&format!("  waiting for {check:?}: {error:#}"));
+                print_line(&format!("  waiting for {check:?}: {error:#}"));
                 let has_restarted = self.restart_hung_engines();
                 engines_checked = Instant::now();
                 if has_restarted {
@@ -237,7 +237,7 @@ impl Cluster {
         let before = self.notes.len();
         for host in 0..HOSTS {
             let start = Instant::now();
-            if self.hosts.engine(host).ask("/info").is_err() && start.elapsed() >= ENGINE_TIMEOUT {
+            if self.hosts.engine(host).api_get("/info").is_err() && start.elapsed() >= ENGINE_TIMEOUT {
                 self.kill(host, Program::Engine);
                 self.notes.push(format!("the engine of {} hung and was restarted", host_name(host)));
             }
@@ -269,7 +269,7 @@ impl Cluster {
             server.had_full_disk |= self.full_disks.contains(&(*host, Disk::Berth));
             let Some(status) = server.daemon.take_exit() else { continue };
             let name = server.daemon.name();
-            if !server.had_full_disk || server.daemon.served("ops").is_some() {
+            if !server.had_full_disk || server.daemon.listen_address("ops").is_some() {
                 return Err(Check::Crash.violated(format!("{name} exited by itself with {status}")).into());
             }
             self.notes.push(format!("{name} did not start on a full disk"));
@@ -283,7 +283,7 @@ impl Cluster {
     }
 
     fn spawn(&mut self, host: usize, program: Program) -> Result<()> {
-        let place = self.place(host)?;
+        let place = self.namespaces(host)?;
         self.started.insert((host, program), Instant::now());
         if let Some(server) = self.servers.get_mut(&(host, program)) {
             server.had_full_disk = self.full_disks.contains(&(host, Disk::Berth));
@@ -300,7 +300,7 @@ impl Cluster {
     }
 
     fn finish_boot(&mut self, host: usize) -> Result<()> {
-        let Place::Host { init } = self.hosts.place(host)? else {
+        let Namespaces::Host { init } = self.hosts.namespaces(host)? else {
             anyhow::bail!("a host has an init process")
         };
         self.topology.lock().inits[host] = Some(init);
@@ -314,9 +314,9 @@ impl Cluster {
         self.engines[host] = kernel::with_argument(&self.host_dir(host).join("run/engine.pid"));
     }
 
-    fn place(&self, host: usize) -> Result<Place> {
+    fn namespaces(&self, host: usize) -> Result<Namespaces> {
         let init = self.topology.lock().inits[host];
-        Ok(Place::Host { init: init.with_context(|| format!("{} is off", host_name(host)))? })
+        Ok(Namespaces::Host { init: init.with_context(|| format!("{} is off", host_name(host)))? })
     }
 }
 

@@ -22,7 +22,7 @@ const EFFECT_DEADLINE: Duration = Duration::from_secs(60);
 const PROBE_LEAD_S: i64 = 86_400;
 
 /// A fault that is in effect.
-pub(crate) struct Active {
+pub(crate) struct ActiveFault {
     pub(crate) kind: Kind,
     pub(crate) host: usize,
     pub(crate) description: String,
@@ -36,9 +36,9 @@ pub(crate) async fn inject(
     fault: Fault,
     host: usize,
     position: usize,
-) -> Result<Active> {
+) -> Result<ActiveFault> {
     let description = format!("{:?} on {}", fault.kind, host_name(host));
-    let mut active = Active { kind: fault.kind, host, description, position, container: None };
+    let mut active = ActiveFault { kind: fault.kind, host, description, position, container: None };
     match fault.kind {
         Kind::ClockForward | Kind::ClockBack => {
             step_clock(cluster, host, fault.clock_step_s()).await?;
@@ -80,9 +80,9 @@ pub(crate) async fn inject(
     Ok(active)
 }
 
-// === impl Active ===
+// === impl ActiveFault ===
 
-impl Active {
+impl ActiveFault {
     /// Undoes the fault. Faults must be healed in the reverse order of their injection.
     pub(crate) async fn heal(self, cluster: &mut Cluster) -> Result<()> {
         let host = self.host;
@@ -97,7 +97,7 @@ impl Active {
                         .arg(format!("delete table bridge fault{}", self.position)),
                 )?;
                 let mut topology = cluster.topology.lock();
-                let remaining = topology.cuts.len() - silenced(host, cut).len();
+                let remaining = topology.cuts.len() - blocked_links(host, cut).len();
                 topology.cuts.truncate(remaining);
             }
             Kind::FullDisk(disk) => {
@@ -219,7 +219,7 @@ async fn partition(cluster: &Cluster, host: usize, cut: Cut, position: usize) ->
     for (from, to) in ports {
         script += &format!("; add rule {table} cut iifname p{from} oifname p{to} {only} counter drop");
     }
-    cluster.topology.lock().cuts.extend(silenced(host, cut));
+    cluster.topology.lock().cuts.extend(blocked_links(host, cut));
     output(cluster.hosts.on_switch().args(["nft", &script]))?;
     let (from, to) = links[0];
     let probe = format!("timeout 1 bash -c ': </dev/tcp/{}/{RPC_PORT}'", cluster.hosts.address(to));
@@ -252,6 +252,6 @@ fn links(host: usize, cut: Cut) -> Vec<(usize, usize)> {
 }
 
 /// Returns the directed links on which a network cut blocks all frames, even ARP.
-fn silenced(host: usize, cut: Cut) -> Vec<(usize, usize)> {
+fn blocked_links(host: usize, cut: Cut) -> Vec<(usize, usize)> {
     if matches!(cut, Cut::OutboundRpc | Cut::InboundRpc) { Vec::new() } else { links(host, cut) }
 }

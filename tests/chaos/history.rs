@@ -29,7 +29,7 @@ pub(crate) enum Call {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    Found(Stored),
+    Found(StoredValue),
     Written { version: i64 },
     Deleted,
     NotFound,
@@ -39,7 +39,7 @@ pub(crate) enum Outcome {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Stored {
+pub(crate) struct StoredValue {
     pub(crate) value: u64,
     pub(crate) version: i64,
 }
@@ -66,14 +66,14 @@ struct Search {
     /// The operations in the history, sorted so that those with a known outcome come first.
     operations: Vec<Operation>,
     done: Vec<bool>,
-    visited: HashSet<(Vec<bool>, Option<Stored>)>,
+    visited: HashSet<(Vec<bool>, Option<StoredValue>)>,
 }
 
 // === impl Search ===
 
 impl Search {
     /// Whether the remaining operations can be linearized, starting from the stored value `state`.
-    fn continues(&mut self, state: Option<Stored>) -> bool {
+    fn continues(&mut self, state: Option<StoredValue>) -> bool {
         let remaining: Vec<(usize, Operation)> =
             self.operations.iter().copied().enumerate().filter(|(at, _)| !self.done[*at]).collect();
         let known = remaining.iter().filter(|(_, operation)| operation.outcome != Outcome::Unknown);
@@ -105,7 +105,7 @@ impl Search {
 }
 
 /// Applies a call to the sequential model of a parameter. Returns the new state and the expected outcome.
-fn apply(state: Option<Stored>, call: Call) -> (Option<Stored>, Outcome) {
+fn apply(state: Option<StoredValue>, call: Call) -> (Option<StoredValue>, Outcome) {
     match (call, state) {
         (Call::Read, Some(stored)) => (state, Outcome::Found(stored)),
         (Call::Read | Call::Delete, None) => (state, Outcome::NotFound),
@@ -113,7 +113,7 @@ fn apply(state: Option<Stored>, call: Call) -> (Option<Stored>, Outcome) {
         (Call::Delete, Some(_)) => (None, Outcome::Deleted),
         (Call::Put(value) | Call::Create(value), _) => {
             let version = state.map_or(0, |stored| stored.version) + 1;
-            (Some(Stored { value, version }), Outcome::Written { version })
+            (Some(StoredValue { value, version }), Outcome::Written { version })
         }
     }
 }
@@ -130,7 +130,7 @@ mod tests {
     const SECOND: Outcome = Outcome::Written { version: 2 };
 
     fn found(value: u64, version: i64) -> Outcome {
-        Outcome::Found(Stored { value, version })
+        Outcome::Found(StoredValue { value, version })
     }
 
     fn history(rows: &[(u64, u64, Call, Outcome)]) -> Vec<Operation> {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     /// Checks linearizability by trying every order of the operations, without the shortcuts of the real search.
-    fn has_order(state: Option<Stored>, remaining: &[Operation]) -> bool {
+    fn has_order(state: Option<StoredValue>, remaining: &[Operation]) -> bool {
         let is_known = |operation: &Operation| operation.outcome != Unknown;
         !remaining.iter().any(is_known)
             || (0..remaining.len()).any(|at| {

@@ -6,7 +6,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use berth_tests::harness::control_groups;
+use berth_tests::harness::cgroups;
 use serde_json::Value;
 
 /// Finds the containers of one cluster.
@@ -56,7 +56,7 @@ pub(crate) fn is_task_address(address: Ipv4Addr) -> bool {
 impl Kernel {
     pub(crate) fn new(slot: u8, engines: Vec<PathBuf>) -> Self {
         let tree = if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() { "" } else { "/pids" };
-        Self { group: format!("/sys/fs/cgroup{tree}{}", control_groups::above(slot)).into(), engines }
+        Self { group: format!("/sys/fs/cgroup{tree}{}", cgroups::slot_parent(slot)).into(), engines }
     }
 
     pub(crate) fn containers(&self) -> Vec<Container> {

@@ -12,7 +12,7 @@ mod cluster;
 mod faults;
 mod history;
 mod kernel;
-mod plants;
+mod planted_bugs;
 mod progress;
 mod report;
 mod run;
@@ -28,8 +28,8 @@ use berth_tests::harness::require_hosts;
 use berth_tests::harness::software::require_software;
 
 use crate::cluster::IMAGES;
-use crate::plants::{PLANTS, Plant};
-use crate::progress::say;
+use crate::planted_bugs::{PLANTED_BUGS, PlantedBug};
+use crate::progress::print_line;
 use crate::run::Options;
 use crate::violation::Violation;
 
@@ -41,7 +41,7 @@ const USAGE: &str =
 #[tokio::main(worker_threads = 1)]
 async fn main() -> ExitCode {
     Box::pin(start()).await.unwrap_or_else(|error| {
-        say(&format!("error: {error:#}"));
+        print_line(&format!("error: {error:#}"));
         ExitCode::from(2)
     })
 }
@@ -50,19 +50,19 @@ async fn start() -> Result<ExitCode> {
     let (options, plants) = parse(std::env::args().skip(1))?;
     ensure!(require_hosts() && require_software(&IMAGES), "root, Docker and the images are required");
     let logs = std::env::temp_dir().join(format!("berth-chaos/{}-{}", options.seed, std::process::id()));
-    say(&format!("seed {}, logs in {}", options.seed, logs.display()));
+    print_line(&format!("seed {}, logs in {}", options.seed, logs.display()));
     let Err(error) = Box::pin(run::run(options, &plants, &logs)).await else {
         if std::env::var_os("BERTH_KEEP").is_none() {
             std::fs::remove_dir_all(&logs).with_context(|| format!("remove {}", logs.display()))?;
         }
         return Ok(ExitCode::SUCCESS);
     };
-    say(&format!("FAILED with seed {}; logs are in {}", options.seed, logs.display()));
-    say(&error.downcast::<Violation>()?.to_string());
+    print_line(&format!("FAILED with seed {}; logs are in {}", options.seed, logs.display()));
+    print_line(&error.downcast::<Violation>()?.to_string());
     Ok(ExitCode::FAILURE)
 }
 
-fn parse(mut arguments: impl Iterator<Item = String>) -> Result<(Options, Vec<Plant>)> {
+fn parse(mut arguments: impl Iterator<Item = String>) -> Result<(Options, Vec<PlantedBug>)> {
     let seed = Entropy::system().below(1_000_000);
     let mut options =
         Options { seed, length: Duration::from_secs(600), first_round: 1, hold: Duration::ZERO };
@@ -76,8 +76,13 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<(Options, Vec<Pl
             "--round" => options.first_round = number()?,
             "--hold" => options.hold = Duration::from_secs(number()?),
             "--plant" => {
-                plants = PLANTS.into_iter().filter(|plant| value == "all" || value == plant.name).collect();
-                ensure!(!plants.is_empty(), "--plant takes `all` or one of {:?}", PLANTS.map(|it| it.name));
+                plants =
+                    PLANTED_BUGS.into_iter().filter(|plant| value == "all" || value == plant.name).collect();
+                ensure!(
+                    !plants.is_empty(),
+                    "--plant takes `all` or one of {:?}",
+                    PLANTED_BUGS.map(|it| it.name)
+                );
             }
             _ => bail!(USAGE),
         }

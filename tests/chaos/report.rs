@@ -7,12 +7,12 @@ use anyhow::{Result, ensure};
 
 use crate::clients::Counts;
 use crate::cluster::{Cluster, host_name};
-use crate::progress::say;
+use crate::progress::print_line;
 use crate::schedule::HOSTS;
 
 /// The minimum number of client operations that a run must have checked per round of faults.
-const LEAST_OPERATIONS: usize = 20;
-const LEAST_SAMPLES: usize = 3;
+const MIN_OPERATIONS: usize = 20;
+const MIN_SAMPLES: usize = 3;
 
 const COMMANDS: [&str; 7] = [
     "controller list",
@@ -74,11 +74,11 @@ impl Summary {
         let operations: usize = outcomes.iter().sum();
         ensure!(self.rounds > 0, "no round was run");
         ensure!(
-            !outcomes.contains(&0) && operations >= LEAST_OPERATIONS * self.rounds,
+            !outcomes.contains(&0) && operations >= MIN_OPERATIONS * self.rounds,
             "too few operations: {self:?}"
         );
         ensure!(
-            self.writer_samples.min(self.address_samples) >= LEAST_SAMPLES * self.rounds,
+            self.writer_samples.min(self.address_samples) >= MIN_SAMPLES * self.rounds,
             "too few samples: {self:?}"
         );
         Ok(())
@@ -93,24 +93,27 @@ impl Summary {
             list(counts.iter().map(|(name, count)| (name.as_str(), *count)).collect())
         };
         let counts = &self.counts;
-        say(&format!("rounds: {}; the slowest recovery took {} s", self.rounds, self.slowest_recovery_s));
-        say(&format!("faults: {}", named(&self.faults)));
-        say(&format!("changes: {}", named(&self.changes)));
-        say(&format!(
+        print_line(&format!(
+            "rounds: {}; the slowest recovery took {} s",
+            self.rounds, self.slowest_recovery_s
+        ));
+        print_line(&format!("faults: {}", named(&self.faults)));
+        print_line(&format!("changes: {}", named(&self.changes)));
+        print_line(&format!(
             "operations in {} histories: {}",
             counts.histories,
             list(counts.outcomes.clone().into_iter().collect())
         ));
-        say(&format!(
+        print_line(&format!(
             "acknowledged: {} parameters, {} orders",
             counts.durable.iter().sum::<usize>(),
             counts.orders
         ));
-        say(&format!(
+        print_line(&format!(
             "samples: {} with one writer, {} of addresses",
             self.writer_samples, self.address_samples
         ));
-        say(&format!("other restarts: {}", named(&self.notes)));
+        print_line(&format!("other restarts: {}", named(&self.notes)));
     }
 }
 

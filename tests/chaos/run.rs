@@ -16,9 +16,9 @@ use crate::checks::recovery::{self, Roles};
 use crate::checks::{durability, leaks};
 use crate::clients::Clients;
 use crate::cluster::Cluster;
-use crate::faults::{self, Active};
-use crate::plants::Plant;
-use crate::progress::say;
+use crate::faults::{self, ActiveFault};
+use crate::planted_bugs::PlantedBug;
+use crate::progress::print_line;
 use crate::report::{self, Summary};
 use crate::schedule::{self, HOSTS, Round, Target};
 use crate::violation::{Check, Violation};
@@ -47,20 +47,20 @@ struct Run<'a> {
     summary: Summary,
 }
 
-pub(crate) async fn run(options: Options, plants: &[Plant], logs: &Path) -> Result<()> {
+pub(crate) async fn run(options: Options, plants: &[PlantedBug], logs: &Path) -> Result<()> {
     let mut cluster = Cluster::prepare(logs, options.length + options.hold + OVERTIME).await?;
     let result = Box::pin(play(&mut cluster, options, plants)).await;
     if let Err(error) = &result {
         report::save_state(&cluster);
         if !options.hold.is_zero() {
-            say(&format!("{error:#}\nthe cluster in {} keeps running", cluster.host_dir(0).display()));
+            print_line(&format!("{error:#}\nthe cluster in {} keeps running", cluster.host_dir(0).display()));
             sleep_until(Instant::now() + options.hold).await;
         }
     }
     result
 }
 
-async fn play(cluster: &mut Cluster, options: Options, plants: &[Plant]) -> Result<()> {
+async fn play(cluster: &mut Cluster, options: Options, plants: &[PlantedBug]) -> Result<()> {
     let watcher = Watcher::start(cluster);
     cluster.deploy().await.context("deploy the shop")?;
     changes::register_job(&cluster.apis[0]).await?;
@@ -68,7 +68,7 @@ async fn play(cluster: &mut Cluster, options: Options, plants: &[Plant]) -> Resu
     let clients = Clients::start(cluster, options.seed, &mut tasks);
     let mut run = Run { cluster, clients, planted: None, summary: Summary::default() };
     let mut roles = run.verify(0).await?;
-    say("the shop is running, and all checks pass");
+    print_line("the shop is running, and all checks pass");
     if !plants.is_empty() {
         return Box::pin(run.prove(plants, roles)).await;
     }
@@ -91,7 +91,11 @@ async fn play(cluster: &mut Cluster, options: Options, plants: &[Plant]) -> Resu
     };
     summary.check_coverage()?;
     summary.print();
-    say(&format!("no violation in {} minutes with seed {}", start.elapsed().as_secs() / 60, options.seed));
+    print_line(&format!(
+        "no violation in {} minutes with seed {}",
+        start.elapsed().as_secs() / 60,
+        options.seed
+    ));
     Ok(())
 }
 
@@ -100,9 +104,9 @@ async fn play(cluster: &mut Cluster, options: Options, plants: &[Plant]) -> Resu
 impl Run<'_> {
     /// Plants bugs to prove that the checks detect them. With a single bug, its violation ends the run. With several,
     /// each bug is undone, and all checks must pass before the next is planted.
-    async fn prove(&mut self, plants: &[Plant], mut roles: Roles) -> Result<()> {
+    async fn prove(&mut self, plants: &[PlantedBug], mut roles: Roles) -> Result<()> {
         for plant in plants {
-            say(&format!("planting {}", plant.name));
+            print_line(&format!("planting {}", plant.name));
             let undo = plant.cause(self.cluster, &self.clients, roles).await.context("plant the bug")?;
             self.planted = Some(plant.check);
             let round = Round { number: 0, change: None, faults: Vec::new(), hold: 2 * GRACE };
@@ -118,7 +122,7 @@ impl Run<'_> {
             if plants.len() == 1 {
                 return Err(violation.into());
             }
-            say(&format!("  caught: {violation}"));
+            print_line(&format!("  caught: {violation}"));
             undo.apply(self.cluster, &self.clients).await.context("undo the bug")?;
             // The background checks may report the bug again until they have covered the period in which it was active.
             let key = self.clients.current_key() + 1;
@@ -132,14 +136,14 @@ impl Run<'_> {
             })?;
             roles = self.verify(0).await?;
         }
-        say(&format!("each of the {} planted bugs failed its check, and no other", plants.len()));
+        print_line(&format!("each of the {} planted bugs failed its check, and no other", plants.len()));
         Ok(())
     }
 
     async fn round(&mut self, round: &Round, roles: Roles) -> Result<Roles> {
         let mut request = JoinSet::new();
         if let Some(change) = round.change {
-            say(&format!("round {}: {change:?}", round.number));
+            print_line(&format!("round {}: {change:?}", round.number));
             request.spawn(changes::request(self.cluster, change, round.number));
         }
         let active = self.inject(round, roles).await?;
@@ -148,7 +152,7 @@ impl Run<'_> {
             fault.heal(self.cluster).await?;
         }
         let healed = Instant::now();
-        say("  healed");
+        print_line("  healed");
         if let Some(change) = round.change {
             let is_acknowledged =
                 async |_: &Cluster| Ok(request.try_join_next().context("the change is rejected")??);
@@ -157,18 +161,18 @@ impl Run<'_> {
         }
         let roles = self.verify(round.number).await?;
         for note in self.cluster.notes.drain(..) {
-            say(&format!("  {note}"));
+            print_line(&format!("  {note}"));
             *self.summary.notes.entry(note).or_default() += 1;
         }
         let seconds = healed.elapsed().as_secs();
-        say(&format!("  all checks pass after {seconds} s"));
+        print_line(&format!("  all checks pass after {seconds} s"));
         self.summary.rounds += 1;
         self.summary.slowest_recovery_s = self.summary.slowest_recovery_s.max(seconds);
         Ok(roles)
     }
 
-    async fn inject(&mut self, round: &Round, roles: Roles) -> Result<Vec<Active>> {
-        let mut active: Vec<Active> = Vec::new();
+    async fn inject(&mut self, round: &Round, roles: Roles) -> Result<Vec<ActiveFault>> {
+        let mut active: Vec<ActiveFault> = Vec::new();
         for fault in &round.faults {
             self.cluster.hold(fault.delay).await?;
             let mut host = match fault.target {
@@ -185,7 +189,7 @@ impl Run<'_> {
             let role = |(name, at): (&'static str, usize)| (at == host).then_some(name);
             let roles =
                 [("leader", roles.leader), ("virtual IP", roles.virtual_ip), ("database", roles.database)];
-            say(&format!(
+            print_line(&format!(
                 "  {} [{}]",
                 injected.description,
                 roles.into_iter().filter_map(role).collect::<Vec<_>>().join(", ")

@@ -121,8 +121,8 @@ async fn draining_moves_service_tasks_and_leaves_one_off_tasks() {
         Ok(())
     })
     .await;
-    let seen = probe.seen();
-    assert!(seen.fewest >= 6, "at least 100 % of 6 have to answer: {seen:?}");
+    let seen = probe.results();
+    assert!(seen.min_healthy >= 6, "at least 100 % of 6 have to answer: {seen:?}");
     let left = fleet.containers(0).unwrap();
     assert!(
         matches!(&left[..], [only] if one_off.ends_with(only.task_id())),

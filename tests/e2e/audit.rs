@@ -43,7 +43,7 @@ async fn the_trail_outlives_every_disk_that_it_was_written_to() {
         until("the new disk has copied the trail", SOON, async || {
             ensure!(fleet.metric(controller, "berth_audit_whole").await? > 0.0, "not yet");
             // Wait until this controller votes again, or losing the next one would cost the quorum.
-            crate::recovery::voters(&fleet, 3).await
+            crate::recovery::ensure_voters(&fleet, 3).await
         })
         .await;
     }
@@ -58,7 +58,7 @@ async fn the_trail_is_read_with_a_warning_while_one_controller_is_new_and_anothe
     fleet.berth(&["cluster", "create", "first"]).await.unwrap();
     has_clusters(&fleet, &["first"]).await;
     fleet.start(Member::Controller(2)).await;
-    until("three controllers vote", SOON, async || crate::recovery::voters(&fleet, 3).await).await;
+    until("three controllers vote", SOON, async || crate::recovery::ensure_voters(&fleet, 3).await).await;
     // Delete the second controller's audit trail, as if that controller had just joined. It cannot finish copying the
     // audit trail while the third controller is down.
     fleet.kill(Member::Controller(2));

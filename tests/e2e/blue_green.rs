@@ -32,7 +32,7 @@ async fn status(fleet: &Fleet) -> anyhow::Result<ecs::ServiceDeployment> {
     fleet.service_deployments("shop").await?.into_iter().next().context("there is none")
 }
 
-async fn done(fleet: &Fleet, expected: ServiceDeploymentStatus) {
+async fn wait_for_status(fleet: &Fleet, expected: ServiceDeploymentStatus) {
     until("the deployment is over", LATER, async || {
         let last = status(fleet).await?;
         ensure!(last.status() == expected, "{last:?}");
@@ -42,11 +42,11 @@ async fn done(fleet: &Fleet, expected: ServiceDeploymentStatus) {
 }
 
 /// Sends `requests` requests, and returns how many of them `revision` served.
-fn answered(at: SocketAddr, revision: &str, requests: usize) -> usize {
+fn count_served_by(at: SocketAddr, revision: &str, requests: usize) -> usize {
     let (wanted, mut kept) = (format!("revision={revision}\n"), None);
-    let answers =
+    let responses =
         (0..requests).filter(|_| read(at, "/", &mut kept).expect("the request succeeds").contains(&wanted));
-    answers.count()
+    responses.count()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,14 +56,14 @@ async fn traffic_moves_to_a_new_version_and_back_and_no_request_fails() {
     }
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
     let proxies = [
-        fleet.start_proxy_beside(0).await.expect("start a proxy"),
-        fleet.start_proxy_beside(1).await.expect("start a proxy"),
+        fleet.start_proxy_on_host(0).await.expect("start a proxy"),
+        fleet.start_proxy_on_host(1).await.expect("start a proxy"),
     ];
     fleet.register("shop", "1", &[("REVISION", "0")]).await.expect("register a task definition");
-    let pair = Box::pin(fleet.make_pair("shop")).await.expect("create a load balancer");
+    let pair = Box::pin(fleet.create_blue_green_balancer("shop")).await.expect("create a load balancer");
     let blue_green = strategy(ecs::DeploymentStrategy::BlueGreen);
     fleet.shift("shop", 2, &pair, blue_green.clone()).await.expect("create the service");
-    done(&fleet, ServiceDeploymentStatus::Successful).await;
+    wait_for_status(&fleet, ServiceDeploymentStatus::Successful).await;
     let hosts = [0, 1].map(|agent| {
         fleet.address(Member::Agent(agent)).parse::<Ipv4Addr>().expect("the host has an IPv4 address")
     });
@@ -73,11 +73,11 @@ async fn traffic_moves_to_a_new_version_and_back_and_no_request_fails() {
     }
 
     // Redeploy the same task definition: each deployment must switch to the other target group.
-    let client = Client::asks(at[0], "/");
+    let client = Client::repeat_get(at[0], "/");
     let mut groups = Vec::new();
     for _ in 0..DEPLOYMENTS {
         fleet.shift("shop", 2, &pair, blue_green.clone()).await.expect("update the service");
-        done(&fleet, ServiceDeploymentStatus::Successful).await;
+        wait_for_status(&fleet, ServiceDeploymentStatus::Successful).await;
         let last = status(&fleet).await.expect("describe the deployment");
         let arn =
             last.target_service_revision.expect("the deployment has a target revision").arn().to_owned();
@@ -137,40 +137,40 @@ async fn traffic_moves_to_a_new_version_and_back_and_no_request_fails() {
             .expect("continue the deployment");
     };
     until("it is ready", LATER, async || waiting(1).await.map(drop)).await;
-    assert_eq!(answered(at[0], "1", 100), 0, "nobody gets it yet");
+    assert_eq!(count_served_by(at[0], "1", 100), 0, "nobody gets it yet");
     until("tests get it", SOON, async || {
-        ensure!(answered((hosts[0], pair.test_port).into(), "1", 20) == 20, "not all of them");
+        ensure!(count_served_by((hosts[0], pair.test_port).into(), "1", 20) == 20, "not all of them");
         Ok(())
     })
     .await;
     go_on(1, Action::Continue).await;
     until("some get it", SOON, async || waiting(2).await.map(drop)).await;
-    let told = status(&fleet)
+    let reported = status(&fleet)
         .await
         .expect("describe the deployment")
         .target_service_revision
         .expect("the deployment has a target revision");
-    assert_eq!(told.requested_production_traffic_weight, Some(5.0));
+    assert_eq!(reported.requested_production_traffic_weight, Some(5.0));
     for at in at {
-        let got = answered(at, "1", REQUESTS);
+        let got = count_served_by(at, "1", REQUESTS);
         assert!((REQUESTS * 4 / 100..REQUESTS * 6 / 100).contains(&got), "{got} of {REQUESTS} at {at}");
     }
 
     go_on(2, Action::Rollback).await;
     until("everybody has the old one", Duration::from_secs(10), async || {
-        ensure!(answered(at[1], "1", 200) == 0, "some still get it");
+        ensure!(count_served_by(at[1], "1", 200) == 0, "some still get it");
         Ok(())
     })
     .await;
-    done(&fleet, ServiceDeploymentStatus::RollbackSuccessful).await;
+    wait_for_status(&fleet, ServiceDeploymentStatus::RollbackSuccessful).await;
     until("both versions are told with their errors", LATER, async || {
-        let told = fleet.berth(&["service", "deployments", "shop", "--details", "-n", "1"]).await?;
-        ensure!(told.matches("0 % of ").count() == 2, "{told}");
+        let reported = fleet.berth(&["service", "deployments", "shop", "--details", "-n", "1"]).await?;
+        ensure!(reported.matches("0 % of ").count() == 2, "{reported}");
         Ok(())
     })
     .await;
     let seen = client.finish();
-    assert!(seen.failures.is_empty() && seen.answers > 100, "{seen:?}\n{}", proxies[0].log_tail());
+    assert!(seen.failures.is_empty() && seen.successes > 100, "{seen:?}\n{}", proxies[0].log_tail());
     drop(proxies);
     fleet.finish().await;
 }

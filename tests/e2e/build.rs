@@ -31,48 +31,48 @@ services:
 /// A developer's machine: a source directory, and a Docker daemon that is not in the cluster.
 struct Laptop<'a> {
     fleet: &'a Fleet,
-    folder: &'a Path,
+    dir: &'a Path,
     engine: Engine,
 }
 
 /// The exit code and output of a CLI run.
-struct Printed {
+struct CliOutput {
     code: Option<i32>,
-    result: String,
-    notes: String,
+    stdout: String,
+    stderr: String,
 }
 
 impl Laptop<'_> {
-    async fn run(&self, line: &str) -> Printed {
+    async fn run(&self, line: &str) -> CliOutput {
         let mut command =
             self.fleet.berth_command(&line.split(' ').collect::<Vec<_>>()).expect("berth is built");
         let output = command
-            .current_dir(self.folder)
+            .current_dir(self.dir)
             .env("DOCKER_HOST", self.engine.address())
             .output()
             .await
             .expect("berth runs");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-        Printed { code: output.status.code(), result: text(&output.stdout), notes: text(&output.stderr) }
+        CliOutput { code: output.status.code(), stdout: text(&output.stdout), stderr: text(&output.stderr) }
     }
 
-    async fn succeed(&self, line: &str) -> Printed {
+    async fn succeed(&self, line: &str) -> CliOutput {
         let printed = self.run(line).await;
-        assert_eq!(printed.code, Some(0), "berth {line}: {}", printed.notes);
+        assert_eq!(printed.code, Some(0), "berth {line}: {}", printed.stderr);
         printed
     }
 
     async fn fail(&self, line: &str, code: i32, message: &str) {
         let printed = self.run(line).await;
         assert!(
-            printed.code == Some(code) && printed.notes.contains(message),
+            printed.code == Some(code) && printed.stderr.contains(message),
             "berth {line}: {}",
-            printed.notes
+            printed.stderr
         );
     }
 
     fn write(&self, name: &str, content: &str) {
-        std::fs::write(self.folder.join(name), content).expect("the file is written");
+        std::fs::write(self.dir.join(name), content).expect("the file is written");
     }
 }
 
@@ -98,8 +98,8 @@ async fn up(laptop: &Laptop<'_>) {
     laptop.fail("up web . --quiet", 2, "content").await;
     laptop.write("content", "first");
     let first = laptop.succeed("up web . --min 2").await;
-    assert!(first.notes.contains("2 of 2 layers uploaded"), "{}", first.notes);
-    until_served(fleet, &first.result, "default").await;
+    assert!(first.stderr.contains("2 of 2 layers uploaded"), "{}", first.stderr);
+    until_served(fleet, &first.stdout, "default").await;
     let tasks = fleet.api().tasks(Some("web")).await.expect("list the tasks");
     let zones: BTreeSet<_> = tasks.iter().map(|task| task.availability_zone()).collect();
     assert_eq!(zones.len(), 2, "both hosts run it: {tasks:?}");
@@ -108,26 +108,30 @@ async fn up(laptop: &Laptop<'_>) {
     // Without the layer cache, the layers are compressed again, and get the same digests as before.
     std::fs::remove_file(fleet.ca_file().with_file_name("cache/layers.json")).expect("the cache exists");
     let same = laptop.succeed("up web .").await;
-    assert!(same.notes.contains("0 of 2 layers uploaded"), "{}", same.notes);
+    assert!(same.stderr.contains("0 of 2 layers uploaded"), "{}", same.stderr);
     assert_eq!(fleet.service_deployments("web").await.expect("list the deployments").len(), 1);
 
     laptop.write("content", "second");
     let changed = laptop.succeed("up web . --build-arg NAME=second --detach").await;
-    assert!(changed.notes.contains("1 of 2 layers uploaded"), "{}", changed.notes);
-    assert_eq!(changed.result, first.result);
-    until_served(fleet, &first.result, "second").await;
+    assert!(changed.stderr.contains("1 of 2 layers uploaded"), "{}", changed.stderr);
+    assert_eq!(changed.stdout, first.stdout);
+    until_served(fleet, &first.stdout, "second").await;
 }
 
 async fn compose(laptop: &Laptop<'_>) {
     laptop.write("compose.yaml", PROJECT);
     let plan = laptop.succeed("apply --name shop --dry-run").await;
-    assert!(plan.result.contains("+ image default/shop-api"), "{}", plan.result);
+    assert!(plan.stdout.contains("+ image default/shop-api"), "{}", plan.stdout);
     laptop.fail("image list default/shop-api", 1, "RepositoryNotFoundException").await;
     let applied = laptop.succeed("apply --name shop --wait").await;
-    assert!(applied.notes.contains("shop-api:latest: 0 of 2 layers"), "they are mounted: {}", applied.notes);
+    assert!(
+        applied.stderr.contains("shop-api:latest: 0 of 2 layers"),
+        "they are mounted: {}",
+        applied.stderr
+    );
     until_served(laptop.fleet, "http://127.0.0.1:8081", "composed").await;
-    assert_eq!(laptop.succeed("apply --name shop --output name").await.result, "");
-    let listed = laptop.succeed("image list default/shop-api").await.result;
+    assert_eq!(laptop.succeed("apply --name shop --output name").await.stdout, "");
+    let listed = laptop.succeed("image list default/shop-api").await.stdout;
     assert!(listed.contains("default/shop-api, default/shop-worker"), "{listed}");
 }
 
@@ -144,7 +148,7 @@ async fn delete(laptop: &Laptop<'_>) {
     assert!(images(laptop.fleet, "shop/app").await.expect("list the images").is_empty());
     laptop.succeed("image delete shop/app --all").await;
     laptop.succeed("image delete default/shop-inline:latest --force").await;
-    let left = laptop.succeed("image list --output name").await.result;
+    let left = laptop.succeed("image list --output name").await.stdout;
     assert!(
         left.contains("default/web:latest") && !left.contains("shop/app") && !left.contains("inline"),
         "{left}"
@@ -159,15 +163,15 @@ async fn source_becomes_running_services_and_only_changes_are_sent() {
     // The spare agent never starts: its host's Docker daemon acts as the developer's laptop.
     let fleet = Fleet::builder().controllers(1).agents(2).spare_agents(1).on_hosts();
     let fleet = fleet.controller_flag("--task-healthy-after 1s").start().await;
-    let proxy = fleet.start_proxy_beside(0).await.unwrap();
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
     let folder = fleet.scratch("source");
     std::fs::create_dir_all(&folder).unwrap();
-    let laptop = Laptop { fleet: &fleet, folder: &folder, engine: fleet.engine(2) };
+    let laptop = Laptop { fleet: &fleet, dir: &folder, engine: fleet.engine(2) };
     up(&laptop).await;
     compose(&laptop).await;
 
     laptop.fail("image push absent:1", 2, "absent:1").await;
-    let uri = laptop.succeed("image push berth-app:2 shop/app:2").await.result;
+    let uri = laptop.succeed("image push berth-app:2 shop/app:2").await.stdout;
     assert!(uri.contains(".amazonaws.com/shop/app@sha256:"), "{uri}");
     until("only a rollback needs the first build", LATER, async || {
         let listed = fleet.berth(&["image", "list", "default/web"]).await?;
@@ -188,7 +192,7 @@ async fn source_becomes_running_services_and_only_changes_are_sent() {
 
 /// Writes an image archive with a small and a large layer. The large layer looks compressed, so it is uploaded
 /// unchanged.
-fn archive(folder: &Path) -> String {
+fn archive(dir: &Path) -> String {
     let layer = |size: usize| [&b"\x1f\x8b\x08"[..], &vec![7; size]].concat();
     let diff_ids = [1, 2].map(|number| format!("sha256:{number:064x}"));
     let config =
@@ -200,20 +204,20 @@ fn archive(folder: &Path) -> String {
         ("config", config.to_string().into_bytes()),
         ("manifest.json", manifest.to_string().into_bytes()),
     ];
-    std::fs::create_dir_all(folder).expect("the directory is created");
+    std::fs::create_dir_all(dir).expect("the directory is created");
     for (name, content) in &files {
-        std::fs::write(folder.join(name), content).expect("the file is written");
+        std::fs::write(dir.join(name), content).expect("the file is written");
     }
     let mut tar = std::process::Command::new("tar");
     assert!(
-        tar.current_dir(folder)
+        tar.current_dir(dir)
             .args(["-cf", "image.tar"])
             .args(files.map(|(name, _)| name))
             .status()
             .expect("tar runs")
             .success()
     );
-    folder.join("image.tar").display().to_string()
+    dir.join("image.tar").display().to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use berth_tests::harness::client::{Client, ask, here};
+use berth_tests::harness::client::{Client, get_ok, localhost};
 use berth_tests::harness::fleet::{Fleet, Member, ServiceSpec};
 use berth_tests::harness::machines::Fault;
 use berth_tests::harness::require_hosts;
@@ -37,7 +37,7 @@ async fn machines(fleet: &Fleet, count: usize, phase: &str) -> BTreeSet<String> 
 }
 
 /// Waits until a command's output contains this text.
-async fn shows(fleet: &Fleet, command: &[&str], text: &str) {
+async fn wait_for_output(fleet: &Fleet, command: &[&str], text: &str) {
     until(text, LONG, async || {
         let output = fleet.berth(&[command, &["-o", "json"]].concat()).await?;
         ensure!(output.contains(text), "{output}");
@@ -67,12 +67,12 @@ async fn a_fleet_grows_to_four_hosts_shrinks_to_one_and_is_refreshed_without_a_f
     capacity(&fleet, "create pool --max 4 --shape micro --idle 2 --settle 0 --consolidation 2").await;
     // Two tasks fit on a machine.
     fleet.register_sized("web", 700).await.unwrap();
-    let (port, targets) = fleet.make_balancer("web").await.unwrap();
+    let (port, targets) = fleet.create_balancer("web").await.unwrap();
     let healthy = async |count: usize| {
         until("the tasks are healthy", LONG, async || {
             let states = fleet.target_states(&targets).await?;
             ensure!(states.len() == count && states.iter().all(|state| state == "healthy"), "{states:?}");
-            ask(here(port), "/", &mut None)
+            get_ok(localhost(port), "/", &mut None)
         })
         .await;
     };
@@ -80,7 +80,7 @@ async fn a_fleet_grows_to_four_hosts_shrinks_to_one_and_is_refreshed_without_a_f
     fleet.create_balanced("web", 1, &targets).await.unwrap();
     healthy(1).await;
     machines(&fleet, 1, "IN_SERVICE").await;
-    let clients = [Client::asks(here(port), "/"), Client::posts(here(port), "/")];
+    let clients = [Client::repeat_get(localhost(port), "/"), Client::repeat_post(localhost(port), "/")];
 
     fleet.scale("web", 7).await.unwrap();
     healthy(7).await;
@@ -104,7 +104,7 @@ async fn a_fleet_grows_to_four_hosts_shrinks_to_one_and_is_refreshed_without_a_f
     assert_eq!(fleet.local_machines().into_iter().map(|machine| machine.token).collect::<BTreeSet<_>>(), new);
     for client in clients {
         let seen = client.finish();
-        assert!(seen.failures.is_empty() && seen.answers > 0, "{seen:?}");
+        assert!(seen.failures.is_empty() && seen.successes > 0, "{seen:?}");
     }
     drop(proxy);
     fleet.finish().await;
@@ -169,7 +169,7 @@ async fn a_faulty_driver_causes_events_and_never_a_deleted_or_leaked_machine() {
 
     driver.set("create", Fault::PauseBefore);
     capacity(&fleet, "update pool --min 2 --desired 2").await;
-    shows(&fleet, &["events"], "group pool backs off").await;
+    wait_for_output(&fleet, &["events"], "group pool backs off").await;
     driver.set("create", Fault::Noise);
     let known = machines(&fleet, 2, "IN_SERVICE").await;
     assert_eq!(driver.created().len(), 2);
@@ -177,8 +177,8 @@ async fn a_faulty_driver_causes_events_and_never_a_deleted_or_leaked_machine() {
     driver.set("create", Fault::ErrorAfter("quota"));
     driver.set("list", Fault::Empty);
     capacity(&fleet, "update pool --min 3 --desired 3").await;
-    shows(&fleet, &["capacity", "activities", "pool"], "(quota)").await;
-    shows(&fleet, &["events"], "known machines, and is ignored").await;
+    wait_for_output(&fleet, &["capacity", "activities", "pool"], "(quota)").await;
+    wait_for_output(&fleet, &["events"], "known machines, and is ignored").await;
     until("the half-made machine is deleted", LONG, async || {
         ensure!(driver.machines().into_iter().collect::<BTreeSet<_>>() == known, "{:?}", driver.machines());
         Ok(())

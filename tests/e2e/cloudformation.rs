@@ -38,7 +38,7 @@ async fn a_template_serves_requests_and_a_crash_fails_its_stack_with_the_reason(
     let Some(python) = require_aws_clients().filter(|_| require_hosts()) else { return };
     let builder = Fleet::builder().controllers(1).agents(1).on_hosts();
     let fleet = builder.controller_flag("--task-healthy-after 1s").start().await;
-    let proxy = fleet.start_proxy_beside(0).await.unwrap();
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
     let aws = async |words: &str| aws(&python, &fleet, words).await;
 
     let crash = "cloudformation create-stack --stack-name crash --template-body file://TEMPLATE --capabilities CAPABILITY_IAM \

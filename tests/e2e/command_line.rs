@@ -64,7 +64,7 @@ async fn apply_deploys_and_updates_a_compose_file() {
     }
     // Use a separate host, because only one installation at a time can serve a host's DNS names.
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
-    let proxy = fleet.start_proxy_beside(0).await.expect("start a proxy");
+    let proxy = fleet.start_proxy_on_host(0).await.expect("start a proxy");
     let port = 8088;
     let shop =
         SocketAddr::new(fleet.address(Member::Agent(0)).parse().expect("the host's address is valid"), port);

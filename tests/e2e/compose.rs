@@ -56,7 +56,7 @@ async fn services_reach_each_other_across_hosts_only_on_a_shared_network() {
         return;
     }
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
-    let proxy = fleet.start_proxy_beside(0).await.unwrap();
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
     let host = |port| SocketAddr::new(fleet.address(Member::Agent(0)).parse().unwrap(), port);
     apply(&fleet, PROJECT, &["--wait"]).await.unwrap();
     assert_eq!(apply(&fleet, PROJECT, &[]).await.unwrap(), [""; 0]);

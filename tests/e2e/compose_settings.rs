@@ -34,12 +34,12 @@ async fn names_secrets_and_configs_reach_the_container() {
         return;
     }
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
-    let folder = tempfile::tempdir().expect("the temporary directory is created");
-    let file = folder.path().join("compose.yaml");
+    let dir = tempfile::tempdir().expect("the temporary directory is created");
+    let file = dir.path().join("compose.yaml");
     let large: Vec<u8> = (0..=255).cycle().take(100_000).collect();
     std::fs::write(&file, FILE).expect("the file is written");
-    std::fs::write(folder.path().join(".env"), "SHOP_PASSWORD='pa$word-4711'").expect("the file is written");
-    std::fs::write(folder.path().join("large.bin"), &large).expect("the file is written");
+    std::fs::write(dir.path().join(".env"), "SHOP_PASSWORD='pa$word-4711'").expect("the file is written");
+    std::fs::write(dir.path().join("large.bin"), &large).expect("the file is written");
     fleet
         .berth(&["apply", "-f", file.to_str().expect("the path is UTF-8")])
         .await

@@ -16,7 +16,7 @@ const DEPLOYMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/deplo
 const STACKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/stacks.py");
 
 /// A container script that logs a `<script>` tag every second, to check that the console escapes log output.
-const SAYS_SCRIPT: &str =
+const LOGS_SCRIPT_TAG: &str =
     "trap exit TERM; while true; do echo \"<script>document.title='taken'</script>\"; sleep 1 & wait; done";
 
 async fn register(fleet: &Fleet, family: &str, script: &str, cpu_units: u32) {
@@ -45,22 +45,22 @@ async fn ten_questions_are_answered_by_keyboard_while_a_controller_goes() {
     }
     let Some(axe) = require_browser() else { return };
     let mut fleet = Fleet::builder().controllers(3).agents(1).start().await;
-    register(&fleet, "web", &format!("echo 'the first \"version\"'; {SAYS_SCRIPT}"), 64).await;
+    register(&fleet, "web", &format!("echo 'the first \"version\"'; {LOGS_SCRIPT_TAG}"), 64).await;
     register(&fleet, "broken", "echo 'cannot open <app.conf>' >&2; exit 3", 64).await;
     register(&fleet, "huge", "sleep 60", 64_000).await;
     for (name, count) in [("web", "2"), ("broken", "1"), ("huge", "1")] {
         serve(&fleet, name, count).await;
     }
     fleet.berth(&["service", "wait", "web"]).await.expect("the service becomes stable");
-    register(&fleet, "web", SAYS_SCRIPT, 64).await;
+    register(&fleet, "web", LOGS_SCRIPT_TAG, 64).await;
     fleet
         .berth(&["service", "update", "web", "-t", "web", "--wait"])
         .await
         .expect("deploy the second revision");
 
-    let told = fleet.berth(&["console", "--no-browser"]).await.expect("the CLI prints a login link");
+    let reported = fleet.berth(&["console", "--no-browser"]).await.expect("the CLI prints a login link");
     let addresses = (0..3).map(|one| format!("http://{}/console/#login=", fleet.aws_address_of(one)));
-    assert!(addresses.into_iter().any(|address| told.starts_with(&address)), "{told}");
+    assert!(addresses.into_iter().any(|address| reported.starts_with(&address)), "{reported}");
 
     let port = berth_tests::harness::port::reserve().expect("a port is free");
     let url = format!("http://127.0.0.1:{port}");
@@ -75,7 +75,7 @@ async fn ten_questions_are_answered_by_keyboard_while_a_controller_goes() {
         .spawn()
         .expect("python3 starts");
     let mut said = BufReader::new(person.stdout.take().expect("stdout is piped")).lines();
-    let mut told = person.stdin.take().expect("stdin is piped");
+    let mut reported = person.stdin.take().expect("stdin is piped");
     assert_eq!(
         said.next_line().await.expect("the output is text").as_deref(),
         Some("kill"),
@@ -83,7 +83,7 @@ async fn ten_questions_are_answered_by_keyboard_while_a_controller_goes() {
     );
     fleet.allow_disturbance();
     fleet.kill(Member::Controller(0));
-    told.write_all(b"killed\n").await.expect("the script reads its input");
+    reported.write_all(b"killed\n").await.expect("the script reads its input");
     assert_eq!(said.next_line().await.expect("the output is text").as_deref(), Some("all well"));
     fleet.finish().await;
 }

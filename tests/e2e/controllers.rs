@@ -17,7 +17,7 @@ async fn a_leader_cut_off_is_replaced_and_follows_once_it_is_back() {
     deploy(&fleet, "web", 3).await;
     let before = fleet.all_containers().unwrap();
     let cut_off = fleet.leader().await;
-    fleet.cut_off(Member::Controller(cut_off));
+    fleet.partition(Member::Controller(cut_off));
     let successor = fleet.leader().await;
     assert_ne!(successor, cut_off);
     fleet.scale("web", 6).await.unwrap();

@@ -34,16 +34,16 @@ on: {schedule: none}
 timeout: 10m
 variables: {EXIT_CODE: 0}";
 
-fn write(folder: &Path, path: &str, text: &str) {
-    let path = folder.join(path);
+fn write(dir: &Path, path: &str, text: &str) {
+    let path = dir.join(path);
     std::fs::create_dir_all(path.parent().expect("the file has a parent directory"))
         .expect("the directory is created");
     std::fs::write(path, text).expect("the file is written");
 }
 
 /// Runs `berth apply`, and returns the lines of the plan that change something.
-async fn apply(fleet: &Fleet, folder: &Path) -> Result<Vec<String>> {
-    let plan = fleet.berth(&["apply", "--prune", "-f", &folder.display().to_string()]).await?;
+async fn apply(fleet: &Fleet, dir: &Path) -> Result<Vec<String>> {
+    let plan = fleet.berth(&["apply", "--prune", "-f", &dir.display().to_string()]).await?;
     Ok(plan.lines().filter(|line| !line.starts_with("= ")).map(str::to_owned).collect())
 }
 
@@ -54,7 +54,7 @@ async fn a_workspace_is_deployed_changed_and_pruned() {
     }
     let builder = Fleet::builder().controllers(1).agents(1).on_hosts();
     let fleet = builder.controller_flag("--task-healthy-after 1s").start().await;
-    let proxy = fleet.start_proxy_beside(0).await.unwrap();
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
     let balancer = SocketAddr::new(fleet.address(Member::Agent(0)).parse().unwrap(), 80);
     let responds = async |path: &str, text: &str| {
         let claim = format!("{path} responds with {text}");
@@ -65,20 +65,20 @@ async fn a_workspace_is_deployed_changed_and_pruned() {
         .await;
     };
     let root = tempfile::tempdir().unwrap();
-    let folder = root.path().join("copilot");
-    write(&folder, ".workspace", "application: shop");
-    write(&folder, "environments/test/manifest.yml", "name: test\ntype: Environment");
+    let dir = root.path().join("copilot");
+    write(&dir, ".workspace", "application: shop");
+    write(&dir, "environments/test/manifest.yml", "name: test\ntype: Environment");
     for (name, text) in [("web", WEB), ("api", API), ("report", JOB)] {
-        write(&folder, &format!("{name}/manifest.yml"), text);
+        write(&dir, &format!("{name}/manifest.yml"), text);
     }
     fleet.berth(&["parameter", "put", "/shop/revision", "secret"]).await.unwrap();
 
     let created =
         ["+ stack shop-test", "+ stack shop-test-api", "+ stack shop-test-report", "+ stack shop-test-web"];
-    assert_eq!(apply(&fleet, &folder).await.unwrap(), created);
+    assert_eq!(apply(&fleet, &dir).await.unwrap(), created);
     responds("/", "revision=1.10").await;
     responds("/ask?at=API", "revision=secret").await;
-    assert_eq!(apply(&fleet, &folder).await.unwrap(), [""; 0]);
+    assert_eq!(apply(&fleet, &dir).await.unwrap(), [""; 0]);
     fleet.berth(&["schedule", "run", "shop-test-report"]).await.unwrap();
     until("the job has run", SOON, async || {
         let history = fleet.berth(&["schedule", "history", "shop-test-report"]).await?;
@@ -87,9 +87,9 @@ async fn a_workspace_is_deployed_changed_and_pruned() {
     })
     .await;
 
-    write(&folder, "web/manifest.yml", &WEB.replace("1.10", "2"));
-    std::fs::remove_dir_all(folder.join("report")).unwrap();
-    assert_eq!(apply(&fleet, &folder).await.unwrap(), ["~ stack shop-test-web", "- stack shop-test-report"]);
+    write(&dir, "web/manifest.yml", &WEB.replace("1.10", "2"));
+    std::fs::remove_dir_all(dir.join("report")).unwrap();
+    assert_eq!(apply(&fleet, &dir).await.unwrap(), ["~ stack shop-test-web", "- stack shop-test-report"]);
     responds("/", "revision=2").await;
     assert!(fleet.berth(&["schedule", "run", "shop-test-report"]).await.is_err());
     drop(proxy);

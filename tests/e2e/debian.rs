@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use berth_tests::harness::package::{Machine, build, require_debian};
-use berth_tests::harness::slot::{Slot, turn};
+use berth_tests::harness::slot::{Slot, acquire_permit};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_package_is_installed_upgraded_and_removed_as_the_manual_says() {
     let Some(disk) = require_debian() else { return };
-    let _turn = turn().await;
+    let _turn = acquire_permit().await;
     let slot = Slot::take_for(Duration::from_secs(900)).unwrap();
     let package = build(slot.dir()).unwrap();
     let machine = Machine::boot(&slot, &disk).await.unwrap();

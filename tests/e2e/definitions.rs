@@ -22,7 +22,7 @@ touch /mine 2>&1 | grep -o Read-only
 touch /dev/shm/seen
 exec sleep 3600
 ";
-const OF_APP: &str =
+const APP_OUTPUT: &str =
     "opens-the-door\nfile own opens-the-door\nready\n77\n4096\n1024\n1000\nscratch\nRead-only\n";
 
 /// The script of the `peer` container: it prints the state that it shares with the `app` container.
@@ -33,7 +33,7 @@ ls /dev/shm
 ps | grep -v grep | grep -o 'sleep 3600'
 exec sleep 1800
 ";
-const OF_PEER: &str = "77\n4096\nseen\nRead-only\nsleep 3600\n";
+const PEER_OUTPUT: &str = "77\n4096\nseen\nRead-only\nsleep 3600\n";
 
 fn definition() -> serde_json::Value {
     let shared = |read_only: bool| json!({"sourceVolume": "shared", "containerPath": "/shared", "readOnly": read_only});
@@ -97,14 +97,14 @@ async fn combined_task_definition_settings_all_take_effect() {
     std::fs::write(file.path(), definition().to_string()).expect("the file is written");
     let path = file.path().to_str().expect("the path is UTF-8");
     fleet.berth(&["task-definition", "register", "-f", path]).await.expect("register the task definition");
-    let arn = fleet.start_addressed("crowded", 0, &[]).await.expect("start the task");
-    let (task, _) = until("the task runs", SOON, async || fleet.addressed(&arn).await).await;
+    let arn = fleet.start_awsvpc_task("crowded", 0, &[]).await.expect("start the task");
+    let (task, _) = until("the task runs", SOON, async || fleet.task_with_address(&arn).await).await;
     assert_eq!(task.health_status(), ecs::HealthStatus::Healthy);
     let printed = async |name: &str| {
         let container = task.containers.iter().find(|one| one.name() == name).context("it is one")?;
         fleet.engine(0).docker(&["logs", container.runtime_id()])
     };
-    for (name, expected) in [("app", OF_APP), ("peer", OF_PEER)] {
+    for (name, expected) in [("app", APP_OUTPUT), ("peer", PEER_OUTPUT)] {
         until("it says all that it has to say", SOON, async || {
             let printed = printed(name).await?;
             ensure!(printed == expected, "{name}: {printed}");

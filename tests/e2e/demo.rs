@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use berth_tests::harness::engine::Engine;
-use berth_tests::harness::slot::{Slot, turn};
+use berth_tests::harness::slot::{Slot, acquire_permit};
 use berth_tests::harness::wait::until;
 use berth_tests::harness::{binary, command, require_docker, require_shell_image};
 
 use super::SOON;
 
-/// Commands that run until the user interrupts them. The test stops them after `SEEN_ENOUGH`.
-const WITHOUT_END: [&str; 4] = ["logs -f ", " -it ", "port-forward", "berth top"];
-const SEEN_ENOUGH: Duration = Duration::from_secs(3);
+/// Commands that run until the user interrupts them. The test stops them after `ENDLESS_COMMAND_LIMIT`.
+const ENDLESS_COMMANDS: [&str; 4] = ["logs -f ", " -it ", "port-forward", "berth top"];
+const ENDLESS_COMMAND_LIMIT: Duration = Duration::from_secs(3);
 
 /// Locks this machine's task network, which only one agent per host can own and only these tests use. A file lock also
 /// excludes other test runs.
@@ -33,7 +33,7 @@ async fn the_demo_runs_twice_and_leaves_no_trace() {
         return;
     }
     let _network = lock_task_network();
-    let _turn = turn().await;
+    let _turn = acquire_permit().await;
     let slot = Slot::take().unwrap();
     let dir = slot.dir().join("demo");
     for _ in 0..2 {
@@ -73,7 +73,7 @@ async fn run_page(page: &str) {
         return;
     }
     let _network = lock_task_network();
-    let _turn = turn().await;
+    let _turn = acquire_permit().await;
     let slot = Slot::take().expect("a free slot");
     let reader = Reader::new(&slot);
     let lines = commands(page);
@@ -119,7 +119,7 @@ impl Reader {
                 line = line.replace(word, self.names(list).first().map_or("", String::as_str));
             }
         }
-        let limit = WITHOUT_END.iter().any(|part| line.contains(part)).then_some(SEEN_ENOUGH);
+        let limit = ENDLESS_COMMANDS.iter().any(|part| line.contains(part)).then_some(ENDLESS_COMMAND_LIMIT);
         let (status, said) = self.type_in(&line, limit);
         ensure!(
             status.success() || (limit.is_some() && status.code() == Some(124)),

@@ -20,8 +20,8 @@ async fn a_rolling_update_never_has_fewer_healthy_tasks_than_the_minimum() {
     until("the service comes up", SOON, async || fleet.running("web", 6).await.map(drop)).await;
     let probe = fleet.probe("web");
     until("the client finds all six", SOON, async || {
-        let seen = probe.seen();
-        ensure!(seen.most == 6, "{seen:?}");
+        let seen = probe.results();
+        ensure!(seen.max_healthy == 6, "{seen:?}");
         Ok(())
     })
     .await;
@@ -39,9 +39,9 @@ async fn a_rolling_update_never_has_fewer_healthy_tasks_than_the_minimum() {
         Ok(())
     })
     .await;
-    let seen = probe.seen();
-    assert!(seen.fewest >= 3, "at least 50 % of 6 have to answer: {seen:?}");
-    assert!(seen.most <= 9, "at most 150 % of 6 may run: {seen:?}");
+    let seen = probe.results();
+    assert!(seen.min_healthy >= 3, "at least 50 % of 6 have to answer: {seen:?}");
+    assert!(seen.max_healthy <= 9, "at most 150 % of 6 may run: {seen:?}");
     assert!(seen.revisions.contains("2"), "{seen:?}");
     fleet.finish().await;
 }
@@ -55,12 +55,12 @@ async fn a_slow_starting_task_counts_only_once_it_responds() {
     deploy(&fleet, "web", 3).await;
     let before = fleet.probe("web");
     until("the client finds all three", SOON, async || {
-        ensure!(before.seen().most == 3, "{:?}", before.seen());
+        ensure!(before.results().max_healthy == 3, "{:?}", before.results());
         Ok(())
     })
     .await;
     let probe = fleet.probe("web");
-    fleet.register_checked("web", "2", &[("START_DELAY_MS", "3000")]).await.unwrap();
+    fleet.register_with_health_check("web", "2", &[("START_DELAY_MS", "3000")]).await.unwrap();
     fleet.deploy_newest("web").await.unwrap();
     until("the new revision takes over", LATER, async || {
         let tasks = fleet.running("web", 3).await?;
@@ -68,8 +68,8 @@ async fn a_slow_starting_task_counts_only_once_it_responds() {
         Ok(())
     })
     .await;
-    let seen = probe.seen();
-    assert!(seen.fewest >= 3, "at least 100 % of 3 have to answer: {seen:?}");
+    let seen = probe.results();
+    assert!(seen.min_healthy >= 3, "at least 100 % of 3 have to answer: {seen:?}");
     fleet.finish().await;
 }
 

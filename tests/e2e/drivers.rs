@@ -9,7 +9,7 @@ use berth_driver::{CLUSTER_TAG, Code, Create, Drivers, State};
 use berth_tests::harness::command::{output, run};
 use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::machines::{self, Kind};
-use berth_tests::harness::slot::{Slot, turn};
+use berth_tests::harness::slot::{Slot, acquire_permit};
 use berth_tests::harness::wait::until;
 use berth_tests::harness::{binary, client, port, require_hosts, timing};
 use serde_json::Value;
@@ -33,7 +33,7 @@ fn printed(result: std::io::Result<Output>) -> (Option<i32>, String) {
 }
 
 /// Fails if the kernel or `directory` still has any trace of the machine `token` or of its network.
-fn nothing_is_left(directory: &Path, network: &str, token: &str) -> Result<()> {
+fn ensure_cleaned_up(directory: &Path, network: &str, token: &str) -> Result<()> {
     let mut left = Vec::new();
     let mut search = |text: String, needle: &str| {
         left.extend(text.lines().filter(|line| line.contains(needle)).map(str::to_owned));
@@ -54,7 +54,7 @@ fn nothing_is_left(directory: &Path, network: &str, token: &str) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_check_passes_the_example_and_cleans_up_after_a_broken_driver() {
-    let _turn = turn().await;
+    let _turn = acquire_permit().await;
     let slot = Slot::take().unwrap();
     let example = "deploy/examples/driver/simulated.py";
     let (code, text) = printed(berth(&slot, &format!("driver check {example}")).output());
@@ -89,7 +89,7 @@ async fn a_local_machine_survives_interrupted_calls_and_leaves_nothing() {
     if !require_hosts() {
         return;
     }
-    let _turn = turn().await;
+    let _turn = acquire_permit().await;
     let slot = Slot::take().unwrap();
     let file = machines::configure(&slot, Kind::Local, &["max_machines = 1".to_owned()]).unwrap();
     let drivers = Drivers::load(&file).unwrap();
@@ -125,12 +125,12 @@ async fn a_local_machine_survives_interrupted_calls_and_leaves_nothing() {
     let engine = machines::local_machines(slot.dir()).remove(0).engine;
     engine.docker(&["run", "--detach", "--name", "paused", "berth-app:1"]).unwrap();
     engine.docker(&["pause", "paused"]).unwrap();
-    assert!(nothing_is_left(&directory, &network, "one").is_err());
+    assert!(ensure_cleaned_up(&directory, &network, "one").is_err());
 
     let _ = tokio::time::timeout(Duration::from_millis(30), driver.delete(None, "one")).await;
     until("the machine is gone", SOON, async || {
         ensure!(driver.delete(None, "one").await? == State::Gone);
-        nothing_is_left(&directory, &network, "one")
+        ensure_cleaned_up(&directory, &network, "one")
     })
     .await;
     assert_eq!(driver.get("one").await.unwrap().state, State::Gone);
@@ -142,7 +142,7 @@ async fn a_dev_cluster_adds_a_machine_and_removes_it_with_the_rest() {
         return;
     }
     let _network = lock_task_network();
-    let _turn = turn().await;
+    let _turn = acquire_permit().await;
     let slot = Slot::take().unwrap();
     let call = |line: &str| output(&mut berth(&slot, line));
     call("dev --detach").unwrap();
@@ -170,11 +170,11 @@ async fn a_dev_cluster_adds_a_machine_and_removes_it_with_the_rest() {
     call(&format!("{service} --port 8080 --expose {port} --wait")).unwrap();
     let machine = machines::local_machines(&dev).remove(0);
     assert_eq!(machine.engine.running("berth.task").unwrap().len(), 1);
-    for at in [client::here(port), (machine.address, port).into()] {
-        until("the proxy responds", SOON, async || client::ask(at, "/", &mut None)).await;
+    for at in [client::localhost(port), (machine.address, port).into()] {
+        until("the proxy responds", SOON, async || client::get_ok(at, "/", &mut None)).await;
     }
 
     call("dev down").unwrap();
     let network = format!("berth-0afb{:02x}", machine.address.octets()[2]);
-    until("nothing is left", SOON, async || nothing_is_left(&dev, &network, &machine.token)).await;
+    until("nothing is left", SOON, async || ensure_cleaned_up(&dev, &network, &machine.token)).await;
 }

@@ -34,7 +34,7 @@ async fn with_task(builder: berth_tests::harness::fleet::Builder) -> (Fleet, Str
 }
 
 /// Installs a BusyBox shell in the task's container. Returns false if BusyBox is not available.
-async fn equip(fleet: &Fleet, task: &str) -> bool {
+async fn install_shell(fleet: &Fleet, task: &str) -> bool {
     let Some(busybox) = require_busybox() else { return false };
     let busybox = busybox.to_string_lossy().into_owned();
     fleet
@@ -72,7 +72,7 @@ async fn exec_passes_input_output_and_exit_code_through_any_controller() {
     }
     let (fleet, id) = with_task(Fleet::builder().controllers(3).agents(1)).await;
 
-    if !equip(&fleet, &id).await {
+    if !install_shell(&fleet, &id).await {
         return;
     }
     // The input exceeds all buffers along the path together, so both directions must flow at the same time.
@@ -104,11 +104,11 @@ async fn exec_provides_a_terminal_and_restores_the_local_one() {
         return;
     }
     let (fleet, id) = with_task(Fleet::builder().controllers(3).agents(1)).await;
-    if !equip(&fleet, &id).await {
+    if !install_shell(&fleet, &id).await {
         return;
     }
     let berth = fleet.berth_command(&["exec", "-it", "--force", &id, "--", "/bin/sh"]).unwrap();
-    at_a_terminal("berth", berth.as_std()).await;
+    run_in_pty("berth", berth.as_std()).await;
     fleet.finish().await;
 }
 
@@ -122,7 +122,7 @@ async fn transcripts(fleet: &Fleet, group: &str) -> anyhow::Result<Vec<(String, 
     Ok(found.events.into_iter().map(pair).collect())
 }
 
-async fn keep_sessions(fleet: &Fleet, logging: ecs::ExecuteCommandLogging, group: Option<&str>) {
+async fn set_session_logging(fleet: &Fleet, logging: ecs::ExecuteCommandLogging, group: Option<&str>) {
     let log_configuration = group.map(|group| ecs::ExecuteCommandLogConfiguration {
         cloud_watch_log_group_name: Some(group.to_owned()),
         ..Default::default()
@@ -149,7 +149,7 @@ async fn session_output_is_logged_as_the_cluster_configures() {
         return;
     }
     let (fleet, id) = with_task(Fleet::builder().controllers(3).agents(1)).await;
-    if !equip(&fleet, &id).await {
+    if !install_shell(&fleet, &id).await {
         return;
     }
     let say = async |text: &str| {
@@ -159,7 +159,7 @@ async fn session_output_is_logged_as_the_cluster_configures() {
             .await
             .expect("the CLI runs")
     };
-    keep_sessions(&fleet, ecs::ExecuteCommandLogging::Override, Some("/sessions")).await;
+    set_session_logging(&fleet, ecs::ExecuteCommandLogging::Override, Some("/sessions")).await;
     let refused = say("nothing").await;
     let why = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(!refused.status.success() && why.contains("log group /sessions"), "{why}");
@@ -169,7 +169,7 @@ async fn session_output_is_logged_as_the_cluster_configures() {
     assert!(say("kept").await.status.success());
     let terminal =
         fleet.berth_command(&["exec", "-it", "--force", &id, "--", "/bin/sh"]).expect("the CLI is built");
-    at_a_terminal("berth", terminal.as_std()).await;
+    run_in_pty("berth", terminal.as_std()).await;
     let kept = until("both sessions are kept", SOON, async || {
         let kept = transcripts(&fleet, "/sessions").await?;
         ensure!(kept.iter().any(|(stream, _)| *stream != kept[0].0), "{kept:?}");
@@ -192,7 +192,7 @@ async fn session_output_is_logged_as_the_cluster_configures() {
         .expect("register a task definition");
     let logged = id_of(&fleet.start_task_on("logged", 0).await.expect("start a task")).to_owned();
     let check = ["exec", "--force", &logged, "--", "/berth-app", "--nobody-knows"];
-    keep_sessions(&fleet, ecs::ExecuteCommandLogging::None, None).await;
+    set_session_logging(&fleet, ecs::ExecuteCommandLogging::None, None).await;
     until("it runs", SOON, async || {
         ensure!(fleet.api().task(&logged).await?.last_status() == "RUNNING", "it does not run yet");
         ensure!(transcripts(&fleet, "/ecs/own").await?.len() == 1, "its own log is not there yet");
@@ -207,7 +207,7 @@ async fn session_output_is_logged_as_the_cluster_configures() {
         anyhow::Ok(fleet.api().logs.describe_log_streams(request).await?.into_inner().log_streams.len())
     };
     assert_eq!(streams().await.expect("list the log streams"), 1, "nothing is kept of a session");
-    keep_sessions(&fleet, ecs::ExecuteCommandLogging::Default, None).await;
+    set_session_logging(&fleet, ecs::ExecuteCommandLogging::Default, None).await;
     fleet.berth_output(&check).await.expect("the CLI runs");
     until("the session is beside the log", SOON, async || {
         ensure!(streams().await? == 2, "it is not");
@@ -218,7 +218,7 @@ async fn session_output_is_logged_as_the_cluster_configures() {
 }
 
 /// Runs `program` in a pseudo-terminal, and plays the scenario of `terminal.py` that `way` names.
-async fn at_a_terminal(way: &str, program: &std::process::Command) {
+async fn run_in_pty(way: &str, program: &std::process::Command) {
     let mut terminal = std::process::Command::new("python3");
     terminal.arg(TERMINAL).arg(way).arg(program.get_program()).args(program.get_args());
     for (name, value) in program.get_envs() {
@@ -249,7 +249,7 @@ async fn the_aws_cli_executes_commands_with_its_own_plugin() {
         Ok(())
     })
     .await;
-    if !equip(&fleet, &open).await {
+    if !install_shell(&fleet, &open).await {
         return;
     }
     let aws = |task: &str| {
@@ -260,8 +260,8 @@ async fn the_aws_cli_executes_commands_with_its_own_plugin() {
         aws.args(["--cluster", "default", "--container", "app", "--task", task]);
         aws
     };
-    at_a_terminal("plugin", &aws(&open)).await;
-    at_a_terminal("refused", &aws(&closed)).await;
+    run_in_pty("plugin", &aws(&open)).await;
+    run_in_pty("refused", &aws(&closed)).await;
     fleet.finish().await;
 }
 
@@ -308,7 +308,7 @@ async fn the_aws_cli_forwards_ports_with_its_own_plugin() {
         };
         let address = std::net::SocketAddr::from(([127, 0, 0, 1], port));
         until("connections are answered", SOON, async || {
-            let many = (0..3).map(|_| berth_tests::harness::http::get_patiently(address, "/"));
+            let many = (0..3).map(|_| berth_tests::harness::http::get_with_retries(address, "/"));
             futures::future::try_join_all(many).await.map(drop)
         })
         .await;
@@ -342,7 +342,7 @@ async fn a_command_ends_with_its_caller_and_a_caller_with_its_container() {
         return;
     }
     let (mut fleet, id) = with_task(Fleet::builder().controllers(3).agents(1)).await;
-    if !equip(&fleet, &id).await {
+    if !install_shell(&fleet, &id).await {
         return;
     }
     let sleeper = start(&fleet, &["exec", "--force", &id, "--", "/bin/sleep", "1234"]);
@@ -394,7 +394,7 @@ async fn a_session_and_its_command_end_when_their_controller_dies() {
         return;
     }
     let (mut fleet, id) = with_task(Fleet::builder().controllers(3).agents(1)).await;
-    if !equip(&fleet, &id).await {
+    if !install_shell(&fleet, &id).await {
         return;
     }
     let endpoint = fleet.controller_address(0).to_owned();
@@ -424,7 +424,7 @@ async fn port_forwarding_reaches_the_ports_of_a_task() {
         return;
     }
     let (fleet, id) = with_task(Fleet::builder().controllers(3).agents(1)).await;
-    if !equip(&fleet, &id).await {
+    if !install_shell(&fleet, &id).await {
         return;
     }
     let mut forward = start(&fleet, &["port-forward", "--force", &id, ":8080", ":9", ":7001", ":7002"]);
@@ -434,9 +434,9 @@ async fn port_forwarding_reaches_the_ports_of_a_task() {
         let line = lines.next_line().await.unwrap().unwrap();
         addresses.push(line.split(' ').next().unwrap().parse::<std::net::SocketAddr>().unwrap());
     }
-    let many = (0..30).map(|_| berth_tests::harness::http::get_patiently(addresses[0], "/"));
-    for answer in futures::future::join_all(many).await {
-        assert!(!answer.unwrap().is_empty());
+    let many = (0..30).map(|_| berth_tests::harness::http::get_with_retries(addresses[0], "/"));
+    for response in futures::future::join_all(many).await {
+        assert!(!response.unwrap().is_empty());
     }
     // A connection to a port without a listener is closed, and other connections are not affected.
     let mut refused = TcpStream::connect(addresses[1]).await.unwrap();

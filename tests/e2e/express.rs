@@ -23,15 +23,15 @@ async fn an_image_and_a_port_get_an_address_that_stays_through_a_new_version() {
         return;
     }
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
-    let proxy = fleet.start_proxy_beside(0).await.expect("start a proxy");
+    let proxy = fleet.start_proxy_on_host(0).await.expect("start a proxy");
     let up = ["up", "web", "--quiet"];
     let first = ["--image", "berth-app:1", "--port", "8080", "--env", "REVISION=first"];
     let url = fleet.berth(&[&up[..], &first].concat()).await.expect("deploy the service");
     let url = url.trim();
     assert!(url.starts_with("http://web-"), "{url}");
     until("it answers", SOON, async || {
-        let answer = get(&fleet, url)?;
-        ensure!(answer.contains("revision=first"), "{answer}");
+        let response = get(&fleet, url)?;
+        ensure!(response.contains("revision=first"), "{response}");
         Ok(())
     })
     .await;
@@ -42,8 +42,8 @@ async fn an_image_and_a_port_get_an_address_that_stays_through_a_new_version() {
         fleet.berth(&[&up[..], &["--env", "REVISION=second"]].concat()).await.expect("update the service");
     assert_eq!(again.trim(), url);
     until("only the new version answers", LATER, async || {
-        let answer = get(&fleet, url)?;
-        ensure!(answer.contains("revision=second"), "{answer}");
+        let response = get(&fleet, url)?;
+        ensure!(response.contains("revision=second"), "{response}");
         Ok(())
     })
     .await;

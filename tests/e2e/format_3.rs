@@ -4,10 +4,10 @@
 //! responses at that time. Never change them.
 
 use anyhow::ensure;
-use berth_tests::harness::client::here;
+use berth_tests::harness::client::localhost;
 use berth_tests::harness::fleet::{Fleet, Member, unpack};
 use berth_tests::harness::requirement::require_faketime;
-use berth_tests::harness::slot::turn;
+use berth_tests::harness::slot::acquire_permit;
 use berth_tests::harness::wait::until;
 use berth_tests::harness::{http, require_aws_clients, require_docker};
 
@@ -25,7 +25,7 @@ async fn stored_data_opens() {
         return;
     };
     if std::env::var_os(REWOUND).is_none() {
-        let _turn = turn().await;
+        let _turn = acquire_permit().await;
         return FORMAT.rerun_after_the_recording("format_3::stored_data_opens");
     }
     let archive = FORMAT.file("stored.tar.gz");
@@ -56,7 +56,7 @@ async fn stored_data_opens() {
     unpack(&archive, "proxy", &fleet.scratch("proxy").join("data")).unwrap();
     let proxy = fleet.start_proxy("proxy").await.unwrap();
     let body =
-        until("the proxy listens", SOON, async || http::get(here(LISTENER_PORT), "/format").await).await;
+        until("the proxy listens", SOON, async || http::get(localhost(LISTENER_PORT), "/format").await).await;
     assert_eq!(body, "format 3");
     drop(proxy);
     fleet.finish().await;

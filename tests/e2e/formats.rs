@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::SOON;
 
 /// The CLI commands whose output was recorded, each with its fixture file.
-const ASKED: [(&str, &[&str]); 6] = [
+const RECORDED_COMMANDS: [(&str, &[&str]); 6] = [
     ("task-definition.json", &["task-definition", "describe", "web:1"]),
     ("parameter.json", &["parameter", "get", "/prod/db"]),
     ("secret.json", &["secret", "get", "token"]),
@@ -24,7 +24,7 @@ const ASKED: [(&str, &[&str]); 6] = [
 ];
 
 /// The fields that describe live state, which are not compared with the recording.
-const OF_NOW: [&str; 8] = [
+const LIVE_FIELDS: [&str; 8] = [
     "events",
     "runningCount",
     "pendingCount",
@@ -48,8 +48,8 @@ impl Format {
     /// Checks that the CLI's output still contains everything that was recorded for this data.
     pub(crate) async fn check_cli_output(&self, fleet: &Fleet) {
         until("it serves", SOON, async || fleet.api().cluster().await.map(drop)).await;
-        for (name, asked) in ASKED {
-            self.check_command(fleet, name, asked).await;
+        for (name, requested) in RECORDED_COMMANDS {
+            self.check_command(fleet, name, requested).await;
         }
     }
 
@@ -88,7 +88,7 @@ impl Format {
 
     fn check_json(&self, name: &str, now: &Value) {
         let then: Value = serde_json::from_str(&self.text(name)).expect("the fixture is JSON");
-        lacks_nothing(name, &then, now).expect("the output contains every recorded field");
+        check_superset(name, &then, now).expect("the output contains every recorded field");
     }
 
     /// Checks that the binaries still have every recorded flag and environment variable.
@@ -124,17 +124,17 @@ impl Format {
 
 /// Checks that every field of `then` is in `now` with the same value, except fields that change at run time, such as
 /// task counts.
-fn lacks_nothing(path: &str, then: &Value, now: &Value) -> Result<()> {
+fn check_superset(path: &str, then: &Value, now: &Value) -> Result<()> {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {
-            for (name, value) in then.iter().filter(|(name, _)| !OF_NOW.contains(&name.as_str())) {
-                lacks_nothing(&format!("{path}.{name}"), value, now.get(name).unwrap_or(&Value::Null))?;
+            for (name, value) in then.iter().filter(|(name, _)| !LIVE_FIELDS.contains(&name.as_str())) {
+                check_superset(&format!("{path}.{name}"), value, now.get(name).unwrap_or(&Value::Null))?;
             }
         }
         (Value::Array(then), Value::Array(now)) => {
             ensure!(then.len() == now.len(), "{path}: {} of {}", now.len(), then.len());
             for (at, (then, now)) in then.iter().zip(now).enumerate() {
-                lacks_nothing(&format!("{path}[{at}]"), then, now)?;
+                check_superset(&format!("{path}[{at}]"), then, now)?;
             }
         }
         _ => ensure!(then == now, "{path} was {then}, and is {now}"),

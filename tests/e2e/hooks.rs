@@ -23,7 +23,7 @@ use super::rollback::ended;
 #[derive(Clone, Default)]
 struct Gate {
     opened: Arc<Mutex<bool>>,
-    asked: Arc<AtomicUsize>,
+    requests: Arc<AtomicUsize>,
     last: Arc<Mutex<Value>>,
 }
 
@@ -35,13 +35,13 @@ impl Gate {
         let gate = self.clone();
         tasks.spawn(async move {
             while let Ok((connection, _peer)) = listener.accept().await {
-                let _ = gate.answer(connection).await;
+                let _ = gate.respond(connection).await;
             }
         });
         Ok(url)
     }
 
-    async fn answer(&self, connection: TcpStream) -> Result<()> {
+    async fn respond(&self, connection: TcpStream) -> Result<()> {
         let mut connection = BufReader::new(connection);
         let mut length = 0;
         loop {
@@ -58,7 +58,7 @@ impl Gate {
         let mut body = vec![0; length];
         connection.read_exact(&mut body).await?;
         *self.last.lock() = serde_json::from_slice(&body)?;
-        self.asked.fetch_add(1, Ordering::SeqCst);
+        self.requests.fetch_add(1, Ordering::SeqCst);
         let status = if *self.opened.lock() { "SUCCEEDED" } else { "IN_PROGRESS" };
         let answer = format!(r#"{{"hookStatus":"{status}","callBackDelay":1}}"#);
         let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", answer.len());
@@ -105,21 +105,21 @@ async fn a_hook_url_is_called_until_it_reports_success() {
     fleet.register("web", "1", &[]).await.unwrap();
     fleet.create_service(&ServiceSpec::new("web", 2).gate_with(HookTarget::Arn(&url))).await.unwrap();
     until("it is asked again and again", SOON, async || {
-        let asked = gate.asked.load(Ordering::SeqCst);
-        ensure!(asked >= 3, "{asked} times");
+        let requested = gate.requests.load(Ordering::SeqCst);
+        ensure!(requested >= 3, "{requested} times");
         Ok(())
     })
     .await;
     assert_eq!(fleet.api().tasks(Some("web")).await.unwrap(), vec![], "nothing starts before it agrees");
-    let asked = gate.last.lock().clone();
-    assert_eq!(asked["lifecycleStage"], "PRE_SCALE_UP");
-    assert!(asked["serviceArn"].as_str().unwrap().ends_with(":service/default/web"), "{asked}");
+    let requested = gate.last.lock().clone();
+    assert_eq!(requested["lifecycleStage"], "PRE_SCALE_UP");
+    assert!(requested["serviceArn"].as_str().unwrap().ends_with(":service/default/web"), "{requested}");
     *gate.opened.lock() = true;
     until("the service is deployed", SOON, async || ended(&fleet, "web", Successful).await.map(drop)).await;
     fleet.running("web", 2).await.unwrap();
-    let asked = gate.asked.load(Ordering::SeqCst);
+    let requested = gate.requests.load(Ordering::SeqCst);
     nothing_starts(&fleet, "web", 2).await;
-    assert_eq!(gate.asked.load(Ordering::SeqCst), asked, "nobody who agreed is asked again");
+    assert_eq!(gate.requests.load(Ordering::SeqCst), requested, "nobody who agreed is asked again");
     fleet.finish().await;
 }
 

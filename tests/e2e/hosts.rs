@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use berth_tests::harness::fleet::{Fleet, Member};
-use berth_tests::harness::hosts::{Hosts, Kind};
+use berth_tests::harness::hosts::{HostOptions, Hosts};
 use berth_tests::harness::require_hosts;
-use berth_tests::harness::slot::{Slot, turn};
+use berth_tests::harness::slot::{Slot, acquire_permit};
 use berth_tests::harness::wait::{throughout, until};
 
 use super::{LATER, SOON, deploy};
@@ -28,7 +28,7 @@ async fn a_lost_hosts_tasks_are_replaced_and_the_surplus_stops_when_it_returns()
     let mut fleet = Fleet::builder().controllers(1).on_hosts().start().await;
     deploy(&fleet, "web", 6).await;
     let lost = Member::Agent(0);
-    fleet.cut_off(lost);
+    fleet.partition(lost);
     until("the instance is declared lost and its tasks are replaced", LATER, async || {
         let tasks = fleet.running("web", 6).await?;
         let there = tasks.iter().filter(|task| fleet.agent_of(task).is_ok_and(|agent| agent == 0)).count();
@@ -133,18 +133,18 @@ async fn hosts_of_the_harness_lose_and_regain_network_and_power() {
     if !require_hosts() {
         return;
     }
-    let _turn = turn().await;
+    let _turn = acquire_permit().await;
     let slot = Slot::take().unwrap();
-    let mut hosts = Hosts::start(&slot, &[true, false], Kind::default()).await.unwrap();
+    let mut hosts = Hosts::start(&slot, &[true, false], HostOptions::default()).await.unwrap();
     let engine = hosts.engine(0);
     engine.docker(&["run", "--detach", "--publish", "9000:8080", "--label", "it=1", "berth-app:1"]).unwrap();
     let address = (hosts.address(0), 9000).into();
-    let answers = async || berth_tests::harness::http::get(address, "/").await.map(drop);
-    until("the container answers from outside", SOON, answers).await;
-    hosts.cut_off(0).unwrap();
-    assert!(answers().await.is_err(), "a host that is cut off does not answer");
+    let responses = async || berth_tests::harness::http::get(address, "/").await.map(drop);
+    until("the container answers from outside", SOON, responses).await;
+    hosts.partition(0).unwrap();
+    assert!(responses().await.is_err(), "a host that is cut off does not answer");
     hosts.heal(0).unwrap();
-    until("it answers again", SOON, answers).await;
+    until("it answers again", SOON, responses).await;
 
     hosts.power_off(0);
     assert!(engine.docker(&["version"]).is_err(), "nothing runs without power");

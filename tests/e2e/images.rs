@@ -40,11 +40,11 @@ async fn a_tag_that_moves_changes_nothing_until_the_next_deployment() {
     assert_eq!(digests(&fleet.running("web", 4).await.unwrap()), first, "what is new runs what is old");
     let probe = fleet.probe("web");
     until("the client finds all four", SOON, async || {
-        ensure!(probe.seen().most == 4, "{:?}", probe.seen());
+        ensure!(probe.results().max_healthy == 4, "{:?}", probe.results());
         Ok(())
     })
     .await;
-    assert_eq!(probe.seen().revisions.into_iter().collect::<Vec<_>>(), ["1"]);
+    assert_eq!(probe.results().revisions.into_iter().collect::<Vec<_>>(), ["1"]);
     drop(probe);
 
     let request = ecs::UpdateServiceRequest {
@@ -62,8 +62,8 @@ async fn a_tag_that_moves_changes_nothing_until_the_next_deployment() {
     .await;
     let probe = fleet.probe("web");
     until("the client finds the new revision", SOON, async || {
-        let seen = probe.seen();
-        ensure!(seen.most == 4 && seen.revisions.contains("2"), "{seen:?}");
+        let seen = probe.results();
+        ensure!(seen.max_healthy == 4 && seen.revisions.contains("2"), "{seen:?}");
         Ok(())
     })
     .await;

@@ -2,15 +2,15 @@
 
 use anyhow::{Result, ensure};
 use berth_proto::ecs::v1::NetworkMode;
-use berth_tests::harness::daemon::{Daemon, Place};
+use berth_tests::harness::daemon::{Daemon, Namespaces};
 use berth_tests::harness::fleet::{Fleet, Member, ServiceSpec};
-use berth_tests::harness::http::ask;
+use berth_tests::harness::http::request_from_container;
 use berth_tests::harness::require_hosts;
 use berth_tests::harness::wait::until;
 
 use super::{LATER, SOON, deploy};
 
-async fn shows(fleet: &Fleet, arguments: &[&str], text: &str) -> Result<()> {
+async fn ensure_output(fleet: &Fleet, arguments: &[&str], text: &str) -> Result<()> {
     let output = fleet.berth(arguments).await?;
     ensure!(output.contains(text), "{output}");
     Ok(())
@@ -38,9 +38,9 @@ async fn a_deployment_avoids_a_frozen_docker_daemon_and_the_host_recovers() {
     })
     .await;
     assert_eq!(fleet.api().task(old).await.unwrap().last_status(), "STOPPING");
-    shows(&fleet, &["instance", "list"], "IMPAIRED").await.unwrap();
-    shows(&fleet, &["instance", "describe", fleet.instance(0)], fault).await.unwrap();
-    shows(&fleet, &["service", "explain", "web"], fault).await.unwrap();
+    ensure_output(&fleet, &["instance", "list"], "IMPAIRED").await.unwrap();
+    ensure_output(&fleet, &["instance", "describe", fleet.instance(0)], fault).await.unwrap();
+    ensure_output(&fleet, &["service", "explain", "web"], fault).await.unwrap();
     assert_eq!(fleet.readiness(Member::Agent(0)).unwrap(), format!("{fault}\n503"));
 
     fleet.signal_engine(0, "CONT");
@@ -62,21 +62,22 @@ async fn service_connect_reaches_dynamic_ports_while_the_proxy_is_frozen_or_dead
     let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     fleet.allow(fault);
     let client = fleet.build_client("e2e/names/ask.c").unwrap();
-    let mut proxy = fleet.start_proxy_beside(0).await.unwrap();
-    fleet.meet_in("shop").await.unwrap();
-    fleet.make_balancer("shop").await.unwrap();
+    let mut proxy = fleet.start_proxy_on_host(0).await.unwrap();
+    fleet.set_default_namespace("shop").await.unwrap();
+    fleet.create_balancer("shop").await.unwrap();
     fleet.register_named("api", NetworkMode::Bridge).await.unwrap();
     fleet.create_named("api", 1, None).await.unwrap();
     let task = until("the task runs", SOON, async || fleet.running("api", 1).await).await.remove(0);
     let responds = async |is_relayed: bool| {
-        ensure!(fleet.traces(0)?.iter().any(|line| line.contains("berth-relay")) == is_relayed);
-        ensure!(fleet.ask(&task, &client, "api", 1)?.failures == 0);
+        ensure!(fleet.host_resources(0)?.iter().any(|line| line.contains("berth-relay")) == is_relayed);
+        ensure!(fleet.resolve_from_task(&task, &client, "api", 1)?.failures == 0);
         Ok(())
     };
     until("the proxy serves", SOON, async || responds(false).await).await;
     proxy.signal("STOP");
     until("the relay replaces a frozen proxy", SOON, async || responds(true).await).await;
-    until("it is reported", SOON, async || shows(&fleet, &["lb", "describe", "shop"], fault).await).await;
+    until("it is reported", SOON, async || ensure_output(&fleet, &["lb", "describe", "shop"], fault).await)
+        .await;
     proxy.signal("CONT");
     until("the proxy serves again", SOON, async || responds(false).await).await;
     proxy.kill();
@@ -95,17 +96,24 @@ async fn credentials_outlive_the_agent_while_no_controller_runs() {
     fleet.create_service(&ServiceSpec::new("web", 1)).await.unwrap();
     let tasks = until("the task runs", SOON, async || fleet.running("web", 1).await).await;
     let endpoint = fleet.endpoint(&tasks[0]).unwrap();
-    let credentials = async || ask(endpoint, variable, "", None).await;
+    let credentials = async || request_from_container(endpoint, variable, "", None).await;
     let first = until("the task responds", SOON, &credentials).await;
     assert_eq!(first.0, 200);
 
     fleet.kill(Member::Controller(0));
     fleet.stop(agent).await;
     assert_eq!(credentials().await.unwrap(), first, "while the agent is stopped");
-    assert_eq!(ask(endpoint, variable, "0", None).await.unwrap().0, 503, "a wrong id gets none");
+    assert_eq!(
+        request_from_container(endpoint, variable, "0", None).await.unwrap().0,
+        503,
+        "a wrong id gets none"
+    );
     fleet.start(agent).await;
     until("the agent serves again", SOON, async || {
-        ensure!(ask(endpoint, variable, "0", None).await?.0 == 400, "the standby responds");
+        ensure!(
+            request_from_container(endpoint, variable, "0", None).await?.0 == 400,
+            "the standby responds"
+        );
         Ok(())
     })
     .await;
@@ -132,7 +140,7 @@ async fn every_server_feeds_the_watchdog_even_without_a_quorum() {
         daemon.kill();
         daemon.set_variable("NOTIFY_SOCKET", &path);
         daemon.set_variable("WATCHDOG_USEC", "3000000");
-        daemon.spawn(&Place::Here).unwrap();
+        daemon.spawn(&Namespaces::Current).unwrap();
         daemon.ready().await.unwrap();
         let mut message = [0; 64];
         // Discard the systemd notifications sent during startup, because no liveness probe preceded them.
@@ -143,7 +151,7 @@ async fn every_server_feeds_the_watchdog_even_without_a_quorum() {
         }
         daemon.kill();
         daemon.set_variable("WATCHDOG_USEC", "0");
-        daemon.spawn(&Place::Here).unwrap();
+        daemon.spawn(&Namespaces::Current).unwrap();
         daemon.ready().await.unwrap();
     };
     check(fleet.daemon_mut(Member::Controller(0))).await;

@@ -18,7 +18,7 @@ const OPTIONS: [(&str, &str); 4] = [
 ];
 
 /// The message that an agent logs once when its collector is unreachable.
-const AWAY: &str = "the log collector is unavailable";
+const UNAVAILABLE_WARNING: &str = "the log collector is unavailable";
 
 async fn register(fleet: &Fleet, family: &str, environment: &[(&str, &str)]) {
     let driver = ecs::LogDriver::Awslogs;
@@ -44,7 +44,7 @@ fn texts(lines: &[Line]) -> impl Iterator<Item = &str> {
 
 /// Makes the container log a line by sending it a SIGTERM, which it ignores. Waits until the collector has received
 /// `times` such lines in total.
-async fn make_it_write(fleet: &Fleet, collector: &Collector, times: usize) {
+async fn trigger_log_line(fleet: &Fleet, collector: &Collector, times: usize) {
     let id = fleet.containers(0).expect("Docker lists the containers").remove(0).id;
     fleet.engine(0).docker(&["kill", "--signal", "TERM", &id]).expect("the container is running");
     until("what it writes now arrives", SOON, async || {
@@ -75,22 +75,26 @@ async fn every_line_reaches_the_collector_despite_an_outage_and_an_agent_kill() 
         .agent_flag("--container-cleanup-wait=1s")
         .start()
         .await;
-    fleet.allow(AWAY);
+    fleet.allow(UNAVAILABLE_WARNING);
     // Make the collector stop accepting lines part-way through the log.
-    collector.take_at_most(Some(LINES / 5));
+    collector.set_line_limit(Some(LINES / 5));
     register(&fleet, "web", &[("LOG_LINES", "50000"), ("IGNORE_TERM", "1")]).await;
     let task = fleet.start_task_on("web", 0).await.expect("the task starts");
     until("the collector is full", SOON, async || {
-        ensure!(fleet.log(Member::Agent(0)).contains(AWAY), "it has {} lines", collector.lines("web").len());
+        ensure!(
+            fleet.log(Member::Agent(0)).contains(UNAVAILABLE_WARNING),
+            "it has {} lines",
+            collector.lines("web").len()
+        );
         Ok(())
     })
     .await;
     fleet.kill(Member::Agent(0));
-    collector.go_away().await.expect("the collector stops");
+    collector.stop_serving().await.expect("the collector stops");
     fleet.start(Member::Agent(0)).await;
     ensure_lines(texts(&collector.lines("web")), LINES).expect_err("some lines are still missing");
-    collector.take_at_most(None);
-    collector.come_back().expect("the collector's port is still free");
+    collector.set_line_limit(None);
+    collector.start_serving().expect("the collector's port is still free");
     until("every line is there, in its place", LATER, async || {
         ensure_lines(texts(&collector.lines("web")), LINES)
     })
@@ -98,18 +102,21 @@ async fn every_line_reaches_the_collector_despite_an_outage_and_an_agent_kill() 
     ensure_resource(&fleet, &task, &collector.lines("web")[0]);
 
     // A restarted agent resumes from its previous position: it does not resend lines that are more than a second old.
-    make_it_write(&fleet, &collector, 1).await;
+    trigger_log_line(&fleet, &collector, 1).await;
     fleet.stop(Member::Agent(0)).await;
     let before = collector.all_lines("web").len();
     fleet.start(Member::Agent(0)).await;
-    make_it_write(&fleet, &collector, 2).await;
+    trigger_log_line(&fleet, &collector, 2).await;
     let again = collector.all_lines("web").len() - before;
     assert!(again < 10, "{again} lines for one");
 
     register(&fleet, "short", &[("LOG_LINES", "3000"), ("EXIT_CODE", "0")]).await;
     let short = fleet.start_task_on("short", 0).await.expect("the task starts");
     until("it has ended", SOON, async || ensure_ended(&fleet, id_of(&short)).await).await;
-    until("a container is gone soon after its end", SOON, async || ensure_gone(&fleet, "short")).await;
+    until("a container is gone soon after its end", SOON, async || {
+        ensure_containers_removed(&fleet, "short")
+    })
+    .await;
     ensure_lines(texts(&collector.lines("short")), 3_000)
         .expect("the collector has every line before the container is removed");
     fleet.allow_disturbance();
@@ -143,7 +150,7 @@ async fn ensure_ended(fleet: &Fleet, id: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn ensure_gone(fleet: &Fleet, family: &str) -> anyhow::Result<()> {
+fn ensure_containers_removed(fleet: &Fleet, family: &str) -> anyhow::Result<()> {
     let engine = fleet.engine(0);
     let instance = format!("berth.container-instance={}", fleet.instance(0));
     let family = Some(family);
@@ -169,7 +176,7 @@ async fn an_unreachable_collector_blocks_neither_the_archive_nor_task_cleanup() 
         .agent_flag("--container-cleanup-wait=1s")
         .start()
         .await;
-    fleet.allow(AWAY);
+    fleet.allow(UNAVAILABLE_WARNING);
     fleet.allow("dropped log events that the log collector");
     register(&fleet, "web", &[("LOG_LINES", "3000")]).await;
     let task = fleet.start_task_on("web", 0).await.expect("the task starts");
@@ -186,7 +193,7 @@ async fn an_unreachable_collector_blocks_neither_the_archive_nor_task_cleanup() 
         Ok(())
     })
     .await;
-    until("its container is gone", SOON, async || ensure_gone(&fleet, "web")).await;
+    until("its container is gone", SOON, async || ensure_containers_removed(&fleet, "web")).await;
     let lost = fleet.metric(Member::Agent(0), "berth_agent_collector_log_events_lost_total").await;
     let written = fleet.berth(&["logs", &id]).await.expect("the archive has the log").lines().count();
     assert_eq!(lost.expect("the agent counts lost events").to_string(), written.to_string(), "all of it");

@@ -41,7 +41,7 @@ async fn accept(listener: &TcpListener) -> TcpStream {
 }
 
 /// Binds a UDP socket that Docker can send log lines to. Returns the socket and its `udp://` address.
-pub(crate) fn datagrams() -> (UdpSocket, String) {
+pub(crate) fn bind_udp() -> (UdpSocket, String) {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
     socket.set_read_timeout(Some(SOON)).expect("the timeout is not zero");
     let address = format!("udp://{}", socket.local_addr().expect("the socket is bound"));
@@ -117,7 +117,7 @@ async fn a_line_arrives_at_gelf_compressed_or_not() {
     if !require_docker() {
         return;
     }
-    let (socket, address) = datagrams();
+    let (socket, address) = bind_udp();
     let fleet = fleet().await;
     let plain =
         [("gelf-address", address.as_str()), ("tag", "berth-test"), ("gelf-compression-type", "none")];
@@ -191,7 +191,7 @@ async fn a_secret_log_option_reaches_docker_but_not_the_described_definition() {
     if !require_docker() {
         return;
     }
-    let (socket, address) = datagrams();
+    let (socket, address) = bind_udp();
     let fleet = fleet().await;
     let file = tempfile::NamedTempFile::new().expect("a temporary file can be created");
     std::fs::write(file.path(), VALUE).expect("the file is written");
@@ -211,11 +211,11 @@ async fn a_secret_log_option_reaches_docker_but_not_the_described_definition() {
     fleet.start_task_on("secret", 0).await.expect("the task starts");
     let message: Value = serde_json::from_slice(&receive(&socket)).expect("GELF is JSON");
     assert_eq!(message["_tag"], VALUE, "{message}");
-    let told = fleet
+    let reported = fleet
         .berth(&["task-definition", "describe", "secret", "-o", "json"])
         .await
         .expect("the task definition can be described");
-    assert!(told.contains("log-tag") && !told.contains(VALUE), "{told}");
+    assert!(reported.contains("log-tag") && !reported.contains(VALUE), "{reported}");
     fleet.finish().await;
 }
 

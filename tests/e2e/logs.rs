@@ -11,7 +11,7 @@ use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::require_docker;
 use berth_tests::harness::wait::{throughout, until};
 
-use super::log_drivers::{datagrams, receive};
+use super::log_drivers::{bind_udp, receive};
 use super::{LATER, SOON};
 
 /// The `awslogs` options that the tests in this file use.
@@ -99,7 +99,10 @@ async fn a_replacement_controller_copies_existing_logs() {
     register(&fleet, "web", &[("LOG_LINES", "3000"), ("EXIT_CODE", "0")]).await;
     until("the three have all there is", SOON, async || {
         for controller in 0..3 {
-            ensure!(is_whole(&fleet, controller).await?, "controller {controller} may lack something");
+            ensure!(
+                is_archive_complete(&fleet, controller).await?,
+                "controller {controller} may lack something"
+            );
         }
         Ok(())
     })
@@ -124,9 +127,9 @@ async fn a_replacement_controller_copies_existing_logs() {
     .await;
     fleet.start(Member::Controller(3)).await;
     until("the new one has copied what there is", LATER, async || {
-        ensure!(is_whole(&fleet, 3).await?, "it has not");
+        ensure!(is_archive_complete(&fleet, 3).await?, "it has not");
         // Until the new controller is a voter, losing another controller would lose the quorum.
-        super::recovery::voters(&fleet, 3).await
+        super::recovery::ensure_voters(&fleet, 3).await
     })
     .await;
     // Kill the second of the two controllers that originally stored the log.
@@ -136,23 +139,23 @@ async fn a_replacement_controller_copies_existing_logs() {
     fleet.finish().await;
 }
 
-async fn is_whole(fleet: &Fleet, controller: usize) -> anyhow::Result<bool> {
+async fn is_archive_complete(fleet: &Fleet, controller: usize) -> anyhow::Result<bool> {
     Ok(fleet.metric(Member::Controller(controller), "berth_log_archive_whole").await? > 0.5)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_flood_pauses_no_container_and_dropped_lines_are_reported() {
-    loses_lines(&[]).await;
+    assert_drops_lines(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn non_blocking_mode_never_pauses_and_reports_dropped_lines() {
-    loses_lines(&[("mode", "non-blocking"), ("max-buffer-size", "1m")]).await;
+    assert_drops_lines(&[("mode", "non-blocking"), ("max-buffer-size", "1m")]).await;
 }
 
 /// Starts a task that logs endlessly, then kills the controller, so that a backlog builds up however fast the machine
 /// is. Returns the task id.
-async fn storm_unheard(fleet: &mut Fleet, family: &str) -> String {
+async fn flood_without_controller(fleet: &mut Fleet, family: &str) -> String {
     let id = id_of(&fleet.start_task_on(family, 0).await.expect("the task starts")).to_owned();
     until("it writes", SOON, async || {
         ensure!(fleet.berth(&["logs", &id, "--tail", "1"]).await?.contains("line"), "nothing yet");
@@ -165,7 +168,7 @@ async fn storm_unheard(fleet: &mut Fleet, family: &str) -> String {
 
 /// Runs a task that floods its log. Checks that the task keeps running, the agent's memory stays bounded, and the log
 /// reports the dropped lines.
-async fn loses_lines(options: &[(&str, &str)]) {
+async fn assert_drops_lines(options: &[(&str, &str)]) {
     if !require_docker() {
         return;
     }
@@ -177,7 +180,7 @@ async fn loses_lines(options: &[(&str, &str)]) {
         .register_logged("storm", &lines, ecs::LogDriver::Awslogs, &options)
         .await
         .expect("the task definition is registered");
-    let id = storm_unheard(&mut fleet, "storm").await;
+    let id = flood_without_controller(&mut fleet, "storm").await;
     until("the agent lets lines go", LATER, async || {
         let memory = fleet.memory_kib(Member::Agent(0)).unwrap_or_default();
         assert!(memory < AGENT_KIB, "the agent takes {memory} KiB");
@@ -218,12 +221,12 @@ async fn blocking_mode_pauses_the_container_and_loses_no_lines() {
         .register_logged("blocking", &lines, driver, &options)
         .await
         .expect("the task definition is registered");
-    let waits = storm_unheard(&mut fleet, "blocking").await;
+    let waits = flood_without_controller(&mut fleet, "blocking").await;
     until("it is paused", SOON, async || ensure_paused(&fleet, 1)).await;
     // Restarting the killed agent must not resume the container, because there is still no controller to take its log.
     fleet.kill(Member::Agent(0));
     fleet.start(Member::Agent(0)).await;
-    throughout("it stays paused", STAYS, async || ensure_paused(&fleet, 1)).await;
+    throughout("it stays paused", PAUSE_CHECK_DURATION, async || ensure_paused(&fleet, 1)).await;
     fleet.start(Member::Controller(0)).await;
     until("it is stopped", SOON, async || fleet.berth(&["task", "stop", &waits]).await.map(drop)).await;
     until("its end is there", LATER, async || {
@@ -254,7 +257,7 @@ async fn a_container_paused_for_its_log_backlog_stops_normally() {
         .await
         .expect("the task definition is registered");
     // Kill the controller, because the agent might otherwise ship the log fast enough and never pause the container.
-    let id = storm_unheard(&mut fleet, "storm").await;
+    let id = flood_without_controller(&mut fleet, "storm").await;
     until("it is paused", SOON, async || ensure_paused(&fleet, 1)).await;
     fleet.stop(Member::Agent(0)).await;
     ensure_paused(&fleet, 0).expect("a graceful agent shutdown resumes paused containers");
@@ -273,7 +276,7 @@ async fn a_container_paused_for_its_log_backlog_stops_normally() {
 }
 
 /// How long the test checks that a container stays paused while no controller is running.
-const STAYS: Duration = Duration::from_secs(3);
+const PAUSE_CHECK_DURATION: Duration = Duration::from_secs(3);
 
 fn ensure_paused(fleet: &Fleet, expected: usize) -> anyhow::Result<()> {
     let paused = fleet.containers(0)?.iter().filter(|container| container.paused).count();
@@ -286,7 +289,7 @@ async fn other_drivers_get_their_options_and_unusable_ones_are_rejected() {
     if !require_docker() {
         return;
     }
-    let (listener, address) = datagrams();
+    let (listener, address) = bind_udp();
     let fleet = Fleet::builder().controllers(1).agents(1).start().await;
     let lines = [("LOG_LINES", "1"), ("EXIT_CODE", "0")];
     for (driver, option, wanted) in

@@ -8,7 +8,7 @@ use berth_proto::ecs::v1::{
     ContainerInstanceStatus, DeploymentConfiguration, DeploymentStrategy, NetworkMode, Task,
     UpdateServiceRequest,
 };
-use berth_tests::harness::fleet::{Asked, Fleet, Member};
+use berth_tests::harness::fleet::{Fleet, LookupStats, Member};
 use berth_tests::harness::require_hosts;
 use berth_tests::harness::wait::until;
 
@@ -23,7 +23,7 @@ const LOST_MS: u64 = 2_000;
 async fn start(fleet: &Fleet, family: &str, mode: NetworkMode, agent: usize, groups: &[&str]) -> Task {
     fleet.register_named(family, mode).await.expect("the task definition is registered");
     let started = match mode {
-        NetworkMode::Awsvpc => fleet.start_addressed(family, agent, groups).await,
+        NetworkMode::Awsvpc => fleet.start_awsvpc_task(family, agent, groups).await,
         _ => fleet.start_task_on(family, agent).await,
     };
     let arn = started.expect("the task starts");
@@ -43,20 +43,20 @@ async fn serve(fleet: &Fleet, family: &str, count: i32, groups: &[&str]) {
     until("the service comes up", SOON, async || fleet.running(family, count).await.map(drop)).await;
 }
 
-fn answers(fleet: &Fleet, task: &Task, client: &Path, name: &str) -> Result<()> {
-    let asked = fleet.ask(task, client, name, 1)?;
-    ensure!(asked.failures == 0, "{asked:?}");
+fn ensure_reachable(fleet: &Fleet, task: &Task, client: &Path, name: &str) -> Result<()> {
+    let requested = fleet.resolve_from_task(task, client, name, 1)?;
+    ensure!(requested.failures == 0, "{requested:?}");
     Ok(())
 }
 
 /// Checks that the resolvers of glibc, Java and Go all resolve the service's name. The C test client (`CLIENT`) covers
 /// musl's resolver.
-fn resolve_alike(fleet: &Fleet, task: &Task) -> Result<()> {
-    let found = fleet.run_beside(task, &["getent", "ahostsv4", "api.shop"])?;
+fn ensure_all_resolvers_work(fleet: &Fleet, task: &Task) -> Result<()> {
+    let found = fleet.run_in_task_network(task, &["getent", "ahostsv4", "api.shop"])?;
     let address = found.split_whitespace().next().context("an address")?;
     if Path::new("/usr/bin/java").exists() {
         let program = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/names/Ask.java");
-        let found = fleet.run_beside(task, &["java", program, "api", "api.shop"])?;
+        let found = fleet.run_in_task_network(task, &["java", program, "api", "api.shop"])?;
         ensure!(found.split_whitespace().eq([address, address]), "Java finds {found}, and glibc {address}");
     }
     // The Docker CLI exercises Go's resolver. No daemon listens on that port, so it prints "Cannot connect" if the name
@@ -64,7 +64,7 @@ fn resolve_alike(fleet: &Fleet, task: &Task) -> Result<()> {
     for name in ["api", "api.shop"] {
         let host = format!("tcp://{name}:9");
         let said = fleet
-            .run_beside(task, &["docker", "--host", &host, "info"])
+            .run_in_task_network(task, &["docker", "--host", &host, "info"])
             .expect_err("no Docker daemon listens there");
         ensure!(said.to_string().contains("Cannot connect"), "Go, asked for {name}: {said}");
     }
@@ -78,7 +78,7 @@ async fn names_resolve_in_every_network_mode_and_throughout_a_deployment() {
     }
     let mut fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
     let client = fleet.build_client(CLIENT).expect("the test client compiles");
-    fleet.meet_in("shop").await.expect("the namespace is created");
+    fleet.set_default_namespace("shop").await.expect("the namespace is created");
     serve(&fleet, "api", 1, &[]).await;
     let mut clients = Vec::new();
     for (family, mode) in
@@ -86,16 +86,17 @@ async fn names_resolve_in_every_network_mode_and_throughout_a_deployment() {
     {
         let task = start(&fleet, family, mode, 0, &[]).await;
         for name in ["api", "api.shop", "API.shop."] {
-            until("it is found", SOON, async || answers(&fleet, &task, &client, name)).await;
+            until("it is found", SOON, async || ensure_reachable(&fleet, &task, &client, name)).await;
         }
-        resolve_alike(&fleet, &task).expect("every resolver finds the service");
-        let seen = fleet.ask(&task, &client, "api", 10_000).expect("the test client runs");
+        ensure_all_resolvers_work(&fleet, &task).expect("every resolver finds the service");
+        let seen = fleet.resolve_from_task(&task, &client, "api", 10_000).expect("the test client runs");
         assert!(seen.failures == 0 && seen.longest_ms < LOST_MS, "{family}: {seen:?}");
         clients.push(task);
     }
 
-    let asking =
-        clients.iter().map(|task| fleet.keep_asking(task, &client, "api").expect("the test client starts"));
+    let asking = clients
+        .iter()
+        .map(|task| fleet.start_lookup_client(task, &client, "api").expect("the test client starts"));
     let asking: Vec<_> = asking.collect();
     let before = fleet.running("api", 1).await.expect("one task is running")[0].task_arn().to_owned();
     fleet.register_named("api", NetworkMode::Awsvpc).await.expect("the task definition is registered");
@@ -108,17 +109,17 @@ async fn names_resolve_in_every_network_mode_and_throughout_a_deployment() {
     until("the new one is alone", LATER, gone).await;
     for one in asking {
         let (seen, said) = one.finish().expect("the test client ran until it was stopped");
-        assert!(seen.times > 20 && seen.failures == 0, "{seen:?} {said}");
+        assert!(seen.attempts > 20 && seen.failures == 0, "{seen:?} {said}");
     }
 
     // Stop the agent on the clients' host. Docker and its containers keep running.
     fleet.stop(Member::Agent(0)).await;
     for task in &clients {
-        answers(&fleet, task, &client, "api").expect("names resolve while the agent is stopped");
+        ensure_reachable(&fleet, task, &client, "api").expect("names resolve while the agent is stopped");
     }
     fleet.start(Member::Agent(0)).await;
     until("the agent is back", SOON, async || fleet.running("api", 1).await.map(drop)).await;
-    answers(&fleet, &clients[0], &client, "api").expect("names resolve after the agent restarts");
+    ensure_reachable(&fleet, &clients[0], &client, "api").expect("names resolve after the agent restarts");
     fleet.finish().await;
 }
 
@@ -131,9 +132,9 @@ async fn no_call_between_services_fails_when_a_host_dies() {
     let client = fleet.build_client(CLIENT).expect("the test client compiles");
     let mut proxies = Vec::new();
     for agent in 0..3 {
-        proxies.push(fleet.start_proxy_beside(agent).await.expect("the proxy starts"));
+        proxies.push(fleet.start_proxy_on_host(agent).await.expect("the proxy starts"));
     }
-    fleet.meet_in("shop").await.expect("the namespace is created");
+    fleet.set_default_namespace("shop").await.expect("the namespace is created");
     let task = start(&fleet, "client", NetworkMode::Bridge, 0, &[]).await;
     for group in ["front", "back"] {
         fleet.berth(&["security-group", "create", group]).await.expect("the security group is created");
@@ -149,43 +150,51 @@ async fn no_call_between_services_fails_when_a_host_dies() {
         .expect("the instance is set to DRAINING");
     serve(&fleet, "api", 2, &[]).await;
     serve(&fleet, "back", 1, &["back"]).await;
-    until("it is reached", SOON, async || answers(&fleet, &task, &client, "api")).await;
+    until("it is reached", SOON, async || ensure_reachable(&fleet, &task, &client, "api")).await;
 
     fleet.register_named("bridged", NetworkMode::Bridge).await.expect("the task definition is registered");
     fleet.create_named("bridged", 1, None).await.expect("the service is created");
-    until("ports of a host are reached alike", SOON, async || answers(&fleet, &task, &client, "bridged"))
-        .await;
-    let closed = fleet.ask(&task, &client, "back", 1).expect("the test client runs");
+    until("ports of a host are reached alike", SOON, async || {
+        ensure_reachable(&fleet, &task, &client, "bridged")
+    })
+    .await;
+    let closed = fleet.resolve_from_task(&task, &client, "back", 1).expect("the test client runs");
     assert_eq!(closed.failures, 1, "its group lets in others alone, whoever connects for them");
-    until("a friend reaches it", SOON, async || answers(&fleet, &friend, &client, "back")).await;
+    until("a friend reaches it", SOON, async || ensure_reachable(&fleet, &friend, &client, "back")).await;
 
-    let (port, group) = fleet.make_balancer_for("shop", "ip").await.expect("the load balancer is created");
+    let (port, group) = fleet.create_balancer_for("shop", "ip").await.expect("the load balancer is created");
     let api = fleet.running("api", 2).await.expect("two tasks are running")[0].task_arn().to_owned();
-    let (_, address) = fleet.addressed(&api).await.expect("the task has an address");
+    let (_, address) = fleet.task_with_address(&api).await.expect("the task has an address");
     fleet.register_target(&group, &address, 8_080).await.expect("the target is registered");
     let name =
         format!("{}:{port}", fleet.balancer_name("shop").await.expect("the load balancer has a DNS name"));
     for one in [&task, &friend] {
-        until("a load balancer is found by its name", SOON, async || answers(&fleet, one, &client, &name))
-            .await;
+        until("a load balancer is found by its name", SOON, async || {
+            ensure_reachable(&fleet, one, &client, &name)
+        })
+        .await;
     }
 
     fleet.register_named("vault", NetworkMode::Awsvpc).await.expect("the task definition is registered");
     fleet.create_encrypted("vault", 1).await.expect("the service is created");
-    until("what is reached over TLS is reached", SOON, async || answers(&fleet, &task, &client, "vault"))
-        .await;
+    until("what is reached over TLS is reached", SOON, async || {
+        ensure_reachable(&fleet, &task, &client, "vault")
+    })
+    .await;
     let vault = fleet
         .agent_of(&fleet.running("vault", 1).await.expect("one task is running")[0])
         .expect("the task is on a known host");
     let proxy = proxies.remove(vault);
     drop(proxy);
-    let closed = fleet.ask(&task, &client, "vault", 1).expect("the test client runs");
+    let closed = fleet.resolve_from_task(&task, &client, "vault", 1).expect("the test client runs");
     assert_eq!(closed.failures, 1, "nobody gets there but by the proxy of its host");
-    answers(&fleet, &task, &client, "api").expect("a service without TLS needs no proxy on its host");
-    proxies.insert(vault, fleet.start_proxy_beside(vault).await.expect("the proxy starts"));
+    ensure_reachable(&fleet, &task, &client, "api")
+        .expect("a service without TLS needs no proxy on its host");
+    proxies.insert(vault, fleet.start_proxy_on_host(vault).await.expect("the proxy starts"));
 
     // Each client sends 25 requests per second.
-    let asking = (0..8).map(|_| fleet.keep_asking(&task, &client, "api").expect("the test client starts"));
+    let asking =
+        (0..8).map(|_| fleet.start_lookup_client(&task, &client, "api").expect("the test client starts"));
     let asking: Vec<_> = asking.collect();
     let blue_green = DeploymentConfiguration {
         strategy: Some(DeploymentStrategy::BlueGreen.into()),
@@ -212,18 +221,20 @@ async fn no_call_between_services_fails_when_a_host_dies() {
         Ok(())
     })
     .await;
-    let mut all = Asked::default();
+    let mut all = LookupStats::default();
     for one in asking {
         let (seen, said) = one.finish().expect("the test client ran until it was stopped");
         assert_eq!(seen.failures, 0, "{seen:?} {said}");
-        all.times += seen.times;
+        all.attempts += seen.attempts;
     }
-    assert!(all.times > 1_000, "{all:?}");
+    assert!(all.attempts > 1_000, "{all:?}");
 
     let proxy = proxies.swap_remove(0);
     drop(proxy);
-    until("without the proxy it is reached directly", SOON, async || answers(&fleet, &task, &client, "api"))
-        .await;
+    until("without the proxy it is reached directly", SOON, async || {
+        ensure_reachable(&fleet, &task, &client, "api")
+    })
+    .await;
     drop(proxies);
     fleet.finish().await;
 }

@@ -18,8 +18,8 @@ async fn spreads_six_tasks_evenly_over_three_zones() {
     let tasks = fleet.running("web", 6).await.unwrap();
     assert_eq!(fleet.by_zone(&tasks).unwrap(), BTreeMap::from([("a", 2), ("b", 2), ("c", 2)]));
     for task in &tasks {
-        let answer = http::get_patiently(fleet.endpoint(task).unwrap(), "/").await.unwrap();
-        assert!(answer.contains("revision=1\n"), "{answer}");
+        let response = http::get_with_retries(fleet.endpoint(task).unwrap(), "/").await.unwrap();
+        assert!(response.contains("revision=1\n"), "{response}");
     }
     assert_eq!(fleet.all_containers().unwrap().len(), 6);
     fleet.finish().await;

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use anyhow::{Context as _, Result, ensure};
 use berth_proto::ecs::v1 as ecs;
 use berth_tests::harness::fleet::{Fleet, Member};
-use berth_tests::harness::http::ask;
+use berth_tests::harness::http::request_from_container;
 use berth_tests::harness::require_hosts;
 use berth_tests::harness::wait::until;
 use serde_json::Value;
@@ -74,10 +74,10 @@ async fn tasks_on_one_host_get_disjoint_host_port_ranges() {
         for (port, name) in [(first.0, "first"), (last.1, "last")] {
             let endpoint = SocketAddr::new(address, port);
             until("it answers", SOON, async || {
-                let (status, body) = ask(endpoint, METADATA, "", None).await?;
-                let told: Value = serde_json::from_str(&body)?;
-                ensure!(status == 200 && told["Name"] == name, "{status}: {body}");
-                let ports = told["Ports"].as_array().context("ports")?;
+                let (status, body) = request_from_container(endpoint, METADATA, "", None).await?;
+                let reported: Value = serde_json::from_str(&body)?;
+                ensure!(status == 200 && reported["Name"] == name, "{status}: {body}");
+                let ports = reported["Ports"].as_array().context("ports")?;
                 ensure!(ports.len() == 10 && ports.iter().any(|it| it["HostPort"] == port), "{ports:?}");
                 Ok(())
             })

@@ -35,8 +35,8 @@ async fn queued_tasks_start_by_priority_and_explain_why_they_wait() {
 
     // Without `--queue`, a task that does not fit is rejected, as in ECS.
     let refused = fleet.berth_output(&["task", "run", "large"]).await.unwrap();
-    let told = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && told.contains("RESOURCE:CPU"), "{told}");
+    let reported = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(!refused.status.success() && reported.contains("RESOURCE:CPU"), "{reported}");
 
     let patient = run(&fleet, &["--queue"]).await;
     let urgent = run(&fleet, &["--queue", "--priority", "5"]).await;

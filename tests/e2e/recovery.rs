@@ -30,11 +30,11 @@ async fn recovers_from_one_surviving_controller_and_then_from_a_backup() {
     }
     fleet.stop(Member::Controller(2)).await;
     fleet.start_with(Member::Controller(2), &["--recover"]).await;
-    is_as_before(&fleet, &before).await;
+    assert_containers_unchanged(&fleet, &before).await;
     for lost in [1, 0] {
         fleet.start(Member::Controller(lost)).await;
     }
-    until("all of them vote", SOON, async || voters(&fleet, 3).await).await;
+    until("all of them vote", SOON, async || ensure_voters(&fleet, 3).await).await;
     fleet.scale("web", 4).await.unwrap();
     until("four tasks run", LATER, async || fleet.running("web", 4).await.map(drop)).await;
 
@@ -49,15 +49,15 @@ async fn recovers_from_one_surviving_controller_and_then_from_a_backup() {
         fleet.lose_disk(member);
     }
     fleet.start_with(Member::Controller(0), &["--restore", file]).await;
-    is_as_before(&fleet, &before).await;
+    assert_containers_unchanged(&fleet, &before).await;
     // Restarting with `--restore` still set is harmless.
     fleet.stop(Member::Controller(0)).await;
     fleet.start_with(Member::Controller(0), &["--restore", file]).await;
     for other in [1, 2] {
         fleet.start(Member::Controller(other)).await;
     }
-    until("all of them vote", SOON, async || voters(&fleet, 3).await).await;
-    is_as_before(&fleet, &before).await;
+    until("all of them vote", SOON, async || ensure_voters(&fleet, 3).await).await;
+    assert_containers_unchanged(&fleet, &before).await;
     fleet.allow_disturbance();
     fleet.finish().await;
 }
@@ -73,7 +73,8 @@ async fn a_corrupt_raft_log_is_quarantined_and_replicated_again() {
     let database = OpenOptions::new().write(true).open(database).unwrap();
     database.write_all_at(&[255, 0, 255], database.metadata().unwrap().len() / 2).unwrap();
     fleet.start(Member::Controller(damaged)).await;
-    until("it takes part again, and nobody else is counted", SOON, async || voters(&fleet, 3).await).await;
+    until("it takes part again, and nobody else is counted", SOON, async || ensure_voters(&fleet, 3).await)
+        .await;
     until("it has everything", SOON, async || {
         let tasks = fleet.api_of(damaged).tasks(Some("web")).await?;
         ensure!(tasks.len() == 3, "{} tasks", tasks.len());
@@ -92,8 +93,8 @@ async fn a_backup_older_than_the_tasks_is_restored_twice_without_a_failed_reques
     let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     fleet.allow("recovering the cluster from");
     let client = fleet.build_client("e2e/names/ask.c").unwrap();
-    let proxy = fleet.start_proxy_beside(0).await.unwrap();
-    fleet.meet_in("shop").await.unwrap();
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
+    fleet.set_default_namespace("shop").await.unwrap();
     fleet.register_named("api", berth_proto::ecs::v1::NetworkMode::Bridge).await.unwrap();
     fleet.create_named("api", 1, None).await.unwrap();
     deploy(&fleet, "client", 1).await;
@@ -116,29 +117,29 @@ async fn a_backup_older_than_the_tasks_is_restored_twice_without_a_failed_reques
     fleet.deploy_newest("api").await.unwrap();
     next_task(&fleet).await;
 
-    let asking = fleet.keep_asking(&caller, &client, "api").unwrap();
+    let asking = fleet.start_lookup_client(&caller, &client, "api").unwrap();
     for _ in 0..2 {
         fleet.kill(Member::Controller(0));
         fleet.lose_disk(Member::Controller(0));
         fleet.start_with(Member::Controller(0), &["--restore", &file]).await;
         next_task(&fleet).await;
     }
-    let (asked, errors) = asking.finish().unwrap();
-    assert!(asked.times > 0 && asked.failures == 0, "{asked:?} {errors}");
+    let (requested, errors) = asking.finish().unwrap();
+    assert!(requested.attempts > 0 && requested.failures == 0, "{requested:?} {errors}");
     drop(proxy);
     fleet.allow_disturbance();
     fleet.finish().await;
 }
 
 /// Asserts that the service `web` runs, and still has all the containers in `before`.
-async fn is_as_before(fleet: &Fleet, before: &[Container]) {
+async fn assert_containers_unchanged(fleet: &Fleet, before: &[Container]) {
     until("the service is as it was", LATER, async || fleet.running("web", before.len()).await.map(drop))
         .await;
     let after = fleet.all_containers().expect("Docker lists the containers");
     assert!(before.iter().all(|container| after.contains(container)), "no container was touched");
 }
 
-pub(super) async fn voters(fleet: &Fleet, count: usize) -> Result<()> {
+pub(super) async fn ensure_voters(fleet: &Fleet, count: usize) -> Result<()> {
     let controllers = fleet.api().controllers().await?;
     let voters = controllers.iter().filter(|controller| controller.voter && controller.reachable).count();
     ensure!(

@@ -21,7 +21,7 @@ pub(super) async fn ended(
 }
 
 /// Creates a two-task service `web` with a circuit breaker that rolls back, and waits until it is deployed.
-async fn with_breaker(fleet: &Fleet) {
+async fn deploy_with_circuit_breaker(fleet: &Fleet) {
     fleet.register("web", "1", &[]).await.expect("the task definition is registered");
     fleet.create_service(&ServiceSpec::new("web", 2).roll_back()).await.expect("the service is created");
     until("the service is deployed", SOON, async || ended(fleet, "web", Successful).await.map(drop)).await;
@@ -33,7 +33,7 @@ async fn a_broken_image_is_rolled_back_without_touching_running_tasks() {
         return;
     }
     let fleet = Fleet::builder().controllers(1).start().await;
-    with_breaker(&fleet).await;
+    deploy_with_circuit_breaker(&fleet).await;
     let before = fleet.running("web", 2).await.unwrap();
     fleet.register("web", "there-is-no-such-tag", &[]).await.unwrap();
     fleet.deploy_newest("web").await.unwrap();
@@ -58,7 +58,7 @@ async fn a_crashing_revision_is_rolled_back_and_its_last_log_lines_are_stored() 
         return;
     }
     let fleet = Fleet::builder().controllers(1).start().await;
-    with_breaker(&fleet).await;
+    deploy_with_circuit_breaker(&fleet).await;
     fleet.register("web", "1", &[("EXIT_CODE", "3"), ("LOG_LINES", "3")]).await.unwrap();
     fleet.deploy_newest("web").await.unwrap();
     until("the service is back", SOON, async || {

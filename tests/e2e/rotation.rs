@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use berth_process::clock::Clock;
 use berth_process::identity::{AccessKey, ClusterIdentity};
-use berth_process::net::{Connector, Web};
-use berth_process::tls::Authority;
+use berth_process::net::{Connector, WebConnector};
+use berth_process::tls::CertificateAuthority;
 use berth_process::token::Signer;
 use berth_proto::ecs::v1::NetworkMode;
 use berth_proto::sts::v1::GetCallerIdentityRequest;
@@ -204,7 +204,7 @@ async fn credential_migration_rotation_and_revocation_fail_no_request() {
     let mut fleet = builder.controller_flag("--task-healthy-after 1s --host-key-renewal 10s").start().await;
     fleet.allow_disturbance();
     let client = fleet.build_client("e2e/names/ask.c").unwrap();
-    fleet.meet_in("shop").await.unwrap();
+    fleet.set_default_namespace("shop").await.unwrap();
     fleet.register_named("vault", NetworkMode::Awsvpc).await.unwrap();
     until("the service is created", SOON, async || fleet.create_encrypted("vault", 2).await).await;
     deploy(&fleet, "client", 1).await;
@@ -222,12 +222,12 @@ async fn credential_migration_rotation_and_revocation_fail_no_request() {
     proxies.push(fleet.start_joined_proxy("edge", None).await.unwrap());
     fleet.berth(&["host", "disable-shared-keys"]).await.unwrap();
     fleet.register("web", "1", &[]).await.unwrap();
-    let (at, calls) = fleet.open("web", 2).await.unwrap();
+    let (at, calls) = fleet.expose_service("web", 2).await.unwrap();
     fleet.berth(&["secret", "create", "db", "s3cret"]).await.unwrap();
     let caller = fleet.running("client", 1).await.unwrap().remove(0);
     let vault_responds = async |fleet: &Fleet| {
-        let asked = fleet.ask(&caller, &client, "vault", 8)?;
-        ensure!(asked.failures == 0, "{asked:?}");
+        let requested = fleet.resolve_from_task(&caller, &client, "vault", 8)?;
+        ensure!(requested.failures == 0, "{requested:?}");
         Ok(())
     };
     until("Service Connect works", SOON, async || vault_responds(&fleet).await).await;
@@ -238,8 +238,10 @@ async fn credential_migration_rotation_and_revocation_fail_no_request() {
         ensure!(output(&mut get_secret)?.trim() == "s3cret");
         Ok(())
     });
-    let (load, asking) =
-        ([api, Client::asks(at, "/"), Client::calls(&calls)], fleet.keep_asking(&caller, &client, "vault"));
+    let (load, asking) = (
+        [api, Client::repeat_get(at, "/"), Client::repeat_grpc(&calls)],
+        fleet.start_lookup_client(&caller, &client, "vault"),
+    );
     let old = identity(&fleet);
     prepare_and_start(&mut fleet, &["all"]).await;
     let leader = Member::Controller(fleet.leader().await);
@@ -260,10 +262,10 @@ async fn credential_migration_rotation_and_revocation_fail_no_request() {
     })
     .await;
     vault_responds(&fleet).await.unwrap();
-    let (asked, errors) = asking.unwrap().finish().unwrap();
-    assert!(asked.times > 0 && asked.failures == 0, "{asked:?} {errors}");
+    let (requested, errors) = asking.unwrap().finish().unwrap();
+    assert!(requested.attempts > 0 && requested.failures == 0, "{requested:?} {errors}");
     for seen in load.map(Client::finish) {
-        assert!(seen.answers > 0 && seen.failures.is_empty(), "{seen:?}");
+        assert!(seen.successes > 0 && seen.failures.is_empty(), "{seen:?}");
     }
     drop(proxies);
     fleet.finish().await;
@@ -273,7 +275,7 @@ async fn credential_migration_rotation_and_revocation_fail_no_request() {
 async fn the_operators_certificate_is_served_and_reloaded() {
     let directory = tempfile::tempdir().unwrap();
     let [certificate, key] = ["tls.crt", "tls.key"].map(|name| directory.path().join(name));
-    let [first, second] = ["first", "second"].map(|name| Authority::generate(name).unwrap());
+    let [first, second] = ["first", "second"].map(|name| CertificateAuthority::generate(name).unwrap());
     let [old, new] = [&first, &second].map(|authority| authority.issue(&["127.0.0.1".to_owned()]).unwrap());
     std::fs::write(&certificate, &old.certificate_pem).unwrap();
     std::fs::write(&key, &old.key_pem).unwrap();
@@ -284,8 +286,8 @@ async fn the_operators_certificate_is_served_and_reloaded() {
         fleet.aws_address().rsplit_once(':').unwrap().1.parse().unwrap(),
     );
     fleet.allow(warning);
-    let connects = async |authority: &Authority| {
-        Web::new(Some(&authority.certificate_pem)).unwrap().open_tls("127.0.0.1", port).await.is_ok()
+    let connects = async |authority: &CertificateAuthority| {
+        WebConnector::new(Some(&authority.certificate_pem)).unwrap().open_tls("127.0.0.1", port).await.is_ok()
     };
     assert!(connects(&first).await && !connects(&second).await);
 

@@ -14,7 +14,7 @@ use berth_process::clock::Clock;
 use berth_proto::cloudwatch::v1 as watch;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2::DescribeLoadBalancersRequest;
-use berth_tests::harness::client::{ask, here};
+use berth_tests::harness::client::{get_ok, localhost};
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::require_docker;
 use berth_tests::harness::wait::{throughout, try_until, until};
@@ -42,12 +42,12 @@ struct Load(Arc<AtomicU64>);
 impl Load {
     fn new(port: u16, a_second: u64) -> Self {
         let rate = Arc::new(AtomicU64::new(a_second));
-        let asked = Arc::clone(&rate);
+        let requested = Arc::clone(&rate);
         std::thread::spawn(move || {
             let mut next = Instant::now();
-            while let rate @ 1.. = asked.load(Ordering::SeqCst) {
+            while let rate @ 1.. = requested.load(Ordering::SeqCst) {
                 // These requests only generate load, so their failures are ignored.
-                std::thread::spawn(move || ask(here(port), WORK, &mut None));
+                std::thread::spawn(move || get_ok(localhost(port), WORK, &mut None));
                 next += Duration::from_micros(1_000_000 / rate);
                 std::thread::park_timeout(next.saturating_duration_since(Instant::now()));
             }
@@ -68,7 +68,7 @@ impl Drop for Load {
 
 /// Starts a fake Prometheus remote-write server. Returns its URL, and a channel that receives the head and body of each
 /// request.
-fn taker() -> (String, Receiver<(String, Vec<u8>)>) {
+fn start_remote_write_server() -> (String, Receiver<(String, Vec<u8>)>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let url =
         format!("http://me:secret@{}/api/v1/write", listener.local_addr().expect("the listener is bound"));
@@ -93,16 +93,15 @@ fn taker() -> (String, Receiver<(String, Vec<u8>)>) {
 }
 
 /// Returns the metric names and the CloudWatch `metric="..."` labels that the Prometheus rules and the dashboard query.
-fn shown() -> Vec<String> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/prometheus");
-    let read =
-        |file: &str| std::fs::read_to_string(folder.join(file)).expect("the file is in the repository");
-    let asked = (read("berth.rules.yml") + &read("dashboard.json")).replace("\\\"", "\"");
-    let words = asked.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
+fn dashboard_metrics() -> Vec<String> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/prometheus");
+    let read = |file: &str| std::fs::read_to_string(dir.join(file)).expect("the file is in the repository");
+    let requested = (read("berth.rules.yml") + &read("dashboard.json")).replace("\\\"", "\"");
+    let words = requested.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
     let names =
         words.filter(|word| word.starts_with("berth_") || word.starts_with("api_")).map(str::to_owned);
-    let metrics = asked.match_indices(" metric=\"").map(|(at, sign)| {
-        let name = asked[at + sign.len()..].split('"').next().unwrap_or_default();
+    let metrics = requested.match_indices(" metric=\"").map(|(at, sign)| {
+        let name = requested[at + sign.len()..].split('"').next().unwrap_or_default();
         format!("metric=\"{name}\"")
     });
     let shown: Vec<String> = names.chain(metrics).collect();
@@ -114,7 +113,7 @@ fn shown() -> Vec<String> {
 async fn cause_ten_errors(port: u16) {
     for _ in 0..10 {
         until("a task responds with 404", SOON, async || {
-            let error = ask(here(port), "/none", &mut None).expect_err("the path does not exist");
+            let error = get_ok(localhost(port), "/none", &mut None).expect_err("the path does not exist");
             ensure!(format!("{error:#}").starts_with("HTTP/1.1 404"), error);
             Ok(())
         })
@@ -133,18 +132,18 @@ async fn a_service_scales_out_under_load_and_keeps_its_count_after_failover() {
     if !require_docker() {
         return;
     }
-    let (url, written) = taker();
+    let (url, written) = start_remote_write_server();
     let flag = format!("--remote-write={url}");
     let mut fleet = Fleet::builder().agents(1).controller_flag(&flag).start().await;
     let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     // 128 CPU units are an eighth of a core.
     fleet.register_sized("shop", 128).await.expect("the task definition is registered");
-    let (port, group) = fleet.make_balancer("shop").await.expect("the load balancer is created");
+    let (port, group) = fleet.create_balancer("shop").await.expect("the load balancer is created");
     fleet.create_balanced("shop", 2, &group).await.expect("the service is created");
     until("its tasks get requests", SOON, async || {
         let states = fleet.target_states(&group).await?;
         ensure!(states == ["healthy", "healthy"], "{states:?}");
-        ask(here(port), "/", &mut None)
+        get_ok(localhost(port), "/", &mut None)
     })
     .await;
     let insights = ecs::ClusterSetting {
@@ -190,9 +189,9 @@ async fn a_service_scales_out_under_load_and_keeps_its_count_after_failover() {
     until("they run", LATER, async || fleet.running("shop", 4).await.map(drop)).await;
     until("every controller has the metrics that the dashboard shows", LATER, async || {
         for number in 0..3 {
-            let told = fleet.metrics(Member::Controller(number)).await?;
-            for metric in shown() {
-                ensure!(told.contains(&metric), "controller {number} says nothing of {metric}");
+            let reported = fleet.metrics(Member::Controller(number)).await?;
+            for metric in dashboard_metrics() {
+                ensure!(reported.contains(&metric), "controller {number} says nothing of {metric}");
             }
         }
         Ok(())
@@ -213,8 +212,8 @@ async fn a_service_scales_out_under_load_and_keeps_its_count_after_failover() {
         ["--namespace", "ECS/ContainerInsights", "-d", "ClusterName=default", "-d", "ServiceName=shop"];
     let container = [&service[..], &["-d", "ContainerName=app"]].concat();
     let figure = async |of: &[&str], name: &str, stat: &str| {
-        let asked = [&["metrics", "show", name, "--stat", stat, "--output", "json"], of].concat();
-        let shown = fleet.berth(&asked).await?;
+        let requested = [&["metrics", "show", name, "--stat", stat, "--output", "json"], of].concat();
+        let shown = fleet.berth(&requested).await?;
         let shown: serde_json::Value = serde_json::from_str(&shown)?;
         let values = shown["MetricDataResults"][0]["Values"].as_array().context("no figures")?.clone();
         // The requests may fall into different minutes, so combine all data points.
@@ -299,9 +298,9 @@ async fn a_restarted_controller_gets_the_metrics_that_it_missed() {
             statistics: vec!["Sum".to_owned()],
             ..watch::GetMetricStatisticsRequest::default()
         };
-        let told = fleet.api_of(absent).metrics.get_metric_statistics(request).await?.into_inner();
-        let sum: f64 = told.datapoints.iter().filter_map(|point| point.sum).sum();
-        ensure!((sum - 7.0).abs() < 0.01, "{:?}", told.datapoints);
+        let reported = fleet.api_of(absent).metrics.get_metric_statistics(request).await?.into_inner();
+        let sum: f64 = reported.datapoints.iter().filter_map(|point| point.sum).sum();
+        ensure!((sum - 7.0).abs() < 0.01, "{:?}", reported.datapoints);
         Ok(())
     })
     .await;

@@ -47,7 +47,7 @@ async fn a_rebalance_after_a_host_joins_drops_no_request() {
     fleet.join(2).await;
     let probe = fleet.probe("web");
     until("the client finds all six", SOON, async || {
-        ensure!(probe.seen().most >= 6, "{:?}", probe.seen());
+        ensure!(probe.results().max_healthy >= 6, "{:?}", probe.results());
         Ok(())
     })
     .await;
@@ -61,9 +61,9 @@ async fn a_rebalance_after_a_host_joins_drops_no_request() {
         Ok(())
     })
     .await;
-    let seen = probe.seen();
-    assert!(seen.fewest >= 6, "all six have to answer all the time: {seen:?}");
-    assert!(seen.most <= 7, "one moves at a time: {seen:?}");
+    let seen = probe.results();
+    assert!(seen.min_healthy >= 6, "all six have to answer all the time: {seen:?}");
+    assert!(seen.max_healthy <= 7, "one moves at a time: {seen:?}");
     let plan = fleet.berth_json(&["service", "rebalance", "--dry-run"]).await.unwrap();
     assert!(plan["moves"].as_array().is_none_or(Vec::is_empty), "nothing is left to move: {plan}");
     fleet.finish().await;
@@ -77,8 +77,8 @@ async fn a_drain_ends_at_its_deadline_and_rejected_placements_are_explained() {
     let fleet = Fleet::builder().controllers(1).start().await;
     deploy(&fleet, "web", 3).await;
     let in_zone_a = "memberOf=attribute:ecs.availability-zone == a";
-    let asked = ["task", "explain", "--run", "web", "--placement-constraint", in_zone_a];
-    let text = fleet.berth(&asked).await.unwrap();
+    let requested = ["task", "explain", "--run", "web", "--placement-constraint", in_zone_a];
+    let text = fleet.berth(&requested).await.unwrap();
     assert!(
         text.contains("Rejected by 2 instances: memberOf attribute:ecs.availability-zone == a."),
         "{text}"

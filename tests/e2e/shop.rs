@@ -1,21 +1,21 @@
 //! Runs the example in `deploy/examples/shop` on three hosts, and checks that no acknowledged order is lost and that
 //! two databases never run at once.
 
-mod witness;
+mod observer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use berth_tests::harness::client::{Client, ask, read};
+use berth_tests::harness::client::{Client, get_ok, read};
 use berth_tests::harness::engine::Engine;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::require_hosts;
 use berth_tests::harness::software::{POSTGRES, REDIS, SHOP, require_software};
 use berth_tests::harness::wait::until;
 
-use self::witness::{Witness, databases};
+use self::observer::{Observer, databases};
 use super::LATER;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples/shop/compose.yaml");
@@ -24,7 +24,7 @@ const IMAGES: [&str; 3] = [POSTGRES, REDIS, SHOP];
 struct Shop {
     fleet: Fleet,
     engines: Vec<Engine>,
-    witness: Witness,
+    observer: Observer,
     variables: BTreeMap<&'static str, &'static str>,
 }
 
@@ -39,15 +39,15 @@ async fn no_acknowledged_order_is_lost_and_there_are_never_two_databases() -> Re
     fleet.load_images(&IMAGES)?;
     let (mut proxies, mut addresses) = (Vec::new(), Vec::new());
     for agent in 0..3 {
-        proxies.push(fleet.start_proxy_beside(agent).await?);
+        proxies.push(fleet.start_proxy_on_host(agent).await?);
         addresses.push(SocketAddr::new(fleet.address(Member::Agent(agent)).parse()?, 8000));
     }
     let engines: Vec<Engine> = (0..3).map(|agent| fleet.engine(agent)).collect();
-    let witness = Witness::start(addresses, engines.clone());
-    let mut shop = Shop { fleet, engines, witness, variables: BTreeMap::new() };
+    let observer = Observer::start(addresses, engines.clone());
+    let mut shop = Shop { fleet, engines, observer, variables: BTreeMap::new() };
     // Unwrap instead of returning the error, because a panic makes the fleet print its logs.
     Box::pin(shop.run()).await.unwrap();
-    shop.witness.finish().await;
+    shop.observer.finish().await;
     drop(proxies);
     shop.fleet.finish().await;
     Ok(())
@@ -95,11 +95,11 @@ impl Shop {
 
     /// Updates the `web` service, and checks that no request for the front page fails during the update.
     async fn update_web(&mut self) -> Result<()> {
-        let proxy = self.witness.proxies[0];
+        let proxy = self.observer.proxies[0];
         let mut connection = None;
         let visitor = Client::start(move || {
             std::thread::park_timeout(Duration::from_millis(50));
-            ask(proxy, "/", &mut connection)
+            get_ok(proxy, "/", &mut connection)
         });
         // Only version 1 of the shop starts slowly. Version 2 is started many times, so a slow start would make the
         // test minutes longer.
@@ -107,17 +107,17 @@ impl Shop {
         self.serves(&["2"])?;
         self.berth("service update shop-web -t shop-web:1 --strategy canary=30%/10m").await?;
         until("the canary gets requests", LATER, async || self.serves(&["1", "2"])).await;
-        self.witness.verify("the start of a canary").await;
+        self.observer.verify("the start of a canary").await;
         self.berth("service rollback shop-web --wait --timeout 4m").await?;
         self.serves(&["2"])?;
         let seen = visitor.finish();
-        ensure!(seen.answers > 0 && seen.failures.is_empty(), "{seen:?}");
+        ensure!(seen.successes > 0 && seen.failures.is_empty(), "{seen:?}");
         Ok(())
     }
 
     async fn partition(&mut self, host: usize) -> Result<()> {
         let earlier = self.fleet.api().service("shop-db").await?.events;
-        self.fleet.cut_off(Member::Agent(host));
+        self.fleet.partition(Member::Agent(host));
         until("the service says that it waits for its volume", LATER, async || {
             let mut events = self.fleet.api().service("shop-db").await?.events;
             events.retain(|event| !earlier.contains(event));
@@ -156,7 +156,7 @@ impl Shop {
     async fn verify(&self, step: &str) -> Result<()> {
         eprintln!("verifying {step}");
         self.berth("service wait shop-db shop-queue shop-web shop-worker --timeout 4m").await?;
-        self.witness.verify(step).await;
+        self.observer.verify(step).await;
         Ok(())
     }
 
@@ -182,7 +182,7 @@ impl Shop {
     /// Checks that requests through all the proxies are served by exactly these versions.
     fn serves(&self, versions: &[&str]) -> Result<()> {
         let mut seen = BTreeSet::new();
-        for proxy in self.witness.proxies.iter().cycle().take(18) {
+        for proxy in self.observer.proxies.iter().cycle().take(18) {
             let page: BTreeMap<String, String> = serde_json::from_str(&read(*proxy, "/", &mut None)?)?;
             seen.extend(page.into_values());
         }

@@ -15,7 +15,7 @@ async fn a_wait_ends_when_the_application_serves_requests() {
     }
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     fleet.load_images(&[NGINX, SHOP]).unwrap();
-    let proxy = fleet.start_proxy_beside(0).await.unwrap();
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
     let berth = async |line: &str| fleet.berth_output(&line.split(' ').collect::<Vec<_>>()).await.unwrap();
     let succeeds = async |line: &str| {
         let output = berth(line).await;

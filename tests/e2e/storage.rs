@@ -13,19 +13,19 @@ use berth_tests::harness::{require_docker, require_nfs, require_quotas, require_
 
 use super::SOON;
 
-const GIB_OF_A_TASK: i32 = 21;
+const TASK_STORAGE_GIB: i32 = 21;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ephemeral_storage_is_reserved_and_enforced_with_btrfs_quotas() {
-    held_to_their_disk(Quotas::Btrfs, "quota").await;
+    assert_ephemeral_storage_enforced(Quotas::Btrfs, "quota").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ephemeral_storage_is_enforced_with_xfs_project_quotas() {
-    held_to_their_disk(Quotas::Xfs, "No space left").await;
+    assert_ephemeral_storage_enforced(Quotas::Xfs, "No space left").await;
 }
 
-async fn held_to_their_disk(quotas: Quotas, refusal: &str) {
+async fn assert_ephemeral_storage_enforced(quotas: Quotas, rejection: &str) {
     if !require_quotas(quotas) || !require_shell_image() {
         return;
     }
@@ -55,7 +55,7 @@ async fn held_to_their_disk(quotas: Quotas, refusal: &str) {
     })
     .await;
     let instance = fleet.api().instances().await.expect("the request succeeds").remove(0);
-    assert_eq!(disk(&instance.remaining_resources), Some(40_000 - (GIB_OF_A_TASK << 10)));
+    assert_eq!(disk(&instance.remaining_resources), Some(40_000 - (TASK_STORAGE_GIB << 10)));
     let refused = tasks.run_task(request.clone()).await.expect("the request succeeds").into_inner();
     assert_eq!(refused.failures[0].reason(), "RESOURCE:DISK");
 
@@ -64,9 +64,9 @@ async fn held_to_their_disk(quotas: Quotas, refusal: &str) {
         let line = format!("fallocate -l {gib}G /{file}");
         fleet.engine(0).docker(&["exec", &container.id, "sh", "-c", &line])
     };
-    take(GIB_OF_A_TASK - 1, "within").expect("the file fits within the quota");
+    take(TASK_STORAGE_GIB - 1, "within").expect("the file fits within the quota");
     let beyond = take(2, "beyond").expect_err("the file exceeds the task's ephemeral storage");
-    assert!(format!("{beyond:#}").contains(refusal), "{beyond:#}");
+    assert!(format!("{beyond:#}").contains(rejection), "{beyond:#}");
 
     let stop = ecs::StopTaskRequest { task: Some(arn), ..Default::default() };
     tasks.stop_task(stop).await.expect("the request succeeds");
@@ -80,7 +80,7 @@ async fn held_to_their_disk(quotas: Quotas, refusal: &str) {
 }
 
 async fn register(fleet: &Fleet) {
-    let ephemeral_storage = Some(ecs::EphemeralStorage { size_in_gib: Some(GIB_OF_A_TASK) });
+    let ephemeral_storage = Some(ecs::EphemeralStorage { size_in_gib: Some(TASK_STORAGE_GIB) });
     let request = ecs::RegisterTaskDefinitionRequest { ephemeral_storage, ..sleeper("writer") };
     fleet
         .api()
@@ -112,10 +112,10 @@ struct Export(PathBuf);
 // === impl Export ===
 
 impl Export {
-    fn new(folder: &Path) -> Result<Self> {
+    fn new(dir: &Path) -> Result<Self> {
         // NFS maps a container's root user to `nobody` (root squash), so the directory must be world-writable.
-        output(Command::new("chmod").args(["-R", "777"]).arg(folder))?;
-        let export = Self(folder.to_owned());
+        output(Command::new("chmod").args(["-R", "777"]).arg(dir))?;
+        let export = Self(dir.to_owned());
         output(Command::new("exportfs").args(["-o", "rw,no_subtree_check"]).arg(export.name()))?;
         Ok(export)
     }
@@ -136,9 +136,9 @@ async fn tasks_share_an_efs_volume_backed_by_an_nfs_server() {
     if !require_nfs() || !require_docker() || !require_shell_image() {
         return;
     }
-    let folder = tempfile::tempdir().expect("a temporary directory can be created");
-    std::fs::create_dir(folder.path().join("inner")).expect("the subdirectory is created");
-    let export = Export::new(folder.path()).expect("the directory is exported");
+    let dir = tempfile::tempdir().expect("a temporary directory can be created");
+    std::fs::create_dir(dir.path().join("inner")).expect("the subdirectory is created");
+    let export = Export::new(dir.path()).expect("the directory is exported");
     let known = format!("--file-system fs-1={} --container-cleanup-wait 1s", export.name());
     let fleet = Fleet::builder().controllers(1).agents(1).agent_flag(&known).start().await;
     let mut definition = sleeper("sharer");
@@ -184,7 +184,7 @@ async fn tasks_share_an_efs_volume_backed_by_an_nfs_server() {
     };
     run(0, "echo from the first > /shared/letter");
     assert_eq!(run(1, "cat /shared/letter"), "from the first\n");
-    let on_server = folder.path().join("inner/letter");
+    let on_server = dir.path().join("inner/letter");
     assert_eq!(
         std::fs::read_to_string(&on_server).expect("the file is on the NFS server"),
         "from the first\n"
@@ -196,7 +196,7 @@ async fn tasks_share_an_efs_volume_backed_by_an_nfs_server() {
     }
     until("nothing is mounted any more", SOON, async || {
         let mounts = std::fs::read_to_string("/proc/mounts")?;
-        ensure!(!mounts.contains(&format!(":{}", folder.path().display())), "{mounts}");
+        ensure!(!mounts.contains(&format!(":{}", dir.path().display())), "{mounts}");
         let label = format!("label=berth.container-instance={}", fleet.instance(0));
         let volumes = fleet.engine(0).docker(&["volume", "ls", "--quiet", "--filter", &label])?;
         ensure!(volumes.is_empty(), "there are volumes: {volumes}");

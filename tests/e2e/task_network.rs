@@ -52,8 +52,8 @@ while True:
 
 /// Starts a task and waits until both its applications listen, which is after RUNNING. Also returns its address.
 async fn start(fleet: &Fleet, agent: usize, groups: &[&str]) -> (ecs::Task, String) {
-    let arn = fleet.start_addressed("net", agent, groups).await.expect("the task starts");
-    let (task, address) = until("the task runs", SOON, async || fleet.addressed(&arn).await).await;
+    let arn = fleet.start_awsvpc_task("net", agent, groups).await.expect("the task starts");
+    let (task, address) = until("the task runs", SOON, async || fleet.task_with_address(&arn).await).await;
     let listens = |port: u16| get(fleet, &task, &format!("http://127.0.0.1:{port}/healthz"));
     until("both applications listen", SOON, async || listens(8080).and_then(|_| listens(8081))).await;
     (task, address)
@@ -69,7 +69,7 @@ fn get(fleet: &Fleet, from: &ecs::Task, url: &str) -> Result<String> {
 }
 
 /// Returns the links, nftables tables and iptables rules that exist for tasks on the agent's host, one per line.
-fn traces(fleet: &Fleet, agent: usize) -> String {
+fn task_network_state(fleet: &Fleet, agent: usize) -> String {
     let host = Member::Agent(agent);
     let links = fleet.on_host(host, &["ip", "-o", "link"]).expect("ip lists the links");
     let links: Vec<&str> =
@@ -90,7 +90,7 @@ async fn stop(fleet: &Fleet, task: &ecs::Task) {
 /// Starts a fleet of two hosts with one task each. Returns the fleet, and each task with its address.
 async fn two_hosts() -> (Fleet, [(ecs::Task, String); 2]) {
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
-    fleet.register_addressed("net", &[]).await.expect("the task definition is registered");
+    fleet.register_awsvpc("net", &[]).await.expect("the task definition is registered");
     let tasks = [start(&fleet, 0, &[]).await, start(&fleet, 1, &[]).await];
     (fleet, tasks)
 }
@@ -99,8 +99,8 @@ async fn two_hosts() -> (Fleet, [(ecs::Task, String); 2]) {
 fn metadata(fleet: &Fleet, agent: usize, address: &str) -> Result<Value> {
     let url = format!("http://{address}:8080/ask?at=ECS_CONTAINER_METADATA_URI_V4&path=/task");
     let line = ["curl", "--silent", "--show-error", "--fail", "--max-time", "5", &url];
-    let answer = fleet.on_host(Member::Agent(agent), &line)?;
-    let (_, body) = answer.split_once("\r\n\r\n").context("an answer")?;
+    let response = fleet.on_host(Member::Agent(agent), &line)?;
+    let (_, body) = response.split_once("\r\n\r\n").context("an answer")?;
     Ok(serde_json::from_str(body)?)
 }
 
@@ -110,7 +110,7 @@ async fn the_containers_of_a_task_share_one_unique_address() {
         return;
     }
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
-    fleet.register_addressed("net", &[]).await.unwrap();
+    fleet.register_awsvpc("net", &[]).await.unwrap();
     let (task, address) = start(&fleet, 0, &[]).await;
     // A second task can listen on the same port, because it has a different address.
     let (other, other_address) = start(&fleet, 0, &[]).await;
@@ -156,7 +156,7 @@ async fn the_containers_of_a_task_share_one_unique_address() {
     })
     .await;
     until("nothing of them is left", SOON, async || {
-        let left = traces(&fleet, 0);
+        let left = task_network_state(&fleet, 0);
         ensure!(left.is_empty(), "{left}");
         ensure!(fleet.containers(0)?.is_empty(), "a container runs");
         Ok(())
@@ -166,7 +166,7 @@ async fn the_containers_of_a_task_share_one_unique_address() {
 }
 
 /// Asserts that two tasks can ping and connect to each other, and see each other's real address (no NAT).
-fn reach_each_other(fleet: &Fleet, one: (&ecs::Task, &str), other: (&ecs::Task, &str)) {
+fn assert_mutually_reachable(fleet: &Fleet, one: (&ecs::Task, &str), other: (&ecs::Task, &str)) {
     for ((from, own), (to, address)) in [(one, other), (other, one)] {
         echo(fleet, from, address, "56").expect("the ping gets a reply");
         let seen = std::thread::scope(|scope| {
@@ -185,7 +185,7 @@ async fn tasks_of_two_hosts_reach_each_other_at_their_own_addresses() {
         return;
     }
     let (mut fleet, [(here, here_address), (there, there_address)]) = two_hosts().await;
-    reach_each_other(&fleet, (&here, &here_address), (&there, &there_address));
+    assert_mutually_reachable(&fleet, (&here, &here_address), (&there, &there_address));
     // A task is also reachable from its own host and from other hosts.
     let url = format!("http://{there_address}:8080/healthz");
     for agent in [0, 1] {
@@ -209,7 +209,7 @@ async fn tasks_of_two_hosts_reach_each_other_at_their_own_addresses() {
         Ok(())
     })
     .await;
-    reach_each_other(&fleet, (&here, &here_address), (&there, &there_address));
+    assert_mutually_reachable(&fleet, (&here, &here_address), (&there, &there_address));
     let links = fleet.on_host(Member::Agent(0), &["ip", "-o", "link"]).unwrap();
     assert!(
         before.iter().filter(|line| !line.contains("berth-")).all(|line| links.contains(line)),
@@ -219,7 +219,7 @@ async fn tasks_of_two_hosts_reach_each_other_at_their_own_addresses() {
         fleet.on_host(Member::Agent(0), &["nft", "-s", "list", "table", "ip", "berth"]).unwrap(),
         rules
     );
-    assert_eq!(fleet.addressed(here.task_arn()).await.unwrap().1, here_address);
+    assert_eq!(fleet.task_with_address(here.task_arn()).await.unwrap().1, here_address);
     fleet.allow_disturbance();
     fleet.finish().await;
 }
@@ -230,7 +230,7 @@ async fn the_agent_repairs_deleted_routes_links_and_rules() {
         return;
     }
     let (fleet, [(here, here_address), (there, there_address)]) = two_hosts().await;
-    reach_each_other(&fleet, (&here, &here_address), (&there, &there_address));
+    assert_mutually_reachable(&fleet, (&here, &here_address), (&there, &there_address));
     let host = Member::Agent(0);
     let link = fleet.on_host(host, &["ip", "route", "get", &here_address]).unwrap();
     let link = link.split_whitespace().skip_while(|word| *word != "dev").nth(1).unwrap().to_owned();
@@ -251,13 +251,13 @@ async fn the_agent_repairs_deleted_routes_links_and_rules() {
         fleet.on_host(host, line).unwrap();
         until(&format!("{line:?} is repaired"), SOON, async || {
             echo(&fleet, &here, &there_address, "56")?;
-            let told = metadata(&fleet, 0, &here_address)?;
-            ensure!(told["TaskARN"] == here.task_arn(), "{told}");
+            let reported = metadata(&fleet, 0, &here_address)?;
+            ensure!(reported["TaskARN"] == here.task_arn(), "{reported}");
             fleet.on_host(host, &["nft", "list", "table", "ip", "berth"]).map(drop)
         })
         .await;
     }
-    reach_each_other(&fleet, (&here, &here_address), (&there, &there_address));
+    assert_mutually_reachable(&fleet, (&here, &here_address), (&there, &there_address));
     fleet.finish().await;
 }
 
@@ -267,7 +267,7 @@ async fn a_security_group_allows_only_traffic_that_matches_its_rules() {
         return;
     }
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
-    fleet.register_addressed("net", &[]).await.unwrap();
+    fleet.register_awsvpc("net", &[]).await.unwrap();
     for group in ["front", "back"] {
         fleet.berth(&["security-group", "create", group]).await.unwrap();
     }
@@ -336,13 +336,13 @@ async fn hosts_of_different_networks_reach_each_others_tasks_over_the_overlay() 
     if !require_hosts() {
         return;
     }
-    let fleet = Fleet::builder().controllers(1).agents(2).on_hosts_apart().start().await;
-    fleet.register_addressed("net", &[]).await.unwrap();
+    let fleet = Fleet::builder().controllers(1).agents(2).on_routed_hosts().start().await;
+    fleet.register_awsvpc("net", &[]).await.unwrap();
     let (here, here_address) = start(&fleet, 0, &[]).await;
     let (there, there_address) = start(&fleet, 1, &[]).await;
     let way = fleet.on_host(Member::Agent(0), &["ip", "route", "get", &there_address]).unwrap();
     assert!(way.contains("dev berth-vx"), "{way}");
-    reach_each_other(&fleet, (&here, &here_address), (&there, &there_address));
+    assert_mutually_reachable(&fleet, (&here, &here_address), (&there, &there_address));
     fleet.on_host(Member::Agent(0), &["python3", "-c", ECHO, &there_address, "56"]).unwrap();
     // The payload is larger than the overlay's MTU.
     echo(&fleet, &here, &there_address, "4000").unwrap();
@@ -369,13 +369,13 @@ async fn a_host_keeps_its_address_block_after_a_power_loss() {
     let block = |address: &str| address.rsplit_once('.').map(|(block, _)| block.to_owned());
     assert_eq!(block(&address), block(&before), "its block is its own as long as it is registered");
     assert_ne!(block(&address), block(&there_address));
-    reach_each_other(&fleet, (&here, &address), (&there, &there_address));
+    assert_mutually_reachable(&fleet, (&here, &address), (&there, &there_address));
     fleet.allow_disturbance();
     fleet.finish().await;
 }
 
 /// Returns the links, routes, nftables tables and iptables rules that Berth created on the agent's host.
-fn left_on_host(fleet: &Fleet, agent: usize) -> String {
+fn host_network_state(fleet: &Fleet, agent: usize) -> String {
     let host = Member::Agent(agent);
     let links = fleet.on_host(host, &["ip", "-o", "link"]).expect("ip lists the links");
     let links = links.lines().filter(|line| line.contains(": berth"));
@@ -395,7 +395,7 @@ async fn the_network_state_of_a_killed_agent_can_be_cleaned_up() {
     let (mut fleet, [(here, _), _]) = two_hosts().await;
     let host = Member::Agent(0);
     fleet.kill(host);
-    assert!(!left_on_host(&fleet, 0).is_empty());
+    assert!(!host_network_state(&fleet, 0).is_empty());
     let containers = fleet.engine(0).docker(&["ps", "--all", "--quiet"]).unwrap();
     let remove: Vec<&str> = ["rm", "--force"].into_iter().chain(containers.split_whitespace()).collect();
     fleet.engine(0).docker(&remove).unwrap();
@@ -404,7 +404,7 @@ async fn the_network_state_of_a_killed_agent_can_be_cleaned_up() {
     until("its task is over", SOON, async || {
         let task = fleet.api().describe_tasks(vec![here.task_arn().to_owned()]).await?.remove(0);
         ensure!(task.last_status() == "STOPPED", "{}", task.last_status());
-        let left = traces(&fleet, 0);
+        let left = task_network_state(&fleet, 0);
         ensure!(left.is_empty(), "{left}");
         Ok(())
     })
@@ -414,7 +414,7 @@ async fn the_network_state_of_a_killed_agent_can_be_cleaned_up() {
     fleet.kill(host);
     let program = berth_tests::harness::binary::path("berth-agent").unwrap();
     fleet.on_host(host, &[program.to_str().unwrap(), "--remove-task-network"]).unwrap();
-    assert_eq!(left_on_host(&fleet, 0), "");
+    assert_eq!(host_network_state(&fleet, 0), "");
     fleet.allow_disturbance();
     fleet.finish().await;
 }
@@ -434,7 +434,7 @@ async fn tasks_stop_and_are_cleaned_up_after_docker_is_killed() {
         let task = fleet.api().describe_tasks(vec![here.task_arn().to_owned()]).await?.remove(0);
         ensure!(task.last_status() == "STOPPED", "{}", task.last_status());
         ensure!(task.attachments[0].status() == "DELETED", "{:?}", task.attachments);
-        let left = traces(&fleet, 0);
+        let left = task_network_state(&fleet, 0);
         ensure!(left.is_empty(), "{left}");
         let pauses = ["ps", "--all", "--quiet", "--filter", "label=berth.pause"];
         let left = fleet.engine(0).docker(&pauses)?;
@@ -443,7 +443,7 @@ async fn tasks_stop_and_are_cleaned_up_after_docker_is_killed() {
     })
     .await;
     let (again, address) = start(&fleet, 0, &[]).await;
-    reach_each_other(&fleet, (&again, &address), (&there, &there_address));
+    assert_mutually_reachable(&fleet, (&again, &address), (&there, &there_address));
     fleet.allow("lost the connection to the container runtime");
     fleet.finish().await;
 }
@@ -464,11 +464,11 @@ async fn an_address_block_is_reused_once_no_task_has_an_address_in_it() {
     // The task network has only two address blocks for the three hosts.
     let builder = Fleet::builder().controllers(1).agents(2).spare_agents(1).on_hosts();
     let mut fleet = builder.controller_flag("--task-network=100.64.0.0/23").start().await;
-    fleet.register_addressed("net", &[]).await.unwrap();
+    fleet.register_awsvpc("net", &[]).await.unwrap();
     let (here, here_address) = start(&fleet, 0, &[]).await;
     let (leaving, leaving_address) = start(&fleet, 1, &[]).await;
     fleet.join(2).await;
-    let refused = fleet.start_addressed("net", 2, &[]).await.unwrap_err().to_string();
+    let refused = fleet.start_awsvpc_task("net", 2, &[]).await.unwrap_err().to_string();
     assert!(refused.contains("ATTRIBUTE"), "{refused}");
 
     assert!(deregister(&fleet, 1).await.is_err(), "a task has an address of its block");
@@ -480,7 +480,7 @@ async fn an_address_block_is_reused_once_no_task_has_an_address_in_it() {
     })
     .await;
     until("nothing of it is left", SOON, async || {
-        let left = traces(&fleet, 1);
+        let left = task_network_state(&fleet, 1);
         ensure!(left.is_empty(), "{left}");
         Ok(())
     })
@@ -490,11 +490,11 @@ async fn an_address_block_is_reused_once_no_task_has_an_address_in_it() {
     // A free address block is assigned when an agent session starts, so restart the agent.
     fleet.stop(Member::Agent(2)).await;
     fleet.start(Member::Agent(2)).await;
-    let task = until("a task fits there", SOON, async || fleet.start_addressed("net", 2, &[]).await).await;
-    let (next, address) = until("it runs", SOON, async || fleet.addressed(&task).await).await;
+    let task = until("a task fits there", SOON, async || fleet.start_awsvpc_task("net", 2, &[]).await).await;
+    let (next, address) = until("it runs", SOON, async || fleet.task_with_address(&task).await).await;
     let block = |address: &str| address.rsplit_once('.').map(|(block, _)| block.to_owned());
     assert_eq!(block(&address), block(&leaving_address));
-    reach_each_other(&fleet, (&here, &here_address), (&next, &address));
+    assert_mutually_reachable(&fleet, (&here, &here_address), (&next, &address));
     fleet.allow_disturbance();
     fleet.finish().await;
 }

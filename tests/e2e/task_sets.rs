@@ -14,7 +14,7 @@ fn percent(value: f64) -> Option<ecs::Scale> {
     Some(ecs::Scale { value: Some(value), unit: Some(ecs::ScaleUnit::Percent.into()) })
 }
 
-async fn make(fleet: &Fleet, task_definition: &str, share: f64) -> String {
+async fn create_task_set(fleet: &Fleet, task_definition: &str, share: f64) -> String {
     let request = ecs::CreateTaskSetRequest {
         service: Some(SERVICE.to_owned()),
         cluster: Some("default".to_owned()),
@@ -77,9 +77,9 @@ async fn task_sets_take_over_from_one_another() {
         ..Default::default()
     };
     fleet.api().services.create_service(request).await.unwrap();
-    let blue = make(&fleet, "web:1", 100.0).await;
+    let blue = create_task_set(&fleet, "web:1", 100.0).await;
     steady(&fleet, &blue, 4, 4).await;
-    let green = make(&fleet, "web:2", 50.0).await;
+    let green = create_task_set(&fleet, "web:2", 50.0).await;
     steady(&fleet, &green, 2, 6).await;
 
     let request = ecs::UpdateServicePrimaryTaskSetRequest {

@@ -31,13 +31,13 @@ fn serve() -> Result<u16> {
     Ok(port)
 }
 
-fn answers(address: SocketAddr) -> Result<()> {
+fn ensure_responds(address: SocketAddr) -> Result<()> {
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_millis(100))?;
     stream.set_read_timeout(Some(Duration::from_secs(1)))?;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: shop\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    ensure!(response.starts_with("HTTP/1.1 200"), "{response}");
     Ok(())
 }
 
@@ -50,10 +50,10 @@ async fn a_virtual_ip_fails_over_when_its_host_is_lost() {
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().simulated().controller_flag(&pool);
     let mut fleet = fleet.start().await;
     let proxies = [
-        fleet.start_proxy_beside(0).await.expect("the proxy starts"),
-        fleet.start_proxy_beside(1).await.expect("the proxy starts"),
+        fleet.start_proxy_on_host(0).await.expect("the proxy starts"),
+        fleet.start_proxy_on_host(1).await.expect("the proxy starts"),
     ];
-    let (port, group) = fleet.make_balancer_for("shop", "ip").await.expect("the load balancer is created");
+    let (port, group) = fleet.create_balancer_for("shop", "ip").await.expect("the load balancer is created");
     let address = fleet.balancer_address("shop").await.expect("the load balancer has a virtual IP");
     let [first, second, third, _] = address.octets();
     let here = format!("{first}.{second}.{third}.1");
@@ -62,13 +62,13 @@ async fn a_virtual_ip_fails_over_when_its_host_is_lost() {
         .await
         .expect("the target is registered");
     let at = SocketAddr::from((address, port));
-    until("it answers at its address", SOON, async || answers(at)).await;
+    until("it answers at its address", SOON, async || ensure_responds(at)).await;
     let has_it = |proxy: &Daemon| proxy.log().contains("acquired a virtual IP");
     let holder = proxies.iter().position(has_it).expect("one proxy holds the virtual IP");
     assert!(!has_it(&proxies[1 - holder]), "only one of them has it");
     fleet.allow_disturbance();
     fleet.power_off(Member::Agent(holder));
-    until("it answers elsewhere", SOON, async || answers(at)).await;
+    until("it answers elsewhere", SOON, async || ensure_responds(at)).await;
     assert!(has_it(&proxies[1 - holder]), "{}", proxies[1 - holder].log_tail());
     drop(proxies);
     fleet.finish().await;
@@ -82,12 +82,12 @@ async fn a_virtual_ip_fails_over_without_controllers_and_ends_with_one_holder() 
     let pool = format!("--traffic-addresses {NETWORK}.200/31");
     let fleet = Fleet::builder().controllers(1).agents(3).on_hosts().simulated().controller_flag(&pool);
     let mut fleet = fleet.start().await;
-    let (port, _) = fleet.make_balancer_for("shop", "ip").await.expect("the load balancer is created");
+    let (port, _) = fleet.create_balancer_for("shop", "ip").await.expect("the load balancer is created");
     let address =
         fleet.balancer_address("shop").await.expect("the load balancer has a virtual IP").to_string();
     let mut proxies = Vec::new();
     for host in 0..3 {
-        proxies.push(fleet.start_proxy_beside(host).await.expect("the proxy starts"));
+        proxies.push(fleet.start_proxy_on_host(host).await.expect("the proxy starts"));
         until("the proxy listens", SOON, async || {
             let sockets = fleet.on_host(Member::Agent(host), &["ss", "-ltn"])?;
             ensure!(sockets.contains(&format!(":{port} ")), "{sockets}");
@@ -109,7 +109,7 @@ async fn a_virtual_ip_fails_over_without_controllers_and_ends_with_one_holder() 
     let first = until("one host has the address", SOON, async || only_holder(&fleet, None)).await;
     fleet.allow_disturbance();
     fleet.kill(Member::Controller(0));
-    fleet.cut_off(Member::Agent(first));
+    fleet.partition(Member::Agent(first));
     until("another host takes it over", LATER, async || only_holder(&fleet, Some(first))).await;
     fleet.heal(Member::Agent(first));
     until("one of the two releases it", SOON, async || only_holder(&fleet, None)).await;
@@ -137,8 +137,8 @@ async fn a_virtual_ip_is_removed_when_a_later_holder_claims_it() {
     let pool = format!("--traffic-addresses {NETWORK}.200/31");
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().simulated().controller_flag(&pool);
     let fleet = fleet.start().await;
-    let proxy = fleet.start_proxy_beside(0).await.expect("the proxy starts");
-    fleet.make_balancer_for("shop", "ip").await.expect("the load balancer is created");
+    let proxy = fleet.start_proxy_on_host(0).await.expect("the proxy starts");
+    fleet.create_balancer_for("shop", "ip").await.expect("the load balancer is created");
     let address =
         fleet.balancer_address("shop").await.expect("the load balancer has a virtual IP").to_string();
     let has_it = || {
@@ -165,7 +165,8 @@ async fn no_request_fails_during_deployments_a_drain_and_a_leader_failover() {
     let mut fleet = Fleet::builder().agents(2).start().await;
     let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     fleet.register("shop", "1", &[("REVISION", "0")]).await.expect("the task definition is registered");
-    let (at, calls) = fleet.open("shop", 1).await.expect("the service responds through its load balancer");
+    let (at, calls) =
+        fleet.expose_service("shop", 1).await.expect("the service responds through its load balancer");
     let clients = Client::of_each_kind(at, &calls);
     for revision in ["1", "2", "3"] {
         fleet
@@ -180,8 +181,8 @@ async fn no_request_fails_during_deployments_a_drain_and_a_leader_failover() {
         }
         until("the new revision alone is there", LATER, async || {
             let tasks = fleet.running("shop", 1).await?;
-            let told = fleet.target_states(&calls.group).await?;
-            ensure!(told == ["healthy"], "{told:?}");
+            let reported = fleet.target_states(&calls.group).await?;
+            ensure!(reported == ["healthy"], "{reported:?}");
             let endpoint = fleet.endpoint(&tasks[0])?;
             let text = berth_tests::harness::http::get(endpoint, "/").await?;
             ensure!(text.contains(&format!("revision={revision}\n")), "{text}");
@@ -203,7 +204,7 @@ async fn no_request_fails_during_deployments_a_drain_and_a_leader_failover() {
     .await;
     for client in clients {
         let seen = client.finish();
-        assert!(seen.failures.is_empty() && seen.answers > 20, "{seen:?}\n{}", proxy.log_tail());
+        assert!(seen.failures.is_empty() && seen.successes > 20, "{seen:?}\n{}", proxy.log_tail());
     }
     drop(proxy);
     fleet.finish().await;

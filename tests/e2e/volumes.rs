@@ -42,14 +42,18 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     let foreign =
         ["run", "--rm", "--network=none", "-v", "rows:/rows", "berth-shell:1", "touch", "/rows/theirs"];
     fleet.engine(second).docker(&foreign).unwrap();
-    fails(&fleet, &["volume", "move", "rows"], "other data").await;
+    assert_fails(&fleet, &["volume", "move", "rows"], "other data").await;
     assert_eq!(shell(&fleet, LIST).await, (first, content.clone()));
     fleet.engine(second).docker(&["volume", "rm", "rows"]).unwrap();
 
     // A new leader resumes a volume move that is in progress.
     let leader = Member::Controller(fleet.leader().await);
-    fails(&fleet, &["instance", "drain", &ids[first], "--move-volumes", "--timeout", "0s"], "in progress")
-        .await;
+    assert_fails(
+        &fleet,
+        &["instance", "drain", &ids[first], "--move-volumes", "--timeout", "0s"],
+        "in progress",
+    )
+    .await;
     until("the copy begins", SOON, async || {
         ensure!(describe(&fleet, "rows").await?["operation"]["status"] != "STOPPING");
         Ok(())
@@ -75,12 +79,13 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     shell(&fleet, "echo changed >/rows/table; touch /rows/later").await;
     let truncated = fleet.scratch("truncated.tar").display().to_string();
     fs::write(&truncated, &fs::read(&backup).unwrap()[..100_000]).unwrap();
-    fails(&fleet, &["volume", "restore", "rows", &truncated], "truncated or").await;
+    assert_fails(&fleet, &["volume", "restore", "rows", &truncated], "truncated or").await;
     // The CLI accepts a backup whose digest of the file tree is wrong. Only the host detects the mismatch, after
     // unpacking the backup.
     let mismatched = fleet.scratch("mismatched.tar").display().to_string();
     fs::write(&mismatched, with_wrong_tree_digest(&fs::read(&backup).unwrap())).unwrap();
-    fails(&fleet, &["volume", "restore", "rows", &mismatched, "--to", &ids[first]], "do not match").await;
+    assert_fails(&fleet, &["volume", "restore", "rows", &mismatched, "--to", &ids[first]], "do not match")
+        .await;
     until("the failed import leaves no volume", SOON, async || {
         ensure!(fleet.engine(first).docker(&["volume", "inspect", "rows"]).is_err());
         Ok(())
@@ -90,7 +95,7 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     assert_eq!(shell(&fleet, LIST).await, (second, content.clone()));
 
     fleet.power_off(Member::Agent(second));
-    shows(&fleet, &["service", "events", "db"], "is on an instance that is not connected").await;
+    wait_for_output(&fleet, &["service", "events", "db"], "is on an instance that is not connected").await;
     assert_eq!(fleet.containers(first).unwrap(), []);
     fleet.berth(&["volume", "restore", "rows", &backup, "--to", &ids[first]]).await.unwrap();
     for path in ["files", "notes"] {
@@ -100,11 +105,11 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
 
     // If a volume's data has disappeared from its host, it is not silently replaced by an empty volume.
     fleet.scale("db", 0).await.unwrap();
-    shows(&fleet, &["volume", "describe", "rows"], "AVAILABLE").await;
+    wait_for_output(&fleet, &["volume", "describe", "rows"], "AVAILABLE").await;
     fleet.engine(first).docker(&["container", "prune", "--force"]).unwrap();
     fleet.engine(first).docker(&["volume", "rm", "rows"]).unwrap();
     fleet.scale("db", 1).await.unwrap();
-    shows(&fleet, &["events"], "the Docker volume rows is missing").await;
+    wait_for_output(&fleet, &["events"], "the Docker volume rows is missing").await;
     fleet.allow_disturbance();
     fleet.finish().await;
 }
@@ -143,7 +148,7 @@ async fn a_volume_configured_at_launch_can_outlive_its_task() {
         ..Default::default()
     };
     fleet.api().tasks.run_task(request).await.unwrap();
-    shows(&fleet, &["volume", "list"], "AVAILABLE").await;
+    wait_for_output(&fleet, &["volume", "list"], "AVAILABLE").await;
     let name = fleet.berth(&["volume", "list", "-o", "name"]).await.unwrap().trim().to_owned();
     assert!(
         !fleet.engine(0).docker(&["volume", "inspect", &name]).unwrap().contains("berth.task"),
@@ -154,7 +159,7 @@ async fn a_volume_configured_at_launch_can_outlive_its_task() {
     assert!(run(&format!("tar -tf {backup}")).unwrap().contains("./result"));
     fleet.berth(&["volume", "delete", &name]).await.unwrap();
     assert!(fleet.engine(0).docker(&["volume", "inspect", &name]).is_err());
-    fails(&fleet, &["volume", "describe", &name], "has no volume").await;
+    assert_fails(&fleet, &["volume", "describe", &name], "has no volume").await;
     fleet.finish().await;
 }
 
@@ -175,7 +180,7 @@ async fn an_at_most_one_task_exits_before_replacement_even_with_a_frozen_agent()
     .await;
     assert_eq!(fleet.containers(first).unwrap(), []);
     fleet.signal(Member::Agent(first), "CONT");
-    shows(&fleet, &["events"], "is STOPPED").await;
+    wait_for_output(&fleet, &["events"], "is STOPPED").await;
     assert_eq!(shell(&fleet, "true").await.0, 1 - first);
     fleet.allow_disturbance();
     fleet.finish().await;
@@ -218,7 +223,7 @@ async fn describe(fleet: &Fleet, name: &str) -> Result<Value> {
     Ok(fleet.berth_json(&["volume", "describe", name]).await?["volumes"][0].take())
 }
 
-async fn shows(fleet: &Fleet, arguments: &[&str], text: &str) {
+async fn wait_for_output(fleet: &Fleet, arguments: &[&str], text: &str) {
     until(text, LATER, async || {
         let output = fleet.berth(arguments).await?;
         ensure!(output.contains(text), "{output}");
@@ -227,7 +232,7 @@ async fn shows(fleet: &Fleet, arguments: &[&str], text: &str) {
     .await;
 }
 
-async fn fails(fleet: &Fleet, arguments: &[&str], text: &str) {
+async fn assert_fails(fleet: &Fleet, arguments: &[&str], text: &str) {
     let error = format!("{:#}", fleet.berth(arguments).await.expect_err(text));
     assert!(error.contains(text), "{error}");
 }

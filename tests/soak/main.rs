@@ -50,7 +50,7 @@ async fn main() -> ExitCode {
         Box::pin(churn(&mut fleet, samples.len())).await;
         let sample = sample(&fleet);
         let number = samples.len() + 1;
-        say(&format!(
+        print_line(&format!(
             "round {number}: memory {} MiB, disk {} MiB",
             sample.memory_kib / 1024,
             sample.disk_kib / 1024
@@ -102,14 +102,14 @@ fn sample(fleet: &Fleet) -> Sample {
 fn verdict(samples: &[Sample]) -> ExitCode {
     let fifth = samples.len() / 5;
     if fifth == 0 {
-        say("too few rounds for a verdict");
+        print_line("too few rounds for a verdict");
         return ExitCode::SUCCESS;
     }
     let most = |part: &[Sample], of: fn(&Sample) -> u64| part.iter().map(of).max().unwrap_or(0);
     let (early, late) = (&samples[fifth..2 * fifth], &samples[samples.len() - fifth..]);
     let grown = |of: fn(&Sample) -> u64| most(late, of) > most(early, of) * 3 / 2 + SLACK_KIB;
     let (memory, disk) = (grown(|it| it.memory_kib), grown(|it| it.disk_kib));
-    say(match (memory, disk) {
+    print_line(match (memory, disk) {
         (false, false) => "bounded: neither memory nor disk kept growing",
         (true, false) => "memory kept growing",
         (false, true) => "disk kept growing",
@@ -119,6 +119,6 @@ fn verdict(samples: &[Sample]) -> ExitCode {
 }
 
 #[expect(clippy::print_stdout, reason = "figures are what it is run for")]
-fn say(line: &str) {
+fn print_line(line: &str) {
     println!("{line}");
 }

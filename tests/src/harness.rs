@@ -6,10 +6,10 @@
 
 pub mod api;
 pub mod binary;
+pub mod cgroups;
 pub mod client;
 pub mod collector;
 pub mod command;
-pub mod control_groups;
 pub mod daemon;
 pub mod engine;
 pub mod fleet;

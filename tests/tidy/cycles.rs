@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::assert_clean;
+use super::boundaries::{WORKSPACE, module_path};
 use super::files::{SourceFile, rust};
-use super::paths::named;
-use super::walls::{WORKSPACE, module_path};
+use super::paths::used_paths;
 
 /// The layers of the model, lowest first.
 const LAYERS: [&str; 8] = ["core", "tables", "state", "view", "plan", "validate", "apply", "dispatch"];
@@ -35,14 +35,14 @@ type Imports = BTreeMap<String, BTreeMap<String, String>>;
 fn no_crate_has_a_new_cycle() {
     let files = rust();
     let mut objections = Vec::new();
-    for (folder, _) in WORKSPACE {
-        let mut imports = imports(folder, &files);
-        for (_, group) in KNOWN_CYCLES.iter().filter(|(of, _)| *of == folder) {
+    for (dir, _) in WORKSPACE {
+        let mut imports = imports(dir, &files);
+        for (_, group) in KNOWN_CYCLES.iter().filter(|(of, _)| *of == dir) {
             let freed = group.iter().filter(|unit| shortest_cycle(&imports, unit).is_none());
-            objections.extend(freed.map(|unit| format!("{folder}: remove `{unit}` from KNOWN_CYCLES")));
+            objections.extend(freed.map(|unit| format!("{dir}: remove `{unit}` from KNOWN_CYCLES")));
             imports = merge(imports, group);
         }
-        objections.extend(cycles(&imports).into_iter().map(|cycle| format!("{folder}: {cycle}")));
+        objections.extend(cycles(&imports).into_iter().map(|cycle| format!("{dir}: {cycle}")));
     }
     assert_clean("an import cycle: move what both modules need below both", &objections);
 }
@@ -76,8 +76,8 @@ fn layer(unit: &str) -> Option<usize> {
 
 /// Returns the module or model layer under which the import cycle check groups a path. The path is relative to the
 /// crate root.
-fn unit(folder: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<String> {
-    let is_nested = match (folder, path) {
+fn unit(dir: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<String> {
+    let is_nested = match (dir, path) {
         ("model", [_, second, ..]) => ["view", "plan", "validate", "apply"].contains(&second.as_str()),
         ("controller", [first, _, ..]) => first == "services" && modules.contains(&path[..2]),
         _ => false,
@@ -85,17 +85,17 @@ fn unit(folder: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Optio
     Some(path.get(..if is_nested { 2 } else { 1 })?.join("::"))
 }
 
-fn imports(folder: &str, files: &[SourceFile]) -> Imports {
-    let source = format!("{folder}/src/");
+fn imports(dir: &str, files: &[SourceFile]) -> Imports {
+    let source = format!("{dir}/src/");
     let files = files.iter().filter(|file| file.path.starts_with(&source));
     let modules = files.clone().map(|file| module_path(&file.path)).collect();
     let mut imports = Imports::new();
     for file in files {
         let module = module_path(&file.path);
         let is_test = module.iter().any(|part| part == "tests");
-        let Some(from) = unit(folder, &module, &modules).filter(|_| !is_test) else { continue };
+        let Some(from) = unit(dir, &module, &modules).filter(|_| !is_test) else { continue };
         for (path, line) in own_paths(file, &module) {
-            if let Some(to) = unit(folder, &path, &modules).filter(|to| *to != from) {
+            if let Some(to) = unit(dir, &path, &modules).filter(|to| *to != from) {
                 imports.entry(from.clone()).or_default().insert(to, format!("{}:{line}", file.path));
             }
         }
@@ -108,7 +108,7 @@ fn imports(folder: &str, files: &[SourceFile]) -> Imports {
 fn own_paths(file: &SourceFile, module: &[String]) -> Vec<(Vec<String>, usize)> {
     let text = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let mut found: Vec<(Vec<String>, usize)> = Vec::new();
-    for mut named in named(text, module) {
+    for mut named in used_paths(text, module) {
         named.path.retain(|part| part != "self");
         let Some((first, rest)) = named.path.split_first() else { continue };
         let path = if first == "crate" {

@@ -21,9 +21,9 @@ fn every_documented_make_target_exists() {
 
 #[test]
 fn every_decision_record_is_in_the_index() {
-    let folder = "docs/adr/";
-    let index = std::fs::read_to_string(root().join(folder).join("README.md")).unwrap_or_default();
-    let records = documents().into_iter().filter_map(|it| it.path.strip_prefix(folder).map(str::to_owned));
+    let dir = "docs/adr/";
+    let index = std::fs::read_to_string(root().join(dir).join("README.md")).unwrap_or_default();
+    let records = documents().into_iter().filter_map(|it| it.path.strip_prefix(dir).map(str::to_owned));
     let records: BTreeSet<_> = records.filter(|name| name != "README.md").collect();
     let mut objections: Vec<_> = records
         .iter()
@@ -40,14 +40,14 @@ fn every_decision_record_is_in_the_index() {
 fn every_relative_link_points_to_an_existing_file() {
     let mut objections = Vec::new();
     for document in documents() {
-        let folder =
+        let dir =
             root().join(&document.path).parent().map(Path::to_owned).expect("a file has a parent directory");
         for link in links(&document.text) {
             let file = link.split('#').next().unwrap_or_default();
             if !file.is_empty()
                 && !file.contains("://")
                 && !file.starts_with("mailto:")
-                && !folder.join(file).exists()
+                && !dir.join(file).exists()
             {
                 objections.push(format!("{}: {link}", document.path));
             }

@@ -4,6 +4,7 @@
 //! has an exception, the reason is written beside it.
 #![forbid(unsafe_code)]
 
+mod boundaries;
 mod cycles;
 mod documents;
 mod files;
@@ -12,7 +13,6 @@ mod names;
 mod numbers;
 mod paths;
 mod stored;
-mod walls;
 
 /// Fails the test if there are any violations of `rule`, and lists all of them.
 fn assert_clean(rule: &str, objections: &[String]) {

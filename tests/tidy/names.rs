@@ -9,7 +9,7 @@ const BANNED: [&str; 9] = ["pod", "pods", "master", "manager", "helper", "helper
 const BANNED_PREFIXES: [&str; 3] = ["handle_", "process_", "do_"];
 
 /// A name that a source file defines, with its line number.
-struct Given {
+struct DefinedName {
     name: String,
     line: usize,
 }
@@ -18,7 +18,7 @@ struct Given {
 fn no_name_contains_a_banned_word() {
     let mut objections = Vec::new();
     for file in rust() {
-        let bad = given_names(&tokens(&file.text)).into_iter().filter(|given| is_banned(&given.name));
+        let bad = defined_names(&tokens(&file.text)).into_iter().filter(|given| is_banned(&given.name));
         objections.extend(bad.map(|given| format!("{}:{}: `{}`", file.path, given.line, given.name)));
         let module = file.path.rsplit('/').next().unwrap_or_default().trim_end_matches(".rs");
         if is_banned(module) {
@@ -68,7 +68,7 @@ fn first_test_line(file: &SourceFile) -> usize {
 }
 
 /// Returns the names that the tokens define: items such as `fn` and `struct`, `let` bindings, and public fields.
-fn given_names(tokens: &[Token]) -> Vec<Given> {
+fn defined_names(tokens: &[Token]) -> Vec<DefinedName> {
     const KEYWORDS: [&str; 9] = ["fn", "struct", "enum", "trait", "type", "mod", "const", "static", "let"];
     let mut given = Vec::new();
     for (index, token) in tokens.iter().enumerate() {
@@ -78,7 +78,7 @@ fn given_names(tokens: &[Token]) -> Vec<Given> {
             _ => None,
         };
         if let Some(name) = name.filter(|name| is_word(&name.text)) {
-            given.push(Given { name: name.text.clone(), line: name.line });
+            given.push(DefinedName { name: name.text.clone(), line: name.line });
         }
     }
     given
@@ -135,6 +135,6 @@ fn a_banned_word_is_found_inside_a_name_but_not_inside_a_word() {
 fn only_names_defined_in_the_file_are_checked() {
     let source =
         "use openraft::Node; fn spawn(node: Node) { let pod = 1; info!(node); } struct Job; pub data: u8";
-    let names: Vec<_> = given_names(&tokens(source)).into_iter().map(|given| given.name).collect();
+    let names: Vec<_> = defined_names(&tokens(source)).into_iter().map(|given| given.name).collect();
     assert_eq!(names, ["spawn", "pod", "Job", "data"]);
 }

@@ -4,7 +4,7 @@ use super::lexer::{Token, is_word, tokens};
 
 /// A path such as `berth_controller::api::cluster`, with its line number.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Named {
+pub(crate) struct PathUse {
     pub(crate) path: Vec<String>,
     pub(crate) line: usize,
 }
@@ -13,7 +13,7 @@ pub(crate) struct Named {
 ///
 /// `file` is the file's module path from the crate root, such as `["api", "cluster"]`. Paths that start with `self` or
 /// `super` are rewritten to start with `crate`.
-pub(crate) fn named(source: &str, file: &[String]) -> Vec<Named> {
+pub(crate) fn used_paths(source: &str, file: &[String]) -> Vec<PathUse> {
     let tokens = tokens(source);
     let mut found = Vec::new();
     let mut at = 0;
@@ -33,7 +33,7 @@ pub(crate) fn named(source: &str, file: &[String]) -> Vec<Named> {
 }
 
 /// Parses one `use` tree that starts at the token `at`, and returns the position after it.
-fn tree(tokens: &[Token], mut at: usize, prefix: &[String], found: &mut Vec<Named>) -> usize {
+fn tree(tokens: &[Token], mut at: usize, prefix: &[String], found: &mut Vec<PathUse>) -> usize {
     let mut path = prefix.to_vec();
     let line = tokens.get(at).map_or(0, |token| token.line);
     loop {
@@ -47,14 +47,14 @@ fn tree(tokens: &[Token], mut at: usize, prefix: &[String], found: &mut Vec<Name
             }
             "*" => at += 1,
             _ => {
-                found.push(Named { path, line });
+                found.push(PathUse { path, line });
                 return at;
             }
         }
     }
 }
 
-fn group(tokens: &[Token], mut at: usize, prefix: &[String], found: &mut Vec<Named>) -> usize {
+fn group(tokens: &[Token], mut at: usize, prefix: &[String], found: &mut Vec<PathUse>) -> usize {
     loop {
         match text(tokens, at) {
             "," => at += 1,
@@ -65,14 +65,14 @@ fn group(tokens: &[Token], mut at: usize, prefix: &[String], found: &mut Vec<Nam
     }
 }
 
-fn inline(tokens: &[Token], mut at: usize, found: &mut Vec<Named>) -> usize {
+fn inline(tokens: &[Token], mut at: usize, found: &mut Vec<PathUse>) -> usize {
     let line = tokens[at].line;
     let mut path = vec![tokens[at].text.clone()];
     while text(tokens, at + 1) == "::" && is_word(text(tokens, at + 2)) {
         at += 2;
         path.push(tokens[at].text.clone());
     }
-    found.push(Named { path, line });
+    found.push(PathUse { path, line });
     at + 1
 }
 
@@ -97,7 +97,7 @@ fn expands_use_trees_and_resolves_super() {
     let source =
         "use crate::{a::{B, c as d}, e::*}; use super::f; fn g() { super::super::h::i(); tokio::spawn(x) }";
     let file = ["x", "y", "z"].map(str::to_owned);
-    let paths: Vec<_> = named(source, &file).into_iter().map(|named| named.path.join("::")).collect();
+    let paths: Vec<_> = used_paths(source, &file).into_iter().map(|named| named.path.join("::")).collect();
     let expected =
         ["crate::a::B", "crate::a::c", "crate::e", "crate::x::y::f", "crate::x::h::i", "tokio::spawn"];
     assert_eq!(paths, expected);

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::assert_clean;
+use super::boundaries::module_path;
 use super::files::{SourceFile, root, rust};
-use super::walls::module_path;
 
 /// The feature level of the newest recorded storage format. The lock file also assigns this feature level to every
 /// older field and variant name. New names need a higher one.
@@ -54,7 +54,7 @@ fn changes(names: &Names, locked: &BTreeMap<Name, u32>, known: u32) -> Vec<Strin
     for (key, is_optional) in names {
         let ((owner, name), level) = (key, locked.get(key).copied());
         if level.is_none() && known <= RELEASED_LEVEL {
-            objections.push(format!("{owner} {name} needs a new feature level: raise `level::KNOWN`"));
+            objections.push(format!("{owner} {name} needs a new feature level: raise `level::SUPPORTED`"));
         }
         if !is_optional && oldest.get(owner.as_str()).is_some_and(|oldest| *oldest < level.unwrap_or(known)) {
             objections.push(format!("{owner} {name} is missing from old data: add `#[serde(default)]`"));
@@ -74,8 +74,8 @@ fn parse(lock: &str) -> BTreeMap<Name, u32> {
 fn known_level(files: &[SourceFile]) -> u32 {
     let file =
         files.iter().find(|file| file.path == "model/src/level.rs").expect("model/src/level.rs exists");
-    let value = file.text.lines().find_map(|line| line.strip_prefix("pub const KNOWN: u32 = "));
-    value.and_then(|value| value.trim_end_matches(';').parse().ok()).expect("`KNOWN` is a number")
+    let value = file.text.lines().find_map(|line| line.strip_prefix("pub const SUPPORTED: u32 = "));
+    value.and_then(|value| value.trim_end_matches(';').parse().ok()).expect("`SUPPORTED` is a number")
 }
 
 /// Returns the fields and variants of the file's top-level types that derive both `Serialize` and `Deserialize`. Relies

@@ -27,20 +27,20 @@ pub(crate) async fn run(
             () = token.cancelled() => return Ok(()),
             _ = ticks.tick() => {}
         }
-        look(&*runtime, &engine).await;
+        remove_unused(&*runtime, &engine).await;
     }
 }
 
-async fn look(runtime: &dyn Runtime, engine: &Handle) {
+async fn remove_unused(runtime: &dyn Runtime, engine: &Handle) {
     // List the cgroups before querying the active tasks, so that the cgroup of a task that starts in between is not
     // removed.
-    let limited = runtime.limited_tasks().await;
+    let limited = runtime.tasks_with_cgroups().await;
     if limited.is_empty() {
         return;
     }
     let Some(active) = engine.active().await else { return };
     for task in limited.iter().filter(|task| !active.tasks.contains(*task)) {
-        if let Err(error) = runtime.unlimit_task(task).await {
+        if let Err(error) = runtime.remove_task_cgroup(task).await {
             // A process of the task is still exiting. The next pass retries.
             tracing::debug!(task, error = %error, "cannot remove a task's cgroup");
         }

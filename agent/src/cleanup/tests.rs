@@ -10,8 +10,8 @@ use super::*;
 use crate::agent;
 use crate::definition::Interner;
 use crate::engine::{self, Engine};
-use crate::ledger::{Ledger, memory::Shared};
-use crate::pause::Pauses;
+use crate::ledger::{Ledger, memory::MemoryStore};
+use crate::pause::PauseContainers;
 use crate::report::Outbox;
 use crate::runtime::sim::{self, Sim};
 use crate::task::hooks::image::PullBehavior;
@@ -34,7 +34,8 @@ async fn host_with(options: Options, sim_options: sim::Options) -> Host {
     let (clock, entropy) = (Clock::simulated(1_000_000), Entropy::seeded(3));
     let sim = Sim::new(sim_options, clock.clone(), entropy.clone());
     let runtime: Arc<dyn Runtime> = Arc::new(sim.clone());
-    let opened = Ledger::open(Box::new(Shared::default()), Arc::new(Interner::default()), &entropy).await;
+    let opened =
+        Ledger::open(Box::new(MemoryStore::default()), Arc::new(Interner::default()), &entropy).await;
     let ledger = Arc::new(opened.unwrap().0);
     let images =
         Images::new(PullBehavior::Default, 4, runtime.clone(), ledger.clone(), clock.clone(), Vec::new());
@@ -52,7 +53,7 @@ async fn host_with(options: Options, sim_options: sim::Options) -> Host {
         admission_timeout: agent.admission_timeout,
         resync_period: None,
     };
-    let pauses = Pauses::new(runtime.clone(), ledger.instance_id());
+    let pauses = PauseContainers::new(runtime.clone(), ledger.instance_id());
     let parts = engine::Parts {
         volumes: Default::default(),
         lease: Arc::default(),
@@ -107,7 +108,7 @@ impl Host {
             ..Default::default()
         };
         let verdict = self.ledger.accept(wire::Manifest { generation, tasks: vec![task] }).await.unwrap();
-        self.engine.follow(verdict.set.unwrap()).await;
+        self.engine.apply_manifest(verdict.set.unwrap()).await;
         pass(Duration::from_secs(1)).await;
     }
 
@@ -136,10 +137,10 @@ async fn pass(time: Duration) {
 async fn a_stopped_container_is_removed_after_the_cleanup_wait() {
     let mut host = host(Options::default()).await;
     host.run(1, "sim/exit:0").await;
-    host.cleanup.look().await.unwrap();
+    host.cleanup.run_once().await.unwrap();
     assert_eq!(host.containers().await, 1);
     pass(Duration::from_secs(3 * 60 * 60)).await;
-    host.cleanup.look().await.unwrap();
+    host.cleanup.run_once().await.unwrap();
     assert_eq!(host.containers().await, 0);
 }
 
@@ -150,7 +151,7 @@ async fn a_dead_container_that_is_still_listed_as_running_is_removed() {
     host.run(1, "sim/exit:0").await;
     assert_eq!(host.containers().await, 1);
     pass(Duration::from_secs(3 * 60 * 60)).await;
-    host.cleanup.look().await.unwrap();
+    host.cleanup.run_once().await.unwrap();
     assert_eq!(host.containers().await, 0);
 }
 
@@ -158,12 +159,12 @@ async fn a_dead_container_that_is_still_listed_as_running_is_removed() {
 async fn a_clock_that_is_set_back_does_not_prolong_the_wait() {
     let mut host = host(Options::default()).await;
     host.run(1, "sim/exit:0").await;
-    host.cleanup.look().await.unwrap();
+    host.cleanup.run_once().await.unwrap();
     host.cleanup.parts.clock = Clock::simulated(host.clock.unix_ms() - 86_400_000);
-    host.cleanup.look().await.unwrap();
+    host.cleanup.run_once().await.unwrap();
     assert_eq!(host.containers().await, 1);
     pass(Duration::from_secs(3 * 60 * 60)).await;
-    host.cleanup.look().await.unwrap();
+    host.cleanup.run_once().await.unwrap();
     assert_eq!(host.containers().await, 0);
 }
 
@@ -172,7 +173,7 @@ async fn a_running_container_is_never_removed() {
     let mut host = host(Options { container_wait: Duration::from_secs(1), ..Options::default() }).await;
     host.run(1, "nginx").await;
     pass(Duration::from_secs(1_000_000)).await;
-    host.cleanup.look().await.unwrap();
+    host.cleanup.run_once().await.unwrap();
     assert_eq!(host.containers().await, 1);
 }
 
@@ -192,7 +193,7 @@ async fn cleanup_removes_volumes_of_ended_tasks_but_not_of_starting_ones() {
         pass(Duration::from_secs(1)).await;
         make_volume(&sim, "new").await;
     };
-    let (looked, ()) = tokio::join!(cleanup.look(), come);
+    let (looked, ()) = tokio::join!(cleanup.run_once(), come);
     looked.unwrap();
     let left = sim.task_volumes().await.unwrap();
     assert_eq!(left.into_values().collect::<Vec<_>>(), ["new"]);
@@ -209,7 +210,7 @@ async fn only_images_that_this_agent_pulled_are_removed_oldest_first() {
         pass(Duration::from_secs(60)).await;
     }
     pass(Duration::from_secs(2 * 60 * 60)).await;
-    host.cleanup.look().await.unwrap();
+    host.cleanup.run_once().await.unwrap();
     assert_eq!(host.pulled(), ["ours:2"]);
 }
 
@@ -228,6 +229,6 @@ async fn the_image_of_a_container_waiting_on_a_dependency_is_not_removed() {
     }
     host.run_all(1, vec![migrate, web]).await;
     pass(Duration::from_secs(2 * 60 * 60)).await;
-    host.cleanup.look().await.unwrap();
+    host.cleanup.run_once().await.unwrap();
     assert_eq!(host.pulled(), ["web:1"]);
 }

@@ -4,8 +4,8 @@
 //! Addresses are parsed as `docker` parses them: the scheme defaults to TCP, and the port to 2375.
 
 /// Docker's default socket.
-const USUAL: &str = "unix:///var/run/docker.sock";
-const USUAL_PORT: &str = "2375";
+const DEFAULT_SOCKET: &str = "unix:///var/run/docker.sock";
+const DEFAULT_PORT: &str = "2375";
 
 /// Returns the address of the Docker daemon: `configured` unless it is empty, then `DOCKER_HOST`, then the default
 /// socket. `variable` reads an environment variable.
@@ -21,23 +21,24 @@ pub(super) fn resolve(configured: &str, variable: impl Fn(&str) -> Option<String
             ));
         }
         (Some(host), _) => (host, "DOCKER_HOST"),
-        (None, _) => return Ok(USUAL.to_owned()),
+        (None, _) => return Ok(DEFAULT_SOCKET.to_owned()),
     };
-    normal(&address).ok_or_else(|| format!("{source}: {address} is neither unix://PATH nor tcp://HOST:PORT"))
+    normalise(&address)
+        .ok_or_else(|| format!("{source}: {address} is neither unix://PATH nor tcp://HOST:PORT"))
 }
 
 /// Returns a Docker address with its default scheme, host and port filled in, or `None` if it is invalid or
 /// unsupported.
-fn normal(address: &str) -> Option<String> {
+fn normalise(address: &str) -> Option<String> {
     let (scheme, place) = address.split_once("://").unwrap_or(("tcp", address));
     match scheme {
-        "unix" if place.is_empty() => Some(USUAL.to_owned()),
+        "unix" if place.is_empty() => Some(DEFAULT_SOCKET.to_owned()),
         "unix" => Some(address.to_owned()),
         "tcp" | "http" => {
             let place = place.trim_end_matches('/');
             // Colons inside brackets belong to an IPv6 address, and do not introduce a port.
             let has_port = place.rsplit(']').next().is_some_and(|end| end.contains(':'));
-            let place = if has_port { place.to_owned() } else { format!("{place}:{USUAL_PORT}") };
+            let place = if has_port { place.to_owned() } else { format!("{place}:{DEFAULT_PORT}") };
             let place = if place.starts_with(':') { format!("127.0.0.1{place}") } else { place };
             crate::channels::is_address(&place).then(|| format!("tcp://{place}"))
         }
@@ -61,8 +62,8 @@ mod tests {
         let environment = [("DOCKER_HOST", "unix:///run/user/1000/docker.sock")];
         assert_eq!(resolved("unix:///other.sock", &environment).unwrap(), "unix:///other.sock");
         assert_eq!(resolved("", &environment).unwrap(), "unix:///run/user/1000/docker.sock");
-        assert_eq!(resolved("", &[("DOCKER_HOST", "")]).unwrap(), USUAL);
-        assert_eq!(resolved("", &[]).unwrap(), USUAL);
+        assert_eq!(resolved("", &[("DOCKER_HOST", "")]).unwrap(), DEFAULT_SOCKET);
+        assert_eq!(resolved("", &[]).unwrap(), DEFAULT_SOCKET);
     }
 
     #[test]
@@ -74,7 +75,7 @@ mod tests {
             ("tcp://[::1]", "tcp://[::1]:2375"),
             ("tcp://[::1]:99", "tcp://[::1]:99"),
             ("tcp://", "tcp://127.0.0.1:2375"),
-            ("unix://", USUAL),
+            ("unix://", DEFAULT_SOCKET),
         ] {
             assert_eq!(resolved("", &[("DOCKER_HOST", written)]).as_deref(), Ok(meant), "{written}");
         }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use berth_process::config::NonZeroDuration;
 use clap::Parser;
 
-use super::{Config, RuntimeKind, docker_host, variable};
+use super::{Config, RuntimeKind, docker_host, env_var};
 use crate::file_system::FileSystem;
 use crate::logs::collector;
 use crate::task::hooks::image::PullBehavior;
@@ -125,7 +125,7 @@ pub struct Flags {
     #[arg(long, env = "BERTH_AGENT_LOG_COLLECTOR", value_name = "URL")]
     log_collector: Option<collector::Url>,
     /// Not a flag, because any user of the host can read a process's arguments.
-    #[arg(skip = collector::Headers::of_environment("BERTH_AGENT_LOG_COLLECTOR_HEADERS"))]
+    #[arg(skip = collector::Headers::from_env("BERTH_AGENT_LOG_COLLECTOR_HEADERS"))]
     log_collector_headers: Option<collector::Headers>,
     /// How long a task waits for other tasks to release resources [default: 5m].
     #[arg(long, env = "BERTH_AGENT_ADMISSION_TIMEOUT")]
@@ -189,7 +189,7 @@ macro_rules! over {
 impl Flags {
     /// Returns `config` with these flags applied on top of it.
     #[must_use]
-    pub fn over(self, mut config: Config) -> Config {
+    pub fn apply_to(self, mut config: Config) -> Config {
         let flags = self;
         over!(config, flags: identity, controllers, data_dir, cluster, zones, host_name);
         over!(config, flags: reserve_cpu_units, reserve_memory_mib, reserve_disk_mib);
@@ -215,8 +215,8 @@ impl Flags {
         config.attributes.extend(flags.attributes);
         config.attributes.extend(flags.attributes_file.unwrap_or_default());
         config.file_systems.extend(flags.file_systems);
-        // An invalid address is left unchanged, and `Config::mistakes` reports it.
-        if let Ok(address) = docker_host::resolve(&config.docker_host, variable) {
+        // An invalid address is left unchanged, and `Config::validation_errors` reports it.
+        if let Ok(address) = docker_host::resolve(&config.docker_host, env_var) {
             config.docker_host = address;
         }
         config
@@ -249,7 +249,7 @@ mod tests {
         let config = Config { cluster: "file".to_owned(), pull_concurrency: 9, ..Config::default() };
         let args =
             ["berth-agent", "--cluster", "flag", "--attribute", "disk=ssd", "--controllers", "a:1,b:2"];
-        let config = Flags::parse_from(args).over(config);
+        let config = Flags::parse_from(args).apply_to(config);
         assert_eq!((config.cluster.as_str(), config.pull_concurrency), ("flag", 9));
         assert_eq!(config.attributes["disk"], "ssd");
         assert_eq!(config.controllers, ["a:1", "b:2"]);

@@ -12,24 +12,28 @@ use crate::{firelens, limits};
 const RESTART_PERIOD_S: i32 = 300;
 
 /// Returns the start dependencies of every container. A dependency on an unknown name gets an out-of-range index, which
-/// [`fault`] detects.
+/// [`invalid_reason`] detects.
 pub(super) fn order(containers: &[ecs::ContainerDefinition]) -> Vec<step::Container> {
     let mut edges: Vec<_> = containers.iter().map(|container| declared(container, containers)).collect();
     if let Some((router, _)) = firelens::router(containers) {
         // Containers with routed logs start after the log router and stop before it, so that no output is lost. The
         // router's own direct and indirect dependencies are exempt. Their logs are only routed once the router has
         // started.
-        let before = reached(&edges, router);
-        let routed = containers.iter().map(|container| firelens::routed(container).is_some());
+        let before = transitive_dependencies(&edges, router);
+        let routed = containers.iter().map(|container| firelens::log_configuration(container).is_some());
         for (at, _) in routed.enumerate().filter(|(at, is_routed)| *is_routed && !before.contains(at)) {
             edges[at].push(Dependency { on: router, condition: Condition::Start });
         }
     }
-    containers.iter().zip(edges).map(|(container, depends_on)| one(container, depends_on)).collect()
+    containers
+        .iter()
+        .zip(edges)
+        .map(|(container, depends_on)| to_step_container(container, depends_on))
+        .collect()
 }
 
 /// Returns the container `from` and all its direct and indirect dependencies.
-fn reached(edges: &[Vec<Dependency>], from: usize) -> BTreeSet<usize> {
+fn transitive_dependencies(edges: &[Vec<Dependency>], from: usize) -> BTreeSet<usize> {
     let (mut reached, mut open) = (BTreeSet::new(), vec![from]);
     while let Some(at) = open.pop() {
         if reached.insert(at) {
@@ -40,14 +44,17 @@ fn reached(edges: &[Vec<Dependency>], from: usize) -> BTreeSet<usize> {
 }
 
 /// Returns the reason why these containers cannot run as a task, or `None` if they can.
-pub(super) fn fault(containers: &[ecs::ContainerDefinition], order: &[step::Container]) -> Option<String> {
+pub(super) fn invalid_reason(
+    containers: &[ecs::ContainerDefinition],
+    order: &[step::Container],
+) -> Option<String> {
     if containers.is_empty() {
         return Some("Task failed to start: its task definition has no containers".to_owned());
     }
     if containers.len() > limits::CONTAINERS_PER_TASK {
         return Some(format!("Task failed to start: more than {} containers", limits::CONTAINERS_PER_TASK));
     }
-    (!step::can_be_ordered(order))
+    (!step::is_valid_graph(order))
         .then(|| "TaskDependencyError: Task dependencies cannot be resolved".to_owned())
 }
 
@@ -69,7 +76,7 @@ fn declared(container: &ecs::ContainerDefinition, all: &[ecs::ContainerDefinitio
     depends_on.chain(links).chain(volumes).collect()
 }
 
-fn one(container: &ecs::ContainerDefinition, depends_on: Vec<Dependency>) -> step::Container {
+fn to_step_container(container: &ecs::ContainerDefinition, depends_on: Vec<Dependency>) -> step::Container {
     step::Container {
         essential: container.essential.unwrap_or(true),
         depends_on,
@@ -157,7 +164,7 @@ mod tests {
         let mut web = container("web");
         web.links = vec!["nobody".to_owned()];
         let containers = [web];
-        let fault = fault(&containers, &order(&containers));
+        let fault = invalid_reason(&containers, &order(&containers));
         assert_eq!(fault.as_deref(), Some("TaskDependencyError: Task dependencies cannot be resolved"));
     }
 }

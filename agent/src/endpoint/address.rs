@@ -24,10 +24,10 @@ pub(super) const PORT: u16 = 51_679;
 
 /// The reserved port on which the DNS resolver for tasks listens, at the endpoint's address. Source: the ECS agent's
 /// reserved ports.
-pub(crate) const NAMES_PORT: u16 = 51_680;
+pub(crate) const DNS_PORT: u16 = 51_680;
 
 /// The interval between checks that the endpoint's interface still exists.
-const LOOK_PERIOD: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 const PREFIX: &str = "berth-";
 /// The number of characters of the instance id in the interface name, which Linux limits to 15 characters.
@@ -40,7 +40,7 @@ pub(super) struct Interface {
 }
 
 /// Removes the endpoint interfaces of agents that have exited. An agent that is killed leaves its interface behind.
-pub(super) async fn remove_left() -> Result<(), String> {
+pub(super) async fn remove_leftovers() -> Result<(), String> {
     let listed = run("ip", &["-o", "link", "show", "type", "bridge"], "").await?;
     // A line looks like `7: berth-01234567: <BROADCAST…`.
     let names = listed.lines().filter_map(|line| line.split(": ").nth(1));
@@ -53,12 +53,12 @@ pub(super) async fn remove_left() -> Result<(), String> {
 /// Returns whether a running agent listens on the endpoint's address. The DNS port does not count, because the resolver
 /// outlives its agent.
 pub(crate) fn is_served() -> bool {
-    listening_ports().any(|port| port != NAMES_PORT)
+    listening_ports().any(|port| port != DNS_PORT)
 }
 
 /// Returns whether a DNS resolver listens on the endpoint's address.
-pub(crate) fn has_names() -> bool {
-    listening_ports().any(|port| port == NAMES_PORT)
+pub(crate) fn has_dns_listener() -> bool {
+    listening_ports().any(|port| port == DNS_PORT)
 }
 
 fn listening_ports() -> impl Iterator<Item = u16> {
@@ -122,8 +122,8 @@ impl Interface {
     }
 
     /// Recreates the interface and its address whenever they are removed. Never returns.
-    pub(super) async fn keep(&self) {
-        let mut ticks = tokio::time::interval(LOOK_PERIOD);
+    pub(super) async fn maintain(&self) {
+        let mut ticks = tokio::time::interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -178,7 +178,7 @@ mod tests {
             )
         };
         assert_eq!(ports_of(&table("02AAFEA9:C9DF", "0A")), [PORT]);
-        assert_eq!(ports_of(&table("02AAFEA9:C9E0", "0A")), [NAMES_PORT]);
+        assert_eq!(ports_of(&table("02AAFEA9:C9E0", "0A")), [DNS_PORT]);
         assert!(ports_of(&table("02AAFEA9:C9DF", "01")).is_empty(), "a connection");
         assert!(ports_of(&table("0100007F:C9DF", "0A")).is_empty(), "another address");
     }

@@ -30,7 +30,7 @@ pub(crate) fn load(files: &TaskFiles, task_id: &str, at_ms: i64) -> Option<Crede
 }
 
 /// Renders credentials as the JSON response that AWS SDKs expect.
-pub(crate) fn show(credentials: &Credentials) -> Response {
+pub(crate) fn to_response(credentials: &Credentials) -> Response {
     let body = serde_json::json!({
         "RoleArn": credentials.role_arn,
         "AccessKeyId": credentials.access_key_id,

@@ -12,7 +12,7 @@ use crate::program::run;
 /// A dedicated nftables table, so that the rules can be replaced and removed as a whole.
 const TABLE: &str = "berth-endpoint";
 /// The interval between checks that the redirect rules still exist.
-const LOOK_PERIOD: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The nftables rules that redirect the endpoint's standard port to `port`.
 #[derive(Debug)]
@@ -30,13 +30,13 @@ impl Redirect {
     }
 
     /// Reinstalls the redirect whenever its rules are removed. Never returns.
-    pub(super) async fn keep(&self) {
-        let mut ticks = tokio::time::interval(LOOK_PERIOD);
+    pub(super) async fn maintain(&self) {
+        let mut ticks = tokio::time::interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             let listing = run("nft", &["list", "table", "ip", TABLE], "").await;
-            if listing.is_ok_and(|listing| is_whole(&listing, self.port)) {
+            if listing.is_ok_and(|listing| is_complete(&listing, self.port)) {
                 continue;
             }
             match run("nft", &["-f", "-"], &script(self.port)).await {
@@ -57,7 +57,7 @@ pub(super) async fn remove() {
 }
 
 /// Returns whether the output of `nft list table` contains both redirect rules.
-fn is_whole(listing: &str, port: u16) -> bool {
+fn is_complete(listing: &str, port: u16) -> bool {
     listing.matches(&format!("dnat to {ADDRESS}:{port}")).count() == 2
 }
 
@@ -94,8 +94,8 @@ table ip berth-endpoint {
 }
 ";
         assert_eq!(script(51_679), expected);
-        assert!(is_whole(expected, 51_679), "as it is listed, too");
-        assert!(!is_whole(expected, 40_000));
-        assert!(!is_whole("table ip berth-endpoint {\n}\n", 51_679), "its rules were flushed");
+        assert!(is_complete(expected, 51_679), "as it is listed, too");
+        assert!(!is_complete(expected, 40_000));
+        assert!(!is_complete("table ip berth-endpoint {\n}\n", 51_679), "its rules were flushed");
     }
 }

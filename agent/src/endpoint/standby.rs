@@ -18,14 +18,14 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::address::{ADDRESS, PORT, STANDARD_PORT};
-use super::id::Ids;
-use super::{FILE, credentials, recall};
-use crate::detour::Detour;
+use super::id::IdSigner;
+use super::{FILE, credentials, load_stored};
+use crate::diversion::Diversion;
 use crate::task_files::TaskFiles;
 
 /// The redirect to the server that serves task credentials while the agent is down. That server listens on the task
 /// endpoint's reserved port, at another address of this host.
-const DETOUR: Detour = Detour { table: "berth-standby", port: PORT };
+const DIVERSION: Diversion = Diversion { table: "berth-standby", port: PORT };
 /// The interval between checks that the agent is listening.
 const POLL: Duration = Duration::from_millis(500);
 /// The response when the standby server cannot serve a request. AWS SDKs retry on this status.
@@ -33,18 +33,18 @@ const UNAVAILABLE: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "berth
 
 /// Diverts new connections for the task endpoint to the standby server if `is_on`, and otherwise back to the agent.
 /// Returns whether that succeeded.
-pub(crate) async fn switch(is_on: bool) -> bool {
-    DETOUR.set(if is_on { &[(ADDRESS, STANDARD_PORT)] } else { &[] }).await
+pub(crate) async fn set_diverted(is_on: bool) -> bool {
+    DIVERSION.set(if is_on { &[(ADDRESS, STANDARD_PORT)] } else { &[] }).await
 }
 
 /// Runs the standby credentials server for the agent whose endpoint settings are stored in `folder`. Does nothing
 /// unless that agent serves the standard port, 80. Never returns.
-pub(crate) async fn run(folder: &Path) -> Infallible {
-    if let Some(known) = recall(&folder.join(FILE)).filter(|known| known.port == PORT)
+pub(crate) async fn run(dir: &Path) -> Infallible {
+    if let Some(known) = load_stored(&dir.join(FILE)).filter(|known| known.port == PORT)
         && let Some(files) = TaskFiles::open(&known.instance_id)
         && let Ok(listen) = net::bind((PROXY, PORT).into())
     {
-        let (routes, scope) = (router(Ids::new(&known.key_hex), files).into(), Shutdown::new());
+        let (routes, scope) = (router(IdSigner::new(&known.key_hex), files).into(), Shutdown::new());
         // Neither future completes, because the server has no TLS setup that could fail.
         let _ = tokio::join!(net::serve_as(Protocol::Http1, routes, listen, None, &scope), watch_agent());
     }
@@ -59,20 +59,20 @@ async fn watch_agent() {
         let connected =
             timeout(POLL, TcpStream::connect((ADDRESS, PORT))).await.map(|result| result.map(drop));
         let is_down = matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused);
-        if applied != Some(is_down) && switch(is_down).await {
+        if applied != Some(is_down) && set_diverted(is_down).await {
             applied = Some(is_down);
         }
         sleep(POLL).await;
     }
 }
 
-fn router(ids: Ids, files: TaskFiles) -> Router {
-    let shared = Arc::new((ids, files, Clock::system()));
+fn router(id_signer: IdSigner, files: TaskFiles) -> Router {
+    let shared = Arc::new((id_signer, files, Clock::system()));
     let respond = move |extract::Path(id): extract::Path<String>| async move {
-        let (ids, files, clock) = &*shared;
+        let (id_signer, files, clock) = &*shared;
         let saved =
-            ids.credentials(&id).and_then(|task_id| credentials::load(files, task_id, clock.unix_ms()));
-        saved.as_ref().map_or_else(|| UNAVAILABLE.into_response(), credentials::show)
+            id_signer.credentials(&id).and_then(|task_id| credentials::load(files, task_id, clock.unix_ms()));
+        saved.as_ref().map_or_else(|| UNAVAILABLE.into_response(), credentials::to_response)
     };
     Router::new().route("/v2/credentials/{id}", get(respond)).fallback(async || UNAVAILABLE)
 }

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use berth_model::ecs::resource::{Requirements, Shortage, fits};
 use berth_model::ecs::task::step::Action;
 
-use super::Loop;
+use super::EventLoop;
 use super::operation::has_port_ranges;
 use crate::manifest::DesiredTask;
-use crate::task::{Standing, Task};
+use crate::task::{ManifestStatus, Task};
 
-// === impl Loop ===
+// === impl EventLoop ===
 
-impl Loop {
+impl EventLoop {
     /// Reserves a task's resources if they are free. Otherwise the task waits, and fails after the admission timeout.
     pub(super) fn admit(&mut self, id: &str) {
         let Some(task) = self.tasks.get(id) else { return };
-        if task.is_admitted() || task.is_stopping() || task.desired().definition.fault.is_some() {
+        if task.is_admitted() || task.is_stopping() || task.desired().definition.invalid_reason.is_some() {
             self.waiting.remove(id);
             return;
         }
@@ -28,22 +28,22 @@ impl Loop {
         let needed = task.desired().definition.requirements(|_| true);
         let free = match self.predecessor(task) {
             Some(other) => Err(format!("task {other} has not exited")),
-            None => self.shortage(&needed).map_err(|short| list(&short)),
+            None => self.check_capacity(&needed).map_err(|short| format_shortages(&short)),
         };
         match free {
             Ok(()) => {
                 self.waiting.remove(id);
-                self.change(id, |task, _| task.admit());
+                self.update_task(id, |task, _| task.admit());
             }
             Err(short) if deadline_ms <= self.clock.unix_ms() => {
                 self.waiting.remove(id);
                 let reason =
                     format!("Task failed to start: the instance has insufficient resources ({short})");
-                self.change(id, |task, now| task.refuse(reason, now));
+                self.update_task(id, |task, now| task.reject(reason, now));
             }
             Err(short) if self.waiting.insert(id.to_owned()) => {
                 tracing::info!(task = id, short, "task is waiting for other tasks to release resources");
-                self.wakes.insert((deadline_ms, id.to_owned()));
+                self.timers.insert((deadline_ms, id.to_owned()));
             }
             Err(_) => {}
         }
@@ -67,7 +67,7 @@ impl Loop {
         if !begin.iter().any(chooses) {
             return Arc::default();
         }
-        let mut taken = self.held();
+        let mut taken = self.reserved_resources();
         let waiting = self.tasks.values().filter(|task| !task.is_finished() && !task.is_admitted());
         waiting.for_each(|task| taken.add(&task.desired().definition.requirements(|_| true)));
         let capacity = &self.options.capacity;
@@ -92,22 +92,25 @@ impl Loop {
             old.definition.message.family() == new.definition.message.family()
                 || old.volumes.iter().any(|volume| new.volumes.iter().any(|it| it.name == volume.name))
         };
-        let mut orphans = self.tasks.values().filter(|old| old.standing() == Standing::Orphan);
+        let mut orphans = self.tasks.values().filter(|old| old.manifest_status() == ManifestStatus::Orphan);
         let old = orphans.find(|old| old.is_admitted() && !old.is_finished() && is_related(old.desired()))?;
         Some(&old.desired().id)
     }
 
-    fn shortage(&self, needed: &Requirements) -> Result<(), Vec<Shortage>> {
-        fits(needed, &self.options.capacity, &self.held())
+    fn check_capacity(&self, needed: &Requirements) -> Result<(), Vec<Shortage>> {
+        fits(needed, &self.options.capacity, &self.reserved_resources())
     }
 
-    fn held(&self) -> Requirements {
+    fn reserved_resources(&self) -> Requirements {
         let mut held = Requirements::default();
-        self.tasks.values().filter(|task| !task.is_finished()).for_each(|task| held.add(&task.held()));
+        self.tasks
+            .values()
+            .filter(|task| !task.is_finished())
+            .for_each(|task| held.add(&task.reserved_resources()));
         held
     }
 }
 
-fn list(short: &[Shortage]) -> String {
+fn format_shortages(short: &[Shortage]) -> String {
     short.iter().map(Shortage::to_string).collect::<Vec<_>>().join(", ")
 }

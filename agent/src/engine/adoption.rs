@@ -11,18 +11,18 @@ use std::sync::Arc;
 use berth_proto::agent::v1 as wire;
 use futures::StreamExt as _;
 
-use super::{Loop, Options, Parts, retries};
+use super::{EventLoop, Options, Parts, runtime_backoff};
 use crate::definition::Definition;
-use crate::manifest::{BuiltinImages, DesiredTask, Set};
+use crate::manifest::{BuiltinImages, DesiredSet, DesiredTask};
 use crate::runtime::{self, Runtime, Status, label};
-use crate::task::{Standing, Task};
+use crate::task::{ManifestStatus, Task};
 
 /// The maximum number of concurrent container inspections.
-const INSPECTIONS: usize = 16;
+const INSPECT_CONCURRENCY: usize = 16;
 
 /// Rebuilds the tasks of a restarted agent from its manifest, its stored reports and the containers that it found.
 pub(super) fn adopt(
-    set: &Set,
+    desired_set: &DesiredSet,
     reports: &[wire::TaskReport],
     found: &[runtime::Container],
     now_ms: i64,
@@ -37,14 +37,16 @@ pub(super) fn adopt(
     let runs = |of: &Vec<runtime::Container>| of.iter().any(|container| container.status == Status::Running);
     let running = containers.iter().filter(|(_, of)| runs(of)).map(|(id, _)| id);
     let ids: BTreeSet<String> =
-        set.tasks.keys().chain(reports.keys().copied()).chain(running).cloned().collect();
+        desired_set.tasks.keys().chain(reports.keys().copied()).chain(running).cloned().collect();
     let tasks = ids.into_iter().map(|id| {
         let (found, report) = (containers.remove(&id).unwrap_or_default(), reports.get(&id).copied());
-        let task = match set.tasks.get(&id) {
-            Some(desired) => Task::restore(desired.clone(), Standing::Wanted, report, &found, now_ms),
+        let task = match desired_set.tasks.get(&id) {
+            Some(desired) => {
+                Task::restore(desired.clone(), ManifestStatus::InManifest, report, &found, now_ms)
+            }
             None => {
-                let desired = Arc::new(recollect(&id, report, &found));
-                Task::restore(desired, Standing::Orphan, report, &found, now_ms)
+                let desired = Arc::new(reconstruct(&id, report, &found));
+                Task::restore(desired, ManifestStatus::Orphan, report, &found, now_ms)
             }
         };
         (id, task)
@@ -53,7 +55,7 @@ pub(super) fn adopt(
 }
 
 /// Reconstructs a task that is not on the manifest from its containers' labels and its last report.
-pub(super) fn recollect(
+pub(super) fn reconstruct(
     id: &str,
     report: Option<&wire::TaskReport>,
     found: &[runtime::Container],
@@ -78,7 +80,7 @@ pub(super) fn recollect(
         is_fenced: false,
         security_groups: Vec::new(),
         interface: None,
-        keeps_off_host: false,
+        is_host_isolated: false,
         awaited_ports: Vec::new(),
         search_domain: String::new(),
         builtin_images: BuiltinImages::default(),
@@ -86,23 +88,24 @@ pub(super) fn recollect(
 }
 
 /// Lists and inspects every container of this instance.
-async fn look(runtime: &dyn Runtime) -> Result<Vec<runtime::Container>, runtime::Error> {
+async fn inspect_containers(runtime: &dyn Runtime) -> Result<Vec<runtime::Container>, runtime::Error> {
     let listed = runtime.list().await?;
     let inspections =
         listed.into_iter().map(|listed| async move { runtime.inspect(&listed.runtime_id).await });
-    let found: Vec<_> = futures::stream::iter(inspections).buffer_unordered(INSPECTIONS).collect().await;
+    let found: Vec<_> =
+        futures::stream::iter(inspections).buffer_unordered(INSPECT_CONCURRENCY).collect().await;
     found.into_iter().filter_map(Result::transpose).collect()
 }
 
-// === impl Loop ===
+// === impl EventLoop ===
 
-impl Loop {
+impl EventLoop {
     /// Builds the engine's state from the existing containers. Retries until the runtime responds, because the agent
     /// must know what is running before it reports or acts.
     pub(super) async fn adopt(options: Options, mut parts: Parts) -> Self {
-        let mut backoff = retries(&parts.entropy);
+        let mut backoff = runtime_backoff(&parts.entropy);
         let found = loop {
-            match look(&*parts.runtime).await {
+            match inspect_containers(&*parts.runtime).await {
                 Ok(found) => break found,
                 Err(error) => tracing::warn!(error = %error, "cannot list running containers"),
             }
@@ -128,7 +131,7 @@ impl Loop {
         let ids: Vec<_> = state.tasks.keys().cloned().collect();
         for (id, desired) in &set.tasks {
             if desired.stopped {
-                state.change(id, |task, _| task.stop());
+                state.update_task(id, |task, _| task.stop());
             }
         }
         for id in ids {

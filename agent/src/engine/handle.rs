@@ -7,15 +7,15 @@ use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1 as wire;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Error, Loop, Options, Parts};
+use super::{Error, EventLoop, Options, Parts};
 use crate::limits;
-use crate::manifest::{DesiredTask, Set};
+use crate::manifest::{DesiredSet, DesiredTask};
 use crate::runtime::image_name;
 use crate::task::{Container, Task};
 
 /// A task engine that has adopted the existing containers, but whose loop has not started yet.
 pub struct Engine {
-    state: Loop,
+    state: EventLoop,
     mailbox: mpsc::Receiver<Message>,
 }
 
@@ -27,7 +27,7 @@ pub struct Handle {
 
 /// The name and runtime id of one of a task's containers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Located {
+pub struct ContainerRef {
     /// The container's name in the task definition.
     pub container: String,
     /// The container's id in the container runtime.
@@ -36,7 +36,7 @@ pub struct Located {
 
 /// A snapshot of a task's current state.
 #[derive(Clone, Debug)]
-pub struct Known {
+pub struct TaskSnapshot {
     /// The task as the controller's manifest describes it.
     pub desired: Arc<DesiredTask>,
     /// The task's containers, in the order of the task definition.
@@ -49,7 +49,7 @@ pub struct Known {
 
 /// The unfinished tasks and the images that they need. Cleanup must not remove any of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Active {
+pub struct ActiveTasks {
     /// The ids of the unfinished tasks.
     pub tasks: BTreeSet<String>,
     /// The images of the tasks' containers. This includes containers that are not created yet, because one may wait
@@ -58,14 +58,14 @@ pub struct Active {
 }
 
 pub(super) enum Message {
-    Follow(Arc<Set>),
+    ApplyManifest(Arc<DesiredSet>),
     Confirm(wire::StopConfirmation),
     Acknowledge(Vec<(String, u64)>),
     Supersede(BTreeMap<String, u64>),
     Snapshot(oneshot::Sender<Vec<wire::TaskReport>>),
-    Active(oneshot::Sender<Active>),
-    Task(String, oneshot::Sender<Option<Known>>),
-    Locate { task_id: String, container: String, reply: oneshot::Sender<Vec<Located>> },
+    Active(oneshot::Sender<ActiveTasks>),
+    Task(String, oneshot::Sender<Option<TaskSnapshot>>),
+    Locate { task_id: String, container: String, reply: oneshot::Sender<Vec<ContainerRef>> },
 }
 
 // === impl Engine ===
@@ -75,7 +75,7 @@ impl Engine {
     /// become available.
     pub async fn adopt(options: Options, parts: Parts) -> (Self, Handle) {
         let (sender, mailbox) = mpsc::channel(limits::MAILBOX);
-        let state = Loop::adopt(options, parts).await;
+        let state = EventLoop::adopt(options, parts).await;
         (Self { state, mailbox }, Handle { mailbox: sender })
     }
 
@@ -87,9 +87,9 @@ impl Engine {
     }
 }
 
-// === impl Known ===
+// === impl TaskSnapshot ===
 
-impl Known {
+impl TaskSnapshot {
     pub(super) fn of(task: &Task) -> Self {
         Self {
             desired: task.desired().clone(),
@@ -105,8 +105,8 @@ impl Known {
 impl Handle {
     /// Makes the engine reconcile its tasks with `set`, a manifest that is already stored in the agent's on-disk
     /// ledger.
-    pub async fn follow(&self, set: Arc<Set>) {
-        self.send(Message::Follow(set)).await;
+    pub async fn apply_manifest(&self, set: Arc<DesiredSet>) {
+        self.send(Message::ApplyManifest(set)).await;
     }
 
     /// Stops orphan tasks (those not in the manifest) after a controller has confirmed that they should stop.
@@ -127,31 +127,31 @@ impl Handle {
 
     /// Returns the current report of every task.
     pub async fn snapshot(&self) -> Vec<wire::TaskReport> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.send(Message::Snapshot(reply)).await;
-        answer.await.unwrap_or_default()
+        response.await.unwrap_or_default()
     }
 
     /// Returns the unfinished tasks and their images, or `None` if the engine has stopped and they are unknown.
-    pub async fn active(&self) -> Option<Active> {
-        let (reply, answer) = oneshot::channel();
+    pub async fn active(&self) -> Option<ActiveTasks> {
+        let (reply, response) = oneshot::channel();
         self.send(Message::Active(reply)).await;
-        answer.await.ok()
+        response.await.ok()
     }
 
     /// Returns a snapshot of the task with this id, if it exists.
-    pub async fn task(&self, task_id: &str) -> Option<Known> {
-        let (reply, answer) = oneshot::channel();
+    pub async fn task(&self, task_id: &str) -> Option<TaskSnapshot> {
+        let (reply, response) = oneshot::channel();
         self.send(Message::Task(task_id.to_owned(), reply)).await;
-        answer.await.ok()?
+        response.await.ok()?
     }
 
     /// Returns the task's existing container named `container`, or all its existing containers if the name is empty.
-    pub async fn locate(&self, task_id: &str, container: &str) -> Vec<Located> {
-        let (reply, answer) = oneshot::channel();
+    pub async fn locate(&self, task_id: &str, container: &str) -> Vec<ContainerRef> {
+        let (reply, response) = oneshot::channel();
         let (task_id, container) = (task_id.to_owned(), container.to_owned());
         self.send(Message::Locate { task_id, container, reply }).await;
-        answer.await.unwrap_or_default()
+        response.await.unwrap_or_default()
     }
 
     async fn send(&self, message: Message) {
@@ -160,12 +160,12 @@ impl Handle {
     }
 }
 
-// === impl Loop ===
+// === impl EventLoop ===
 
-impl Loop {
+impl EventLoop {
     /// Returns the tasks and images that cleanup must not remove.
-    pub(super) fn active(&self) -> Active {
-        let mut active = Active::default();
+    pub(super) fn active(&self) -> ActiveTasks {
+        let mut active = ActiveTasks::default();
         for (id, task) in self.tasks.iter().filter(|(_, task)| !task.is_finished()) {
             active.tasks.insert(id.clone());
             let containers = task.desired().definition.containers.iter().enumerate();
@@ -182,14 +182,14 @@ impl Loop {
         active
     }
     /// Returns the task's existing container named `container`, or all its existing containers if the name is empty.
-    pub(super) fn locate(&self, task_id: &str, container: &str) -> Vec<Located> {
+    pub(super) fn locate(&self, task_id: &str, container: &str) -> Vec<ContainerRef> {
         let Some(task) = self.tasks.get(task_id) else { return Vec::new() };
         let names = task.desired().definition.containers.iter().map(|definition| definition.name());
         let wanted =
             names.zip(task.containers()).filter(|(name, _)| container.is_empty() || container == *name);
         wanted
             .filter_map(|(name, container)| {
-                Some(Located { container: name.to_owned(), runtime_id: container.runtime_id.clone()? })
+                Some(ContainerRef { container: name.to_owned(), runtime_id: container.runtime_id.clone()? })
             })
             .collect()
     }

@@ -1,5 +1,5 @@
 //! The task engine's asynchronous operations: container runtime calls, and writes to the agent's on-disk task ledger.
-//! Each is a future that resolves to an [`Answer`].
+//! Each is a future that resolves to an [`Outcome`].
 //!
 //! Calls to an unavailable runtime are retried with backoff until the operation times out, so a Docker restart during a
 //! launch only delays the launch.
@@ -22,8 +22,9 @@ use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::Instrument as _;
 
-use super::{Options, Parts, retries};
+use super::{Options, Parts, runtime_backoff};
 use crate::controllers::Controllers;
+use crate::dns::Dns;
 use crate::endpoint::Endpoint;
 use crate::file_system::FileSystems;
 use crate::lease::Lease;
@@ -31,34 +32,33 @@ use crate::ledger::{self, Ledger};
 use crate::limits;
 use crate::logs::{self, Logs};
 use crate::metrics::Metrics;
-use crate::names::Names;
 use crate::network::{Network, SimulatedNetwork};
-use crate::pause::Pauses;
-use crate::runtime::{self, Error, Listed, Runtime, label};
+use crate::pause::PauseContainers;
+use crate::runtime::{self, Error, ListedContainer, Runtime, label};
 use crate::task::container::{Exit, KILLED};
 use crate::task::hooks::{self, image::Images};
-use crate::task::{Standing, Task};
+use crate::task::{ManifestStatus, Task};
 use crate::task_files::TaskFiles;
 use crate::volume::registry::Registry;
 
 mod exclusive;
-mod last_words;
 mod launch;
 mod listening;
+mod log_tail;
 
 pub(super) use launch::has_port_ranges;
-use launch::{Needs, Ports, Subject, host_bindings};
+use launch::{Launcher, Ports, Prerequisites, host_bindings};
 
 /// The maximum number of concurrent container inspections.
-const INSPECTIONS: usize = 16;
+const INSPECT_CONCURRENCY: usize = 16;
 /// The result of an operation, which is returned to the engine's loop.
-pub(super) enum Answer {
+pub(super) enum Outcome {
     Pulled {
         id: String,
         at: usize,
         image: runtime::Image,
     },
-    Created(Created),
+    Created(CreatedContainer),
     Started {
         id: String,
         at: usize,
@@ -95,9 +95,9 @@ pub(super) enum Answer {
 }
 
 /// The result of creating a container.
-pub(super) struct Created {
+pub(super) struct CreatedContainer {
     pub(super) id: String,
-    pub(super) at: usize,
+    pub(super) index: usize,
     pub(super) runtime_id: String,
     /// The task's IP address, in the `awsvpc` network mode.
     pub(super) address: Option<Ipv4Addr>,
@@ -107,8 +107,8 @@ pub(super) struct Created {
 /// The runtime's list of containers. Also holds the ids of the containers that the engine believed to be running when
 /// it requested the list.
 pub(super) struct Listing {
-    pub(super) believed: Vec<String>,
-    pub(super) listed: Vec<Listed>,
+    pub(super) expected_running: Vec<String>,
+    pub(super) listed: Vec<ListedContainer>,
 }
 
 /// Starts the engine's operations, and holds the dependencies that they share.
@@ -125,12 +125,12 @@ pub(super) struct Operator {
     file_systems: FileSystems,
     endpoint: Option<Arc<Endpoint>>,
     files: Option<Arc<TaskFiles>>,
-    pauses: Arc<Pauses>,
+    pauses: Arc<PauseContainers>,
     volumes: Registry,
     lease: Arc<Lease>,
     network: Option<Arc<Network>>,
     simulated_network: Option<Arc<SimulatedNetwork>>,
-    names: Option<Arc<Names>>,
+    names: Option<Arc<Dns>>,
     controllers: Arc<Controllers>,
     logs: Option<Arc<Logs>>,
     launches: Arc<Semaphore>,
@@ -138,17 +138,20 @@ pub(super) struct Operator {
 }
 
 /// Returns an operation that writes task reports to the agent's on-disk store.
-pub(super) fn record(ledger: Arc<Ledger>, reports: Vec<Arc<wire::TaskReport>>) -> BoxFuture<'static, Answer> {
+pub(super) fn record(
+    ledger: Arc<Ledger>,
+    reports: Vec<Arc<wire::TaskReport>>,
+) -> BoxFuture<'static, Outcome> {
     async move {
         let result = ledger.record(reports.clone()).await;
-        Answer::Recorded(reports, result)
+        Outcome::Recorded(reports, result)
     }
     .boxed()
 }
 
 /// Returns an operation that removes a task from the agent's on-disk store.
-pub(super) fn forget(ledger: Arc<Ledger>, id: String) -> BoxFuture<'static, Answer> {
-    async move { Answer::Forgotten(ledger.forget(vec![id]).await) }.boxed()
+pub(super) fn forget(ledger: Arc<Ledger>, id: String) -> BoxFuture<'static, Outcome> {
+    async move { Outcome::Forgotten(ledger.forget(vec![id]).await) }.boxed()
 }
 
 // === impl Operator ===
@@ -177,7 +180,7 @@ impl Operator {
             controllers: parts.controllers.clone(),
             logs: parts.logs.clone(),
             launches: Arc::new(Semaphore::new(options.launch_concurrency)),
-            stops: Arc::new(Semaphore::new(limits::STOPS)),
+            stops: Arc::new(Semaphore::new(limits::STOP_CONCURRENCY)),
         })
     }
 
@@ -189,34 +192,34 @@ impl Operator {
         self.network.as_ref()
     }
 
-    pub(super) fn pauses(&self) -> &Arc<Pauses> {
+    pub(super) fn pauses(&self) -> &Arc<PauseContainers> {
         &self.pauses
     }
 
     /// Returns an operation that removes a task's pause container, retrying until it succeeds, and releases the task's
     /// IP address. Returns `None` if the task has no pause container or its removal has already begun.
-    pub(super) fn release(self: &Arc<Self>, id: &str) -> Option<BoxFuture<'static, Answer>> {
-        self.simulated_network.iter().for_each(|network| network.leave(id));
+    pub(super) fn release(self: &Arc<Self>, id: &str) -> Option<BoxFuture<'static, Outcome>> {
+        self.simulated_network.iter().for_each(|network| network.detach(id));
         if !self.pauses.begin_release(id) {
             return None;
         }
         let (operator, id) = (self.clone(), id.to_owned());
         Some(
             async move {
-                let mut backoff = retries(&operator.entropy);
+                let mut backoff = runtime_backoff(&operator.entropy);
                 while let Err(error) = operator.pauses.release(&id).await {
                     tracing::debug!(task = id, error = %error, "cannot remove a task's pause container");
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
-                operator.network().into_iter().for_each(|network| network.leave(&id));
-                Answer::Released(id)
+                operator.network().into_iter().for_each(|network| network.detach(&id));
+                Outcome::Released(id)
             }
             .boxed(),
         )
     }
 
     /// Notifies the log shipper that a container has exited and will write no more output.
-    pub(super) fn note_end(&self, runtime_id: &str) {
+    pub(super) fn notify_exit(&self, runtime_id: &str) {
         if let Some(logs) = &self.logs {
             logs.ended(runtime_id);
         }
@@ -227,18 +230,18 @@ impl Operator {
     pub(super) fn begin(
         self: &Arc<Self>,
         task: &Task,
-        at: usize,
+        index: usize,
         action: Action,
         taken_ports: &Arc<Requirements>,
         permit: Option<OwnedSemaphorePermit>,
-    ) -> Option<BoxFuture<'static, Answer>> {
-        let definition = task.desired().definition.containers.get(at)?;
-        let container = task.containers().get(at)?;
+    ) -> Option<BoxFuture<'static, Outcome>> {
+        let definition = task.desired().definition.containers.get(index)?;
+        let container = task.containers().get(index)?;
         let id = task.desired().id.clone();
         let span = span_of(action, &id, definition.name());
         // Continue the trace of the API call that started the task, so that it covers the launch of its containers.
         telemetry::set_parent(&span, &task.desired().traceparent);
-        let subject = Subject { operator: self.clone(), id, at, span: span.clone() };
+        let subject = Launcher { operator: self.clone(), id, index, span: span.clone() };
         let operation = match action {
             Action::Pull if task.desired().builtin_images.contains(definition.image()) => {
                 let policy = definition.docker_options.as_ref().map(|options| options.pull_policy());
@@ -250,7 +253,7 @@ impl Operator {
                 subject.pull(definition.image().to_owned(), name, policy.unwrap_or_default()).boxed()
             }
             Action::Create => {
-                let surroundings = hooks::Surroundings {
+                let surroundings = hooks::HostContext {
                     instance_id: &self.instance_id,
                     stop_timeout: self.stop_timeout,
                     log_spool_bytes: self.log_spool_bytes,
@@ -258,36 +261,37 @@ impl Operator {
                     taken_ports,
                     files: self.files.as_deref(),
                 };
-                let launch = hooks::launch(task, at, surroundings)?;
-                let needs = Needs {
+                let launch = hooks::launch(task, index, surroundings)?;
+                let needs = Prerequisites {
                     secrets: hooks::secrets::are_needed(definition),
-                    router: hooks::firelens::of_router(task, at),
-                    log: logs::options::of(definition).map(|log| {
+                    router: hooks::firelens::of_router(task, index),
+                    log: logs::options::awslogs_configuration(definition).map(|log| {
                         logs::options::stream(&subject.id, definition.name(), &log.options)
                             .unwrap_or_default()
                     }),
                 };
                 match hooks::volumes::of_task(task, &self.instance_id, &self.file_systems) {
                     Ok(volumes) => subject.create(task.desired().clone(), launch, volumes, needs).boxed(),
-                    Err(reason) => std::future::ready(subject.fails(action, reason)).boxed(),
+                    Err(reason) => std::future::ready(subject.failure(action, reason)).boxed(),
                 }
             }
             Action::Start => {
                 let ports = Ports {
                     any: !definition.port_mappings.is_empty(),
-                    known: host_bindings(task, at),
+                    known: host_bindings(task, index),
                     may_choose_again: container.may_choose_ports_again()
-                        && has_port_ranges(&task.desired().definition, at),
+                        && has_port_ranges(&task.desired().definition, index),
                 };
                 let runtime_id = container.runtime_id.clone()?;
-                let log = hooks::labels(task, at, &self.instance_id)
-                    .and_then(|labels| logs::Options::of_labels(&labels, &runtime_id));
+                let log = hooks::labels(task, index, &self.instance_id)
+                    .and_then(|labels| logs::Options::from_labels(&labels, &runtime_id));
                 subject.start(task.desired().clone(), runtime_id, ports, log, permit).boxed()
             }
             Action::Stop => {
                 // A task that is not in the manifest may have only a placeholder definition, so use the stop timeout
                 // that is set on its container instead.
-                let is_known = definition.stop_timeout.is_some() || task.standing() == Standing::Wanted;
+                let is_known =
+                    definition.stop_timeout.is_some() || task.manifest_status() == ManifestStatus::InManifest;
                 let timeout = is_known.then(|| hooks::stop_timeout(definition, self.stop_timeout));
                 self.clone().stop(container.runtime_id.clone()?, timeout).boxed()
             }
@@ -302,11 +306,13 @@ impl Operator {
         self: &Arc<Self>,
         runtime_id: String,
         at_ms: i64,
-    ) -> BoxFuture<'static, Answer> {
+    ) -> BoxFuture<'static, Outcome> {
         let operator = self.clone();
         async move {
-            let found =
-                operator.patiently(|| operator.runtime.inspect(&runtime_id)).await.unwrap_or_default();
+            let found = operator
+                .retry_while_unavailable(|| operator.runtime.inspect(&runtime_id))
+                .await
+                .unwrap_or_default();
             let mut ended = found.filter(|found| found.status == runtime::Status::Exited);
             if let Some(ended) = &mut ended {
                 ended.out_of_memory = ended.out_of_memory
@@ -316,8 +322,8 @@ impl Operator {
             // If the container was already removed, the exit event is the only information left.
             let mut exit =
                 ended.map_or_else(|| Exit::with_code(KILLED, at_ms), |found| Exit::of(&found, at_ms));
-            exit.last_log_lines = last_words::read(&*operator.runtime, &runtime_id).await;
-            Answer::Ended { runtime_id, exit }
+            exit.last_log_lines = log_tail::read(&*operator.runtime, &runtime_id).await;
+            Outcome::Ended { runtime_id, exit }
         }
         .boxed()
     }
@@ -328,31 +334,31 @@ impl Operator {
         let Some(sandbox) = labels.get(label::TASK).and_then(|task| self.pauses.sandbox(task)) else {
             return false;
         };
-        let found = self.patiently(|| self.runtime.inspect(&sandbox)).await.unwrap_or_default();
+        let found = self.retry_while_unavailable(|| self.runtime.inspect(&sandbox)).await.unwrap_or_default();
         found.is_some_and(|found| found.out_of_memory)
     }
 
     /// Returns an operation that adds a container's last log lines to `exit`, to help diagnose an unexpected failure.
-    pub(super) fn read_last_words(
+    pub(super) fn read_last_log_lines(
         self: &Arc<Self>,
         runtime_id: String,
         mut exit: Exit,
-    ) -> BoxFuture<'static, Answer> {
+    ) -> BoxFuture<'static, Outcome> {
         let operator = self.clone();
         async move {
-            exit.last_log_lines = last_words::read(&*operator.runtime, &runtime_id).await;
-            Answer::Ended { runtime_id, exit }
+            exit.last_log_lines = log_tail::read(&*operator.runtime, &runtime_id).await;
+            Outcome::Ended { runtime_id, exit }
         }
         .boxed()
     }
 
-    pub(super) fn list(self: &Arc<Self>, believed: Vec<String>) -> BoxFuture<'static, Answer> {
+    pub(super) fn list(self: &Arc<Self>, expected_running: Vec<String>) -> BoxFuture<'static, Outcome> {
         let operator = self.clone();
         async move {
-            let mut backoff = retries(&operator.entropy);
+            let mut backoff = runtime_backoff(&operator.entropy);
             loop {
                 match operator.runtime.list().await {
-                    Ok(listed) => return Answer::Listed(Listing { believed, listed }),
+                    Ok(listed) => return Outcome::Listed(Listing { expected_running, listed }),
                     Err(error) => tracing::debug!(error = %error, "cannot list containers"),
                 }
                 tokio::time::sleep(backoff.next_delay()).await;
@@ -361,41 +367,42 @@ impl Operator {
         .boxed()
     }
 
-    pub(super) fn inspect_all(self: &Arc<Self>, runtime_ids: Vec<String>) -> BoxFuture<'static, Answer> {
+    pub(super) fn inspect_all(self: &Arc<Self>, runtime_ids: Vec<String>) -> BoxFuture<'static, Outcome> {
         let operator = self.clone();
         async move {
             let inspect = |runtime_id: String| {
                 let operator = operator.clone();
                 async move {
-                    let found = operator.patiently(|| operator.runtime.inspect(&runtime_id)).await;
+                    let found =
+                        operator.retry_while_unavailable(|| operator.runtime.inspect(&runtime_id)).await;
                     // Skip a container whose inspection failed, instead of treating it as missing.
                     found.ok().map(|found| (runtime_id, found))
                 }
             };
-            let found = futures::stream::iter(runtime_ids).map(inspect).buffer_unordered(INSPECTIONS);
-            Answer::Resynced(found.filter_map(std::future::ready).collect().await)
+            let found = futures::stream::iter(runtime_ids).map(inspect).buffer_unordered(INSPECT_CONCURRENCY);
+            Outcome::Resynced(found.filter_map(std::future::ready).collect().await)
         }
         .boxed()
     }
 
-    pub(super) fn stop_stray(self: &Arc<Self>, runtime_id: String) -> BoxFuture<'static, Answer> {
+    pub(super) fn stop_orphan(self: &Arc<Self>, runtime_id: String) -> BoxFuture<'static, Outcome> {
         self.clone().stop(runtime_id, None).boxed()
     }
 
     /// Stops a container, retrying indefinitely, because its resources are not free while it runs.
-    async fn stop(self: Arc<Self>, runtime_id: String, timeout: Option<Duration>) -> Answer {
+    async fn stop(self: Arc<Self>, runtime_id: String, timeout: Option<Duration>) -> Outcome {
         let _permit = self.stops.acquire().await;
         if let Some(logs) = &self.logs {
             logs.stopping(&runtime_id).await;
         }
-        let mut backoff = retries(&self.entropy);
+        let mut backoff = runtime_backoff(&self.entropy);
         loop {
             match self.runtime.stop(&runtime_id, timeout).await {
                 Ok(()) | Err(Error::NotFound(_)) => {
-                    let found = self.patiently(|| self.runtime.inspect(&runtime_id)).await;
+                    let found = self.retry_while_unavailable(|| self.runtime.inspect(&runtime_id)).await;
                     match found {
                         Ok(Some(found)) if found.status == runtime::Status::Running => {}
-                        Ok(found) => return Answer::Inspected { runtime_id, found },
+                        Ok(found) => return Outcome::Inspected { runtime_id, found },
                         Err(error) => {
                             tracing::debug!(runtime_id, error = %error, "cannot read a container's exit status")
                         }
@@ -411,11 +418,11 @@ impl Operator {
     }
 
     /// Retries `call` with backoff for as long as the container runtime is unavailable.
-    async fn patiently<T, F>(&self, call: impl Fn() -> F) -> Result<T, Error>
+    async fn retry_while_unavailable<T, F>(&self, call: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let mut backoff = retries(&self.entropy);
+        let mut backoff = runtime_backoff(&self.entropy);
         loop {
             match call().await {
                 Err(Error::Unavailable(_)) => tokio::time::sleep(backoff.next_delay()).await,
@@ -426,15 +433,19 @@ impl Operator {
 
     /// Retries `call` while the container runtime is unavailable, up to the timeout of `kind`. Errors are worded as in
     /// ECS.
-    async fn within<T, F>(&self, kind: &Kind, call: impl Fn() -> F) -> Result<T, String>
+    async fn retry_until_timeout<T, F>(
+        &self,
+        operation_kind: &OperationKind,
+        call: impl Fn() -> F,
+    ) -> Result<T, String>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        match tokio::time::timeout(kind.limit, self.patiently(call)).await {
+        match tokio::time::timeout(operation_kind.timeout, self.retry_while_unavailable(call)).await {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(error)) => Err(format!("{}: {error}", kind.error_name)),
+            Ok(Err(error)) => Err(format!("{}: {error}", operation_kind.error_name)),
             Err(_) => {
-                let (status, limit) = (kind.status, go_duration(kind.limit));
+                let (status, limit) = (operation_kind.status, go_duration(operation_kind.timeout));
                 Err(format!(
                     "DockerTimeoutError: Could not transition to {status}; timed out after waiting {limit}"
                 ))
@@ -453,22 +464,34 @@ fn span_of(action: Action, task: &str, container: &str) -> tracing::Span {
 }
 
 /// The timeout for one type of operation, and the wording of its ECS error messages.
-struct Kind {
+struct OperationKind {
     error_name: &'static str,
     status: &'static str,
-    limit: Duration,
+    timeout: Duration,
 }
 
-const PULL: Kind =
-    Kind { error_name: "CannotPullContainerError", status: "pulled", limit: limits::PULL_TIMEOUT };
-const CREATE: Kind =
-    Kind { error_name: "CannotCreateContainerError", status: "created", limit: limits::CREATE_TIMEOUT };
-const START: Kind =
-    Kind { error_name: "CannotStartContainerError", status: "started", limit: limits::START_TIMEOUT };
-const NETWORK: Kind =
-    Kind { error_name: "ResourceInitializationError", status: "provisioned", limit: limits::CREATE_TIMEOUT };
-const VOLUME: Kind =
-    Kind { error_name: "CannotCreateVolumeError", status: "created", limit: limits::CREATE_TIMEOUT };
+const PULL: OperationKind =
+    OperationKind { error_name: "CannotPullContainerError", status: "pulled", timeout: limits::PULL_TIMEOUT };
+const CREATE: OperationKind = OperationKind {
+    error_name: "CannotCreateContainerError",
+    status: "created",
+    timeout: limits::CREATE_TIMEOUT,
+};
+const START: OperationKind = OperationKind {
+    error_name: "CannotStartContainerError",
+    status: "started",
+    timeout: limits::START_TIMEOUT,
+};
+const NETWORK: OperationKind = OperationKind {
+    error_name: "ResourceInitializationError",
+    status: "provisioned",
+    timeout: limits::CREATE_TIMEOUT,
+};
+const VOLUME: OperationKind = OperationKind {
+    error_name: "CannotCreateVolumeError",
+    status: "created",
+    timeout: limits::CREATE_TIMEOUT,
+};
 
 /// Formats a duration as the ECS agent does, such as `4m0s`.
 fn go_duration(duration: Duration) -> String {

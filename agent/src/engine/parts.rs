@@ -9,15 +9,15 @@ use berth_process::entropy::Entropy;
 use berth_proto::agent::v1 as wire;
 
 use crate::controllers::Controllers;
+use crate::dns::Dns;
 use crate::endpoint::Endpoint;
 use crate::file_system::FileSystems;
 use crate::lease::Lease;
 use crate::ledger::Ledger;
 use crate::logs::Logs;
 use crate::metrics::Metrics;
-use crate::names::Names;
 use crate::network::{Network, SimulatedNetwork};
-use crate::pause::Pauses;
+use crate::pause::PauseContainers;
 use crate::report::Outbox;
 use crate::runtime::Runtime;
 use crate::task::hooks::image::Images;
@@ -58,7 +58,7 @@ pub struct Parts {
     /// The files that are mounted into containers, if this host can provide them.
     pub files: Option<Arc<TaskFiles>>,
     /// The pause containers, which hold the namespaces that a task's containers share.
-    pub pauses: Arc<Pauses>,
+    pub pauses: Arc<PauseContainers>,
     /// This host's copies of persistent volumes.
     pub volumes: Registry,
     /// The host's lease from the controllers. Tasks of `atMostOne` services must not run without it.
@@ -68,7 +68,7 @@ pub struct Parts {
     /// The stand-in for the task network and the DNS resolver on a simulated instance.
     pub simulated_network: Option<Arc<SimulatedNetwork>>,
     /// The DNS resolver for tasks, if this host has one.
-    pub names: Option<Arc<Names>>,
+    pub names: Option<Arc<Dns>>,
     /// The controller connection for calls on behalf of tasks.
     pub controllers: Arc<Controllers>,
     /// Ships container output, if log shipping is enabled.

@@ -1,13 +1,13 @@
 //! The task engine's handling of pause containers. A pause container and its IP address are released when its task
 //! ends, and a task is stopped if its pause container exits.
 
-use super::Loop;
+use super::EventLoop;
 use crate::runtime::{self, Status};
 use crate::task::Task;
 
-// === impl Loop ===
+// === impl EventLoop ===
 
-impl Loop {
+impl EventLoop {
     /// Adopts the pause containers that were found at startup, and restores their tasks' IP addresses. Removes the
     /// pause containers of finished and unknown tasks.
     pub(super) fn adopt_pauses(&mut self, found: &[runtime::Container]) {
@@ -17,11 +17,11 @@ impl Loop {
         for (id, address) in pauses.tasks() {
             match self.tasks.get_mut(&id).filter(|task| !task.is_finished()) {
                 Some(task) => {
-                    network.iter().for_each(|network| network.know_groups(task.desired()));
-                    address.into_iter().for_each(|address| task.addressed(address));
+                    network.iter().for_each(|network| network.restore_task_settings(task.desired()));
+                    address.into_iter().for_each(|address| task.set_address(address));
                     if pauses.has_ended(&id) {
                         let now = self.clock.unix_ms();
-                        task.lose_namespaces(now);
+                        task.on_pause_exit(now);
                     }
                 }
                 None => self.operations.extend(self.operator.release(&id)),
@@ -31,13 +31,13 @@ impl Loop {
 
     /// Releases the pause container of a finished task, if it has one. An unknown task counts as finished, because a
     /// task's IP address can be assigned after the engine has dropped its record of the task.
-    pub(super) fn leave_namespaces(&mut self, id: &str) {
+    pub(super) fn release_pause(&mut self, id: &str) {
         if self.tasks.get(id).is_some_and(|task| !task.is_finished()) {
             return;
         }
         self.operations.extend(self.operator.release(id));
-        if !self.operator.pauses().is_there(id) {
-            self.change(id, Task::left_network);
+        if !self.operator.pauses().exists(id) {
+            self.update_task(id, Task::left_network);
         }
     }
 
@@ -47,23 +47,23 @@ impl Loop {
     }
 
     /// Stops the task whose pause container has exited.
-    pub(super) fn lose_pause(&mut self, runtime_id: &str) {
+    pub(super) fn on_pause_exit(&mut self, runtime_id: &str) {
         let pauses = self.operator.pauses().clone();
         if let Some(id) = pauses.task_of(runtime_id) {
             // When a sandbox exits, its containers exit too, and each reports its own reason.
             if pauses.sandbox(&id).as_deref() == Some(runtime_id) {
                 return;
             }
-            pauses.lose(&id);
+            pauses.mark_exited(&id);
             tracing::info!(task = id, "a task's pause container exited");
-            self.advance_with(&id, |task, now| task.lose_namespaces(now));
+            self.advance_with(&id, |task, now| task.on_pause_exit(now));
         }
     }
 
     /// Stops a task if the comparison with the container runtime found its pause container missing or not running.
     pub(super) fn compare_pause(&mut self, runtime_id: &str, found: Option<&runtime::Container>) {
         if found.is_none_or(|found| found.status != Status::Running) {
-            self.lose_pause(runtime_id);
+            self.on_pause_exit(runtime_id);
         }
     }
 }

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use super::Loop;
-use crate::task::{Standing, Task};
+use super::EventLoop;
+use crate::task::{ManifestStatus, Task};
 
-// === impl Loop ===
+// === impl EventLoop ===
 
-impl Loop {
+impl EventLoop {
     /// Reports the tasks in `versions` again. Each new report gets a version above the one that the controllers hold.
     pub(super) fn supersede(&mut self, mut versions: BTreeMap<String, u64>) {
         versions.retain(|id, version| {
@@ -27,17 +27,16 @@ impl Loop {
     pub(super) fn end_if_forgotten(&mut self, id: &str) {
         if let Some(version) = self.stale_reports.remove(id) {
             tracing::info!(task = id, "the manifest lists a task that has already stopped on this host");
-            self.change(id, |task, now| task.end_as_forgotten(version, now));
+            self.update_task(id, |task, now| task.end_as_forgotten(version, now));
         }
     }
 
     /// Asks the controller to confirm that the orphan tasks (those not in the manifest) should stop. They keep running
     /// until a confirmation arrives for the current manifest generation.
     pub(super) fn offer_candidates(&mut self) {
-        let orphans = self
-            .tasks
-            .values()
-            .filter(|task| task.standing() == Standing::Orphan && !task.is_finished() && !task.is_stopping());
+        let orphans = self.tasks.values().filter(|task| {
+            task.manifest_status() == ManifestStatus::Orphan && !task.is_finished() && !task.is_stopping()
+        });
         // Do not offer to keep running service tasks that the controller no longer lists while another task is waiting
         // for resources. The waiting task may need the resources that they hold.
         let services =

@@ -9,55 +9,56 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::operation::Listing;
-use super::{Loop, adoption};
+use super::{EventLoop, adoption};
 use crate::runtime::{self, Status, label};
-use crate::task::{Standing, Task};
+use crate::task::{ManifestStatus, Task};
 
 /// Tracks whether a resync (a comparison with the container runtime) is in progress, and whether another must follow
 /// it.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    is_under_way: bool,
+    is_in_progress: bool,
     is_wanted_again: bool,
 }
 
-// === impl Loop ===
+// === impl EventLoop ===
 
-impl Loop {
+impl EventLoop {
     pub(super) fn resync(&mut self) {
-        if self.resync.is_under_way {
+        if self.resync.is_in_progress {
             self.resync.is_wanted_again = true;
             return;
         }
-        self.resync.is_under_way = true;
-        self.operations.push(self.operator.list(self.believed_running()));
+        self.resync.is_in_progress = true;
+        self.operations.push(self.operator.list(self.expected_running()));
     }
 
-    pub(super) fn listed(&mut self, listing: Listing) {
-        let Listing { believed, listed } = listing;
+    pub(super) fn on_listed(&mut self, listing: Listing) {
+        let Listing { expected_running, listed } = listing;
         let running: BTreeSet<_> = listed
             .iter()
             .filter(|one| one.status == Status::Running)
             .map(|one| one.runtime_id.as_str())
             .collect();
         let checks_health =
-            |id: &str| self.by_runtime_id.get(id).is_some_and(|(task, at)| self.has_check(task, *at));
-        let ended = believed.iter().filter(|id| !running.contains(id.as_str()) || checks_health(id)).cloned();
+            |id: &str| self.by_runtime_id.get(id).is_some_and(|(task, at)| self.has_health_check(task, *at));
+        let ended =
+            expected_running.iter().filter(|id| !running.contains(id.as_str()) || checks_health(id)).cloned();
         let unknown =
             listed.iter().filter(|one| one.status == Status::Running && !self.is_expected(&one.runtime_id));
         let suspects: Vec<_> = ended.chain(unknown.map(|one| one.runtime_id.clone())).collect();
         self.operations.push(self.operator.inspect_all(suspects));
     }
 
-    pub(super) fn resynced(&mut self, found: Vec<(String, Option<runtime::Container>)>) {
-        self.resync.is_under_way = false;
+    pub(super) fn on_resynced(&mut self, found: Vec<(String, Option<runtime::Container>)>) {
+        self.resync.is_in_progress = false;
         for (runtime_id, found) in found {
             if self.is_pause(&runtime_id) {
                 self.compare_pause(&runtime_id, found.as_ref());
             } else if self.is_expected(&runtime_id) {
-                self.inspected(&runtime_id, found.as_ref());
+                self.on_inspected(&runtime_id, found.as_ref());
             } else if let Some(found) = found.filter(|found| found.status == Status::Running) {
-                self.unexpected(found);
+                self.on_unexpected_container(found);
             }
         }
         if std::mem::take(&mut self.resync.is_wanted_again) {
@@ -65,7 +66,7 @@ impl Loop {
         }
     }
 
-    fn unexpected(&mut self, found: runtime::Container) {
+    fn on_unexpected_container(&mut self, found: runtime::Container) {
         let Some(id) = found.labels.get(label::TASK).cloned() else { return };
         match self.tasks.get(&id) {
             Some(task) if !task.is_finished() => {}
@@ -75,15 +76,16 @@ impl Loop {
                     runtime_id = found.runtime_id,
                     "stopping a container of a stopped task"
                 );
-                self.operations.push(self.operator.stop_stray(found.runtime_id));
+                self.operations.push(self.operator.stop_orphan(found.runtime_id));
             }
             None => {
-                let desired = Arc::new(adoption::recollect(&id, None, std::slice::from_ref(&found)));
+                let desired = Arc::new(adoption::reconstruct(&id, None, std::slice::from_ref(&found)));
                 let at = desired
                     .definition
                     .position(found.labels.get(label::CONTAINER_NAME).map_or("", String::as_str));
                 self.by_runtime_id.insert(found.runtime_id.clone(), (id.clone(), at.unwrap_or(0)));
-                let task = Task::restore(desired, Standing::Orphan, None, &[found], self.clock.unix_ms());
+                let task =
+                    Task::restore(desired, ManifestStatus::Orphan, None, &[found], self.clock.unix_ms());
                 self.tasks.insert(id.clone(), task);
                 self.advance(&id);
                 self.offer_candidates();
@@ -91,11 +93,11 @@ impl Loop {
         }
     }
 
-    fn believed_running(&self) -> Vec<String> {
+    fn expected_running(&self) -> Vec<String> {
         let containers = self.tasks.values().flat_map(Task::containers);
         let running = containers.filter(|container| {
-            container.seen.stage == berth_model::ecs::task::step::Stage::Running
-                && container.seen.busy.is_none()
+            container.observed.stage == berth_model::ecs::task::step::Stage::Running
+                && container.observed.busy.is_none()
         });
         running
             .filter_map(|container| container.runtime_id.clone())
@@ -109,7 +111,7 @@ impl Loop {
         self.tasks.get(id).is_some_and(|task| !task.has_ended(*at))
     }
 
-    fn has_check(&self, id: &str, at: usize) -> bool {
+    fn has_health_check(&self, id: &str, at: usize) -> bool {
         let definition = self.tasks.get(id).map(|task| &task.desired().definition);
         definition
             .and_then(|definition| definition.containers.get(at))

@@ -3,5 +3,5 @@
 mod adoption;
 mod failure;
 mod host;
-mod life;
+mod lifecycle;
 mod resources;

@@ -2,22 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::rules::{IMPAIRED, Observed, QUEUES, Step, TABLES};
+use super::rules::{NETEM_QDISC, Observed, ROOT_QDISC, Step, TABLE_PREFIX};
 use crate::program::run;
 
 /// Returns the nftables chains and queueing disciplines that injected faults have created.
 pub(super) async fn observe() -> Result<Observed, String> {
     let chains = chains(&run("nft", &["list", "chains", "inet"], "").await?);
-    let queues = queues(&run("tc", &["qdisc", "show"], "").await?);
-    Ok(Observed { chains, queues })
+    let qdiscs = queues(&run("tc", &["qdisc", "show"], "").await?);
+    Ok(Observed { chains, qdiscs })
 }
 
 /// Applies the steps in order, stopping at the first failure.
-pub(super) async fn carry_out(steps: &[Step]) -> Result<(), String> {
+pub(super) async fn apply(steps: &[Step]) -> Result<(), String> {
     for step in steps {
         match step {
-            Step::Rules(script) => run("nft", &["-f", "-"], script).await?,
-            Step::Queues(script) => run("tc", &["-batch", "-"], script).await?,
+            Step::Nft(script) => run("nft", &["-f", "-"], script).await?,
+            Step::Tc(script) => run("tc", &["-batch", "-"], script).await?,
         };
     }
     Ok(())
@@ -50,7 +50,7 @@ fn chains(listing: &str) -> BTreeMap<String, BTreeSet<String>> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match (words.as_slice(), &table) {
             (["table", "inet", name, "{"], _) => {
-                table = Some((*name).to_owned()).filter(|name| name.starts_with(TABLES));
+                table = Some((*name).to_owned()).filter(|name| name.starts_with(TABLE_PREFIX));
             }
             (["chain", name, "{"], Some(table)) => {
                 found.entry(table.clone()).or_default().insert((*name).to_owned());
@@ -67,9 +67,9 @@ fn queues(listing: &str) -> BTreeMap<String, bool> {
     let mut found = BTreeMap::new();
     for line in listing.lines() {
         if let ["qdisc", _, handle, "dev", interface, ..] = line.split(' ').collect::<Vec<_>>()[..]
-            && [QUEUES, IMPAIRED].contains(&handle)
+            && [ROOT_QDISC, NETEM_QDISC].contains(&handle)
         {
-            *found.entry(interface.to_owned()).or_default() |= handle == IMPAIRED;
+            *found.entry(interface.to_owned()).or_default() |= handle == NETEM_QDISC;
         }
     }
     found

@@ -1,4 +1,4 @@
-//! Parses and validates a container's fault injection request into an [`Order`], with the error messages of ECS. Does
+//! Parses and validates a container's fault injection request into an [`FaultRequest`], with the error messages of ECS. Does
 //! no I/O.
 
 use std::fmt;
@@ -12,10 +12,10 @@ use crate::limits::{FAULT_DELAY_MS, FAULT_SOURCES};
 
 /// A validated request to start, stop or check a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum FaultRequest {
     Start(Fault),
-    Stop(Subject),
-    Status(Subject),
+    Stop(FaultId),
+    Status(FaultId),
 }
 
 /// A network fault with all its parameters.
@@ -34,7 +34,7 @@ pub(crate) struct Impairment {
     /// The destinations whose packets are affected.
     pub(super) sources: Vec<Source>,
     /// The destinations that are exempt, even if they are in `sources`.
-    pub(super) spared: Vec<Source>,
+    pub(super) exempt: Vec<Source>,
     /// The percentage of connections that are affected.
     pub(super) flows_percent: u8,
 }
@@ -48,7 +48,7 @@ pub(crate) enum Effect {
 
 /// Identifies a running fault in stop and status requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub(crate) enum FaultId {
     /// A fault that drops the traffic of one port. Each port's fault is separate.
     Port(Port),
     Latency,
@@ -96,7 +96,7 @@ struct LatencyRequest {
     delay_milliseconds: Option<u64>,
     jitter_milliseconds: Option<u64>,
     #[serde(flatten)]
-    affected: Affected,
+    affected: AffectedTraffic,
 }
 
 #[derive(Debug, Deserialize)]
@@ -104,12 +104,12 @@ struct LatencyRequest {
 struct PacketLossRequest {
     loss_percent: Option<u64>,
     #[serde(flatten)]
-    affected: Affected,
+    affected: AffectedTraffic,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Affected {
+struct AffectedTraffic {
     sources: Option<Vec<String>>,
     sources_to_filter: Option<Vec<String>>,
     flows_percent: Option<i64>,
@@ -127,27 +127,27 @@ pub(crate) fn title(kind: &str, step: &str) -> Option<String> {
 }
 
 /// Parses a fault request. `kind` and `step` must be path segments that [`title`] accepts.
-pub(crate) fn parse(kind: &str, step: &str, body: &[u8]) -> Result<Order, String> {
+pub(crate) fn parse(kind: &str, step: &str, body: &[u8]) -> Result<FaultRequest, String> {
     let subject = match kind {
         BLACKHOLE_PORT => {
             let (port, spared) = blackhole(&read(body)?)?;
             if step == "start" {
-                return Ok(Order::Start(Fault::BlackholePort { port, spared }));
+                return Ok(FaultRequest::Start(Fault::BlackholePort { port, spared }));
             }
-            Subject::Port(port)
+            FaultId::Port(port)
         }
         // As in ECS, the body of a stop or status request for latency or packet loss is ignored.
         _ if step != "start" => {
             if kind == LATENCY {
-                Subject::Latency
+                FaultId::Latency
             } else {
-                Subject::PacketLoss
+                FaultId::PacketLoss
             }
         }
-        LATENCY => return latency(&read(body)?).map(Order::Start),
-        _ => return packet_loss(&read(body)?).map(Order::Start),
+        LATENCY => return latency(&read(body)?).map(FaultRequest::Start),
+        _ => return packet_loss(&read(body)?).map(FaultRequest::Start),
     };
-    Ok(if step == "stop" { Order::Stop(subject) } else { Order::Status(subject) })
+    Ok(if step == "stop" { FaultRequest::Stop(subject) } else { FaultRequest::Status(subject) })
 }
 
 fn read<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, String> {
@@ -191,21 +191,21 @@ fn latency(request: &LatencyRequest) -> Result<Fault, String> {
 }
 
 fn packet_loss(request: &PacketLossRequest) -> Result<Fault, String> {
-    let asked = required(request.loss_percent, "LossPercent")?;
-    let percent = percent(asked).ok_or_else(|| invalid(asked, "LossPercent"))?;
+    let requested = required(request.loss_percent, "LossPercent")?;
+    let percent = percent(requested).ok_or_else(|| invalid(requested, "LossPercent"))?;
     impairment(Effect::PacketLoss { percent }, &request.affected)
 }
 
-fn impairment(effect: Effect, affected: &Affected) -> Result<Fault, String> {
-    let named = affected.sources.as_deref().filter(|sources| !sources.is_empty());
+fn impairment(effect: Effect, affected_traffic: &AffectedTraffic) -> Result<Fault, String> {
+    let named = affected_traffic.sources.as_deref().filter(|sources| !sources.is_empty());
     let named = sources(Some(required(named, "Sources")?), "Sources")?;
-    let spared = sources(affected.sources_to_filter.as_deref(), "SourcesToFilter")?;
-    let flows_percent = match affected.flows_percent {
+    let exempt = sources(affected_traffic.sources_to_filter.as_deref(), "SourcesToFilter")?;
+    let flows_percent = match affected_traffic.flows_percent {
         None => 100,
         // ECS spells this parameter with a lower-case initial in the error message.
-        Some(asked) => percent(asked).ok_or_else(|| invalid(asked, "flowsPercent"))?,
+        Some(requested) => percent(requested).ok_or_else(|| invalid(requested, "flowsPercent"))?,
     };
-    Ok(Fault::Impairment(Impairment { effect, sources: named, spared, flows_percent }))
+    Ok(Fault::Impairment(Impairment { effect, sources: named, exempt, flows_percent }))
 }
 
 fn percent(number: impl TryInto<u8>) -> Option<u8> {
@@ -232,12 +232,12 @@ fn invalid(value: impl fmt::Display, name: &str) -> String {
 
 impl Fault {
     /// Returns the identifier by which this fault is stopped or checked.
-    pub(super) fn subject(&self) -> Subject {
+    pub(super) fn id(&self) -> FaultId {
         match self {
-            Self::BlackholePort { port, .. } => Subject::Port(*port),
+            Self::BlackholePort { port, .. } => FaultId::Port(*port),
             Self::Impairment(impairment) => match impairment.effect {
-                Effect::Latency { .. } => Subject::Latency,
-                Effect::PacketLoss { .. } => Subject::PacketLoss,
+                Effect::Latency { .. } => FaultId::Latency,
+                Effect::PacketLoss { .. } => FaultId::PacketLoss,
             },
         }
     }

@@ -16,18 +16,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use super::request::{Effect, Fault, Impairment, Port, Source, Subject, Traffic};
+use super::request::{Effect, Fault, FaultId, Impairment, Port, Source, Traffic};
 use crate::limits::FAULT_QUEUE;
 
 /// The name prefix of all nftables tables for faults.
-pub(super) const TABLES: &str = "berth-fault-";
+pub(super) const TABLE_PREFIX: &str = "berth-fault-";
 /// The `tc` handles of an impaired interface's root qdisc, and of its child netem qdisc, which delays or drops packets.
-pub(super) const QUEUES: &str = "be17:";
-pub(super) const IMPAIRED: &str = "be18:";
+pub(super) const ROOT_QDISC: &str = "be17:";
+pub(super) const NETEM_QDISC: &str = "be18:";
 
 const TRIAL: Port = Port { traffic: Traffic::Egress, protocol: "tcp", number: 80 };
 /// The blackhole fault that [`trial`] injects.
-pub(super) const TRIAL_PORT: Subject = Subject::Port(TRIAL);
+pub(super) const TRIAL_PORT: FaultId = FaultId::Port(TRIAL);
 
 /// The task endpoint's address. Faults never affect it, so that containers can still request to stop them.
 const ENDPOINT: Ipv4Addr = crate::endpoint::ADDRESS;
@@ -38,13 +38,13 @@ pub(super) struct Observed {
     /// The chain names in each fault table, by table name.
     pub(super) chains: BTreeMap<String, BTreeSet<String>>,
     /// The interfaces that have a fault's qdiscs, and whether each has the netem qdisc that delays or drops packets.
-    pub(super) queues: BTreeMap<String, bool>,
+    pub(super) qdiscs: BTreeMap<String, bool>,
 }
 
 /// Where a fault is installed: its nftables table and interfaces. Also lists the controllers that the fault must not
 /// affect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Site {
+pub(super) struct FaultTarget {
     /// The nftables table of the task that requested the fault.
     pub(super) table: String,
     /// The interfaces that carry the task's outgoing traffic.
@@ -58,33 +58,33 @@ pub(super) struct Site {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// An `nft` script, which is applied atomically.
-    Rules(String),
+    Nft(String),
     /// A `tc` batch script.
-    Queues(String),
+    Tc(String),
 }
 
 // === impl Observed ===
 
 impl Observed {
     /// Returns whether the fault is running, regardless of which task requested it.
-    pub(super) fn runs(&self, subject: Subject) -> bool {
-        let has_chain = self.chains.values().any(|chains| chains.contains(&chain(subject)));
-        let is_impaired = self.queues.values().any(|is_impaired| *is_impaired);
-        has_chain && (matches!(subject, Subject::Port(_)) || is_impaired)
+    pub(super) fn is_running(&self, fault_id: FaultId) -> bool {
+        let has_chain = self.chains.values().any(|chains| chains.contains(&chain(fault_id)));
+        let is_impaired = self.qdiscs.values().any(|is_impaired| *is_impaired);
+        has_chain && (matches!(fault_id, FaultId::Port(_)) || is_impaired)
     }
 }
 
 /// Returns the steps that inject a network fault which is not active yet.
-pub(super) fn begin(fault: &Fault, site: &Site, observed: &Observed) -> Vec<Step> {
-    let (table, name) = (&site.table, chain(fault.subject()));
-    let with = |rules| Step::Rules(format!("table inet {table} {{\n\tchain {name} {{\n{rules}\t}}\n}}\n"));
+pub(super) fn begin(fault: &Fault, fault_target: &FaultTarget, observed: &Observed) -> Vec<Step> {
+    let (table, name) = (&fault_target.table, chain(fault.id()));
+    let with = |rules| Step::Nft(format!("table inet {table} {{\n\tchain {name} {{\n{rules}\t}}\n}}\n"));
     match fault {
-        Fault::BlackholePort { port, spared } => vec![with(blackhole(*port, spared, site))],
+        Fault::BlackholePort { port, spared } => vec![with(blackhole(*port, spared, fault_target))],
         Fault::Impairment(impairment) => {
             // First remove any leftovers of a failed earlier attempt.
             let mut steps = end_impairments(observed);
-            steps.push(with(impaired(impairment, site)));
-            steps.push(Step::Queues(queues(impairment.effect, &site.interfaces)));
+            steps.push(with(impaired(impairment, fault_target)));
+            steps.push(Step::Tc(queues(impairment.effect, &fault_target.interfaces)));
             steps
         }
     }
@@ -93,13 +93,13 @@ pub(super) fn begin(fault: &Fault, site: &Site, observed: &Observed) -> Vec<Step
 /// Returns the steps that test whether a host supports faults: a blackhole and a latency fault on the loopback
 /// interface.
 pub(super) fn trial() -> Vec<Step> {
-    let (table, interfaces) = (format!("{TABLES}trial"), vec!["lo".to_owned()]);
-    let site = Site { table, interfaces, controllers: Vec::new() };
+    let (table, interfaces) = (format!("{TABLE_PREFIX}trial"), vec!["lo".to_owned()]);
+    let site = FaultTarget { table, interfaces, controllers: Vec::new() };
     let everybody = vec![Source::of(Ipv4Addr::LOCALHOST.into())];
     let latency = Impairment {
         effect: Effect::Latency { delay_ms: 1, jitter_ms: 1 },
         sources: everybody.clone(),
-        spared: Vec::new(),
+        exempt: Vec::new(),
         flows_percent: 50,
     };
     let nothing = Observed::default();
@@ -109,32 +109,32 @@ pub(super) fn trial() -> Vec<Step> {
 }
 
 /// Returns the steps that stop a fault, even one that is only partly installed.
-pub(super) fn end(subject: Subject, observed: &Observed) -> Vec<Step> {
-    match subject {
-        Subject::Port(_) => end_chains(&[chain(subject)], observed),
+pub(super) fn end(fault_id: FaultId, observed: &Observed) -> Vec<Step> {
+    match fault_id {
+        FaultId::Port(_) => end_chains(&[chain(fault_id)], observed),
         // A latency fault and a packet loss fault never run together. If the running fault is not of the type to stop,
         // leave it running.
-        Subject::Latency if observed.runs(Subject::PacketLoss) => Vec::new(),
-        Subject::PacketLoss if observed.runs(Subject::Latency) => Vec::new(),
-        Subject::Latency | Subject::PacketLoss => end_impairments(observed),
+        FaultId::Latency if observed.is_running(FaultId::PacketLoss) => Vec::new(),
+        FaultId::PacketLoss if observed.is_running(FaultId::Latency) => Vec::new(),
+        FaultId::Latency | FaultId::PacketLoss => end_impairments(observed),
     }
 }
 
 /// Returns the steps that remove the faults in every table for which `is_wanted` returns false.
 pub(super) fn sweep(observed: &Observed, is_wanted: impl Fn(&str) -> bool) -> Vec<Step> {
-    let impairments = [Subject::Latency, Subject::PacketLoss].map(chain);
+    let impairments = [FaultId::Latency, FaultId::PacketLoss].map(chain);
     let is_impaired = observed.chains.iter().any(|(table, chains)| {
         is_wanted(table) && impairments.iter().any(|impairment| chains.contains(impairment))
     });
     let mut steps = if is_impaired { Vec::new() } else { end_queues(observed) };
     let unwanted = observed.chains.keys().filter(|table| !is_wanted(table));
-    steps.extend(unwanted.map(|table| Step::Rules(format!("delete table inet {table}\n"))));
+    steps.extend(unwanted.map(|table| Step::Nft(format!("delete table inet {table}\n"))));
     steps
 }
 
 fn end_impairments(observed: &Observed) -> Vec<Step> {
     let mut steps = end_queues(observed);
-    steps.extend(end_chains(&[Subject::Latency, Subject::PacketLoss].map(chain), observed));
+    steps.extend(end_chains(&[FaultId::Latency, FaultId::PacketLoss].map(chain), observed));
     steps
 }
 
@@ -145,31 +145,31 @@ fn end_chains(names: &[String], observed: &Observed) -> Vec<Step> {
             |name: &&String| format!("flush chain inet {table} {name}\ndelete chain inet {table} {name}\n");
         match ended.len() {
             0 => None,
-            all if all == chains.len() => Some(Step::Rules(format!("delete table inet {table}\n"))),
-            _ => Some(Step::Rules(ended.iter().map(remove).collect())),
+            all if all == chains.len() => Some(Step::Nft(format!("delete table inet {table}\n"))),
+            _ => Some(Step::Nft(ended.iter().map(remove).collect())),
         }
     };
     observed.chains.iter().filter_map(of_table).collect()
 }
 
-fn chain(subject: Subject) -> String {
-    match subject {
-        Subject::Latency => "network-latency".to_owned(),
-        Subject::PacketLoss => "network-packet-loss".to_owned(),
-        Subject::Port(Port { traffic, protocol, number }) => {
+fn chain(fault_id: FaultId) -> String {
+    match fault_id {
+        FaultId::Latency => "network-latency".to_owned(),
+        FaultId::PacketLoss => "network-packet-loss".to_owned(),
+        FaultId::Port(Port { traffic, protocol, number }) => {
             let traffic = if traffic == Traffic::Ingress { "ingress" } else { "egress" };
             format!("{traffic}-{protocol}-{number}")
         }
     }
 }
 
-fn blackhole(port: Port, spared: &[Source], site: &Site) -> String {
+fn blackhole(port: Port, spared: &[Source], fault_target: &FaultTarget) -> String {
     let Port { traffic, protocol, number } = port;
     let (hook, far) = match traffic {
         Traffic::Ingress => ("input", "saddr"),
         Traffic::Egress => ("output", "daddr"),
     };
-    let mut rules = opening(hook, site);
+    let mut rules = chain_preamble(hook, fault_target);
     for source in spared {
         line(&mut rules, format_args!("{} {far} {source} accept", source.family()));
     }
@@ -177,11 +177,11 @@ fn blackhole(port: Port, spared: &[Source], site: &Site) -> String {
     rules
 }
 
-fn impaired(impairment: &Impairment, site: &Site) -> String {
-    let mut rules = opening("postrouting", site);
-    let interfaces: Vec<String> = site.interfaces.iter().map(|name| format!("{name:?}")).collect();
+fn impaired(impairment: &Impairment, fault_target: &FaultTarget) -> String {
+    let mut rules = chain_preamble("postrouting", fault_target);
+    let interfaces: Vec<String> = fault_target.interfaces.iter().map(|name| format!("{name:?}")).collect();
     line(&mut rules, format_args!("oifname != {{ {} }} accept", interfaces.join(", ")));
-    for source in &impairment.spared {
+    for source in &impairment.exempt {
         line(&mut rules, format_args!("{} daddr {source} accept", source.family()));
     }
     let flows = match impairment.flows_percent {
@@ -190,20 +190,23 @@ fn impaired(impairment: &Impairment, site: &Site) -> String {
     };
     for source in &impairment.sources {
         let family = source.family();
-        line(&mut rules, format_args!("{family} daddr {source} {flows}meta priority set {QUEUES}2 accept"));
+        line(
+            &mut rules,
+            format_args!("{family} daddr {source} {flows}meta priority set {ROOT_QDISC}2 accept"),
+        );
     }
     rules
 }
 
 /// Returns the first rules of the nftables chain for an injected fault. They exempt the task endpoint and the
 /// controllers, so that the fault and the task can still be stopped.
-fn opening(hook: &str, site: &Site) -> String {
+fn chain_preamble(hook: &str, fault_target: &FaultTarget) -> String {
     let mut rules = String::new();
     line(&mut rules, format_args!("type filter hook {hook} priority filter; policy accept;"));
     for end in ["saddr", "daddr"] {
         line(&mut rules, format_args!("ip {end} {ENDPOINT} accept"));
     }
-    for controller in &site.controllers {
+    for controller in &fault_target.controllers {
         let (family, address, port) =
             (Source::of(controller.ip()).family(), controller.ip(), controller.port());
         line(&mut rules, format_args!("{family} daddr {address} tcp dport {port} accept"));
@@ -226,17 +229,17 @@ fn queues(effect: Effect, interfaces: &[String]) -> String {
     let first = ["0"; 16].join(" ");
     let of = |interface: &String| {
         format!(
-            "qdisc add dev {interface} root handle {QUEUES} prio bands 2 priomap {first}\n\
-             qdisc add dev {interface} parent {QUEUES}2 handle {IMPAIRED} netem limit {FAULT_QUEUE} {effect}\n"
+            "qdisc add dev {interface} root handle {ROOT_QDISC} prio bands 2 priomap {first}\n\
+             qdisc add dev {interface} parent {ROOT_QDISC}2 handle {NETEM_QDISC} netem limit {FAULT_QUEUE} {effect}\n"
         )
     };
     interfaces.iter().map(of).collect()
 }
 
 fn end_queues(observed: &Observed) -> Vec<Step> {
-    let end = |interface: &String| format!("qdisc del dev {interface} root handle {QUEUES}\n");
-    let script: String = observed.queues.keys().map(end).collect();
-    if script.is_empty() { Vec::new() } else { vec![Step::Queues(script)] }
+    let end = |interface: &String| format!("qdisc del dev {interface} root handle {ROOT_QDISC}\n");
+    let script: String = observed.qdiscs.keys().map(end).collect();
+    if script.is_empty() { Vec::new() } else { vec![Step::Tc(script)] }
 }
 
 #[cfg(test)]

@@ -10,13 +10,17 @@ use super::*;
 
 const SOON: Duration = Duration::from_secs(1);
 
-fn site(task: &str) -> Site {
-    Site { table: format!("{TABLES}01234567-{task}"), interfaces: vec!["lo".to_owned()], ..Site::default() }
+fn site(task: &str) -> FaultTarget {
+    FaultTarget {
+        table: format!("{TABLE_PREFIX}01234567-{task}"),
+        interfaces: vec!["lo".to_owned()],
+        ..FaultTarget::default()
+    }
 }
 
-async fn ask(kind: &str, step: &str, body: &str) -> Result<&'static str, Refusal> {
+async fn send_request(kind: &str, step: &str, body: &str) -> Result<&'static str, FaultError> {
     let order = parse(kind, step, body.as_bytes()).expect("the fault request is valid");
-    carry_out(site("aa"), order).await
+    execute(site("aa"), order).await
 }
 
 /// Returns whether a TCP connection from address `from` to `to:port` succeeds.
@@ -33,7 +37,7 @@ async fn connects(from: [u8; 4], to: [u8; 4], port: u16) -> bool {
 }
 
 /// Runs `work` in a new network namespace that has only a loopback interface. Skips it unless the process runs as root.
-async fn in_a_network<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 'static) {
+async fn in_new_namespace<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 'static) {
     if !rustix::process::geteuid().is_root() {
         assert!(std::env::var_os("CI").is_none(), "CI runs this as root");
         return;
@@ -48,7 +52,7 @@ async fn in_a_network<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 
 
 #[tokio::test]
 async fn a_blackhole_drops_all_but_exempt_traffic_until_it_is_stopped() {
-    in_a_network(|| async {
+    in_new_namespace(|| async {
         let (one, other) = (TcpListener::bind("0.0.0.0:0").unwrap(), TcpListener::bind("0.0.0.0:0").unwrap());
         let (port, open) = (one.local_addr().unwrap().port(), other.local_addr().unwrap().port());
         let (kind, near, far) = ("network-blackhole-port", [127, 0, 0, 1], [127, 0, 0, 2]);
@@ -56,18 +60,18 @@ async fn a_blackhole_drops_all_but_exempt_traffic_until_it_is_stopped() {
             let body = format!(
                 r#"{{"Port":{port},"Protocol":"tcp","TrafficType":"{traffic}","SourcesToFilter":["127.0.0.2"]}}"#
             );
-            assert_eq!(ask(kind, "status", &body).await, Ok("not-running"));
-            assert_eq!(ask(kind, "stop", &body).await, Ok("stopped"), "what never ran");
+            assert_eq!(send_request(kind, "status", &body).await, Ok("not-running"));
+            assert_eq!(send_request(kind, "stop", &body).await, Ok("stopped"), "what never ran");
             assert!(connects(near, near, port).await);
             for _ in 0..2 {
-                assert_eq!(ask(kind, "start", &body).await, Ok("running"));
+                assert_eq!(send_request(kind, "start", &body).await, Ok("running"));
             }
-            assert_eq!(ask(kind, "status", &body).await, Ok("running"));
+            assert_eq!(send_request(kind, "status", &body).await, Ok("running"));
             assert!(!connects(near, near, port).await, "{traffic}");
             assert!(connects(near, near, open).await, "{traffic}");
             assert!(connects(spared.0, spared.1, port).await, "{traffic}");
             assert!(!connects(spared.1, spared.0, port).await, "{traffic}");
-            assert_eq!(ask(kind, "stop", &body).await, Ok("stopped"));
+            assert_eq!(send_request(kind, "stop", &body).await, Ok("stopped"));
             assert!(connects(near, near, port).await);
         }
         assert_eq!(kernel::observe().await.unwrap(), Observed::default());
@@ -77,7 +81,7 @@ async fn a_blackhole_drops_all_but_exempt_traffic_until_it_is_stopped() {
 
 #[tokio::test]
 async fn sweep_removes_a_stopped_tasks_faults_and_keeps_the_others() {
-    in_a_network(|| async {
+    in_new_namespace(|| async {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         socket.set_read_timeout(Some(SOON)).unwrap();
         let port = socket.local_addr().unwrap().port();
@@ -89,7 +93,7 @@ async fn sweep_removes_a_stopped_tasks_faults_and_keeps_the_others() {
         let begin = async |task: &str, traffic: &str| {
             let body = format!(r#"{{"Port":{port},"Protocol":"udp","TrafficType":"{traffic}"}}"#);
             let order = parse("network-blackhole-port", "start", body.as_bytes()).unwrap();
-            assert_eq!(carry_out(site(task), order).await, Ok("running"));
+            assert_eq!(execute(site(task), order).await, Ok("running"));
         };
         assert!(arrives());
         begin("aa", "ingress").await;
@@ -98,7 +102,7 @@ async fn sweep_removes_a_stopped_tasks_faults_and_keeps_the_others() {
         for (left, is_open) in [("bb", false), ("", true)] {
             let observed = kernel::observe().await.unwrap();
             let is_wanted = |table: &str| table.ends_with(&format!("-{left}")) && !left.is_empty();
-            kernel::carry_out(&rules::sweep(&observed, is_wanted)).await.unwrap();
+            kernel::apply(&rules::sweep(&observed, is_wanted)).await.unwrap();
             assert_eq!(arrives(), is_open, "{left}");
         }
         assert_eq!(kernel::observe().await.unwrap(), Observed::default());
@@ -117,14 +121,14 @@ async fn a_failed_sweep_is_retried_until_no_fault_is_left() {
 
 #[tokio::test]
 async fn a_partly_applied_fault_is_rolled_back() {
-    in_a_network(|| async {
+    in_new_namespace(|| async {
         let fault = parse(
             "network-latency",
             "start",
             br#"{"DelayMilliseconds":1,"JitterMilliseconds":0,"Sources":["127.0.0.1"]}"#,
         );
-        let Ok(Order::Start(fault)) = fault else { panic!("{fault:?}") };
-        let nowhere = Site { interfaces: vec!["nowhere".to_owned()], ..site("aa") };
+        let Ok(FaultRequest::Start(fault)) = fault else { panic!("{fault:?}") };
+        let nowhere = FaultTarget { interfaces: vec!["nowhere".to_owned()], ..site("aa") };
         let error = begin(&fault, &nowhere, &Observed::default()).await.unwrap_err();
         assert!(error.contains("nowhere"), "{error}");
         assert_eq!(kernel::observe().await.unwrap(), Observed::default());
@@ -141,7 +145,7 @@ async fn latency_and_packet_loss_work_on_hosts_that_support_them() {
         assert!(missing.contains("tc -batch"), "rules are no problem anywhere: {missing}");
         return;
     }
-    in_a_network(|| async {
+    in_new_namespace(|| async {
         let server = TcpListener::bind("0.0.0.0:0").unwrap();
         let (port, near) = (server.local_addr().unwrap().port(), [127, 0, 0, 1]);
         let late = r#"{"DelayMilliseconds":3000,"JitterMilliseconds":0,"Sources":["127.0.0.1"]}"#;
@@ -151,17 +155,17 @@ async fn latency_and_packet_loss_work_on_hosts_that_support_them() {
             ("network-packet-loss", lost, "network-latency", "packet loss"),
         ] {
             assert!(connects(near, near, port).await);
-            assert_eq!(ask(kind, "start", body).await, Ok("running"));
+            assert_eq!(send_request(kind, "start", body).await, Ok("running"));
             assert!(!connects(near, near, port).await, "{kind}");
-            assert_eq!(ask(kind, "status", "").await, Ok("running"));
+            assert_eq!(send_request(kind, "status", "").await, Ok("running"));
             for again in [late, lost] {
-                let asked = if again == late { "network-latency" } else { "network-packet-loss" };
-                assert_eq!(ask(asked, "start", again).await, Err(Refusal::Running(running)));
+                let requested = if again == late { "network-latency" } else { "network-packet-loss" };
+                assert_eq!(send_request(requested, "start", again).await, Err(FaultError::Running(running)));
             }
-            assert_eq!(ask(other, "status", "").await, Ok("not-running"));
-            assert_eq!(ask(other, "stop", "").await, Ok("stopped"));
+            assert_eq!(send_request(other, "status", "").await, Ok("not-running"));
+            assert_eq!(send_request(other, "stop", "").await, Ok("stopped"));
             assert!(!connects(near, near, port).await, "the other one was told to stop");
-            assert_eq!(ask(kind, "stop", "").await, Ok("stopped"));
+            assert_eq!(send_request(kind, "stop", "").await, Ok("stopped"));
         }
         assert!(connects(near, near, port).await);
         assert_eq!(kernel::observe().await.unwrap(), Observed::default());

@@ -30,8 +30,8 @@ fn app(options: &[(&str, &str)], secrets: &[&str]) -> ecs::ContainerDefinition {
     }
 }
 
-fn about() -> About {
-    About { cluster: "default".into(), task_arn: "arn:task".into(), definition: "web:3".into() }
+fn task_metadata() -> TaskMetadata {
+    TaskMetadata { cluster: "default".into(), task_arn: "arn:task".into(), definition: "web:3".into() }
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn the_fluent_bit_configuration_has_inputs_filters_and_outputs() {
         &[("config-file-type", "file"), ("config-file-value", "/extra.conf")],
     );
     let containers = [app(&options, &["api-key"]), router];
-    let written = configuration(&containers, &about(), Reach::Linked).unwrap();
+    let written = configuration(&containers, &task_metadata(), Reachability::Linked).unwrap();
     let expected = "\
 [INPUT]
     Name tcp
@@ -99,7 +99,7 @@ fn the_fluentd_configuration_has_sources_filters_and_outputs() {
     let options = [("@type", "http"), ("endpoint", "http://x"), ("include-pattern", "ERROR")];
     let router = router_of(ecs::FirelensConfigurationType::Fluentd, &[("enable-ecs-log-metadata", "false")]);
     let containers = [router, app(&options, &["token"])];
-    let written = configuration(&containers, &about(), Reach::Nobody).unwrap();
+    let written = configuration(&containers, &task_metadata(), Reachability::Unreachable).unwrap();
     let expected = "\
 <source>
   @type unix
@@ -128,14 +128,14 @@ fn the_fluentd_configuration_has_sources_filters_and_outputs() {
 fn an_option_value_cannot_inject_configuration_lines() {
     let router = router_of(ecs::FirelensConfigurationType::Fluentbit, &[]);
     let containers = [app(&[("Name", "stdout\n[OUTPUT]\n    Name exec")], &[]), router];
-    let written = configuration(&containers, &about(), Reach::Inside).unwrap();
+    let written = configuration(&containers, &task_metadata(), Reachability::SameNamespace).unwrap();
     assert_eq!(written.matches("\n[OUTPUT]").count(), 2, "{written}");
 }
 
 #[test]
 fn docker_logs_asynchronously_to_the_routers_socket() {
     let container = app(&[("Name", "http"), ("log-driver-buffer-limit", "2097152")], &[]);
-    let options = driver_options("web", "t1", routed(&container).unwrap(), "/run/x/fluent.sock");
+    let options = driver_options("web", "t1", log_configuration(&container).unwrap(), "/run/x/fluent.sock");
     assert_eq!(options["fluentd-address"], "unix:///run/x/fluent.sock");
     assert_eq!(options["fluentd-buffer-limit"], "2097152");
     assert_eq!((options["fluentd-async"].as_str(), options["tag"].as_str()), ("true", "web-firelens-t1"));

@@ -79,7 +79,7 @@ async fn list(runtime: &dyn Runtime, fenced: &mut Fenced) -> Result<(), runtime:
     }
     // Look up the process on every pass, because a restart policy gives a container a new process.
     for (id, process) in fenced {
-        let pid = runtime.first_process(id).await?.and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+        let pid = runtime.main_pid(id).await?.and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
         *process = pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
     }
     Ok(())

@@ -14,8 +14,8 @@ use berth_proto::rpc::Portable as _;
 use parking_lot::Mutex;
 use prost::Message as _;
 
-use super::room::Room;
-use super::{Error, LogProgress, PulledImage, Store, Stored};
+use super::reserve::DiskReserve;
+use super::{Error, LogProgress, PulledImage, Store, StoredRecords};
 
 /// The size of sled's cache. It is small because most of the agent's database is read only once, at startup.
 const CACHE_BYTES: u64 = 4 << 20;
@@ -27,12 +27,12 @@ const CONTROLLERS: &[u8] = b"controllers";
 
 /// Stores the agent's task ledger in a directory on disk.
 #[derive(Clone)]
-pub struct Disk {
+pub struct DiskStore {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    room: Room,
+    reserve: DiskReserve,
     db: sled::Db,
     instance: sled::Tree,
     manifest: sled::Tree,
@@ -54,15 +54,15 @@ type Cause = Box<dyn std::error::Error + Send + std::marker::Sync>;
 
 /// The number of attempts to open a database that another process has locked, and the delay between them.
 const ATTEMPTS: u32 = 50;
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-fn open_when_left(dir: &Path) -> sled::Result<sled::Db> {
+fn open_when_unlocked(dir: &Path) -> sled::Result<sled::Db> {
     let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
     for _ in 1..ATTEMPTS {
         match config.open() {
             // sled has no dedicated error for a lock that another process holds, so match the message.
             Err(sled::Error::Io(error)) if error.to_string().contains("could not acquire lock") => {
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(RETRY_DELAY);
             }
             opened => return opened,
         }
@@ -70,18 +70,18 @@ fn open_when_left(dir: &Path) -> sled::Result<sled::Db> {
     config.open()
 }
 
-// === impl Disk ===
+// === impl DiskStore ===
 
-impl Disk {
+impl DiskStore {
     /// Opens the agent's task ledger in `dir` for exclusive use. Waits a few seconds for the lock, because an agent
     /// that was just killed may not have released it yet.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let open = || -> Result<Inner, Cause> {
             std::fs::create_dir_all(dir)?;
-            let room = Room::open(dir);
-            let db = open_when_left(dir)?;
+            let reserve = DiskReserve::open(dir);
+            let db = open_when_unlocked(dir)?;
             Ok(Inner {
-                room,
+                reserve,
                 instance: db.open_tree("instance")?,
                 manifest: db.open_tree("manifest")?,
                 reports: db.open_tree("reports")?,
@@ -103,7 +103,7 @@ impl Disk {
     ) -> Result<(), Error> {
         let inner = self.inner.clone();
         let write = move || -> Result<(), Cause> {
-            inner.room.ensure();
+            inner.reserve.ensure();
             change(&inner)?;
             inner.make_durable()
         };
@@ -113,12 +113,12 @@ impl Disk {
 }
 
 #[async_trait]
-impl Store for Disk {
-    fn has_room(&self) -> bool {
-        self.inner.room.is_enough()
+impl Store for DiskStore {
+    fn has_disk_space(&self) -> bool {
+        self.inner.reserve.has_space()
     }
 
-    fn load(&self) -> Result<Stored, Error> {
+    fn load(&self) -> Result<StoredRecords, Error> {
         self.inner.load().map_err(|source| Error::Read { what: "records", source })
     }
 
@@ -220,8 +220,8 @@ impl Inner {
         Ok(())
     }
 
-    fn load(&self) -> Result<Stored, Cause> {
-        let mut stored = Stored::default();
+    fn load(&self) -> Result<StoredRecords, Cause> {
+        let mut stored = StoredRecords::default();
         if let Some(proof) = self.instance.get(PROOF)? {
             stored.proof = String::from_utf8(proof.to_vec())?;
         }

@@ -1,7 +1,7 @@
 //! Diskless stores for the agent's task ledger, which let one process run thousands of simulated agents cheaply.
 //!
-//! [`Forgetful`] stores nothing. Records are only useful if their containers outlive the process, and simulated
-//! containers do not. [`Shared`] holds everything in memory, for tests that restart an agent.
+//! [`NullStore`] stores nothing. Records are only useful if their containers outlive the process, and simulated
+//! containers do not. [`MemoryStore`] holds everything in memory, for tests that restart an agent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use async_trait::async_trait;
 use berth_proto::agent::v1 as wire;
 use parking_lot::Mutex;
 
-use super::{Error, LogProgress, PulledImage, Store, Stored};
+use super::{Error, LogProgress, PulledImage, Store, StoredRecords};
 
 /// A backend for the agent's on-disk task store that discards every write.
 #[derive(Debug, Default)]
-pub struct Forgetful;
+pub struct NullStore;
 
 /// Stores the agent's task records in memory. Clones share the records, which last until the last clone is dropped.
 #[derive(Clone, Debug, Default)]
-pub struct Shared {
+pub struct MemoryStore {
     records: Arc<Mutex<Records>>,
 }
 
@@ -33,12 +33,12 @@ struct Records {
     logs: BTreeMap<String, LogProgress>,
 }
 
-// === impl Forgetful ===
+// === impl NullStore ===
 
 #[async_trait]
-impl Store for Forgetful {
-    fn load(&self) -> Result<Stored, Error> {
-        Ok(Stored::default())
+impl Store for NullStore {
+    fn load(&self) -> Result<StoredRecords, Error> {
+        Ok(StoredRecords::default())
     }
 
     async fn put_proof(&self, _: &str) -> Result<(), Error> {
@@ -74,13 +74,13 @@ impl Store for Forgetful {
     }
 }
 
-// === impl Shared ===
+// === impl MemoryStore ===
 
 #[async_trait]
-impl Store for Shared {
-    fn load(&self) -> Result<Stored, Error> {
+impl Store for MemoryStore {
+    fn load(&self) -> Result<StoredRecords, Error> {
         let records = self.records.lock();
-        Ok(Stored {
+        Ok(StoredRecords {
             proof: records.proof.clone(),
             generation: records.generation,
             tasks: records.tasks.values().cloned().collect(),

@@ -11,51 +11,53 @@ use berth_proto::agent::v1 as wire;
 
 use crate::definition::Interner;
 use crate::limits;
-use crate::manifest::{DesiredTask, Set};
+use crate::manifest::{DesiredSet, DesiredTask};
 
 /// The decision on a manifest or manifest delta.
 #[derive(Debug, PartialEq)]
-pub enum Judgement {
+pub enum Decision {
     /// The manifest is newer than the stored manifest, and must be stored and applied.
     Accepted {
         /// The new set of desired tasks.
-        set: Set,
+        set: DesiredSet,
         /// The added and changed tasks, which the store must write.
         changed: Vec<wire::ManifestTask>,
         /// The ids of the tasks that the store must remove.
         removed: Vec<String>,
     },
     /// The manifest is identical to the stored manifest.
-    Known,
+    Unchanged,
     /// The manifest is rejected, for the given reason.
-    Refused(String),
+    Rejected(String),
     /// The delta does not start at the generation of the stored manifest, so a full manifest is needed.
     Gap(String),
 }
 
 /// Decides whether to accept a full manifest.
 #[must_use]
-pub fn judge(current: &Set, manifest: wire::Manifest, interner: &Interner) -> Judgement {
+pub fn evaluate(current: &DesiredSet, manifest: wire::Manifest, interner: &Interner) -> Decision {
     let generation = manifest.generation;
-    if let Some(refusal) = refuse_old(current, generation).or_else(|| refuse_large(manifest.tasks.len())) {
-        return refusal;
+    if let Some(rejection) =
+        reject_if_outdated(current, generation).or_else(|| reject_if_too_large(manifest.tasks.len()))
+    {
+        return rejection;
     }
-    let set = Set::from_message(manifest, interner);
+    let set = DesiredSet::from_message(manifest, interner);
     if generation == current.generation {
         return same_generation(*current == set, generation);
     }
     let changed = set.tasks.values().filter(|task| current.tasks.get(&task.id) != Some(task));
     let changed = changed.map(|task| task.to_message()).collect();
     let removed = current.tasks.keys().filter(|id| !set.tasks.contains_key(*id)).cloned().collect();
-    Judgement::Accepted { set, changed, removed }
+    Decision::Accepted { set, changed, removed }
 }
 
 /// Decides whether to accept a manifest delta.
 #[must_use]
-pub fn judge_delta(current: &Set, delta: wire::ManifestDelta, interner: &Interner) -> Judgement {
+pub fn evaluate_delta(current: &DesiredSet, delta: wire::ManifestDelta, interner: &Interner) -> Decision {
     let generation = delta.to_generation;
-    if let Some(refusal) = refuse_old(current, generation) {
-        return refusal;
+    if let Some(rejection) = reject_if_outdated(current, generation) {
+        return rejection;
     }
     if generation == current.generation {
         let tasks = delta.tasks.into_iter().map(|task| DesiredTask::from_message(task, interner));
@@ -66,7 +68,7 @@ pub fn judge_delta(current: &Set, delta: wire::ManifestDelta, interner: &Interne
     }
     if delta.from_generation != current.generation {
         let (from, at) = (delta.from_generation, current.generation);
-        return Judgement::Gap(format!("the delta starts at generation {from}, but the ledger is at {at}"));
+        return Decision::Gap(format!("the delta starts at generation {from}, but the ledger is at {at}"));
     }
     let mut tasks: BTreeMap<_, _> = current.tasks.clone();
     let mut removed = delta.removed_task_ids;
@@ -76,29 +78,29 @@ pub fn judge_delta(current: &Set, delta: wire::ManifestDelta, interner: &Interne
         let task = Arc::new(DesiredTask::from_message(task, interner));
         tasks.insert(task.id.clone(), task);
     }
-    if let Some(refusal) = refuse_large(tasks.len()) {
-        return refusal;
+    if let Some(rejection) = reject_if_too_large(tasks.len()) {
+        return rejection;
     }
-    Judgement::Accepted { set: Set { generation, tasks }, changed, removed }
+    Decision::Accepted { set: DesiredSet { generation, tasks }, changed, removed }
 }
 
-fn refuse_old(current: &Set, generation: u64) -> Option<Judgement> {
+fn reject_if_outdated(current: &DesiredSet, generation: u64) -> Option<Decision> {
     let at = current.generation;
     (generation < at).then(|| {
-        Judgement::Refused(format!("generation {generation} is older than the ledger's generation {at}"))
+        Decision::Rejected(format!("generation {generation} is older than the ledger's generation {at}"))
     })
 }
 
-fn refuse_large(tasks: usize) -> Option<Judgement> {
+fn reject_if_too_large(tasks: usize) -> Option<Decision> {
     let most = limits::TASKS_PER_INSTANCE;
-    (tasks > most).then(|| Judgement::Refused(format!("{tasks} tasks exceed the limit of {most}")))
+    (tasks > most).then(|| Decision::Rejected(format!("{tasks} tasks exceed the limit of {most}")))
 }
 
-fn same_generation(is_same: bool, generation: u64) -> Judgement {
+fn same_generation(is_same: bool, generation: u64) -> Decision {
     if is_same {
-        Judgement::Known
+        Decision::Unchanged
     } else {
-        Judgement::Refused(format!(
+        Decision::Rejected(format!(
             "it differs from the ledger's manifest of the same generation {generation}"
         ))
     }

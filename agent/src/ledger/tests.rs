@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::memory::Shared;
+use super::memory::MemoryStore;
 use super::*;
 
 fn task(id: &str) -> wire::ManifestTask {
@@ -22,7 +22,7 @@ fn delta(from: u64, to: u64, added: &[&str], removed: &[&str]) -> wire::Manifest
     }
 }
 
-async fn open(store: impl Store) -> (Ledger, Remembered) {
+async fn open(store: impl Store) -> (Ledger, RestoredRecords) {
     let entropy = Entropy::seeded(7);
     Ledger::open(Box::new(store), Arc::new(Interner::default()), &entropy).await.expect("the ledger opens")
 }
@@ -39,7 +39,7 @@ use wire::manifest_reply::Verdict::{Accepted, Gap, Refused};
 
 #[tokio::test]
 async fn older_and_conflicting_manifests_are_rejected() {
-    let (ledger, _) = open(Shared::default()).await;
+    let (ledger, _) = open(MemoryStore::default()).await;
     assert_eq!(verdict(&ledger.accept(manifest(5, &["a", "b"])).await.unwrap()), (Accepted, true));
     assert_eq!(verdict(&ledger.accept(manifest(4, &[])).await.unwrap()), (Refused, false));
     assert_eq!(verdict(&ledger.accept(manifest(5, &["a"])).await.unwrap()), (Refused, false));
@@ -49,7 +49,7 @@ async fn older_and_conflicting_manifests_are_rejected() {
 
 #[tokio::test]
 async fn a_delta_is_accepted_only_from_the_ledgers_generation() {
-    let (ledger, _) = open(Shared::default()).await;
+    let (ledger, _) = open(MemoryStore::default()).await;
     ledger.accept(manifest(5, &["a", "b"])).await.unwrap();
     assert_eq!(verdict(&ledger.accept_delta(delta(6, 7, &["c"], &[])).await.unwrap()), (Gap, false));
     assert_eq!(verdict(&ledger.accept_delta(delta(5, 8, &["c"], &["a"])).await.unwrap()), (Accepted, true));
@@ -61,7 +61,7 @@ async fn a_delta_is_accepted_only_from_the_ledgers_generation() {
 
 #[tokio::test]
 async fn a_manifest_with_too_many_tasks_is_rejected() {
-    let (ledger, _) = open(Shared::default()).await;
+    let (ledger, _) = open(MemoryStore::default()).await;
     let tasks = (0..=crate::limits::TASKS_PER_INSTANCE).map(|at| task(&at.to_string())).collect();
     let too_many = wire::Manifest { generation: 1, tasks };
     assert_eq!(verdict(&ledger.accept(too_many).await.unwrap()), (Refused, false));
@@ -72,7 +72,7 @@ async fn all_records_survive_reopening_the_store() {
     let dir = tempfile::tempdir().unwrap();
     let id =
         {
-            let (ledger, _) = open(disk::Disk::open(dir.path()).unwrap()).await;
+            let (ledger, _) = open(disk::DiskStore::open(dir.path()).unwrap()).await;
             ledger.accept(manifest(5, &["a", "b"])).await.unwrap();
             ledger.accept_delta(delta(5, 9, &["c"], &["a"])).await.unwrap();
             let report = |id: &str, version| {
@@ -90,7 +90,7 @@ async fn all_records_survive_reopening_the_store() {
             ledger.record_logs(Vec::new(), progress[..1].to_vec()).await.unwrap();
             ledger.instance_id().to_owned()
         };
-    let (ledger, remembered) = open(disk::Disk::open(dir.path()).unwrap()).await;
+    let (ledger, remembered) = open(disk::DiskStore::open(dir.path()).unwrap()).await;
     assert_eq!(ledger.instance_id(), id);
     assert_eq!(ledger.manifest().generation, 9);
     assert_eq!(ids(&ledger), BTreeSet::from(["b".to_owned(), "c".to_owned()]));
@@ -107,12 +107,12 @@ async fn all_records_survive_reopening_the_store() {
 #[tokio::test]
 async fn an_accepted_manifest_survives_a_killed_process() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (ledger, _) = open(disk::Disk::open(dir.path()).unwrap()).await;
+    let (ledger, _) = open(disk::DiskStore::open(dir.path()).unwrap()).await;
     for generation in 1..20 {
         ledger.accept(manifest(generation, &["a", "b"])).await.unwrap();
     }
     copy_dir(dir.path(), copy.path());
-    let (survivor, _) = open(disk::Disk::open(copy.path()).unwrap()).await;
+    let (survivor, _) = open(disk::DiskStore::open(copy.path()).unwrap()).await;
     assert_eq!(survivor.manifest().generation, 19);
     assert_eq!(survivor.instance_id(), ledger.instance_id());
 }
@@ -133,10 +133,10 @@ fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
 #[test]
 fn opening_waits_for_another_process_to_release_the_lock() {
     let dir = tempfile::tempdir().unwrap();
-    let held = super::disk::Disk::open(dir.path()).unwrap();
+    let held = super::disk::DiskStore::open(dir.path()).unwrap();
     let (sender, opened) = std::sync::mpsc::channel();
     let path = dir.path().to_owned();
-    std::thread::spawn(move || sender.send(super::disk::Disk::open(&path).is_ok()));
+    std::thread::spawn(move || sender.send(super::disk::DiskStore::open(&path).is_ok()));
     assert!(opened.recv_timeout(std::time::Duration::from_millis(200)).is_err(), "it is held");
     drop(held);
     assert!(opened.recv_timeout(std::time::Duration::from_secs(10)).unwrap(), "it was let go");

@@ -34,8 +34,8 @@ impl Sink for Archive {
         loop {
             let mut client = self.controllers.connected().await;
             match client.put_container_log(request(message.clone())).await {
-                Ok(answer) => {
-                    let refused = answer.into_inner().refused;
+                Ok(response) => {
+                    let refused = response.into_inner().refused;
                     if !refused.is_empty() {
                         tracing::info!(
                             task,
@@ -70,7 +70,7 @@ pub(crate) async fn open(
         let request = controllers::request(request.clone());
         async move { client.open_container_log(request).await }
     };
-    match controllers::patiently(controllers, limits::SECRETS_TIMEOUT, ask).await {
+    match controllers::call_with_retries(controllers, limits::SECRETS_TIMEOUT, ask).await {
         Some(Ok(_)) => Ok(()),
         Some(Err(status)) => Err(format!("ResourceInitializationError: {}", status.message())),
         None => {

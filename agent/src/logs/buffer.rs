@@ -19,8 +19,8 @@ use crate::runtime::Backlog;
 /// The memory limit that all log buffers of a pipeline share.
 #[derive(Debug)]
 pub(super) struct Budget {
-    held: AtomicUsize,
-    most: usize,
+    used_bytes: AtomicUsize,
+    max_bytes: usize,
 }
 
 /// The unsent log events of one container.
@@ -29,7 +29,7 @@ pub(super) struct Buffer {
     added: Notify,
     taken: Notify,
     mode: Mode,
-    most: usize,
+    max_bytes: usize,
     budget: Arc<Budget>,
     /// The unread log data in the runtime's files.
     backlog: Backlog,
@@ -45,12 +45,12 @@ struct State {
     has_gap: bool,
     is_closed: bool,
     /// Until this time, a full buffer drops its oldest log events, instead of blocking the reader that adds new ones.
-    hurries_until: Option<Instant>,
+    non_blocking_until: Option<Instant>,
 }
 
 /// How often a log reader that waits for buffer space checks whether it can keep waiting. A container's output during
 /// this interval must fit into the free space of the runtime's log files.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A log reader waits for buffer space only while at least 1/N of the runtime's log capacity is free, where N is this
 /// number.
@@ -61,37 +61,37 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 // === impl Budget ===
 
 impl Budget {
-    pub(super) const fn new(most: usize) -> Self {
-        Self { held: AtomicUsize::new(0), most }
+    pub(super) const fn new(max_bytes: usize) -> Self {
+        Self { used_bytes: AtomicUsize::new(0), max_bytes }
     }
 
-    fn has(&self, bytes: usize) -> bool {
-        self.held.load(Ordering::Relaxed) + bytes <= self.most
+    fn has_capacity(&self, bytes: usize) -> bool {
+        self.used_bytes.load(Ordering::Relaxed) + bytes <= self.max_bytes
     }
 
-    fn take(&self, bytes: usize) {
-        self.held.fetch_add(bytes, Ordering::Relaxed);
+    fn reserve(&self, bytes: usize) {
+        self.used_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    fn give(&self, bytes: usize) {
-        self.held.fetch_sub(bytes, Ordering::Relaxed);
+    fn release(&self, bytes: usize) {
+        self.used_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 }
 
 // === impl Buffer ===
 
 impl Buffer {
-    pub(super) fn new(mode: Mode, most: usize, budget: Arc<Budget>, backlog: Backlog) -> Self {
+    pub(super) fn new(mode: Mode, max_bytes: usize, budget: Arc<Budget>, backlog: Backlog) -> Self {
         let (added, taken) = (Notify::new(), Notify::new());
-        Self { state: Mutex::default(), added, taken, mode, most, budget, backlog }
+        Self { state: Mutex::default(), added, taken, mode, max_bytes, budget, backlog }
     }
 
     /// Adds an event, and returns the number of events dropped to make room. If the buffer is full, the mode decides
     /// whether the caller waits or the oldest events are dropped.
     pub(super) async fn push(&self, event: wire::ContainerLogEvent) -> u64 {
-        let bytes = weight(&event);
+        let bytes = event_size(&event);
         while !self.has_room(bytes) && self.is_worth_waiting().await {
-            let _ = tokio::time::timeout(LOOK, self.taken.notified()).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL, self.taken.notified()).await;
         }
         let dropped = self.add(event, bytes);
         self.added.notify_one();
@@ -104,15 +104,18 @@ impl Buffer {
             Mode::Blocking => true,
             // While the reader is catching up, do not wait, and skip the backlog check: it is too slow to repeat for
             // every event.
-            Mode::Spooled if self.state.lock().hurries_until.is_some_and(|until| Instant::now() < until) => {
+            Mode::Spooled
+                if self.state.lock().non_blocking_until.is_some_and(|until| Instant::now() < until) =>
+            {
                 false
             }
             Mode::Spooled => {
                 // If the size of the backlog is unknown, the runtime may discard unread data at any time.
-                let is_kept = self.backlog.unread().await.is_some_and(|unread| {
-                    unread.bytes <= unread.most_bytes - unread.most_bytes / FREE_ONE_IN
-                });
-                self.state.lock().hurries_until = (!is_kept).then(|| Instant::now() + LOOK);
+                let is_kept =
+                    self.backlog.unread().await.is_some_and(|unread| {
+                        unread.bytes <= unread.max_bytes - unread.max_bytes / FREE_ONE_IN
+                    });
+                self.state.lock().non_blocking_until = (!is_kept).then(|| Instant::now() + POLL_INTERVAL);
                 is_kept
             }
         }
@@ -144,13 +147,13 @@ impl Buffer {
             }
         }
         // Wait briefly for more events to fill the batch.
-        let _ = tokio::time::timeout(LOG_BATCH_DELAY, self.filled()).await;
+        let _ = tokio::time::timeout(LOG_BATCH_DELAY, self.wait_until_filled()).await;
         let batch = self.take();
         self.taken.notify_one();
         Some(batch)
     }
 
-    async fn filled(&self) {
+    async fn wait_until_filled(&self) {
         loop {
             {
                 let state = self.state.lock();
@@ -165,21 +168,21 @@ impl Buffer {
     fn has_room(&self, bytes: usize) -> bool {
         let state = self.state.lock();
         // An empty buffer always accepts an event. Otherwise the reader could wait for ever.
-        state.events.is_empty() || state.bytes + bytes <= self.most && self.budget.has(bytes)
+        state.events.is_empty() || state.bytes + bytes <= self.max_bytes && self.budget.has_capacity(bytes)
     }
 
     fn add(&self, event: wire::ContainerLogEvent, bytes: usize) -> u64 {
         let mut state = self.state.lock();
         let before = state.dropped;
-        while state.bytes + bytes > self.most || !self.budget.has(bytes) {
+        while state.bytes + bytes > self.max_bytes || !self.budget.has_capacity(bytes) {
             let Some(oldest) = state.events.pop_front() else { break };
-            let freed = weight(&oldest);
+            let freed = event_size(&oldest);
             state.bytes -= freed;
-            self.budget.give(freed);
+            self.budget.release(freed);
             state.dropped += 1;
         }
         state.bytes += bytes;
-        self.budget.take(bytes);
+        self.budget.reserve(bytes);
         state.events.push_back(event);
         state.dropped - before
     }
@@ -188,12 +191,12 @@ impl Buffer {
         let mut state = self.state.lock();
         let (dropped, has_gap) = (std::mem::take(&mut state.dropped), std::mem::take(&mut state.has_gap));
         let is_told = has_gap || dropped > 0;
-        let notice = state.events.front().filter(|_| is_told).map(|next| notice(next, dropped, has_gap));
+        let notice = state.events.front().filter(|_| is_told).map(|next| drop_notice(next, dropped, has_gap));
         let mut batch = Vec::from_iter(notice);
         let mut bytes = 0;
         while batch.len() < LOG_EVENTS_PER_PUT {
             let Some(event) = state.events.front() else { break };
-            let weight = weight(event);
+            let weight = event_size(event);
             if bytes > 0 && bytes + weight > LOG_BATCH_BYTES {
                 break;
             }
@@ -201,19 +204,19 @@ impl Buffer {
             batch.extend(state.events.pop_front());
         }
         state.bytes -= bytes;
-        self.budget.give(bytes);
+        self.budget.release(bytes);
         batch
     }
 }
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        self.budget.give(self.state.lock().bytes);
+        self.budget.release(self.state.lock().bytes);
     }
 }
 
 /// Builds the log event that tells users that events were dropped before `next`.
-fn notice(next: &wire::ContainerLogEvent, dropped: u64, has_gap: bool) -> wire::ContainerLogEvent {
+fn drop_notice(next: &wire::ContainerLogEvent, dropped: u64, has_gap: bool) -> wire::ContainerLogEvent {
     let many = match (dropped, has_gap) {
         (dropped, false) => dropped.to_string(),
         (0, true) => "An unknown number of".to_owned(),
@@ -230,7 +233,7 @@ fn notice(next: &wire::ContainerLogEvent, dropped: u64, has_gap: bool) -> wire::
     }
 }
 
-fn weight(event: &wire::ContainerLogEvent) -> usize {
+fn event_size(event: &wire::ContainerLogEvent) -> usize {
     event.message.len() + LOG_EVENT_OVERHEAD
 }
 
@@ -239,7 +242,7 @@ mod tests {
     use std::sync::atomic::AtomicU64;
 
     use super::*;
-    use crate::runtime::Unread;
+    use crate::runtime::UnreadBytes;
 
     fn event(order: u64) -> wire::ContainerLogEvent {
         let message = "x".repeat(1_000 - LOG_EVENT_OVERHEAD);
@@ -267,7 +270,7 @@ mod tests {
         assert!(batch[0].message.contains("3 log events were dropped"));
         buffer.push(event(90)).await;
         assert_eq!(orders(&buffer.batch().await.expect("the buffer has an event")), [90], "it is told once");
-        assert_eq!(budget.held.load(Ordering::Relaxed), 0);
+        assert_eq!(budget.used_bytes.load(Ordering::Relaxed), 0);
     }
 
     #[tokio::test(start_paused = true)]
@@ -301,7 +304,8 @@ mod tests {
         }
         let bytes = Arc::new(AtomicU64::new(75));
         let unread = bytes.clone();
-        backlog.ask(move || Some(Unread { bytes: unread.load(Ordering::Relaxed), most_bytes: 100 }));
+        backlog
+            .set_probe(move || Some(UnreadBytes { bytes: unread.load(Ordering::Relaxed), max_bytes: 100 }));
         let waits = tokio::time::timeout(Duration::from_secs(60), buffer.push(event(3))).await;
         assert!(waits.is_err(), "nothing is about to go");
         bytes.store(76, Ordering::Relaxed);
@@ -319,10 +323,10 @@ mod tests {
         for order in 1..=5 {
             dropped += other.push(event(order)).await;
         }
-        assert!(budget.held.load(Ordering::Relaxed) <= 7_000);
+        assert!(budget.used_bytes.load(Ordering::Relaxed) <= 7_000);
         assert_eq!(dropped, 3);
         drop((one, other));
-        assert_eq!(budget.held.load(Ordering::Relaxed), 0);
+        assert_eq!(budget.used_bytes.load(Ordering::Relaxed), 0);
     }
 
     #[tokio::test(start_paused = true)]

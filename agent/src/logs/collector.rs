@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use berth_process::backoff::Backoff;
 use berth_process::clock::Clock;
-use berth_process::net::Web;
+use berth_process::net::WebConnector;
 use berth_process::telemetry::chain;
 use berth_proto::agent::v1::ContainerLogEvent;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
@@ -41,9 +41,9 @@ pub(super) struct Collector {
     clock: Clock,
     metrics: Arc<Metrics>,
     /// Whether the warning that the collector is unavailable has been logged for the current outage.
-    is_away: AtomicBool,
+    is_unavailable: AtomicBool,
     /// Whether the warning about rejected events has been logged.
-    has_refused: AtomicBool,
+    has_rejected: AtomicBool,
     /// Whether the warning about dropped events has been logged.
     has_lost: AtomicBool,
 }
@@ -55,8 +55,8 @@ pub(super) fn adapt(options: &Options) -> Options {
 
 /// Returns the minimum delay before a failed export is retried, or `None` if the error is not retryable. Source: OTLP
 /// specification, "Failures" and "OTLP/gRPC Throttling".
-fn pause(status: &Status) -> Option<Duration> {
-    let asked = status.get_details_retry_info().and_then(|retry| retry.retry_delay);
+fn retry_delay(status: &Status) -> Option<Duration> {
+    let requested = status.get_details_retry_info().and_then(|retry| retry.retry_delay);
     let is_passing = match status.code() {
         Code::Cancelled
         | Code::DeadlineExceeded
@@ -64,26 +64,26 @@ fn pause(status: &Status) -> Option<Duration> {
         | Code::OutOfRange
         | Code::Unavailable
         | Code::DataLoss => true,
-        Code::ResourceExhausted => asked.is_some(),
+        Code::ResourceExhausted => requested.is_some(),
         // An error with a `source` is a transport error. It is not a response from the collector, so retry the export.
         _ => status.source().is_some(),
     };
-    is_passing.then(|| asked.unwrap_or_default().min(limits::COLLECTOR_PAUSE))
+    is_passing.then(|| requested.unwrap_or_default().min(limits::COLLECTOR_MAX_RETRY_DELAY))
 }
 
 // === impl Collector ===
 
 impl Collector {
     pub(super) fn new(target: &Target, host: Host, clock: Clock, metrics: Arc<Metrics>) -> Self {
-        let web = Web::new(None).expect("the client can only fail to build with a custom CA");
+        let web = WebConnector::new(None).expect("the client can only fail to build with a custom CA");
         Self {
             client: LogsServiceClient::new(web.channel(&target.url.0)),
             headers: target.headers.clone(),
             host,
             clock,
             metrics,
-            is_away: AtomicBool::new(false),
-            has_refused: AtomicBool::new(false),
+            is_unavailable: AtomicBool::new(false),
+            has_rejected: AtomicBool::new(false),
             has_lost: AtomicBool::new(false),
         }
     }
@@ -93,16 +93,16 @@ impl Collector {
         let mut request = Request::new(message);
         *request.metadata_mut() = self.headers.clone();
         request.set_timeout(limits::COLLECTOR_TIMEOUT);
-        let answer = self.client.clone().export(request).await?.into_inner();
-        let partial = answer.partial_success.unwrap_or_default();
+        let response = self.client.clone().export(request).await?.into_inner();
+        let partial = response.partial_success.unwrap_or_default();
         Ok((u64::try_from(partial.rejected_log_records).unwrap_or_default(), partial.error_message))
     }
 
     /// Counts accepted and rejected events, and logs a warning on the first rejection.
-    fn answered(&self, events: u64, refused: u64, reason: &str) {
+    fn record_response(&self, events: u64, refused: u64, reason: &str) {
         let refused = refused.min(events);
-        self.metrics.collector_answered(events - refused, refused);
-        if refused > 0 && !self.has_refused.swap(true, Ordering::Relaxed) {
+        self.metrics.collector_responded(events - refused, refused);
+        if refused > 0 && !self.has_rejected.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 refused,
                 reason,
@@ -120,18 +120,18 @@ impl Sink for Collector {
         loop {
             let status = match self.export(message.clone()).await {
                 Ok((refused, reason)) => {
-                    if self.is_away.swap(false, Ordering::Relaxed) {
+                    if self.is_unavailable.swap(false, Ordering::Relaxed) {
                         tracing::info!("the log collector has recovered");
                     }
-                    return self.answered(count, refused, &reason);
+                    return self.record_response(count, refused, &reason);
                 }
                 Err(status) => status,
             };
-            let Some(pause) = pause(&status) else {
+            let Some(pause) = retry_delay(&status) else {
                 let reason = format!("{}: {}", status.code(), status.message());
-                return self.answered(count, count, &reason);
+                return self.record_response(count, count, &reason);
             };
-            if !self.is_away.swap(true, Ordering::Relaxed) {
+            if !self.is_unavailable.swap(true, Ordering::Relaxed) {
                 tracing::warn!(error = %chain(&status), "the log collector is unavailable; retrying");
             }
             tokio::time::sleep(pause.max(backoff.next_delay())).await;

@@ -7,10 +7,10 @@ use berth_proto::agent::v1 as wire;
 use futures::StreamExt as _;
 
 use super::buffer::Buffer;
-use super::lines::Lines;
+use super::lines::LineAssembler;
 use super::options::Options;
 use super::pipeline::Pipeline;
-use crate::limits::LOG_LINE_PATIENCE;
+use crate::limits::LOG_LINE_TIMEOUT;
 use crate::runtime::{Backlog, Error, Status};
 
 /// How far a restarted log reader rewinds. The runtime writes standard output and standard error from two threads with
@@ -26,11 +26,11 @@ pub(super) struct Follower {
 
 /// How a read of the log stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum ReadOutcome {
     /// The runtime has no more log data for the container.
     Complete,
     /// The log stream was interrupted by an error.
-    Broken,
+    Interrupted,
 }
 
 // === impl Follower ===
@@ -44,7 +44,7 @@ impl Follower {
     pub(super) async fn run(self) {
         loop {
             let starts = self.pipeline.starts(&self.runtime_id);
-            let (backlog, valve) = (Backlog::default(), self.pipeline.valve_of(&self.runtime_id));
+            let (backlog, valve) = (Backlog::default(), self.pipeline.backpressure_of(&self.runtime_id));
             let budget = self.pipeline.budget.clone();
             let buffer = Buffer::new(self.options.mode, self.options.buffer_bytes, budget, backlog.clone());
             let regulated = async {
@@ -60,8 +60,8 @@ impl Follower {
                 // progress.
                 () = regulated => {}
             }
-            self.pipeline.progress.done(&self.runtime_id);
-            if self.pipeline.leave(&self.runtime_id, starts) {
+            self.pipeline.progress.mark_done(&self.runtime_id);
+            if self.pipeline.unfollow(&self.runtime_id, starts) {
                 return;
             }
         }
@@ -73,10 +73,10 @@ impl Follower {
         let mut position_ns = self.pipeline.progress.position_ns(&self.runtime_id);
         loop {
             let before_ns = position_ns;
-            let end = self.read_on(&mut position_ns, buffer, backlog).await;
+            let end = self.read_from(&mut position_ns, buffer, backlog).await;
             // If the stream was interrupted, there may be more to read even though the container has exited.
             let is_over = match self.pipeline.runtime.inspect(&self.runtime_id).await {
-                Ok(Some(found)) => found.status != Status::Running && end == End::Complete,
+                Ok(Some(found)) => found.status != Status::Running && end == ReadOutcome::Complete,
                 Ok(None) | Err(Error::NotFound(_)) => true,
                 Err(_) => false,
             };
@@ -92,46 +92,51 @@ impl Follower {
     }
 
     /// Reads the log from the last known position. Events near that position may be read again.
-    async fn read_on(&self, position_ns: &mut Option<i64>, buffer: &Buffer, backlog: &Backlog) -> End {
+    async fn read_from(
+        &self,
+        position_ns: &mut Option<i64>,
+        buffer: &Buffer,
+        backlog: &Backlog,
+    ) -> ReadOutcome {
         let first_line = self.options.first_line.clone();
         let overlap_ns = if first_line.is_some() { 0 } else { OVERLAP_NS };
-        let mut lines = Lines::new(&self.runtime_id, first_line, position_ns.is_some());
+        let mut lines = LineAssembler::new(&self.runtime_id, first_line, position_ns.is_some());
         let since_ns = position_ns.map(|at| at.saturating_sub(overlap_ns));
-        let ended = self.pipeline.end_of(&self.runtime_id);
+        let ended = self.pipeline.exit_token(&self.runtime_id);
         let mut records =
             self.pipeline.runtime.follow_log(&self.runtime_id, since_ns, ended, backlog.clone());
         let mut events = Vec::new();
         let end = loop {
-            let patience = if lines.is_waiting() { LOG_LINE_PATIENCE } else { Duration::MAX };
+            let timeout = if lines.is_waiting() { LOG_LINE_TIMEOUT } else { Duration::MAX };
             // Cancel-safe: a timeout leaves unread records in the stream.
-            match tokio::time::timeout(patience, records.next()).await {
+            match tokio::time::timeout(timeout, records.next()).await {
                 Ok(Some(Ok(record))) => {
                     if record.is_after_gap {
                         buffer.note_gap();
                     }
                     lines.push(record, &mut events);
                 }
-                Ok(Some(Err(Error::NotFound(_))) | None) => break End::Complete,
+                Ok(Some(Err(Error::NotFound(_))) | None) => break ReadOutcome::Complete,
                 Ok(Some(Err(error))) => {
                     tracing::debug!(
                         runtime_id = self.runtime_id,
                         error = %error,
                         "a container's log stream was interrupted"
                     );
-                    break End::Broken;
+                    break ReadOutcome::Interrupted;
                 }
                 Err(_) => lines.flush(&mut events),
             }
-            self.pass_on(&mut events, position_ns, buffer).await;
+            self.buffer_events(&mut events, position_ns, buffer).await;
         };
-        if end == End::Complete {
+        if end == ReadOutcome::Complete {
             lines.flush(&mut events);
-            self.pass_on(&mut events, position_ns, buffer).await;
+            self.buffer_events(&mut events, position_ns, buffer).await;
         }
         end
     }
 
-    async fn pass_on(
+    async fn buffer_events(
         &self,
         events: &mut Vec<wire::ContainerLogEvent>,
         position_ns: &mut Option<i64>,
@@ -148,7 +153,7 @@ impl Follower {
 
     /// Sends batches until the buffer is closed and empty.
     async fn send(&self, buffer: &Buffer) {
-        let given_up = self.pipeline.giving_up(&self.runtime_id);
+        let given_up = self.pipeline.give_up_token(&self.runtime_id);
         while let Some(events) = buffer.batch().await {
             let last_ns = events.iter().filter_map(|event| i64::try_from(event.order).ok()).max();
             let count = u64::try_from(events.len()).unwrap_or(u64::MAX);
@@ -156,7 +161,7 @@ impl Follower {
                 self.pipeline.sink.lost(&self.options, count);
             }
             if let Some(last_ns) = last_ns {
-                self.pipeline.progress.sent(&self.runtime_id, last_ns);
+                self.pipeline.progress.mark_sent(&self.runtime_id, last_ns);
             }
         }
     }

@@ -14,7 +14,7 @@ const SOURCE_BIT: u32 = 32;
 
 /// A line or a multi-line event that is still being assembled.
 #[derive(Debug)]
-struct Open {
+struct PartialEvent {
     at_ns: i64,
     /// An index that distinguishes log lines with the same timestamp.
     index: u64,
@@ -26,17 +26,17 @@ struct Open {
 
 /// Assembles the log events of one container. Its input must start at the beginning of a line.
 #[derive(Debug)]
-pub(super) struct Lines {
+pub(super) struct LineAssembler {
     runtime_id: String,
     first_line: Option<Regex>,
     /// The incomplete lines of standard output and standard error.
-    partial: [Option<Open>; 2],
+    partial: [Option<PartialEvent>; 2],
     /// A multi-line event that may still get more lines.
-    pending: Option<Open>,
+    pending: Option<PartialEvent>,
     /// Whether lines are being skipped because they belong to an event that began before the read position.
-    is_within: bool,
+    is_skipping: bool,
     /// For standard output and standard error: the last timestamp, and the index of the last line with that timestamp.
-    moments: [(i64, u64); 2],
+    last_timestamps: [(i64, u64); 2],
 }
 
 /// Whether an event was written to standard error.
@@ -44,9 +44,9 @@ pub(super) const fn is_stderr(event: &wire::ContainerLogEvent) -> bool {
     event.origin >> SOURCE_BIT & 1 == 1
 }
 
-// === impl Open ===
+// === impl PartialEvent ===
 
-impl Open {
+impl PartialEvent {
     /// Truncates the line to the maximum event size and returns the remainder, which becomes the next event.
     fn split(&mut self) -> Self {
         let is_inside = |at: &usize| self.bytes.get(*at).is_some_and(|byte| byte & 0xc0 == 0x80);
@@ -57,19 +57,19 @@ impl Open {
     }
 }
 
-// === impl Lines ===
+// === impl LineAssembler ===
 
-impl Lines {
-    /// Creates an assembler of log lines into events. Set `is_within` if the first lines may belong to a multi-line
+impl LineAssembler {
+    /// Creates an assembler of log lines into events. Set `is_skipping` if the first lines may belong to a multi-line
     /// event that was already sent.
     pub(super) fn new(runtime_id: &str, first_line: Option<Regex>, is_within: bool) -> Self {
         Self {
             runtime_id: runtime_id.to_owned(),
-            is_within: is_within && first_line.is_some(),
+            is_skipping: is_within && first_line.is_some(),
             first_line,
             partial: [None, None],
             pending: None,
-            moments: [(i64::MIN, 0); 2],
+            last_timestamps: [(i64::MIN, 0); 2],
         }
     }
 
@@ -82,11 +82,11 @@ impl Lines {
                 line
             }
             None => {
-                let (at_ns, count) = &mut self.moments[source];
+                let (at_ns, count) = &mut self.last_timestamps[source];
                 *count = if *at_ns == record.at_ns { *count + 1 } else { 0 };
                 *at_ns = record.at_ns;
                 let (index, bytes) = (*count, record.bytes.to_vec());
-                Open { at_ns: record.at_ns, index, is_stderr: record.is_stderr, part: 0, bytes }
+                PartialEvent { at_ns: record.at_ns, index, is_stderr: record.is_stderr, part: 0, bytes }
             }
         };
         let mut line = line;
@@ -118,14 +118,14 @@ impl Lines {
         self.pending.is_some() || self.partial.iter().any(Option::is_some)
     }
 
-    fn line(&mut self, line: Open, events: &mut Vec<wire::ContainerLogEvent>) {
+    fn line(&mut self, line: PartialEvent, events: &mut Vec<wire::ContainerLogEvent>) {
         let Some(first_line) = &self.first_line else {
             self.finish(&line, events);
             return;
         };
         let is_first = first_line.is_match(&String::from_utf8_lossy(&line.bytes));
-        self.is_within &= !is_first;
-        if self.is_within {
+        self.is_skipping &= !is_first;
+        if self.is_skipping {
             return;
         }
         match &mut self.pending {
@@ -141,7 +141,7 @@ impl Lines {
     }
 
     /// Emits an event, split into several if it is too long. An empty line produces no event.
-    fn finish(&self, event: &Open, events: &mut Vec<wire::ContainerLogEvent>) {
+    fn finish(&self, event: &PartialEvent, events: &mut Vec<wire::ContainerLogEvent>) {
         let text = String::from_utf8_lossy(&event.bytes);
         let mut rest = text.trim_end_matches(['\n', '\r']);
         for part in event.part.. {
@@ -164,7 +164,7 @@ impl Lines {
 
     /// Computes `origin`, a tie-breaker in an event's position in the log. The value is the same every time the event
     /// is read. Among events with the same timestamp and output stream, it increases in write order.
-    fn origin(&self, event: &Open, part: u64) -> u64 {
+    fn origin(&self, event: &PartialEvent, part: u64) -> u64 {
         let whose = fnv128(self.runtime_id.as_bytes()) & 0xffff_ffff;
         let whose = u64::try_from(whose).unwrap_or_default();
         (event.index & 0xffff) << 48
@@ -189,10 +189,10 @@ mod tests {
         }
     }
 
-    fn events(lines: &mut Lines, records: Vec<LogRecord>) -> Vec<wire::ContainerLogEvent> {
+    fn events(line_assembler: &mut LineAssembler, records: Vec<LogRecord>) -> Vec<wire::ContainerLogEvent> {
         let mut events = Vec::new();
-        records.into_iter().for_each(|record| lines.push(record, &mut events));
-        lines.flush(&mut events);
+        records.into_iter().for_each(|record| line_assembler.push(record, &mut events));
+        line_assembler.flush(&mut events);
         events
     }
 
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn line_fragments_are_joined_separately_for_stdout_and_stderr() {
-        let mut lines = Lines::new("c", None, false);
+        let mut lines = LineAssembler::new("c", None, false);
         let stderr = LogRecord { is_stderr: true, ..record(3_000_000, "wrong\n") };
         let records =
             vec![record(1_000_000, "one "), stderr, record(2_000_000, "line\r\n"), record(4_000_000, "\n")];
@@ -223,9 +223,9 @@ mod tests {
                 .map(|(at, line)| record(i64::try_from(at).unwrap(), line))
                 .collect()
         };
-        let all = events(&mut Lines::new("c", Some(pattern.clone()), false), records(0));
+        let all = events(&mut LineAssembler::new("c", Some(pattern.clone()), false), records(0));
         assert_eq!(messages(&all), ["1 first\n  at a\n  at b", "2 second"]);
-        let rest = events(&mut Lines::new("c", Some(pattern), true), records(1));
+        let rest = events(&mut LineAssembler::new("c", Some(pattern), true), records(1));
         assert_eq!(messages(&rest), ["2 second"], "the rest of an event that was sent is not another");
         assert_eq!(rest[0], all[1], "the same event, whenever it is read");
     }
@@ -233,16 +233,17 @@ mod tests {
     #[test]
     fn lines_with_the_same_timestamp_are_distinct_ordered_events() {
         let records = || vec![record(5, "a\n"), record(5, "b\n"), record(5, "a\n")];
-        let first = events(&mut Lines::new("c", None, false), records());
+        let first = events(&mut LineAssembler::new("c", None, false), records());
         assert!(first.windows(2).all(|pair| pair[0].origin < pair[1].origin));
-        assert_eq!(first, events(&mut Lines::new("c", None, false), records()));
-        assert_ne!(first, events(&mut Lines::new("d", None, false), records()));
+        assert_eq!(first, events(&mut LineAssembler::new("c", None, false), records()));
+        assert_ne!(first, events(&mut LineAssembler::new("d", None, false), records()));
     }
 
     #[test]
     fn an_overlong_line_is_split_into_several_events() {
         let long = "\u{e4}".repeat(LOG_EVENT_BYTES);
-        let events = events(&mut Lines::new("c", None, false), vec![record(5, &long), record(6, "\n")]);
+        let events =
+            events(&mut LineAssembler::new("c", None, false), vec![record(5, &long), record(6, "\n")]);
         assert!(events[0].message.len() > LOG_EVENT_BYTES - 4, "as much as fits");
         assert!(events.len() > 1 && events.iter().all(|event| event.message.len() <= LOG_EVENT_BYTES));
         assert_eq!(messages(&events).concat(), long);
@@ -254,7 +255,7 @@ mod tests {
     fn a_long_fragmented_line_becomes_full_events_and_a_remainder() {
         let piece = "x".repeat(16 << 10);
         let pieces = (0..40).map(|at| record(at, &piece)).chain([record(40, "end\n")]).collect();
-        let events = events(&mut Lines::new("c", None, false), pieces);
+        let events = events(&mut LineAssembler::new("c", None, false), pieces);
         let lengths: Vec<usize> = events.iter().map(|event| event.message.len()).collect();
         assert!(lengths[..lengths.len() - 1].iter().all(|length| *length == LOG_EVENT_BYTES), "{lengths:?}");
         assert_eq!(lengths.iter().sum::<usize>(), 40 * piece.len() + 3);

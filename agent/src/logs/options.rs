@@ -65,9 +65,9 @@ type Text = BTreeMap<String, String>;
 impl Options {
     /// Reads the options from a container's labels. Returns `None` if the container does not use the `awslogs` driver.
     #[must_use]
-    pub fn of_labels(labels: &Text, runtime_id: &str) -> Option<Self> {
+    pub fn from_labels(labels: &Text, runtime_id: &str) -> Option<Self> {
         let options: Text = serde_json::from_str(labels.get(label::LOG)?).ok()?;
-        Some(Self::new(Writer::of_labels(labels, runtime_id)?, &options))
+        Some(Self::new(Writer::from_labels(labels, runtime_id)?, &options))
     }
 
     fn new(writer: Writer, options: &Text) -> Self {
@@ -80,7 +80,7 @@ impl Options {
             buffer_bytes: option("max-buffer-size")
                 .and_then(bytes)
                 .map_or(limits::LOG_BUFFER_BYTES, |bytes| {
-                    bytes.clamp(LEAST_BUFFER, limits::LOG_BUFFERS_BYTES)
+                    bytes.clamp(MIN_BUFFER_BYTES, limits::LOG_BUFFERS_BYTES)
                 }),
             first_line: first_line(option("awslogs-multiline-pattern"), option("awslogs-datetime-format")),
             writer,
@@ -91,7 +91,7 @@ impl Options {
 // === impl Writer ===
 
 impl Writer {
-    fn of_labels(labels: &Text, runtime_id: &str) -> Option<Self> {
+    fn from_labels(labels: &Text, runtime_id: &str) -> Option<Self> {
         let label = |name: &str| labels.get(name).cloned();
         Some(Self {
             runtime_id: runtime_id.to_owned(),
@@ -106,11 +106,11 @@ impl Writer {
 }
 
 /// The minimum size of a log buffer. Below this size, the buffer could not hold one long event.
-const LEAST_BUFFER: usize = 1 << 20;
+const MIN_BUFFER_BYTES: usize = 1 << 20;
 
 /// Returns a container's log configuration if it uses the `awslogs` driver.
 #[must_use]
-pub(crate) fn of(container: &ecs::ContainerDefinition) -> Option<&ecs::LogConfiguration> {
+pub(crate) fn awslogs_configuration(container: &ecs::ContainerDefinition) -> Option<&ecs::LogConfiguration> {
     container.log_configuration.as_ref().filter(|log| log.log_driver() == ecs::LogDriver::Awslogs)
 }
 
@@ -145,7 +145,7 @@ mod tests {
     fn options(pairs: &[(&str, &str)]) -> Options {
         let encoded = serde_json::to_string(&text(pairs)).expect("a map of strings serialises to JSON");
         let labels = [(label::LOG, encoded.as_str()), (label::TASK, "t1"), (label::CONTAINER_NAME, "web")];
-        Options::of_labels(&text(&labels), "d0c").expect("all required labels are set")
+        Options::from_labels(&text(&labels), "d0c").expect("all required labels are set")
     }
 
     #[test]
@@ -165,6 +165,6 @@ mod tests {
     #[test]
     fn a_container_without_the_log_label_has_no_options() {
         let labels = [(label::TASK, "t1"), (label::CONTAINER_NAME, "web")];
-        assert!(Options::of_labels(&text(&labels), "d0c").is_none());
+        assert!(Options::from_labels(&text(&labels), "d0c").is_none());
     }
 }

@@ -15,11 +15,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Parts;
+use super::backpressure::Backpressure;
 use super::buffer::Budget;
 use super::follower::Follower;
 use super::options::{Mode, Options};
 use super::progress::Progress;
-use super::valve::Valve;
 use crate::ledger::LogDestination;
 use crate::limits;
 use crate::metrics::Metrics;
@@ -45,12 +45,12 @@ pub(super) struct Pipeline {
     entropy: Entropy,
     metrics: Arc<Metrics>,
     shutdown: Shutdown,
-    followed: Mutex<BTreeMap<String, Followed>>,
+    followed: Mutex<BTreeMap<String, FollowedLog>>,
 }
 
 /// The state of a container whose log is being followed.
 #[derive(Default)]
-struct Followed {
+struct FollowedLog {
     /// How many times the container has been restarted while its log was followed.
     starts: u64,
     /// Cancelled when the container exits.
@@ -60,12 +60,12 @@ struct Followed {
     /// The time after which the container's unsent log events are abandoned.
     deadline: Option<Instant>,
     /// Pauses the container when its log backs up. Set only in blocking mode.
-    valve: Option<Arc<Valve>>,
+    backpressure: Option<Arc<Backpressure>>,
 }
 
 /// The maximum retry delay. It is short because container output accumulates during the wait.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 // === impl Pipeline ===
 
@@ -77,11 +77,11 @@ impl Pipeline {
         buffers_bytes: usize,
         sink: Box<dyn Sink>,
     ) -> Arc<Self> {
-        let progress = Progress::new(parts.ledger.clone(), destination, &parts.remembered);
+        let progress = Progress::new(parts.ledger.clone(), destination, &parts.stored_progress);
         parts.shutdown.spawn(
             "log progress",
             OnError::Shutdown,
-            progress.clone().keep(parts.shutdown.token().clone()),
+            progress.clone().persist_periodically(parts.shutdown.token().clone()),
         );
         Arc::new(Self {
             runtime: parts.runtime.clone(),
@@ -100,14 +100,14 @@ impl Pipeline {
     /// the stored position.
     pub(super) fn follow(self: &Arc<Self>, options: Options) {
         let id = options.writer.runtime_id.clone();
-        let valve = (options.mode == Mode::Blocking)
-            .then(|| Valve::new(self.runtime.clone(), id.clone(), self.metrics.clone()));
+        let backpressure = (options.mode == Mode::Blocking)
+            .then(|| Backpressure::new(self.runtime.clone(), id.clone(), self.metrics.clone()));
         let mut followed = self.followed.lock();
         if let Some(known) = followed.get_mut(&id) {
-            *known = Followed { starts: known.starts + 1, valve, ..Followed::default() };
+            *known = FollowedLog { starts: known.starts + 1, backpressure, ..FollowedLog::default() };
             return;
         }
-        followed.insert(id.clone(), Followed { valve, ..Followed::default() });
+        followed.insert(id.clone(), FollowedLog { backpressure, ..FollowedLog::default() });
         drop(followed);
         let follower = Follower::new(self.clone(), options);
         let (pipeline, token) = (self.clone(), self.shutdown.token().clone());
@@ -122,8 +122,8 @@ impl Pipeline {
 
     /// Prepares a container to be stopped: unpauses it, and never pauses it for its log backlog again.
     pub(super) async fn stopping(&self, runtime_id: &str) {
-        if let Some(valve) = self.valve_of(runtime_id) {
-            valve.end().await;
+        if let Some(valve) = self.backpressure_of(runtime_id) {
+            valve.disable().await;
         }
     }
 
@@ -141,22 +141,22 @@ impl Pipeline {
 
     /// Abandons a container's unsent log events once the `patience` timeout has elapsed, measured from the first call
     /// for that container.
-    pub(super) fn give_up_after(&self, patience: Duration, runtime_id: &str) {
+    pub(super) fn give_up_after(&self, timeout: Duration, runtime_id: &str) {
         if let Some(known) = self.followed.lock().get_mut(runtime_id) {
             let now = Instant::now();
-            if now >= *known.deadline.get_or_insert(now + patience) {
+            if now >= *known.deadline.get_or_insert(now + timeout) {
                 known.given_up.cancel();
             }
         }
     }
 
-    pub(super) fn valve_of(&self, runtime_id: &str) -> Option<Arc<Valve>> {
-        self.followed.lock().get(runtime_id).and_then(|known| known.valve.clone())
+    pub(super) fn backpressure_of(&self, runtime_id: &str) -> Option<Arc<Backpressure>> {
+        self.followed.lock().get(runtime_id).and_then(|known| known.backpressure.clone())
     }
 
     /// Stops following a container's log, unless the container was restarted in the meantime (its start count differs
     /// from `starts`). Returns whether following stopped.
-    pub(super) fn leave(&self, runtime_id: &str, starts: u64) -> bool {
+    pub(super) fn unfollow(&self, runtime_id: &str, starts: u64) -> bool {
         let mut followed = self.followed.lock();
         let is_over = followed.get(runtime_id).is_none_or(|now| now.starts == starts);
         if is_over {
@@ -169,15 +169,15 @@ impl Pipeline {
         self.followed.lock().get(runtime_id).map_or(0, |known| known.starts)
     }
 
-    pub(super) fn end_of(&self, runtime_id: &str) -> CancellationToken {
+    pub(super) fn exit_token(&self, runtime_id: &str) -> CancellationToken {
         self.followed.lock().get(runtime_id).map(|known| known.ended.clone()).unwrap_or_default()
     }
 
-    pub(super) fn giving_up(&self, runtime_id: &str) -> CancellationToken {
+    pub(super) fn give_up_token(&self, runtime_id: &str) -> CancellationToken {
         self.followed.lock().get(runtime_id).map(|known| known.given_up.clone()).unwrap_or_default()
     }
 
     pub(super) fn backoff(&self) -> Backoff {
-        Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE, self.entropy.clone())
+        Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY, self.entropy.clone())
     }
 }

@@ -45,7 +45,10 @@ impl Progress {
     }
 
     /// Saves changed log positions to the agent's disk periodically, and once more at shutdown.
-    pub(super) async fn keep(self: Arc<Self>, token: CancellationToken) -> Result<(), ledger::Error> {
+    pub(super) async fn persist_periodically(
+        self: Arc<Self>,
+        token: CancellationToken,
+    ) -> Result<(), ledger::Error> {
         while token.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
             self.write().await?;
         }
@@ -62,18 +65,18 @@ impl Progress {
         self.state.lock().by_id.get(runtime_id).is_some_and(|known| known.is_done)
     }
 
-    pub(super) fn sent(&self, runtime_id: &str, position_ns: i64) {
+    pub(super) fn mark_sent(&self, runtime_id: &str, position_ns: i64) {
         self.change(runtime_id, |known| {
             known.position_ns = known.position_ns.max(position_ns);
             known.is_done = false;
         });
     }
 
-    pub(super) fn done(&self, runtime_id: &str) {
+    pub(super) fn mark_done(&self, runtime_id: &str) {
         self.change(runtime_id, |known| known.is_done = true);
     }
 
-    pub(super) fn forget_all_but(&self, is_there: impl Fn(&str) -> bool) {
+    pub(super) fn retain(&self, is_there: impl Fn(&str) -> bool) {
         let mut state = self.state.lock();
         let gone: Vec<_> = state.by_id.extract_if(.., |id, _| !is_there(id)).collect();
         for (id, known) in gone {

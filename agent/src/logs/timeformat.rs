@@ -33,7 +33,7 @@ fn translate(format: &str, other: impl Fn(&str, char) -> String) -> String {
     let mut chars = format.chars();
     while let Some(char) = chars.next() {
         match (char, if matches!(char, '%' | '\\') { chars.next() } else { None }) {
-            ('%', Some(directive)) => match of(directive) {
+            ('%', Some(directive)) => match directive_pattern(directive) {
                 Some(part) => pattern.push_str(part),
                 None => pattern.push_str(&regex::escape(&format!("%{directive}"))),
             },
@@ -46,7 +46,7 @@ fn translate(format: &str, other: impl Fn(&str, char) -> String) -> String {
 
 /// Returns the pattern for a strftime directive. Source: Docker's awslogs driver, which supports exactly these
 /// directives.
-const fn of(directive: char) -> Option<&'static str> {
+const fn directive_pattern(directive: char) -> Option<&'static str> {
     Some(match directive {
         'a' => DAYS,
         'A' => FULL_DAYS,

@@ -8,11 +8,11 @@ use tokio::time::Instant;
 
 use super::fleet::Fleet;
 use super::{Network, link};
-use crate::limits::ADDRESS_PATIENCE;
+use crate::limits::ADDRESS_TIMEOUT;
 use crate::manifest::DesiredTask;
 
 /// Interval between attempts to find a free address.
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// ECS's error message for a network interface that was not provisioned in time.
 const TIMEOUT: &str = "Timeout waiting for network interface provisioning to complete.";
 
@@ -30,7 +30,7 @@ impl Network {
     /// Gives a task its IP address and network namespace. Idempotent.
     pub(crate) async fn attach(&self, task: &DesiredTask) -> Result<Attached, String> {
         let address = self.reserve(task).await?;
-        let holder = self.pauses.hold(task, Some(address)).await?;
+        let holder = self.pauses.ensure_running(task, Some(address)).await?;
         if !self.state.lock().members.get(&task.id).is_some_and(|member| member.is_attached) {
             holder.pid.ok_or("its network namespace is not on this host")?;
             self.reconcile_for(&link::name(&task.id)).await?;
@@ -42,10 +42,10 @@ impl Network {
     }
 
     /// Releases the address of a task whose network namespace has been removed.
-    pub(crate) fn leave(&self, task_id: &str) {
+    pub(crate) fn detach(&self, task_id: &str) {
         let mut state = self.state.lock();
         let Some(member) = state.members.remove(task_id) else { return };
-        state.pool.give_back(member.address, Instant::now());
+        state.pool.release(member.address, Instant::now());
         state.announce();
         drop(state);
         self.wanted.notify_one();
@@ -56,14 +56,14 @@ impl Network {
         let take = async {
             let block = self.own_block(task).await;
             loop {
-                let taken = self.state.lock().enter(task, block);
+                let taken = self.state.lock().assign_address(task, block);
                 if let Some(taken) = taken {
                     return taken;
                 }
-                tokio::time::sleep(LOOK_PERIOD).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
-        let taken = tokio::time::timeout(ADDRESS_PATIENCE, take).await;
+        let taken = tokio::time::timeout(ADDRESS_TIMEOUT, take).await;
         taken.map_err(|_| TIMEOUT.to_owned())
     }
 

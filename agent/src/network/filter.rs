@@ -14,7 +14,7 @@ use berth_model::servicediscovery::connect_network;
 use berth_proto::agent::v1 as wire;
 
 use self::isolation::{Isolation, ROUTED};
-use super::fleet::{End, Fleet, Group, Rule};
+use super::fleet::{Fleet, Group, Remote, Rule};
 use super::link::{OVERLAY, TaskLink};
 use super::virtual_ip::VirtualIps;
 use super::vpc::Reserved;
@@ -44,17 +44,17 @@ struct Entry {
     address: Ipv4Addr,
     /// The ids of the task's security groups that exist. Empty if the task's traffic is not filtered.
     groups: BTreeSet<String>,
-    keeps_off_host: bool,
+    is_host_isolated: bool,
 }
 
 /// A task's network settings from the manifest.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Said {
+pub(super) struct TaskSettings {
     /// The security groups, by id or name as the task specified them.
     pub(super) groups: Vec<String>,
     /// Whether the task is blocked from reaching this host and the cloud provider's link-local addresses. The services
     /// that the host provides to tasks stay reachable.
-    pub(super) keeps_off_host: bool,
+    pub(super) is_host_isolated: bool,
     pub(super) interface: Option<wire::TaskInterface>,
 }
 
@@ -89,7 +89,7 @@ impl Filter {
     /// Builds the filter. `said` holds each task's network settings, keyed by the name of its link.
     pub(super) fn new(
         tasks: &[TaskLink],
-        said: &BTreeMap<String, Said>,
+        said: &BTreeMap<String, TaskSettings>,
         fleet: Option<&Fleet>,
         reserved: &Reserved,
     ) -> Self {
@@ -119,7 +119,7 @@ impl Filter {
                 link: task.name.clone(),
                 address: task.address,
                 groups: made.into_iter().flatten().map(|id| localize(id, vpc_id)).collect(),
-                keeps_off_host: said.is_some_and(|said| said.keeps_off_host),
+                is_host_isolated: said.is_some_and(|said| said.is_host_isolated),
             }
         };
         let tasks = tasks.iter().map(entry).collect();
@@ -167,10 +167,10 @@ impl Filter {
         writeln!(text, "\t}}")?;
         let routed = (!self.isolation.is_empty()).then(|| format!("@{ROUTED}"));
         if self.encrypted {
-            write_clear(text, &Vec::from_iter(routed.iter().cloned().chain([range.to_string()])))?;
+            write_cleartext_drop(text, &Vec::from_iter(routed.iter().cloned().chain([range.to_string()])))?;
         }
-        let apart = self.tasks.iter().filter(|task| task.keeps_off_host);
-        write_apart(text, apart.map(|task| format!("{:?}", task.link)).collect())?;
+        let apart = self.tasks.iter().filter(|task| task.is_host_isolated);
+        write_host_isolation(text, apart.map(|task| format!("{:?}", task.link)).collect())?;
         for direction in [EGRESS, INGRESS] {
             self.write_direction(text, &direction)?;
         }
@@ -187,28 +187,28 @@ impl Filter {
 
     fn write_direction(&self, text: &mut String, direction: &Direction) -> std::fmt::Result {
         let Direction { chain, priority, link, .. } = direction;
-        let asked: Vec<&Entry> = self.tasks.iter().filter(|task| !task.groups.is_empty()).collect();
-        let used: BTreeSet<&String> = asked.iter().flat_map(|task| &task.groups).collect();
+        let requested: Vec<&Entry> = self.tasks.iter().filter(|task| !task.groups.is_empty()).collect();
+        let used: BTreeSet<&String> = requested.iter().flat_map(|task| &task.groups).collect();
         for id in used {
-            writeln!(text, "\tchain {chain}_{} {{", plain(id))?;
+            writeln!(text, "\tchain {chain}_{} {{", to_identifier(id))?;
             let rules = self.groups.get(id).map(direction.rules).unwrap_or_default();
             for rule in rules {
                 writeln!(text, "\t\t{}accept", conditions(rule, direction.address))?;
             }
             writeln!(text, "\t}}")?;
         }
-        for task in &asked {
+        for task in &requested {
             writeln!(text, "\tchain {chain}_{} {{", task.link)?;
             for id in &task.groups {
-                writeln!(text, "\t\tjump {chain}_{}", plain(id))?;
+                writeln!(text, "\t\tjump {chain}_{}", to_identifier(id))?;
             }
             writeln!(text, "\t\tdrop\n\t}}")?;
         }
         writeln!(text, "\tchain {chain} {{")?;
         writeln!(text, "\t\ttype filter hook forward priority {priority}; policy accept;")?;
         writeln!(text, "\t\tct state established,related accept")?;
-        if !asked.is_empty() {
-            let ways = asked.iter().map(|task| format!("{:?} : goto {chain}_{}", task.link, task.link));
+        if !requested.is_empty() {
+            let ways = requested.iter().map(|task| format!("{:?} : goto {chain}_{}", task.link, task.link));
             writeln!(text, "\t\t{link} vmap {{ {} }}", ways.collect::<Vec<_>>().join(", "))?;
         }
         writeln!(text, "\t}}")
@@ -217,7 +217,7 @@ impl Filter {
 
 /// Writes the rules for tasks that are isolated from their host. On the host, they can reach only the task endpoint,
 /// the Service Connect addresses and DNS.
-fn write_apart(text: &mut String, links: Vec<String>) -> std::fmt::Result {
+fn write_host_isolation(text: &mut String, links: Vec<String>) -> std::fmt::Result {
     if links.is_empty() {
         return Ok(());
     }
@@ -237,7 +237,7 @@ fn write_apart(text: &mut String, links: Vec<String>) -> std::fmt::Result {
 
 /// Writes the rules that drop unencrypted traffic between tasks on different hosts. Outgoing packets cannot take
 /// another route while a tunnel is missing, and incoming packets are accepted only from tunnels.
-fn write_clear(text: &mut String, tasks: &[String]) -> std::fmt::Result {
+fn write_cleartext_drop(text: &mut String, tasks: &[String]) -> std::fmt::Result {
     writeln!(text, "\tchain clear {{")?;
     writeln!(text, "\t\ttype filter hook forward priority filter - 15; policy accept;")?;
     for link in ["iifname", "oifname"] {
@@ -266,11 +266,11 @@ fn write_set(
 
 /// Returns the nftables match expressions of a rule, each followed by a space.
 fn conditions(rule: &Rule, address: &str) -> String {
-    let end = match &rule.end {
-        End::Addresses(block) if block.prefix() == 0 => String::new(),
-        End::Addresses(block) => format!("ip {address} {block} "),
-        End::Group(id) => format!("ip {address} @{} ", set_name(id)),
-        End::Set(name) => format!("ip {address} @{name} "),
+    let end = match &rule.remote {
+        Remote::Addresses(block) if block.prefix() == 0 => String::new(),
+        Remote::Addresses(block) => format!("ip {address} {block} "),
+        Remote::Group(id) => format!("ip {address} @{} ", set_name(id)),
+        Remote::Set(name) => format!("ip {address} @{name} "),
     };
     let kind = match (rule.protocol, rule.ports) {
         (None, _) => String::new(),
@@ -287,18 +287,18 @@ fn conditions(rule: &Rule, address: &str) -> String {
 }
 
 fn named_group(rule: &Rule) -> Option<&String> {
-    match &rule.end {
-        End::Group(id) => Some(id),
-        End::Addresses(_) | End::Set(_) => None,
+    match &rule.remote {
+        Remote::Group(id) => Some(id),
+        Remote::Addresses(_) | Remote::Set(_) => None,
     }
 }
 
 fn set_name(id: &str) -> String {
-    format!("members_{}", plain(id))
+    format!("members_{}", to_identifier(id))
 }
 
 /// Converts an id for use in an nftables identifier.
-fn plain(id: &str) -> String {
+fn to_identifier(id: &str) -> String {
     id.replace('-', "_")
 }
 
@@ -310,12 +310,12 @@ mod tests {
         TaskLink::new(id, address.parse().unwrap(), 1)
     }
 
-    fn rule(protocol: Option<&'static str>, ports: Option<(u16, u16)>, end: End) -> Rule {
-        Rule { protocol, ports, icmp: None, end }
+    fn rule(protocol: Option<&'static str>, ports: Option<(u16, u16)>, remote: Remote) -> Rule {
+        Rule { protocol, ports, icmp: None, remote }
     }
 
-    fn anywhere() -> End {
-        End::Addresses("0.0.0.0/0".parse().unwrap())
+    fn anywhere() -> Remote {
+        Remote::Addresses("0.0.0.0/0".parse().unwrap())
     }
 
     fn fleet() -> Fleet {
@@ -323,8 +323,8 @@ mod tests {
             name: "web".to_owned(),
             ingress: vec![
                 rule(Some("tcp"), Some((80, 80)), anywhere()),
-                rule(Some("udp"), Some((5000, 5010)), End::Addresses("10.0.0.0/8".parse().unwrap())),
-                rule(Some("icmp"), None, End::Group("sg-2".to_owned())),
+                rule(Some("udp"), Some((5000, 5010)), Remote::Addresses("10.0.0.0/8".parse().unwrap())),
+                rule(Some("icmp"), None, Remote::Group("sg-2".to_owned())),
             ],
             egress: vec![rule(None, None, anywhere())],
             members: Vec::new(),
@@ -345,18 +345,18 @@ mod tests {
 
     fn filter(groups: &[&str]) -> Filter {
         let groups = groups.iter().map(|group| (*group).to_owned()).collect();
-        filter_of(Said { groups, ..Said::default() })
+        filter_of(TaskSettings { groups, ..TaskSettings::default() })
     }
 
-    fn filter_of(said: Said) -> Filter {
+    fn filter_of(task_settings: TaskSettings) -> Filter {
         let task = task("aaaaaaaaaaaaaaaa", "100.64.0.1");
-        let said = BTreeMap::from([(task.name.clone(), said)]);
-        Filter::new(std::slice::from_ref(&task), &said, Some(&fleet()), &Reserved::default())
+        let task_settings = BTreeMap::from([(task.name.clone(), task_settings)]);
+        Filter::new(std::slice::from_ref(&task), &task_settings, Some(&fleet()), &Reserved::default())
     }
 
     #[test]
     fn a_host_isolated_task_can_still_reach_the_task_endpoint() {
-        let script = filter_of(Said { keeps_off_host: true, ..Said::default() }).script();
+        let script = filter_of(TaskSettings { is_host_isolated: true, ..TaskSettings::default() }).script();
         let host = script.split("chain host").nth(1).unwrap();
         let rules: Vec<&str> = host.lines().skip(2).take(5).map(str::trim).collect();
         assert_eq!(rules[0], "iifname != @apart accept", "others are not asked");

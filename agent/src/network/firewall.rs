@@ -18,14 +18,14 @@ const SIDES: [&str; 2] = ["-i", "-o"];
 /// Applies the firewall rules for tasks, and remembers what it applied last.
 #[derive(Debug, Default)]
 pub(super) struct Firewall {
-    made: Option<Made>,
+    applied: Option<AppliedRules>,
     /// Whether this process has removed all rules and not added any since.
     is_clean: bool,
     firewalld: Firewalld,
 }
 
 #[derive(Debug)]
-struct Made {
+struct AppliedRules {
     script: String,
     listing: String,
 }
@@ -39,7 +39,7 @@ pub(super) async fn check() -> Result<(), String> {
 
 impl Firewall {
     /// Applies the packet filter rules. Does nothing until a controller has sent the network configuration.
-    pub(super) async fn follow(&mut self, filter: &Filter) -> Result<(), String> {
+    pub(super) async fn apply(&mut self, filter: &Filter) -> Result<(), String> {
         if filter.range.is_none() {
             return Ok(());
         }
@@ -50,28 +50,28 @@ impl Firewall {
         let script = filter.script();
         let listing = listing().await;
         let is_as_made = self
-            .made
+            .applied
             .as_ref()
             .is_some_and(|made| made.script == script && Some(&made.listing) == listing.as_ref());
         if !is_as_made {
-            let is_repair = self.made.as_ref().is_some_and(|made| made.script == script);
-            self.made = None;
+            let is_repair = self.applied.as_ref().is_some_and(|made| made.script == script);
+            self.applied = None;
             run("nft", &["-f", "-"], &script).await?;
             let listing =
                 self::listing().await.ok_or("the nftables table disappeared right after it was created")?;
-            self.made = Some(Made { script, listing });
+            self.applied = Some(AppliedRules { script, listing });
             if is_repair {
                 tracing::info!("restored the task network's firewall rules, which were changed externally");
             }
         }
-        forward()?;
-        open().await?;
+        enable_forwarding()?;
+        accept_in_iptables().await?;
         self.firewalld.open().await
     }
 
     /// Removes Berth's nftables table and iptables rules, if they exist.
     pub(super) async fn remove(&mut self) -> Result<(), String> {
-        self.made = None;
+        self.applied = None;
         if self.is_clean {
             return Ok(());
         }
@@ -96,16 +96,16 @@ async fn listing() -> Option<String> {
     run("nft", &["-s", "list", "table", "ip", TABLE], "").await.ok()
 }
 
-fn forward() -> Result<(), String> {
-    let told = |error: std::io::Error| format!("{FORWARDING}: {error}");
-    if std::fs::read_to_string(FORWARDING).map_err(told)?.trim() == "1" {
+fn enable_forwarding() -> Result<(), String> {
+    let reported = |error: std::io::Error| format!("{FORWARDING}: {error}");
+    if std::fs::read_to_string(FORWARDING).map_err(reported)?.trim() == "1" {
         return Ok(());
     }
-    std::fs::write(FORWARDING, "1").map_err(told)
+    std::fs::write(FORWARDING, "1").map_err(reported)
 }
 
 /// Adds iptables rules that accept task traffic ahead of Docker's rules. Does nothing if iptables is not installed.
-async fn open() -> Result<(), String> {
+async fn accept_in_iptables() -> Result<(), String> {
     if run("iptables", &["--version"], "").await.is_err() {
         return Ok(());
     }

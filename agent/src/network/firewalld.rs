@@ -18,16 +18,16 @@ const ZONES: [&str; 4] = ["chain", "inet", "firewalld", "mangle_PREROUTING_ZONES
 
 /// Minimum time between a successful configuration of firewalld and the next attempt, because a reload disturbs other
 /// software.
-const PATIENCE: Duration = Duration::from_secs(600);
+const RECONFIGURE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Minimum time between a failed configuration of firewalld and the next attempt. The failure may only mean that
 /// firewalld was starting up.
-const PATIENCE_AFTER_FAILURE: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The time and result of the last attempt to configure firewalld.
 #[derive(Debug, Default)]
 pub(super) struct Firewalld {
-    told: Option<(Instant, Result<(), String>)>,
+    last_attempt: Option<(Instant, Result<(), String>)>,
 }
 
 // === impl Firewalld ===
@@ -38,34 +38,35 @@ impl Firewalld {
         if is_open().await.unwrap_or(true) {
             return Ok(());
         }
-        if let Some(outcome) = self.lately(Instant::now()) {
+        if let Some(outcome) = self.recent_outcome(Instant::now()) {
             return outcome;
         }
         tracing::info!(zone = ZONE, "adding a firewalld zone for task interfaces and reloading firewalld");
         let began = Instant::now();
-        let told = tell().await;
-        if told.is_ok() {
+        let reported = configure().await;
+        if reported.is_ok() {
             tracing::info!(seconds = began.elapsed().as_secs(), "the firewalld zone is configured");
         }
-        self.told = Some((Instant::now(), told.clone()));
-        told
+        self.last_attempt = Some((Instant::now(), reported.clone()));
+        reported
     }
 
     /// Returns the result of the last configuration attempt, or `None` if it is time for another attempt.
-    fn lately(&self, now: Instant) -> Option<Result<(), String>> {
-        let (at, outcome) = self.told.as_ref()?;
-        let patience = if outcome.is_ok() { PATIENCE } else { PATIENCE_AFTER_FAILURE };
-        (now.duration_since(*at) < patience).then(|| outcome.clone())
+    fn recent_outcome(&self, now: Instant) -> Option<Result<(), String>> {
+        let (at, outcome) = self.last_attempt.as_ref()?;
+        let timeout = if outcome.is_ok() { RECONFIGURE_INTERVAL } else { RETRY_INTERVAL };
+        (now.duration_since(*at) < timeout).then(|| outcome.clone())
     }
 }
 
 /// Creates the zone and the policy, and reloads firewalld.
-async fn tell() -> Result<(), String> {
+async fn configure() -> Result<(), String> {
     let mut failures = Vec::new();
     for step in steps() {
         let line: Vec<&str> = step.split(' ').collect();
-        let told = run("firewall-cmd", &[&["--quiet", "--permanent"], line.as_slice()].concat(), "").await;
-        failures.extend(told.err());
+        let reported =
+            run("firewall-cmd", &[&["--quiet", "--permanent"], line.as_slice()].concat(), "").await;
+        failures.extend(reported.err());
     }
     run("firewall-cmd", &["--quiet", "--reload"], "").await?;
     // A `firewall-cmd` call fails if the zone or policy that it creates already exists, so only firewalld's final state
@@ -133,11 +134,11 @@ mod tests {
     #[test]
     fn a_failure_is_cached_for_less_time_than_a_success() {
         let at = Instant::now();
-        for (outcome, patience) in [(Ok(()), 600), (Err("it does not run".to_owned()), 60)] {
-            let firewalld = Firewalld { told: Some((at, outcome.clone())) };
-            assert_eq!(firewalld.lately(at + Duration::from_secs(patience - 1)), Some(outcome));
-            assert_eq!(firewalld.lately(at + Duration::from_secs(patience)), None);
+        for (outcome, timeout) in [(Ok(()), 600), (Err("it does not run".to_owned()), 60)] {
+            let firewalld = Firewalld { last_attempt: Some((at, outcome.clone())) };
+            assert_eq!(firewalld.recent_outcome(at + Duration::from_secs(timeout - 1)), Some(outcome));
+            assert_eq!(firewalld.recent_outcome(at + Duration::from_secs(timeout)), None);
         }
-        assert_eq!(Firewalld::default().lately(at), None);
+        assert_eq!(Firewalld::default().recent_outcome(at), None);
     }
 }

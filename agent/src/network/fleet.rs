@@ -52,12 +52,12 @@ pub(super) struct Rule {
     pub(super) ports: Option<(u16, u16)>,
     /// The ICMP type and, optionally, the ICMP code.
     pub(super) icmp: Option<(u8, Option<u8>)>,
-    pub(super) end: End,
+    pub(super) remote: Remote,
 }
 
 /// The remote side of a rule: the source for ingress, the destination for egress.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum Remote {
     Addresses(Block),
     /// The tasks in the security group with this id.
     Group(String),
@@ -139,14 +139,14 @@ fn rule(message: &wire::SecurityGroupRule) -> Result<Rule, String> {
         (0, 0) => None,
         ports => Some(ports),
     };
-    let end = if message.group_id.is_empty() {
-        End::Addresses(block(&message.cidr)?)
+    let remote = if message.group_id.is_empty() {
+        Remote::Addresses(block(&message.cidr)?)
     } else {
-        End::Group(id(&message.group_id)?)
+        Remote::Group(id(&message.group_id)?)
     };
     let byte =
         |number: u32| u8::try_from(number).map_err(|_| format!("{number} is not an ICMP type or code"));
     let code = message.icmp_code.map(byte).transpose()?;
     let icmp = message.icmp_type.map(byte).transpose()?.map(|kind| (kind, code));
-    Ok(Rule { protocol, ports, icmp, end })
+    Ok(Rule { protocol, ports, icmp, remote })
 }

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use berth_model::ec2::network::{Block, PublicKey, hardware_address};
+use berth_model::ec2::network::{Block, PublicKey, mac_address_for};
 use berth_process::shutdown::{OnError, Shutdown};
 use futures::TryStreamExt as _;
 use rtnetlink::packet_route::AddressFamily;
@@ -17,14 +17,14 @@ use rtnetlink::{Handle, LinkUnspec, LinkVeth, LinkVxlan, LinkWireguard, RouteMes
 use rustix::io::Errno;
 
 use super::firewall::Firewall;
-use super::link::{HOST_END, OVERLAY, TUNNEL, TaskLink, is_ours};
+use super::link::{HOST_MAC, OVERLAY, TUNNEL, TaskLink, is_ours};
 use super::plan::{Forwarding, Link, Neighbour, Observed, Route, Step, Subnet};
-use super::{inside, tunnel};
+use super::{task_interface, tunnel};
 
 /// The route protocol number that marks Berth's routes. No routing daemon uses it.
 pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Other(190);
 /// The name of the interface inside a task's network namespace.
-pub(crate) const INSIDE: &str = "eth0";
+pub(crate) const TASK_INTERFACE: &str = "eth0";
 
 /// The overlay's VXLAN network identifier (VNI).
 const OVERLAY_ID: u32 = 0xbe;
@@ -35,19 +35,19 @@ const OVERLAY_HEADERS: u32 = 50;
 /// The default MTU, which is also the maximum. Other hosts may not support an MTU above it, even if this host does.
 const ETHERNET_MTU: u32 = 1_500;
 /// The lower bound for the underlying MTU, which is the minimum that IPv6 requires.
-const LEAST_MTU: u32 = 1_280;
+const MIN_MTU: u32 = 1_280;
 
 /// Returns the MTU of the links to other hosts. Some clouds use less than Ethernet's 1,500 bytes.
 fn underlying_mtu() -> u32 {
     let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
-    least_mtu(&routes, |link| {
+    min_mtu(&routes, |link| {
         let text = std::fs::read_to_string(format!("/sys/class/net/{link}/mtu")).ok()?;
         text.trim().parse().ok()
     })
 }
 
-fn least_mtu(routes: &str, mtu: impl Fn(&str) -> Option<u32>) -> u32 {
-    default_links(routes).filter_map(mtu).min().unwrap_or(ETHERNET_MTU).clamp(LEAST_MTU, ETHERNET_MTU)
+fn min_mtu(routes: &str, mtu: impl Fn(&str) -> Option<u32>) -> u32 {
+    default_links(routes).filter_map(mtu).min().unwrap_or(ETHERNET_MTU).clamp(MIN_MTU, ETHERNET_MTU)
 }
 
 /// Returns the links that have a default route, from the text of `/proc/net/route`.
@@ -82,8 +82,8 @@ impl Kernel {
 
     /// Loads or creates this host's WireGuard key, and returns the public key. If the host cannot use WireGuard, the
     /// error says what is missing.
-    pub(super) async fn identify(&mut self, folder: &Path) -> Result<PublicKey, String> {
-        let identity = tunnel::Identity::open(folder).await?;
+    pub(super) async fn load_identity(&mut self, dir: &Path) -> Result<PublicKey, String> {
+        let identity = tunnel::Identity::open(dir).await?;
         self.check_tunnels().await?;
         let public_key = identity.public_key;
         self.identity = Some(identity);
@@ -118,7 +118,7 @@ impl Kernel {
             match observed.links.get_mut(&link) {
                 Some(ours) => ours.address = ours.address.or(Some(own)),
                 None => {
-                    let block = Block::around(own, message.header.prefix_len);
+                    let block = Block::containing(own, message.header.prefix_len);
                     observed.subnets.push(Subnet { block, own, link });
                 }
             }
@@ -127,7 +127,7 @@ impl Kernel {
         let mut routes = self.handle.route().get(all).execute();
         while let Some(message) = routes.try_next().await.map_err(read("routes"))? {
             observed.routes.extend(route(&message, &name));
-            observed.foreign.extend(foreign(&message));
+            observed.foreign.extend(foreign_route(&message));
         }
         for family in [AddressFamily::Inet, AddressFamily::Bridge] {
             let mut neighbours = self.handle.neighbours().get().set_address_family(family).execute();
@@ -162,7 +162,7 @@ impl Kernel {
     }
 
     /// Applies one step of a plan to the kernel.
-    pub(super) async fn carry_out(&self, step: &Step, observed: &Observed) -> Result<(), String> {
+    pub(super) async fn apply(&self, step: &Step, observed: &Observed) -> Result<(), String> {
         let done = match step {
             Step::AddTaskLink(link) => return self.add_task_link(link).await,
             Step::RemoveLink(name) => match observed.links.get(name) {
@@ -176,7 +176,7 @@ impl Kernel {
             },
             Step::AddOverlay(own) => self.add_overlay(*own).await,
             Step::AddressLink(name, own) => self.address(name, *own).await,
-            Step::RaiseLink(name) => self.raise(name).await,
+            Step::SetLinkUp(name) => self.set_link_up(name).await,
             Step::RemoveRoute(route) => match self.route(route).await {
                 Ok(message) => self.handle.route().del(message).execute().await,
                 Err(error) => Err(error),
@@ -192,26 +192,26 @@ impl Kernel {
         };
         match done {
             // The object to remove has already disappeared.
-            Err(error) if is_removal(step) && is_absence(&error) => Ok(()),
+            Err(error) if is_removal(step) && is_not_found(&error) => Ok(()),
             done => done.map_err(|error| error.to_string()),
         }
     }
 
     async fn add_task_link(&self, link: &TaskLink) -> Result<(), String> {
-        let inside = LinkUnspec::new_with_name(INSIDE)
-            .address(link.hardware().to_vec())
+        let inside = LinkUnspec::new_with_name(TASK_INTERFACE)
+            .address(link.mac_address().to_vec())
             .setns_by_pid(link.pid)
             .build();
-        let outside = LinkVeth::new(&link.name, INSIDE)
+        let outside = LinkVeth::new(&link.name, TASK_INTERFACE)
             .set_info_data(InfoData::Veth(InfoVeth::Peer(inside)))
-            .address(HOST_END.to_vec())
+            .address(HOST_MAC.to_vec())
             .up()
             .build();
         let made = self.handle.link().add(outside).execute().await;
         made.map_err(|error| {
             format!("create an interface in the network namespace of process {}: {error}", link.pid)
         })?;
-        let configured = inside::configure(link).await;
+        let configured = task_interface::configure(link).await;
         if configured.is_err()
             && let Ok(index) = self.index(&link.name).await
         {
@@ -225,7 +225,7 @@ impl Kernel {
         let link = LinkVxlan::new(OVERLAY, OVERLAY_ID)
             .port(OVERLAY_PORT)
             .learning(false)
-            .address(hardware_address(own).to_vec())
+            .address(mac_address_for(own).to_vec())
             .mtu(underlying_mtu() - OVERLAY_HEADERS)
             .up()
             .build();
@@ -234,15 +234,16 @@ impl Kernel {
     }
 
     async fn add_tunnel(&self, own: Ipv4Addr) -> Result<(), String> {
-        let told = |error: rtnetlink::Error| format!("create {TUNNEL}: {error}");
+        let reported = |error: rtnetlink::Error| format!("create {TUNNEL}: {error}");
         match self.handle.link().add(LinkWireguard::new(TUNNEL).build()).execute().await {
             Err(error) if is_any(&error, &[Errno::OPNOTSUPP]) => tunnel::start().await?,
-            made => made.map_err(told)?,
+            made => made.map_err(reported)?,
         }
-        let index = self.index(TUNNEL).await.map_err(told)?;
-        let link = LinkUnspec::new_with_index(index).mtu(underlying_mtu() - tunnel::HEADERS).up().build();
-        self.handle.link().change(link).execute().await.map_err(told)?;
-        self.address(TUNNEL, own).await.map_err(told)
+        let index = self.index(TUNNEL).await.map_err(reported)?;
+        let link =
+            LinkUnspec::new_with_index(index).mtu(underlying_mtu() - tunnel::OVERHEAD_BYTES).up().build();
+        self.handle.link().change(link).execute().await.map_err(reported)?;
+        self.address(TUNNEL, own).await.map_err(reported)
     }
 
     async fn address(&self, link: &str, own: Ipv4Addr) -> Result<(), rtnetlink::Error> {
@@ -250,7 +251,7 @@ impl Kernel {
         self.handle.address().add(index, IpAddr::V4(own), 32).replace().execute().await
     }
 
-    async fn raise(&self, name: &str) -> Result<(), rtnetlink::Error> {
+    async fn set_link_up(&self, name: &str) -> Result<(), rtnetlink::Error> {
         let index = self.index(name).await?;
         self.handle.link().change(LinkUnspec::new_with_index(index).up().build()).execute().await
     }
@@ -258,7 +259,7 @@ impl Kernel {
     async fn put_neighbour(&self, neighbour: &Neighbour) -> Result<(), rtnetlink::Error> {
         let index = self.index(&neighbour.link).await?;
         let request = self.handle.neighbours().add(index, IpAddr::V4(neighbour.address));
-        request.link_layer_address(&neighbour.hardware).replace().execute().await
+        request.link_layer_address(&neighbour.mac).replace().execute().await
     }
 
     async fn remove_neighbour(&self, neighbour: &Neighbour) -> Result<(), rtnetlink::Error> {
@@ -272,7 +273,7 @@ impl Kernel {
 
     async fn put_forwarding(&self, forwarding: &Forwarding) -> Result<(), rtnetlink::Error> {
         let index = self.index(OVERLAY).await?;
-        let request = self.handle.neighbours().add_bridge(index, &forwarding.hardware);
+        let request = self.handle.neighbours().add_bridge(index, &forwarding.mac);
         let request = request.destination(IpAddr::V4(forwarding.host)).flags(NeighbourFlags::Own);
         request.replace().execute().await
     }
@@ -282,7 +283,7 @@ impl Kernel {
         message.header.family = AddressFamily::Bridge;
         message.header.ifindex = self.index(OVERLAY).await?;
         message.header.flags = NeighbourFlags::Own;
-        message.attributes.push(NeighbourAttribute::LinkLayerAddress(forwarding.hardware.to_vec()));
+        message.attributes.push(NeighbourAttribute::LinkLayerAddress(forwarding.mac.to_vec()));
         let host = NeighbourAddress::Inet(forwarding.host);
         message.attributes.push(NeighbourAttribute::Destination(host));
         self.handle.neighbours().del(message).execute().await
@@ -326,20 +327,20 @@ fn route(message: &RouteMessage, name: &impl Fn(u32) -> Option<String>) -> Optio
             _ => {}
         }
     }
-    let to = Block::around(to?, message.header.destination_prefix_length);
+    let to = Block::containing(to?, message.header.destination_prefix_length);
     Some(Route { to, via, link: link? })
 }
 
 /// Returns the destination and gateway of a route that Berth did not create. Destinations wider than /8, such as
 /// `0.0.0.0/1`, act as default routes and are skipped.
-fn foreign(message: &RouteMessage) -> impl Iterator<Item = Block> {
+fn foreign_route(message: &RouteMessage) -> impl Iterator<Item = Block> {
     let prefix = message.header.destination_prefix_length;
     let attributes = message.attributes.iter().filter(|_| message.header.protocol != PROTOCOL);
     attributes.filter_map(move |attribute| match attribute {
         RouteAttribute::Destination(RouteAddress::Inet(to)) if prefix >= 8 => {
-            Some(Block::around(*to, prefix))
+            Some(Block::containing(*to, prefix))
         }
-        RouteAttribute::Gateway(RouteAddress::Inet(via)) => Some(Block::around(*via, 32)),
+        RouteAttribute::Gateway(RouteAddress::Inet(via)) => Some(Block::containing(*via, 32)),
         _ => None,
     })
 }
@@ -350,7 +351,7 @@ fn note_neighbour(
     name: &impl Fn(u32) -> Option<String>,
 ) {
     let Some(link) = name(message.header.ifindex).filter(|name| is_ours(name)) else { return };
-    let (mut address, mut hardware) = (None, None);
+    let (mut address, mut mac) = (None, None);
     for attribute in &message.attributes {
         match attribute {
             NeighbourAttribute::Destination(NeighbourAddress::Inet(found)) => address = Some(*found),
@@ -359,17 +360,15 @@ fn note_neighbour(
             NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
                 address = <[u8; 4]>::try_from(bytes.as_slice()).ok().map(Ipv4Addr::from);
             }
-            NeighbourAttribute::LinkLayerAddress(bytes) => {
-                hardware = <[u8; 6]>::try_from(bytes.as_slice()).ok()
-            }
+            NeighbourAttribute::LinkLayerAddress(bytes) => mac = <[u8; 6]>::try_from(bytes.as_slice()).ok(),
             _ => {}
         }
     }
-    let (Some(address), Some(hardware)) = (address, hardware) else { return };
+    let (Some(address), Some(mac)) = (address, mac) else { return };
     if message.header.family == AddressFamily::Bridge {
-        observed.forwarding.insert(Forwarding { hardware, host: address });
+        observed.forwarding.insert(Forwarding { mac, host: address });
     } else if message.header.state == NeighbourState::Permanent {
-        observed.neighbours.insert(Neighbour { link, address, hardware });
+        observed.neighbours.insert(Neighbour { link, address, mac });
     }
 }
 
@@ -380,7 +379,7 @@ fn is_removal(step: &Step) -> bool {
     )
 }
 
-fn is_absence(error: &rtnetlink::Error) -> bool {
+fn is_not_found(error: &rtnetlink::Error) -> bool {
     let absent = [Errno::NOENT, Errno::NODEV, Errno::SRCH];
     matches!(error, rtnetlink::Error::RequestFailed) || is_any(error, &absent)
 }
@@ -403,9 +402,9 @@ ens4\t00000000\t0100000A\t0003\t0\t0\t100\t00000000\t0\t0\t0
 docker0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
 ";
         let links = |ens4: u32| move |link: &str| Some(if link == "ens4" { ens4 } else { 576 });
-        assert_eq!(least_mtu(routes, links(1_460)), 1_460);
-        assert_eq!(least_mtu(routes, links(9_001)), 1_500, "others may have less");
-        assert_eq!(least_mtu(routes, links(68)), 1_280);
-        assert_eq!(least_mtu("", links(1_460)), 1_500);
+        assert_eq!(min_mtu(routes, links(1_460)), 1_460);
+        assert_eq!(min_mtu(routes, links(9_001)), 1_500, "others may have less");
+        assert_eq!(min_mtu(routes, links(68)), 1_280);
+        assert_eq!(min_mtu("", links(1_460)), 1_500);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use berth_model::ec2::network::hardware_address;
+use berth_model::ec2::network::mac_address_for;
 
 /// The VXLAN link to hosts in other subnets.
 pub(super) const OVERLAY: &str = "berth-vx";
@@ -10,7 +10,7 @@ pub(super) const OVERLAY: &str = "berth-vx";
 pub(super) const TUNNEL: &str = "berth-wg";
 /// The MAC address of the host's end of every task's veth pair. Tasks have a static neighbour entry for it, so they
 /// never need ARP.
-pub(super) const HOST_END: [u8; 6] = [0xee; 6];
+pub(super) const HOST_MAC: [u8; 6] = [0xee; 6];
 
 const PREFIX: &str = "berth";
 /// The number of characters of the task id in a link name. With the prefix, this reaches Linux's limit of 15.
@@ -45,13 +45,13 @@ impl TaskLink {
     }
 
     /// Returns whether the process that holds the task's network namespace still exists.
-    pub(super) fn has_end(&self) -> bool {
+    pub(super) fn has_namespace(&self) -> bool {
         std::path::Path::new(&format!("/proc/{}/ns/net", self.pid)).exists()
     }
 
     /// Returns the MAC address of the task's end of the veth pair.
-    pub(super) fn hardware(&self) -> [u8; 6] {
-        hardware_address(self.address)
+    pub(super) fn mac_address(&self) -> [u8; 6] {
+        mac_address_for(self.address)
     }
 }
 

@@ -30,14 +30,14 @@ impl Namespace {
         T: Send + 'static,
         F: Future<Output = Result<T, String>>,
     {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let thread = std::thread::Builder::new().name("task namespace".to_owned());
         let spawned = thread.spawn(move || {
             // The caller may have stopped waiting.
             let _ = reply.send(self.enter().and_then(|()| block_on(work)));
         });
         spawned.map_err(|error| format!("start a thread: {error}"))?;
-        answer.await.map_err(|_| format!("the thread in {self:?} exited without a result"))?
+        response.await.map_err(|_| format!("the thread in {self:?} exited without a result"))?
     }
 
     fn enter(self) -> Result<(), String> {
@@ -48,11 +48,11 @@ impl Namespace {
             }
             Self::OfProcess(pid) => {
                 let path = format!("/proc/{pid}/ns/net");
-                let told = |error: std::io::Error| format!("open {path}: {error}");
-                let namespace = File::open(&path).map_err(told)?;
-                let own = std::fs::metadata(OWN).map_err(told)?;
+                let reported = |error: std::io::Error| format!("open {path}: {error}");
+                let namespace = File::open(&path).map_err(reported)?;
+                let own = std::fs::metadata(OWN).map_err(reported)?;
                 // If the process has exited, its id may have been reused by a process in the agent's namespace.
-                if namespace.metadata().map_err(told)?.ino() == own.ino() {
+                if namespace.metadata().map_err(reported)?.ino() == own.ino() {
                     return Err(format!("{path} is the agent's own namespace"));
                 }
                 setns(&namespace, CloneFlags::CLONE_NEWNET).map_err(|error| format!("enter {path}: {error}"))

@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use berth_model::ec2::network::{Block, PublicKey, hardware_address};
+use berth_model::ec2::network::{Block, PublicKey, mac_address_for};
 
 use super::fleet::Peer;
 use super::link::{OVERLAY, TUNNEL, TaskLink};
-use super::tunnel::{self, End, Tunnels};
+use super::tunnel::{self, TunnelPeer, Tunnels};
 
 /// The desired state of the task network on this host.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct Desired {
     pub(super) tasks: Vec<TaskLink>,
     /// This instance's address block.
     pub(super) block: Option<Block>,
@@ -78,13 +78,13 @@ pub(super) struct Route {
 pub(super) struct Neighbour {
     pub(super) link: String,
     pub(super) address: Ipv4Addr,
-    pub(super) hardware: [u8; 6],
+    pub(super) mac: [u8; 6],
 }
 
 /// A VXLAN forwarding entry, which maps an overlay MAC address to its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Forwarding {
-    pub(super) hardware: [u8; 6],
+    pub(super) mac: [u8; 6],
     pub(super) host: Ipv4Addr,
 }
 
@@ -100,7 +100,7 @@ pub(super) enum Step {
     AddTunnel(Ipv4Addr),
     /// Restores the address of the VXLAN or WireGuard link.
     AddressLink(&'static str, Ipv4Addr),
-    RaiseLink(String),
+    SetLinkUp(String),
     /// Replaces the whole WireGuard configuration.
     SetTunnels(Tunnels),
     RemoveRoute(Route),
@@ -117,20 +117,20 @@ struct Tables {
     routes: BTreeSet<Route>,
     neighbours: BTreeSet<Neighbour>,
     forwarding: BTreeSet<Forwarding>,
-    ends: BTreeSet<End>,
+    tunnel_peers: BTreeSet<TunnelPeer>,
     /// The link that is needed to reach other hosts, if any: the overlay or the WireGuard link.
     outward: Option<&'static str>,
 }
 
 /// Returns the steps from the observed state to the desired state, in dependency order.
-pub(super) fn plan(wanted: &Wanted, observed: &Observed) -> Vec<Step> {
-    let tables = tables(wanted, observed);
-    let keeps_peers = wanted.peers.is_none();
+pub(super) fn plan(desired: &Desired, observed: &Observed) -> Vec<Step> {
+    let tables = tables(desired, observed);
+    let keeps_peers = desired.peers.is_none();
     let is_wanted = |name: &str| match name {
         OVERLAY | TUNNEL => tables.outward == Some(name) || keeps_peers,
-        name => wanted.tasks.iter().any(|task| task.name == name),
+        name => desired.tasks.iter().any(|task| task.name == name),
     };
-    let is_of_peer = |link: &str| wanted.tasks.iter().all(|task| task.name != link);
+    let is_of_peer = |link: &str| desired.tasks.iter().all(|task| task.name != link);
     // Deleting a link also deletes its routes and neighbours, so they need no separate step.
     let goes_alone = |link: &str| !observed.links.contains_key(link) || is_wanted(link);
     let stays = |link: &str| keeps_peers && is_of_peer(link);
@@ -148,8 +148,8 @@ pub(super) fn plan(wanted: &Wanted, observed: &Observed) -> Vec<Step> {
     if is_wanted(OVERLAY) && !keeps_peers {
         steps.extend(observed.forwarding.difference(&tables.forwarding).copied().map(Step::RemoveForwarding));
     }
-    steps.extend(links(wanted, observed, tables.outward));
-    steps.extend(tunnels(wanted, observed, &tables).map(Step::SetTunnels));
+    steps.extend(links(desired, observed, tables.outward));
+    steps.extend(tunnels(desired, observed, &tables).map(Step::SetTunnels));
     steps.extend(tables.neighbours.difference(&observed.neighbours).cloned().map(Step::PutNeighbour));
     steps.extend(tables.forwarding.difference(&observed.forwarding).copied().map(Step::PutForwarding));
     steps.extend(tables.routes.difference(&observed.routes).cloned().map(Step::PutRoute));
@@ -157,22 +157,22 @@ pub(super) fn plan(wanted: &Wanted, observed: &Observed) -> Vec<Step> {
 }
 
 /// Returns the steps that create missing links and repair existing ones.
-fn links(wanted: &Wanted, observed: &Observed, outward: Option<&'static str>) -> Vec<Step> {
+fn links(desired: &Desired, observed: &Observed, outward: Option<&'static str>) -> Vec<Step> {
     let mut steps = Vec::new();
-    for task in &wanted.tasks {
+    for task in &desired.tasks {
         match observed.links.get(&task.name) {
             None => steps.push(Step::AddTaskLink(task.clone())),
-            Some(link) if !link.is_up => steps.push(Step::RaiseLink(task.name.clone())),
+            Some(link) if !link.is_up => steps.push(Step::SetLinkUp(task.name.clone())),
             Some(_) => {}
         }
     }
-    let Some((name, block)) = outward.zip(wanted.block) else { return steps };
+    let Some((name, block)) = outward.zip(desired.block) else { return steps };
     match observed.links.get(name) {
         None if name == TUNNEL => steps.push(Step::AddTunnel(block.first())),
         None => steps.push(Step::AddOverlay(block.first())),
         Some(link) => {
             if !link.is_up {
-                steps.push(Step::RaiseLink(name.to_owned()));
+                steps.push(Step::SetLinkUp(name.to_owned()));
             }
             if link.address != Some(block.first()) {
                 steps.push(Step::AddressLink(name, block.first()));
@@ -183,34 +183,34 @@ fn links(wanted: &Wanted, observed: &Observed, outward: Option<&'static str>) ->
 }
 
 /// Returns the desired WireGuard configuration if it differs from the observed one.
-fn tunnels(wanted: &Wanted, observed: &Observed, tables: &Tables) -> Option<Tunnels> {
-    let own = wanted.public_key.filter(|_| tables.outward == Some(TUNNEL))?;
-    let tunnels = Tunnels { own, port: tunnel::PORT, ends: tables.ends.clone() };
+fn tunnels(desired: &Desired, observed: &Observed, tables: &Tables) -> Option<Tunnels> {
+    let own = desired.public_key.filter(|_| tables.outward == Some(TUNNEL))?;
+    let tunnels = Tunnels { own, port: tunnel::PORT, peers: tables.tunnel_peers.clone() };
     (observed.tunnels.as_ref() != Some(&tunnels)).then_some(tunnels)
 }
 
-fn tables(wanted: &Wanted, observed: &Observed) -> Tables {
+fn tables(desired: &Desired, observed: &Observed) -> Tables {
     let mut tables = Tables::default();
-    for task in wanted.tasks.iter().filter(|task| !wanted.hidden.contains(&task.address)) {
-        let to = Block::around(task.address, 32);
+    for task in desired.tasks.iter().filter(|task| !desired.hidden.contains(&task.address)) {
+        let to = Block::containing(task.address, 32);
         tables.routes.insert(Route { to, via: None, link: task.name.clone() });
         let (link, address) = (task.name.clone(), task.address);
-        tables.neighbours.insert(Neighbour { link, address, hardware: task.hardware() });
+        tables.neighbours.insert(Neighbour { link, address, mac: task.mac_address() });
     }
-    for peer in wanted.peers.iter().flatten() {
-        tables.add_peer(*peer, wanted, observed);
+    for peer in desired.peers.iter().flatten() {
+        tables.add_peer(*peer, desired, observed);
     }
     tables
 }
 
-// === impl Wanted ===
+// === impl Desired ===
 
-impl Wanted {
+impl Desired {
     /// Returns the address blocks to route to a peer. Excludes addresses that a task on this host still uses.
-    fn behind(&self, peer: Peer) -> BTreeSet<Block> {
+    fn peer_blocks(&self, peer: Peer) -> BTreeSet<Block> {
         let routed = self.routed.get(&peer.block).into_iter().flatten();
         let remote = routed.filter(|address| self.tasks.iter().all(|task| task.address != **address));
-        remote.map(|address| Block::around(*address, 32)).chain([peer.block]).collect()
+        remote.map(|address| Block::containing(*address, 32)).chain([peer.block]).collect()
     }
 }
 
@@ -220,7 +220,7 @@ impl Step {
     /// Returns the name of the link that this step affects.
     pub(super) fn link(&self) -> &str {
         match self {
-            Self::RemoveLink(name) | Self::RaiseLink(name) => name,
+            Self::RemoveLink(name) | Self::SetLinkUp(name) => name,
             Self::AddTaskLink(task) => &task.name,
             Self::RemoveRoute(route) | Self::PutRoute(route) => &route.link,
             Self::RemoveNeighbour(one) | Self::PutNeighbour(one) => &one.link,
@@ -234,22 +234,22 @@ impl Step {
 // === impl Tables ===
 
 impl Tables {
-    fn add_peer(&mut self, peer: Peer, wanted: &Wanted, observed: &Observed) {
-        let own = wanted.block;
+    fn add_peer(&mut self, peer: Peer, desired: &Desired, observed: &Observed) {
+        let own = desired.block;
         let is_here = peer.address.is_loopback()
             || observed.subnets.iter().any(|subnet| subnet.own == peer.address)
             || own.is_some_and(|own| own.overlaps(peer.block));
         if is_here {
             return;
         }
-        if wanted.encrypted {
-            return self.add_tunnel(peer, wanted);
+        if desired.encrypted {
+            return self.add_tunnel(peer, desired);
         }
         let is_between = |subnet: &&Subnet| {
-            !wanted.overlay_only && subnet.block.prefix() < 32 && subnet.block.contains(peer.address)
+            !desired.overlay_only && subnet.block.prefix() < 32 && subnet.block.contains(peer.address)
         };
         if let Some(subnet) = observed.subnets.iter().find(is_between) {
-            return self.add_routes(&wanted.behind(peer), Some(peer.address), &subnet.link);
+            return self.add_routes(&desired.peer_blocks(peer), Some(peer.address), &subnet.link);
         }
         if own.is_none() {
             // An instance without an address block has no overlay address.
@@ -257,23 +257,24 @@ impl Tables {
         }
         self.outward = Some(OVERLAY);
         let gateway = peer.block.first();
-        let hardware = hardware_address(gateway);
+        let mac = mac_address_for(gateway);
         let link = OVERLAY.to_owned();
-        self.add_routes(&wanted.behind(peer), Some(gateway), OVERLAY);
-        self.neighbours.insert(Neighbour { link, address: gateway, hardware });
-        self.forwarding.insert(Forwarding { hardware, host: peer.address });
+        self.add_routes(&desired.peer_blocks(peer), Some(gateway), OVERLAY);
+        self.neighbours.insert(Neighbour { link, address: gateway, mac });
+        self.forwarding.insert(Forwarding { mac, host: peer.address });
     }
 
     /// Adds a WireGuard tunnel to a peer. Unless both hosts have a key, the peer gets no route at all.
-    fn add_tunnel(&mut self, peer: Peer, wanted: &Wanted) {
-        let (Some(_), Some(_), Some(public_key)) = (wanted.block, wanted.public_key, peer.public_key) else {
+    fn add_tunnel(&mut self, peer: Peer, desired: &Desired) {
+        let (Some(_), Some(_), Some(public_key)) = (desired.block, desired.public_key, peer.public_key)
+        else {
             return;
         };
         self.outward = Some(TUNNEL);
-        let blocks = wanted.behind(peer);
+        let blocks = desired.peer_blocks(peer);
         self.add_routes(&blocks, None, TUNNEL);
         let host = SocketAddrV4::new(peer.address, tunnel::PORT);
-        self.ends.insert(End { public_key, host, blocks });
+        self.tunnel_peers.insert(TunnelPeer { public_key, host, blocks });
     }
 
     fn add_routes(&mut self, blocks: &BTreeSet<Block>, via: Option<Ipv4Addr>, link: &str) {

@@ -26,7 +26,7 @@ use super::pool::Pool;
 use crate::manifest::DesiredTask;
 
 /// The addresses of simulated hosts, which are not routed anywhere. Source: RFC 2544.
-const HOSTS: Block = Block::around(Ipv4Addr::new(198, 18, 0, 0), 15);
+const HOSTS: Block = Block::containing(Ipv4Addr::new(198, 18, 0, 0), 15);
 
 /// Interval between attempts to find a free address.
 const RETRY: Duration = Duration::from_millis(500);
@@ -107,10 +107,10 @@ impl SimulatedNetwork {
     }
 
     /// Frees the address of a task that has ended.
-    pub(crate) fn leave(&self, task_id: &str) {
+    pub(crate) fn detach(&self, task_id: &str) {
         let mut state = self.state.lock();
         if let Some(address) = state.addresses.remove(task_id) {
-            state.pool.give_back(address, Instant::now());
+            state.pool.release(address, Instant::now());
         }
     }
 
@@ -120,7 +120,7 @@ impl SimulatedNetwork {
             return Some(*address);
         }
         let used: BTreeSet<Ipv4Addr> = state.addresses.values().copied().collect();
-        let address = state.pool.take(block, &used, Instant::now())?;
+        let address = state.pool.allocate(block, &used, Instant::now())?;
         state.addresses.insert(task_id.to_owned(), address);
         Some(address)
     }

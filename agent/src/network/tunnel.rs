@@ -20,7 +20,7 @@ use crate::secret_file;
 pub(crate) const PORT: u16 = 7_412;
 /// The bytes that a tunnel adds to a packet: the IPv4, UDP and WireGuard headers and the authentication tag. Source:
 /// WireGuard's whitepaper, 5.4.6.
-pub(super) const HEADERS: u32 = 20 + 8 + 16 + 16;
+pub(super) const OVERHEAD_BYTES: u32 = 20 + 8 + 16 + 16;
 
 const KEY_FILE: &str = "wireguard.key";
 /// The TUN device that `wireguard-go` needs. See [`start`].
@@ -39,12 +39,12 @@ pub(super) struct Tunnels {
     pub(super) own: PublicKey,
     /// The UDP port that the host listens on.
     pub(super) port: u16,
-    pub(super) ends: BTreeSet<End>,
+    pub(super) peers: BTreeSet<TunnelPeer>,
 }
 
 /// A WireGuard peer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct End {
+pub(super) struct TunnelPeer {
     pub(super) public_key: PublicKey,
     pub(super) host: SocketAddrV4,
     /// The peer's allowed IPs: the only addresses that are routed to it or accepted from it.
@@ -81,10 +81,10 @@ pub(super) async fn start() -> Result<(), String> {
 
 impl Identity {
     /// Loads the key pair from the directory, or generates and stores one on first use.
-    pub(super) async fn open(folder: &Path) -> Result<Self, String> {
+    pub(super) async fn open(dir: &Path) -> Result<Self, String> {
         let installed = run("wg", &["--version"], "").await;
         installed.map_err(|error| format!("install wireguard-tools ({error})"))?;
-        let path = folder.join(KEY_FILE);
+        let path = dir.join(KEY_FILE);
         if let Ok(known) = std::fs::read_to_string(&path)
             && let Ok(identity) = Self::new(known).await
         {
@@ -109,11 +109,11 @@ impl Identity {
     }
 }
 
-// === impl End ===
+// === impl TunnelPeer ===
 
-impl End {
+impl TunnelPeer {
     /// Returns the peer's allowed IPs in the format of `wg`.
-    fn allowed(&self) -> String {
+    fn allowed_ips(&self) -> String {
         self.blocks.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
 }
@@ -130,22 +130,22 @@ impl Tunnels {
             _ => return None,
         };
         let end = |fields: Vec<&str>| match fields.as_slice() {
-            [public_key, "(none)", host, blocks, ..] => Some(End {
+            [public_key, "(none)", host, blocks, ..] => Some(TunnelPeer {
                 public_key: public_key.parse().ok()?,
                 host: host.parse().ok()?,
                 blocks: blocks.split(',').map(|block| block.parse().ok()).collect::<Option<_>>()?,
             }),
             _ => None,
         };
-        Some(Self { own, port, ends: lines.map(end).collect::<Option<_>>()? })
+        Some(Self { own, port, peers: lines.map(end).collect::<Option<_>>()? })
     }
 
     /// Renders the configuration file for `wg syncconf`.
     fn script(&self, private_key: &str) -> String {
         let mut text =
             format!("[Interface]\nPrivateKey = {}\nListenPort = {}\n", private_key.trim(), self.port);
-        for end in &self.ends {
-            let (public_key, host, block) = (end.public_key, end.host, end.allowed());
+        for end in &self.peers {
+            let (public_key, host, block) = (end.public_key, end.host, end.allowed_ips());
             write!(text, "[Peer]\nPublicKey = {public_key}\nEndpoint = {host}\nAllowedIPs = {block}\n")
                 .expect("writing to a string cannot fail");
         }
@@ -158,21 +158,26 @@ mod tests {
     use super::*;
 
     fn tunnels() -> Tunnels {
-        let end = |number: u8| End {
+        let end = |number: u8| TunnelPeer {
             public_key: PublicKey::new([number; 32]),
             host: format!("10.0.0.{number}:7412").parse().unwrap(),
             blocks: [format!("100.64.{number}.0/24").parse().unwrap()].into(),
         };
-        Tunnels { own: PublicKey::new([1; 32]), port: PORT, ends: [end(2), end(3)].into() }
+        Tunnels { own: PublicKey::new([1; 32]), port: PORT, peers: [end(2), end(3)].into() }
     }
 
     /// Formats the tunnels as `wg show dump` prints them.
     fn dump(tunnels: &Tunnels) -> String {
         let own = format!("secret\t{}\t{}\toff\n", tunnels.own, tunnels.port);
-        let line = |end: &End| {
-            format!("{}\t(none)\t{}\t{}\t1700000000\t92\t180\toff\n", end.public_key, end.host, end.allowed())
+        let line = |end: &TunnelPeer| {
+            format!(
+                "{}\t(none)\t{}\t{}\t1700000000\t92\t180\toff\n",
+                end.public_key,
+                end.host,
+                end.allowed_ips()
+            )
         };
-        own + &tunnels.ends.iter().map(line).collect::<String>()
+        own + &tunnels.peers.iter().map(line).collect::<String>()
     }
 
     #[test]
@@ -180,7 +185,7 @@ mod tests {
         assert_eq!(Tunnels::read(&dump(&tunnels())), Some(tunnels()));
         let wider = dump(&tunnels()).replacen("100.64.2.0/24", "100.64.2.0/24,10.0.1.5/32", 1);
         assert_eq!(
-            Tunnels::read(&wider).unwrap().ends.first().unwrap().allowed(),
+            Tunnels::read(&wider).unwrap().peers.first().unwrap().allowed_ips(),
             "10.0.1.5/32,100.64.2.0/24"
         );
     }

@@ -22,7 +22,7 @@ pub(super) struct Subnet {
     pub(super) cidr: Block,
     /// The CIDR block of the VPC that contains the subnet.
     pub(super) vpc_cidr: Block,
-    pub(super) has_way_out: bool,
+    pub(super) has_default_route: bool,
     pub(super) has_balancer: bool,
 }
 
@@ -65,7 +65,7 @@ impl Vpcs {
                 vpc_id: subnet.vpc_id.clone(),
                 cidr: subnet.cidr.parse().ok()?,
                 vpc_cidr: subnet.vpc_cidr.parse().ok()?,
-                has_way_out: subnet.has_way_out,
+                has_default_route: subnet.has_way_out,
                 has_balancer: subnet.has_balancer,
             };
             Some((subnet.subnet_id.clone(), read))

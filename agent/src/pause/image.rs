@@ -126,8 +126,8 @@ mod tests {
     #[test]
     fn the_program_runs_until_it_is_killed() {
         use std::os::unix::fs::PermissionsExt as _;
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("pause");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("pause");
         std::fs::write(&path, program(X86_64, &x86_64())).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
         let mut child = std::process::Command::new(&path).spawn().unwrap();

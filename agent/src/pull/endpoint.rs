@@ -42,11 +42,11 @@ const DIGEST_HEADER: &str = "docker-content-digest";
 pub(super) struct Endpoint {
     address: SocketAddr,
     credentials: RegistryCredentials,
-    served: Arc<Served>,
+    served: Arc<EndpointState>,
     _stop: DropGuard,
 }
 
-struct Served {
+struct EndpointState {
     source: Arc<Source>,
     /// The expected `Authorization` header.
     authorization: String,
@@ -84,7 +84,7 @@ impl Endpoint {
         let listen = net::bind((Ipv4Addr::LOCALHOST, 0).into())?;
         let address = listen.local_addr()?;
         let password = format!("{:032x}", entropy.u128());
-        let served = Arc::new(Served {
+        let served = Arc::new(EndpointState {
             source: Arc::new(source),
             authorization: format!("Basic {}", STANDARD.encode(format!("{USERNAME}:{password}"))),
             known: Mutex::new(BTreeMap::from([(digest.to_owned(), 0)])),
@@ -135,24 +135,24 @@ impl Endpoint {
     }
 }
 
-// === impl Served ===
+// === impl EndpointState ===
 
-impl Served {
+impl EndpointState {
     fn size(&self, digest: &str) -> Option<u64> {
         self.known.lock().get(digest).copied()
     }
 
-    fn note(&self, status: &Status) {
+    fn record_error(&self, status: &Status) {
         *self.failure.lock() = Some(status.message().to_owned());
     }
 
     fn fail(&self, status: &Status) {
-        self.note(status);
+        self.record_error(status);
         self.abort.cancel();
     }
 }
 
-async fn authenticate(State(served): State<Arc<Served>>, request: Request, next: Next) -> Response {
+async fn authenticate(State(served): State<Arc<EndpointState>>, request: Request, next: Next) -> Response {
     served.was_reached.store(true, Relaxed);
     let given = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes()).unwrap_or_default();
     let mut response = if bool::from(given.ct_eq(served.authorization.as_bytes())) {
@@ -167,7 +167,7 @@ async fn authenticate(State(served): State<Arc<Served>>, request: Request, next:
     response
 }
 
-async fn manifest(State(served): State<Arc<Served>>, Path(digest): Path<String>) -> Response {
+async fn manifest(State(served): State<Arc<EndpointState>>, Path(digest): Path<String>) -> Response {
     if served.size(&digest).is_none() {
         return unknown("MANIFEST_UNKNOWN");
     }
@@ -175,7 +175,7 @@ async fn manifest(State(served): State<Arc<Served>>, Path(digest): Path<String>)
         Ok(manifest) => manifest,
         // Do not abort the pull: the container runtime may tolerate a missing manifest for another platform.
         Err(status) if status.code() == Code::NotFound => {
-            served.note(&status);
+            served.record_error(&status);
             return unknown("MANIFEST_UNKNOWN");
         }
         Err(status) => {
@@ -193,7 +193,7 @@ async fn manifest(State(served): State<Arc<Served>>, Path(digest): Path<String>)
 
 /// Serves a blob. Its size comes from the manifest, so the headers are sent even while the request is queued at a
 /// controller.
-async fn blob(State(served): State<Arc<Served>>, Path(digest): Path<String>) -> Response {
+async fn blob(State(served): State<Arc<EndpointState>>, Path(digest): Path<String>) -> Response {
     let Some(size) = served.size(&digest) else { return unknown("BLOB_UNKNOWN") };
     let content =
         served.source.clone().blob(digest.clone(), size).inspect_err(move |status| served.fail(status));

@@ -18,7 +18,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-use crate::limits::{IMAGE_MESSAGE_BYTES, IMAGE_RETRY_PERIOD, IMAGE_SILENCE_TIMEOUT};
+use crate::limits::{IMAGE_IDLE_TIMEOUT, IMAGE_MESSAGE_BYTES, IMAGE_RETRY_PERIOD};
 
 type Client = ImagePullsClient<InterceptedService<Channel, Signer>>;
 
@@ -75,7 +75,9 @@ impl Source {
         loop {
             let at = self.current.load(Relaxed);
             // Allow extra time, because a pull-through cache may have to fetch the manifest first.
-            match within(IMAGE_RETRY_PERIOD / 2, self.client(at)?.get_image_manifest(request.clone())).await {
+            match with_timeout(IMAGE_RETRY_PERIOD / 2, self.client(at)?.get_image_manifest(request.clone()))
+                .await
+            {
                 Ok(response) => return Ok(response.into_inner()),
                 Err(status) => self.fail_over(at, status, &mut retry).await?,
             }
@@ -115,7 +117,7 @@ impl Download {
         let mut retry = Retry::new(IMAGE_RETRY_PERIOD, &self.source.entropy);
         while self.offset < self.size {
             let at = self.source.current.load(Relaxed);
-            match within(IMAGE_SILENCE_TIMEOUT, self.receive(at)).await {
+            match with_timeout(IMAGE_IDLE_TIMEOUT, self.receive(at)).await {
                 Ok(bytes) if bytes.is_empty() => {}
                 Ok(bytes) => {
                     self.offset += bytes.len() as u64;
@@ -184,7 +186,10 @@ impl Retry {
     }
 }
 
-async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+async fn with_timeout<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
     timeout(limit, call).await.unwrap_or_else(|_| {
         Err(Status::deadline_exceeded(format!("the controller sent nothing for {} seconds", limit.as_secs())))
     })

@@ -153,7 +153,7 @@ async fn without_a_controller_an_image_is_unresolved_but_not_denied() {
         shutdown: Shutdown::new(),
     };
     let image_use = registry.image_use("host/web:1", Workload::TaskId("t".to_owned()));
-    let Err(Unresolved::Failed(error)) = registry.resolve(&image_use, true, Duration::from_secs(20)).await
+    let Err(ResolveError::Failed(error)) = registry.resolve(&image_use, true, Duration::from_secs(20)).await
     else {
         panic!("it must fail");
     };

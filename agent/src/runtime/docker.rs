@@ -24,18 +24,20 @@ use tokio_util::sync::CancellationToken;
 
 use super::progress::PullProgress;
 use super::{
-    Backlog, Container, Details, DiskUse, Error, Event, Host, Image, Launch, Listed, LogOptions, LogRecord,
-    Runtime, TaskLimits, Unread, Volume, label,
+    Backlog, Container, ContainerSpec, Details, DiskUsage, Error, Event, Host, Image, ListedContainer,
+    LogOptions, LogRecord, Runtime, TaskLimits, UnreadBytes, Volume, label,
 };
 use crate::limits;
 
+mod access;
+mod cgroups;
 mod container;
 mod describe;
 mod error;
 mod events;
 mod exec;
 mod files;
-mod groups;
+mod health_check;
 mod host;
 mod image;
 mod logfile;
@@ -43,18 +45,16 @@ mod login;
 mod logs;
 mod network;
 mod options;
-mod probe;
-mod ranges;
-mod reach;
+mod port_ranges;
 mod stall;
 mod state;
 mod version;
 mod volume;
 
-use error::{explain, is_about_log_buffer, is_about_storage, is_status};
-use groups::Groups;
+use cgroups::TaskCgroups;
+use error::{is_disk_limit_error, is_log_buffer_error, is_status, to_runtime_error};
 use logfile::LogFile;
-use ranges::Ranges;
+use port_ranges::RangeAllocator;
 
 /// The [`Runtime`] implementation for Docker.
 pub struct Docker {
@@ -64,8 +64,8 @@ pub struct Docker {
     client: Mutex<Option<Client>>,
     /// Whether to request disk limits for containers. Cleared once Docker turns out not to support them.
     can_limit_disk: AtomicBool,
-    ranges: Arc<Ranges>,
-    groups: Groups,
+    ranges: Arc<RangeAllocator>,
+    cgroups: TaskCgroups,
     calls: stall::Calls,
     /// When a health check last got a response to `docker info`.
     described_at: Mutex<Option<tokio::time::Instant>>,
@@ -82,7 +82,7 @@ impl Docker {
     pub fn new(endpoint: impl Into<String>, instance_id: impl Into<String>, clock: Clock) -> Self {
         let instance_id = instance_id.into();
         Self {
-            groups: Groups::new(&instance_id, None),
+            cgroups: TaskCgroups::new(&instance_id, None),
             endpoint: endpoint.into(),
             instance_id,
             clock,
@@ -105,7 +105,7 @@ impl Docker {
     /// Sets the parent cgroup of Docker's containers, which is the daemon's `--cgroup-parent`.
     #[must_use]
     pub fn with_cgroup_parent(mut self, parent: Option<String>) -> Self {
-        self.groups = Groups::new(&self.instance_id, parent);
+        self.cgroups = TaskCgroups::new(&self.instance_id, parent);
         self
     }
 
@@ -114,13 +114,15 @@ impl Docker {
         if let Some(client) = self.client.lock().clone() {
             return Ok(client);
         }
-        let timeout_s = limits::QUESTION_TIMEOUT.as_secs();
+        let timeout_s = limits::QUERY_TIMEOUT.as_secs();
         let connected = if self.is_local() {
             Client::connect_with_unix(&self.endpoint, timeout_s, API_DEFAULT_VERSION)
         } else {
             Client::connect_with_http(&self.endpoint, timeout_s, API_DEFAULT_VERSION)
         };
-        let client = version::pin(connected.map_err(explain)?.negotiate_version().await.map_err(explain)?);
+        let client = version::pin(
+            connected.map_err(to_runtime_error)?.negotiate_version().await.map_err(to_runtime_error)?,
+        );
         *self.client.lock() = Some(client.clone());
         Ok(client)
     }
@@ -138,7 +140,7 @@ impl Docker {
         Ok(self.client().await?.with_timeout(timeout))
     }
 
-    fn own(&self) -> HashMap<String, Vec<String>> {
+    fn instance_filter(&self) -> HashMap<String, Vec<String>> {
         let own = format!("{}={}", label::CONTAINER_INSTANCE, self.instance_id);
         HashMap::from([("label".to_owned(), vec![own])])
     }
@@ -147,7 +149,7 @@ impl Docker {
         match self.client().await?.inspect_container(id_or_name, None).await {
             Ok(found) => Ok(Some(found)),
             Err(error) if is_status(&error, 404) => Ok(None),
-            Err(error) => Err(explain(error)),
+            Err(error) => Err(to_runtime_error(error)),
         }
     }
 
@@ -172,41 +174,47 @@ impl Docker {
         let open = move || LogFile::open(Path::new(&path), since_ns).ok();
         let file = tokio::task::spawn_blocking(open).await.ok()??;
         let config = found.host_config.and_then(|host| host.log_config).and_then(|log| log.config);
-        let most_bytes = config.and_then(|config| logfile::most_bytes(&config));
-        let (place, ended) = (file.place(), ended.clone());
-        backlog.ask(move || {
+        let max_bytes = config.and_then(|config| logfile::max_retained_bytes(&config));
+        let (place, ended) = (file.position(), ended.clone());
+        backlog.set_probe(move || {
             // Docker discards no log data if the log has no size limit, or once the container has exited.
-            let most_bytes = most_bytes.map(|most| if ended.is_cancelled() { u64::MAX } else { most })?;
-            Some(Unread { bytes: place.unread().ok()?, most_bytes })
+            let max_bytes = max_bytes.map(|most| if ended.is_cancelled() { u64::MAX } else { most })?;
+            Some(UnreadBytes { bytes: place.unread().ok()?, max_bytes })
         });
         Some(file)
     }
 
     /// Chooses host ports for a container's port ranges, if it publishes any.
-    async fn choose_ranges(&self, launch: &Launch) -> Result<Option<ranges::Promise>, Error> {
-        if !ranges::are_needed(launch) {
+    async fn choose_ranges(
+        &self,
+        container_spec: &ContainerSpec,
+    ) -> Result<Option<port_ranges::RangeReservation>, Error> {
+        if !port_ranges::are_needed(container_spec) {
             return Ok(None);
         }
         // Free ports on a remote host cannot be checked from here. That host's Docker reports any conflict.
         let is_here = self.is_local();
-        let (chooser, launch) = (self.ranges.clone(), launch.clone());
+        let (chooser, container_spec) = (self.ranges.clone(), container_spec.clone());
         let choose = move || {
-            let is_free = move |udp, port| !is_here || ranges::is_free(udp, port);
-            let choice =
-                ranges::Choice { dynamic: ranges::dynamic(), taken: &launch.taken_ports, is_free: &is_free };
-            chooser.choose(&launch, &choice)
+            let is_free = move |udp, port| !is_here || port_ranges::is_free(udp, port);
+            let choice = port_ranges::PortConstraints {
+                dynamic: port_ranges::dynamic(),
+                taken: &container_spec.taken_ports,
+                is_free: &is_free,
+            };
+            chooser.choose(&container_spec, &choice)
         };
         let chosen = tokio::task::spawn_blocking(choose).await;
         chosen.map_err(|error| Error::Unavailable(format!("choose host ports: {error}")))?.map(Some)
     }
 
     /// Returns the id of the container that an earlier attempt created under this name, if it belongs to the same task.
-    async fn made_before(&self, launch: &Launch) -> Result<Option<String>, Error> {
-        let Some(found) = self.inspect_any(&launch.name).await? else { return Ok(None) };
+    async fn find_existing(&self, container_spec: &ContainerSpec) -> Result<Option<String>, Error> {
+        let Some(found) = self.inspect_any(&container_spec.name).await? else { return Ok(None) };
         let labels = found.config.and_then(|config| config.labels).unwrap_or_default();
         let is_same = [label::CONTAINER_INSTANCE, label::TASK, label::CONTAINER_NAME]
             .iter()
-            .all(|key| labels.get(*key) == launch.labels.get(*key));
+            .all(|key| labels.get(*key) == container_spec.labels.get(*key));
         Ok(found.id.filter(|_| is_same))
     }
 }
@@ -216,9 +224,9 @@ impl Runtime for Docker {
     async fn probe(&self) -> Result<(), Error> {
         let options = ListContainersOptions { limit: Some(1), ..Default::default() };
         let client = self.client().await?;
-        client.list_containers(Some(options)).await.map_err(explain)?;
+        client.list_containers(Some(options)).await.map_err(to_runtime_error)?;
         if self.described_at.lock().is_none_or(|at| at.elapsed() >= limits::RUNTIME_DESCRIBE_PERIOD) {
-            client.info().await.map_err(explain)?;
+            client.info().await.map_err(to_runtime_error)?;
             *self.described_at.lock() = Some(tokio::time::Instant::now());
         }
         Ok(())
@@ -293,49 +301,51 @@ impl Runtime for Docker {
     }
 
     async fn task_volumes(&self) -> Result<BTreeMap<String, String>, Error> {
-        volume::of_tasks(&self.client().await?, self.own()).await
+        volume::of_tasks(&self.client().await?, self.instance_filter()).await
     }
 
     async fn remove_volume(&self, name: &str) -> Result<(), Error> {
         volume::remove(&self.client().await?, name).await
     }
 
-    async fn limit_task(&self, task_id: &str, limits: TaskLimits) -> Result<Option<String>, Error> {
-        self.groups.make(&self.client().await?, self.socket(), task_id, limits).await
+    async fn create_task_cgroup(&self, task_id: &str, limits: TaskLimits) -> Result<Option<String>, Error> {
+        self.cgroups.create(&self.client().await?, self.socket(), task_id, limits).await
     }
 
-    async fn limited_tasks(&self) -> Vec<String> {
+    async fn tasks_with_cgroups(&self) -> Vec<String> {
         match self.client().await {
-            Ok(client) => self.groups.tasks(&client, self.socket()).await,
+            Ok(client) => self.cgroups.tasks(&client, self.socket()).await,
             Err(_) => Vec::new(),
         }
     }
 
-    async fn unlimit_task(&self, task_id: &str) -> Result<(), Error> {
-        self.groups.remove(task_id).await.map_err(Error::Refused)
+    async fn remove_task_cgroup(&self, task_id: &str) -> Result<(), Error> {
+        self.cgroups.remove(task_id).await.map_err(Error::Rejected)
     }
 
-    async fn create(&self, launch: &Launch) -> Result<String, Error> {
+    async fn create(&self, container_spec: &ContainerSpec) -> Result<String, Error> {
         let _call = self.calls.begin(Duration::ZERO);
         let client = self.client_with_timeout(limits::CREATE_TIMEOUT).await?;
-        options::check_image(&client, launch).await?;
-        let options = CreateContainerOptions { name: Some(launch.name.clone()), ..Default::default() };
-        let promise = self.choose_ranges(launch).await?;
+        options::check_image(&client, container_spec).await?;
+        let options =
+            CreateContainerOptions { name: Some(container_spec.name.clone()), ..Default::default() };
+        let promise = self.choose_ranges(container_spec).await?;
         let published = promise.as_ref().map(|promise| &*promise.published).unwrap_or_default();
         let create = async |limits_disk| {
-            let mut body = container::body(launch, published, limits_disk);
-            options::apply(launch, &mut body);
+            let mut body = container::body(container_spec, published, limits_disk);
+            options::apply(container_spec, &mut body);
             let created = client.create_container(Some(options.clone()), body.clone()).await;
             match created {
-                Err(error) if is_about_log_buffer(&error) && container::buffer_log(&mut body) => {
+                Err(error) if is_log_buffer_error(&error) && container::buffer_log(&mut body) => {
                     client.create_container(Some(options.clone()), body).await
                 }
                 created => created,
             }
         };
-        let limits_disk = launch.disk_limit_mib.is_some() && self.can_limit_disk.load(Relaxed);
+        let limits_disk = container_spec.disk_limit_mib.is_some() && self.can_limit_disk.load(Relaxed);
         let mut created = create(limits_disk).await;
-        if limits_disk && let Some(error) = created.as_ref().err().filter(|error| is_about_storage(error)) {
+        if limits_disk && let Some(error) = created.as_ref().err().filter(|error| is_disk_limit_error(error))
+        {
             // Support for disk limits depends on the host, not on the container. So log this once and stop requesting
             // disk limits.
             tracing::info!(error = %error, "this engine does not support container disk limits");
@@ -344,21 +354,21 @@ impl Runtime for Docker {
         }
         match created {
             Ok(created) => {
-                promise.into_iter().for_each(|promise| promise.keep_for(&created.id));
+                promise.into_iter().for_each(|promise| promise.transfer_to(&created.id));
                 Ok(created.id)
             }
-            Err(error) if is_status(&error, 409) => match self.made_before(launch).await? {
+            Err(error) if is_status(&error, 409) => match self.find_existing(container_spec).await? {
                 Some(id) => Ok(id),
-                None => Err(explain(error)),
+                None => Err(to_runtime_error(error)),
             },
-            Err(error) => Err(explain(error)),
+            Err(error) => Err(to_runtime_error(error)),
         }
     }
 
     async fn start(&self, runtime_id: &str) -> Result<(), Error> {
         let _call = self.calls.begin(Duration::ZERO);
         let client = self.client_with_timeout(limits::START_TIMEOUT).await?;
-        let started = client.start_container(runtime_id, None).await.map_err(explain);
+        let started = client.start_container(runtime_id, None).await.map_err(to_runtime_error);
         // Release the reservation of the host ports, because Docker has now tried to bind them.
         self.ranges.release(runtime_id);
         started.inspect(|()| self.calls.note_start())
@@ -370,14 +380,14 @@ impl Runtime for Docker {
         let client = self.client_with_timeout(patience).await?;
         let seconds = timeout.map(|timeout| i32::try_from(timeout.as_secs()).unwrap_or(i32::MAX));
         let options = StopContainerOptions { t: seconds, ..Default::default() };
-        client.stop_container(runtime_id, Some(options)).await.map_err(explain)
+        client.stop_container(runtime_id, Some(options)).await.map_err(to_runtime_error)
     }
 
     async fn pause(&self, runtime_id: &str) -> Result<(), Error> {
         match self.client().await?.pause_container(runtime_id).await {
             // A 409 means that the container is either already paused or not running.
             Err(error) if is_status(&error, 409) && self.is_paused(runtime_id).await? => Ok(()),
-            paused => paused.map_err(explain),
+            paused => paused.map_err(to_runtime_error),
         }
     }
 
@@ -385,7 +395,7 @@ impl Runtime for Docker {
         match self.client().await?.unpause_container(runtime_id).await {
             // If the container is not paused, Docker returns 500 in its older versions and 409 in its newer versions.
             Err(_) if !self.is_paused(runtime_id).await? => Ok(()),
-            resumed => resumed.map_err(explain),
+            resumed => resumed.map_err(to_runtime_error),
         }
     }
 
@@ -393,7 +403,7 @@ impl Runtime for Docker {
         // Also remove the container's anonymous volumes, which could not be identified afterwards.
         let options = RemoveContainerOptions { v: true, ..Default::default() };
         match self.client().await?.remove_container(runtime_id, Some(options)).await {
-            Err(error) if !is_status(&error, 404) => Err(explain(error)),
+            Err(error) if !is_status(&error, 404) => Err(to_runtime_error(error)),
             _ => {
                 self.ranges.release(runtime_id);
                 Ok(())
@@ -410,9 +420,10 @@ impl Runtime for Docker {
         events::has_oom(self, runtime_id, exited_at_ms).await
     }
 
-    async fn list(&self) -> Result<Vec<Listed>, Error> {
-        let options = ListContainersOptions { all: true, filters: Some(self.own()), ..Default::default() };
-        let found = self.client().await?.list_containers(Some(options)).await.map_err(explain)?;
+    async fn list(&self) -> Result<Vec<ListedContainer>, Error> {
+        let options =
+            ListContainersOptions { all: true, filters: Some(self.instance_filter()), ..Default::default() };
+        let found = self.client().await?.list_containers(Some(options)).await.map_err(to_runtime_error)?;
         Ok(found.into_iter().filter_map(state::listed).collect())
     }
 
@@ -444,7 +455,7 @@ impl Runtime for Docker {
                 Some(file) => logs::follow(file, ended),
                 // The log files are on another host or not readable, so use Docker's API.
                 None => {
-                    backlog.ask(|| None);
+                    backlog.set_probe(|| None);
                     docker.logs(&runtime_id, LogOptions { follow: true, tail: None, since_ns })
                 }
             }
@@ -460,13 +471,13 @@ impl Runtime for Docker {
         describe::stats(&self.client().await?, runtime_id).await
     }
 
-    async fn written(&self, runtime_id: &str) -> Result<Option<u64>, Error> {
-        describe::written(&self.client().await?, runtime_id).await
+    async fn writable_layer_bytes(&self, runtime_id: &str) -> Result<Option<u64>, Error> {
+        describe::writable_layer_bytes(&self.client().await?, runtime_id).await
     }
 
-    async fn disk_use(&self) -> Option<DiskUse> {
+    async fn disk_usage(&self) -> Option<DiskUsage> {
         // A remote Docker reports a data path that does not exist on this host.
         let client = if self.is_local() { self.client().await.ok()? } else { return None };
-        host::disk_use(&client).await
+        host::disk_usage(&client).await
     }
 }

@@ -34,12 +34,12 @@ pub struct Progress {
 
 impl PullProgress {
     /// Records that the image has this layer.
-    pub fn found(&self, layer: &str) {
+    pub fn add_layer(&self, layer: &str) {
         self.change(layer, |_| {});
     }
 
     /// Records how many bytes of a layer have been downloaded, and its total size.
-    pub fn came(&self, layer: &str, bytes: u64, total_bytes: u64) {
+    pub fn record_bytes(&self, layer: &str, bytes: u64, total_bytes: u64) {
         self.change(layer, |layer| {
             layer.bytes = layer.bytes.max(bytes);
             layer.total_bytes = layer.total_bytes.max(total_bytes);
@@ -60,7 +60,7 @@ impl PullProgress {
     }
 
     /// Returns the progress summed over all layers.
-    pub fn told(&self) -> Progress {
+    pub fn snapshot(&self) -> Progress {
         let layers = self.0.lock();
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         Progress {
@@ -87,23 +87,23 @@ mod tests {
     fn progress_is_summed_over_layers_and_never_decreases() {
         let progress = PullProgress::default();
         progress.done("there-already");
-        progress.found("waits");
-        progress.came("comes", 30, 100);
-        progress.came("comes", 10, 100);
+        progress.add_layer("waits");
+        progress.record_bytes("comes", 30, 100);
+        progress.record_bytes("comes", 10, 100);
         let half = Progress { layers: 3, layers_done: 1, bytes: 30, total_bytes: 100 };
-        assert_eq!(progress.told(), half);
+        assert_eq!(progress.snapshot(), half);
         progress.downloaded("comes");
-        assert_eq!(progress.told(), Progress { bytes: 100, ..half });
+        assert_eq!(progress.snapshot(), Progress { bytes: 100, ..half });
         progress.done("comes");
-        assert_eq!(progress.told(), Progress { bytes: 100, layers_done: 2, ..half });
+        assert_eq!(progress.snapshot(), Progress { bytes: 100, layers_done: 2, ..half });
     }
 
     #[test]
     fn the_number_of_tracked_layers_is_bounded() {
         let progress = PullProgress::default();
         for number in 0..LAYERS_PER_IMAGE + 10 {
-            progress.found(&number.to_string());
+            progress.add_layer(&number.to_string());
         }
-        assert_eq!(usize::try_from(progress.told().layers), Ok(LAYERS_PER_IMAGE));
+        assert_eq!(usize::try_from(progress.snapshot().layers), Ok(LAYERS_PER_IMAGE));
     }
 }

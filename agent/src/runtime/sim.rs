@@ -20,11 +20,11 @@ use futures::stream::BoxStream;
 
 use super::progress::PullProgress;
 use super::{
-    Container, Details, DiskUse, Error, Event, Host, Image, Launch, Listed, LogOptions, LogRecord, Runtime,
-    Volume, label,
+    Container, ContainerSpec, Details, DiskUsage, Error, Event, Host, Image, ListedContainer, LogOptions,
+    LogRecord, Runtime, Volume, label,
 };
 
-mod reach;
+mod access;
 pub mod script;
 mod world;
 
@@ -47,7 +47,7 @@ pub struct Options {
     /// The host's resources and capabilities.
     pub host: Host,
     /// The host's disk usage, if known.
-    pub disk: Option<DiskUse>,
+    pub disk: Option<DiskUsage>,
 }
 
 /// A simulated runtime. Clones share their state, so containers outlive the agent that created them.
@@ -148,17 +148,17 @@ impl Sim {
         let now = self.clock.unix_ms();
         let mut state = self.world.state.lock();
         if state.end(runtime_id, code, false, now) {
-            state.announce(runtime_id, code);
+            state.notify_exit(runtime_id, code);
         }
         drop(state);
         self.world.changed.notify_waiters();
     }
 
-    fn answers(&self) -> Result<(), Error> {
-        self.up().map(drop)
+    fn check_available(&self) -> Result<(), Error> {
+        self.lock_if_available().map(drop)
     }
 
-    fn up(&self) -> Result<parking_lot::MutexGuard<'_, State>, Error> {
+    fn lock_if_available(&self) -> Result<parking_lot::MutexGuard<'_, State>, Error> {
         let state = self.world.state.lock();
         if state.is_down { Err(Error::Unavailable("it is down".to_owned())) } else { Ok(state) }
     }
@@ -171,12 +171,12 @@ impl Runtime for Sim {
     }
 
     async fn host(&self) -> Result<Host, Error> {
-        self.answers()?;
+        self.check_available()?;
         Ok(self.options.host.clone())
     }
 
     async fn image(&self, reference: &str) -> Result<Option<Image>, Error> {
-        self.answers()?;
+        self.check_available()?;
         if Script::of(reference).pull_fails {
             return Ok(None);
         }
@@ -189,13 +189,13 @@ impl Runtime for Sim {
         _: Option<&RegistryCredentials>,
         _: &PullProgress,
     ) -> Result<(), Error> {
-        self.answers()?;
+        self.check_available()?;
         let script = Script::of(reference);
         if !script.pull_latency.is_zero() {
             tokio::time::sleep(script.pull_latency).await;
         }
         if script.pull_fails {
-            return Err(Error::Refused(format!("pull access denied for {reference}")));
+            return Err(Error::Rejected(format!("pull access denied for {reference}")));
         }
         Ok(())
     }
@@ -211,20 +211,20 @@ impl Runtime for Sim {
     }
 
     async fn tag(&self, _: &str, _: &str) -> Result<(), Error> {
-        self.answers()
+        self.check_available()
     }
 
     async fn import(&self, _: &str, _: Vec<u8>, _: &str) -> Result<(), Error> {
-        self.answers()
+        self.check_available()
     }
 
     async fn remove_image(&self, _: &str) -> Result<bool, Error> {
-        self.answers()?;
+        self.check_available()?;
         Ok(true)
     }
 
     async fn create_volume(&self, volume: &Volume) -> Result<(), Error> {
-        let mut state = self.up()?;
+        let mut state = self.lock_if_available()?;
         if let Some(task) = volume.labels.get(label::TASK) {
             state.volumes.insert(volume.name.clone(), task.clone());
         }
@@ -232,45 +232,45 @@ impl Runtime for Sim {
     }
 
     async fn task_volumes(&self) -> Result<BTreeMap<String, String>, Error> {
-        Ok(self.up()?.volumes.clone())
+        Ok(self.lock_if_available()?.volumes.clone())
     }
 
     async fn remove_volume(&self, name: &str) -> Result<(), Error> {
-        self.up()?.volumes.remove(name);
+        self.lock_if_available()?.volumes.remove(name);
         Ok(())
     }
 
-    async fn create(&self, launch: &Launch) -> Result<String, Error> {
-        let script = Script::of(launch.definition.image());
+    async fn create(&self, container_spec: &ContainerSpec) -> Result<String, Error> {
+        let script = Script::of(container_spec.definition.image());
         if script.create_fails {
-            return Err(Error::Refused("scripted failure".to_owned()));
+            return Err(Error::Rejected("scripted failure".to_owned()));
         }
-        let mut state = self.up()?;
-        if let Some(id) = state.names.get(&launch.name) {
+        let mut state = self.lock_if_available()?;
+        if let Some(id) = state.names.get(&container_spec.name) {
             return Ok(id.clone());
         }
         let id = format!("{:032x}{:032x}", self.entropy.u128(), self.entropy.u128());
         state.launches += 1;
-        let container = state.simulate(launch, script);
-        state.names.insert(launch.name.clone(), id.clone());
+        let container = state.simulate(container_spec, script);
+        state.names.insert(container_spec.name.clone(), id.clone());
         state.containers.insert(id.clone(), container);
         Ok(id)
     }
 
     async fn start(&self, runtime_id: &str) -> Result<(), Error> {
-        self.answers()?;
+        self.check_available()?;
         if !self.options.start_latency.is_zero() {
             tokio::time::sleep(self.options.start_latency).await;
         }
         let now = self.clock.unix_ms();
-        let started = self.up()?.start(runtime_id, now);
+        let started = self.lock_if_available()?.start(runtime_id, now);
         self.world.changed.notify_waiters();
         started
     }
 
     async fn stop(&self, runtime_id: &str, timeout: Option<Duration>) -> Result<(), Error> {
         let (needs, patience, run) = {
-            let state = self.up()?;
+            let state = self.lock_if_available()?;
             let container = state.find(runtime_id)?;
             (container.script.stop_latency, timeout.unwrap_or(container.stop_timeout), container.run)
         };
@@ -283,9 +283,9 @@ impl Runtime for Sim {
         }
         let now = self.clock.unix_ms();
         {
-            let mut state = self.up()?;
+            let mut state = self.lock_if_available()?;
             if state.find(runtime_id)?.run == run && state.end(runtime_id, code, false, now) {
-                state.announce(runtime_id, code);
+                state.notify_exit(runtime_id, code);
             }
         }
         self.world.changed.notify_waiters();
@@ -293,7 +293,7 @@ impl Runtime for Sim {
     }
 
     async fn remove(&self, runtime_id: &str) -> Result<(), Error> {
-        let mut state = self.up()?;
+        let mut state = self.lock_if_available()?;
         if let Some(container) = state.containers.remove(runtime_id) {
             state.names.remove(&*container.name);
         }
@@ -301,17 +301,17 @@ impl Runtime for Sim {
     }
 
     async fn inspect(&self, runtime_id: &str) -> Result<Option<Container>, Error> {
-        let state = self.up()?;
+        let state = self.lock_if_available()?;
         Ok(state.containers.get(runtime_id).map(|container| container.describe(runtime_id)))
     }
 
-    async fn list(&self) -> Result<Vec<Listed>, Error> {
-        let entry = |(id, container): (&String, &world::Simulated)| Listed {
+    async fn list(&self) -> Result<Vec<ListedContainer>, Error> {
+        let entry = |(id, container): (&String, &world::SimContainer)| ListedContainer {
             runtime_id: id.clone(),
             labels: container.labels(),
             status: if self.options.has_stale_list { super::Status::Running } else { container.status },
         };
-        let listed = self.up()?.containers.iter().map(entry).collect();
+        let listed = self.lock_if_available()?.containers.iter().map(entry).collect();
         // Delay the response, so that the container list may be outdated when it arrives, as with Docker.
         if !self.options.list_latency.is_zero() {
             tokio::time::sleep(self.options.list_latency).await;
@@ -346,11 +346,11 @@ impl Runtime for Sim {
     }
 
     async fn stats(&self, runtime_id: &str) -> Result<Option<serde_json::Value>, Error> {
-        let state = self.up()?;
+        let state = self.lock_if_available()?;
         Ok(state.containers.get(runtime_id).and_then(|container| container.stats(self.clock.unix_ms())))
     }
 
-    async fn disk_use(&self) -> Option<DiskUse> {
+    async fn disk_usage(&self) -> Option<DiskUsage> {
         self.options.disk
     }
 }

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::channels::Client;
-use crate::engine::{Handle, Located};
+use crate::engine::{ContainerRef, Handle};
 use crate::limits;
-use crate::runtime::{Listed, LogOptions, LogRecord, Runtime, label};
+use crate::runtime::{ListedContainer, LogOptions, LogRecord, Runtime, label};
 use crate::task::{timestamp, unix_ms};
 
 const NANOS_PER_MILLI: i64 = 1_000_000;
@@ -60,12 +60,12 @@ impl Logs {
                 )
             } else {
                 let located = match engine.locate(&request.task_id, &request.container).await {
-                    located if located.is_empty() => left_over(&request, &*runtime).await,
+                    located if located.is_empty() => locate_finished(&request, &*runtime).await,
                     located => located,
                 };
                 chunks(&request, located, &*runtime)
             };
-            let chunks = stream::iter([announcement(&request)]).chain(chunks);
+            let chunks = stream::iter([first_chunk(&request)]).chain(chunks);
             let chunks = Chunks(chunks.take_until(token.cancelled_owned()).boxed());
             let result = client.push_logs(chunks).await;
             if !is_refused {
@@ -100,22 +100,24 @@ impl Stream for Chunks {
 
 /// Finds the containers of a finished task. The task engine no longer tracks them, but they stay in the container
 /// runtime for a while so that their logs can be read.
-async fn left_over(request: &wire::OpenLogs, runtime: &dyn Runtime) -> Vec<Located> {
+async fn locate_finished(request: &wire::OpenLogs, runtime: &dyn Runtime) -> Vec<ContainerRef> {
     // If the container runtime is unavailable, the logs cannot be read either.
-    let listed = runtime.list().await.unwrap_or_default();
-    let label = |listed: &Listed, name: &str| listed.labels.get(name).cloned().unwrap_or_default();
-    listed
+    let listed_container = runtime.list().await.unwrap_or_default();
+    let label = |listed_container: &ListedContainer, name: &str| {
+        listed_container.labels.get(name).cloned().unwrap_or_default()
+    };
+    listed_container
         .iter()
-        .filter(|listed| label(listed, label::TASK) == request.task_id)
-        .map(|listed| Located {
-            container: label(listed, label::CONTAINER_NAME),
-            runtime_id: listed.runtime_id.clone(),
+        .filter(|listed_container| label(listed_container, label::TASK) == request.task_id)
+        .map(|listed_container| ContainerRef {
+            container: label(listed_container, label::CONTAINER_NAME),
+            runtime_id: listed_container.runtime_id.clone(),
         })
         .filter(|located| request.container.is_empty() || request.container == located.container)
         .collect()
 }
 
-fn chunks(request: &wire::OpenLogs, located: Vec<Located>, runtime: &dyn Runtime) -> Chunks {
+fn chunks(request: &wire::OpenLogs, located: Vec<ContainerRef>, runtime: &dyn Runtime) -> Chunks {
     if located.is_empty() {
         let container = if request.container.is_empty() { "container" } else { &request.container };
         return failure(request, format!("task {} has no {container} on this instance", request.task_id));
@@ -134,14 +136,14 @@ fn chunks(request: &wire::OpenLogs, located: Vec<Located>, runtime: &dyn Runtime
         };
         let records = runtime.logs(&located.runtime_id, options.clone());
         records.flat_map(move |record| match record {
-            Ok(record) => stream::iter(cut(&head, &record)),
+            Ok(record) => stream::iter(split_record(&head, &record)),
             Err(error) => stream::iter(vec![wire::LogChunk { error: error.to_string(), ..head.clone() }]),
         })
     });
     Chunks(stream::select_all(streams.map(StreamExt::boxed)).boxed())
 }
 
-fn cut(head: &wire::LogChunk, record: &LogRecord) -> Vec<wire::LogChunk> {
+fn split_record(head: &wire::LogChunk, record: &LogRecord) -> Vec<wire::LogChunk> {
     let source = if record.is_stderr { wire::LogSource::Stderr } else { wire::LogSource::Stdout };
     let chunk = |bytes: &[u8]| wire::LogChunk {
         source: source.into(),
@@ -154,7 +156,7 @@ fn cut(head: &wire::LogChunk, record: &LogRecord) -> Vec<wire::LogChunk> {
 
 /// Returns the first chunk of a log stream. It identifies the request, so that the controller can match the stream to
 /// its request even if the log is empty.
-fn announcement(request: &wire::OpenLogs) -> wire::LogChunk {
+fn first_chunk(request: &wire::OpenLogs) -> wire::LogChunk {
     wire::LogChunk {
         request_id: request.request_id.clone(),
         task_id: request.task_id.clone(),
@@ -164,6 +166,6 @@ fn announcement(request: &wire::OpenLogs) -> wire::LogChunk {
 }
 
 fn failure(request: &wire::OpenLogs, error: String) -> Chunks {
-    let chunk = wire::LogChunk { error, ..announcement(request) };
+    let chunk = wire::LogChunk { error, ..first_chunk(request) };
     Chunks(stream::iter([chunk]).boxed())
 }

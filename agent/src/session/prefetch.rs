@@ -24,7 +24,7 @@ impl Prefetch {
             let fetch = async {
                 while changes.changed().await.is_ok() {
                     let wanted = changes.borrow_and_update().clone();
-                    images.fetch_ahead(&wanted).await;
+                    images.prefetch(&wanted).await;
                 }
             };
             // Cancel-safe: a pull continues if a task is waiting for it. Otherwise the task that needs the image starts
@@ -39,7 +39,7 @@ impl Prefetch {
     }
 
     /// Sets the images to prefetch, replacing any earlier request that has not been started.
-    pub(super) fn want(&self, wanted: wire::Prefetch) {
+    pub(super) fn set_images(&self, wanted: wire::Prefetch) {
         self.wanted.send_replace(wanted);
     }
 }

@@ -7,19 +7,19 @@ use berth_proto::agent::v1::controller_message::Message as Down;
 /// The state that is carried over to the next session. It is in memory only, so a restarted agent receives everything
 /// again.
 #[derive(Debug, Default)]
-pub(super) struct Retained {
+pub(super) struct RetainedState {
     /// The digests of the retained DNS names and task network, to send in the hello message of the next session.
     pub(super) digests: wire::Resume,
     /// The task network, with all updates applied.
     pub(super) network: wire::FleetNetwork,
 }
 
-// === impl Retained ===
+// === impl RetainedState ===
 
-impl Retained {
+impl RetainedState {
     /// Records the digests of DNS names and of the task network from a controller's message. A controller too old to
     /// support digests sends the full data instead, which clears the stored digests.
-    pub(super) fn note(&mut self, message: &wire::ControllerMessage) {
+    pub(super) fn record_digests(&mut self, message: &wire::ControllerMessage) {
         match &message.message {
             Some(Down::Network(whole)) => self.digests.network.clone_from(&whole.digests),
             Some(Down::NetworkDelta(delta)) => merge_digests(&mut self.digests.network, &delta.digests),
@@ -36,9 +36,9 @@ mod tests {
 
     #[test]
     fn a_session_with_an_older_controller_leaves_no_digests() {
-        let mut retained = Retained::default();
+        let mut retained = RetainedState::default();
         let mut note = |message| {
-            retained.note(&wire::ControllerMessage { message: Some(message) });
+            retained.record_digests(&wire::ControllerMessage { message: Some(message) });
             (retained.digests.names.len(), retained.digests.network.len())
         };
         let names = |digests: &[(u32, u64)]| {

@@ -11,10 +11,10 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::directory::Directory;
+use super::address_book::AddressBook;
 use super::logs::Logs;
 use super::prefetch::Prefetch;
-use super::resume::Retained;
+use super::resume::RetainedState;
 use super::{Error, Parts, usage};
 use crate::channels::Client;
 use crate::ledger::Verdict;
@@ -23,35 +23,35 @@ use crate::{lease, limits};
 /// The heartbeat interval if the controller specifies none.
 const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(1);
 /// The minimum heartbeat interval. A shorter one would only waste CPU.
-const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(50);
+const MIN_HEARTBEAT: Duration = Duration::from_millis(50);
 /// The number of heartbeat intervals without a message after which the peer is considered dead. The controller uses the
 /// same number.
-const SILENT_INTERVALS: u32 = 3;
+const MAX_MISSED_HEARTBEATS: u32 = 3;
 /// How long to wait for the controller to close the session when the agent shuts down.
-const FAREWELL: Duration = Duration::from_secs(1);
+const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much of the outbound channel's capacity is reserved for heartbeats and replies. Reports cannot use it.
 const RESERVED_SLOTS: usize = 4;
 
 pub(super) struct Stream<'a> {
     parts: &'a Parts,
-    directory: &'a mut Directory,
+    address_book: &'a mut AddressBook,
     sender: mpsc::Sender<Box<wire::AgentMessage>>,
     logs: Logs,
     /// The address of this session's controller.
     controller: &'a str,
     prefetch: Prefetch,
-    retained: &'a mut Retained,
+    retained: &'a mut RetainedState,
     /// The pieces received so far of an incomplete DNS names update.
     names: Vec<u8>,
     /// The host health that was last reported in this session.
     health: wire::HostHealth,
     heartbeat_interval: Duration,
-    heard_at: Instant,
-    /// The number of heartbeats sent since `heard_at`. Counting heartbeats instead of elapsed time means that a stall
+    last_received_at: Instant,
+    /// The number of heartbeats sent since `last_received_at`. Counting heartbeats instead of elapsed time means that a stall
     /// of this process is not mistaken for a silent controller.
-    unanswered: u32,
+    missed_heartbeats: u32,
     /// Whether the controller has sent a heartbeat. Only then does silence count as a failure.
-    hears_heartbeats: bool,
+    peer_sends_heartbeats: bool,
     /// When to send the current batch of reports.
     send_at: Option<Instant>,
     /// When to resend unacknowledged reports.
@@ -63,19 +63,19 @@ pub(super) struct Stream<'a> {
 impl<'a> Stream<'a> {
     pub(super) fn new(
         parts: &'a Parts,
-        (directory, retained): (&'a mut Directory, &'a mut Retained),
+        (address_book, retained): (&'a mut AddressBook, &'a mut RetainedState),
         (controller, client): (&'a str, Client),
         sender: mpsc::Sender<Box<wire::AgentMessage>>,
         welcome: &wire::Welcome,
     ) -> Self {
         let interval = match welcome.heartbeat_interval_ms {
             0 => DEFAULT_HEARTBEAT,
-            ms => Duration::from_millis(ms.into()).max(SHORTEST_HEARTBEAT),
+            ms => Duration::from_millis(ms.into()).max(MIN_HEARTBEAT),
         };
         let now = Instant::now();
         Self {
             parts,
-            directory,
+            address_book,
             sender,
             controller,
             logs: Logs::new(client, parts.engine.clone(), parts.runtime.clone(), parts.shutdown.child()),
@@ -84,9 +84,9 @@ impl<'a> Stream<'a> {
             names: Vec::new(),
             health: wire::HostHealth::default(),
             heartbeat_interval: interval,
-            heard_at: now,
-            unanswered: 0,
-            hears_heartbeats: false,
+            last_received_at: now,
+            missed_heartbeats: 0,
+            peer_sends_heartbeats: false,
             send_at: Some(now),
             resend_at: None,
         }
@@ -104,13 +104,13 @@ impl<'a> Stream<'a> {
                 biased;
                 // Cancel-safe: the token stays cancelled.
                 () = token.cancelled() => {
-                    self.take_leave(inbound).await;
+                    self.send_goodbye(inbound).await;
                     return Ok(());
                 }
                 // Cancel-safe: a missed tick fires immediately on the next poll. This branch precedes incoming
                 // messages, so that a long update does not delay heartbeats.
                 _ = heartbeat.tick() => {
-                    self.beat()?;
+                    self.send_heartbeat()?;
                     self.request_lease();
                 }
                 // Cancel-safe: a partly read message stays in the stream's buffer.
@@ -123,7 +123,7 @@ impl<'a> Stream<'a> {
                     self.send_at = Some(Instant::now() + self.parts.report_delay);
                 }
                 // Cancel-safe: an unconsumed notification is retained for the next wait.
-                () = self.parts.usage.looked() => self.tell_usage()?,
+                () = self.parts.usage.sampled() => self.send_usage()?,
                 // Cancel-safe: the deadline is stored in `self`.
                 () = sleep_until(self.send_at) => self.send(),
                 // Cancel-safe: the deadline is stored in `self`.
@@ -138,7 +138,7 @@ impl<'a> Stream<'a> {
 
     /// Notifies the controller that the agent is shutting down, so that no new tasks are placed here, and waits briefly
     /// for the session to close.
-    async fn take_leave(self, mut inbound: tonic::Streaming<wire::ControllerMessage>) {
+    async fn send_goodbye(self, mut inbound: tonic::Streaming<wire::ControllerMessage>) {
         if self.push(Up::Goodbye(wire::Goodbye {})).is_err() {
             return;
         }
@@ -146,23 +146,23 @@ impl<'a> Stream<'a> {
         drop(self.sender);
         let ended = async { while let Ok(Some(_)) = inbound.message().await {} };
         // Cancel-safe: incoming messages are discarded.
-        let _ = tokio::time::timeout(FAREWELL, ended).await;
+        let _ = tokio::time::timeout(GOODBYE_TIMEOUT, ended).await;
     }
 
     async fn receive(&mut self, message: wire::ControllerMessage) -> Result<(), Error> {
-        (self.heard_at, self.unanswered) = (Instant::now(), 0);
-        self.retained.note(&message);
+        (self.last_received_at, self.missed_heartbeats) = (Instant::now(), 0);
+        self.retained.record_digests(&message);
         if self.parts.simulated_network.as_ref().is_some_and(|network| network.consume(&message)) {
             return Ok(());
         }
         match message.message {
             Some(Down::Manifest(manifest)) => {
                 let verdict = self.parts.ledger.accept(manifest).await?;
-                self.follow(verdict).await
+                self.apply_verdict(verdict).await
             }
             Some(Down::ManifestDelta(delta)) => {
                 let verdict = self.parts.ledger.accept_delta(delta).await?;
-                self.follow(verdict).await
+                self.apply_verdict(verdict).await
             }
             Some(Down::ReportsAck(ack)) => {
                 let acknowledged = self.parts.outbox.acknowledge(ack.sequence);
@@ -187,7 +187,7 @@ impl<'a> Stream<'a> {
                 Ok(())
             }
             Some(Down::OpenConduit(request)) => {
-                self.parts.conduits.open(self.controller, request);
+                self.parts.exec_streams.open(self.controller, request);
                 Ok(())
             }
             Some(Down::CloseLogs(request)) => {
@@ -195,43 +195,43 @@ impl<'a> Stream<'a> {
                 Ok(())
             }
             Some(Down::Prefetch(wanted)) => {
-                self.prefetch.want(wanted);
+                self.prefetch.set_images(wanted);
                 Ok(())
             }
             Some(Down::ReadUsage(question)) => {
-                let answer = usage::answer(self.parts, question).await;
-                match self.push(Up::Usage(answer)) {
+                let response = usage::read_usage(self.parts, question).await;
+                match self.push(Up::Usage(response)) {
                     // Drop the response if the channel is full. The caller will retry.
-                    Err(Error::Stuck) => Ok(()),
+                    Err(Error::OutboundFull) => Ok(()),
                     result => result,
                 }
             }
-            Some(Down::Controllers(controllers)) => match self.directory.learn(controllers.addresses) {
-                Some(told) => {
-                    self.parts.asked.know(self.directory.all());
-                    Ok(self.parts.ledger.record_controllers(told).await?)
+            Some(Down::Controllers(controllers)) => match self.address_book.learn(controllers.addresses) {
+                Some(reported) => {
+                    self.parts.task_controllers.set_addresses(self.address_book.all());
+                    Ok(self.parts.ledger.record_controllers(reported).await?)
                 }
                 None => Ok(()),
             },
             Some(Down::Network(whole)) => {
                 self.retained.network = whole;
-                self.follow_network();
+                self.apply_network();
                 Ok(())
             }
             Some(Down::NetworkDelta(delta)) => {
                 merge(&mut self.retained.network, delta);
-                self.follow_network();
+                self.apply_network();
                 Ok(())
             }
             Some(Down::Names(news)) => {
-                self.follow_names(news, &[]);
+                self.apply_names(news, &[]);
                 Ok(())
             }
             Some(Down::NamesUpdate(piece)) => {
                 self.add_names(piece).inspect_err(|_| self.retained.digests.names.clear())
             }
             Some(Down::Heartbeat(_)) => {
-                self.hears_heartbeats = true;
+                self.peer_sends_heartbeats = true;
                 Ok(())
             }
             // Ignore a repeated welcome. Also ignore an empty message, which means that the controller is newer than
@@ -250,43 +250,43 @@ impl<'a> Stream<'a> {
         if !piece.has_more {
             let news =
                 wire::Names::read(&std::mem::take(&mut self.names)).map_err(|_| Error::InvalidNames)?;
-            self.follow_names(news, &piece.replaced_parts);
+            self.apply_names(news, &piece.replaced_parts);
         }
         Ok(())
     }
 
-    fn follow_names(&self, mut news: wire::Names, replaced_parts: &[u32]) {
+    fn apply_names(&self, mut news: wire::Names, replaced_parts: &[u32]) {
         let Some(names) = &self.parts.names else { return };
         names.add_replaced(replaced_parts, &mut news);
         if let Some(network) = &self.parts.network {
             network.follow_aliases(&news);
         }
-        names.follow(news);
+        names.apply_update(news);
     }
 
-    fn follow_network(&self) {
+    fn apply_network(&self) {
         if let Some(network) = &self.parts.network {
-            network.follow(&self.retained.network);
+            network.apply_update(&self.retained.network);
         }
     }
 
-    async fn follow(&mut self, verdict: Verdict) -> Result<(), Error> {
+    async fn apply_verdict(&mut self, verdict: Verdict) -> Result<(), Error> {
         let reply = verdict.reply;
         if reply.verdict() == wire::manifest_reply::Verdict::Refused {
-            self.parts.metrics.manifest_refused();
+            self.parts.metrics.manifest_rejected();
             tracing::warn!(generation = reply.generation, reason = reply.reason, "manifest rejected");
         }
         self.push(Up::ManifestReply(reply))?;
         if let Some(set) = verdict.set {
-            self.parts.engine.follow(set).await;
+            self.parts.engine.apply_manifest(set).await;
         }
         Ok(())
     }
 
-    fn beat(&mut self) -> Result<(), Error> {
-        self.unanswered = self.unanswered.saturating_add(1);
-        if self.hears_heartbeats && self.unanswered > SILENT_INTERVALS {
-            return Err(Error::Silent { silent_ms: self.heard_at.elapsed().as_millis() });
+    fn send_heartbeat(&mut self) -> Result<(), Error> {
+        self.missed_heartbeats = self.missed_heartbeats.saturating_add(1);
+        if self.peer_sends_heartbeats && self.missed_heartbeats > MAX_MISSED_HEARTBEATS {
+            return Err(Error::HeartbeatTimeout { silent_ms: self.last_received_at.elapsed().as_millis() });
         }
         if self.send_at.is_none() && self.sender.capacity() > RESERVED_SLOTS {
             // Send any reports that were held back while the channel was full.
@@ -299,7 +299,7 @@ impl<'a> Stream<'a> {
         }
         match self.push(Up::Heartbeat(wire::Heartbeat {})) {
             // Skip the heartbeat if the channel is full. The connection's keepalive pings detect a dead peer.
-            Err(Error::Stuck) => Ok(()),
+            Err(Error::OutboundFull) => Ok(()),
             result => result,
         }
     }
@@ -328,12 +328,13 @@ impl<'a> Stream<'a> {
 
     /// Sends the latest resource usage samples. They are skipped if the channel is nearly full, because new samples
     /// follow in the next sampling period.
-    fn tell_usage(&self) -> Result<(), Error> {
-        let told = self.parts.usage.latest(self.parts.clock.unix_ms());
-        if (told.tasks.is_empty() && told.host.is_none()) || self.sender.capacity() <= RESERVED_SLOTS {
+    fn send_usage(&self) -> Result<(), Error> {
+        let reported = self.parts.usage.latest(self.parts.clock.unix_ms());
+        if (reported.tasks.is_empty() && reported.host.is_none()) || self.sender.capacity() <= RESERVED_SLOTS
+        {
             return Ok(());
         }
-        self.push(Up::Samples(told))
+        self.push(Up::Samples(reported))
     }
 
     fn expect_acknowledgement(&mut self, anew: bool) {
@@ -347,7 +348,7 @@ impl<'a> Stream<'a> {
     fn push(&self, message: Up) -> Result<(), Error> {
         match self.sender.try_send(Box::new(wire::AgentMessage { message: Some(message) })) {
             Ok(()) => Ok(()),
-            Err(mpsc::error::TrySendError::Full(_)) => Err(Error::Stuck),
+            Err(mpsc::error::TrySendError::Full(_)) => Err(Error::OutboundFull),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(Error::Ended),
         }
     }

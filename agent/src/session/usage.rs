@@ -6,7 +6,7 @@ use super::Parts;
 use crate::task::timestamp;
 
 /// Returns a task's usage samples and the progress of its image pulls.
-pub(super) async fn answer(parts: &Parts, question: wire::ReadUsage) -> wire::Usage {
+pub(super) async fn read_usage(parts: &Parts, question: wire::ReadUsage) -> wire::Usage {
     let since_ms = question.since_seconds.map_or(i64::MIN, |seconds| {
         parts.clock.unix_ms().saturating_sub(i64::from(seconds).saturating_mul(1_000))
     });

@@ -1,7 +1,7 @@
 //! The state of one container of a task, and the details that are reported about it.
 
 use berth_model::core::port_range::PortRange;
-use berth_model::ecs::task::step::{Action, Health, Seen, Stage};
+use berth_model::ecs::task::step::{Action, Health, ObservedContainer, Stage};
 use berth_proto::ecs::v1 as ecs;
 
 use crate::limits;
@@ -29,7 +29,7 @@ pub struct Exit {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Container {
     /// The observed state from which the task's next step is decided.
-    pub seen: Seen,
+    pub observed: ObservedContainer,
     /// The container runtime's id for the container, once it is created.
     pub runtime_id: Option<String>,
     pub image: runtime::Image,
@@ -112,27 +112,27 @@ impl Container {
     pub(super) fn begin(&mut self, action: Action) {
         match action {
             Action::Discard => {
-                self.seen.busy = None;
-                self.seen.stage = Stage::Stopped;
+                self.observed.busy = None;
+                self.observed.stage = Stage::Stopped;
                 return;
             }
-            Action::Start if self.seen.stage == Stage::Stopped => self.prepare_restart(),
+            Action::Start if self.observed.stage == Stage::Stopped => self.prepare_restart(),
             Action::Pull | Action::Create | Action::Start | Action::Stop => {}
         }
-        self.seen.busy = Some(action);
+        self.observed.busy = Some(action);
     }
 
     pub(super) fn pulled(&mut self, image: runtime::Image) {
         if self.completes(Action::Pull) {
             self.image = image;
-            self.seen.stage = Stage::Pulled;
+            self.observed.stage = Stage::Pulled;
         }
     }
 
     pub(super) fn created(&mut self, runtime_id: String) {
         if self.completes(Action::Create) {
             self.runtime_id = Some(runtime_id);
-            self.seen.stage = Stage::Created;
+            self.observed.stage = Stage::Created;
         }
     }
 
@@ -141,11 +141,11 @@ impl Container {
             return;
         }
         self.network_bindings = bindings;
-        self.seen.stage = Stage::Running;
-        self.seen.exit_code = None;
-        self.seen.started_at_ms = Some(now_ms);
+        self.observed.stage = Stage::Running;
+        self.observed.exit_code = None;
+        self.observed.started_at_ms = Some(now_ms);
         if let Some(exit) = self.early_exit.take() {
-            self.seen.started_at_ms = Some(now_ms.min(exit.at_ms));
+            self.observed.started_at_ms = Some(now_ms.min(exit.at_ms));
             self.exited(&exit);
         }
     }
@@ -155,7 +155,7 @@ impl Container {
         if self.completes(Action::Start) {
             self.early_exit = None;
             self.runtime_id = None;
-            self.seen.stage = Stage::Pulled;
+            self.observed.stage = Stage::Pulled;
             self.lost_ports = self.lost_ports.saturating_add(1);
         }
     }
@@ -164,65 +164,65 @@ impl Container {
     /// ports.
     #[must_use]
     pub fn may_choose_ports_again(&self) -> bool {
-        self.seen.started_at_ms.is_none() && self.lost_ports < limits::PORT_ATTEMPTS
+        self.observed.started_at_ms.is_none() && self.lost_ports < limits::PORT_ATTEMPTS
     }
 
     pub(super) fn failed(&mut self, action: Action, reason: &str) {
         if self.completes(action) {
             self.early_exit = None;
-            self.seen.stage = Stage::Stopped;
+            self.observed.stage = Stage::Stopped;
             // A failed restart is not a launch failure: the container still counts as having run and exited.
-            self.seen.failed = self.seen.started_at_ms.is_none();
-            self.explain(reason);
+            self.observed.failed = self.observed.started_at_ms.is_none();
+            self.set_reason(reason);
         }
     }
 
     /// Abandons the container's launch while the task continues. It is marked as failed, so that it is not mistaken for
     /// a container that has run.
-    pub(super) fn give_up(&mut self, reason: &str) {
+    pub(super) fn abandon_launch(&mut self, reason: &str) {
         self.begin(Action::Discard);
-        self.seen.failed = true;
-        self.explain(reason);
+        self.observed.failed = true;
+        self.set_reason(reason);
     }
 
     pub(super) fn exited(&mut self, exit: &Exit) {
         let is_told_again = self.last_exit_ms.is_some_and(|last| exit.at_ms <= last);
-        if self.seen.stage == Stage::Stopped || is_told_again {
+        if self.observed.stage == Stage::Stopped || is_told_again {
             return;
         }
-        if self.seen.busy == Some(Action::Start) {
+        if self.observed.busy == Some(Action::Start) {
             // The exit event arrived before the result of the start call. Save it until then, because that result
             // determines whether the container ran at all.
             self.early_exit = Some(exit.clone());
             return;
         }
-        let was_asked = self.seen.busy.take() == Some(Action::Stop);
-        self.seen.stage = Stage::Stopped;
-        self.seen.exit_code = exit.code;
-        self.seen.exited_at_ms = Some(exit.at_ms);
+        let was_asked = self.observed.busy.take() == Some(Action::Stop);
+        self.observed.stage = Stage::Stopped;
+        self.observed.exit_code = exit.code;
+        self.observed.exited_at_ms = Some(exit.at_ms);
         self.last_log_lines.clone_from(&exit.last_log_lines);
-        self.explain(exit.reason(was_asked));
+        self.set_reason(exit.reason(was_asked));
     }
 
     fn prepare_restart(&mut self) {
         self.restarts = self.restarts.saturating_add(1);
-        self.last_exit_ms = self.seen.exited_at_ms.take();
-        self.last_exit_code = self.seen.exit_code;
-        self.seen.stage = Stage::Created;
-        self.seen.health = Health::Unknown;
+        self.last_exit_ms = self.observed.exited_at_ms.take();
+        self.last_exit_code = self.observed.exit_code;
+        self.observed.stage = Stage::Created;
+        self.observed.health = Health::Unknown;
         self.reason.clear();
         self.last_log_lines.clear();
     }
 
     fn completes(&mut self, action: Action) -> bool {
-        let is_expected = self.seen.busy == Some(action);
+        let is_expected = self.observed.busy == Some(action);
         if is_expected {
-            self.seen.busy = None;
+            self.observed.busy = None;
         }
         is_expected
     }
 
-    fn explain(&mut self, reason: &str) {
+    fn set_reason(&mut self, reason: &str) {
         let mut end = reason.len().min(limits::REASON_BYTES);
         while !reason.is_char_boundary(end) {
             end -= 1;
@@ -236,8 +236,8 @@ mod tests {
     use super::*;
 
     fn created() -> Container {
-        let seen = Seen { stage: Stage::Created, ..Seen::default() };
-        Container { seen, runtime_id: Some("id".to_owned()), ..Container::default() }
+        let observed = ObservedContainer { stage: Stage::Created, ..ObservedContainer::default() };
+        Container { observed, runtime_id: Some("id".to_owned()), ..Container::default() }
     }
 
     #[test]
@@ -245,10 +245,10 @@ mod tests {
         let mut container = created();
         container.begin(Action::Start);
         container.exited(&Exit::with_code(3, 90));
-        assert_eq!(container.seen.stage, Stage::Created);
+        assert_eq!(container.observed.stage, Stage::Created);
         container.started(Vec::new(), 100);
-        assert_eq!((container.seen.stage, container.seen.exit_code), (Stage::Stopped, Some(3)));
-        assert_eq!(container.seen.started_at_ms, Some(90));
+        assert_eq!((container.observed.stage, container.observed.exit_code), (Stage::Stopped, Some(3)));
+        assert_eq!(container.observed.started_at_ms, Some(90));
     }
 
     #[test]
@@ -260,18 +260,18 @@ mod tests {
         container.begin(Action::Start);
         container.started(Vec::new(), 300);
         container.exited(&Exit::with_code(1, 200));
-        assert_eq!(container.seen.stage, Stage::Running);
+        assert_eq!(container.observed.stage, Stage::Running);
         container.exited(&Exit::with_code(1, 400));
-        assert_eq!(container.seen.stage, Stage::Stopped);
+        assert_eq!(container.observed.stage, Stage::Stopped);
     }
 
     #[test]
     fn a_requested_stop_is_not_reported_as_out_of_memory() {
-        let end = |asked: bool| {
+        let end = |requested: bool| {
             let mut container = created();
             container.begin(Action::Start);
             container.started(Vec::new(), 100);
-            if asked {
+            if requested {
                 container.begin(Action::Stop);
             }
             container.exited(&Exit { out_of_memory: true, ..Exit::with_code(KILLED, 200) });
@@ -288,7 +288,7 @@ mod tests {
         container.begin(Action::Discard);
         container.pulled(runtime::Image::default());
         container.failed(Action::Pull, "too late");
-        assert_eq!((container.seen.stage, container.seen.failed), (Stage::Stopped, false));
+        assert_eq!((container.observed.stage, container.observed.failed), (Stage::Stopped, false));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Builds a container's launch configuration ([`Launch`]) and prepares what the container needs, with one hook module
+//! Builds a container's launch configuration ([`ContainerSpec`]) and prepares what the container needs, with one hook module
 //! per concern.
 //!
 //! Each hook adds its part to the configuration, or does work before or after the launch. Hooks share nothing but the
@@ -13,7 +13,7 @@ use berth_proto::ecs::v1 as ecs;
 
 use super::Task;
 use crate::endpoint::Endpoint;
-use crate::runtime::{Launch, image_name, label};
+use crate::runtime::{ContainerSpec, image_name, label};
 use crate::task_files::TaskFiles;
 
 mod endpoint;
@@ -27,7 +27,7 @@ pub mod volumes;
 
 /// The host-level settings and services that are needed to launch a container.
 #[derive(Clone, Copy)]
-pub struct Surroundings<'a> {
+pub struct HostContext<'a> {
     pub instance_id: &'a str,
     /// The default time between SIGTERM and SIGKILL, if the task definition sets none.
     pub stop_timeout: Duration,
@@ -49,20 +49,20 @@ pub(super) struct Context<'a> {
 
 /// Builds the parameters for creating the task's container at index `at`. Returns `None` if the index is out of range.
 #[must_use]
-pub fn launch(task: &Task, at: usize, surroundings: Surroundings<'_>) -> Option<Launch> {
+pub fn launch(task: &Task, at: usize, host_context: HostContext<'_>) -> Option<ContainerSpec> {
     let container = task.desired().definition.containers.get(at)?;
     let message = &task.desired().definition.message;
     let context = Context { task, container };
-    let mut launch = Launch {
+    let mut launch = ContainerSpec {
         name: context.unique_name(container.name()),
-        labels: context.labels(surroundings.instance_id),
+        labels: context.labels(host_context.instance_id),
         definition: container.clone(),
         network_mode: task.desired().definition.network_mode(),
         pid_mode: message.pid_mode(),
         ipc_mode: message.ipc_mode(),
-        taken_ports: surroundings.taken_ports.clone(),
-        stop_timeout: stop_timeout(container, surroundings.stop_timeout),
-        ..Launch::default()
+        taken_ports: host_context.taken_ports.clone(),
+        stop_timeout: stop_timeout(container, host_context.stop_timeout),
+        ..ContainerSpec::default()
     };
     if task.desired().builtin_images.contains(container.image()) {
         launch.definition.image = Some(image_name::local(container.image()));
@@ -73,9 +73,9 @@ pub fn launch(task: &Task, at: usize, surroundings: Surroundings<'_>) -> Option<
     network::add(&context, &mut launch);
     resources::add(&context, &mut launch);
     volumes::add(&context, &mut launch);
-    endpoint::add(&context, &surroundings, at, &mut launch);
-    log::add(&context, surroundings.log_spool_bytes, &mut launch);
-    firelens::add(&context, &surroundings, &mut launch);
+    endpoint::add(&context, &host_context, at, &mut launch);
+    log::add(&context, host_context.log_spool_bytes, &mut launch);
+    firelens::add(&context, &host_context, &mut launch);
     Some(launch)
 }
 

@@ -52,7 +52,7 @@ impl Task {
     /// IP address is ever DEPROVISIONING.
     #[must_use]
     pub fn last_status(&self) -> &'static str {
-        if self.is_leaving {
+        if self.is_releasing {
             "DEPROVISIONING"
         } else if self.is_finished {
             "STOPPED"
@@ -72,7 +72,7 @@ impl Task {
         let checked = definition.containers.iter().zip(&definition.order).zip(&self.containers);
         let states = checked
             .filter(|((container, order), _)| order.essential && container.health_check.is_some())
-            .map(|(_, container)| container.seen.health);
+            .map(|(_, container)| container.observed.health);
         let mut worst = None;
         for state in states {
             worst = Some(match (worst, state) {
@@ -103,16 +103,16 @@ fn container_report(definition: &ecs::ContainerDefinition, container: &Container
         name: definition.name().to_owned(),
         runtime_id: container.runtime_id.clone().unwrap_or_default(),
         image_digest: container.image.digest.clone(),
-        last_status: match container.seen.stage {
+        last_status: match container.observed.stage {
             Stage::Waiting | Stage::Pulled | Stage::Created => "PENDING",
             Stage::Running => "RUNNING",
             Stage::Stopped => "STOPPED",
         }
         .to_owned(),
-        exit_code: container.seen.exit_code,
+        exit_code: container.observed.exit_code,
         reason: container.reason.clone(),
         network_bindings: container.network_bindings.clone(),
-        health_status: definition.health_check.as_ref().map(|_| status(container.seen.health).into()),
+        health_status: definition.health_check.as_ref().map(|_| status(container.observed.health).into()),
         last_log_lines: container.last_log_lines.clone(),
         restart_count: container.restarts,
         last_exit_code: container.last_exit_code,

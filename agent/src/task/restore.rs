@@ -11,7 +11,7 @@ use berth_proto::ecs::v1 as ecs;
 
 use super::container::Exit;
 use super::report::unix_ms;
-use super::{Container, Standing, Stopping, Task, Times};
+use super::{Container, ManifestStatus, StopReason, Task, Times};
 use crate::manifest::DesiredTask;
 use crate::runtime;
 
@@ -23,15 +23,15 @@ impl Task {
     #[must_use]
     pub fn restore(
         desired: Arc<DesiredTask>,
-        standing: Standing,
+        manifest_status: ManifestStatus,
         report: Option<&wire::TaskReport>,
         found: &[runtime::Container],
         now_ms: i64,
     ) -> Self {
         let mut task = Self::new(desired, now_ms);
-        task.standing = standing;
+        task.manifest_status = manifest_status;
         if let Some(report) = report {
-            task.remember(report);
+            task.restore_from_report(report);
         }
         if !task.is_finished {
             let names: Vec<_> =
@@ -49,7 +49,7 @@ impl Task {
                 task.update(at, |container| container.adopt(found, is_checked, now_ms));
             }
             task.is_admitted = task.containers.iter().any(|container| container.runtime_id.is_some());
-            task.note_running(now_ms);
+            task.mark_running(now_ms);
         }
         // Report again, because the last report may not have reached a controller.
         task.is_dirty = report.is_some() || task.is_admitted;
@@ -70,11 +70,11 @@ impl Task {
         self.begin_stopping(Some(ecs::TaskStopCode::InfrastructureHealth), reason.to_owned(), now_ms);
     }
 
-    fn remember(&mut self, report: &wire::TaskReport) {
+    fn restore_from_report(&mut self, report: &wire::TaskReport) {
         let time = |at: &Option<prost_types::Timestamp>| at.as_ref().map(unix_ms);
         self.version = report.version;
-        self.is_leaving = report.last_status == "DEPROVISIONING";
-        self.is_finished = self.is_leaving || report.last_status == "STOPPED";
+        self.is_releasing = report.last_status == "DEPROVISIONING";
+        self.is_finished = self.is_releasing || report.last_status == "STOPPED";
         self.address = report.address.parse().ok();
         self.times = Times {
             pull_started: time(&report.pull_started_at),
@@ -86,11 +86,11 @@ impl Task {
         };
         if self.times.stopping.is_some() {
             let code = report.stop_code.and_then(|code| ecs::TaskStopCode::try_from(code).ok());
-            self.stopping = Some(Stopping { code, reason: report.stopped_reason.clone() });
+            self.stopping = Some(StopReason { code, reason: report.stopped_reason.clone() });
         }
         for reported in &report.containers {
             if let Some(at) = self.desired.definition.position(&reported.name) {
-                self.update(at, |container| container.remember(reported));
+                self.update(at, |container| container.restore_from_report(reported));
             }
         }
     }
@@ -99,7 +99,7 @@ impl Task {
 // === impl Container ===
 
 impl Container {
-    fn remember(&mut self, reported: &wire::ContainerReport) {
+    fn restore_from_report(&mut self, reported: &wire::ContainerReport) {
         self.runtime_id = Some(reported.runtime_id.clone()).filter(|id| !id.is_empty());
         self.image.digest.clone_from(&reported.image_digest);
         self.reason.clone_from(&reported.reason);
@@ -107,21 +107,22 @@ impl Container {
         self.network_bindings.clone_from(&reported.network_bindings);
         self.restarts = reported.restart_count;
         self.last_exit_code = reported.last_exit_code;
-        self.seen.exit_code = reported.exit_code;
-        self.seen.stage = match reported.last_status.as_str() {
+        self.observed.exit_code = reported.exit_code;
+        self.observed.stage = match reported.last_status.as_str() {
             "STOPPED" => Stage::Stopped,
             "RUNNING" => Stage::Running,
             _ => Stage::Waiting,
         };
-        self.seen.failed =
-            self.seen.stage == Stage::Stopped && self.seen.exit_code.is_none() && !self.reason.is_empty();
+        self.observed.failed = self.observed.stage == Stage::Stopped
+            && self.observed.exit_code.is_none()
+            && !self.reason.is_empty();
     }
 
     fn adopt(&mut self, found: Option<&runtime::Container>, is_checked: bool, now_ms: i64) {
         let Some(found) = found else {
-            match self.seen.stage {
+            match self.observed.stage {
                 Stage::Running => {
-                    self.seen.started_at_ms.get_or_insert(now_ms);
+                    self.observed.started_at_ms.get_or_insert(now_ms);
                     self.exited(&Exit::vanished(now_ms));
                 }
                 // The container was removed before it started, so it will be created again.
@@ -131,22 +132,22 @@ impl Container {
             return;
         };
         self.runtime_id = Some(found.runtime_id.clone());
-        self.seen.started_at_ms = found.started_at_ms;
+        self.observed.started_at_ms = found.started_at_ms;
         if !found.network_bindings.is_empty() {
             self.network_bindings.clone_from(&found.network_bindings);
         }
         match found.status {
-            runtime::Status::Created => self.seen.stage = Stage::Created,
+            runtime::Status::Created => self.observed.stage = Stage::Created,
             runtime::Status::Running => {
-                self.seen.stage = Stage::Running;
-                self.seen.failed = false;
-                self.seen.exit_code = None;
+                self.observed.stage = Stage::Running;
+                self.observed.failed = false;
+                self.observed.exit_code = None;
                 if is_checked {
-                    self.seen.health = found.health;
+                    self.observed.health = found.health;
                 }
             }
             runtime::Status::Exited => {
-                self.seen.stage = Stage::Running;
+                self.observed.stage = Stage::Running;
                 self.exited(&Exit::of(found, now_ms));
             }
         }

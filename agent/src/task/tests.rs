@@ -36,10 +36,10 @@ fn container(name: &str) -> ecs::ContainerDefinition {
     }
 }
 
-fn launch(task: &Task, at: usize) -> runtime::Launch {
+fn launch(task: &Task, at: usize) -> runtime::ContainerSpec {
     let stop_timeout = std::time::Duration::from_secs(30);
     let taken_ports = Arc::default();
-    let surroundings = hooks::Surroundings {
+    let surroundings = hooks::HostContext {
         instance_id: "instance",
         stop_timeout,
         log_spool_bytes: 16 << 20,

@@ -2,19 +2,19 @@
 
 use berth_proto::agent::v1::HostSample;
 
-use crate::disk::DiskUse;
+use crate::disk::DiskUsage;
 use crate::runtime::Runtime;
 
 /// Disk usage is queried only once per this many host samples. The disk fills slowly, and each query needs a call to
 /// the container runtime.
-const LOOKS_A_DISK: u32 = 12;
+const SAMPLES_PER_DISK_QUERY: u32 = 12;
 
 /// The sampler of host utilisation, with its previous readings.
 #[derive(Default)]
-pub(super) struct Watch {
+pub(super) struct HostSampler {
     cpu: Option<Cpu>,
-    disk: Option<DiskUse>,
-    looks: u32,
+    disk: Option<DiskUsage>,
+    sample_count: u32,
 }
 
 /// The CPU time since boot in kernel ticks, summed over all cores: in total, and while busy.
@@ -24,16 +24,16 @@ struct Cpu {
     busy: u64,
 }
 
-// === impl Watch ===
+// === impl HostSampler ===
 
-impl Watch {
+impl HostSampler {
     /// Takes a sample of the host's utilisation. Returns `None` on the first call, and if the container runtime is on
     /// another host.
-    pub(super) async fn look(&mut self, runtime: &dyn Runtime) -> Option<HostSample> {
-        if self.looks.is_multiple_of(LOOKS_A_DISK) {
-            self.disk = runtime.disk_use().await;
+    pub(super) async fn sample(&mut self, runtime: &dyn Runtime) -> Option<HostSample> {
+        if self.sample_count.is_multiple_of(SAMPLES_PER_DISK_QUERY) {
+            self.disk = runtime.disk_usage().await;
         }
-        self.looks = self.looks.wrapping_add(1);
+        self.sample_count = self.sample_count.wrapping_add(1);
         let disk = self.disk?;
         let now = cpu(&std::fs::read_to_string("/proc/stat").ok()?)?;
         let before = self.cpu.replace(now)?;

@@ -22,7 +22,7 @@ fn parse(table: &str) -> Map<String, Value> {
     let interface = |line: &str| {
         let (name, counters) = line.split_once(':')?;
         let counters: Vec<u64> = counters.split_whitespace().map_while(|text| text.parse().ok()).collect();
-        let told = match counters[..] {
+        let reported = match counters[..] {
             [
                 rx_bytes,
                 rx_packets,
@@ -45,7 +45,7 @@ fn parse(table: &str) -> Map<String, Value> {
             }
             _ => return None,
         };
-        Some((name.trim().to_owned(), told)).filter(|(name, _)| name != "lo")
+        Some((name.trim().to_owned(), reported)).filter(|(name, _)| name != "lo")
     };
     table.lines().filter_map(interface).collect()
 }

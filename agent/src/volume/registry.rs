@@ -51,8 +51,8 @@ struct Entry {
 impl Registry {
     /// Returns the record of an instance, which is stored in its agent's data directory.
     #[must_use]
-    pub fn new(folder: &Path, instance_id: &str) -> Self {
-        Self(Some(Arc::new(Mutex::new(folder.join(format!("volumes-{instance_id}.json"))))))
+    pub fn new(dir: &Path, instance_id: &str) -> Self {
+        Self(Some(Arc::new(Mutex::new(dir.join(format!("volumes-{instance_id}.json"))))))
     }
 
     /// Returns this host's volume copies that are complete and not known to be outdated.
@@ -173,8 +173,8 @@ mod tests {
 
     #[tokio::test]
     async fn no_task_starts_on_a_copy_that_was_moved_away() {
-        let folder = tempfile::tempdir().unwrap();
-        let registry = || Registry::new(folder.path(), "1");
+        let dir = tempfile::tempdir().unwrap();
+        let registry = || Registry::new(dir.path(), "1");
         registry().mark(&volume(5), State::Used).await.unwrap();
         assert_eq!(registry().copies().await.unwrap(), [volume(5)]);
         registry().mark(&volume(9), State::Retired).await.unwrap();
@@ -188,8 +188,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_staged_copy_is_neither_used_nor_overwritten_and_is_forgotten_only_while_staged() {
-        let folder = tempfile::tempdir().unwrap();
-        let (registry, source) = (Registry::new(folder.path(), "1"), Source::Docker("db".into()));
+        let dir = tempfile::tempdir().unwrap();
+        let (registry, source) = (Registry::new(dir.path(), "1"), Source::Docker("db".into()));
         registry.mark(&volume(5), State::Staged).await.unwrap();
         assert_eq!(registry.staged().await.unwrap(), [volume(5)]);
         assert_eq!(registry.copies().await.unwrap(), []);
@@ -205,8 +205,8 @@ mod tests {
 
     #[tokio::test]
     async fn imports_and_tasks_exclude_each_other() {
-        let folder = tempfile::tempdir().unwrap();
-        let registry = Registry::new(folder.path(), "1");
+        let dir = tempfile::tempdir().unwrap();
+        let registry = Registry::new(dir.path(), "1");
         assert!(!registry.is_disposable(&volume(9)).await.unwrap(), "unknown data is somebody's");
         registry.mark(&volume(9), State::Incomplete).await.unwrap();
         assert!(registry.mark(&volume(10), State::Used).await.is_err());

@@ -38,14 +38,14 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         let [action, root] = &arguments[..] else {
             return Err(io::Error::other("usage: volume ACTION PATH"));
         };
-        act(&action.to_string_lossy(), Path::new(root), io::stdin().lock(), io::stdout().lock())
+        run_action(&action.to_string_lossy(), Path::new(root), io::stdin().lock(), io::stdout().lock())
     });
     let Err(error) = result else { return ExitCode::SUCCESS };
     let _ = writeln!(io::stderr(), "{error}");
     ExitCode::FAILURE
 }
 
-fn act(action: &str, root: &Path, input: impl Read, mut output: impl Write) -> io::Result<()> {
+fn run_action(action: &str, root: &Path, input: impl Read, mut output: impl Write) -> io::Result<()> {
     match action {
         "probe" => {
             let (metadata, boot) =

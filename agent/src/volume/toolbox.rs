@@ -11,9 +11,9 @@ use berth_process::entropy::Entropy;
 use berth_proto::ecs::v1 as ecs;
 
 use super::tool;
-use crate::pause::Pauses;
+use crate::pause::PauseContainers;
 use crate::program;
-use crate::runtime::{Error, Launch, Mount, Runtime, Volume, label};
+use crate::runtime::{ContainerSpec, Error, Mount, Runtime, Volume, label};
 
 const AGENT: &str = "/berth-agent";
 const MOUNT_POINT: &str = "/volume";
@@ -60,11 +60,11 @@ impl Toolbox {
     /// Starts a container for the volume tool. [`Error::NotFound`] means that the volume's source does not exist.
     pub(crate) async fn start(
         runtime: &dyn Runtime,
-        pauses: &Pauses,
+        pause_containers: &PauseContainers,
         source: &Source,
         missing: IfMissing,
     ) -> Result<Self, Error> {
-        let mut launch = launch(pauses, source).await?;
+        let mut launch = launch(pause_containers, source).await?;
         let mount = |source: &str| Mount {
             source: source.to_owned(),
             container_path: MOUNT_POINT.to_owned(),
@@ -73,7 +73,7 @@ impl Toolbox {
         let mut root = MOUNT_POINT.to_owned();
         let runtime_id = if let Source::Path(path) = source {
             let files = [&launch.files[..], &[mount(path)]].concat();
-            match runtime.create(&Launch { files, ..launch.clone() }).await {
+            match runtime.create(&ContainerSpec { files, ..launch.clone() }).await {
                 Err(error) if error.to_string().contains(&format!("does not exist: {path}")) => {
                     // Mount the parent directory and let the tool create the volume there, because only the archive
                     // shows whether the volume is a file or a directory.
@@ -99,7 +99,7 @@ impl Toolbox {
         };
         if let Err(error) = runtime.start(&runtime_id).await {
             remove(runtime, &runtime_id).await;
-            return Err(Error::Refused(error.to_string()));
+            return Err(Error::Rejected(error.to_string()));
         }
         Ok(Self { runtime_id, root })
     }
@@ -114,28 +114,29 @@ impl Toolbox {
     }
 }
 
-async fn launch(pauses: &Pauses, source: &Source) -> Result<Launch, Error> {
+async fn launch(pause_containers: &PauseContainers, source: &Source) -> Result<ContainerSpec, Error> {
     let agent = program::own_path()
-        .map_err(|error| Error::Refused(format!("cannot find the agent's binary: {error}")))?;
+        .map_err(|error| Error::Rejected(format!("cannot find the agent's binary: {error}")))?;
     let read_only = |source: &str, path: &str| Mount {
         source: source.to_owned(),
         container_path: path.to_owned(),
         read_only: true,
     };
     let system = SYSTEM.into_iter().filter(|path| Path::new(path).exists()).map(|path| read_only(path, path));
-    let labels = [(label::CONTAINER_INSTANCE, pauses.instance_id()), (label::TOOLBOX, source.as_str())];
-    Ok(Launch {
+    let labels =
+        [(label::CONTAINER_INSTANCE, pause_containers.instance_id()), (label::TOOLBOX, source.as_str())];
+    Ok(ContainerSpec {
         name: format!("berth-volume-{:016x}", Entropy::system().u64()),
         labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         definition: ecs::ContainerDefinition {
-            image: Some(pauses.image().await.map_err(Error::Refused)?.to_owned()),
+            image: Some(pause_containers.image().await.map_err(Error::Rejected)?.to_owned()),
             // SELinux would deny access to the host's binaries.
             docker_security_options: vec!["label=disable".to_owned()],
             ..ecs::ContainerDefinition::default()
         },
         network_mode: ecs::NetworkMode::None,
         files: system.chain([read_only(&agent, AGENT)]).collect(),
-        ..Launch::default()
+        ..ContainerSpec::default()
     })
 }
 

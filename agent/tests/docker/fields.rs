@@ -6,7 +6,7 @@ use crate::host::{Host, shell, task};
 
 /// Runs a container until it exits. Returns its output, and the output of `docker inspect` with `template`.
 async fn printed(host: &mut Host, container: ecs::ContainerDefinition, template: &str) -> (String, String) {
-    let id = host.want(task(vec![container])).await;
+    let id = host.add_task(task(vec![container])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     let container = &stopped.containers[0];
     assert_eq!(container.reason, "", "it started");
@@ -38,13 +38,13 @@ async fn resource_limits_apply_inside_the_container() {
         Some(ecs::LinuxParameters { max_swap: Some(16), swappiness: Some(30), ..Default::default() });
     let template = "{{.HostConfig.MemoryReservation}} {{.HostConfig.MemorySwap}} {{.HostConfig.CpuShares}} \
                     {{.HostConfig.MemorySwappiness}}";
-    let (seen, told) = printed(&mut host, app, template).await;
+    let (seen, reported) = printed(&mut host, app, template).await;
     let mut lines = seen.lines();
     assert_eq!(lines.by_ref().take(3).collect::<Vec<_>>(), ["1234", "2345", "0"], "{seen}");
     // With cgroup v2, the container can read its own memory limit.
     let limit = lines.next();
     assert!(limit.is_none_or(|limit| limit == (48_u64 << 20).to_string()), "{seen}");
-    assert!(told.starts_with(&format!("{} {} 512 ", 24 << 20, 64 << 20)), "{told}");
+    assert!(reported.starts_with(&format!("{} {} 512 ", 24 << 20, 64 << 20)), "{reported}");
 }
 
 #[tokio::test]
@@ -54,7 +54,7 @@ async fn a_cpu_limit_may_exceed_the_hosts_cores() {
     let script = "cat /sys/fs/cgroup/cpu.max || cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us";
     let mut wanted = task(vec![shell("app", script)]);
     wanted.task_definition.as_mut().expect("the task has a definition").cpu = some("65536");
-    let id = host.want(wanted).await;
+    let id = host.add_task(wanted).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(stopped.stopped_reason, "Essential container in task exited");
     let seen = host.logs(&stopped.containers[0].runtime_id);
@@ -83,7 +83,7 @@ async fn linux_parameters_apply_inside_the_container() {
         init_process_enabled: Some(true),
         ..Default::default()
     });
-    let (seen, told) = printed(&mut host, app, "{{json .HostConfig.Devices}}").await;
+    let (seen, reported) = printed(&mut host, app, "{{json .HostConfig.Devices}}").await;
     let lines: Vec<&str> = seen.lines().collect();
     let capabilities = u64::from_str_radix(lines[0].split_whitespace().last().unwrap(), 16).unwrap();
     let (chown, net_admin) = (1, 1 << 12);
@@ -93,7 +93,7 @@ async fn linux_parameters_apply_inside_the_container() {
     assert!(lines[3].contains("noexec"), "{seen}");
     assert!(lines[4].starts_with('c') && lines[4].contains("1,   3"), "the null device: {seen}");
     assert!(lines[5].contains("init"), "another process is the first: {seen}");
-    assert!(told.contains(r#""CgroupPermissions":"r""#), "{told}");
+    assert!(reported.contains(r#""CgroupPermissions":"r""#), "{reported}");
 }
 
 #[tokio::test]
@@ -140,7 +140,7 @@ async fn sysctls_and_security_options_apply_inside_the_container() {
     mighty.privileged = Some(true);
     // A privileged container may not start if Docker itself is restricted, so check only the configuration that Docker
     // received.
-    let id = host.want(task(vec![mighty])).await;
+    let id = host.add_task(task(vec![mighty])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(host.inspect(&stopped.containers[0].runtime_id, "{{.HostConfig.Privileged}}"), "true");
 }
@@ -154,11 +154,11 @@ async fn a_tty_and_stdin_are_provided_only_on_request() {
     app.interactive = Some(true);
     app.docker_labels = [("owner".to_owned(), "me".to_owned())].into();
     let template = "{{.Config.Tty}} {{.Config.OpenStdin}} {{index .Config.Labels \"owner\"}}";
-    let (seen, told) = printed(&mut host, app, template).await;
-    assert_eq!(told, "true true me");
+    let (seen, reported) = printed(&mut host, app, template).await;
+    assert_eq!(reported, "true true me");
     assert!(seen.starts_with("terminal"), "{seen}");
-    let (seen, told) = printed(&mut host, shell("app", script), template).await;
-    assert_eq!(told.trim(), "false false");
+    let (seen, reported) = printed(&mut host, shell("app", script), template).await;
+    assert_eq!(reported.trim(), "false false");
     assert_eq!(seen, "none\n1", "the input of one that is not interactive is at its end");
 }
 
@@ -194,7 +194,7 @@ async fn log_drivers_and_their_options_are_passed_to_docker() {
     app.log_configuration =
         log(ecs::LogDriver::Syslog, &[("syslog-address", &address), ("tag", "berth-test")]);
     let template = "{{.HostConfig.LogConfig.Type}} {{index .HostConfig.LogConfig.Config \"tag\"}}";
-    let id = host.want(task(vec![app])).await;
+    let id = host.add_task(task(vec![app])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(host.inspect(&stopped.containers[0].runtime_id, template), "syslog berth-test");
     let mut packet = [0; 2_048];
@@ -210,7 +210,7 @@ async fn log_drivers_and_their_options_are_passed_to_docker() {
 
     let mut app = shell("app", "echo kept");
     app.log_configuration = log(ecs::LogDriver::JsonFile, &[("max-size", "1m"), ("max-file", "2")]);
-    let (seen, told) =
+    let (seen, reported) =
         printed(&mut host, app, "{{.HostConfig.LogConfig.Type}} {{json .HostConfig.LogConfig.Config}}").await;
-    assert_eq!((seen.as_str(), told.as_str()), ("kept", r#"json-file {"max-file":"2","max-size":"1m"}"#));
+    assert_eq!((seen.as_str(), reported.as_str()), ("kept", r#"json-file {"max-file":"2","max-size":"1m"}"#));
 }

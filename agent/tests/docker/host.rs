@@ -8,8 +8,8 @@ use std::time::Duration;
 use berth_agent::definition::Interner;
 use berth_agent::engine::{self, Engine, Handle};
 use berth_agent::ledger::Ledger;
-use berth_agent::ledger::memory::Shared;
-use berth_agent::pause::Pauses;
+use berth_agent::ledger::memory::MemoryStore;
+use berth_agent::pause::PauseContainers;
 use berth_agent::report::Outbox;
 use berth_agent::runtime::docker::Docker;
 use berth_agent::runtime::{LogOptions, Runtime as _, label};
@@ -24,13 +24,13 @@ use futures::StreamExt as _;
 
 use crate::image::{IMAGE, docker, run};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Host {
     pub(crate) docker_host: String,
     pub(crate) runtime: Arc<Docker>,
     pub(crate) ledger: Arc<Ledger>,
-    store: Shared,
+    store: MemoryStore,
     engine: Handle,
     outbox: Arc<Outbox>,
     shutdown: Shutdown,
@@ -51,8 +51,8 @@ pub(crate) fn shell(name: &str, script: &str) -> ecs::ContainerDefinition {
 }
 
 /// Returns a container definition that exits with `code` on SIGTERM. It prints a line once its signal handler is
-/// installed, which [`Host::until_polite`] waits for.
-pub(crate) fn polite(name: &str, code: u8) -> ecs::ContainerDefinition {
+/// installed, which [`Host::until_trap_installed`] waits for.
+pub(crate) fn traps_sigterm(name: &str, code: u8) -> ecs::ContainerDefinition {
     // The shell starts no process while it waits, so a failure can only come from the behaviour under test.
     let script = format!("trap 'exit {code}' TERM; sleep 600 & echo polite; wait");
     ecs::ContainerDefinition { stop_timeout: Some(30), ..shell(name, &script) }
@@ -81,10 +81,10 @@ impl Host {
     /// Starts a test host. Without Docker, prints that the test is skipped and returns `None`.
     pub(crate) async fn start(test: &str) -> Option<Self> {
         let docker_host = docker(test)?;
-        Some(Self::over(docker_host, Shared::default()).await)
+        Some(Self::with_store(docker_host, MemoryStore::default()).await)
     }
 
-    pub(crate) async fn over(docker_host: String, store: Shared) -> Self {
+    pub(crate) async fn with_store(docker_host: String, store: MemoryStore) -> Self {
         let (clock, entropy) = (Clock::system(), Entropy::system());
         let opened = Ledger::open(Box::new(store.clone()), Arc::new(Interner::default()), &entropy).await;
         let (ledger, remembered) = opened.expect("the in-memory ledger opens");
@@ -93,7 +93,7 @@ impl Host {
         let behavior = PullBehavior::Default;
         let images = Images::new(behavior, 4, runtime.clone(), ledger.clone(), clock.clone(), Vec::new());
         let outbox = Arc::new(Outbox::default());
-        let pauses = Pauses::new(runtime.clone(), ledger.instance_id());
+        let pauses = PauseContainers::new(runtime.clone(), ledger.instance_id());
         let parts = engine::Parts {
             volumes: Default::default(),
             lease: Arc::default(),
@@ -138,19 +138,19 @@ impl Host {
     /// Stops the agent's task engine, calls `between`, and starts a new engine with the same stored task records and
     /// containers.
     pub(crate) async fn restart(self, between: impl FnOnce()) -> Self {
-        self.shutdown.drain(PATIENCE).await.expect("the engine stops before the deadline");
+        self.shutdown.drain(TIMEOUT).await.expect("the engine stops before the deadline");
         between();
-        Self::over(self.docker_host.clone(), self.store.clone()).await
+        Self::with_store(self.docker_host.clone(), self.store.clone()).await
     }
 
-    pub(crate) async fn want(&mut self, task: wire::ManifestTask) -> String {
+    pub(crate) async fn add_task(&mut self, task: wire::ManifestTask) -> String {
         let id = task.task_id.clone();
         self.tasks.insert(id.clone(), task);
         self.send().await;
         id
     }
 
-    pub(crate) async fn want_stopped(&mut self, id: &str) {
+    pub(crate) async fn stop_task(&mut self, id: &str) {
         self.tasks
             .get_mut(id)
             .expect("the task is in the manifest")
@@ -162,7 +162,7 @@ impl Host {
         let generation = self.ledger.manifest().generation + 1;
         let manifest = wire::Manifest { generation, tasks: self.tasks.values().cloned().collect() };
         let verdict = self.ledger.accept(manifest).await.expect("the in-memory ledger stores the manifest");
-        self.engine.follow(verdict.set.expect("the manifest has a newer generation")).await;
+        self.engine.apply_manifest(verdict.set.expect("the manifest has a newer generation")).await;
     }
 
     pub(crate) async fn until(
@@ -185,7 +185,7 @@ impl Host {
                 self.outbox.changed().await;
             }
         };
-        let found = tokio::time::timeout(PATIENCE, read).await;
+        let found = tokio::time::timeout(TIMEOUT, read).await;
         found.unwrap_or_else(|_| panic!("task {id} never got there: {:?}", self.seen.get(id)))
     }
 
@@ -193,10 +193,10 @@ impl Host {
         self.until(id, |report| report.last_status == status).await
     }
 
-    pub(crate) async fn until_polite(&self, container: &wire::ContainerReport) {
+    pub(crate) async fn until_trap_installed(&self, container: &wire::ContainerReport) {
         let options = LogOptions { follow: true, ..LogOptions::default() };
         let mut said = self.runtime.logs(&container.runtime_id, options);
-        let first = tokio::time::timeout(PATIENCE, said.next())
+        let first = tokio::time::timeout(TIMEOUT, said.next())
             .await
             .expect("the container installs its signal handler before the deadline");
         assert_eq!(

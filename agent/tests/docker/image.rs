@@ -20,8 +20,8 @@ pub(crate) fn docker(test: &str) -> Option<String> {
     let ready = READY.get_or_init(|| {
         let host = std::env::var("BERTH_TEST_DOCKER_HOST")
             .unwrap_or_else(|_| "unix:///var/run/docker.sock".to_owned());
-        let answers = run(&host, &["version"]).is_some();
-        (answers && make_image(&host)).then_some(host)
+        let responses = run(&host, &["version"]).is_some();
+        (responses && make_image(&host)).then_some(host)
     });
     if ready.is_none() {
         let line = format!("skipped: {test} needs a container engine, and busybox (`make setup`)");

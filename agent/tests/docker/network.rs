@@ -41,7 +41,7 @@ async fn a_dynamic_host_port_reaches_the_container() {
     let Some(mut host) = Host::start("a_dynamic_host_port_reaches_the_container").await else { return };
     let mut web = shell("web", SERVE);
     web.port_mappings = vec![mapping(8080, Some(0))];
-    let id = host.want(task(vec![web])).await;
+    let id = host.add_task(task(vec![web])).await;
     let running = host.until_status(&id, "RUNNING").await;
     let binding = &running.containers[0].network_bindings[0];
     assert_eq!((binding.bind_ip(), binding.container_port()), ("0.0.0.0", 8080));
@@ -60,7 +60,7 @@ async fn host_port_ranges_reach_their_container_and_do_not_overlap() {
     let mut web = shell("web", serve);
     web.port_mappings =
         vec![ecs::PortMapping { container_port_range: Some("8080-8083".to_owned()), ..Default::default() }];
-    let ids = [host.want(task(vec![web.clone()])).await, host.want(task(vec![web])).await];
+    let ids = [host.add_task(task(vec![web.clone()])).await, host.add_task(task(vec![web])).await];
     let mut ports = std::collections::BTreeSet::new();
     for id in &ids {
         let running = host.until_status(id, "RUNNING").await;
@@ -91,7 +91,7 @@ async fn containers_of_a_task_reach_each_other_by_links() {
     let ask = "until wget -q -O - http://backend:8080/index.html; do sleep 0.1; done";
     let mut client = shell("client", ask);
     client.links = vec!["web:backend".to_owned()];
-    let id = host.want(task(vec![client, shell("web", SERVE)])).await;
+    let id = host.add_task(task(vec![client, shell("web", SERVE)])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(stopped.containers[0].exit_code, Some(0));
     assert_eq!(host.logs(&stopped.containers[0].runtime_id), "served");
@@ -109,7 +109,7 @@ async fn host_and_none_network_modes_are_passed_to_docker() {
         if mode == ecs::NetworkMode::Host {
             definition.container_definitions[0].port_mappings = vec![mapping(18_080, None)];
         }
-        let id = host.want(wanted).await;
+        let id = host.add_task(wanted).await;
         let running = host.until_status(&id, "RUNNING").await;
         let container = &running.containers[0];
         assert_eq!(host.inspect(&container.runtime_id, "{{.HostConfig.NetworkMode}}"), name);

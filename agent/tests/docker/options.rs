@@ -32,9 +32,9 @@ async fn docker_options_apply_from_start_to_stop() {
     let command = ["CMD-SHELL", "test -e /scratch/ready"].map(str::to_owned).into();
     app.health_check = Some(ecs::HealthCheck { command, interval: Some(300), ..Default::default() });
     app.stop_timeout = Some(30);
-    let id = host.want(task(vec![app])).await;
+    let id = host.add_task(task(vec![app])).await;
     host.until(&id, |report| report.health_status() == ecs::HealthStatus::Healthy).await;
-    host.want_stopped(&id).await;
+    host.stop_task(&id).await;
     let container = host.until_status(&id, "STOPPED").await.containers.remove(0);
     assert_eq!(container.exit_code, Some(42));
     assert_eq!(host.logs(&container.runtime_id), "front\n4711\n900");
@@ -50,7 +50,7 @@ async fn docker_options_that_the_image_cannot_meet_fail_the_task() {
     let mut absent = app("true", ecs::DockerOptions { pull_policy, ..Default::default() });
     absent.image = Some("berth-shell:absent".to_owned());
     for (container, expected) in [(unchecked, "has no HEALTHCHECK"), (absent, "the pull policy is never")] {
-        let id = host.want(task(vec![container])).await;
+        let id = host.add_task(task(vec![container])).await;
         let reason = host.until_status(&id, "STOPPED").await.containers.remove(0).reason;
         assert!(reason.contains(expected), "{reason}");
     }

@@ -17,7 +17,7 @@ async fn an_oom_kill_is_reported_as_out_of_memory() {
     greedy.memory = Some(16);
     greedy.linux_parameters = Some(ecs::LinuxParameters { max_swap: Some(0), ..Default::default() });
     let began_ms = Clock::system().unix_ms();
-    let id = host.want(task(vec![greedy])).await;
+    let id = host.add_task(task(vec![greedy])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(stopped.containers[0].exit_code, Some(137));
     assert_eq!(stopped.containers[0].reason, "OutOfMemoryError: Container killed due to memory usage");
@@ -31,7 +31,7 @@ async fn an_oom_kill_is_reported_as_out_of_memory() {
 #[tokio::test]
 async fn another_kill_is_not_reported_as_out_of_memory() {
     let Some(mut host) = Host::start("another_kill_is_not_reported_as_out_of_memory").await else { return };
-    let id = host.want(task(vec![shell("killed", "exit 137")])).await;
+    let id = host.add_task(task(vec![shell("killed", "exit 137")])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!((stopped.containers[0].exit_code, stopped.containers[0].reason.as_str()), (Some(137), ""));
 }
@@ -41,7 +41,7 @@ async fn a_command_that_does_not_exist_cannot_be_started() {
     let Some(mut host) = Host::start("a_command_that_does_not_exist_cannot_be_started").await else { return };
     let mut broken = shell("broken", "");
     broken.command = vec!["/nowhere".to_owned()];
-    let id = host.want(task(vec![broken, shell("good", "sleep 600")])).await;
+    let id = host.add_task(task(vec![broken, shell("good", "sleep 600")])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(stopped.stop_code(), TaskStopCode::TaskFailedToStart);
     let text = "CannotStartContainerError: Error response from daemon: ";
@@ -56,7 +56,7 @@ async fn an_unavailable_image_fails_the_task_with_a_pull_error() {
     let mut broken = shell("broken", "");
     // Nothing listens on this port, so the pull fails immediately.
     broken.image = Some("127.0.0.1:9/nowhere/nothing:1".to_owned());
-    let id = host.want(task(vec![broken])).await;
+    let id = host.add_task(task(vec![broken])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(stopped.stop_code(), TaskStopCode::TaskFailedToStart);
     let text = "CannotPullContainerError: Error response from daemon: ";
@@ -81,7 +81,7 @@ async fn a_dependent_container_starts_after_a_passing_health_check() {
         container_name: Some("db".to_owned()),
         condition: Some(ecs::ContainerCondition::Healthy.into()),
     }];
-    let id = host.want(task(vec![web, db])).await;
+    let id = host.add_task(task(vec![web, db])).await;
     let running = host.until(&id, |report| report.health_status() == HealthStatus::Healthy).await;
     assert_eq!(running.containers[1].health_status(), HealthStatus::Healthy);
     let running = host.until_status(&id, "RUNNING").await;

@@ -41,15 +41,15 @@ async fn a_shared_volume_is_created_once_and_outlives_its_tasks() {
         };
         docker_volume(&name, docker)
     };
-    let missing = host.want(mounted("true", volume(false))).await;
+    let missing = host.add_task(mounted("true", volume(false))).await;
     let refused = host.until_status(&missing, "STOPPED").await;
     let text = format!("CannotCreateVolumeError: there is no volume {name} on this host");
     assert!(refused.containers[0].reason.starts_with(&text), "{}", refused.containers[0].reason);
 
-    let writer = host.want(mounted("echo kept > /data/file", volume(true))).await;
+    let writer = host.add_task(mounted("echo kept > /data/file", volume(true))).await;
     host.until_status(&writer, "STOPPED").await;
     assert_eq!(host.runtime.task_volumes().await.expect("Docker responds").len(), 0, "it is of no task");
-    let reader = host.want(mounted("cat /data/file", volume(false))).await;
+    let reader = host.add_task(mounted("cat /data/file", volume(false))).await;
     let stopped = host.until_status(&reader, "STOPPED").await;
     assert_eq!(host.logs(&stopped.containers[0].runtime_id), "kept");
     let labels = run(&host.docker_host, &["volume", "inspect", "-f", "{{json .Labels}}", &name]);
@@ -75,13 +75,13 @@ async fn a_volumes_driver_and_options_are_passed_to_docker() {
         driver_opts: options.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         ..Default::default()
     };
-    let id = host.want(mounted("df -k /data | tail -1", docker_volume("scratch", docker))).await;
+    let id = host.add_task(mounted("df -k /data | tail -1", docker_volume("scratch", docker))).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     let seen = host.logs(&stopped.containers[0].runtime_id);
     assert_eq!(seen.split_whitespace().take(2).collect::<Vec<_>>(), ["tmpfs", "3072"], "{seen}");
 
     let docker = ecs::DockerVolumeConfiguration { driver: Some("nowhere".to_owned()), ..Default::default() };
-    let id = host.want(mounted("true", docker_volume("other", docker))).await;
+    let id = host.add_task(mounted("true", docker_volume("other", docker))).await;
     let refused = host.until_status(&id, "STOPPED").await;
     let reason = &refused.containers[0].reason;
     assert!(reason.starts_with("CannotCreateVolumeError") && reason.contains("nowhere"), "{reason}");
@@ -99,21 +99,21 @@ async fn a_file_system_is_mounted_over_nfs() {
         }),
         ..Default::default()
     };
-    let unknown = host.want(mounted("true", volume("fs-2"))).await;
+    let unknown = host.add_task(mounted("true", volume("fs-2"))).await;
     let refused = host.until_status(&unknown, "STOPPED").await;
     let reason = &refused.containers[0].reason;
     assert!(reason.starts_with("ResourceInitializationError: volume files: file system "), "{reason}");
 
     // No NFS server listens at that address, so Docker's mount fails and the task reports Docker's error.
-    let known = host.want(mounted("true", volume("fs-1"))).await;
+    let known = host.add_task(mounted("true", volume("fs-1"))).await;
     let refused = host.until_status(&known, "STOPPED").await;
     let reason = &refused.containers[0].reason;
     assert!(reason.starts_with("CannotStartContainerError") && reason.contains("mount"), "{reason}");
     let filter = format!("label={}={known}", label::TASK);
     let name = run(&host.docker_host, &["volume", "ls", "-q", "--filter", &filter]).expect("Docker responds");
-    let told = run(&host.docker_host, &["volume", "inspect", "-f", "{{json .Options}}", &name]).unwrap();
+    let reported = run(&host.docker_host, &["volume", "inspect", "-f", "{{json .Options}}", &name]).unwrap();
     for part in [r#""type":"nfs""#, r#""device":":/srv/app""#, "addr=127.0.0.1,nfsvers=4.1", "soft,retrans=0"]
     {
-        assert!(told.contains(part), "{part} in {told}");
+        assert!(reported.contains(part), "{part} in {reported}");
     }
 }

@@ -26,14 +26,14 @@ struct Listener(mpsc::Receiver<BoxedIo>);
 
 /// A scripted controller. Each incoming session waits until the test accepts or rejects it.
 pub(crate) struct Controller {
-    sessions: tokio::sync::Mutex<mpsc::Receiver<Waiting>>,
+    sessions: tokio::sync::Mutex<mpsc::Receiver<PendingSession>>,
     chunks: tokio::sync::Mutex<mpsc::Receiver<wire::LogChunk>>,
-    conduits: tokio::sync::Mutex<mpsc::Receiver<wire::ConduitOutput>>,
+    exec_outputs: tokio::sync::Mutex<mpsc::Receiver<wire::ConduitOutput>>,
 }
 
-struct Waiting {
+struct PendingSession {
     inbound: Streaming<wire::AgentMessage>,
-    answer:
+    response_tx:
         tokio::sync::oneshot::Sender<Result<mpsc::Receiver<Result<wire::ControllerMessage, Status>>, Status>>,
 }
 
@@ -44,9 +44,9 @@ pub(crate) struct Peer {
 }
 
 struct Service {
-    sessions: mpsc::Sender<Waiting>,
+    sessions: mpsc::Sender<PendingSession>,
     chunks: mpsc::Sender<wire::LogChunk>,
-    conduits: mpsc::Sender<wire::ConduitOutput>,
+    exec_outputs: mpsc::Sender<wire::ConduitOutput>,
 }
 
 impl Network {
@@ -89,14 +89,14 @@ impl Controller {
         network.listeners.lock().insert(address.to_owned(), connections);
         let (sessions, waiting) = mpsc::channel(16);
         let (chunks, pushed) = mpsc::channel(16);
-        let (conduits, opened) = mpsc::channel(16);
-        let service = Service { sessions, chunks, conduits };
+        let (exec_outputs, opened) = mpsc::channel(16);
+        let service = Service { sessions, chunks, exec_outputs };
         let routes = tonic::service::Routes::new(AgentsServer::new(service));
         let scope = shutdown.clone();
         shutdown.spawn("controller", OnError::Log, async move {
             serve(routes, Listener(listener), None, &scope).await
         });
-        Self { sessions: waiting.into(), chunks: pushed.into(), conduits: opened.into() }
+        Self { sessions: waiting.into(), chunks: pushed.into(), exec_outputs: opened.into() }
     }
 
     /// Accepts the next session and sends it a welcome.
@@ -113,7 +113,7 @@ impl Controller {
             panic!("not a hello");
         };
         let (sender, receiver) = mpsc::channel(16);
-        waiting.answer.send(Ok(receiver)).expect("the agent is waiting for the response");
+        waiting.response_tx.send(Ok(receiver)).expect("the agent is waiting for the response");
         let peer = Peer { inbound: waiting.inbound, sender };
         peer.send(wire::controller_message::Message::Welcome(wire::Welcome {
             controller_id: "c".to_owned(),
@@ -126,9 +126,9 @@ impl Controller {
     }
 
     /// Rejects the next session with this status.
-    pub(crate) async fn refuse(&self, status: Status) {
+    pub(crate) async fn reject(&self, status: Status) {
         let waiting = self.sessions.lock().await.recv().await.expect("the controller's server is running");
-        assert!(waiting.answer.send(Err(status)).is_ok(), "the agent waits");
+        assert!(waiting.response_tx.send(Err(status)).is_ok(), "the agent waits");
     }
 
     /// Returns the next log chunk that the agent pushed.
@@ -138,7 +138,7 @@ impl Controller {
 
     /// Returns the agent's next message on any exec stream.
     pub(crate) async fn output(&self) -> wire::ConduitOutput {
-        self.conduits.lock().await.recv().await.expect("the controller's server is running")
+        self.exec_outputs.lock().await.recv().await.expect("the controller's server is running")
     }
 }
 
@@ -161,8 +161,8 @@ impl Agents for Service {
         request: Request<Streaming<wire::AgentMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         assert!(request.metadata().contains_key("authorization"), "every request is signed");
-        let (answer, answered) = tokio::sync::oneshot::channel();
-        let waiting = Waiting { inbound: request.into_inner(), answer };
+        let (response_tx, answered) = tokio::sync::oneshot::channel();
+        let waiting = PendingSession { inbound: request.into_inner(), response_tx };
         self.sessions.send(waiting).await.map_err(|_| Status::unavailable("the test is over"))?;
         let receiver = answered.await.map_err(|_| Status::unavailable("the test is over"))??;
         Ok(Response::new(ReceiverStream::new(receiver).boxed()))
@@ -175,7 +175,7 @@ impl Agents for Service {
         &self,
         request: Request<Streaming<wire::ConduitOutput>>,
     ) -> Result<Response<Self::PushConduitStream>, Status> {
-        let taken = self.conduits.clone();
+        let taken = self.exec_outputs.clone();
         let inputs = request.into_inner().filter_map(move |output| {
             let taken = taken.clone();
             async move {

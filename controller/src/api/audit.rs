@@ -43,42 +43,46 @@ pub use trail::Trail;
 use super::auth::Principal;
 use super::chain::Next;
 use super::edge::RequestId;
-use super::error::refused_of;
-use crate::region::{Chosen, Regions};
+use super::error::aws_exception_of;
+use crate::region::{Regions, SelectedRegion};
 
 /// The size of the prefix of a gRPC message: its compression flag and its length.
 const PREFIX_BYTES: usize = 5;
 
 /// Marks a response that has passed through the [`record`] layer.
 #[derive(Clone, Copy)]
-struct Seen;
+struct Audited;
 
 /// An API call in progress. It is recorded in the audit trail on drop, so that it appears even if the client
 /// disconnects. The call's change may still be committed after a disconnect.
-struct Running {
+struct InFlightCall {
     trail: Trail,
     call: Option<Call>,
     checks: CallRecord,
-    request: Head,
+    request: BodyPrefix,
 }
 
 /// A copy of the first bytes of a request body, held until `take` is called.
 #[derive(Clone, Default)]
-struct Head(Arc<Mutex<Option<Vec<u8>>>>);
+struct BodyPrefix(Arc<Mutex<Option<Vec<u8>>>>);
 
 /// The middleware layer that wraps authentication, and records the calls that fail it.
-pub(crate) async fn failures(State(trail): State<Trail>, request: Request, next: Next) -> Response {
+pub(crate) async fn record_auth_failures(
+    State(trail): State<Trail>,
+    request: Request,
+    next: Next,
+) -> Response {
     let (uri, source) = (request.uri().clone(), Source::of(request.extensions(), request.headers()));
     let id = request.extensions().get::<RequestId>().cloned();
     let bearer = request.headers().get(token::METADATA).cloned();
     let response = next.run(request).await;
-    if response.extensions().get::<Seen>().is_none()
+    if response.extensions().get::<Audited>().is_none()
         && let Some(status) = Status::from_header_map(response.headers())
         && status.code() == Code::Unauthenticated
     {
         let bearer = bearer.as_ref().and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         let key = bearer.and_then(|bearer| token::access_key_id(bearer).ok());
-        let code = refused_of(&status).name;
+        let code = aws_exception_of(&status).name;
         trail.authentication_failed(source, Some(uri.path()), key.as_deref(), code, id);
     }
     response
@@ -92,7 +96,7 @@ pub(crate) async fn record(
 ) -> Response {
     let principal = request.extensions().get::<Principal>();
     let is_peer = principal.is_some_and(|principal| principal.role == Role::Peer);
-    let operation = operation::at(request.uri().path());
+    let operation = operation::by_path(request.uri().path());
     let is_internal = |package: &str| is_peer && ["peer", "blob"].contains(&package);
     let Some(operation) = operation.filter(|operation| !is_internal(&operation.package)) else {
         return next.run(request).await;
@@ -104,15 +108,19 @@ pub(crate) async fn record(
         failure: Some(Failure::cancelled()),
         ..Call::new(Some(operation), Source::of(request.extensions(), request.headers()))
     };
-    let mut running =
-        Running { trail, call: Some(call), checks: CallRecord::default(), request: Head::default() };
+    let mut running = InFlightCall {
+        trail,
+        call: Some(call),
+        checks: CallRecord::default(),
+        request: BodyPrefix::default(),
+    };
     request.extensions_mut().insert(running.checks.clone());
     if operation.kind != Kind::Routine {
-        request = request.map(|body| running.request.watch(body));
+        request = request.map(|body| running.request.capture(body));
     }
     let response = next.run(request).await;
     let mut response = running.finish(operation, response).await;
-    response.extensions_mut().insert(Seen);
+    response.extensions_mut().insert(Audited);
     response
 }
 
@@ -120,7 +128,7 @@ pub(crate) async fn record(
 /// layer runs later.
 fn region(request: &Request, regions: &Regions) -> Option<String> {
     let named = || regions.choose(request.headers().get(berth_process::region::METADATA)?.to_str().ok()?);
-    let chosen = request.extensions().get::<Chosen>().cloned().or_else(named)?;
+    let chosen = request.extensions().get::<SelectedRegion>().cloned().or_else(named)?;
     chosen.0.map(|region| region.to_string())
 }
 
@@ -132,9 +140,9 @@ fn first_message(body: &[u8]) -> Option<Bytes> {
     rest.get(..length).map(Bytes::copy_from_slice)
 }
 
-// === impl Running ===
+// === impl InFlightCall ===
 
-impl Running {
+impl InFlightCall {
     async fn finish(&mut self, operation: &Operation, response: Response) -> Response {
         let Some(call) = &mut self.call else { return response };
         let status = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
@@ -155,7 +163,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for InFlightCall {
     fn drop(&mut self) {
         if let Some(mut call) = self.call.take() {
             call.checks = self.checks.take();
@@ -165,10 +173,10 @@ impl Drop for Running {
     }
 }
 
-// === impl Head ===
+// === impl BodyPrefix ===
 
-impl Head {
-    fn watch(&self, body: Body) -> Body {
+impl BodyPrefix {
+    fn capture(&self, body: Body) -> Body {
         *self.0.lock() = Some(Vec::new());
         let head = self.clone();
         Body::new(body.map_frame(move |frame| {

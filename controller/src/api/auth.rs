@@ -26,7 +26,7 @@ use super::chain::Next;
 use super::error::{Error, Unauthenticated};
 use crate::error::Unavailable;
 use crate::keyring::Keyring;
-use crate::limits::UNKNOWN_CREDENTIAL;
+use crate::limits::UNKNOWN_CREDENTIAL_WAIT;
 
 mod access;
 pub(crate) mod grant;
@@ -36,13 +36,13 @@ pub(crate) mod oidc;
 mod principal;
 mod seal;
 pub(crate) mod session;
-mod verified;
+mod token_cache;
 
-pub(crate) use access::{CONFIRMATION_PATH, check, is_open_to_all, is_under_policies};
+pub(crate) use access::{CONFIRMATION_PATH, allows_anonymous, check, is_under_policies};
 pub use principal::{Origin, Principal, TaskRole};
-pub use seal::{NotASealingKey, SealingKey};
-pub(crate) use session::{Assumed, Claims};
-use verified::Verified;
+pub use seal::{InvalidSealingKey, SealingKey};
+pub(crate) use session::{Claims, RoleSession};
+use token_cache::TokenCache;
 
 /// Verifies tokens and resolves them to principals.
 pub(crate) struct Authenticator {
@@ -53,11 +53,11 @@ pub(crate) struct Authenticator {
     clock: Clock,
     /// The host's clock with jumps filtered out. Controllers use it to sign their calls to each other.
     checked_clock: Clock,
-    verified: Verified,
+    token_cache: TokenCache,
 }
 
 /// The secret of a credential, and the principal that owns the credential.
-pub(crate) struct Held {
+pub(crate) struct ResolvedCredential {
     /// The secret that requests are signed with.
     pub(crate) secret: String,
     pub(crate) principal: Principal,
@@ -71,7 +71,7 @@ impl Authenticator {
         consensus: Arc<dyn Consensus>,
         identity: &ClusterIdentity,
         clock: Clock,
-    ) -> Result<Self, NotASealingKey> {
+    ) -> Result<Self, InvalidSealingKey> {
         let views = Arc::clone(&consensus);
         let sealing_key = SealingKey::of(identity, move || views.view())?;
         Ok(Self {
@@ -80,20 +80,23 @@ impl Authenticator {
             keyring: Keyring::new(identity),
             clock: clock.host(),
             checked_clock: clock,
-            verified: Verified::default(),
+            token_cache: TokenCache::default(),
         })
     }
 
     /// Runs `authenticate`, and retries it on an up-to-date state if the credential is unknown. Another controller may
     /// have just created the credential.
-    pub(crate) async fn current<T>(&self, authenticate: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+    pub(crate) async fn retry_if_unknown<T>(
+        &self,
+        authenticate: impl Fn() -> Result<T, Error>,
+    ) -> Result<T, Error> {
         match authenticate() {
             Err(Error::Unauthenticated(Unauthenticated::UnknownKey(_) | Unauthenticated::SessionExpired)) => {
             }
             known => return known,
         }
         // Without a quorum this read fails or times out, and the retry uses the local state.
-        drop(tokio::time::timeout(UNKNOWN_CREDENTIAL, self.consensus.linearized_view()).await);
+        drop(tokio::time::timeout(UNKNOWN_CREDENTIAL_WAIT, self.consensus.linearized_view()).await);
         authenticate()
     }
 
@@ -114,7 +117,7 @@ impl Authenticator {
         id: &str,
         session: Option<&str>,
         now_unix_ms: i64,
-    ) -> Result<Held, Error> {
+    ) -> Result<ResolvedCredential, Error> {
         let (view, now) = (self.consensus.view(), Timestamp::from_unix_ms(now_unix_ms));
         if view.cluster_id().is_empty() {
             return Err(Unavailable("this controller has not joined its cluster yet".into()).into());
@@ -123,18 +126,18 @@ impl Authenticator {
             let key = principal::usable_key(id, &view, now)?;
             let secret = self.sealing_key.unseal_stored(id, &key.sealed_secret);
             let secret = secret.ok_or_else(|| Unauthenticated::Unreadable(id.to_owned()))?;
-            return Ok(Held { secret, principal: Principal::of_stored(key, &view) });
+            return Ok(ResolvedCredential { secret, principal: Principal::of_stored(key, &view) });
         };
-        let opened = session::open(&self.sealing_key, id, token);
+        let opened = session::decrypt_token(&self.sealing_key, id, token);
         let opened = opened.ok_or_else(|| Unauthenticated::UnknownKey(id.to_owned()))?;
-        Ok(Held {
+        Ok(ResolvedCredential {
             secret: opened.secret,
             principal: Principal::of_claims(Arc::new(opened.claims), &view, now)?,
         })
     }
 
     /// Issues temporary credentials with the given claims.
-    pub(crate) fn issue(&self, claims: Claims, entropy: &Entropy) -> session::Temporary {
+    pub(crate) fn issue(&self, claims: Claims, entropy: &Entropy) -> session::TemporaryCredentials {
         session::issue(&self.sealing_key, claims, entropy)
     }
 
@@ -154,7 +157,7 @@ impl Authenticator {
     }
 
     /// Returns the principal for the claims of a session token, if the claims are still valid.
-    pub(crate) fn holder(&self, claims: Claims) -> Result<Principal, Error> {
+    pub(crate) fn principal_of_claims(&self, claims: Claims) -> Result<Principal, Error> {
         let now = Timestamp::from_unix_ms(self.clock.unix_ms());
         Principal::of_claims(Arc::new(claims), &self.consensus.view(), now)
     }
@@ -174,7 +177,7 @@ impl Authenticator {
         let Some(key) = known else {
             return self.peer(&id, token, view.cluster_id().is_empty(), now_unix_ms);
         };
-        if let Some(principal) = self.verified.recall(token, &key.sealed_secret, now_unix_ms) {
+        if let Some(principal) = self.token_cache.get(token, &key.sealed_secret, now_unix_ms) {
             return Ok(principal);
         }
         let secret = self.sealing_key.unseal_stored(&id, &key.sealed_secret);
@@ -182,7 +185,7 @@ impl Authenticator {
         let claims = self.verify(token, &secret, key.role, now_unix_ms)?;
         let principal = Principal::of_stored(key, &view);
         let until_unix_ms = claims.expires_at.saturating_mul(1_000);
-        self.verified.remember(token, &key.sealed_secret, &principal, now_unix_ms, until_unix_ms);
+        self.token_cache.insert(token, &key.sealed_secret, &principal, now_unix_ms, until_unix_ms);
         Ok(principal)
     }
 
@@ -226,9 +229,9 @@ pub(crate) async fn authenticate(
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-    if !access::is_open_to_all(parts.uri.path()) && parts.extensions.get::<Principal>().is_none() {
-        let principal = match authenticator.current(|| authenticator.signer(&parts.headers)).await {
-            Ok(principal) => principal.connected(&parts.extensions),
+    if !access::allows_anonymous(parts.uri.path()) && parts.extensions.get::<Principal>().is_none() {
+        let principal = match authenticator.retry_if_unknown(|| authenticator.signer(&parts.headers)).await {
+            Ok(principal) => principal.with_origin(&parts.extensions),
             Err(error) => return Status::from(error).into_http(),
         };
         parts.extensions.insert(principal);

@@ -45,13 +45,13 @@ pub(crate) use operations::{Operations, declare};
 pub(crate) use workload::Workload;
 
 use super::Consensus;
-use super::audit::record::{CallRecord, Checked, Verdict};
+use super::audit::record::{ActionCheck, CallRecord, Verdict};
 use super::auth::{self, Principal};
 use super::chain::Next;
 use super::error::{Error, IntoStatus as _};
 use super::state_budget::{StateBudget, adds_to_state};
 use crate::limits::{AUTHORIZATION_CHECKS, STREAM_RECHECK};
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
 /// The gRPC path of AssumeRole. In strict IAM mode a role's trust policy also applies to administrators, so even their
 /// calls must be checked against up-to-date state.
@@ -95,7 +95,7 @@ struct Guard {
     record: Option<CallRecord>,
     /// Whether the replicated state has room for this request, if the request adds to it. An error is reported only to
     /// an authorised caller.
-    room: Option<Result<(), ApiError>>,
+    budget_check: Option<Result<(), ApiError>>,
     has_passed: AtomicBool,
     /// The encoded request of a streaming call, retained so that it can be re-authorised.
     streamed: Mutex<Option<Bytes>>,
@@ -117,17 +117,17 @@ pub(super) async fn authorize(
     };
     let mut guard = Guard {
         principal: principal.clone(),
-        region: Chosen::of(extensions).cloned(),
+        region: SelectedRegion::of(extensions).cloned(),
         path: path.to_owned(),
         granted_by: extensions.get().cloned(),
         record: extensions.get().cloned(),
-        room: None,
+        budget_check: None,
         has_passed: AtomicBool::new(false),
         streamed: Mutex::new(None),
         authorizer,
     };
     if adds_to_state(&guard.path) {
-        guard.room = Some(guard.authorizer.budget.check().await);
+        guard.budget_check = Some(guard.authorizer.budget.check().await);
     }
     let guard = Arc::new(guard);
     // After this read, the local view includes every change that any controller acknowledged before the call.
@@ -166,14 +166,19 @@ impl Authorizer {
         self.decide(call, message, &mut drop)
     }
 
-    /// Runs [`Self::probe`] on a protobuf-encoded request.
+    /// Runs [`Self::health_check`] on a protobuf-encoded request.
     pub(crate) fn probe_encoded(&self, call: Call<'_>, message: &[u8]) -> Result<(), Error> {
         let decoded = self.operations.get(call.path).and_then(|operation| operation.decode(message));
         self.probe(call, decoded.as_deref().unwrap_or(&()))
     }
 
     /// Evaluates every permission that the request needs, and returns the first denial.
-    fn decide(&self, call: Call<'_>, message: &dyn Any, note: &mut dyn FnMut(Checked)) -> Result<(), Error> {
+    fn decide(
+        &self,
+        call: Call<'_>,
+        message: &dyn Any,
+        note: &mut dyn FnMut(ActionCheck),
+    ) -> Result<(), Error> {
         let undeclared = || denied(format!("The operation {} declares no permissions.", call.path));
         let operation = self.operations.get(call.path).ok_or_else(undeclared)?;
         let deployment = self.consensus.view();
@@ -209,12 +214,12 @@ impl Authorize for Guard {
     fn authorize(&self, request: Decoded<'_>) -> Result<(), Status> {
         self.authorizer.decide(self.call(), request.message, &mut |check| {
             if let Some(record) = &self.record {
-                record.note(check);
+                record.add_check(check);
             }
         })?;
-        if let Some(room) = self.room.clone() {
+        if let Some(room) = self.budget_check.clone() {
             room.map_err(Error::from)?;
-            self.authorizer.budget.note(request.encoded.len());
+            self.authorizer.budget.record_admitted(request.encoded.len());
         }
         if request.is_stream {
             *self.streamed.lock() = Some(request.encoded.clone());

@@ -16,9 +16,9 @@ use tower::{Service, ServiceExt as _};
 
 /// The remaining layers of the middleware chain. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Next(Arc<dyn Fn(Request) -> Responding + Send + Sync>);
+pub(crate) struct Next(Arc<dyn Fn(Request) -> ResponseFuture + Send + Sync>);
 
-type Responding = BoxFuture<'static, Response>;
+type ResponseFuture = BoxFuture<'static, Response>;
 
 // === impl Next ===
 
@@ -30,7 +30,7 @@ impl Next {
 
     /// Wraps the chain in `layer`, which runs before the existing layers.
     #[must_use]
-    pub(crate) fn behind<S, F>(self, state: S, layer: fn(State<S>, Request, Self) -> F) -> Self
+    pub(crate) fn wrapped_in<S, F>(self, state: S, layer: fn(State<S>, Request, Self) -> F) -> Self
     where
         S: Clone + Send + Sync + 'static,
         F: Future<Output = Response> + Send + 'static,
@@ -39,7 +39,7 @@ impl Next {
     }
 
     /// Runs the rest of the chain.
-    pub(crate) fn run(&self, request: Request) -> Responding {
+    pub(crate) fn run(&self, request: Request) -> ResponseFuture {
         (self.0)(request)
     }
 }
@@ -47,7 +47,7 @@ impl Next {
 impl Service<Request> for Next {
     type Response = Response;
     type Error = Infallible;
-    type Future = Map<Responding, fn(Response) -> Result<Response, Infallible>>;
+    type Future = Map<ResponseFuture, fn(Response) -> Result<Response, Infallible>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))

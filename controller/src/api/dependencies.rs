@@ -12,12 +12,12 @@ use futures::stream::BoxStream;
 use tokio::sync::mpsc;
 use tonic::{Status, async_trait};
 
+use crate::client_connection::ClientConnection;
 use crate::error::Unavailable;
 use crate::feed::{Recording, Views};
-use crate::line::Line;
 pub use crate::proposer::ProposeError;
 pub use crate::raft::Condition;
-use crate::store::metrics::OfRegion;
+use crate::store::metrics::RegionMetrics;
 
 /// The replicated Raft log, and the state that results from applying it.
 #[async_trait]
@@ -113,7 +113,7 @@ pub trait LogSource: Send + Sync + 'static {
 /// Opens exec streams (conduits) into containers through an agent, whose session may be on this controller or on
 /// another.
 #[async_trait]
-pub trait ConduitSource: Send + Sync + 'static {
+pub trait ExecStreamSource: Send + Sync + 'static {
     /// Opens the exec stream that `request` describes on the agent of `instance`, and returns its output. Dropping the
     /// output ends the stream.
     async fn open(
@@ -124,14 +124,14 @@ pub trait ConduitSource: Send + Sync + 'static {
     ) -> Result<BoxStream<'static, Result<agent::ConduitOutput, Status>>, Unavailable>;
 
     /// Ends the exec stream with this id, on whichever controller it runs. Returns whether it existed.
-    async fn end(&self, request_id: &str) -> bool;
+    async fn terminate(&self, request_id: &str) -> bool;
 
     /// Returns whether another controller serves this Session Manager session.
     async fn has_channel(&self, session_id: &str) -> bool;
 
     /// Relays a client's connection to the controller that serves its session, until either side closes. Returns
     /// whether the session was found.
-    async fn resume_channel(&self, session_id: &str, line: Line) -> bool;
+    async fn resume_channel(&self, session_id: &str, line: ClientConnection) -> bool;
 }
 
 /// Reads the resource usage of containers from agents, whose sessions may be on this controller or on another.
@@ -160,7 +160,7 @@ pub trait ProxySource: Send + Sync + 'static {
 #[async_trait]
 pub trait MetricSource: Send + Sync + 'static {
     /// Returns the metrics of the region with this name.
-    fn of(&self, region: &str) -> OfRegion;
+    fn for_region(&self, region: &str) -> RegionMetrics;
 
     /// Stores per-minute data points on all controllers. Returns how many were dropped for lack of room.
     async fn put(&self, request: peer::StoreMetricsRequest) -> usize;
@@ -173,7 +173,7 @@ pub enum RemoveError {
     Unknown(u64),
     /// Too few controllers would remain. The text has the details.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The leader or a quorum is unreachable.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),

@@ -46,10 +46,10 @@ pub(crate) async fn edge(
     let mut response = next.run(request).await;
     drop(in_flight);
     if is_throttled(&path) {
-        give_reason(response.headers_mut());
+        add_missing_reason(response.headers_mut());
     }
     let code = Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
-    edge.metrics.answered(&path, code, began.elapsed());
+    edge.metrics.record_response(&path, code, began.elapsed());
     if let Ok(value) = HeaderValue::from_str(&id.0) {
         response.headers_mut().insert(REQUEST_ID, value);
     }
@@ -60,7 +60,7 @@ pub(crate) async fn edge(
 pub(crate) type IsThrottled = fn(&str) -> bool;
 
 /// Adds an exception name to an error that tonic generated without one.
-fn give_reason(headers: &mut HeaderMap) {
+fn add_missing_reason(headers: &mut HeaderMap) {
     let Some(bare) = Status::from_header_map(headers) else { return };
     if bare.code() != Code::Ok && bare.details().is_empty() {
         // If the new status cannot be encoded as headers, the original error is sent.

@@ -20,7 +20,7 @@ use crate::limits::RETRY_DELAY;
 const DOMAIN: &str = "berth.ecs";
 
 /// Cloud Map's not-found exceptions, which have HTTP status 404.
-const MISSING: [Exception; 5] = [
+const CLOUD_MAP_NOT_FOUND: [Exception; 5] = [
     Exception::DiscoveryNamespaceNotFound,
     Exception::DiscoveryNameNotFound,
     Exception::DiscoveryInstanceNotFound,
@@ -50,7 +50,7 @@ const UNKNOWN_RESULT: &str = "\
 pub(crate) enum Error {
     /// The request was rejected with an AWS exception.
     #[error(transparent)]
-    Refused(#[from] ApiError),
+    Api(#[from] ApiError),
     /// Authentication failed.
     #[error(transparent)]
     Unauthenticated(#[from] Unauthenticated),
@@ -62,10 +62,10 @@ pub(crate) enum Error {
     Propose(#[from] ProposeError),
     /// The command was committed, but this controller has not applied it yet.
     #[error("The request succeeded, but this controller is too far behind to return the result.")]
-    Behind,
+    NotYetApplied,
     /// The command was applied, but the resource was deleted before the response was rendered.
     #[error("The request succeeded, but {0} was deleted before it could be returned.")]
-    Vanished(&'static str),
+    DeletedConcurrently(&'static str),
 }
 
 /// The reason why authentication failed.
@@ -91,29 +91,29 @@ pub(crate) enum Unauthenticated {
 impl From<Error> for Status {
     fn from(error: Error) -> Self {
         match error {
-            Error::Refused(refusal) => refused(&refusal),
+            Error::Api(rejection) => api_error_status(&rejection),
             Error::Unauthenticated(reason) => unauthenticated(&reason),
             Error::Unavailable(Unavailable(_)) => {
                 retry_later(Code::Unavailable, Exception::Server.name(), &error)
             }
-            Error::Propose(error) => proposed(&error),
-            Error::Behind => retry_later(Code::Unavailable, Exception::Server.name(), &error),
-            Error::Vanished(_) => status(Code::Aborted, Exception::Server.name(), &error),
+            Error::Propose(error) => propose_error_status(&error),
+            Error::NotYetApplied => retry_later(Code::Unavailable, Exception::Server.name(), &error),
+            Error::DeletedConcurrently(_) => status(Code::Aborted, Exception::Server.name(), &error),
         }
     }
 }
 
-fn refused(refusal: &ApiError) -> Status {
-    let (code, name) = (code_of(refusal.exception), refusal.exception.name());
-    if refusal.exception == Exception::Throttling {
-        return retry_later(code, name, refusal);
+fn api_error_status(rejection: &ApiError) -> Status {
+    let (code, name) = (code_of(rejection.exception), rejection.exception.name());
+    if rejection.exception == Exception::Throttling {
+        return retry_later(code, name, rejection);
     }
-    let resource_ids = (!refusal.resource_ids.is_empty()).then(|| refusal.resource_ids.join(","));
+    let resource_ids = (!rejection.resource_ids.is_empty()).then(|| rejection.resource_ids.join(","));
     let metadata: HashMap<String, String> =
         resource_ids.into_iter().map(|ids| (RESOURCE_IDS.to_owned(), ids)).collect();
     Status::with_error_details(
         code,
-        refusal.to_string(),
+        rejection.to_string(),
         ErrorDetails::with_error_info(name, DOMAIN, metadata),
     )
 }
@@ -141,7 +141,7 @@ fn unauthenticated(reason: &Unauthenticated) -> Status {
             "IncompleteSignatureException"
         }
         Unauthenticated::Token(
-            token::Error::Signature | token::Error::Early { .. } | token::Error::Lifetime { .. },
+            token::Error::Signature | token::Error::NotYetValid { .. } | token::Error::Lifetime { .. },
         ) => "InvalidSignatureException",
         Unauthenticated::Token(token::Error::Expired { .. }) | Unauthenticated::SessionExpired => {
             "ExpiredTokenException"
@@ -152,7 +152,7 @@ fn unauthenticated(reason: &Unauthenticated) -> Status {
     status(Code::Unauthenticated, name, reason)
 }
 
-fn proposed(error: &ProposeError) -> Status {
+fn propose_error_status(error: &ProposeError) -> Status {
     let server = Exception::Server.name();
     match error {
         ProposeError::Rejected(rejection) => rejected(rejection),
@@ -185,7 +185,7 @@ fn rejected(rejection: &Rejection) -> Status {
         retry_later(Code::Aborted, Exception::Client.name(), message)
     };
     match rejection {
-        Rejection::Refused(refusal) => refused(refusal),
+        Rejection::Refused(refusal) => api_error_status(refusal),
         Rejection::Stale { .. } => lost("The service"),
         Rejection::RevisionTaken { .. } => {
             let message = "Too many concurrent attempts to create a new revision of the specified family.";
@@ -244,7 +244,7 @@ pub(crate) fn with_reason(bare: &Status) -> Status {
 
 /// The AWS exception in a gRPC status, for clients of the AWS protocols.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refused {
+pub(crate) struct AwsException {
     /// The name of the AWS exception.
     pub(crate) name: String,
     /// The human-readable message.
@@ -254,10 +254,10 @@ pub(crate) struct Refused {
 }
 
 /// Extracts the AWS exception from a gRPC status.
-pub(crate) fn refused_of(status: &Status) -> Refused {
+pub(crate) fn aws_exception_of(status: &Status) -> AwsException {
     let reason = status.get_details_error_info();
     let ids = reason.as_ref().and_then(|reason| reason.metadata.get(RESOURCE_IDS));
-    Refused {
+    AwsException {
         resource_ids: ids.map(|ids| ids.split(',').map(str::to_owned).collect()).unwrap_or_default(),
         name: reason.map_or_else(|| Exception::Server.name().to_owned(), |reason| reason.reason),
         message: status.message().to_owned(),
@@ -270,7 +270,9 @@ pub(crate) fn http_status(reason: &str) -> http::StatusCode {
         TOO_LARGE => http::StatusCode::PAYLOAD_TOO_LARGE,
         name if name == Exception::Server.name() => http::StatusCode::INTERNAL_SERVER_ERROR,
         // Cloud Map uses distinct HTTP statuses for its errors. Source: its API model, `httpStatusCode`.
-        name if MISSING.iter().any(|missing| missing.name() == name) => http::StatusCode::NOT_FOUND,
+        name if CLOUD_MAP_NOT_FOUND.iter().any(|missing| missing.name() == name) => {
+            http::StatusCode::NOT_FOUND
+        }
         name if name == Exception::AlarmNotFound.name() => http::StatusCode::NOT_FOUND,
         name if name == Exception::DiscoveryInUse.name() => http::StatusCode::CONFLICT,
         _ => http::StatusCode::BAD_REQUEST,

@@ -9,7 +9,7 @@ use berth_model::core::id::{Ids, Region, Revision};
 use berth_model::core::time::Timestamp;
 use berth_model::elbv2::address::Pool;
 use berth_model::state::{RegionView, State, View};
-use berth_model::validate::{Accepted, Admission, Decided};
+use berth_model::validate::{Accepted, Admission, MaybeAccepted};
 use berth_process::telemetry;
 use tokio::sync::Semaphore;
 use tonic::{Extensions, Request, Response, Status};
@@ -19,16 +19,16 @@ use super::auth::grant::Sessions;
 use super::auth::oidc::Providers;
 use super::auth::{Authenticator, Principal};
 use super::authorization::Linearized;
+use super::concurrency::ConcurrencyLimits;
 use super::error::{Error, Unauthenticated};
-use super::exclusive::Exclusive;
-use super::load::Load;
+use super::keyed_lock::KeyedLock;
 use super::scope::Scope;
 use super::transport::Transport;
 use super::{Basis, Condition, Parts, ProposeError};
-use crate::limits::{CATCH_UP, METRIC_READS, RACES_PER_CALL, RACES_PER_REGISTRATION};
-use crate::region::Chosen;
+use crate::limits::{CATCH_UP_TIMEOUT, CONFLICT_RETRIES, CONTENDED_RETRIES, METRIC_READS};
+use crate::region::SelectedRegion;
 
-pub(crate) use super::scope::InCluster;
+pub(crate) use super::scope::ScopedRequest;
 
 /// Implements every service of the API. Clones share their state.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub(crate) struct Handlers(Arc<Shared>);
 /// The state that all handlers share.
 pub(crate) struct Shared {
     pub(crate) parts: Parts,
-    pub(crate) load: Load,
+    pub(crate) load: ConcurrencyLimits,
     pub(crate) authenticator: Arc<Authenticator>,
     /// The Session Manager sessions whose data channel this controller serves.
     pub(crate) sessions: Sessions,
@@ -50,7 +50,7 @@ pub(crate) struct Shared {
     /// Limits the total of active and queued blob downloads by agents.
     pub(crate) image_download_requests: Arc<Semaphore>,
     /// Locks that prevent duplicate concurrent downloads by the pull-through cache.
-    pub(crate) fetches: Exclusive,
+    pub(crate) fetches: KeyedLock,
     /// The transport for the controller's calls to its own API. It is set after the API's routes have been built.
     pub(crate) transport: OnceLock<Weak<dyn Transport>>,
 }
@@ -64,10 +64,10 @@ struct Caller {
 }
 
 /// The result type of every gRPC handler.
-pub(crate) type Answer<T> = Result<Response<T>, Status>;
+pub(crate) type RpcResult<T> = Result<Response<T>, Status>;
 
 /// The result of a write, from which the handler renders its response.
-pub(crate) struct Done<T, S = State> {
+pub(crate) struct WriteResult<T, S = State> {
     /// The value that validation returned. It identifies the resource to render in the response.
     pub(crate) subject: T,
     /// The outcome of applying the command.
@@ -78,15 +78,15 @@ pub(crate) struct Done<T, S = State> {
     pub(crate) view: Arc<S>,
 }
 
-/// The result of a write: like [`Done`], but without the value that validation returned.
-struct Made {
+/// The result of a write: like [`WriteResult`], but without the value that validation returned.
+struct CommitResult {
     outcome: Outcome,
     before: View,
     view: View,
 }
 
 /// The panic message if a write succeeded but its validation stored no result, which cannot happen.
-const DECIDED: &str = "it was decided";
+const SUBJECT_IS_SET: &str = "it was decided";
 
 /// A callback that validates a request against a snapshot of the replicated state, and returns the command to propose,
 /// if any.
@@ -95,7 +95,7 @@ type Decide<'a> = dyn FnMut(&View, &mut Admission) -> Result<Option<Command>, Ap
 // === impl Handlers ===
 
 impl Handlers {
-    pub(super) fn new(parts: Parts, load: Load, authenticator: Arc<Authenticator>) -> Self {
+    pub(super) fn new(parts: Parts, load: ConcurrencyLimits, authenticator: Arc<Authenticator>) -> Self {
         let providers = Providers::new(parts.web.clone());
         Self(Arc::new(Shared {
             parts,
@@ -106,7 +106,7 @@ impl Handlers {
             metric_reads: Arc::new(Semaphore::new(METRIC_READS)),
             image_downloads: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOADS)),
             image_download_requests: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOAD_REQUESTS)),
-            fetches: Exclusive::default(),
+            fetches: KeyedLock::default(),
             transport: OnceLock::new(),
         }))
     }
@@ -121,70 +121,76 @@ impl Handlers {
     }
 
     /// Serves a read-only request from a linearizable view.
-    pub(crate) async fn read<Q: InCluster, A>(
+    pub(crate) async fn read<Q: ScopedRequest, A>(
         &self,
         request: Request<Q>,
-        answer: impl FnOnce(&Q, &Arc<Q::Scope>) -> Result<A, ApiError>,
-    ) -> Answer<A> {
-        let (caller, request) = open(request)?;
+        response: impl FnOnce(&Q, &Arc<Q::Scope>) -> Result<A, ApiError>,
+    ) -> RpcResult<A> {
+        let (caller, request) = split_request(request)?;
         let view = self.0.view_for(&caller).await?;
-        Ok(Response::new(answer(&request, &caller.select(&view)).map_err(Error::from)?))
+        Ok(Response::new(response(&request, &caller.select(&view)).map_err(Error::from)?))
     }
 
     /// Serves a read-only request like [`Self::read`], but also passes `answer` an `Admission`, for responses that
     /// depend on the caller.
-    pub(crate) async fn read_as<Q: InCluster, A>(
+    pub(crate) async fn read_as<Q: ScopedRequest, A>(
         &self,
         request: Request<Q>,
-        answer: impl FnOnce(&Q, &Arc<Q::Scope>, &Admission) -> Result<A, ApiError>,
-    ) -> Answer<A> {
-        let (caller, request) = open(request)?;
+        response: impl FnOnce(&Q, &Arc<Q::Scope>, &Admission) -> Result<A, ApiError>,
+    ) -> RpcResult<A> {
+        let (caller, request) = split_request(request)?;
         let view = self.0.view_for(&caller).await?;
         let admission = self.0.admission(&caller, &view, self.0.parts.entropy.u128());
-        Ok(Response::new(answer(&request, &caller.select(&view), &admission).map_err(Error::from)?))
+        Ok(Response::new(response(&request, &caller.select(&view), &admission).map_err(Error::from)?))
     }
 
     /// Serves a write: validates the request, proposes its command, and renders the response with `answer`. By the time
     /// `answer` reads the state, the resource may already have been deleted.
-    pub(crate) async fn change<Q: InCluster, T: Send, A>(
+    pub(crate) async fn change<Q: ScopedRequest, T: Send, A>(
         &self,
         request: Request<Q>,
         validate: impl Fn(&Q, &Q::Scope, &mut Admission) -> Accepted<T> + Sync,
-        answer: impl FnOnce(T, &Arc<Q::Scope>) -> Result<A, Error>,
-    ) -> Answer<A> {
-        let (caller, request) = open(request)?;
+        response: impl FnOnce(T, &Arc<Q::Scope>) -> Result<A, Error>,
+    ) -> RpcResult<A> {
+        let (caller, request) = split_request(request)?;
         let mut subject = None;
         let mut decide = |view: &View, admission: &mut Admission| {
             let (decided, command) = validate(&request, &caller.select::<Q::Scope>(view), admission)?;
             subject = Some(decided);
             Ok(Some(command))
         };
-        let made = self.0.carry_out(&caller, &mut decide).await?;
-        Ok(Response::new(answer(subject.expect(DECIDED), &caller.select(&made.view))?))
+        let made = self.0.validate_and_propose(&caller, &mut decide).await?;
+        Ok(Response::new(response(subject.expect(SUBJECT_IS_SET), &caller.select(&made.view))?))
     }
 
     /// Serves a write like [`Self::change`], but validation may find that there is nothing to change.
-    pub(crate) async fn decide<Q: InCluster, T: Send, A>(
+    pub(crate) async fn decide<Q: ScopedRequest, T: Send, A>(
         &self,
         request: Request<Q>,
-        validate: impl Fn(&Q, &Q::Scope, &mut Admission) -> Decided<T> + Sync,
-        answer: impl FnOnce(Done<T, Q::Scope>) -> Result<A, Error>,
-    ) -> Answer<A> {
-        let (caller, request) = open(request)?;
+        validate: impl Fn(&Q, &Q::Scope, &mut Admission) -> MaybeAccepted<T> + Sync,
+        response: impl FnOnce(WriteResult<T, Q::Scope>) -> Result<A, Error>,
+    ) -> RpcResult<A> {
+        let (caller, request) = split_request(request)?;
         let mut subject = None;
         let mut decide = |view: &View, admission: &mut Admission| {
             let (decided, command) = validate(&request, &caller.select::<Q::Scope>(view), admission)?;
             subject = Some(decided);
             Ok(command)
         };
-        let Made { outcome, before, view } = self.0.carry_out(&caller, &mut decide).await?;
+        let CommitResult { outcome, before, view } =
+            self.0.validate_and_propose(&caller, &mut decide).await?;
         let (before, view) = (caller.select(&before), caller.select(&view));
-        Ok(Response::new(answer(Done { subject: subject.expect(DECIDED), outcome, before, view })?))
+        Ok(Response::new(response(WriteResult {
+            subject: subject.expect(SUBJECT_IS_SET),
+            outcome,
+            before,
+            view,
+        })?))
     }
 }
 
 /// Splits a request into its caller and its message.
-fn open<Q: InCluster>(request: Request<Q>) -> Result<(Caller, Q), Error> {
+fn split_request<Q: ScopedRequest>(request: Request<Q>) -> Result<(Caller, Q), Error> {
     let (_metadata, extensions, request) = request.into_parts();
     let caller = Caller::of(&extensions, Q::Scope::IS_REGION, request.cluster())?;
     Ok((caller, request))
@@ -204,7 +210,7 @@ impl Caller {
     fn of(extensions: &Extensions, is_of_region: bool, cluster: Option<&str>) -> Result<Self, Error> {
         note_cluster(cluster);
         let principal = extensions.get::<Principal>().cloned().ok_or(Unauthenticated::NoPrincipal)?;
-        let region = Chosen::of(extensions).filter(|_| is_of_region).cloned();
+        let region = SelectedRegion::of(extensions).filter(|_| is_of_region).cloned();
         Ok(Self { principal, region, is_linearized: extensions.get::<Linearized>().is_some() })
     }
 
@@ -264,7 +270,11 @@ impl Shared {
 
     /// Runs `decide` on the newest state and proposes its command. If a concurrent write conflicts, it validates again
     /// and retries.
-    async fn carry_out(&self, caller: &Caller, decide: &mut Decide<'_>) -> Result<Made, Error> {
+    async fn validate_and_propose(
+        &self,
+        caller: &Caller,
+        decide: &mut Decide<'_>,
+    ) -> Result<CommitResult, Error> {
         let seed = self.parts.entropy.u128();
         let region = caller.region.as_ref();
         let mut lost = 0;
@@ -285,7 +295,7 @@ impl Shared {
                 (_, Some(_)) => continue,
                 (Ok(None), None) => {
                     let before = view.clone();
-                    return Ok(Made { outcome: Outcome::Unchanged, before, view });
+                    return Ok(CommitResult { outcome: Outcome::Unchanged, before, view });
                 }
                 (Err(error), None) => return Err(error.into()),
             };
@@ -304,18 +314,20 @@ impl Shared {
                         basis = self.leader_view().await;
                     }
                 }
-                Ok((_, outcome)) if started_none(&outcome, tasks) && lost < RACES_PER_CALL => {
+                Ok((_, outcome)) if started_none(&outcome, tasks) && lost < CONFLICT_RETRIES => {
                     lost += 1;
                     debug!(lost, "a concurrent request took the capacity; retrying placement");
                 }
                 Ok((revision, outcome)) => {
                     // Respond from the first state that includes the write, so that later changes by reconcilers are
                     // not shown.
-                    let newest = self.caught_up(revision).await?;
+                    let newest = self.wait_for_revision(revision).await?;
                     let after = recording.first_with(revision).unwrap_or(newest);
-                    return Ok(Made { outcome, before: view, view: after });
+                    return Ok(CommitResult { outcome, before: view, view: after });
                 }
-                Err(ProposeError::Rejected(rejection)) if lost < races(&rejection, is_contended) => {
+                Err(ProposeError::Rejected(rejection))
+                    if lost < max_conflict_retries(&rejection, is_contended) =>
+                {
                     lost += 1;
                     debug!(%rejection, lost, "conflict with a concurrent request; retrying");
                 }
@@ -328,7 +340,7 @@ impl Shared {
         let view = whole.in_region(caller.region.as_ref());
         Admission {
             // A new timestamp must not be earlier than any timestamp in the state.
-            now: self.now().max(self.parts.consensus.view().newest()),
+            now: self.now().max(self.parts.consensus.view().last_command_at()),
             ids: Ids::from_seed(seed),
             principal: caller.principal.arn(view.scope()),
             traceparent: telemetry::traceparent(),
@@ -341,12 +353,12 @@ impl Shared {
     }
 
     /// Waits until the local state has reached `revision`, and returns it.
-    pub(crate) async fn caught_up(&self, revision: Revision) -> Result<View, Error> {
+    pub(crate) async fn wait_for_revision(&self, revision: Revision) -> Result<View, Error> {
         let mut views = self.parts.consensus.views();
         let reached = views.wait_for(|view| view.revision() >= revision);
-        match tokio::time::timeout(CATCH_UP, reached).await {
+        match tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await {
             Ok(Ok(view)) => Ok(view),
-            Ok(Err(_)) | Err(_) => Err(Error::Behind),
+            Ok(Err(_)) | Err(_) => Err(Error::NotYetApplied),
         }
     }
 }
@@ -384,12 +396,14 @@ fn is_contended(command: &Command) -> bool {
 }
 
 /// Returns how many times a request may be revalidated on a newer state after this rejection.
-fn races(rejection: &Rejection, is_contended: bool) -> usize {
+fn max_conflict_retries(rejection: &Rejection, is_contended: bool) -> usize {
     match rejection {
-        Rejection::Stale { .. } if is_contended => RACES_PER_REGISTRATION,
-        Rejection::Stale { .. } | Rejection::Gone { .. } | Rejection::AddressesTaken { .. } => RACES_PER_CALL,
+        Rejection::Stale { .. } if is_contended => CONTENDED_RETRIES,
+        Rejection::Stale { .. } | Rejection::Gone { .. } | Rejection::AddressesTaken { .. } => {
+            CONFLICT_RETRIES
+        }
         // On each attempt, only one of the concurrent registrations gets the next revision number.
-        Rejection::RevisionTaken { .. } => RACES_PER_REGISTRATION,
+        Rejection::RevisionTaken { .. } => CONTENDED_RETRIES,
         Rejection::Refused(_) | Rejection::Malformed(_) => 0,
     }
 }

@@ -75,7 +75,7 @@ impl Metrics {
     }
 
     /// Records the status code and the duration of a completed call.
-    pub(crate) fn answered(&self, path: &str, code: Code, took: Duration) {
+    pub(crate) fn record_response(&self, path: &str, code: Code, took: Duration) {
         let method = METHODS.get(path).map_or(OTHER, String::as_str);
         let call = Call { method, code: format!("{code:?}") };
         self.calls.get_or_create(&call).inc();
@@ -111,8 +111,8 @@ mod tests {
         let mut registry = Registry::default();
         let metrics = Metrics::register(&mut registry);
         let flying = metrics.begin();
-        metrics.answered("/berth.ecs.v1.Tasks/RunTask", Code::Ok, Duration::from_millis(3));
-        metrics.answered("/berth.ecs.v1.Tasks/Steal", Code::Unimplemented, Duration::ZERO);
+        metrics.record_response("/berth.ecs.v1.Tasks/RunTask", Code::Ok, Duration::from_millis(3));
+        metrics.record_response("/berth.ecs.v1.Tasks/Steal", Code::Unimplemented, Duration::ZERO);
         let mut text = String::new();
         encode(&mut text, &registry).unwrap();
         for line in [

@@ -7,12 +7,13 @@ use berth_process::region::METADATA;
 
 use super::chain::Next;
 use super::error::IntoStatus;
-use crate::region::{Chosen, Regions};
+use crate::region::{Regions, SelectedRegion};
 
 /// Puts the region named in a call's metadata into its extensions. A region that is already in the extensions takes
 /// precedence. A call that names no region uses the installation's home region.
 pub(crate) async fn choose(State(regions): State<Regions>, mut request: Request, next: Next) -> Response {
-    let named = request.headers().get(METADATA).filter(|_| request.extensions().get::<Chosen>().is_none());
+    let named =
+        request.headers().get(METADATA).filter(|_| request.extensions().get::<SelectedRegion>().is_none());
     let Some(named) = named.map(|name| name.to_str().unwrap_or_default().to_owned()) else {
         return next.run(request).await;
     };

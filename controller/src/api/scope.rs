@@ -9,7 +9,7 @@ use berth_model::state::{Installation, RegionView, State, View};
 
 /// A request type that declares whether it applies to one region or to the whole installation. The request may also
 /// name an ECS cluster.
-pub(crate) trait InCluster: Send + Sync {
+pub(crate) trait ScopedRequest: Send + Sync {
     /// The state that the request's handler reads: a region's [`State`], or the [`Installation`].
     type Scope: Scope;
 
@@ -45,7 +45,7 @@ impl Scope for Installation {
 }
 
 /// A request paired with the name of one of its several resources.
-impl<Q: Send + Sync> InCluster for (String, Q) {
+impl<Q: Send + Sync> ScopedRequest for (String, Q) {
     type Scope = State;
 }
 
@@ -53,17 +53,17 @@ impl<Q: Send + Sync> InCluster for (String, Q) {
 /// package that the caller imports as `pb`.
 macro_rules! request_scope {
     (global: $($request:ident),+ $(,)?) => {
-        $(impl $crate::api::scope::InCluster for pb::$request {
+        $(impl $crate::api::scope::ScopedRequest for pb::$request {
             type Scope = berth_model::state::Installation;
         })+
     };
     (region: $($request:ident),+ $(,)?) => {
-        $(impl $crate::api::scope::InCluster for pb::$request {
+        $(impl $crate::api::scope::ScopedRequest for pb::$request {
             type Scope = berth_model::state::State;
         })+
     };
     (cluster(|$this:ident| $cluster:expr): $($request:ident),+ $(,)?) => {
-        $(impl $crate::api::scope::InCluster for pb::$request {
+        $(impl $crate::api::scope::ScopedRequest for pb::$request {
             type Scope = berth_model::state::State;
 
             fn cluster(&self) -> Option<&str> {

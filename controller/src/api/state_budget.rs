@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::Consensus;
 
 /// The name prefixes of API operations that add data to the replicated state.
-const ADDING: &[&str] = &[
+const GROWTH_PREFIXES: &[&str] = &[
     "Add",
     "Allocate",
     "Associate",
@@ -44,7 +44,7 @@ const ADDING: &[&str] = &[
     "UploadPart",
 ];
 
-/// Operations that match a prefix in `ADDING`, but are allowed even when the replicated state is over its size budget.
+/// Operations that match a prefix in `GROWTH_PREFIXES`, but are allowed even when the replicated state is over its size budget.
 const ALWAYS_ADMITTED: &[&str] = &[
     // These operations store their data outside the replicated state, or in a bounded queue.
     "CreateLogStream",
@@ -74,9 +74,9 @@ const RECORD_BYTES: u64 = 1024;
 const STORED_PER_REQUEST_BYTE: u64 = 2;
 
 /// The pause between two measurements of the replicated state's size, as a multiple of the last measurement's duration.
-/// The pause is at least `SHORTEST_PAUSE`.
+/// The pause is at least `MIN_PAUSE`.
 const PAUSE_FACTOR: u32 = 20;
-const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
+const MIN_PAUSE: Duration = Duration::from_secs(1);
 
 const MIB: u64 = 1 << 20;
 
@@ -87,7 +87,7 @@ pub(crate) struct StateBudget {
     consensus: Arc<dyn Consensus>,
     size: Arc<Mutex<Size>>,
     /// Held while a measurement runs, so that only one runs at a time.
-    turn: Arc<Semaphore>,
+    measure_lock: Arc<Semaphore>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -105,7 +105,7 @@ struct Size {
 /// state is over its size budget.
 pub(super) fn adds_to_state(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or_default();
-    ADDING.iter().any(|start| name.starts_with(start)) && !ALWAYS_ADMITTED.contains(&name)
+    GROWTH_PREFIXES.iter().any(|start| name.starts_with(start)) && !ALWAYS_ADMITTED.contains(&name)
 }
 
 // === impl StateBudget ===
@@ -113,7 +113,7 @@ pub(super) fn adds_to_state(path: &str) -> bool {
 impl StateBudget {
     pub(super) fn new(limit_mib: u64, consensus: Arc<dyn Consensus>) -> Self {
         let limit_bytes = limit_mib.saturating_mul(MIB);
-        Self { limit_bytes, consensus, size: Arc::default(), turn: Arc::new(Semaphore::new(1)) }
+        Self { limit_bytes, consensus, size: Arc::default(), measure_lock: Arc::new(Semaphore::new(1)) }
     }
 
     /// Checks that there is room for a request that adds to the state.
@@ -123,7 +123,7 @@ impl StateBudget {
             return Ok(());
         }
         // Wait for a running measurement first. Its result may make a new one unnecessary.
-        if let Ok(turn) = Arc::clone(&self.turn).acquire_owned().await
+        if let Ok(turn) = Arc::clone(&self.measure_lock).acquire_owned().await
             && self.may_be_full()
             && (self.is_stale() || self.size().admitted_bytes > 0)
         {
@@ -143,7 +143,7 @@ impl StateBudget {
     }
 
     /// Adds an admitted request to the estimated size of the state.
-    pub(super) fn note(&self, request_bytes: usize) {
+    pub(super) fn record_admitted(&self, request_bytes: usize) {
         self.size.lock().admitted_bytes += RECORD_BYTES + STORED_PER_REQUEST_BYTE * request_bytes as u64;
     }
 
@@ -164,7 +164,7 @@ impl StateBudget {
     /// Starts a measurement if one is due.
     fn refresh(&self) {
         if self.is_stale()
-            && let Ok(turn) = Arc::clone(&self.turn).try_acquire_owned()
+            && let Ok(turn) = Arc::clone(&self.measure_lock).try_acquire_owned()
         {
             drop(self.measure(turn));
         }
@@ -175,7 +175,7 @@ impl StateBudget {
         let (view, began) = (self.consensus.view(), Instant::now());
         crate::compute::start(move || {
             let bytes = view.stored_bytes();
-            let due_at = Some(began + (began.elapsed() * PAUSE_FACTOR).max(SHORTEST_PAUSE));
+            let due_at = Some(began + (began.elapsed() * PAUSE_FACTOR).max(MIN_PAUSE));
             let mut size = size.lock();
             *size = Size {
                 bytes,

@@ -11,7 +11,7 @@ macro_rules! tag_handlers {
         async fn tag_resource(
             &self,
             request: tonic::Request<pb::TagResourceRequest>,
-        ) -> $crate::api::handlers::Answer<pb::TagResourceResponse> {
+        ) -> $crate::api::handlers::RpcResult<pb::TagResourceResponse> {
             let tag = |request: &pb::TagResourceRequest, view: &_, _: &mut _| {
                 $change(request.resource_arn(), &request.tags, &[], view)
             };
@@ -21,7 +21,7 @@ macro_rules! tag_handlers {
         async fn untag_resource(
             &self,
             request: tonic::Request<pb::UntagResourceRequest>,
-        ) -> $crate::api::handlers::Answer<pb::UntagResourceResponse> {
+        ) -> $crate::api::handlers::RpcResult<pb::UntagResourceResponse> {
             let untag = |request: &pb::UntagResourceRequest, view: &_, _: &mut _| {
                 // Tags are a list in some packages and a map in others.
                 let no_tags = pb::TagResourceRequest::default().tags;
@@ -34,7 +34,7 @@ macro_rules! tag_handlers {
         async fn list_tags_for_resource(
             &self,
             request: tonic::Request<pb::ListTagsForResourceRequest>,
-        ) -> $crate::api::handlers::Answer<pb::ListTagsForResourceResponse> {
+        ) -> $crate::api::handlers::RpcResult<pb::ListTagsForResourceResponse> {
             let response = self.read(request, |request, view| {
                 let tags = $list(request.resource_arn(), view)?;
                 Ok(pb::ListTagsForResourceResponse { tags, ..Default::default() })

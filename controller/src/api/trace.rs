@@ -29,19 +29,20 @@ pub(crate) async fn trace(_: State<()>, request: Request, next: Next) -> Respons
     if let Some(parent) = request.headers().get(TRACEPARENT).and_then(|value| value.to_str().ok()) {
         telemetry::set_parent(&span, parent);
     }
-    answer(request, next).instrument(span).await
+    run_and_log(request, next).instrument(span).await
 }
 
-async fn answer(request: Request, next: Next) -> Response {
+async fn run_and_log(request: Request, next: Next) -> Response {
     let began = Instant::now();
-    let response = AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|_| crashed());
+    let response =
+        AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|_| panic_response());
     let status = Status::from_header_map(response.headers());
     let code = status.as_ref().map_or(Code::Ok, Status::code);
     Span::current().record("rpc.grpc.status_code", i32::from(code));
     let elapsed_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
     match status {
         // No client input should cause an internal error, so log it for the operator to investigate.
-        Some(status) if code == Code::Internal && !is_of_the_library(&status) => {
+        Some(status) if code == Code::Internal && !is_from_tonic(&status) => {
             error!(error = status.message(), "a request failed");
         }
         _ => debug!(?code, elapsed_us, "answered"),
@@ -51,12 +52,12 @@ async fn answer(request: Request, next: Next) -> Response {
 
 /// Returns whether an internal error came from tonic, because a message was undecodable or the caller disconnected
 /// before sending it. Berth's own errors always have details.
-fn is_of_the_library(status: &Status) -> bool {
+fn is_from_tonic(status: &Status) -> bool {
     status.details().is_empty()
 }
 
 /// Returns the response for a handler that panicked. A panic fails only that call, not every call on its connection.
-fn crashed() -> Response {
+fn panic_response() -> Response {
     ApiError::new(Exception::Server, "The request failed because of an internal error in this controller.")
         .into_status()
         .into_http()

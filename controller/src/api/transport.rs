@@ -5,7 +5,7 @@ use berth_stack::Failure;
 use serde_json::Value;
 
 use super::auth::Principal;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
 /// Makes in-process API calls with JSON, through the routes and all their middleware. `service` is the service's name
 /// in botocore.
@@ -14,17 +14,17 @@ pub(crate) trait Transport: Send + Sync {
     /// Calls an operation. For a streaming operation, the response is a list of its messages.
     async fn call(
         &self,
-        caller: (Principal, Chosen),
+        caller: (Principal, SelectedRegion),
         service: &str,
         operation: &str,
         input: &Value,
     ) -> Result<Value, Failure>;
 
     /// Returns an error sentence for each field of `input` that the operation does not have or does not accept.
-    fn unknown_members(&self, service: &str, operation: &str, input: &Value) -> Vec<String>;
+    fn unknown_fields(&self, service: &str, operation: &str, input: &Value) -> Vec<String>;
 
     /// Returns the field names of an operation's request, or `None` if the operation is not served.
-    fn members(&self, service: &str, operation: &str) -> Option<Vec<String>>;
+    fn field_names(&self, service: &str, operation: &str) -> Option<Vec<String>>;
 
     /// Converts an encoded message such as `berth.ecs.v1.Task` to the JSON used in events: AWS's field names, with
     /// times in RFC 3339.

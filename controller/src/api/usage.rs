@@ -10,8 +10,8 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use berth_model::core::time::Timestamp;
-use berth_process::bucket::{Bucket, Rate};
 use berth_process::clock::Clock;
+use berth_process::token_bucket::{Rate, TokenBucket};
 use parking_lot::Mutex;
 
 use super::auth::Principal;
@@ -21,7 +21,7 @@ use super::error;
 use crate::limits::{KEY_BURST_SECONDS, KEY_USE_RESOLUTION};
 
 /// The name of the token bucket that all unauthenticated callers share.
-const STRANGERS: &str = "strangers";
+const ANONYMOUS: &str = "strangers";
 
 /// The token bucket and last-use time of each access key. Clones share them.
 #[derive(Clone, Debug)]
@@ -33,10 +33,10 @@ pub(crate) struct Usage {
 
 #[derive(Debug)]
 struct Key {
-    bucket: Bucket,
+    bucket: TokenBucket,
     used_at: Timestamp,
     /// The latest time of use (`used_at`) that this controller has reported for storage in the replicated state.
-    noted_at: Option<Timestamp>,
+    reported_at: Option<Timestamp>,
 }
 
 // === impl Usage ===
@@ -44,18 +44,18 @@ struct Key {
 impl Usage {
     /// Creates a limiter that allows each key `calls_a_second` requests per second.
     pub(crate) fn new(calls_a_second: u32, clock: Clock) -> Self {
-        let a_second = f64::from(calls_a_second);
-        let rate = Rate { a_second, burst: a_second * KEY_BURST_SECONDS };
+        let per_second = f64::from(calls_a_second);
+        let rate = Rate { per_second, burst: per_second * KEY_BURST_SECONDS };
         Self { rate, clock, keys: Arc::default() }
     }
 
     /// Takes a token from the key's bucket and records the use. Returns false if the bucket is empty.
-    fn call(&self, key: &Arc<str>) -> bool {
+    fn try_acquire(&self, key: &Arc<str>) -> bool {
         let mut keys = self.keys.lock();
         let key = keys.entry(Arc::clone(key)).or_insert_with(|| Key {
-            bucket: Bucket::full(self.rate),
+            bucket: TokenBucket::full(self.rate),
             used_at: Timestamp::default(),
-            noted_at: None,
+            reported_at: None,
         });
         key.used_at = Timestamp::from_unix_ms(self.clock.unix_ms());
         key.bucket.take(self.rate)
@@ -63,12 +63,12 @@ impl Usage {
 
     /// Returns the last-use times that need to be written to the state, and records them as reported. An access key is
     /// returned at most once per `KEY_USE_RESOLUTION`.
-    pub(crate) fn take_news(&self) -> Vec<(String, Timestamp)> {
+    pub(crate) fn take_unreported(&self) -> Vec<(String, Timestamp)> {
         let mut news = Vec::new();
         for (id, key) in self.keys.lock().iter_mut() {
-            let known = key.noted_at.map(|at| at.plus(KEY_USE_RESOLUTION));
+            let known = key.reported_at.map(|at| at.plus(KEY_USE_RESOLUTION));
             if known.is_none_or(|until| until <= key.used_at) {
-                key.noted_at = Some(key.used_at);
+                key.reported_at = Some(key.used_at);
                 news.push((id.to_string(), key.used_at));
             }
         }
@@ -85,9 +85,9 @@ pub(crate) async fn limit(
 ) -> Response {
     let caller = request.extensions().get::<Principal>();
     // All callers without an access key share one bucket.
-    let caller = Some(caller.map_or_else(|| STRANGERS.into(), |caller| Arc::clone(&caller.access_key_id)));
+    let caller = Some(caller.map_or_else(|| ANONYMOUS.into(), |caller| Arc::clone(&caller.access_key_id)));
     match caller.filter(|_| is_throttled(request.uri().path())) {
-        Some(key) if !usage.call(&key) => error::key_throttled().into_http(),
+        Some(key) if !usage.try_acquire(&key) => error::key_throttled().into_http(),
         _ => next.run(request).await,
     }
 }
@@ -102,11 +102,11 @@ mod tests {
     async fn a_bucket_empties_and_fills_again() {
         let usage = Usage::new(10, Clock::manual(1_000).0);
         let (one, other) = (Arc::from("BKU1"), Arc::from("BKU2"));
-        let most = (0..100).take_while(|_| usage.call(&one)).count();
+        let most = (0..100).take_while(|_| usage.try_acquire(&one)).count();
         assert_eq!(most, 20, "two seconds' worth at once");
-        assert!(usage.call(&other), "keys do not share a bucket");
+        assert!(usage.try_acquire(&other), "keys do not share a bucket");
         tokio::time::advance(Duration::from_millis(500)).await;
-        assert_eq!((0..100).take_while(|_| usage.call(&one)).count(), 5);
+        assert_eq!((0..100).take_while(|_| usage.try_acquire(&one)).count(), 5);
     }
 
     #[tokio::test(start_paused = true)]
@@ -114,13 +114,13 @@ mod tests {
         let (clock, hand) = Clock::manual(1_000);
         let usage = Usage::new(10, clock);
         let key: Arc<str> = Arc::from("BKU1");
-        assert!(usage.call(&key));
-        assert_eq!(usage.take_news(), [("BKU1".to_owned(), Timestamp::from_unix_ms(1_000))]);
+        assert!(usage.try_acquire(&key));
+        assert_eq!(usage.take_unreported(), [("BKU1".to_owned(), Timestamp::from_unix_ms(1_000))]);
         hand.advance(KEY_USE_RESOLUTION - Duration::from_secs(1));
-        assert!(usage.call(&key));
-        assert_eq!(usage.take_news(), []);
+        assert!(usage.try_acquire(&key));
+        assert_eq!(usage.take_unreported(), []);
         hand.advance(Duration::from_secs(1));
-        assert!(usage.call(&key));
-        assert_eq!(usage.take_news().len(), 1);
+        assert!(usage.try_acquire(&key));
+        assert_eq!(usage.take_unreported().len(), 1);
     }
 }

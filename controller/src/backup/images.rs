@@ -13,7 +13,7 @@ use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-use crate::store::blobs::{self, Blobs, ByteStream, Import, StartError, Stored, verified};
+use crate::store::blobs::{self, BlobInfo, Blobs, ByteStream, Import, StartError, verified};
 
 /// Copies the blobs in `backup` into a data directory that is about to be restored from it.
 ///
@@ -46,7 +46,7 @@ pub(super) fn section(store: Blobs, referenced: BTreeMap<Digest, u64>) -> ByteSt
     Box::pin(async_stream::try_stream! {
         let (mut count, mut missing) = (0, 0_u64);
         for (digest, size) in referenced {
-            let blob = Stored { digest, size };
+            let blob = BlobInfo { digest, size };
             let content = match store.read(&blob, 0..size).await {
                 Err(blobs::Error::Missing(_)) => {
                     missing += 1;

@@ -65,7 +65,7 @@ pub struct Config {
 
 impl Args {
     /// Overrides the settings from the file with these flags.
-    pub(super) fn over(self, file: Config) -> Config {
+    pub(super) fn apply_to(self, file: Config) -> Config {
         Config {
             store: self.blob_store.unwrap_or(file.store),
             store_endpoint: self.blob_store_endpoint.or(file.store_endpoint),
@@ -121,7 +121,7 @@ impl Config {
     }
 
     /// Validates the blob store settings, and returns a message for each error.
-    pub(super) fn mistakes(&self) -> Vec<String> {
+    pub(super) fn validation_errors(&self) -> Vec<String> {
         let mut mistakes = Vec::new();
         if self.store == DISKS {
             if self.store_endpoint.is_some() || self.store_credentials.is_some() || self.store_ca.is_some() {
@@ -178,10 +178,12 @@ mod tests {
             ..Config::default()
         };
         let valid = config("s3://images/berth/prod/", "https://s3.example.com:8333", true);
-        assert_eq!(valid.mistakes(), Vec::<String>::new());
+        assert_eq!(valid.validation_errors(), Vec::<String>::new());
         let bucket = valid.settings().bucket.unwrap();
         assert_eq!((bucket.bucket.as_str(), bucket.prefix.as_str()), ("images", "berth/prod"));
-        assert!(Config::default().mistakes().is_empty() && Config::default().settings().bucket.is_none());
+        assert!(
+            Config::default().validation_errors().is_empty() && Config::default().settings().bucket.is_none()
+        );
         let invalid = [
             config("s3://", "", true),
             config("images", "", true),
@@ -192,7 +194,7 @@ mod tests {
             config("disks", "https://s3.example.com", false),
         ];
         for config in invalid {
-            assert_eq!(config.mistakes().len(), 1, "{config:?}");
+            assert_eq!(config.validation_errors().len(), 1, "{config:?}");
         }
     }
 }

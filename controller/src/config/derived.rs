@@ -6,7 +6,7 @@ use berth_model::plan::Policy;
 
 use super::Config;
 use crate::backup::Schedule;
-use crate::raft::Salvage;
+use crate::raft::RecoverySource;
 
 impl Config {
     /// Returns the settings of the planners.
@@ -21,19 +21,19 @@ impl Config {
     }
 
     /// Returns the source of data for disaster recovery, or `None` unless `--recover` or `--restore` is set.
-    pub fn salvage(&self) -> Option<Salvage> {
+    pub fn recovery_source(&self) -> Option<RecoverySource> {
         match (self.recover, self.restore.clone()) {
-            (true, Some(backup)) => Some(Salvage::Either(backup)),
-            (false, Some(backup)) => Some(Salvage::Backup(backup)),
-            (true, None) => Some(Salvage::Survivor),
+            (true, Some(backup)) => Some(RecoverySource::Either(backup)),
+            (false, Some(backup)) => Some(RecoverySource::Backup(backup)),
+            (true, None) => Some(RecoverySource::Survivor),
             (false, None) => None,
         }
     }
 
     /// Returns the backup schedule, or `None` if periodic backups are disabled.
     pub fn backups(&self) -> Option<Schedule> {
-        let (every, kept) = (self.backup_every.get(), self.backups_kept);
-        self.backup_dir.clone().map(|dir| Schedule { dir, every, kept, images: self.backup_images })
+        let (interval, retained) = (self.backup_every.get(), self.backups_kept);
+        self.backup_dir.clone().map(|dir| Schedule { dir, interval, retained, images: self.backup_images })
     }
 
     /// Returns the addressing settings of the task network.
@@ -45,7 +45,7 @@ impl Config {
             overlay_only: self.task_network_overlay,
             encrypted: self.task_network_encryption,
         };
-        addressing.mistake().map_or(Ok(addressing), Err)
+        addressing.validation_error().map_or(Ok(addressing), Err)
     }
 
     /// Returns the pool of virtual IPs for load balancers.

@@ -8,10 +8,10 @@ fn resolve(args: &[&str]) -> Result<Intent, Error> {
 
 #[test]
 fn reports_all_errors_at_once() {
-    let Err(Error::Mistakes(mistakes)) = resolve(&["--instance-lost-after", "1s"]) else {
+    let Err(Error::Invalid(errors)) = resolve(&["--instance-lost-after", "1s"]) else {
         panic!("accepted");
     };
-    assert_eq!(mistakes.len(), 4, "{mistakes:?}");
+    assert_eq!(errors.len(), 4, "{errors:?}");
 }
 
 #[test]

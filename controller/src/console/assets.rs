@@ -97,7 +97,7 @@ const MODULES: &str = "{modules}";
 
 /// The page's only inline script, and its placeholder. The Content Security Policy allows the script by its hash.
 const BOOT: &str = include_str!("../../console/boot.js");
-const BOOT_PLACE: &str = "{boot}";
+const BOOT_PLACEHOLDER: &str = "{boot}";
 
 /// The Content Security Policy, except for `script-src`, which is appended with the inline script's hash.
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
@@ -114,13 +114,13 @@ static ASSETS: LazyLock<Assets> = LazyLock::new(Assets::pack);
 struct Assets {
     version: String,
     policy: HeaderValue,
-    page: Packed,
-    files: BTreeMap<&'static str, Packed>,
+    page: StaticFile,
+    files: BTreeMap<&'static str, StaticFile>,
 }
 
 /// A static file, in plain and in gzip form.
-struct Packed {
-    kind: &'static str,
+struct StaticFile {
+    content_type: &'static str,
     plain: Bytes,
     compressed: Bytes,
 }
@@ -161,15 +161,16 @@ impl Assets {
         let modules =
             modules.map(|(name, _)| format!("<link rel=\"modulepreload\" href=\"{root}/{name}\">\n"));
         let page = PAGE.replace(MODULES, &modules.collect::<String>()).replace(ROOT, &root);
-        let page = page.replace(BOOT_PLACE, BOOT);
+        let page = page.replace(BOOT_PLACEHOLDER, BOOT);
         let boot = STANDARD.encode(digest(&SHA256, BOOT.as_bytes()));
         let policy = format!("{POLICY}; script-src 'self' 'sha256-{boot}'");
-        let files =
-            FILES.iter().map(|(name, content)| (*name, Packed::new(kind(name), Bytes::from_static(content))));
+        let files = FILES
+            .iter()
+            .map(|(name, content)| (*name, StaticFile::new(content_type(name), Bytes::from_static(content))));
         Self {
             version,
             policy: HeaderValue::try_from(policy).expect("the policy contains only visible ASCII"),
-            page: Packed::new("text/html; charset=utf-8", page.into()),
+            page: StaticFile::new("text/html; charset=utf-8", page.into()),
             files: files.collect(),
         }
     }
@@ -183,7 +184,7 @@ fn is_on_demand(name: &str) -> bool {
     ON_DEMAND.iter().any(|prefix| name.starts_with(prefix))
 }
 
-fn kind(name: &str) -> &'static str {
+fn content_type(name: &str) -> &'static str {
     match name.rsplit('.').next() {
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
@@ -192,19 +193,20 @@ fn kind(name: &str) -> &'static str {
     }
 }
 
-// === impl Packed ===
+// === impl StaticFile ===
 
-impl Packed {
-    fn new(kind: &'static str, plain: Bytes) -> Self {
+impl StaticFile {
+    fn new(content_type: &'static str, plain: Bytes) -> Self {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         encoder.write_all(&plain).expect("writing to a Vec cannot fail");
         let compressed = encoder.finish().expect("writing to a Vec cannot fail").into();
-        Self { kind, plain, compressed }
+        Self { content_type, plain, compressed }
     }
 
     fn response(&self, headers: &HeaderMap, kept: &'static str, tag: &str) -> Response {
         let is_unpacked = text(headers, header::ACCEPT_ENCODING).is_some_and(|known| known.contains("gzip"));
-        let about = [(header::CONTENT_TYPE, self.kind), (header::CACHE_CONTROL, kept), (header::ETAG, tag)];
+        let about =
+            [(header::CONTENT_TYPE, self.content_type), (header::CACHE_CONTROL, kept), (header::ETAG, tag)];
         if is_unpacked {
             let packed = [(header::CONTENT_ENCODING, "gzip")];
             return (HEADERS, ASSETS.policy(), about, packed, self.compressed.clone()).into_response();
@@ -222,9 +224,9 @@ mod tests {
 
     #[test]
     fn every_file_of_the_console_is_served() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
         let names =
-            std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
+            std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
         let is_served = |name: &String| {
             !["boot.js", "index.html"].contains(&name.as_str()) && !name.starts_with("LICENSE-")
         };

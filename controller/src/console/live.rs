@@ -20,11 +20,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::login::stranger;
-use super::{Console, origin, refusal, text};
+use super::login::unauthenticated_response;
+use super::{Console, error_response, origin, text};
 use crate::api::auth;
 use crate::feed::{Event, Subscription};
-use crate::limits::{CONSOLE_BATCH, CONSOLE_BEAT, CONSOLE_CHANGES};
+use crate::limits::{CONSOLE_BATCH, CONSOLE_CHANGES, CONSOLE_HEARTBEAT};
 use crate::protocol::direct::Fault;
 
 /// A caller may open the console's event stream if its type of credential may call this operation. Each change is then
@@ -32,11 +32,11 @@ use crate::protocol::direct::Fault;
 const OPERATION: &str = "/berth.admin.v1.Admin/WatchEvents";
 
 /// A predicate that returns whether the user is allowed to see a change.
-type IsSeen<'a> = dyn Fn(&Change) -> bool + Sync + 'a;
+type IsVisible<'a> = dyn Fn(&Change) -> bool + Sync + 'a;
 
 /// A changed resource that a console page may be showing.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-struct Touched {
+struct ChangedResource {
     kind: &'static str,
     id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,9 +53,9 @@ struct Touched {
 #[derive(Debug, Default)]
 struct Batch {
     revision: Revision,
-    changes: BTreeSet<Touched>,
+    changes: BTreeSet<ChangedResource>,
     /// Whether the page must reload everything, because there were too many changes or some were missed.
-    is_everything: bool,
+    needs_full_reload: bool,
 }
 
 /// Streams changes to a console page until the page disconnects, its login ends or the controller shuts down.
@@ -63,20 +63,20 @@ pub(super) async fn live(State(console): State<Arc<Console>>, request: Request) 
     let headers = request.headers().clone();
     let allowed = origin::check(&headers).and_then(|()| console.principal(&headers)).and_then(|principal| {
         auth::check(OPERATION, Some(&principal)).map_err(|error| Fault::from(&tonic::Status::from(error)))?;
-        Ok(principal.connected(request.extensions()))
+        Ok(principal.with_origin(request.extensions()))
     });
     let principal = match allowed {
         Ok(principal) => principal,
-        Err(fault) => return stranger(&fault),
+        Err(fault) => return unauthenticated_response(&fault),
     };
     let query = request.uri().query().unwrap_or_default().as_bytes();
     let region = parse(query).find(|(name, _)| name == "region").map(|(_, region)| region.into_owned());
     let region = match console.region(region.as_deref()) {
         Ok(region) => region.0,
-        Err(fault) => return refusal(StatusCode::BAD_REQUEST, &fault),
+        Err(fault) => return error_response(StatusCode::BAD_REQUEST, &fault),
     };
     let Ok(page) = Arc::clone(&console.pages).try_acquire_owned() else {
-        return refusal(StatusCode::TOO_MANY_REQUESTS, &Fault::too_many("pages"));
+        return error_response(StatusCode::TOO_MANY_REQUESTS, &Fault::too_many("pages"));
     };
     let seen = text(&headers, "last-event-id").and_then(|id| id.parse::<Revision>().ok());
     let end = console.shutdown.token().clone().cancelled_owned();
@@ -88,12 +88,12 @@ pub(super) async fn live(State(console): State<Arc<Console>>, request: Request) 
         let mut revision = view.revision();
         // The stream ends when the login expires or its access key is revoked.
         while console.principal(&headers).is_ok() {
-            match timeout(CONSOLE_BEAT, subscription.next()).await {
+            match timeout(CONSOLE_HEARTBEAT, subscription.next()).await {
                 Ok(Ok(first)) => {
                     let is_seen = |change: &Change| console.may_see(&principal, region.as_ref(), change);
                     let batch = Batch::collect(first, &mut subscription, region.as_ref(), revision, &is_seen).await;
                     revision = batch.revision;
-                    yield event("changed", revision, &batch.told());
+                    yield event("changed", revision, &batch.to_json());
                 }
                 Ok(Err(_ended)) => break,
                 Err(_silence) => yield event("beat", revision, &json!({ "now": console.clock.unix_ms() })),
@@ -118,7 +118,7 @@ impl Batch {
         subscription: &mut Subscription,
         region: Option<&Region>,
         revision: Revision,
-        is_seen: &IsSeen<'_>,
+        is_seen: &IsVisible<'_>,
     ) -> Self {
         let mut batch = Self { revision, ..Self::default() };
         let (mut next, end) = (Some(first), Instant::now() + CONSOLE_BATCH);
@@ -130,32 +130,40 @@ impl Batch {
         batch
     }
 
-    fn add(&mut self, event: Event, region: Option<&Region>, is_seen: &IsSeen<'_>) {
+    fn add(&mut self, event: Event, region: Option<&Region>, is_seen: &IsVisible<'_>) {
         match event {
             Event::Missed { revision } => {
                 self.revision = self.revision.max(revision);
-                self.is_everything = true;
+                self.needs_full_reload = true;
             }
             Event::Changed(changes) => {
                 self.revision = self.revision.max(changes.revision);
-                if changes.region.as_ref() == region && !self.is_everything {
+                if changes.region.as_ref() == region && !self.needs_full_reload {
                     self.changes.extend(
-                        changes.changes.iter().filter(|change| is_seen(change)).filter_map(Touched::of),
+                        changes
+                            .changes
+                            .iter()
+                            .filter(|change| is_seen(change))
+                            .filter_map(ChangedResource::of),
                     );
                 }
             }
         }
-        self.is_everything |= self.changes.len() > CONSOLE_CHANGES;
+        self.needs_full_reload |= self.changes.len() > CONSOLE_CHANGES;
     }
 
-    fn told(&self) -> Value {
-        if self.is_everything { json!({ "everything": true }) } else { json!({ "changes": self.changes }) }
+    fn to_json(&self) -> Value {
+        if self.needs_full_reload {
+            json!({ "everything": true })
+        } else {
+            json!({ "changes": self.changes })
+        }
     }
 }
 
-// === impl Touched ===
+// === impl ChangedResource ===
 
-impl Touched {
+impl ChangedResource {
     fn of(change: &Change) -> Option<Self> {
         let touched = |kind, id: &dyn ToString| Self {
             kind,
@@ -209,9 +217,9 @@ mod tests {
         let alarm = |name: &str| Change::Alarm(name.to_owned());
         batch.add(changed(1, None, vec![alarm("a"), alarm("a")]), None, &|_| true);
         batch.add(changed(2, Some(Region::new("eu-west-1")), vec![alarm("b")]), None, &|_| true);
-        assert_eq!(batch.told(), json!({ "changes": [{ "kind": "alarm", "id": "a" }] }));
+        assert_eq!(batch.to_json(), json!({ "changes": [{ "kind": "alarm", "id": "a" }] }));
         assert_eq!(batch.revision, 2);
         batch.add(Event::Missed { revision: 9 }, None, &|_| true);
-        assert_eq!(batch.told(), json!({ "everything": true }));
+        assert_eq!(batch.to_json(), json!({ "everything": true }));
     }
 }

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use subtle::ConstantTimeEq as _;
 use tonic::transport::server::TcpConnectInfo;
 
-use super::{Console, answer, origin, refusal, text};
+use super::{Console, error_response, json_response, origin, text};
 use crate::api::auth::{Claims, Principal};
 use crate::api::authorization::has_administrator_rights;
 use crate::api::error::{Error, IntoStatus as _};
@@ -26,7 +26,7 @@ use crate::protocol::direct::Fault;
 
 /// The failed logins by client address and period, and the login links that have been used.
 #[derive(Default)]
-pub(super) struct Attempts {
+pub(super) struct LoginAttempts {
     failed: Mutex<BTreeMap<(i64, IpAddr), u32>>,
     used: Mutex<BTreeMap<String, i64>>,
 }
@@ -34,7 +34,7 @@ pub(super) struct Attempts {
 /// The credentials in a login request.
 #[derive(Deserialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
-enum Proof {
+enum LoginRequest {
     /// An access key and its secret.
     Key { access_key_id: String, secret_access_key: String },
     /// A token signed with an access key, which `berth console` puts into the URL that it opens. A controller accepts
@@ -51,44 +51,48 @@ pub(super) async fn login(State(console): State<Arc<Console>>, request: Request)
         origin::check_change(&request.headers)?;
         let now = console.clock.unix_ms();
         console.attempts.check(from, now)?;
-        let body = console.strangers.collect(body).await?;
+        let body = console.anonymous_body_budget.collect(body).await?;
         let proof =
             serde_json::from_slice(&body.bytes).map_err(|error| Fault::malformed(error.to_string()))?;
-        let key =
-            if let Proof::Key { access_key_id, .. } = &proof { Some(access_key_id.clone()) } else { None };
-        let entered = console.enter(proof, now).inspect_err(|_| console.attempts.note(from, now));
+        let key = if let LoginRequest::Key { access_key_id, .. } = &proof {
+            Some(access_key_id.clone())
+        } else {
+            None
+        };
+        let entered =
+            console.verify_login(proof, now).inspect_err(|_| console.attempts.record_failure(from, now));
         console.trail.console_login(entered.as_ref().map_err(|fault| (key.as_deref(), fault.name.as_str())));
         entered
     };
     match entered.await {
         Ok(principal) => {
             let cookie = console.cookie_for(&principal, &request.headers);
-            with_cookie(answer(StatusCode::OK, console.told(&principal)), cookie)
+            with_cookie(json_response(StatusCode::OK, console.session_json(&principal)), cookie)
         }
-        Err(fault) => refusal(StatusCode::UNAUTHORIZED, &fault),
+        Err(fault) => error_response(StatusCode::UNAUTHORIZED, &fault),
     }
 }
 
 /// Clears the login cookie.
 pub(super) async fn logout(State(console): State<Arc<Console>>, request: Request) -> Response {
     if let Err(fault) = origin::check_change(request.headers()) {
-        return refusal(StatusCode::FORBIDDEN, &fault);
+        return error_response(StatusCode::FORBIDDEN, &fault);
     }
-    with_cookie(answer(StatusCode::OK, "{}"), console.cookie("", 0, request.headers()))
+    with_cookie(json_response(StatusCode::OK, "{}"), console.cookie("", 0, request.headers()))
 }
 
 /// Describes the logged-in user.
 pub(super) async fn session(State(console): State<Arc<Console>>, request: Request) -> Response {
     match console.principal(request.headers()) {
-        Ok(principal) => answer(StatusCode::OK, console.told(&principal)),
-        Err(fault) => stranger(&fault),
+        Ok(principal) => json_response(StatusCode::OK, console.session_json(&principal)),
+        Err(fault) => unauthenticated_response(&fault),
     }
 }
 
 /// Returns the response to a request without a valid login: 401, unless the check itself failed with a server error.
-pub(super) fn stranger(fault: &Fault) -> Response {
+pub(super) fn unauthenticated_response(fault: &Fault) -> Response {
     let status = Some(fault.status()).filter(StatusCode::is_server_error);
-    refusal(status.unwrap_or(StatusCode::UNAUTHORIZED), fault)
+    error_response(status.unwrap_or(StatusCode::UNAUTHORIZED), fault)
 }
 
 fn with_cookie(mut response: Response, cookie: String) -> Response {
@@ -97,7 +101,7 @@ fn with_cookie(mut response: Response, cookie: String) -> Response {
     response
 }
 
-fn not_known() -> Fault {
+fn invalid_credentials() -> Fault {
     Fault::new("UnrecognizedClientException", "The access key ID or secret access key is incorrect.")
 }
 
@@ -124,23 +128,23 @@ impl Console {
         // Require the secret access key too. The session token alone does not prove a login, because clients send it
         // with every signed request, whereas they never send the secret.
         let is_right: bool = held.secret.as_bytes().ct_eq(secret.as_bytes()).into();
-        is_right.then_some(held.principal).ok_or_else(not_known).inspect_err(rejected)
+        is_right.then_some(held.principal).ok_or_else(invalid_credentials).inspect_err(rejected)
     }
 
-    fn enter(&self, proof: Proof, now_unix_ms: i64) -> Result<Principal, Fault> {
-        match proof {
-            Proof::Key { access_key_id, secret_access_key } => {
+    fn verify_login(&self, login_request: LoginRequest, now_unix_ms: i64) -> Result<Principal, Fault> {
+        match login_request {
+            LoginRequest::Key { access_key_id, secret_access_key } => {
                 let held = self.authenticator.credentials(access_key_id.trim(), None, now_unix_ms);
-                let held = held.map_err(|_| not_known())?;
+                let held = held.map_err(|_| invalid_credentials())?;
                 let given = secret_access_key.trim().as_bytes();
                 let is_right: bool = held.secret.as_bytes().ct_eq(given).into();
-                if is_right { Ok(held.principal) } else { Err(not_known()) }
+                if is_right { Ok(held.principal) } else { Err(invalid_credentials()) }
             }
-            Proof::Link { token } => {
+            LoginRequest::Link { token } => {
                 let principal = self.authenticator.principal(&token);
                 let principal = principal.map_err(|error| Fault::from(&error.into_status()))?;
                 let used = || Fault::new("ExpiredTokenException", "This login link has already been used.");
-                self.attempts.use_up(token, now_unix_ms).then_some(principal).ok_or_else(used)
+                self.attempts.consume_token(token, now_unix_ms).then_some(principal).ok_or_else(used)
             }
         }
     }
@@ -172,7 +176,7 @@ impl Console {
         format!("berth-{cluster}")
     }
 
-    fn told(&self, principal: &Principal) -> String {
+    fn session_json(&self, principal: &Principal) -> String {
         let (view, names) = (self.feed.view(), self.regions.names());
         let regions: Vec<&str> = names.split(", ").filter(|name| *name != "*").collect();
         serde_json::json!({
@@ -189,16 +193,16 @@ impl Console {
     }
 }
 
-// === impl Attempts ===
+// === impl LoginAttempts ===
 
-impl Attempts {
+impl LoginAttempts {
     /// Rejects a login from an address that has failed too often in the current period.
     fn check(&self, from: IpAddr, now_unix_ms: i64) -> Result<(), Fault> {
         let failed = self.failed.lock().get(&(period(now_unix_ms), from)).copied().unwrap_or_default();
         if failed < LOGIN_ATTEMPTS { Ok(()) } else { Err(Fault::too_many("login attempts")) }
     }
 
-    fn note(&self, from: IpAddr, now_unix_ms: i64) {
+    fn record_failure(&self, from: IpAddr, now_unix_ms: i64) {
         let (mut failed, now) = (self.failed.lock(), period(now_unix_ms));
         failed.retain(|(then, _), _| *then == now);
         *failed.entry((now, from)).or_default() += 1;
@@ -209,15 +213,15 @@ impl Attempts {
 
     /// Records a login token as used, and returns whether this was its first use. The record is kept until after the
     /// token has expired.
-    fn use_up(&self, token: String, now_unix_ms: i64) -> bool {
+    fn consume_token(&self, token: String, now_unix_ms: i64) -> bool {
         let (mut used, now) = (self.used.lock(), period(now_unix_ms));
-        used.retain(|_, then| *then + REMEMBERED_PERIODS >= now);
+        used.retain(|_, then| *then + RETAINED_PERIODS >= now);
         used.insert(token, now).is_none()
     }
 }
 
 /// Used login tokens are remembered for an hour. A token is valid for only a minute or two, including clock skew.
-const REMEMBERED_PERIODS: i64 = 60;
+const RETAINED_PERIODS: i64 = 60;
 
 fn period(now_unix_ms: i64) -> i64 {
     now_unix_ms.div_euclid(i64::try_from(LOGIN_PERIOD.as_millis()).unwrap_or(i64::MAX))
@@ -229,10 +233,10 @@ mod tests {
 
     #[test]
     fn repeated_failed_logins_block_the_address_for_a_period() {
-        let (attempts, from) = (Attempts::default(), IpAddr::from([10, 0, 0, 1]));
+        let (attempts, from) = (LoginAttempts::default(), IpAddr::from([10, 0, 0, 1]));
         for _ in 0..LOGIN_ATTEMPTS {
             assert!(attempts.check(from, 0).is_ok());
-            attempts.note(from, 0);
+            attempts.record_failure(from, 0);
         }
         assert!(attempts.check(from, 59_999).is_err());
         assert!(attempts.check(IpAddr::from([10, 0, 0, 2]), 0).is_ok(), "others do not");
@@ -241,9 +245,9 @@ mod tests {
 
     #[test]
     fn a_login_link_works_only_once() {
-        let attempts = Attempts::default();
-        assert!(attempts.use_up("a".to_owned(), 0));
-        assert!(!attempts.use_up("a".to_owned(), 90_000));
-        assert!(attempts.use_up("b".to_owned(), 0));
+        let attempts = LoginAttempts::default();
+        assert!(attempts.consume_token("a".to_owned(), 0));
+        assert!(!attempts.consume_token("a".to_owned(), 90_000));
+        assert!(attempts.consume_token("b".to_owned(), 0));
     }
 }

@@ -8,7 +8,7 @@ use crate::protocol::direct::Fault;
 
 /// The header that every state-changing request must have. A page of another site cannot add it without a CORS
 /// preflight.
-const MARK: &str = "x-berth-console";
+const CSRF_HEADER: &str = "x-berth-console";
 
 /// Rejects a request from a page of another origin.
 pub(super) fn check(headers: &HeaderMap) -> Result<(), Fault> {
@@ -24,8 +24,8 @@ pub(super) fn check(headers: &HeaderMap) -> Result<(), Fault> {
 pub(super) fn check_change(headers: &HeaderMap) -> Result<(), Fault> {
     check(headers)?;
     let missing =
-        || Fault::new("AccessDeniedException", format!("The request is missing the {MARK} header."));
-    headers.contains_key(MARK).then_some(()).ok_or_else(missing)
+        || Fault::new("AccessDeniedException", format!("The request is missing the {CSRF_HEADER} header."));
+    headers.contains_key(CSRF_HEADER).then_some(()).ok_or_else(missing)
 }
 
 /// Returns whether `Sec-Fetch-Site` is `same-origin` or absent.
@@ -67,7 +67,7 @@ mod tests {
             }
             assert_eq!(check(&headers).is_ok(), expected, "{sent:?}");
             assert!(check_change(&headers).is_err(), "the mark is missing: {sent:?}");
-            headers.insert(MARK, HeaderValue::from_static("1"));
+            headers.insert(CSRF_HEADER, HeaderValue::from_static("1"));
             assert_eq!(check_change(&headers).is_ok(), expected, "{sent:?}");
         }
     }

@@ -20,11 +20,11 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tonic::transport::server::TcpConnectInfo;
 
-use super::login::stranger;
+use super::login::unauthenticated_response;
 use super::{Console, origin};
 use crate::api::auth::Principal;
-use crate::conduit::Outputs;
-use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
+use crate::exec_stream::Outputs;
+use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
 use crate::protocol::exec::Opener;
 
 /// How long the page may take to send its first message, which names the container and the command.
@@ -37,7 +37,7 @@ const FRAME_BYTES: usize = 64 << 10;
 /// terminal size.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Said {
+struct ControlMessage {
     region: String,
     cluster: String,
     task: String,
@@ -57,8 +57,8 @@ pub(super) async fn connect(
 ) -> Response {
     let allowed = origin::check(request.headers()).and_then(|()| console.principal(request.headers()));
     let principal = match allowed {
-        Ok(principal) => principal.connected(request.extensions()),
-        Err(fault) => return stranger(&fault),
+        Ok(principal) => principal.with_origin(request.extensions()),
+        Err(fault) => return unauthenticated_response(&fault),
     };
     let from = request.extensions().get::<TcpConnectInfo>().cloned();
     let upgrade = upgrade.max_message_size(FRAME_BYTES).max_frame_size(FRAME_BYTES);
@@ -80,29 +80,29 @@ impl Console {
         let (mut page, mut typed) = socket.split();
         let opening = tokio::time::timeout(OPENING_TIMEOUT, typed.next()).await;
         let Ok(Some(Ok(Frame::Text(opening)))) = opening else { return };
-        let Ok(said) = serde_json::from_str::<Said>(opening.as_str()) else { return };
+        let Ok(said) = serde_json::from_str::<ControlMessage>(opening.as_str()) else { return };
         let region = match self.region(Some(&said.region)) {
             Ok(region) => region,
-            Err(fault) => return tell(&mut page, &json!({ "error": fault.message })).await,
+            Err(fault) => return send_and_close(&mut page, &json!({ "error": fault.message })).await,
         };
-        let (inputs, requests) = mpsc::channel(CONDUIT_CHUNKS_IN_FLIGHT);
+        let (inputs, requests) = mpsc::channel(EXEC_CHUNKS_IN_FLIGHT);
         let opener = Opener { routes: self.routes.clone(), region, principal, granted_by: None, from };
         let start = said.start(format!("{:032x}", self.entropy.u128()));
-        let outputs = match opener.conduit(start, requests).await {
+        let outputs = match opener.open_stream(start, requests).await {
             Ok(outputs) => outputs,
-            Err(status) => return tell(&mut page, &json!({ "error": status.message() })).await,
+            Err(status) => return send_and_close(&mut page, &json!({ "error": status.message() })).await,
         };
         tokio::select! {
             // Not cancel-safe, which is fine: the terminal closes when either direction ends.
-            () = show(outputs, &mut page) => {}
-            () = pass_on(typed, inputs) => {}
+            () = forward_output(outputs, &mut page) => {}
+            () = forward_input(typed, inputs) => {}
         }
     }
 }
 
-// === impl Said ===
+// === impl ControlMessage ===
 
-impl Said {
+impl ControlMessage {
     fn start(self, session_id: String) -> ConduitStart {
         let size = self.size();
         let target = Target::Command(Command { arguments: self.command, tty: true, size });
@@ -122,15 +122,15 @@ impl Said {
 }
 
 /// Sends the command's output to the page until the command ends.
-async fn show(mut outputs: Outputs, page: &mut SplitSink<WebSocket, Frame>) {
+async fn forward_output(mut outputs: Outputs, page: &mut SplitSink<WebSocket, Frame>) {
     while let Some(output) = outputs.next().await {
         let output = match output {
             Ok(output) if output.error.is_empty() => output,
-            Ok(output) => return tell(page, &json!({ "error": output.error })).await,
-            Err(status) => return tell(page, &json!({ "error": status.message() })).await,
+            Ok(output) => return send_and_close(page, &json!({ "error": output.error })).await,
+            Err(status) => return send_and_close(page, &json!({ "error": status.message() })).await,
         };
         if let Some(code) = output.exit_code {
-            return tell(page, &json!({ "exitCode": code })).await;
+            return send_and_close(page, &json!({ "exitCode": code })).await;
         }
         if page.send(Frame::Binary(output.bytes.into())).await.is_err() {
             return;
@@ -139,12 +139,12 @@ async fn show(mut outputs: Outputs, page: &mut SplitSink<WebSocket, Frame>) {
 }
 
 /// Forwards the page's input and terminal size to the command, until the page disconnects.
-async fn pass_on(mut typed: SplitStream<WebSocket>, inputs: mpsc::Sender<ConduitRequest>) {
+async fn forward_input(mut typed: SplitStream<WebSocket>, inputs: mpsc::Sender<ConduitRequest>) {
     while let Some(Ok(frame)) = typed.next().await {
         let input = match frame {
             Frame::Binary(bytes) => Input::Bytes(bytes.into()),
             Frame::Text(text) => {
-                let said = serde_json::from_str::<Said>(text.as_str()).unwrap_or_default();
+                let said = serde_json::from_str::<ControlMessage>(text.as_str()).unwrap_or_default();
                 let Some(size) = said.size() else { continue };
                 Input::Size(size)
             }
@@ -159,7 +159,7 @@ async fn pass_on(mut typed: SplitStream<WebSocket>, inputs: mpsc::Sender<Conduit
     }
 }
 
-async fn tell(page: &mut SplitSink<WebSocket, Frame>, document: &serde_json::Value) {
+async fn send_and_close(page: &mut SplitSink<WebSocket, Frame>, document: &serde_json::Value) {
     // Sending fails only if the browser has disconnected, so ignore errors.
     let _ = page.send(Frame::Text(document.to_string().into())).await;
     let _ = page.close().await;

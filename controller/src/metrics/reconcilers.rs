@@ -7,13 +7,13 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use crate::leader::Current;
+use crate::leader::ActiveReconcilers;
 
 #[derive(Debug)]
-struct Failures(Current);
+struct Failures(ActiveReconcilers);
 
-pub(crate) fn register(registry: &mut Registry, current: Current) {
-    registry.register_collector(Box::new(Failures(current)));
+pub(crate) fn register(registry: &mut Registry, active_reconcilers: ActiveReconcilers) {
+    registry.register_collector(Box::new(Failures(active_reconcilers)));
 }
 
 // === impl Failures ===

@@ -16,13 +16,13 @@ use crate::limits::{BODY_DEADLINE, DISCARD_DEADLINE, REQUEST_BYTES};
 
 /// A byte budget that all request bodies share, so that memory use is bounded for any number of clients.
 #[derive(Clone)]
-pub(crate) struct Room(Arc<Semaphore>);
+pub(crate) struct BodyBudget(Arc<Semaphore>);
 
 /// A request body exactly as it was sent, which is the form that the signature covers. Until it is dropped, it counts
 /// against the memory budget for request bodies.
-pub(crate) struct Collected {
+pub(crate) struct RawBody {
     pub(crate) bytes: Bytes,
-    _taken: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// Reads and discards a body, so that a client that is still sending it receives the error response.
@@ -33,7 +33,7 @@ pub(crate) async fn discard(body: Body) {
 }
 
 /// Decompresses a body according to its `Content-Encoding`.
-pub(super) fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Fault> {
+pub(super) fn decompress(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Fault> {
     match headers.get(header::CONTENT_ENCODING).map(http::HeaderValue::as_bytes) {
         None | Some(b"identity" | b"") => Ok(body),
         Some(b"gzip") => {
@@ -52,20 +52,20 @@ pub(super) fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Fault> {
     }
 }
 
-// === impl Room ===
+// === impl BodyBudget ===
 
-impl Room {
+impl BodyBudget {
     pub(crate) fn new(bytes: usize) -> Self {
         Self(Arc::new(Semaphore::new(bytes)))
     }
 
     /// Reads a whole body. Fails if it arrives too slowly, is too large or exceeds the shared budget.
-    pub(crate) async fn collect(&self, body: Body) -> Result<Collected, Fault> {
+    pub(crate) async fn collect(&self, body: Body) -> Result<RawBody, Fault> {
         let slow = |_| Fault::malformed("Timed out reading the request.");
         timeout(BODY_DEADLINE, self.read(Limited::new(body, REQUEST_BYTES))).await.map_err(slow)?
     }
 
-    async fn read(&self, mut body: Limited<Body>) -> Result<Collected, Fault> {
+    async fn read(&self, mut body: Limited<Body>) -> Result<RawBody, Fault> {
         let (mut bytes, mut taken) = (BytesMut::new(), None::<OwnedSemaphorePermit>);
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| match error.is::<LengthLimitError>() {
@@ -73,17 +73,17 @@ impl Room {
                 false => Fault::malformed("The request body is truncated."),
             })?;
             let Ok(data) = frame.into_data() else { continue };
-            let more = self.take(data.len())?;
+            let more = self.acquire(data.len())?;
             match &mut taken {
                 Some(taken) => taken.merge(more),
                 None => taken = Some(more),
             }
             bytes.extend_from_slice(&data);
         }
-        Ok(Collected { bytes: bytes.freeze(), _taken: taken })
+        Ok(RawBody { bytes: bytes.freeze(), _permit: taken })
     }
 
-    fn take(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Fault> {
+    fn acquire(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Fault> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let taken = Arc::clone(&self.0).try_acquire_many_owned(bytes);
         taken.map_err(|_| Fault::too_many("large requests"))
@@ -96,7 +96,7 @@ mod tests {
 
     #[tokio::test]
     async fn bodies_share_a_budget_and_release_it_on_drop() {
-        let room = Room::new(10);
+        let room = BodyBudget::new(10);
         let first = room.collect(Body::from("123456")).await.expect("the first body fits the budget");
         assert_eq!(first.bytes, "123456");
         let refused =
@@ -109,7 +109,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn reading_an_endless_body_times_out() {
         let endless = || Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
-        assert!(Room::new(10).collect(endless()).await.is_err());
+        assert!(BodyBudget::new(10).collect(endless()).await.is_err());
         discard(endless()).await;
     }
 }

@@ -11,9 +11,9 @@ use tower::ServiceExt;
 use super::fault::Fault;
 use super::target::Operation;
 use crate::api::auth::Principal;
-use crate::api::auth::grant::Door;
+use crate::api::auth::grant::WebSocketBaseUrl;
 use crate::api::edge::RequestId;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
 /// The size of gRPC's message prefix: the compression flag and the length.
 pub(super) const PREFIX_BYTES: usize = 5;
@@ -26,7 +26,7 @@ pub(super) async fn call(
     routes: &Routes,
     operation: &Operation,
     message: &[u8],
-    caller: (Option<Principal>, Chosen, RequestId, Door),
+    caller: (Option<Principal>, SelectedRegion, RequestId, WebSocketBaseUrl),
     headers: &HeaderMap,
 ) -> Result<Bytes, Fault> {
     call_with(routes, &operation.path, message, caller, (headers, Extensions::new())).await
@@ -37,14 +37,14 @@ pub(super) async fn call_with(
     routes: &Routes,
     path: &str,
     message: &[u8],
-    caller: (Option<Principal>, Chosen, RequestId, Door),
+    caller: (Option<Principal>, SelectedRegion, RequestId, WebSocketBaseUrl),
     (headers, extensions): (&HeaderMap, Extensions),
 ) -> Result<Bytes, Fault> {
     let mut request = request(path, message, caller, headers);
     request.extensions_mut().extend(extensions);
     let body = send(routes, request).await?;
     let body = body.collect().await.map_err(|status| Fault::from(&status))?;
-    if let Some(status) = body.trailers().and_then(refused) {
+    if let Some(status) = body.trailers().and_then(error_status) {
         return Err(Fault::from(&status));
     }
     let mut frame = body.to_bytes();
@@ -55,11 +55,11 @@ pub(super) async fn call_with(
 }
 
 /// Starts a call and returns its response body without reading it, for streaming operations.
-pub(super) async fn begin(
+pub(super) async fn call_streaming(
     routes: &Routes,
     operation: &Operation,
     message: &[u8],
-    caller: (Option<Principal>, Chosen, RequestId, Door),
+    caller: (Option<Principal>, SelectedRegion, RequestId, WebSocketBaseUrl),
     headers: &HeaderMap,
 ) -> Result<Body, Fault> {
     send(routes, request(&operation.path, message, caller, headers)).await
@@ -70,7 +70,7 @@ async fn send(routes: &Routes, request: Request<Full<Bytes>>) -> Result<Body, Fa
         Ok(response) => response,
         Err(never) => match never {},
     };
-    match refused(response.headers()) {
+    match error_status(response.headers()) {
         Some(status) => Err(Fault::from(&status)),
         None => Ok(response.into_body()),
     }
@@ -79,7 +79,7 @@ async fn send(routes: &Routes, request: Request<Full<Bytes>>) -> Result<Body, Fa
 fn request(
     path: &str,
     message: &[u8],
-    (principal, region, id, door): (Option<Principal>, Chosen, RequestId, Door),
+    (principal, region, id, door): (Option<Principal>, SelectedRegion, RequestId, WebSocketBaseUrl),
     headers: &HeaderMap,
 ) -> Request<Full<Bytes>> {
     let mut frame = BytesMut::with_capacity(PREFIX_BYTES + message.len());
@@ -103,6 +103,6 @@ fn request(
 }
 
 /// Returns the gRPC error in response headers or trailers, if there is one.
-pub(super) fn refused(headers: &HeaderMap) -> Option<Status> {
+pub(super) fn error_status(headers: &HeaderMap) -> Option<Status> {
     Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
 }

@@ -7,19 +7,19 @@ use serde_json::Value;
 
 use super::codec::Response;
 use super::fault::Fault;
-use super::json::{self, Mistake};
-use super::schema::{Index, Many, Member, Schema, Shape};
+use super::json::{self, ReadError};
+use super::schema::{Cardinality, FieldSchema, Index, Schema, Shape};
 use super::target;
 use crate::document::Size;
 use crate::services::definition::AwsService;
 
 /// The content type of CBOR requests and responses.
-pub(super) const KIND: &str = "application/cbor";
+pub(super) const MEDIA_TYPE: &str = "application/cbor";
 /// The protocol header. Clients reject a response without it.
 const PROTOCOL: (HeaderName, HeaderValue) =
     (HeaderName::from_static("smithy-protocol"), HeaderValue::from_static("rpc-v2-cbor"));
 /// The CBOR tag for a timestamp in seconds since the Unix epoch. Source: RFC 8949, section 3.4.2.
-const TIME: u64 = 1;
+const TIMESTAMP_TAG: u64 = 1;
 /// The maximum nesting depth of a CBOR document.
 const DEPTH: usize = 64;
 
@@ -31,33 +31,33 @@ pub(super) fn operation(path: &str) -> Option<(&'static AwsService, String)> {
 }
 
 /// Converts a CBOR request body into an encoded protobuf message.
-pub(super) fn read(message: Index, body: &[u8]) -> Result<Vec<u8>, Mistake> {
+pub(super) fn read(message: Index, body: &[u8]) -> Result<Vec<u8>, ReadError> {
     if body.is_empty() {
         return Ok(Vec::new());
     }
     let malformed = |error| match error {
-        ciborium::de::Error::Semantic(_, cause) => Mistake::Malformed(cause),
-        error => Mistake::Malformed(format!("The request is not valid CBOR: {error}")),
+        ciborium::de::Error::Semantic(_, cause) => ReadError::Malformed(cause),
+        error => ReadError::Malformed(format!("The request is not valid CBOR: {error}")),
     };
     let _: Size = ciborium::de::from_reader_with_recursion_limit(body, DEPTH).map_err(malformed)?;
     let document: Cbor = ciborium::de::from_reader_with_recursion_limit(body, DEPTH).map_err(malformed)?;
     json::read_value(message, &to_json(document)?)
 }
 
-fn to_json(document: Cbor) -> Result<Value, Mistake> {
-    let wrong = || Mistake::Malformed("The document contains an unsupported CBOR value.".to_owned());
+fn to_json(document: Cbor) -> Result<Value, ReadError> {
+    let wrong = || ReadError::Malformed("The document contains an unsupported CBOR value.".to_owned());
     Ok(match document {
         Cbor::Null => Value::Null,
         Cbor::Bool(truth) => truth.into(),
         Cbor::Integer(number) => i64::try_from(number).map_err(|_| wrong())?.into(),
         Cbor::Float(number) => serde_json::Number::from_f64(number).map(Value::Number).ok_or_else(wrong)?,
         Cbor::Text(text) => text.into(),
-        Cbor::Tag(TIME, inner) => to_json(*inner)?,
+        Cbor::Tag(TIMESTAMP_TAG, inner) => to_json(*inner)?,
         Cbor::Array(items) => items.into_iter().map(to_json).collect::<Result<_, _>>()?,
         Cbor::Map(members) => {
             let member =
                 |(name, value): (Cbor, Cbor)| Ok((name.into_text().map_err(|_| wrong())?, to_json(value)?));
-            Value::Object(members.into_iter().map(member).collect::<Result<_, Mistake>>()?)
+            Value::Object(members.into_iter().map(member).collect::<Result<_, ReadError>>()?)
         }
         _ => return Err(wrong()),
     })
@@ -84,15 +84,18 @@ fn object(message: Index, document: &Value) -> Cbor {
     Cbor::Map(members.collect())
 }
 
-fn member(member: &Member, document: &Value) -> Cbor {
-    match (member.many, document) {
-        (Many::Map, Value::Object(entries)) => Cbor::Map(
-            entries.iter().map(|(key, item)| (Cbor::Text(key.clone()), value(&member.shape, item))).collect(),
+fn member(field_schema: &FieldSchema, document: &Value) -> Cbor {
+    match (field_schema.cardinality, document) {
+        (Cardinality::Map, Value::Object(entries)) => Cbor::Map(
+            entries
+                .iter()
+                .map(|(key, item)| (Cbor::Text(key.clone()), value(&field_schema.shape, item)))
+                .collect(),
         ),
-        (Many::List | Many::ShownList, Value::Array(items)) => {
-            Cbor::Array(items.iter().map(|item| value(&member.shape, item)).collect())
+        (Cardinality::List | Cardinality::ShownList, Value::Array(items)) => {
+            Cbor::Array(items.iter().map(|item| value(&field_schema.shape, item)).collect())
         }
-        _ => value(&member.shape, document),
+        _ => value(&field_schema.shape, document),
     }
 }
 
@@ -101,7 +104,7 @@ fn member(member: &Member, document: &Value) -> Cbor {
 fn value(shape: &Shape, document: &Value) -> Cbor {
     let double = || Cbor::Float(document.as_f64().unwrap_or_default());
     match shape {
-        Shape::Time => Cbor::Tag(TIME, Box::new(double())),
+        Shape::Time => Cbor::Tag(TIMESTAMP_TAG, Box::new(double())),
         Shape::Double => double(),
         Shape::Int32 | Shape::Int64 | Shape::Unsigned => {
             Cbor::Integer(document.as_i64().unwrap_or_default().into())
@@ -125,7 +128,7 @@ pub(super) fn fault(fault: &Fault) -> Vec<u8> {
 }
 
 /// Adds the `smithy-protocol` header that clients require.
-pub(super) fn headed(mut response: Response) -> Response {
+pub(super) fn with_protocol_header(mut response: Response) -> Response {
     let (name, value) = PROTOCOL;
     response.headers_mut().insert(name, value);
     response
@@ -147,7 +150,7 @@ mod tests {
         let text = |text: &str| Cbor::Text(text.to_owned());
         let body = encode(&Cbor::Map(vec![
             (text("Namespace"), text("AWS/ECS")),
-            (text("StartTime"), Cbor::Tag(TIME, Box::new(Cbor::Float(1.5)))),
+            (text("StartTime"), Cbor::Tag(TIMESTAMP_TAG, Box::new(Cbor::Float(1.5)))),
             (text("Period"), Cbor::Integer(60.into())),
             (text("Statistics"), Cbor::Array(vec![text("Sum")])),
         ]));

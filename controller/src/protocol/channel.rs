@@ -26,23 +26,23 @@ use tonic::transport::server::TcpConnectInfo;
 use tracing::debug;
 
 mod content;
-mod frames;
 mod message;
 mod ports;
 mod sequence;
 mod session;
+mod smux;
 
 use content::{HandshakeRequest, Opening};
-use session::{Open, Session};
+use session::{OpenFuture, Session};
 
 use super::exec::Opener;
-use crate::api::ConduitSource;
-use crate::api::auth::grant::{Granted, GrantedCommand, GrantedPort, Sessions};
+use crate::api::ExecStreamSource;
+use crate::api::auth::grant::{Grant, GrantedCommand, GrantedPort, Sessions};
 use crate::api::auth::{Authenticator, Principal};
 use crate::api::authorization::GrantedBy;
-use crate::limits::{CONDUIT_CHUNKS_IN_FLIGHT, OPENING_CHANNELS};
-use crate::line::Line;
-use crate::region::{Chosen, Regions};
+use crate::client_connection::ClientConnection;
+use crate::limits::{EXEC_CHUNKS_IN_FLIGHT, OPENING_CHANNELS};
+use crate::region::{Regions, SelectedRegion};
 
 /// The URL path of a session's data channel.
 pub(super) const PATH: &str = "/v1/data-channel/{session_id}";
@@ -64,7 +64,7 @@ pub(super) struct Parts {
     pub(super) routes: Routes,
     pub(super) authenticator: Arc<Authenticator>,
     pub(super) sessions: Sessions,
-    pub(super) conduits: Arc<dyn ConduitSource>,
+    pub(super) exec_streams: Arc<dyn ExecStreamSource>,
     pub(super) trail: crate::api::audit::Trail,
     pub(super) regions: Regions,
     pub(super) clock: Clock,
@@ -82,29 +82,30 @@ impl Channels {
     /// Verifies a new WebSocket's token, and then starts its session, resumes it, or relays it to another controller.
     async fn begin(self: Arc<Self>, mut socket: WebSocket, session_id: String, connection: Extensions) {
         let Ok(_opening) = self.opening.try_acquire() else { return };
-        let opening = tokio::time::timeout(OPENING_TIMEOUT, opening(&mut socket)).await;
+        let opening = tokio::time::timeout(OPENING_TIMEOUT, read_opening(&mut socket)).await;
         let Ok(Some(opening)) = opening else { return };
-        let granted = self.parts.authenticator.granted(&opening.token_value, self.parts.clock.unix_ms());
+        let granted = self.parts.authenticator.verify_grant(&opening.token_value, self.parts.clock.unix_ms());
         let Some((granted, principal)) = granted.filter(|(granted, _)| granted.session_id == session_id)
         else {
             debug!(session = session_id, "rejected a data channel: invalid token");
             self.parts.trail.invalid_session_token(connection.get());
             return;
         };
-        match self.parts.sessions.resume(&session_id, Line::of_socket(socket)).await {
+        match self.parts.sessions.resume(&session_id, ClientConnection::from_socket(socket)).await {
             Ok(()) => {}
             Err(line) if granted.command.is_some() || granted.port.is_some() => {
-                self.run(line, granted, principal.connected(&connection), connection.get().cloned());
+                self.run(line, granted, principal.with_origin(&connection), connection.get().cloned());
             }
-            Err(line) => self.pass_on(line, session_id),
+            Err(line) => self.relay(line, session_id),
         }
     }
 
     /// Relays a reconnecting client to the controller that runs its session.
-    fn pass_on(&self, line: Line, session_id: String) {
-        let (conduits, token) = (Arc::clone(&self.parts.conduits), self.parts.shutdown.token().clone());
+    fn relay(&self, client_connection: ClientConnection, session_id: String) {
+        let (exec_streams, token) =
+            (Arc::clone(&self.parts.exec_streams), self.parts.shutdown.token().clone());
         self.parts.shutdown.spawn("data channel", OnError::Log, async move {
-            let passed = conduits.resume_channel(&session_id, line);
+            let passed = exec_streams.resume_channel(&session_id, client_connection);
             if token.run_until_cancelled(passed).await == Some(false) {
                 debug!(session = session_id, "cannot resume a data channel: the session has ended");
             }
@@ -112,24 +113,30 @@ impl Channels {
         });
     }
 
-    fn run(&self, line: Line, granted: Granted, principal: Principal, from: Option<TcpConnectInfo>) {
-        let id = granted.session_id.clone();
-        let Some(held) = self.parts.sessions.hold(&id) else { return };
-        let (inputs, requests) = mpsc::channel(CONDUIT_CHUNKS_IN_FLIGHT);
-        let (region, granted_by) = (self.region(&granted), granted.action.clone().map(GrantedBy));
+    fn run(
+        &self,
+        client_connection: ClientConnection,
+        grant: Grant,
+        principal: Principal,
+        from: Option<TcpConnectInfo>,
+    ) {
+        let id = grant.session_id.clone();
+        let Some(registration) = self.parts.sessions.register(&id) else { return };
+        let (inputs, requests) = mpsc::channel(EXEC_CHUNKS_IN_FLIGHT);
+        let (region, granted_by) = (self.region(&grant), grant.action.clone().map(GrantedBy));
         let opener = Opener { routes: self.parts.routes.clone(), region, principal, granted_by, from };
-        let (handshake, open) = open(granted, opener, requests);
+        let (handshake, open) = open(grant, opener, requests);
         let (clock, entropy) = (self.parts.clock.clone(), self.parts.entropy.clone());
-        let session = Session { held, handshake, inputs, clock, entropy };
+        let session = Session { registration, handshake, inputs, clock, entropy };
         let token = self.parts.shutdown.token().clone();
         self.parts.shutdown.spawn("data channel", OnError::Log, async move {
-            token.run_until_cancelled(session.run(line, open)).await;
+            token.run_until_cancelled(session.run(client_connection, open)).await;
             Ok::<(), Infallible>(())
         });
     }
 
-    fn region(&self, granted: &Granted) -> Chosen {
-        let region = granted.region.as_deref().and_then(|region| self.parts.regions.choose(region));
+    fn region(&self, grant: &Grant) -> SelectedRegion {
+        let region = grant.region.as_deref().and_then(|region| self.parts.regions.choose(region));
         region.unwrap_or_default()
     }
 }
@@ -137,15 +144,15 @@ impl Channels {
 /// Returns the handshake request for the command or port that the session's token grants, and a future that opens that
 /// command or port.
 fn open(
-    granted: Granted,
+    grant: Grant,
     opener: Opener,
     requests: mpsc::Receiver<ConduitRequest>,
-) -> (HandshakeRequest, Open) {
-    let session_id = granted.session_id;
-    let Some(port) = granted.port else {
-        let GrantedCommand { cluster, task, container, arguments } = granted.command.unwrap_or_default();
+) -> (HandshakeRequest, OpenFuture) {
+    let session_id = grant.session_id;
+    let Some(port) = grant.port else {
+        let GrantedCommand { cluster, task, container, arguments } = grant.command.unwrap_or_default();
         let target = Target::Command(Command { arguments, tty: true, size: None });
-        let open = opener.conduit(start((cluster, task, container), target, session_id), requests);
+        let open = opener.open_stream(start((cluster, task, container), target, session_id), requests);
         return (HandshakeRequest::terminal(), open);
     };
     let handshake = HandshakeRequest::port(&port);
@@ -153,12 +160,12 @@ fn open(
     let place = (cluster, task, container);
     let target = Target::Dial(Dial { port: port.into(), host });
     if is_single {
-        return (handshake, opener.conduit(start(place, target, session_id), requests));
+        return (handshake, opener.open_stream(start(place, target, session_id), requests));
     }
     let dial: ports::Dial = Box::new(move |number, requests| {
-        opener.conduit(start(place.clone(), target.clone(), format!("{session_id}-{number}")), requests)
+        opener.open_stream(start(place.clone(), target.clone(), format!("{session_id}-{number}")), requests)
     });
-    (handshake, std::future::ready(Ok(ports::carry(dial, requests))).boxed())
+    (handshake, std::future::ready(Ok(ports::multiplex(dial, requests))).boxed())
 }
 
 fn start(
@@ -183,7 +190,7 @@ pub(super) async fn connect(
 }
 
 /// Reads the client's first text frame, which contains its token.
-async fn opening(socket: &mut WebSocket) -> Option<Opening> {
+async fn read_opening(socket: &mut WebSocket) -> Option<Opening> {
     loop {
         match socket.recv().await?.ok()? {
             Frame::Text(text) => return serde_json::from_str(text.as_str()).ok(),

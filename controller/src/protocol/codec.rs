@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, StatusCode};
 use tonic::body::Body;
 
 use super::fault::Fault;
-use super::json::Times;
+use super::json::TimeFormat;
 use super::query::Dialect;
 use super::schema::Schema;
 use super::target::{self, Operation};
@@ -37,14 +37,14 @@ pub(super) type Response = http::Response<Body>;
 
 const TARGET: &str = "x-amz-target";
 /// The maximum length of an operation name.
-const NAME: usize = 128;
+const MAX_NAME_LENGTH: usize = 128;
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
 const QUERY_ERROR: HeaderName = HeaderName::from_static("x-amzn-query-error");
 const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.1");
 const PLAIN_JSON: HeaderValue = HeaderValue::from_static("application/json");
-const CBOR: HeaderValue = HeaderValue::from_static(cbor::KIND);
+const CBOR: HeaderValue = HeaderValue::from_static(cbor::MEDIA_TYPE);
 const XML: HeaderValue = HeaderValue::from_static("text/xml");
 
 // === impl Codec ===
@@ -60,7 +60,7 @@ impl Codec {
         let form = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         match form {
             Some(kind) if kind.starts_with(FORM) => Self::Query(Dialect::of(headers)),
-            Some(kind) if kind.starts_with(cbor::KIND) => Self::Cbor,
+            Some(kind) if kind.starts_with(cbor::MEDIA_TYPE) => Self::Cbor,
             _ => Self::Json,
         }
     }
@@ -103,7 +103,8 @@ impl Codec {
             Self::RestJson | Self::RestXml => Some(format!("{}:{}", request.method, request.uri.path())),
         };
         // The name is echoed to the client and logged, so accept only short, printable ASCII.
-        let is_plain = |name: &String| name.len() <= NAME && name.chars().all(|char| char.is_ascii_graphic());
+        let is_plain =
+            |name: &String| name.len() <= MAX_NAME_LENGTH && name.chars().all(|char| char.is_ascii_graphic());
         Fault::not_served(&name.filter(is_plain).unwrap_or_default())
     }
 
@@ -114,7 +115,7 @@ impl Codec {
             Self::Cbor => cbor::read(operation.input, body)?,
             Self::RestJson => rest_json::read(operation, rest::bound(operation, request), body)?,
             Self::RestXml => rest_xml::read(operation.input, rest::bound(operation, request), body)?,
-            Self::Query(dialect) if query::is_trial(dialect, body) => {
+            Self::Query(dialect) if query::is_dry_run(dialect, body) => {
                 let text = "Request would have succeeded, but DryRun flag is set.";
                 return Err(Fault::new("DryRunOperation", text));
             }
@@ -123,7 +124,7 @@ impl Codec {
     }
 
     /// Converts an encoded protobuf response into an HTTP response in this protocol.
-    pub(super) fn answer(
+    pub(super) fn encode_response(
         self,
         service: &AwsService,
         operation: &Operation,
@@ -133,24 +134,27 @@ impl Codec {
         let mut document = Vec::with_capacity(message.len() * 2);
         let unreadable = |_| Fault::new("ServerException", "The response could not be encoded.");
         let times = match self {
-            Self::Json | Self::Cbor | Self::RestJson => Times::EpochSeconds,
-            Self::Query(_) | Self::RestXml => Times::Rfc3339,
+            Self::Json | Self::Cbor | Self::RestJson => TimeFormat::EpochSeconds,
+            Self::Query(_) | Self::RestXml => TimeFormat::Rfc3339,
         };
         json::write(operation.output, message, times, &mut document).map_err(unreadable)?;
         Ok(match self {
             Self::Json => response(StatusCode::OK, JSON, document, id),
             Self::RestJson => response(StatusCode::OK, PLAIN_JSON, document, id),
             Self::RestXml => {
-                let (status, headers, body) = rest_xml::answer(operation, &document);
+                let (status, headers, body) = rest_xml::render_response(operation, &document);
                 let mut response = response(status, XML, body, id);
                 response.headers_mut().extend(headers);
                 response
             }
-            Self::Cbor => {
-                cbor::headed(response(StatusCode::OK, CBOR, cbor::write(operation.output, &document), id))
-            }
+            Self::Cbor => cbor::with_protocol_header(response(
+                StatusCode::OK,
+                CBOR,
+                cbor::write(operation.output, &document),
+                id,
+            )),
             Self::Query(dialect) => {
-                let document = query::answer(dialect, service, operation, &document, id);
+                let document = query::render_response(dialect, service, operation, &document, id);
                 response(StatusCode::OK, XML, document.into_bytes(), id)
             }
         })
@@ -169,7 +173,7 @@ impl Codec {
             Self::Query(dialect) => {
                 response(query::status(fault), XML, query::fault(dialect, fault, id).into_bytes(), id)
             }
-            Self::Cbor => cbor::headed(response(fault.status(), CBOR, cbor::fault(fault), id)),
+            Self::Cbor => cbor::with_protocol_header(response(fault.status(), CBOR, cbor::fault(fault), id)),
             Self::RestJson => {
                 let (status, body) = rest_json::fault(fault);
                 response(status, PLAIN_JSON, body, id)
@@ -179,7 +183,9 @@ impl Codec {
                 return response(status, XML, body, id);
             }
         };
-        if let Some(code) = query::renamed(fault).and_then(|code| HeaderValue::from_str(&code).ok()) {
+        if let Some(code) =
+            query::query_error_header(fault).and_then(|code| HeaderValue::from_str(&code).ok())
+        {
             response.headers_mut().insert(QUERY_ERROR, code);
         }
         let name = if self == Self::RestJson { rest_json::code(&fault.name) } else { &fault.name };
@@ -193,14 +199,14 @@ impl Codec {
 /// Builds the response of a streaming operation. All protocols use AWS's event stream format for it.
 pub(super) fn stream(operation: &'static Operation, body: Body, id: &RequestId) -> Response {
     let body = event_stream::body(operation, event_stream::messages(body));
-    headed(StatusCode::OK, event_stream::KIND, body, id)
+    response_with_headers(StatusCode::OK, event_stream::MEDIA_TYPE, body, id)
 }
 
 fn response(status: StatusCode, kind: HeaderValue, document: Vec<u8>, id: &RequestId) -> Response {
-    headed(status, kind, Body::new(http_body_util::Full::new(Bytes::from(document))), id)
+    response_with_headers(status, kind, Body::new(http_body_util::Full::new(Bytes::from(document))), id)
 }
 
-fn headed(status: StatusCode, kind: HeaderValue, body: Body, id: &RequestId) -> Response {
+fn response_with_headers(status: StatusCode, kind: HeaderValue, body: Body, id: &RequestId) -> Response {
     let mut response = http::Response::new(body);
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, kind);

@@ -13,26 +13,26 @@ use tonic::service::Routes;
 
 use super::call;
 use super::event_stream::messages;
-use super::json::{self, Times};
+use super::json::{self, TimeFormat};
 use super::schema::Schema;
 use super::target::Operation;
 use crate::api::Api;
 use crate::api::auth::Principal;
-use crate::api::auth::grant::Door;
+use crate::api::auth::grant::WebSocketBaseUrl;
 use crate::api::authorization::Authorizer;
 use crate::api::descriptors::POOL;
 use crate::api::edge::RequestId;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
-pub(crate) use super::body::{Room, discard};
+pub(crate) use super::body::{BodyBudget, discard};
 pub(crate) use super::fault::Fault;
 
 /// The response to a JSON API call, as the console makes them.
-pub(crate) enum Answer {
+pub(crate) enum DirectResponse {
     /// The JSON document of a unary response.
-    Whole(Vec<u8>),
+    Unary(Vec<u8>),
     /// The JSON messages of one or more streaming responses, until all streams have ended.
-    Parts(BoxStream<'static, Result<Vec<u8>, Fault>>),
+    Streaming(BoxStream<'static, Result<Vec<u8>, Fault>>),
 }
 
 static OPERATIONS: LazyLock<BTreeMap<String, Operation>> = LazyLock::new(operations);
@@ -43,26 +43,26 @@ pub(crate) async fn call(
     routes: &Routes,
     path: &str,
     document: &[u8],
-    caller: (Principal, Chosen, RequestId),
+    caller: (Principal, SelectedRegion, RequestId),
     headers: &HeaderMap,
-) -> Result<Answer, Fault> {
+) -> Result<DirectResponse, Fault> {
     let operation = OPERATIONS.get(path).ok_or_else(|| Fault::not_served(path.trim_start_matches('/')))?;
-    let caller = || (Some(caller.0.clone()), caller.1.clone(), caller.2.clone(), Door::default());
+    let caller = || (Some(caller.0.clone()), caller.1.clone(), caller.2.clone(), WebSocketBaseUrl::default());
     if !operation.is_stream {
         let message = json::read(operation.input, document)?;
-        let answer = call::call(routes, operation, &message, caller(), headers).await?;
-        return written(operation, &answer).map(Answer::Whole);
+        let response = call::call(routes, operation, &message, caller(), headers).await?;
+        return response_json(operation, &response).map(DirectResponse::Unary);
     }
     let mut parts = SelectAll::new();
     for request in requests(document)? {
         let message = json::read_value(operation.input, &request)?;
-        parts.push(messages(call::begin(routes, operation, &message, caller(), headers).await?));
+        parts.push(messages(call::call_streaming(routes, operation, &message, caller(), headers).await?));
     }
     let written = parts.map(|part| match part {
-        Ok(message) => written(operation, &message),
+        Ok(message) => response_json(operation, &message),
         Err(status) => Err(Fault::from(&status)),
     });
-    Ok(Answer::Parts(written.boxed()))
+    Ok(DirectResponse::Streaming(written.boxed()))
 }
 
 /// Calls the unary operation at `path` with a protobuf message, and returns the encoded response.
@@ -70,11 +70,18 @@ pub(crate) async fn call_encoded(
     routes: &Routes,
     path: &str,
     message: &[u8],
-    (principal, region, id): (Principal, Chosen, RequestId),
+    (principal, region, id): (Principal, SelectedRegion, RequestId),
     headers: &HeaderMap,
 ) -> Result<Bytes, Fault> {
     let operation = OPERATIONS.get(path).ok_or_else(|| Fault::not_served(path.trim_start_matches('/')))?;
-    call::call(routes, operation, message, (Some(principal), region, id, Door::default()), headers).await
+    call::call(
+        routes,
+        operation,
+        message,
+        (Some(principal), region, id, WebSocketBaseUrl::default()),
+        headers,
+    )
+    .await
 }
 
 /// Converts a JSON list of requests for the operation at `path` into protobuf messages.
@@ -101,9 +108,9 @@ fn requests(document: &[u8]) -> Result<Vec<serde_json::Value>, Fault> {
     })
 }
 
-fn written(operation: &Operation, message: &Bytes) -> Result<Vec<u8>, Fault> {
+fn response_json(operation: &Operation, message: &Bytes) -> Result<Vec<u8>, Fault> {
     let mut document = Vec::with_capacity(message.len() * 2);
-    json::write(operation.output, message, Times::EpochSeconds, &mut document)
+    json::write(operation.output, message, TimeFormat::EpochSeconds, &mut document)
         .map_err(|_| Fault::new("ServerException", "The response could not be encoded."))?;
     Ok(document)
 }
@@ -119,8 +126,8 @@ fn operations() -> BTreeMap<String, Operation> {
         let operation = Operation {
             name: method.name().into(),
             path: path.as_str().into(),
-            input: Schema::whole(method.input().full_name())?,
-            output: Schema::whole(method.output().full_name())?,
+            input: Schema::full_message(method.input().full_name())?,
+            output: Schema::full_message(method.output().full_name())?,
             is_stream: method.is_server_streaming(),
             is_strict: false,
         };
@@ -138,11 +145,11 @@ mod tests {
     #[test]
     fn berth_specific_fields_and_services_are_available() {
         let operation = &OPERATIONS["/berth.ecs.v1.Services/DescribeServices"];
-        let answer = berth_proto::ecs::v1::DescribeServicesResponse {
+        let response = berth_proto::ecs::v1::DescribeServicesResponse {
             services: vec![berth_proto::ecs::v1::Service { lost_count: Some(2), ..Default::default() }],
             ..Default::default()
         };
-        let document = written(operation, &answer.encode_to_vec().into()).unwrap();
+        let document = response_json(operation, &response.encode_to_vec().into()).unwrap();
         let document: serde_json::Value = serde_json::from_slice(&document).unwrap();
         assert_eq!(document["services"][0]["lostCount"], 2);
         assert!(OPERATIONS.contains_key("/berth.admin.v1.Admin/ListControllers"));
@@ -154,10 +161,10 @@ mod tests {
         let operation = &OPERATIONS["/berth.admin.v1.Admin/ReadLogs"];
         let chunk =
             berth_proto::agent::v1::LogChunk { bytes: b"<b>".to_vec(), source: 2, ..Default::default() };
-        let document = written(operation, &chunk.encode_to_vec().into()).unwrap();
+        let document = response_json(operation, &chunk.encode_to_vec().into()).unwrap();
         assert_eq!(String::from_utf8(document).unwrap(), r#"{"source":"LOG_SOURCE_STDERR","bytes":"PGI+"}"#);
-        let asked = json::read(operation.input, br#"{"tail": 20}"#).unwrap();
-        let asked = berth_proto::admin::v1::ReadLogsRequest::decode(&*asked).unwrap();
-        assert_eq!(asked.tail, Some(20));
+        let requested = json::read(operation.input, br#"{"tail": 20}"#).unwrap();
+        let requested = berth_proto::admin::v1::ReadLogsRequest::decode(&*requested).unwrap();
+        assert_eq!(requested.tail, Some(20));
     }
 }

@@ -11,27 +11,27 @@ use http_body_util::BodyExt;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::call::{PREFIX_BYTES, refused};
+use super::call::{PREFIX_BYTES, error_status};
 use super::fault::Fault;
-use super::json::{self, Times};
+use super::json::{self, TimeFormat};
 use super::target::Operation;
 
 /// The content type of an event stream response.
-pub(super) const KIND: http::HeaderValue =
+pub(super) const MEDIA_TYPE: http::HeaderValue =
     http::HeaderValue::from_static("application/vnd.amazon.eventstream");
 
 /// The encoded protobuf messages of a streaming response.
 pub(super) type Messages = BoxStream<'static, Result<Bytes, Status>>;
 
 /// The unread remainder of a gRPC response body.
-struct Rest {
+struct MessageReader {
     body: Body,
     buffer: BytesMut,
 }
 
 /// Splits a gRPC response body into its messages.
 pub(super) fn messages(body: Body) -> Messages {
-    let rest = Rest { body, buffer: BytesMut::new() };
+    let rest = MessageReader { body, buffer: BytesMut::new() };
     stream::unfold(Some(rest), |rest| async move {
         let mut rest = rest?;
         match rest.next().await {
@@ -57,7 +57,7 @@ pub(super) fn body(operation: &'static Operation, messages: Messages) -> Body {
 /// Encodes a message as an event. The name of its only field is the event type.
 fn event(operation: &Operation, message: &[u8]) -> Bytes {
     let mut document = Vec::with_capacity(message.len() * 2);
-    let written = json::write(operation.output, message, Times::EpochSeconds, &mut document).ok();
+    let written = json::write(operation.output, message, TimeFormat::EpochSeconds, &mut document).ok();
     let value = written.and_then(|_| serde_json::from_slice::<serde_json::Map<_, _>>(&document).ok());
     match value.and_then(|members| members.into_iter().next()) {
         Some((name, value)) => frame("event", &name, value.to_string().into_bytes()),
@@ -82,9 +82,9 @@ fn frame(kind: &'static str, name: &str, payload: Vec<u8>) -> Bytes {
     bytes.into()
 }
 
-// === impl Rest ===
+// === impl MessageReader ===
 
-impl Rest {
+impl MessageReader {
     async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         loop {
             if let Some(message) = self.take() {
@@ -93,7 +93,7 @@ impl Rest {
             match self.body.frame().await? {
                 Ok(frame) => match frame.into_data() {
                     Ok(data) => self.buffer.extend_from_slice(&data),
-                    Err(frame) => return frame.trailers_ref().and_then(refused).map(Err),
+                    Err(frame) => return frame.trailers_ref().and_then(error_status).map(Err),
                 },
                 Err(status) => return Some(Err(status)),
             }

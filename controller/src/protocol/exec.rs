@@ -12,13 +12,13 @@ use tonic::transport::server::TcpConnectInfo;
 
 use crate::api::auth::Principal;
 use crate::api::authorization::GrantedBy;
-use crate::conduit::Outputs;
-use crate::region::Chosen;
+use crate::exec_stream::Outputs;
+use crate::region::SelectedRegion;
 
 /// Opens exec streams on behalf of the principal that requested the session.
 pub(crate) struct Opener {
     pub(crate) routes: Routes,
-    pub(crate) region: Chosen,
+    pub(crate) region: SelectedRegion,
     pub(crate) principal: Principal,
     /// The IAM action that authorised the session. Set only for Session Manager sessions.
     pub(crate) granted_by: Option<GrantedBy>,
@@ -29,7 +29,7 @@ pub(crate) struct Opener {
 
 impl Opener {
     /// Opens an exec stream with an in-process `OpenConduit` call, which goes through the API's middleware.
-    pub(crate) fn conduit(
+    pub(crate) fn open_stream(
         &self,
         start: ConduitStart,
         requests: mpsc::Receiver<ConduitRequest>,

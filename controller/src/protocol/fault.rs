@@ -3,9 +3,9 @@
 use http::StatusCode;
 use tonic::Status;
 
-use super::json::Mistake;
-use super::sigv4::Refusal;
-use crate::api::error::{self, Refused};
+use super::json::ReadError;
+use super::sigv4::SignatureError;
+use crate::api::error::{self, AwsException};
 
 /// An error response for an AWS client, before it is encoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,29 +54,29 @@ impl Fault {
     }
 
     /// Returns whether this is a client error, which the query protocol reports as a `Sender` fault.
-    pub(crate) fn is_of_sender(&self) -> bool {
+    pub(crate) fn is_client_error(&self) -> bool {
         self.status().is_client_error()
     }
 }
 
 impl From<&Status> for Fault {
     fn from(status: &Status) -> Self {
-        let Refused { name, message, resource_ids } = error::refused_of(status);
+        let AwsException { name, message, resource_ids } = error::aws_exception_of(status);
         Self { name, message, resource_ids }
     }
 }
 
-impl From<Refusal> for Fault {
-    fn from(refusal: Refusal) -> Self {
-        Self::new(refusal.name(), refusal.to_string())
+impl From<SignatureError> for Fault {
+    fn from(rejection: SignatureError) -> Self {
+        Self::new(rejection.name(), rejection.to_string())
     }
 }
 
-impl From<Mistake> for Fault {
-    fn from(mistake: Mistake) -> Self {
+impl From<ReadError> for Fault {
+    fn from(mistake: ReadError) -> Self {
         match mistake {
-            Mistake::Malformed(text) => Self::malformed(text),
-            Mistake::Constraint(text) => Self::new(error::INVALID_PARAMETER, text),
+            ReadError::Malformed(text) => Self::malformed(text),
+            ReadError::Constraint(text) => Self::new(error::INVALID_PARAMETER, text),
         }
     }
 }

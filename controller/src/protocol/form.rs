@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use form_urlencoded::parse;
 use serde_json::{Map, Value};
 
-use super::schema::{Index, Many, Member, Message, Schema, Shape};
+use super::schema::{Cardinality, FieldSchema, Index, Message, Schema, Shape};
 use crate::document::{Size, TooLarge};
 
 /// The maximum number of dot-separated parts in a parameter name. No supported parameter has more.
-const PARTS: usize = 10;
+const MAX_NAME_PARTS: usize = 10;
 /// The parameters that select the operation and request a dry run. They are not fields of the request message.
-const HEAD: [&str; 3] = ["Action", "Version", "DryRun"];
+const CONTROL_PARAMETERS: [&str; 3] = ["Action", "Version", "DryRun"];
 
 /// A node in the tree of dotted parameter names. It holds the value of one name, such as `Filter.1`, and the names that
 /// extend it, such as `Filter.1.Name`.
@@ -27,7 +27,7 @@ struct Node {
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Part {
-    Place(u32),
+    Index(u32),
     Name(String),
 }
 
@@ -35,8 +35,8 @@ enum Part {
 pub(super) fn document(message: Index, form: &[u8]) -> Result<(Value, Option<String>), TooLarge> {
     let mut size = Size::default();
     let (mut root, mut unknown) = (Node::default(), None);
-    for (name, text) in parse(form).filter(|(name, _)| !HEAD.contains(&&**name)) {
-        if name.split('.').count() > PARTS {
+    for (name, text) in parse(form).filter(|(name, _)| !CONTROL_PARAMETERS.contains(&&**name)) {
+        if name.split('.').count() > MAX_NAME_PARTS {
             unknown = Some(name.into_owned());
             continue;
         }
@@ -58,7 +58,7 @@ pub(super) fn document(message: Index, form: &[u8]) -> Result<(Value, Option<Str
 
 impl From<&str> for Part {
     fn from(text: &str) -> Self {
-        text.parse().map_or_else(|_| Self::Name(text.to_owned()), Self::Place)
+        text.parse().map_or_else(|_| Self::Name(text.to_owned()), Self::Index)
     }
 }
 
@@ -70,13 +70,13 @@ impl Node {
         for (part, node) in &self.parts {
             let name = match part {
                 Part::Name(name) => name.clone(),
-                Part::Place(place) => place.to_string(),
+                Part::Index(place) => place.to_string(),
             };
             match message.by_json_name(&name) {
                 Some(member) => drop(members.insert(name, node.member(member, unknown))),
                 // Clients send an empty value to mean "not set", so an empty unknown parameter is not an error.
                 None if node.is_blank() => {}
-                None if message.absent(&name).is_some() => drop(members.insert(name, node.texts())),
+                None if message.unimplemented(&name).is_some() => drop(members.insert(name, node.texts())),
                 None => *unknown = Some(name),
             }
         }
@@ -92,17 +92,19 @@ impl Node {
         self.parts.is_empty() && self.text.as_deref().is_none_or(str::is_empty)
     }
 
-    fn member(&self, member: &Member, unknown: &mut Option<String>) -> Value {
-        match (member.many, &self.text) {
-            (Many::One, _) => self.value(&member.shape, unknown),
-            (Many::Map, _) => self.map(&member.shape, unknown),
+    fn member(&self, field_schema: &FieldSchema, unknown: &mut Option<String>) -> Value {
+        match (field_schema.cardinality, &self.text) {
+            (Cardinality::One, _) => self.value(&field_schema.shape, unknown),
+            (Cardinality::Map, _) => self.map(&field_schema.shape, unknown),
             // Clients encode an empty list as an empty value.
             (_, Some(text)) if text.is_empty() => Value::Array(Vec::new()),
             // A scalar where a list belongs stays a string, which the JSON reader rejects like any other type mismatch.
             (_, Some(text)) => Value::String(text.clone()),
             (_, None) => {
                 let list = self.parts.get(&Part::Name("member".to_owned())).unwrap_or(self);
-                Value::Array(list.parts.values().map(|node| node.value(&member.shape, unknown)).collect())
+                Value::Array(
+                    list.parts.values().map(|node| node.value(&field_schema.shape, unknown)).collect(),
+                )
             }
         }
     }
@@ -126,7 +128,7 @@ impl Node {
             return self.object(Schema::get().at(*message), unknown);
         }
         if let Shape::BareList(list) = shape
-            && let Some(items) = Schema::get().at(*list).members.first()
+            && let Some(items) = Schema::get().at(*list).fields.first()
         {
             return self.member(items, unknown);
         }

@@ -1,7 +1,7 @@
 //! Properties of the protocol decoders that must hold for arbitrary input. The fuzz targets in `fuzz/` and the unit
 //! tests check them.
 
-use super::json::{Times, read, write};
+use super::json::{TimeFormat, read, write};
 use super::schema::Schema;
 use super::sigv4::{Authorization, DATE};
 
@@ -17,7 +17,7 @@ pub fn transcoder(place: u16, document: &[u8]) -> bool {
     let Ok(message) = read(index, document) else { return false };
     let written = |message: &[u8]| {
         let mut document = Vec::new();
-        write(index, message, Times::EpochSeconds, &mut document)
+        write(index, message, TimeFormat::EpochSeconds, &mut document)
             .expect("the reader produces valid protobuf");
         document
     };
@@ -114,7 +114,7 @@ mod tests {
             let message = super::super::json::tests::random_message(name, seed);
             let index = Schema::get().message(name).expect("the message is in the schema");
             let mut document = Vec::new();
-            write(index, &message, Times::EpochSeconds, &mut document)
+            write(index, &message, TimeFormat::EpochSeconds, &mut document)
                 .expect("the message is valid protobuf");
             document
         };
@@ -165,7 +165,7 @@ mod tests {
             let message = super::super::json::tests::random_message(name, 1);
             let index = Schema::get().message(name).expect("the message is in the schema");
             let mut document = Vec::new();
-            write(index, &message, Times::EpochSeconds, &mut document)
+            write(index, &message, TimeFormat::EpochSeconds, &mut document)
                 .expect("the message is valid protobuf");
             let mut body = super::super::cbor::write(index, &document);
             let place = u16::try_from(place).expect("the message index fits in a u16");

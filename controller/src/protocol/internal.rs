@@ -11,15 +11,15 @@ use http::{HeaderMap, HeaderValue, header};
 use serde_json::{Map, Value};
 use tonic::service::Routes;
 
-use super::direct::{self, Answer};
+use super::direct::{self, DirectResponse};
 use super::fault::Fault;
-use super::schema::{Index, Many, Member, Schema, Shape};
+use super::schema::{Cardinality, FieldSchema, Index, Schema, Shape};
 use super::target::Operation;
 use crate::api::auth::Principal;
 use crate::api::edge::RequestId;
 use crate::api::error::THROTTLING;
 use crate::api::transport::Transport;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
 /// The protobuf package of each service whose package is not `berth.NAME.v1`, keyed by the service's name in botocore.
 const PACKAGES: [(&str, &str); 6] = [
@@ -54,7 +54,7 @@ struct Converter {
 impl Transport for Internal {
     async fn call(
         &self,
-        (principal, region): (Principal, Chosen),
+        (principal, region): (Principal, SelectedRegion),
         service: &str,
         name: &str,
         input: &Value,
@@ -73,15 +73,15 @@ impl Transport for Internal {
         match Box::pin(direct::call(&self.routes, &operation.path, document.as_bytes(), caller, &headers))
             .await
         {
-            Ok(Answer::Whole(document)) => Ok(parse(document)),
-            Ok(Answer::Parts(parts)) => {
+            Ok(DirectResponse::Unary(document)) => Ok(parse(document)),
+            Ok(DirectResponse::Streaming(parts)) => {
                 parts.map_ok(parse).try_collect().await.map(Value::Array).map_err(failure)
             }
             Err(fault) => Err(failure(fault)),
         }
     }
 
-    fn unknown_members(&self, service: &str, name: &str, input: &Value) -> Vec<String> {
+    fn unknown_fields(&self, service: &str, name: &str, input: &Value) -> Vec<String> {
         let Some(operation) = find(service, name) else {
             return vec![format!("{service}:{name} is not supported.")];
         };
@@ -93,14 +93,14 @@ impl Transport for Internal {
     fn json(&self, message: &str, encoded: &[u8]) -> Value {
         let (index, mut text) = (Schema::get().message(message), Vec::new());
         let written = index.and_then(|index| {
-            super::json::write(index, encoded, super::json::Times::Rfc3339, &mut text).ok()
+            super::json::write(index, encoded, super::json::TimeFormat::Rfc3339, &mut text).ok()
         });
         written.and_then(|()| serde_json::from_slice(&text).ok()).unwrap_or_default()
     }
 
-    fn members(&self, service: &str, name: &str) -> Option<Vec<String>> {
+    fn field_names(&self, service: &str, name: &str) -> Option<Vec<String>> {
         let message = Schema::get().at(find(service, name)?.input);
-        Some(message.members.iter().map(|member| member.json_name.to_string()).collect())
+        Some(message.fields.iter().map(|member| member.json_name.to_string()).collect())
     }
 }
 
@@ -146,7 +146,7 @@ impl Converter {
             if let Some(member) = message.by_any_name(name) {
                 converted.insert(member.json_name.to_string(), self.member(member, value));
             } else {
-                match message.absent_in_any_case(name) {
+                match message.unimplemented_any_case(name) {
                     Some(absent) if absent.accepts(value) => {}
                     Some(_) => self.problems.push(format!("{} is not supported.", self.path.join("."))),
                     None => {
@@ -159,17 +159,17 @@ impl Converter {
         Value::Object(converted)
     }
 
-    fn member(&mut self, member: &Member, value: &Value) -> Value {
-        match (member.many, value) {
-            (Many::List | Many::ShownList, Value::Array(items)) => {
-                items.iter().map(|item| self.single(&member.shape, item)).collect()
+    fn member(&mut self, field_schema: &FieldSchema, value: &Value) -> Value {
+        match (field_schema.cardinality, value) {
+            (Cardinality::List | Cardinality::ShownList, Value::Array(items)) => {
+                items.iter().map(|item| self.single(&field_schema.shape, item)).collect()
             }
-            (Many::Map, Value::Object(entries)) if !is_function(value) => {
+            (Cardinality::Map, Value::Object(entries)) if !is_function(value) => {
                 let entries =
-                    entries.iter().map(|(key, value)| (key.clone(), self.single(&member.shape, value)));
+                    entries.iter().map(|(key, value)| (key.clone(), self.single(&field_schema.shape, value)));
                 Value::Object(entries.collect())
             }
-            (Many::One, _) => self.single(&member.shape, value),
+            (Cardinality::One, _) => self.single(&field_schema.shape, value),
             _ => value.clone(),
         }
     }
@@ -178,7 +178,7 @@ impl Converter {
         match (shape, value) {
             (_, Value::Null) => Value::Null,
             (Shape::Message(index), _) => self.message(*index, value),
-            (Shape::BareList(index), _) => match Schema::get().at(*index).members.first() {
+            (Shape::BareList(index), _) => match Schema::get().at(*index).fields.first() {
                 Some(items) => self.member(items, value),
                 None => value.clone(),
             },

@@ -9,5 +9,5 @@ mod read;
 pub(super) mod tests;
 pub mod write;
 
-pub use read::{Mistake, read, read_value};
-pub use write::{Times, write};
+pub use read::{ReadError, read, read_value};
+pub use write::{TimeFormat, write};

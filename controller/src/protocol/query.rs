@@ -6,8 +6,8 @@ use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
 
 use super::fault::Fault;
-use super::json::Mistake;
-use super::schema::{Index, Many, Schema, Shape};
+use super::json::ReadError;
+use super::schema::{Cardinality, Index, Schema, Shape};
 use super::target::{self, Operation};
 use super::{form, json};
 use crate::api::edge::RequestId;
@@ -80,8 +80,8 @@ const RENAMED: [&str; 5] = [
 
 /// Returns the `x-amzn-query-error` header value (`CODE;Sender` or `CODE;Receiver`) for an error in `RENAMED`, for
 /// clients that use another protocol.
-pub(super) fn renamed(fault: &Fault) -> Option<String> {
-    let side = if fault.is_of_sender() { "Sender" } else { "Receiver" };
+pub(super) fn query_error_header(fault: &Fault) -> Option<String> {
+    let side = if fault.is_client_error() { "Sender" } else { "Receiver" };
     RENAMED.contains(&&*fault.name).then(|| format!("{};{side}", Dialect::Common.code(&fault.name)))
 }
 
@@ -97,23 +97,23 @@ pub(super) fn action(form: &[u8]) -> Option<String> {
 }
 
 /// Returns whether the request is an EC2 dry run, which only reports that the operation would have succeeded.
-pub(super) fn is_trial(dialect: Dialect, form: &[u8]) -> bool {
+pub(super) fn is_dry_run(dialect: Dialect, form: &[u8]) -> bool {
     dialect == Dialect::Ec2 && parse(form).any(|(name, value)| name == "DryRun" && value == "true")
 }
 
 /// Decodes a form to the protobuf bytes of the request. Strict operations reject unknown parameters, and the others
 /// ignore them.
-pub(super) fn read(operation: &Operation, form: &[u8]) -> Result<Vec<u8>, Mistake> {
-    match form::document(operation.input, form).map_err(|error| Mistake::Malformed(error.to_string()))? {
+pub(super) fn read(operation: &Operation, form: &[u8]) -> Result<Vec<u8>, ReadError> {
+    match form::document(operation.input, form).map_err(|error| ReadError::Malformed(error.to_string()))? {
         (_, Some(name)) if operation.is_strict => {
-            Err(Mistake::Constraint(format!("The parameter {name} is not recognized")))
+            Err(ReadError::Constraint(format!("The parameter {name} is not recognized")))
         }
         (document, _) => json::read_value(operation.input, &document),
     }
 }
 
 /// Renders the JSON `document` of an operation's result as an XML response.
-pub(super) fn answer(
+pub(super) fn render_response(
     dialect: Dialect,
     service: &AwsService,
     operation: &Operation,
@@ -139,7 +139,7 @@ pub(super) fn answer(
 
 /// Renders an error as an XML response.
 pub(super) fn fault(dialect: Dialect, fault: &Fault, id: &RequestId) -> String {
-    let kind = if fault.is_of_sender() { "Sender" } else { "Receiver" };
+    let kind = if fault.is_client_error() { "Sender" } else { "Receiver" };
     let (code, message) = (dialect.code(&fault.name), escape(&fault.message));
     match dialect {
         Dialect::Common => format!(
@@ -187,8 +187,8 @@ fn element(dialect: Dialect, value: &Value, message: Option<Index>, xml: &mut St
                     Shape::Message(index) | Shape::BareList(index) => Some(index),
                     _ => None,
                 });
-                match (member.map(|member| member.many), value) {
-                    (Some(Many::Map), Value::Object(entries)) => {
+                match (member.map(|member| member.cardinality), value) {
+                    (Some(Cardinality::Map), Value::Object(entries)) => {
                         xml.push_str(&format!("<{name}>"));
                         for (key, value) in entries {
                             xml.push_str(&format!("<entry><key>{}</key>", escape(key)));

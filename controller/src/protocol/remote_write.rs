@@ -17,14 +17,14 @@ use subtle::ConstantTimeEq as _;
 use tracing::debug;
 
 use super::fault::Fault;
-use super::sigv4::Refusal;
-use super::{Endpoint, body, call, not_held, target};
+use super::sigv4::SignatureError;
+use super::{Endpoint, body, call, credential_fault, target};
 use crate::api::auth::Principal;
 use crate::api::edge::RequestId;
 use crate::api::error;
 use crate::limits::{REMOTE_WRITE_BYTES, REQUEST_BYTES};
 use crate::prometheus::{NAME, NAMESPACE, Series, WriteRequest};
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
 /// The conventional URL path of Prometheus remote write.
 pub(super) const PATH: &str = "/api/v1/write";
@@ -37,7 +37,7 @@ const VALUE_LENGTH: usize = 1_024;
 /// wire.
 const OVERHEAD_BYTES: usize = 64;
 /// The maximum number of samples in one PutMetricData call. Source: CloudWatch API, `PutMetricData`.
-const AT_ONCE: usize = 1_000;
+const SAMPLES_PER_CALL: usize = 1_000;
 const OPERATION: &str = "GraniteServiceVersion20100801.PutMetricData";
 
 /// Serves a remote write request. A status below 500 tells the sender not to resend the samples.
@@ -49,7 +49,7 @@ pub(super) async fn write(State(endpoint): State<Arc<Endpoint>>, request: Reques
         return (StatusCode::UNSUPPORTED_MEDIA_TYPE, said).into_response();
     }
     let claim = super::audit::Claim::of(request.headers());
-    match endpoint.take(request, &id).await {
+    match endpoint.store_samples(request, &id).await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(fault) => {
             debug!(request_id = %id, exception = fault.name, error = fault.message, "samples were rejected");
@@ -66,14 +66,15 @@ pub(super) async fn write(State(endpoint): State<Arc<Endpoint>>, request: Reques
 // === impl Endpoint ===
 
 impl Endpoint {
-    async fn take(&self, request: Request, id: &RequestId) -> Result<(), Fault> {
+    async fn store_samples(&self, request: Request, id: &RequestId) -> Result<(), Fault> {
         let (request, body) = request.into_parts();
         let headers = &request.headers;
         let known = match header(headers, header::AUTHORIZATION.as_str()).strip_prefix("Basic ") {
-            Some(given) => self.user(given).map(|principal| (principal, None)),
-            None => {
-                self.held(headers).await.map(|(signed, held)| (held.principal, Some((signed, held.secret))))
-            }
+            Some(given) => self.authenticate_basic(given).map(|principal| (principal, None)),
+            None => self
+                .resolve_credential(headers)
+                .await
+                .map(|(signed, held)| (held.principal, Some((signed, held.secret)))),
         };
         let (principal, signed) = match known {
             Ok(known) => known,
@@ -82,12 +83,13 @@ impl Endpoint {
                 return Err(fault);
             }
         };
-        let principal = principal.connected(&request.extensions);
-        let sent = self.room.collect(body).await?;
-        let mut region = Chosen::default();
+        let principal = principal.with_origin(&request.extensions);
+        let sent = self.body_budget.collect(body).await?;
+        let mut region = SelectedRegion::default();
         if let Some((signed, secret)) = signed {
             signed.verify(&request, &sent.bytes, &secret, self.clock.unix_ms())?;
-            let unknown = || Refusal::Invalid("Credential should be scoped to a valid region.".to_owned());
+            let unknown =
+                || SignatureError::Invalid("Credential should be scoped to a valid region.".to_owned());
             region = self.regions.choose(signed.region).ok_or_else(unknown)?;
         }
         let written = WriteRequest::unpack(&sent.bytes, REQUEST_BYTES)
@@ -102,7 +104,8 @@ impl Endpoint {
                 keep_valid: Some(true),
                 ..PutMetricDataRequest::default()
             };
-            let caller = (Some(principal.clone()), region.clone(), id.clone(), self.door(headers));
+            let caller =
+                (Some(principal.clone()), region.clone(), id.clone(), self.websocket_base_url(headers));
             match call::call(&self.routes, operation, &request.encode_to_vec(), caller, headers).await {
                 Ok(_) => {}
                 Err(fault) if matches!(fault.name.as_str(), error::INVALID_METRIC | error::METRIC_LIMIT) => {
@@ -115,13 +118,14 @@ impl Endpoint {
     }
 
     /// Authenticates basic auth credentials: the user name is an access key id, and the password is its secret.
-    fn user(&self, given: &str) -> Result<Principal, Fault> {
+    fn authenticate_basic(&self, given: &str) -> Result<Principal, Fault> {
         let text = STANDARD.decode(given.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let (id, secret) =
-            text.as_deref().and_then(|text| text.split_once(':')).ok_or(Refusal::Unrecognized)?;
-        let held = self.authenticator.credentials(id, None, self.clock.unix_ms()).map_err(not_held)?;
+            text.as_deref().and_then(|text| text.split_once(':')).ok_or(SignatureError::Unrecognized)?;
+        let held =
+            self.authenticator.credentials(id, None, self.clock.unix_ms()).map_err(credential_fault)?;
         let is_right: bool = held.secret.as_bytes().ct_eq(secret.as_bytes()).into();
-        if is_right { Ok(held.principal) } else { Err(Refusal::Unrecognized.into()) }
+        if is_right { Ok(held.principal) } else { Err(SignatureError::Unrecognized.into()) }
     }
 }
 
@@ -145,7 +149,7 @@ fn batches(written: &WriteRequest) -> Result<(Vec<Vec<MetricDatum>>, Option<Faul
         let bytes = metric.encoded_len() + OVERHEAD_BYTES * (1 + metric.dimensions.len());
         // NaN marks the end of a series.
         for sample in series.samples.iter().filter(|sample| sample.value.is_finite()) {
-            if batch.len() == AT_ONCE || batch_bytes > REQUEST_BYTES / 2 {
+            if batch.len() == SAMPLES_PER_CALL || batch_bytes > REQUEST_BYTES / 2 {
                 batches.push(std::mem::take(&mut batch));
                 batch_bytes = 0;
             }

@@ -12,7 +12,7 @@ use percent_encoding::percent_decode_str;
 use prost_reflect::MessageDescriptor;
 use serde_json::{Map, Value};
 
-use super::schema::{Many, Schema, Shape};
+use super::schema::{Cardinality, Schema, Shape};
 use super::sigv4::Authorization;
 use super::target::Operation;
 use crate::api::descriptors::POOL;
@@ -74,7 +74,7 @@ pub(super) fn bound(operation: &Operation, request: &Parts) -> Map<String, Value
     for (name, text) in labels.chain(parameters) {
         let Some(member) = message.by_json_name(name) else { continue };
         let value = scalar(&member.shape, &text);
-        if member.many == Many::One {
+        if member.cardinality == Cardinality::One {
             fields.insert(name.to_owned(), value);
         } else if let Value::Array(items) = fields.entry(name).or_insert_with(|| Value::Array(Vec::new())) {
             items.push(value);

@@ -13,7 +13,7 @@ use quick_xml::events::Event;
 use serde_json::{Map, Value};
 
 use super::fault::Fault;
-use super::schema::{Index, Many, Schema, Shape};
+use super::schema::{Cardinality, Index, Schema, Shape};
 use super::target::Operation;
 use super::{json, rest};
 use crate::api::descriptors::POOL;
@@ -44,7 +44,7 @@ pub(super) fn read(message: Index, bound: Map<String, Value>, body: &[u8]) -> Re
 }
 
 /// Converts the JSON of a result to the status, headers and XML body of the response.
-pub(super) fn answer(operation: &Operation, document: &[u8]) -> (StatusCode, HeaderMap, Vec<u8>) {
+pub(super) fn render_response(operation: &Operation, document: &[u8]) -> (StatusCode, HeaderMap, Vec<u8>) {
     let mut fields: Map<String, Value> =
         serde_json::from_slice(document).expect("our own writer produces valid JSON");
     let route = rest::route_of(operation);
@@ -131,7 +131,7 @@ impl Element {
     fn fields(&self, message: Index) -> Map<String, Value> {
         let field = |child: &Self| {
             let value = match Schema::get().at(message).by_json_name(&child.name) {
-                Some(member) if member.many == Many::One => child.value(&member.shape),
+                Some(member) if member.cardinality == Cardinality::One => child.value(&member.shape),
                 Some(member) => child.children.iter().map(|item| item.value(&member.shape)).collect(),
                 // An unknown element is passed on. The JSON reader decides whether to ignore or reject it.
                 None => child.texts(),
@@ -159,7 +159,7 @@ impl Element {
 
 /// Writes the fields of a message as XML elements, in schema order.
 fn write_fields(message: Index, fields: &Map<String, Value>, xml: &mut String) {
-    for member in &Schema::get().at(message).members {
+    for member in &Schema::get().at(message).fields {
         let Some(value) = fields.get(&*member.json_name) else { continue };
         let item = ITEMS.get(&(message, member.number)).map_or("member", String::as_str);
         write_element(&member.json_name, value, (&member.shape, item), xml);
@@ -244,7 +244,8 @@ mod tests {
     fn lists_have_their_own_element_names_and_text_is_escaped() {
         let service = crate::services::of_package("berth.route53.v1").unwrap().aws.as_ref().unwrap();
         let document = br#"{"Location": "/z", "DelegationSet": {"NameServers": ["a<"]}}"#;
-        let (status, headers, body) = answer(service.operation("CreateHostedZone").unwrap(), document);
+        let (status, headers, body) =
+            render_response(service.operation("CreateHostedZone").unwrap(), document);
         assert_eq!((status, headers["location"].to_str().unwrap()), (StatusCode::CREATED, "/z"));
         let expected = "\"><DelegationSet><NameServers><NameServer>a&lt;</NameServer></NameServers></DelegationSet>\
             </CreateHostedZoneResponse>";

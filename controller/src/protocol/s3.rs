@@ -23,16 +23,16 @@ use s3s::config::{S3Config, S3ConfigProvider, StaticConfigProvider};
 use s3s::service::S3ServiceBuilder;
 use s3s::{S3Error, S3Result, TrailingHeaders};
 
-use self::body::Metered;
+use self::body::MeteredBody;
 use self::claim::Claim;
 use self::host::Domain;
-use super::{Endpoint, call, not_held};
+use super::{Endpoint, call, credential_fault};
 use crate::api::Api;
 use crate::api::auth::Principal;
-use crate::api::auth::grant::Door;
+use crate::api::auth::grant::WebSocketBaseUrl;
 use crate::api::edge::RequestId;
 use crate::api::handlers::Handlers;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 use crate::services::s3::Transfer;
 use crate::services::s3::limits::XML_BYTES;
 
@@ -56,22 +56,22 @@ static CONFIG: LazyLock<Arc<dyn S3ConfigProvider>> = LazyLock::new(|| {
 });
 
 /// The controller's S3 handlers and advertised domain, shared by all S3 requests.
-pub(super) struct Site {
+pub(super) struct S3Context {
     handlers: Handlers,
     domain: Domain,
 }
 
 /// The state of one S3 request and its response.
-struct Exchange {
+struct RequestContext {
     endpoint: Arc<Endpoint>,
     principal: Principal,
     /// The request's region, or `None` if it is signed for a region that is not served.
-    region: Option<Chosen>,
+    region: Option<SelectedRegion>,
     /// Whether the request is signed with Signature Version 2.
     is_legacy: bool,
     id: RequestId,
     headers: HeaderMap,
-    body: Metered,
+    body: MeteredBody,
     /// Whether the signature has been verified. Until then, `principal` is only a claim.
     is_verified: AtomicBool,
     trailers: Mutex<Option<TrailingHeaders>>,
@@ -79,8 +79,8 @@ struct Exchange {
     response_headers: Mutex<HeaderMap>,
 }
 
-/// Wraps an `Exchange` to implement the s3s service traits.
-struct Service(Arc<Exchange>);
+/// Wraps an `RequestContext` to implement the s3s service traits.
+struct Service(Arc<RequestContext>);
 
 /// Middleware that serves requests that are signed for S3, in the `Authorization` header or as a presigned URL.
 pub(super) async fn intercept(
@@ -97,7 +97,7 @@ pub(super) async fn intercept(
 async fn serve(endpoint: Arc<Endpoint>, claim: Claim, request: Request) -> Response {
     let id = RequestId::new(endpoint.entropy.u128());
     let (request, body) = request.into_parts();
-    let (body, expects_continue) = (Metered::new(body), request.headers.contains_key(header::EXPECT));
+    let (body, expects_continue) = (MeteredBody::new(body), request.headers.contains_key(header::EXPECT));
     let served = respond(endpoint, claim, request, body.clone(), &id).await;
     let mut response = served.unwrap_or_else(error::response);
     if expects_continue && !body.was_read() {
@@ -120,7 +120,7 @@ async fn respond(
     endpoint: Arc<Endpoint>,
     claim: Claim,
     mut request: http::request::Parts,
-    body: Metered,
+    body: MeteredBody,
     id: &RequestId,
 ) -> S3Result<Response> {
     if request.headers.contains_key("x-amz-account-id") {
@@ -133,15 +133,15 @@ async fn respond(
     claim.prepare(&mut request, endpoint.clock.unix_ms()).map_err(failed)?;
     let token = request.headers.get(super::SESSION_TOKEN).map(|token| token.to_str().unwrap_or_default());
     let held = || endpoint.authenticator.credentials(&claim.access_key_id, token, endpoint.clock.unix_ms());
-    let held = endpoint.authenticator.current(held).await;
-    let held = held.map_err(|cause| failed(error::of_fault(not_held(cause), id)))?;
-    let exchange = Arc::new(Exchange {
+    let held = endpoint.authenticator.retry_if_unknown(held).await;
+    let held = held.map_err(|cause| failed(error::from_fault(credential_fault(cause), id)))?;
+    let exchange = Arc::new(RequestContext {
         endpoint: Arc::clone(&endpoint),
-        principal: held.principal.connected(&request.extensions),
+        principal: held.principal.with_origin(&request.extensions),
         region: claim
             .region
             .as_ref()
-            .map_or_else(|| Some(Chosen::default()), |name| endpoint.regions.choose(name)),
+            .map_or_else(|| Some(SelectedRegion::default()), |name| endpoint.regions.choose(name)),
         is_legacy: claim.region.is_none(),
         id: id.clone(),
         headers: request.headers.clone(),
@@ -174,25 +174,25 @@ pub(super) fn fuzz(authorization: &str, query: &[u8]) {
     }
 }
 
-// === impl Site ===
+// === impl S3Context ===
 
-impl Site {
+impl S3Context {
     pub(super) fn of(api: &Api) -> Self {
         let handlers = api.handlers().clone();
         Self { domain: Domain::of(&handlers.shared().parts.aws_address), handlers }
     }
 }
 
-// === impl Exchange ===
+// === impl RequestContext ===
 
-impl Exchange {
+impl RequestContext {
     /// Calls a method of `berth.s3.v1`, such as `Objects/HeadObject`.
     async fn call<Q: Portable, A: Portable>(&self, method: &str, request: &Q) -> S3Result<A> {
         self.transfer(method, request, Transfer::default()).await
     }
 
     /// Calls a method that returns nothing, for an operation whose output is empty.
-    async fn change<Q: Portable, A: Default>(&self, method: &str, request: &Q) -> S3Result<A> {
+    async fn call_void<Q: Portable, A: Default>(&self, method: &str, request: &Q) -> S3Result<A> {
         self.send(method, request.written(), Transfer::default()).await.map(|_| A::default())
     }
 
@@ -211,10 +211,10 @@ impl Exchange {
         let (path, mut extensions) = (format!("/berth.s3.v1.{method}"), Extensions::new());
         extensions.insert(transfer);
         let region = self.region.clone().unwrap_or_default();
-        let caller = (Some(self.principal.clone()), region, self.id.clone(), Door::default());
+        let caller = (Some(self.principal.clone()), region, self.id.clone(), WebSocketBaseUrl::default());
         let called =
             call::call_with(&self.endpoint.routes, &path, &message, caller, (&self.headers, extensions));
-        called.await.map_err(|fault| error::of_fault(fault, &self.id))
+        called.await.map_err(|fault| error::from_fault(fault, &self.id))
     }
 
     fn header(&self, name: &str) -> Option<&str> {
@@ -240,7 +240,7 @@ impl Exchange {
                 format!("The request exceeds {XML_BYTES} bytes."),
             ));
         }
-        if self.body.found_no_room() {
+        if self.body.exceeded_budget() {
             return Err(error::slow_down("Too many large requests, or an aws-chunked chunk is too large."));
         }
         for (name, value) in &*self.response_headers.lock() {

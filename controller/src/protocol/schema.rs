@@ -14,7 +14,7 @@ use prost_reflect::{
 };
 
 use super::json::empty;
-use super::members::{self, Absent};
+use super::unimplemented_fields::{self, UnimplementedField};
 use crate::api::descriptors::POOL;
 use crate::services;
 
@@ -32,29 +32,29 @@ pub type Index = usize;
 #[derive(Debug)]
 pub(super) struct Message {
     /// The message's fields, sorted by field number.
-    pub(super) members: Vec<Member>,
+    pub(super) fields: Vec<FieldSchema>,
     /// Whether the message has the `empty_fields` field (number [`empty::FIELD`]), which is not listed in `members`.
     pub(super) records_empty: bool,
     by_json_name: HashMap<Box<str>, usize>,
     by_number: Vec<Option<usize>>,
-    absent: Vec<Absent>,
+    unimplemented: Vec<UnimplementedField>,
 }
 
 /// One field of a message.
 #[derive(Debug)]
-pub(super) struct Member {
+pub(super) struct FieldSchema {
     pub(super) number: u32,
     pub(super) json_name: Box<str>,
     /// The protobuf field name without underscores. For EC2, this name resembles the SDKs' field name more closely than
     /// the wire name does.
     plain_name: Box<str>,
-    pub(super) many: Many,
+    pub(super) cardinality: Cardinality,
     pub(super) shape: Shape,
 }
 
 /// The cardinality of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Many {
+pub(super) enum Cardinality {
     /// A single, optional value.
     One,
     /// A list that is omitted from JSON when it is empty.
@@ -78,7 +78,7 @@ pub(super) enum Shape {
     Unsigned,
     /// Binary data, written as base64.
     Bytes,
-    Enum(Spellings),
+    Enum(EnumNames),
     Time,
     Document,
     /// A wrapper message whose only field is a list. In JSON it appears as the list itself.
@@ -88,19 +88,19 @@ pub(super) enum Shape {
 
 /// The values of an enum and how AWS spells them.
 #[derive(Debug)]
-pub(super) struct Spellings {
+pub(super) struct EnumNames {
     named: Vec<(i32, Box<str>)>,
     /// Whether names match case-insensitively. ECS does that only for the protocol of a port.
     in_any_case: bool,
 }
 
 /// The first field number of Berth-specific fields, which AWS does not have.
-pub(super) const OWN_MEMBERS: u32 = 1_000;
+pub(super) const FIRST_BERTH_FIELD: u32 = 1_000;
 const EMPTY_FIELDS: &str = "empty_fields";
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::build(Extent::Aws, 0));
 /// The schema that includes Berth-specific fields and packages. It is built only once the console needs it.
-static WHOLE: LazyLock<Schema> = LazyLock::new(|| Schema::build(Extent::Whole, SCHEMA.messages.len()));
+static FULL_SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::build(Extent::Full, SCHEMA.messages.len()));
 
 // === impl Schema ===
 
@@ -117,8 +117,8 @@ impl Schema {
 
     /// Looks up a message by its full name in the schema that includes Berth-specific fields, for clients such as the
     /// console.
-    pub fn whole(full_name: &str) -> Option<Index> {
-        WHOLE.message(full_name)
+    pub fn full_message(full_name: &str) -> Option<Index> {
+        FULL_SCHEMA.message(full_name)
     }
 
     /// Returns the full names of all messages.
@@ -127,7 +127,7 @@ impl Schema {
     }
 
     pub(super) fn at(&self, index: Index) -> &Message {
-        let whole = || &WHOLE.messages[index - self.messages.len()];
+        let whole = || &FULL_SCHEMA.messages[index - self.messages.len()];
         self.messages.get(index).unwrap_or_else(whole)
     }
 
@@ -136,7 +136,7 @@ impl Schema {
     fn build(extent: Extent, first: Index) -> Self {
         let pool = POOL.clone();
         let is_known = |package: &str| {
-            is_served(package) || (extent == Extent::Whole && services::of_package(package).is_some())
+            is_served(package) || (extent == Extent::Full && services::of_package(package).is_some())
         };
         let known = |message: &MessageDescriptor| {
             is_known(message.parent_file().package_name()) && !message.is_map_entry()
@@ -148,7 +148,7 @@ impl Schema {
             options: Options::of(&pool),
             by_name: &by_name,
             extent,
-            absent: members::by_message(&pool),
+            unimplemented: unimplemented_fields::by_message(&pool),
         };
         let messages = descriptors.iter().map(|message| builder.message(message)).collect();
         Self { messages, by_name }
@@ -170,39 +170,39 @@ fn is_digest(field: &FieldDescriptor) -> bool {
 // === impl Message ===
 
 impl Message {
-    pub(super) fn by_json_name(&self, name: &str) -> Option<&Member> {
-        self.by_json_name.get(name).map(|index| &self.members[*index])
+    pub(super) fn by_json_name(&self, name: &str) -> Option<&FieldSchema> {
+        self.by_json_name.get(name).map(|index| &self.fields[*index])
     }
 
     /// Finds a field by its wire name or its protobuf name, ignoring case.
-    pub(super) fn by_any_name(&self, name: &str) -> Option<&Member> {
+    pub(super) fn by_any_name(&self, name: &str) -> Option<&FieldSchema> {
         let on_wire = || self.by_json_name.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-        let in_schema = || self.members.iter().find(|member| member.plain_name.eq_ignore_ascii_case(name));
+        let in_schema = || self.fields.iter().find(|member| member.plain_name.eq_ignore_ascii_case(name));
         self.by_json_name(name)
-            .or_else(|| on_wire().map(|(_, index)| &self.members[*index]))
+            .or_else(|| on_wire().map(|(_, index)| &self.fields[*index]))
             .or_else(in_schema)
     }
 
-    /// Finds an AWS field that Berth does not implement, like [`Self::absent`], but ignoring case.
-    pub(super) fn absent_in_any_case(&self, name: &str) -> Option<&Absent> {
-        self.absent.iter().find(|absent| absent.name.eq_ignore_ascii_case(name))
+    /// Finds an AWS field that Berth does not implement, like [`Self::unimplemented`], but ignoring case.
+    pub(super) fn unimplemented_any_case(&self, name: &str) -> Option<&UnimplementedField> {
+        self.unimplemented.iter().find(|absent| absent.name.eq_ignore_ascii_case(name))
     }
 
     /// Finds an AWS field that Berth does not implement, by its name.
-    pub(super) fn absent(&self, name: &str) -> Option<&Absent> {
-        self.absent.iter().find(|absent| absent.name == name)
+    pub(super) fn unimplemented(&self, name: &str) -> Option<&UnimplementedField> {
+        self.unimplemented.iter().find(|absent| absent.name == name)
     }
 
     /// Finds a field by its protobuf number, and returns it with its index in `members`.
-    pub(super) fn by_number(&self, number: u32) -> Option<(usize, &Member)> {
+    pub(super) fn by_number(&self, number: u32) -> Option<(usize, &FieldSchema)> {
         let index = self.by_number.get(usize::try_from(number).ok()?).copied().flatten()?;
-        Some((index, &self.members[index]))
+        Some((index, &self.fields[index]))
     }
 }
 
-// === impl Spellings ===
+// === impl EnumNames ===
 
-impl Spellings {
+impl EnumNames {
     pub(super) fn name(&self, number: i32) -> Option<&str> {
         self.named.iter().find(|(known, _)| *known == number).map(|(_, name)| &**name)
     }
@@ -229,7 +229,7 @@ struct Builder<'a> {
     options: Options,
     by_name: &'a BTreeMap<String, Index>,
     extent: Extent,
-    absent: BTreeMap<String, Vec<Absent>>,
+    unimplemented: BTreeMap<String, Vec<UnimplementedField>>,
 }
 
 /// Which fields and packages a schema includes.
@@ -238,7 +238,7 @@ enum Extent {
     /// Only the fields and packages that AWS has.
     Aws,
     /// All fields and packages, including Berth-specific ones.
-    Whole,
+    Full,
 }
 
 // === impl Options ===
@@ -261,12 +261,13 @@ impl Builder<'_> {
     fn message(&self, message: &MessageDescriptor) -> Message {
         // The top-level lists of a response are always written, even when empty.
         let is_answer = message.name().ends_with("Response");
-        let is_known = |field: &FieldDescriptor| self.extent == Extent::Whole || field.number() < OWN_MEMBERS;
+        let is_known =
+            |field: &FieldDescriptor| self.extent == Extent::Full || field.number() < FIRST_BERTH_FIELD;
         let known = message.fields().filter(is_known).filter(|field| field.name() != EMPTY_FIELDS);
         let known = known.filter(|field| self.extent == Extent::Aws || !is_digest(field));
-        let mut members: Vec<_> = known.map(|field| self.member(&field, is_answer)).collect();
-        members.sort_by_key(|member| member.number);
-        let places = || members.iter().enumerate();
+        let mut fields: Vec<_> = known.map(|field| self.field(&field, is_answer)).collect();
+        fields.sort_by_key(|member| member.number);
+        let places = || fields.iter().enumerate();
         let request_names = places().filter_map(|(index, member)| {
             let field = message.get_field(member.number)?;
             let name: Box<str> = field.options().get_extension(&self.options.request_name).as_str()?.into();
@@ -274,27 +275,29 @@ impl Builder<'_> {
         });
         let json_names = places().map(|(index, member)| (member.json_name.clone(), index));
         let by_json_name = json_names.chain(request_names).collect();
-        let last = members.last().map_or(0, |member| member.number);
-        let by_number = (0..=last).map(|number| members.iter().position(|member| member.number == number));
-        let absent = self.absent.get(message.full_name()).cloned().unwrap_or_default();
+        let last = fields.last().map_or(0, |member| member.number);
+        let by_number = (0..=last).map(|number| fields.iter().position(|member| member.number == number));
+        let unimplemented = self.unimplemented.get(message.full_name()).cloned().unwrap_or_default();
         let records_empty = message.get_field(empty::FIELD).is_some_and(|field| field.name() == EMPTY_FIELDS);
-        Message { by_number: by_number.collect(), records_empty, by_json_name, members, absent }
+        Message { by_number: by_number.collect(), records_empty, by_json_name, fields, unimplemented }
     }
 
-    fn member(&self, field: &FieldDescriptor, is_answer: bool) -> Member {
+    fn field(&self, field: &FieldDescriptor, is_answer: bool) -> FieldSchema {
         let shown =
             is_answer || field.options().get_extension(&self.options.shown_empty).as_bool() == Some(true);
-        let (many, kind) = match field.kind() {
-            Kind::Message(entry) if field.is_map() => (Many::Map, entry.map_entry_value_field().kind()),
-            kind if field.is_list() => (if shown { Many::ShownList } else { Many::List }, kind),
-            kind => (Many::One, kind),
+        let (cardinality, kind) = match field.kind() {
+            Kind::Message(entry) if field.is_map() => {
+                (Cardinality::Map, entry.map_entry_value_field().kind())
+            }
+            kind if field.is_list() => (if shown { Cardinality::ShownList } else { Cardinality::List }, kind),
+            kind => (Cardinality::One, kind),
         };
         let shape = self.shape(kind);
-        Member {
+        FieldSchema {
             number: field.number(),
             json_name: field.json_name().into(),
             plain_name: field.name().replace('_', "").into(),
-            many,
+            cardinality,
             shape: shape.expect("the served packages use only types that AWS JSON supports"),
         }
     }
@@ -306,9 +309,9 @@ impl Builder<'_> {
             Kind::Int32 => Shape::Int32,
             Kind::Int64 => Shape::Int64,
             Kind::Double => Shape::Double,
-            Kind::Uint32 | Kind::Uint64 if self.extent == Extent::Whole => Shape::Unsigned,
+            Kind::Uint32 | Kind::Uint64 if self.extent == Extent::Full => Shape::Unsigned,
             Kind::Bytes => Shape::Bytes,
-            Kind::Enum(kind) => Shape::Enum(self.spellings(&kind)),
+            Kind::Enum(kind) => Shape::Enum(self.enum_names(&kind)),
             Kind::Message(message) => match message.full_name() {
                 "google.protobuf.Timestamp" => Shape::Time,
                 "google.protobuf.Value" => Shape::Document,
@@ -324,17 +327,17 @@ impl Builder<'_> {
     }
 
     /// Collects the AWS names of an enum's values, except the unspecified (zero) value, which AWS does not have.
-    fn spellings(&self, kind: &EnumDescriptor) -> Spellings {
+    fn enum_names(&self, kind: &EnumDescriptor) -> EnumNames {
         let values = kind.values().filter(|value| value.number() != 0);
         let named = values.map(|value| {
             let options = value.options();
             let spelling = options.get_extension(&self.options.aws_name);
             let spelling = spelling.as_str().unwrap_or_default();
             // Enums of Berth's own packages have no AWS name, so they use the protobuf name.
-            let is_own = spelling.is_empty() && self.extent == Extent::Whole;
+            let is_own = spelling.is_empty() && self.extent == Extent::Full;
             (value.number(), if is_own { value.name() } else { spelling }.into())
         });
-        Spellings { named: named.collect(), in_any_case: kind.name() == "TransportProtocol" }
+        EnumNames { named: named.collect(), in_any_case: kind.name() == "TransportProtocol" }
     }
 }
 
@@ -345,7 +348,7 @@ mod tests {
     #[test]
     fn every_value_of_every_enum_has_a_spelling() {
         for message in &Schema::get().messages {
-            for member in &message.members {
+            for member in &message.fields {
                 if let Shape::Enum(spellings) = &member.shape {
                     assert!(spellings.names().all(|name| !name.is_empty()), "{}", member.json_name);
                 }
@@ -355,13 +358,13 @@ mod tests {
 
     #[test]
     fn the_full_schema_for_the_console_builds() {
-        assert!(Schema::whole("berth.agent.v1.TaskSamples").is_some());
+        assert!(Schema::full_message("berth.agent.v1.TaskSamples").is_some());
     }
 
     #[test]
     fn no_message_has_more_fields_than_the_writers_bit_set() {
         for message in &Schema::get().messages {
-            assert!(message.members.len() <= 64);
+            assert!(message.fields.len() <= 64);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! AWS Signature Version 4: parses a request's `Authorization` header and verifies its signature.
 //!
 //! The signature is recomputed from the request with the secret of the named access key, and compared in constant time.
-//! As in AWS, there is no replay protection: a copy of a request is accepted while its date is within [`SKEW_S`] of the
+//! As in AWS, there is no replay protection: a copy of a request is accepted while its date is within [`MAX_SKEW_S`] of the
 //! current time, in either direction.
 
 use std::borrow::Cow;
@@ -15,7 +15,7 @@ use http::{HeaderMap, header};
 use subtle::ConstantTimeEq;
 
 /// The maximum difference between the signer's clock and this host's, in seconds. Source: AWS, 5 minutes.
-pub const SKEW_S: i64 = 300;
+pub const MAX_SKEW_S: i64 = 300;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const TERMINATOR: &str = "aws4_request";
@@ -44,7 +44,7 @@ pub struct Authorization<'a> {
 
 /// The reason why a request failed authentication, with AWS's error messages.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum SignatureError {
     /// The request is not signed.
     #[error("Missing Authentication Token")]
     Missing,
@@ -61,9 +61,9 @@ pub enum Refusal {
     Expired,
 }
 
-// === impl Refusal ===
+// === impl SignatureError ===
 
-impl Refusal {
+impl SignatureError {
     /// Returns the AWS exception name for this error.
     pub fn name(&self) -> &'static str {
         match self {
@@ -80,23 +80,23 @@ impl Refusal {
 
 impl<'a> Authorization<'a> {
     /// Parses the `Authorization` header of a request.
-    pub fn of(headers: &'a HeaderMap) -> Result<Self, Refusal> {
-        let value = headers.get(header::AUTHORIZATION).ok_or(Refusal::Missing)?;
+    pub fn of(headers: &'a HeaderMap) -> Result<Self, SignatureError> {
+        let value = headers.get(header::AUTHORIZATION).ok_or(SignatureError::Missing)?;
         let value = value
             .to_str()
-            .map_err(|_| Refusal::Incomplete("The Authorization header is not valid text.".into()))?;
+            .map_err(|_| SignatureError::Incomplete("The Authorization header is not valid text.".into()))?;
         Self::parse(value)
     }
 
     /// Parses a header value of the form `AWS4-HMAC-SHA256 Credential=KEY/DATE/REGION/SERVICE/aws4_request,
     /// SignedHeaders=a;b, Signature=hex`.
-    pub fn parse(value: &'a str) -> Result<Self, Refusal> {
-        let parameters = value.strip_prefix(ALGORITHM).ok_or(Refusal::Missing)?;
+    pub fn parse(value: &'a str) -> Result<Self, SignatureError> {
+        let parameters = value.strip_prefix(ALGORITHM).ok_or(SignatureError::Missing)?;
         let named = |name: &str| {
             let mut parameters = parameters.split(',').map(str::trim);
             let found = parameters.find_map(|parameter| parameter.strip_prefix(name)?.strip_prefix('='));
             found.ok_or_else(|| {
-                Refusal::Incomplete(format!("Authorization header requires '{name}' parameter."))
+                SignatureError::Incomplete(format!("Authorization header requires '{name}' parameter."))
             })
         };
         let (credential, headers, signature) =
@@ -104,11 +104,11 @@ impl<'a> Authorization<'a> {
         let scope: Vec<&str> = credential.split('/').collect();
         let [access_key_id, date, region, service, terminator] = scope[..] else {
             let text = "Credential must have exactly 5 slash-delimited elements, e.g. keyid/date/region/service/term";
-            return Err(Refusal::Incomplete(format!("{text}, got '{credential}'")));
+            return Err(SignatureError::Incomplete(format!("{text}, got '{credential}'")));
         };
         if terminator != TERMINATOR {
             let text = "Credential should be scoped with a valid terminator";
-            return Err(Refusal::Invalid(format!("{text}: '{TERMINATOR}', not '{terminator}'.")));
+            return Err(SignatureError::Invalid(format!("{text}: '{TERMINATOR}', not '{terminator}'.")));
         }
         let signed_headers = headers.split(';').collect();
         Ok(Self { access_key_id, date, region, service, signed_headers, signature })
@@ -121,7 +121,7 @@ impl<'a> Authorization<'a> {
         body: &[u8],
         secret: &str,
         now_unix_ms: i64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), SignatureError> {
         let date = request.headers.get(DATE).and_then(|value| value.to_str().ok());
         let signed_at = date.and_then(|date| Some((date, unix_seconds(date)?)));
         let (date, signed_at) = signed_at.ok_or_else(no_date)?;
@@ -131,20 +131,22 @@ impl<'a> Authorization<'a> {
         if bool::from(expected.as_bytes().ct_eq(self.signature.as_bytes())) {
             return Ok(());
         }
-        Err(Refusal::Invalid(
+        Err(SignatureError::Invalid(
             "The request signature we calculated does not match the signature you provided. Check your AWS Secret \
              Access Key and signing method. Consult the service documentation for details."
                 .into(),
         ))
     }
 
-    fn check_headers(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+    fn check_headers(&self, headers: &HeaderMap) -> Result<(), SignatureError> {
         let unsigned = MUST_BE_SIGNED.iter().find(|name| {
             let named = self.signed_headers.iter().any(|signed| signed.eq_ignore_ascii_case(name));
             headers.contains_key(**name) && !named
         });
         let refused = |name: &&str| {
-            Err(Refusal::Invalid(format!("'{name}' must be a 'SignedHeader' in the AWS Authorization.")))
+            Err(SignatureError::Invalid(format!(
+                "'{name}' must be a 'SignedHeader' in the AWS Authorization."
+            )))
         };
         if !headers.contains_key(header::HOST) {
             return refused(&"host");
@@ -152,34 +154,40 @@ impl<'a> Authorization<'a> {
         unsigned.map_or(Ok(()), refused)
     }
 
-    fn check_date(&self, date: &str, signed_at: i64, now_unix_ms: i64) -> Result<(), Refusal> {
+    fn check_date(&self, date: &str, signed_at: i64, now_unix_ms: i64) -> Result<(), SignatureError> {
         let now = now_unix_ms.div_euclid(1_000);
         if date.get(..8) != Some(self.date) {
             let text =
                 "Date in Credential scope does not match YYYYMMDD from ISO-8601 version of date from HTTP";
             let of_request = date.get(..8).unwrap_or(date);
-            return Err(Refusal::Invalid(format!(
+            return Err(SignatureError::Invalid(format!(
                 "{text}: '{}' != '{of_request}', from '{date}'.",
                 self.date
             )));
         }
-        if signed_at < now.saturating_sub(SKEW_S) {
-            let (limit, now) = (iso_8601(now - SKEW_S), iso_8601(now));
+        if signed_at < now.saturating_sub(MAX_SKEW_S) {
+            let (limit, now) = (iso_8601(now - MAX_SKEW_S), iso_8601(now));
             let text = format!("Signature expired: {date} is now earlier than {limit} ({now} - 5 min.)");
-            return Err(Refusal::Invalid(text));
+            return Err(SignatureError::Invalid(text));
         }
-        if signed_at > now.saturating_add(SKEW_S) {
-            let (limit, now) = (iso_8601(now + SKEW_S), iso_8601(now));
+        if signed_at > now.saturating_add(MAX_SKEW_S) {
+            let (limit, now) = (iso_8601(now + MAX_SKEW_S), iso_8601(now));
             let text =
                 format!("Signature not yet current: {date} is still later than {limit} ({now} + 5 min.)");
-            return Err(Refusal::Invalid(text));
+            return Err(SignatureError::Invalid(text));
         }
         Ok(())
     }
 
     /// Computes the expected signature with `secret`, over the headers listed in `SignedHeaders`.
-    fn sign(&self, request: &Parts, body: &[u8], secret: &str, signed_at: i64) -> Result<String, Refusal> {
-        let unreadable = || Refusal::Incomplete("The signed headers cannot be read.".to_owned());
+    fn sign(
+        &self,
+        request: &Parts,
+        body: &[u8],
+        secret: &str,
+        signed_at: i64,
+    ) -> Result<String, SignatureError> {
+        let unreadable = || SignatureError::Incomplete("The signed headers cannot be read.".to_owned());
         let headers = request.headers.iter().filter(|(name, _)| {
             self.signed_headers.iter().any(|signed| signed.eq_ignore_ascii_case(name.as_str()))
         });
@@ -209,8 +217,8 @@ impl<'a> Authorization<'a> {
     }
 }
 
-fn no_date() -> Refusal {
-    Refusal::Incomplete("Authorization header requires existence of a 'X-Amz-Date' header.".into())
+fn no_date() -> SignatureError {
+    SignatureError::Incomplete("Authorization header requires existence of a 'X-Amz-Date' header.".into())
 }
 
 /// Parses a date such as `20260131T120000Z` to Unix seconds.

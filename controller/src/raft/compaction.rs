@@ -34,12 +34,12 @@ pub(super) async fn run(raft: Raft<TypeConfig>, log: LogStore, bytes: u64) -> In
     loop {
         interval.tick().await;
         let step = step(&raft.metrics().borrow(), &log, bytes);
-        let asked = match step {
+        let requested = match step {
             Step::Snapshot => raft.trigger().snapshot().await,
             Step::Purge { upto } => raft.trigger().purge_log(upto).await,
             Step::Nothing => Ok(()),
         };
-        if let Err(error) = asked {
+        if let Err(error) = requested {
             debug!(%error, ?step, "consensus is stopping");
         }
     }
@@ -57,7 +57,7 @@ fn step(metrics: &RaftMetrics<ControllerId, BasicNode>, log: &LogStore, bytes: u
     if behind <= kept {
         return Step::Nothing;
     }
-    match (log.index_leaving(since + kept), snapshot) {
+    match (log.purge_index_for(since + kept), snapshot) {
         // Entries that no snapshot covers are never purged, however large they are.
         (Some(target), Some(snapshot)) => Step::Purge { upto: target.min(snapshot) },
         _ => Step::Nothing,

@@ -19,7 +19,7 @@ use super::{Consensus, ControllerId};
 
 /// Another controller's response to a `Greet` RPC, with its measured clock skew.
 #[derive(Clone, Debug)]
-pub(super) struct Witness {
+pub(super) struct PeerReport {
     pub(super) is_voter: bool,
     /// A lower bound on how far the other host's clock is ahead of this host's. Negative if it is behind.
     pub(super) skew_ms: i64,
@@ -27,7 +27,7 @@ pub(super) struct Witness {
 }
 
 /// The results of comparing this controller's clock and state with those of the other controllers.
-pub(super) struct Findings {
+pub(super) struct ComparisonResults {
     pub(super) digests: Digests,
     /// The clock skew, in milliseconds, of each controller that responded when clocks were last compared.
     skews_ms: Mutex<BTreeMap<ControllerId, i64>>,
@@ -43,8 +43,8 @@ const REPORT_PERIOD: Duration = Duration::from_secs(60);
 impl Consensus {
     /// Returns all controllers, with the results of the last clock and state comparison.
     pub(crate) fn controllers(&self) -> Vec<Controller> {
-        let (offset_ms, skews_ms) = (self.clock_offset_ms(), self.findings().skews_ms.lock().clone());
-        let differences = self.findings().digests.differences();
+        let (offset_ms, skews_ms) = (self.clock_offset_ms(), self.comparison().skews_ms.lock().clone());
+        let differences = self.comparison().digests.differences();
         let describe = |member: Member| {
             let skew_ms = if member.id == self.id() { Some(0) } else { skews_ms.get(&member.id).copied() };
             Controller {
@@ -58,29 +58,29 @@ impl Consensus {
 
     /// Returns how far the host's clock is ahead of cluster time.
     pub(super) fn clock_offset_ms(&self) -> i64 {
-        self.bounded().host().unix_ms().saturating_sub(self.now().unix_ms())
+        self.bounded_clock().host().unix_ms().saturating_sub(self.now().unix_ms())
     }
 
     /// Periodically compares clocks and state digests with the other controllers. Runs until it is dropped.
     pub(super) async fn compare(self, witnesses: Peers) {
         loop {
             sleep(PERIOD).await;
-            let (heard, findings) = (self.ask_witnesses(&witnesses).await, self.findings());
-            findings.note_clocks(&heard);
+            let (heard, findings) = (self.collect_peer_reports(&witnesses).await, self.comparison());
+            findings.record_clock_skews(&heard);
             heard.iter().for_each(|one| findings.digests.compare(&one.response));
             findings
                 .digests
-                .forget_all_but(&self.members().iter().map(|member| member.id).collect::<Vec<_>>());
+                .retain_members(&self.members().iter().map(|member| member.id).collect::<Vec<_>>());
         }
     }
 
     /// Sends a `Greet` RPC to the other controllers and returns their responses. A controller is omitted if it rejects
     /// the token, which happens when both its host clock and its cluster clock are too far from this host's clock.
-    pub(super) async fn ask_witnesses(&self, witnesses: &Peers) -> Vec<Witness> {
-        let host = self.bounded().host();
+    pub(super) async fn collect_peer_reports(&self, witnesses: &Peers) -> Vec<PeerReport> {
+        let host = self.bounded_clock().host();
         let others = self.members().into_iter().filter(|member| member.id != self.id());
         let calls = others.map(async |member| {
-            let mut client = witnesses.client(&self.peers().place(member.id, &member.address));
+            let mut client = witnesses.client(&self.peers().address_of(member.id, &member.address));
             // Leave the controller id out of the `Greet` request, so that it does not announce this controller's
             // address.
             let (request, before) = (request_for(member.id, GreetRequest::default()), host.unix_ms());
@@ -89,21 +89,21 @@ impl Consensus {
             // ours.
             let (after, theirs) = (host.unix_ms().max(before), response.host_clock_ms.unwrap_or(before));
             let skew_ms = theirs.saturating_sub(theirs.clamp(before, after));
-            Some(Witness { is_voter: member.voter, skew_ms, response })
+            Some(PeerReport { is_voter: member.voter, skew_ms, response })
         });
         join_all(calls).await.into_iter().flatten().collect()
     }
 }
 
-// === impl Findings ===
+// === impl ComparisonResults ===
 
-impl Findings {
+impl ComparisonResults {
     pub(super) fn new(digests: Digests) -> Self {
         Self { digests, skews_ms: Mutex::default(), full_disk_reported: Mutex::default() }
     }
 
     /// Returns the largest difference between this host's clock and another controller's.
-    pub(super) fn largest_skew_ms(&self) -> i64 {
+    pub(super) fn max_skew_ms(&self) -> i64 {
         self.skews_ms.lock().values().map(|skew| skew.saturating_abs()).max().unwrap_or(0)
     }
 
@@ -117,7 +117,7 @@ impl Findings {
         is_due
     }
 
-    fn note_clocks(&self, heard: &[Witness]) {
+    fn record_clock_skews(&self, heard: &[PeerReport]) {
         let known = heard.iter().filter(|one| one.response.host_clock_ms.is_some());
         let now: BTreeMap<ControllerId, i64> =
             known.map(|one| (one.response.controller_id.into(), one.skew_ms)).collect();

@@ -76,12 +76,12 @@ impl Config {
     }
 
     /// Validates the configuration, and returns a message for each invalid or contradictory value.
-    pub fn mistakes(&self) -> Vec<String> {
+    pub fn validation_errors(&self) -> Vec<String> {
         let (heartbeat, min, max) = (self.heartbeat, self.election_timeout_min, self.election_timeout_max);
         let mut mistakes = Vec::new();
-        let mut check = |holds: bool, mistake: String| {
+        let mut check = |holds: bool, error: String| {
             if !holds {
-                mistakes.push(mistake);
+                mistakes.push(error);
             }
         };
         check(
@@ -109,7 +109,7 @@ impl Config {
     }
 
     /// Returns how long a controller may go without responding before it counts as unreachable.
-    pub(super) fn silence_max(&self) -> Duration {
+    pub(super) fn unreachable_timeout(&self) -> Duration {
         self.election_timeout_max.get() * 3
     }
 
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn the_defaults_are_consistent_and_replace_a_leader_within_a_second() {
         let config = Config::default();
-        assert_eq!(config.mistakes(), Vec::<String>::new());
+        assert_eq!(config.validation_errors(), Vec::<String>::new());
         let tick = config.heartbeat.get() * 3 / 2;
         assert!(config.election_timeout_max.get() * 2 + tick < Duration::from_secs(1));
     }
@@ -161,7 +161,7 @@ mod tests {
         let of = |ms| Config::with_election_timeout(NonZeroDuration::from_millis(ms));
         assert_eq!(of(250), Config::default());
         assert_eq!((millis(of(1_000).heartbeat), millis(of(1_000).election_timeout_max)), (400, 1_600));
-        assert!((250..=1_000).all(|ms| of(ms).mistakes().is_empty()));
+        assert!((250..=1_000).all(|ms| of(ms).validation_errors().is_empty()));
     }
 
     #[test]
@@ -177,7 +177,7 @@ mod tests {
             ..Config::default()
         };
         assert_eq!(
-            config.mistakes(),
+            config.validation_errors(),
             [
                 "election_timeout_min (300ms) must be at least twice the heartbeat (200ms)",
                 "election_timeout_max (600ms) must be below twice election_timeout_min (300ms)",

@@ -13,7 +13,7 @@ use berth_model::core::id::Revision;
 use berth_model::core::time::Timestamp;
 use berth_model::state::View;
 use berth_process::clock::Clock;
-use berth_process::clock::bounded::Bounded;
+use berth_process::clock::bounded::BoundedClock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::AccessKey;
 use berth_process::net::Connector;
@@ -26,24 +26,24 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::MemoryDisk;
-use super::basis::{Condition, Lead, Optimism};
-use super::comparison::Findings;
-use super::directory::Directory;
+use super::comparison::ComparisonResults;
 use super::disk::Disk;
-use super::entrance::{self, Opened, Stores};
 use super::leadership::Leadership;
+use super::membership_file;
+use super::peer_addresses::PeerAddresses;
 use super::peers::Peers;
+use super::proposal_queue::Submitter;
 use super::read_index::{Index, ReadIndex, RoundError};
-use super::salvage::Salvage;
+use super::recovery::RecoverySource;
 use super::snapshot_store::SnapshotStore;
-use super::standing;
 use super::start_error::StartError;
-use super::submit::Submitter;
+use super::startup_check::{self, CheckedDataDir, Stores};
 use super::time::ClusterTime;
+use super::write_condition::{Condition, FreshnessHeuristic, LeaderStatus};
 use super::{Config, ControllerId, OpenRaft, compaction};
-use crate::budget::Space;
+use crate::disk_budget::DiskSpace;
 use crate::feed::{self, Feed};
-use assemble::{Place, spawn_until, start_with};
+use assemble::{NodeContext, spawn_until, start_with};
 
 /// A handle to this controller's Raft node, which is a member of the cluster or about to become one. Cheap to clone.
 #[derive(Clone)]
@@ -65,7 +65,7 @@ pub struct Setup {
     /// The access key with which controllers authenticate to each other.
     pub peer_key: AccessKey,
     /// The cluster to start in: its id, seed addresses, and the join and recovery options.
-    pub origin: Origin,
+    pub cluster: ClusterOptions,
     /// Reports why this controller is not ready while it cannot participate in the cluster.
     pub readiness: Readiness,
     /// The shutdown scope in which the background tasks of consensus are spawned.
@@ -75,7 +75,7 @@ pub struct Setup {
 /// The settings that identify this controller's Raft cluster and say how to create or join it. They are known before
 /// the data directory is read.
 #[derive(Clone, Debug, Default)]
-pub struct Origin {
+pub struct ClusterOptions {
     /// The expected cluster id. If it is empty, the stored id is not checked.
     pub cluster_id: String,
     /// Addresses at which to look for other controllers, as `host:port`.
@@ -83,7 +83,7 @@ pub struct Origin {
     /// Whether the controller was started with `--join`, which lets it rejoin even after it was removed.
     pub joins: bool,
     /// If set, recovers the cluster from this source after a permanent loss of quorum.
-    pub salvage: Option<Salvage>,
+    pub recovery: Option<RecoverySource>,
 }
 
 /// Where the Raft log and the snapshots are stored.
@@ -114,10 +114,10 @@ struct Inner {
     id: ControllerId,
     address: String,
     config: Config,
-    bounded: Bounded,
+    bounded_clock: BoundedClock,
     /// The host's clock with its jumps filtered out, as provided by `bounded`.
     clock: Clock,
-    findings: Findings,
+    comparison: ComparisonResults,
     time: ClusterTime,
     entropy: Entropy,
     peer_key: AccessKey,
@@ -125,15 +125,15 @@ struct Inner {
     feed: Feed,
     peers: Peers,
     leadership: watch::Receiver<Leadership>,
-    directory: watch::Receiver<Directory>,
+    directory: watch::Receiver<PeerAddresses>,
     submitter: Submitter,
     forwarder: Submitter,
     read_index: ReadIndex,
     change_index: ReadIndex,
-    lead: Lead,
-    optimism: Optimism,
+    leader_status: LeaderStatus,
+    freshness: FreshnessHeuristic,
     /// Held during a membership change.
-    changing_members: Mutex<()>,
+    membership_lock: Mutex<()>,
     disk: Option<Arc<Disk>>,
     /// The number of times that the cluster has been recovered, as far as this controller knows.
     generation: AtomicU64,
@@ -144,7 +144,7 @@ struct Inner {
 }
 
 /// The delay between a read's attempts to reach the leader.
-const READ_PAUSE: Duration = Duration::from_millis(20);
+const READ_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 // === impl Storage ===
 
@@ -164,9 +164,9 @@ impl Consensus {
     /// Loads the stored data and starts Raft. A new controller stays idle until it is bootstrapped or admitted to a
     /// cluster.
     pub async fn start(setup: Setup) -> Result<Self, StartError> {
-        let mistakes = setup.config.mistakes();
-        if !mistakes.is_empty() {
-            return Err(StartError::Config(mistakes));
+        let errors = setup.config.validation_errors();
+        if !errors.is_empty() {
+            return Err(StartError::Config(errors));
         }
         let shutdown = setup.shutdown.clone();
         let signer = Signer::new(
@@ -174,27 +174,33 @@ impl Consensus {
             &setup.peer_key.secret_access_key,
             setup.clock.clone(),
         );
-        let peers = Peers::new(setup.connector.clone(), signer, setup.config.silence_max());
+        let peers = Peers::new(setup.connector.clone(), signer, setup.config.unreachable_timeout());
         match setup.storage.clone() {
             Storage::Directory(dir) => {
-                let Opened { stores, standing, joining } =
-                    Box::pin(entrance::open(&dir, &setup, &peers)).await?;
+                let CheckedDataDir { stores, membership_file, joining } =
+                    Box::pin(startup_check::open(&dir, &setup, &peers)).await?;
                 let Stores { disk, id, log, snapshots, newest } = stores;
                 let most = setup.config.snapshot_every_mib << 20;
-                let log_bytes = Space::of(&dir).map_or(most, |space| space.log_bytes(most));
-                let place = Place { id, peers, generation: standing.generation, joining, disk: Some(disk) };
+                let log_bytes = DiskSpace::of(&dir).map_or(most, |space| space.log_bytes(most));
+                let place = NodeContext {
+                    id,
+                    peers,
+                    generation: membership_file.generation,
+                    joining,
+                    disk: Some(disk),
+                };
                 let started = Box::pin(start_with(setup, place, log.clone(), (snapshots, newest))).await?;
                 let compaction = compaction::run(started.0.raft.clone(), log, log_bytes);
                 spawn_until(&started.0.stopping, &shutdown, "log-compaction", compaction);
-                entrance::check_cluster(&dir, started.view().cluster_id(), &standing.cluster_id)?;
-                let noting = standing::follow(started.0.raft.server_metrics(), dir, standing);
+                startup_check::check_cluster(&dir, started.view().cluster_id(), &membership_file.cluster_id)?;
+                let noting = membership_file::follow(started.0.raft.server_metrics(), dir, membership_file);
                 spawn_until(&started.0.stopping, &shutdown, "standing", noting);
                 Ok(started)
             }
             Storage::Memory(disk) => {
-                let id = disk.id(|| ControllerId::draw(&setup.entropy));
+                let id = disk.id(|| ControllerId::generate(&setup.entropy));
                 let snapshots = SnapshotStore::memory(Arc::clone(&disk.snapshot))?;
-                let place = Place { id, peers, generation: 0, joining: None, disk: None };
+                let place = NodeContext { id, peers, generation: 0, joining: None, disk: None };
                 Box::pin(start_with(setup, place, disk, snapshots)).await
             }
         }
@@ -221,7 +227,7 @@ impl Consensus {
 
     /// Returns the addresses to send a join request to, if the startup check decided that this controller must join an
     /// existing cluster.
-    pub fn joining(&self) -> Option<&[String]> {
+    pub fn join_addresses(&self) -> Option<&[String]> {
         self.0.joining.as_deref()
     }
 
@@ -231,7 +237,7 @@ impl Consensus {
     }
 
     /// Returns a watch of the controllers' addresses.
-    pub fn directory(&self) -> watch::Receiver<Directory> {
+    pub fn directory(&self) -> watch::Receiver<PeerAddresses> {
         self.0.directory.clone()
     }
 
@@ -246,16 +252,16 @@ impl Consensus {
         let revision = self.read_revision(deadline).await?;
         match tokio::time::timeout_at(deadline, self.0.feed.wait_for_revision(revision)).await {
             Ok(Ok(view)) => Ok(view),
-            Ok(Err(feed::Ended)) => Err(ReadError::Stopping),
+            Ok(Err(feed::FeedClosed)) => Err(ReadError::Stopping),
             Err(_elapsed) => Err(ReadError::Behind(revision)),
         }
     }
 
     /// Returns the state against which to validate a write, and the precondition for the resulting command; see
-    /// [`super::basis`]. A follower asks the leader for the revision to use. Returns `None` if no leader is available.
+    /// [`super::write_condition`]. A follower asks the leader for the revision to use. Returns `None` if no leader is available.
     pub async fn basis(&self) -> Option<(View, Condition)> {
         let deadline = Instant::now() + self.config().read_timeout.get();
-        let (revision, term) = match self.0.lead.committed() {
+        let (revision, term) = match self.0.leader_status.committed() {
             Some(own) => own,
             None => self.0.change_index.get().await.ok().and_then(|it| Some((it.revision, it.term?)))?,
         };
@@ -265,24 +271,24 @@ impl Consensus {
     }
 
     /// Returns this controller's local state for validating a write, and the condition on which the write may be
-    /// applied. Unlike [`Self::basis`], this does not query the leader. Returns `None` unless this is a follower whose
+    /// applied. Unlike [`Self::write_condition`], this does not query the leader. Returns `None` unless this is a follower whose
     /// state is probably current.
     pub async fn local_basis(&self) -> Option<(View, Condition)> {
         let view = self.view();
         let condition = Condition::Revision(view.revision());
-        self.0.optimism.trusts(&view).await.then_some((view, condition))
+        self.0.freshness.is_likely_current(&view).await.then_some((view, condition))
     }
 
     /// Records that the leader rejected a command because its condition did not hold.
     pub(crate) fn note_rejection(&self) {
-        self.0.optimism.note_rejection();
+        self.0.freshness.note_rejection();
     }
 
     /// Returns the committed revision and the Raft term, which a follower needs in order to validate a write. Returns
     /// `None` unless this controller is an established leader.
     pub(super) async fn change_index(&self) -> Option<Index> {
-        let (revision, term) = self.0.lead.committed()?;
-        self.0.lead.commits.expedite(revision);
+        let (revision, term) = self.0.leader_status.committed()?;
+        self.0.leader_status.commits.expedite(revision);
         Some(Index { revision, term: Some(term) })
     }
 
@@ -297,10 +303,10 @@ impl Consensus {
                     Err(RoundError::Overloaded) => return Err(ReadError::Overloaded),
                     Err(error @ (RoundError::NoLeader | RoundError::Unconfirmed(_))) => error,
                 };
-            if Instant::now() + READ_PAUSE >= deadline {
+            if Instant::now() + READ_RETRY_DELAY >= deadline {
                 return Err(ReadError::NoLeader(last.to_string()));
             }
-            tokio::time::sleep(READ_PAUSE).await;
+            tokio::time::sleep(READ_RETRY_DELAY).await;
         }
     }
 
@@ -357,12 +363,12 @@ impl Consensus {
         &self.0.time
     }
 
-    pub(super) fn bounded(&self) -> &Bounded {
-        &self.0.bounded
+    pub(super) fn bounded_clock(&self) -> &BoundedClock {
+        &self.0.bounded_clock
     }
 
-    pub(super) fn findings(&self) -> &Findings {
-        &self.0.findings
+    pub(super) fn comparison(&self) -> &ComparisonResults {
+        &self.0.comparison
     }
 
     /// Returns the data directory, or `None` if the log is in memory.
@@ -391,8 +397,8 @@ impl Consensus {
         &self.0.peer_key
     }
 
-    pub(super) fn changing_members(&self) -> &Mutex<()> {
-        &self.0.changing_members
+    pub(super) fn membership_lock(&self) -> &Mutex<()> {
+        &self.0.membership_lock
     }
 
     /// Returns the size of the log's files, or `None` if the log is in memory.
@@ -407,6 +413,6 @@ impl Consensus {
 
     /// Returns whether this controller has recently heard from controller `id`.
     pub(super) fn is_reachable(&self, id: ControllerId) -> bool {
-        self.0.peers.is_heard(id)
+        self.0.peers.is_reachable(id)
     }
 }

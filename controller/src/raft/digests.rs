@@ -48,7 +48,7 @@ pub(super) fn is_checkpoint(before: Timestamp, after: Timestamp) -> bool {
 /// Returns the Berth version that digests are tagged with, because another version may serialise the same state
 /// differently.
 pub(super) fn version() -> String {
-    format!("{}/{}", env!("CARGO_PKG_VERSION"), level::KNOWN)
+    format!("{}/{}", env!("CARGO_PKG_VERSION"), level::SUPPORTED)
 }
 
 // === impl Digests ===
@@ -103,7 +103,7 @@ impl Digests {
     }
 
     /// Drops the comparison results of controllers that are not in `members`.
-    pub(super) fn forget_all_but(&self, members: &[ControllerId]) {
+    pub(super) fn retain_members(&self, members: &[ControllerId]) {
         self.0.differs.lock().retain(|id, _| members.contains(id));
     }
 

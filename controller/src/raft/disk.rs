@@ -26,7 +26,7 @@ const CACHE_BYTES: u64 = 8 << 20;
 
 /// How long to wait for the previous process to release the database lock. The supervisor may start this process before
 /// the previous one has fully exited, and sled's threads briefly outlive the database.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(2);
+const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 const RELEASE_POLL: Duration = Duration::from_millis(10);
 
 /// The histogram buckets for sync latency, from a fast local disk to one slow enough to delay elections.
@@ -56,13 +56,13 @@ pub enum DiskError {
         what: &'static str,
     },
     #[error("the log has a gap before entry {before}")]
-    Hole {
+    Gap {
         /// The index of the first entry after the gap.
         before: u64,
     },
     /// The log has lost entries at its end that had been synced.
     #[error("the log ends {}, but had previously reached entry {synced}", after(*.last))]
-    Short {
+    Truncated {
         /// The index of the last entry that exists, or `None` if the log is empty.
         last: Option<u64>,
         /// The index of the last entry that is known to have been synced.
@@ -87,7 +87,7 @@ impl Disk {
             .cache_capacity(CACHE_BYTES)
             // Disable background flushes: the log writer decides when to flush, and waits for the device.
             .flush_every_ms(None);
-        let db = open_released(&config).map_err(|error| match error {
+        let db = open_when_unlocked(&config).map_err(|error| match error {
             busy if is_locked(&busy) => DiskError::InUse { path: path.clone() },
             source => failed(source),
         })?;
@@ -151,7 +151,7 @@ impl DiskError {
     }
 
     /// Returns whether the error means corrupt or lost data, as opposed to data that cannot be accessed.
-    pub(super) fn is_damage(&self) -> bool {
+    pub(super) fn is_corruption(&self) -> bool {
         match self {
             Self::Open { source, .. } | Self::Read(source) => {
                 // sled reports inconsistent records with `ErrorKind::Other`.
@@ -160,7 +160,7 @@ impl DiskError {
                     io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::Other
                 )
             }
-            Self::Malformed { .. } | Self::Hole { .. } | Self::Short { .. } | Self::VoteLost => true,
+            Self::Malformed { .. } | Self::Gap { .. } | Self::Truncated { .. } | Self::VoteLost => true,
             Self::InUse { .. } | Self::Write(_) | Self::Sync(_) => false,
         }
     }
@@ -175,9 +175,9 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Opens the database, retrying for up to `RELEASE_PATIENCE` while another process holds its lock.
-fn open_released(config: &sled::Config) -> io::Result<sled::Db> {
-    let deadline = Instant::now() + RELEASE_PATIENCE;
+/// Opens the database, retrying for up to `LOCK_RELEASE_TIMEOUT` while another process holds its lock.
+fn open_when_unlocked(config: &sled::Config) -> io::Result<sled::Db> {
+    let deadline = Instant::now() + LOCK_RELEASE_TIMEOUT;
     loop {
         match config.open().map_err(io::Error::from) {
             Err(busy) if is_locked(&busy) && Instant::now() < deadline => std::thread::sleep(RELEASE_POLL),

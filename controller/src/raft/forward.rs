@@ -13,12 +13,13 @@ use tracing::{debug, warn};
 use super::ControllerId;
 use super::leadership::{Leader, Leadership};
 use super::network::{decode, encode};
-use super::peers::{Peers, is_certainly_undone, request_for};
-use super::submit::{
-    Answer, Bounds, Refusal, Submission, Submissions, answer_each, envelopes, pump, refuse_all, terms,
+use super::peers::{Peers, had_no_effect, request_for};
+use super::proposal_queue::{
+    BatchLimits, ProposalResult, Submission, Submissions, SubmitError, complete_each, envelopes, reject_all,
+    run_batcher, terms,
 };
 use super::time::ClusterTime;
-use crate::limits::{FORWARD_COMMANDS, FORWARDS_IN_FLIGHT, LAST_WORD};
+use crate::limits::{FORWARD_COMMANDS, FORWARD_GRACE_PERIOD, FORWARDS_IN_FLIGHT};
 
 /// Sends batches of proposals from this follower to the leader.
 pub(super) struct Forwarder {
@@ -29,14 +30,14 @@ pub(super) struct Forwarder {
     pub(super) timeout: Duration,
 }
 
-const CALLS: Bounds = Bounds { in_flight: FORWARDS_IN_FLIGHT, commands: FORWARD_COMMANDS };
+const CALLS: BatchLimits = BatchLimits { in_flight: FORWARDS_IN_FLIGHT, commands: FORWARD_COMMANDS };
 
 // === impl Forwarder ===
 
 impl Forwarder {
     /// Forwards submitted proposals until the last submitter is dropped.
     pub(super) async fn run(self, time: ClusterTime, submissions: Submissions) {
-        pump(submissions, CALLS, &time, |batch| self.forward(batch)).await;
+        run_batcher(submissions, CALLS, &time, |batch| self.forward(batch)).await;
     }
 
     async fn forward(&self, batch: Vec<Submission>) {
@@ -45,47 +46,53 @@ impl Forwarder {
             (leadership.leader.clone(), leadership.term)
         };
         let Some(leader) = leader.filter(|leader| leader.id != self.id) else {
-            return refuse_all(batch, Refusal::NotProposed);
+            return reject_all(batch, SubmitError::NotProposed);
         };
         let request = ProposeRequest { envelope: encode(&envelopes(&batch)), terms: terms(&batch) };
-        match self.ask(&leader, term, request).await {
-            Ok(answers) => answer_each(batch, answers),
-            Err(refusal) => refuse_all(batch, refusal),
+        match self.call_leader(&leader, term, request).await {
+            Ok(responses) => complete_each(batch, responses),
+            Err(rejection) => reject_all(batch, rejection),
         }
     }
 
     /// Sends proposals to the leader and waits for its response. Shortly after the leader's term ends, it gives up with
     /// an unknown outcome.
-    async fn ask(&self, leader: &Leader, term: u64, request: ProposeRequest) -> Result<Vec<Answer>, Refusal> {
+    async fn call_leader(
+        &self,
+        leader: &Leader,
+        term: u64,
+        request: ProposeRequest,
+    ) -> Result<Vec<ProposalResult>, SubmitError> {
         let mut client = self.peers.client(&leader.address);
         let request = request_for(leader.id, request);
         let mut leadership = self.leadership.clone();
         let is_over = async {
             // An error means that this controller is stopping.
             let _ = leadership.wait_for(|leadership| leadership.term > term).await;
-            tokio::time::sleep(LAST_WORD).await;
+            tokio::time::sleep(FORWARD_GRACE_PERIOD).await;
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             // Not cancel-safe, which is fine: if the call is cancelled, its outcome is reported as unknown.
-            answer = tokio::time::timeout(self.timeout, client.propose(request)) => answer,
+            response = tokio::time::timeout(self.timeout, client.propose(request)) => response,
             // Cancel-safe: this branch only waits for the term to end.
-            () = is_over => return Err(Refusal::Unknown),
+            () = is_over => return Err(SubmitError::Unknown),
         };
-        let answer =
-            answer.map_err(|_elapsed| Refusal::Unknown)?.map_err(|status| refusal(leader, &status))?;
-        decode(&answer.get_ref().reply).map_err(|error| {
+        let response = response
+            .map_err(|_elapsed| SubmitError::Unknown)?
+            .map_err(|status| submit_error(leader, &status))?;
+        decode(&response.get_ref().reply).map_err(|error| {
             warn!(leader = %leader.id, %error, "cannot decode the leader's response to proposals");
-            Refusal::Unknown
+            SubmitError::Unknown
         })
     }
 }
 
-fn refusal(leader: &Leader, status: &Status) -> Refusal {
+fn submit_error(leader: &Leader, status: &Status) -> SubmitError {
     debug!(leader = %leader.id, %status, "the leader did not accept proposals");
     match status.code() {
-        _ if !is_certainly_undone(status) => Refusal::Unknown,
-        Code::ResourceExhausted => Refusal::Overloaded,
-        _ => Refusal::NotProposed,
+        _ if !had_no_effect(status) => SubmitError::Unknown,
+        Code::ResourceExhausted => SubmitError::Overloaded,
+        _ => SubmitError::NotProposed,
     }
 }

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use super::Consensus;
-use crate::budget::Space;
+use crate::disk_budget::DiskSpace;
 
 // === impl Consensus ===
 
@@ -19,13 +19,13 @@ impl Consensus {
             let metrics = metrics.borrow();
             metrics.membership_config.nodes().map(|(id, _)| *id).eq([self.id()])
         };
-        is_alone && Space::of(directory).is_ok_and(|space| !space.has_room_for_proposal(bytes as u64))
+        is_alone && DiskSpace::of(directory).is_ok_and(|space| !space.has_room_for_proposal(bytes as u64))
     }
 
     /// Returns the data directory if a proposal of `bytes` must be rejected because that directory is out of space.
     pub(crate) fn full_disk(&self, bytes: usize) -> Option<&Path> {
         let directory = self.data_dir().filter(|_| self.is_alone_on_full_disk(bytes))?;
-        if self.findings().is_time_to_report_full_disk() {
+        if self.comparison().is_time_to_report_full_disk() {
             tracing::error!(path = %directory.display(), "the disk is full; writes are rejected until space is freed");
         }
         Some(directory)

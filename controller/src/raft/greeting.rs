@@ -22,10 +22,10 @@ use super::peers::Peers;
 
 /// Another controller's response to a `Greet` call.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Heard {
+pub(super) struct GreetingReply {
     /// The address that the `Greet` RPC was sent to.
     pub(super) address: String,
-    pub(super) answer: GreetResponse,
+    pub(super) response: GreetResponse,
 }
 
 /// The cluster was recovered from another controller's data, so this controller's data is obsolete.
@@ -39,7 +39,7 @@ pub(super) struct Superseded {
 }
 
 /// The timeout of a `Greet` call to another controller. An address without a listener fails immediately.
-const PATIENCE: Duration = Duration::from_secs(1);
+const GREET_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of the `Greet` RPC that a controller sends before it bootstraps a cluster. If the other hosts drop
 /// packets, the first start of a cluster is delayed by this long.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,11 +49,15 @@ const BACKOFF_BASE: Duration = Duration::from_millis(200);
 const BACKOFF_CAP: Duration = Duration::from_secs(1);
 
 /// The interval at which unresponsive Raft members are sent a `Greet` request while the cluster has a leader.
-const SILENT_PERIOD: Duration = Duration::from_secs(10);
+const UNREACHABLE_GREET_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sends a `Greet` RPC to the controllers at `addresses`, and to any leader that they name. Returns the responses.
-pub(super) async fn greet(peers: &Peers, request: &GreetRequest, addresses: BTreeSet<String>) -> Vec<Heard> {
-    greet_within(PATIENCE, peers, request, addresses).await
+pub(super) async fn greet(
+    peers: &Peers,
+    request: &GreetRequest,
+    addresses: BTreeSet<String>,
+) -> Vec<GreetingReply> {
+    greet_within(GREET_TIMEOUT, peers, request, addresses).await
 }
 
 /// Looks for other controllers like `greet`, but with a longer timeout. A bootstrapping controller creates a new
@@ -62,7 +66,7 @@ pub(super) async fn greet_before_bootstrap(
     peers: &Peers,
     request: &GreetRequest,
     addresses: BTreeSet<String>,
-) -> Vec<Heard> {
+) -> Vec<GreetingReply> {
     greet_within(BOOTSTRAP_TIMEOUT, peers, request, addresses).await
 }
 
@@ -71,9 +75,9 @@ async fn greet_within(
     peers: &Peers,
     request: &GreetRequest,
     addresses: BTreeSet<String>,
-) -> Vec<Heard> {
+) -> Vec<GreetingReply> {
     let mut heard = greet_each(timeout, peers, request, &addresses).await;
-    let leaders = heard.iter().map(|one| one.answer.leader_address.clone());
+    let leaders = heard.iter().map(|one| one.response.leader_address.clone());
     let unheard = leaders.filter(|leader| !leader.is_empty() && !addresses.contains(leader)).collect();
     heard.extend(greet_each(timeout, peers, request, &unheard).await);
     heard
@@ -84,35 +88,36 @@ async fn greet_each(
     peers: &Peers,
     request: &GreetRequest,
     addresses: &BTreeSet<String>,
-) -> Vec<Heard> {
+) -> Vec<GreetingReply> {
     let greetings = addresses.iter().map(async |address| {
         let mut client = peers.client(address);
         let answered = tokio::time::timeout(timeout, client.greet(request.clone())).await;
-        let answer = answered.ok()?.ok()?.into_inner();
-        (answer.controller_id != request.controller_id).then(|| Heard { address: address.clone(), answer })
+        let response = answered.ok()?.ok()?.into_inner();
+        (response.controller_id != request.controller_id)
+            .then(|| GreetingReply { address: address.clone(), response })
     });
     join_all(greetings).await.into_iter().flatten().collect()
 }
 
 /// Returns the response of the leader with the highest generation (number of cluster recoveries). Leaders below
 /// `generation` are ignored.
-pub(super) fn leading(heard: &[Heard], generation: u64) -> Option<&Heard> {
-    let leads = |one: &&Heard| {
-        one.answer.leader_id == one.answer.controller_id && one.answer.generation >= generation
+pub(super) fn newest_leader(heard: &[GreetingReply], generation: u64) -> Option<&GreetingReply> {
+    let leads = |one: &&GreetingReply| {
+        one.response.leader_id == one.response.controller_id && one.response.generation >= generation
     };
-    heard.iter().filter(leads).max_by_key(|one| one.answer.generation)
+    heard.iter().filter(leads).max_by_key(|one| one.response.generation)
 }
 
 // === impl Consensus ===
 
 impl Consensus {
     /// Builds the response to another controller's greeting, and records the sender's address if it is a member.
-    pub(super) fn greeted(&self, request: &GreetRequest) -> GreetResponse {
+    pub(super) fn respond_to_greeting(&self, request: &GreetRequest) -> GreetResponse {
         let id = ControllerId::from(request.controller_id);
         let metrics = self.raft().metrics().borrow().clone();
         let takes_part = metrics.membership_config.membership().get_node(&id).is_some();
         if takes_part && request.generation == self.generation() {
-            self.peers().found(id, &request.address);
+            self.peers().record_address(id, &request.address);
         }
         let leadership = self.leadership().borrow().clone();
         // A leader without contact to a quorum may have been replaced long ago, so it does not report itself as the
@@ -124,16 +129,16 @@ impl Consensus {
             generation: self.generation(),
             leader_id: leader.as_ref().map_or(0, |leader| leader.id.get()),
             leader_address: leader
-                .map(|leader| self.peers().place(leader.id, &leader.address))
+                .map(|leader| self.peers().address_of(leader.id, &leader.address))
                 .unwrap_or_default(),
             takes_part,
             acknowledged: replicated.and_then(|logs| logs.get(&id).copied().flatten()).map(|log| log.index),
-            level: level::KNOWN,
+            level: level::SUPPORTED,
             has_cluster: metrics.membership_config.membership().nodes().next().is_some(),
-            host_clock_ms: Some(self.bounded().host().unix_ms()),
-            has_clock_jumped: self.bounded().jump_ms().is_some(),
+            host_clock_ms: Some(self.bounded_clock().host().unix_ms()),
+            has_clock_jumped: self.bounded_clock().jump_ms().is_some(),
             version: super::digests::version(),
-            digests: self.findings().digests.own(),
+            digests: self.comparison().digests.own(),
         }
     }
 
@@ -149,7 +154,7 @@ impl Consensus {
     /// Maintains contact with the other controllers. It announces this controller's address if they have an outdated
     /// one, and searches for them while there is no leader. Returns an error if the cluster was recovered without this
     /// controller.
-    pub(super) async fn keep_in_touch(self) -> Result<(), Superseded> {
+    pub(super) async fn maintain_peer_contact(self) -> Result<(), Superseded> {
         let mut backoff = Backoff::new(BACKOFF_BASE, BACKOFF_CAP, self.entropy().clone());
         let mut metrics = self.raft().metrics();
         let mut leadership = self.leadership();
@@ -161,18 +166,18 @@ impl Consensus {
                 return Ok(());
             }
             let leader = leadership.borrow_and_update().leader.clone();
-            let is_settled = leader.is_some() && self.is_known_here();
+            let is_settled = leader.is_some() && self.is_address_current();
             if let Some(leader) = leader.filter(|_| !is_settled) {
                 let told: Result<(), MembershipError> = if leader.id == self.id() {
-                    self.admit(self.id(), self.address(), level::KNOWN).await.map(drop)
+                    self.admit(self.id(), self.address(), level::SUPPORTED).await.map(drop)
                 } else {
-                    let address = self.peers().place(leader.id, &leader.address);
-                    self.ask_to_join(&address).await.map(drop)
+                    let address = self.peers().address_of(leader.id, &leader.address);
+                    self.request_join(&address).await.map(drop)
                 };
                 debug!(now = self.address(), ?told, "announcing a changed address to the other controllers");
             }
-            self.look_for_silent().await?;
-            let pause = if is_settled { SILENT_PERIOD } else { backoff.next_delay() };
+            self.greet_unreachable().await?;
+            let pause = if is_settled { UNREACHABLE_GREET_INTERVAL } else { backoff.next_delay() };
             if is_settled {
                 backoff.reset();
             }
@@ -184,7 +189,7 @@ impl Consensus {
     }
 
     /// Returns whether the Raft membership has this controller's current address.
-    fn is_known_here(&self) -> bool {
+    fn is_address_current(&self) -> bool {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow();
         let known = metrics.membership_config.membership().get_node(&self.id());
@@ -193,7 +198,7 @@ impl Consensus {
 
     /// Sends the `Greet` RPC, which announces this controller's address, to unreachable Raft members. While there is no
     /// leader, also sends it to the seed addresses.
-    async fn look_for_silent(&self) -> Result<(), Superseded> {
+    async fn greet_unreachable(&self) -> Result<(), Superseded> {
         let silent = self.members().into_iter().filter(|member| !member.reachable);
         let mut addresses: BTreeSet<String> = silent.map(|member| member.address).collect();
         if self.leadership().borrow().leader.is_none() {
@@ -201,11 +206,11 @@ impl Consensus {
         }
         addresses.remove(self.address());
         let heard = greet(self.peers(), &self.greeting(), addresses).await;
-        for one in heard.iter().filter(|one| one.answer.generation == self.generation()) {
-            self.peers().found(one.answer.controller_id.into(), &one.address);
+        for one in heard.iter().filter(|one| one.response.generation == self.generation()) {
+            self.peers().record_address(one.response.controller_id.into(), &one.address);
         }
-        match leading(&heard, self.generation() + 1) {
-            Some(leader) if leader.answer.takes_part => self.set_generation(leader.answer.generation),
+        match newest_leader(&heard, self.generation() + 1) {
+            Some(leader) if leader.response.takes_part => self.set_generation(leader.response.generation),
             Some(leader) => return Err(Superseded { leader: leader.address.clone() }),
             None => {}
         }

@@ -18,14 +18,14 @@ const TREE: &str = "identity";
 const KEY: &[u8] = b"controller_id";
 
 /// Returns the id stored on `disk`. At the first start, it generates an id and syncs it before returning.
-pub(super) fn load_or_draw(disk: &Disk, entropy: &Entropy) -> Result<ControllerId, DiskError> {
+pub(super) fn load_or_generate(disk: &Disk, entropy: &Entropy) -> Result<ControllerId, DiskError> {
     let tree = disk.tree(TREE)?;
     if let Some(bytes) = tree.get(KEY).map_err(DiskError::read)? {
         let bytes = <[u8; 8]>::try_from(&*bytes)
             .map_err(|_wrong_length| DiskError::Malformed { what: "controller id" })?;
         return Ok(ControllerId(u64::from_be_bytes(bytes)));
     }
-    let id = ControllerId::draw(entropy);
+    let id = ControllerId::generate(entropy);
     tree.insert(KEY, &id.0.to_be_bytes()).map_err(DiskError::write)?;
     disk.sync().map_err(DiskError::Sync)?;
     Ok(id)
@@ -35,7 +35,7 @@ pub(super) fn load_or_draw(disk: &Disk, entropy: &Entropy) -> Result<ControllerI
 
 impl ControllerId {
     /// Generates a random, non-zero id.
-    pub fn draw(entropy: &Entropy) -> Self {
+    pub fn generate(entropy: &Entropy) -> Self {
         loop {
             let id = entropy.u64();
             if id != 0 {
@@ -83,8 +83,8 @@ mod tests {
     #[test]
     fn an_id_is_generated_only_once() {
         let dir = tempfile::tempdir().unwrap();
-        let first = load_or_draw(&Disk::open(dir.path()).unwrap(), &Entropy::seeded(1)).unwrap();
-        let again = load_or_draw(&Disk::open(dir.path()).unwrap(), &Entropy::seeded(2)).unwrap();
+        let first = load_or_generate(&Disk::open(dir.path()).unwrap(), &Entropy::seeded(1)).unwrap();
+        let again = load_or_generate(&Disk::open(dir.path()).unwrap(), &Entropy::seeded(2)).unwrap();
         assert_eq!(first, again);
         assert_ne!(first, ControllerId::default());
     }

@@ -25,7 +25,7 @@ impl Consensus {
             let keys = if member.id == self.id() {
                 own.clone()
             } else {
-                let mut peer = self.peer_at(&self.peers().place(member.id, &member.address));
+                let mut peer = self.peer_at(&self.peers().address_of(member.id, &member.address));
                 match timeout(TIMEOUT, peer.describe_keys(DescribeKeyRotationRequest {})).await {
                     Ok(Ok(response)) => response.into_inner(),
                     Ok(Err(status)) => failed(&format!("{:?}: {}", status.code(), status.message())),

@@ -53,7 +53,7 @@ pub(super) async fn follow(
             let metrics = metrics.borrow_and_update();
             let now = observe(&metrics, &config);
             let is_steady = (now.is_leader || metrics.state != ServerState::Leader)
-                && agree(&metrics, &server.borrow_and_update());
+                && metrics_match(&metrics, &server.borrow_and_update());
             (now, metrics.running_state.clone(), is_steady)
         };
         if let Err(fatal) = running {
@@ -77,7 +77,7 @@ pub(super) async fn follow(
 
 /// Returns whether openraft's `RaftMetrics` agree with its `RaftServerMetrics`. The server metrics are published first,
 /// so `RaftMetrics` may lag.
-fn agree(metrics: &Metrics, server: &ServerMetrics) -> bool {
+fn metrics_match(metrics: &Metrics, server: &ServerMetrics) -> bool {
     (metrics.vote, metrics.state, metrics.current_leader, metrics.membership_config.log_id())
         == (server.vote, server.state, server.current_leader, server.membership_config.log_id())
 }
@@ -96,12 +96,12 @@ fn update(before: &mut Leadership, now: Leadership) -> bool {
     if *before == now {
         return false;
     }
-    tell(before, &now);
+    log_change(before, &now);
     *before = now;
     true
 }
 
-fn tell(before: &Leadership, now: &Leadership) {
+fn log_change(before: &Leadership, now: &Leadership) {
     let term = now.term;
     match (&now.leader, before.is_leader, now.is_leader) {
         (_, false, true) => info!(term, "this controller is the leader"),
@@ -115,7 +115,7 @@ fn tell(before: &Leadership, now: &Leadership) {
 
 fn observe(metrics: &Metrics, config: &Config) -> Leadership {
     let leads = metrics.state == ServerState::Leader;
-    let silence_max = u64::try_from(config.silence_max().as_millis()).unwrap_or(u64::MAX);
+    let silence_max = u64::try_from(config.unreachable_timeout().as_millis()).unwrap_or(u64::MAX);
     let is_heard = metrics.millis_since_quorum_ack.is_none_or(|silence| silence <= silence_max);
     let is_current =
         metrics.last_applied.is_some_and(|applied| applied.leader_id.term == metrics.current_term);

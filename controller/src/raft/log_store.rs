@@ -1,15 +1,15 @@
 //! The on-disk Raft log: openraft's storage interface over the [writer](writer), the [newest entries](tail) in memory
-//! and the entries [stored](stored) in sled.
+//! and the entries [stored](entry_format) in sled.
 //!
 //! An append returns as soon as the entries are readable, and calls back when they are durable. A truncation, a purge
 //! and a vote return when they are durable. Reads never see a purged entry, although it may stay in sled for a while.
 
 mod change;
+mod entry_format;
 mod footprint;
 mod journal;
-mod stored;
-mod synced;
 mod tail;
+mod watermark;
 mod writer;
 
 #[cfg(fuzzing)]
@@ -33,11 +33,11 @@ use super::vote_store::VoteStore;
 use super::{Entry, LogId, StorageError, TypeConfig, Vote};
 use crate::limits::APPEND_BYTES;
 use change::Change;
+use entry_format::Encoded;
 use footprint::Footprint;
 use journal::Journal;
-use stored::Encoded;
-use synced::{Reach, Synced};
 use tail::Tail;
+use watermark::{Watermark, WatermarkFile};
 use writer::Writer;
 
 /// The on-disk Raft log of one controller. Clones share the log.
@@ -53,7 +53,7 @@ pub(super) struct LogStore {
 const TREE: &str = "log";
 
 /// The name of the file, next to the database, that records how far the log was synced.
-pub(super) const SYNCED: &str = synced::FILE;
+pub(super) const SYNCED: &str = watermark::FILE;
 
 // === impl LogStore ===
 
@@ -61,18 +61,18 @@ impl LogStore {
     /// Opens the log, checks that nothing is missing in it, and starts its writer.
     pub(super) fn open(disk: &Arc<Disk>) -> Result<Self, DiskError> {
         let (log, votes) = (disk.tree(TREE)?, VoteStore::open(disk)?);
-        let journal = catch_up(disk, &log, &votes)?;
-        let cut = votes.cut()?;
+        let journal = replay_journal(disk, &log, &votes)?;
+        let cut = votes.last_purged()?;
         let (last_index, footprint) = drop_torn_entry(&log, cut)?;
         let last = match last_index {
             Some(index) => read_log_id(&log, index)?,
             None => None,
         };
         let tail = Tail::opened(last, cut, footprint);
-        let synced = Synced::open(disk.data_dir()).map_err(DiskError::Read)?;
+        let synced = WatermarkFile::open(disk.data_dir()).map_err(DiskError::Read)?;
         let reach =
-            Reach { last: tail.last().map(|last| last.index), vote: votes.vote()?.unwrap_or_default() };
-        is_all_there(&reach, &synced.noted())?;
+            Watermark { last: tail.last().map(|last| last.index), vote: votes.vote()?.unwrap_or_default() };
+        check_nothing_lost(&reach, &synced.recorded())?;
         let tail = Arc::new(Mutex::new(tail));
         let writer = writer::start(
             (Arc::clone(disk), journal),
@@ -90,8 +90,8 @@ impl LogStore {
     }
 
     /// Returns the id of the newest purged entry. The log starts after it.
-    pub(super) fn cut(&self) -> Option<LogId> {
-        self.tail.lock().cut()
+    pub(super) fn last_purged(&self) -> Option<LogId> {
+        self.tail.lock().last_purged()
     }
 
     /// Returns an upper estimate of the size in bytes of the entries after `index`.
@@ -107,8 +107,8 @@ impl LogStore {
 
     /// Returns the index to purge up to so that at most about `bytes` remain, or `None` if the log is already that
     /// small.
-    pub(super) fn index_leaving(&self, bytes: u64) -> Option<u64> {
-        self.tail.lock().footprint().index_leaving(bytes)
+    pub(super) fn purge_index_for(&self, bytes: u64) -> Option<u64> {
+        self.tail.lock().footprint().purge_index_for(bytes)
     }
 
     /// Reads the entries of `range`, stopping at a gap or once they total `bytes_max`. The size limit never excludes
@@ -119,7 +119,7 @@ impl LogStore {
             return Ok(entries(newest));
         }
         let (log, wanted) = (self.log.clone(), below.end - below.start);
-        let read = tokio::task::spawn_blocking(move || stored::read(&log, below, bytes_max));
+        let read = tokio::task::spawn_blocking(move || entry_format::read(&log, below, bytes_max));
         let mut found = read.await.map_err(|panicked| DiskError::Read(io::Error::other(panicked)))??;
         let whole = u64::try_from(found.len()) == Ok(wanted);
         let mut left = bytes_max.saturating_sub(found.iter().map(|(_entry, bytes)| bytes).sum());
@@ -137,7 +137,7 @@ impl LogStore {
     /// them to disk.
     fn push(&self, entries: Vec<Entry>) -> Change {
         let write = self.writes.fetch_add(1, Ordering::SeqCst) + 1;
-        let encoded: Vec<Encoded> = entries.iter().map(stored::encode).collect();
+        let encoded: Vec<Encoded> = entries.iter().map(entry_format::encode).collect();
         let mut tail = self.tail.lock();
         for (entry, encoded) in entries.into_iter().zip(&encoded) {
             if let EntryPayload::Normal(proposal) = &entry.payload {
@@ -153,7 +153,7 @@ impl LogStore {
         let Some(before) = index.checked_sub(1) else { return Ok(None) };
         let (kept, cut) = {
             let tail = self.tail.lock();
-            (tail.log_id(before), tail.cut())
+            (tail.log_id(before), tail.last_purged())
         };
         match kept.or_else(|| cut.filter(|cut| cut.index == before)) {
             Some(log_id) => Ok(Some(log_id)),
@@ -187,7 +187,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
         let tail = self.tail.lock();
-        Ok(LogState { last_purged_log_id: tail.cut(), last_log_id: tail.last() })
+        Ok(LogState { last_purged_log_id: tail.last_purged(), last_log_id: tail.last() })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -204,7 +204,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        self.writer.note(committed);
+        self.writer.set_committed(committed);
         Ok(())
     }
 
@@ -243,23 +243,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 /// the log.
 pub(super) fn readable(disk: &Disk, first: u64) -> Result<(Option<String>, Vec<Entry>), DiskError> {
     let log = disk.tree(TREE)?;
-    catch_up(disk, &log, &VoteStore::open(disk)?)?;
+    replay_journal(disk, &log, &VoteStore::open(disk)?)?;
     let mut entries = Vec::new();
     for index in first.. {
-        match stored::read(&log, index..index + 1, usize::MAX) {
+        match entry_format::read(&log, index..index + 1, usize::MAX) {
             Ok(found) if found.is_empty() => break,
             Ok(found) => entries.extend(self::entries(found)),
             Err(error) => return Ok((Some(error.to_string()), entries)),
         }
     }
-    let synced = Synced::open(disk.data_dir()).map_err(DiskError::Read)?.noted().last;
+    let synced = WatermarkFile::open(disk.data_dir()).map_err(DiskError::Read)?.recorded().last;
     let last = entries.last().map(|last| last.log_id.index).or_else(|| first.checked_sub(1));
     let short = synced.filter(|synced| last < Some(*synced));
-    Ok((short.map(|synced| DiskError::Short { last, synced }.to_string()), entries))
+    Ok((short.map(|synced| DiskError::Truncated { last, synced }.to_string()), entries))
 }
 
 /// Replays the journal into sled, which may lack the most recent changes, and starts a new journal generation.
-fn catch_up(disk: &Disk, log: &sled::Tree, votes: &VoteStore) -> Result<Journal, DiskError> {
+fn replay_journal(disk: &Disk, log: &sled::Tree, votes: &VoteStore) -> Result<Journal, DiskError> {
     let (mut journal, records) = Journal::open(&disk.dir(), votes.generation()?).map_err(DiskError::Read)?;
     for record in records {
         record.changes.iter().try_for_each(|change| change.apply(log, votes))?;
@@ -274,9 +274,9 @@ fn catch_up(disk: &Disk, log: &sled::Tree, votes: &VoteStore) -> Result<Journal,
 }
 
 /// Returns an error if the log or the vote is older than what was recorded as synced.
-fn is_all_there(found: &Reach, noted: &Reach) -> Result<(), DiskError> {
+fn check_nothing_lost(found: &Watermark, noted: &Watermark) -> Result<(), DiskError> {
     match noted.last {
-        Some(synced) if found.last < Some(synced) => Err(DiskError::Short { last: found.last, synced }),
+        Some(synced) if found.last < Some(synced) => Err(DiskError::Truncated { last: found.last, synced }),
         _ if found.vote < noted.vote => Err(DiskError::VoteLost),
         _ => Ok(()),
     }
@@ -305,7 +305,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
 }
 
 fn read_log_id(log: &sled::Tree, index: u64) -> Result<Option<LogId>, DiskError> {
-    Ok(stored::read(log, index..index + 1, usize::MAX)?.first().map(|(entry, _bytes)| entry.log_id))
+    Ok(entry_format::read(log, index..index + 1, usize::MAX)?.first().map(|(entry, _bytes)| entry.log_id))
 }
 
 /// Scans the log after `cut`, and returns the index of the newest complete entry and the log's size estimates. An
@@ -315,16 +315,16 @@ fn drop_torn_entry(log: &sled::Tree, cut: Option<LogId>) -> Result<(Option<u64>,
     let mut whole = None;
     let mut open: Option<(u64, u16)> = None;
     let mut footprint = Footprint::default();
-    for pair in log.range(stored::key(first)..) {
+    for pair in log.range(entry_format::key(first)..) {
         let (key, value) = pair.map_err(DiskError::read)?;
-        let (index, part) = stored::parse_key(&key)?;
+        let (index, part) = entry_format::parse_key(&key)?;
         let (expected, parts_left) = match (open, part) {
-            (None, 0) => (whole.map_or(first, |whole| whole + 1), stored::part_count(&value)?),
+            (None, 0) => (whole.map_or(first, |whole| whole + 1), entry_format::part_count(&value)?),
             (Some((expected, parts_left)), 1..) => (expected, parts_left),
-            _ => return Err(DiskError::Hole { before: index }),
+            _ => return Err(DiskError::Gap { before: index }),
         };
         if index != expected {
-            return Err(DiskError::Hole { before: index });
+            return Err(DiskError::Gap { before: index });
         }
         footprint.add(index, value.len());
         open = (parts_left > 1).then_some((index, parts_left - 1));
@@ -332,7 +332,7 @@ fn drop_torn_entry(log: &sled::Tree, cut: Option<LogId>) -> Result<(Option<u64>,
     }
     if let Some((torn, _parts_left)) = open {
         warn!(index = torn, "dropping a partially written log entry");
-        stored::remove_from(log, torn)?;
+        entry_format::remove_from(log, torn)?;
     }
     Ok((whole, footprint))
 }

@@ -61,7 +61,7 @@ pub enum MembershipError {
     #[error("controller {0} has not caught up with the log yet")]
     CatchingUp(ControllerId),
     #[error("no controller accepted the join request: {0}")]
-    Refused(String),
+    Rejected(String),
     /// The joining controller does not support the feature level of the log.
     #[error("the cluster's controllers run a newer version: upgrade this controller, then restart it")]
     TooOld,
@@ -76,7 +76,7 @@ type Members = Membership<ControllerId, BasicNode>;
 const CAUGHT_UP_WITHIN: u64 = 64;
 
 /// How long to wait for a demoted controller to learn of its demotion before it is removed anyway.
-const FAREWELL: Duration = Duration::from_secs(1);
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The initial delay between attempts to join the cluster.
 const JOIN_BACKOFF_BASE: Duration = Duration::from_millis(200);
@@ -116,7 +116,7 @@ impl Consensus {
             // The node was initialised concurrently, so a cluster exists either way.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(error @ InitializeError::NotInMembers(_))) => {
-                Err(MembershipError::Refused(error.to_string()))
+                Err(MembershipError::Rejected(error.to_string()))
             }
             Err(RaftError::Fatal(_)) => Err(MembershipError::Stopping),
         }
@@ -128,7 +128,7 @@ impl Consensus {
         let mut backoff = Backoff::new(JOIN_BACKOFF_BASE, JOIN_BACKOFF_CAP, self.entropy().clone());
         loop {
             for seed in seeds {
-                match self.ask_to_join(seed).await {
+                match self.request_join(seed).await {
                     Ok(members) => {
                         info!(controller_id = %self.id(), seed, members = members.len(), "joined the cluster");
                         return members;
@@ -140,13 +140,13 @@ impl Consensus {
         }
     }
 
-    pub(super) async fn ask_to_join(&self, seed: &str) -> Result<Vec<Member>, MembershipError> {
+    pub(super) async fn request_join(&self, seed: &str) -> Result<Vec<Member>, MembershipError> {
         let (controller_id, address) = (self.id().get(), self.address().to_owned());
-        let message = proto::JoinRequest { controller_id, address, level: level::KNOWN };
+        let message = proto::JoinRequest { controller_id, address, level: level::SUPPORTED };
         // The request names no target controller id, because only the address of a seed controller is known.
         let call = self.peers().client(seed).join(message).await;
-        let answer = call.map_err(|status| MembershipError::Refused(status.message().to_owned()))?;
-        Ok(answer.into_inner().members.into_iter().map(Member::from).collect())
+        let response = call.map_err(|status| MembershipError::Rejected(status.message().to_owned()))?;
+        Ok(response.into_inner().members.into_iter().map(Member::from).collect())
     }
 
     /// Adds a controller to the cluster, or updates its address. Runs on the leader.
@@ -156,7 +156,7 @@ impl Consensus {
         address: &str,
         level: u32,
     ) -> Result<Vec<Member>, MembershipError> {
-        let _alone = self.changing_members().lock().await;
+        let _alone = self.membership_lock().lock().await;
         if level < self.view().level() {
             return Err(MembershipError::TooOld);
         }
@@ -174,12 +174,12 @@ impl Consensus {
             self.wait_until_caught_up(id).await?;
             let mut voters: BTreeSet<ControllerId> = self.membership().voter_ids().collect();
             let replaced: Vec<_> =
-                self.former(id, address).into_iter().filter(|one| voters.remove(one)).collect();
+                self.previous_ids_at(id, address).into_iter().filter(|one| voters.remove(one)).collect();
             voters.insert(id);
             // Swap the voters in one change, so that the replaced controller never counts as an extra, missing vote.
             self.change(ChangeMembers::ReplaceAllVoters(voters), false).await?;
             info!(controller_id = %id, address, ?replaced, "a controller was added");
-            let former = self.former(id, address);
+            let former = self.previous_ids_at(id, address);
             if !former.is_empty() {
                 self.change(ChangeMembers::RemoveNodes(former), false).await?;
             }
@@ -188,7 +188,7 @@ impl Consensus {
     }
 
     /// Forwards a join request to the leader.
-    pub(super) async fn pass_on_join(
+    pub(super) async fn forward_join(
         &self,
         request: proto::JoinRequest,
     ) -> Result<proto::JoinResponse, tonic::Status> {
@@ -202,7 +202,7 @@ impl Consensus {
     /// Permanently removes a controller. Returns an error if the remaining voters could not form a quorum. The leader
     /// may remove itself, and another is then elected. Runs on the leader.
     pub async fn remove(&self, id: ControllerId) -> Result<(), MembershipError> {
-        let _alone = self.changing_members().lock().await;
+        let _alone = self.membership_lock().lock().await;
         if !self.leadership().borrow().is_led_by(self.id()) {
             return Err(MembershipError::NotLeader);
         }
@@ -217,7 +217,7 @@ impl Consensus {
             self.change(ChangeMembers::RemoveVoters(ids.clone()), stays).await?;
         }
         if id != self.id() {
-            self.say_farewell(id).await;
+            self.wait_for_demotion(id).await;
             self.change(ChangeMembers::RemoveNodes(ids), false).await?;
         }
         info!(controller_id = %id, "a controller was removed");
@@ -226,12 +226,12 @@ impl Consensus {
 
     /// Returns the members of the Raft cluster.
     pub fn members(&self) -> Vec<Member> {
-        self.numbered_members().1
+        self.versioned_members().1
     }
 
     /// Returns the members, and a version number that increases with each membership change. The number is 0 before the
     /// first membership exists.
-    pub fn numbered_members(&self) -> (u64, Vec<Member>) {
+    pub fn versioned_members(&self) -> (u64, Vec<Member>) {
         let metrics = self.raft().metrics().borrow().clone();
         let number = metrics.membership_config.log_id().map_or(0, |decided| decided.index + 1);
         let membership = metrics.membership_config.membership();
@@ -259,11 +259,11 @@ impl Consensus {
 
     /// Returns the members other than `id` that are registered at `address`. A controller that lost its disk rejoins
     /// with a new id. Its old id must be dead, because `id` now responds at that address.
-    fn former(&self, id: ControllerId, address: &str) -> BTreeSet<ControllerId> {
+    fn previous_ids_at(&self, id: ControllerId, address: &str) -> BTreeSet<ControllerId> {
         let membership = self.membership();
         let others = membership.nodes().filter(|(other, place)| **other != id && place.addr == address);
         others
-            .filter(|(other, _place)| self.peers().place(**other, address) == address)
+            .filter(|(other, _place)| self.peers().address_of(**other, address) == address)
             .map(|(other, _)| *other)
             .collect()
     }
@@ -280,7 +280,7 @@ impl Consensus {
         while metrics.wait_for(is_begun).await.is_ok() {
             // If this controller started the membership change, wait for the call that started it, which holds the lock
             // until the change is complete.
-            let _alone = self.changing_members().lock().await;
+            let _alone = self.membership_lock().lock().await;
             if is_begun(&metrics.borrow()) {
                 let finished = self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await;
                 debug!(?finished, "finishing an interrupted membership change");
@@ -327,8 +327,8 @@ impl Consensus {
         self.wait_for_log(id, deadline, CAUGHT_UP_WITHIN).await.map_err(|()| MembershipError::CatchingUp(id))
     }
 
-    async fn say_farewell(&self, id: ControllerId) {
-        let heard = self.wait_for_log(id, Instant::now() + FAREWELL, 0).await;
+    async fn wait_for_demotion(&self, id: ControllerId) {
+        let heard = self.wait_for_log(id, Instant::now() + DEMOTION_TIMEOUT, 0).await;
         debug!(controller_id = %id, heard = heard.is_ok(), "a controller is no longer a voter");
     }
 
@@ -353,17 +353,17 @@ impl Consensus {
         retain: bool,
     ) -> Result<(), MembershipError> {
         let changed = self.raft().change_membership(changes, retain).await;
-        changed.map(|_written| ()).map_err(|error| refusal(&error))
+        changed.map(|_written| ()).map_err(|error| membership_error(&error))
     }
 }
 
-fn refusal(error: &WriteError) -> MembershipError {
+fn membership_error(error: &WriteError) -> MembershipError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => MembershipError::NotLeader,
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
             ChangeMembershipError::InProgress(_) => MembershipError::InProgress,
             ChangeMembershipError::EmptyMembership(_) | ChangeMembershipError::LearnerNotFound(_) => {
-                MembershipError::Refused(error.to_string())
+                MembershipError::Rejected(error.to_string())
             }
         },
         RaftError::Fatal(_) => MembershipError::Stopping,

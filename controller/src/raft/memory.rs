@@ -27,7 +27,7 @@ pub struct MemoryDisk {
     /// Returns the duration of each sync. With `None`, writes are durable immediately.
     latency: Option<Arc<dyn Fn() -> Duration + Send + Sync>>,
     /// An injected bug for tests: a leader's append is reported as synced before it is.
-    lies: bool,
+    acks_before_sync: bool,
 }
 
 #[derive(Default)]
@@ -36,7 +36,7 @@ struct Log {
     entries: BTreeMap<u64, Entry>,
     vote: Option<Vote>,
     committed: Option<LogId>,
-    cut: Option<LogId>,
+    last_purged: Option<LogId>,
     /// The index of the last entry and the last known commit index, as they would be after a power failure.
     synced: (Option<u64>, Option<LogId>),
 }
@@ -52,7 +52,7 @@ impl MemoryDisk {
     /// Returns this disk with an injected bug: a leader's appends are reported as synced before they are.
     #[cfg(test)]
     pub(super) fn lying(self) -> Self {
-        Self { lies: true, ..self }
+        Self { acks_before_sync: true, ..self }
     }
 
     /// Returns the index of the newest durable entry.
@@ -115,14 +115,14 @@ impl MemoryDisk {
 
 impl Log {
     fn last(&self) -> Option<u64> {
-        self.entries.keys().next_back().copied().or_else(|| self.cut.map(|cut| cut.index))
+        self.entries.keys().next_back().copied().or_else(|| self.last_purged.map(|cut| cut.index))
     }
 }
 
 impl overlap::Log for MemoryDisk {
     fn start_append(&mut self, entries: Vec<Entry>) -> Syncing {
         let (sync, (done, syncing)) = (self.write(entries), oneshot::channel());
-        let done = if self.lies { done.send(Ok(())).err().and(None) } else { Some(done) };
+        let done = if self.acks_before_sync { done.send(Ok(())).err().and(None) } else { Some(done) };
         #[expect(
             clippy::disallowed_methods,
             reason = "it stands for the disk, and a simulated crash ends it"
@@ -156,7 +156,7 @@ impl RaftLogStorage<TypeConfig> for MemoryDisk {
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
         let log = self.log.lock();
         let last = log.entries.last_key_value().map(|(_index, entry)| entry.log_id);
-        Ok(LogState { last_purged_log_id: log.cut, last_log_id: last.or(log.cut) })
+        Ok(LogState { last_purged_log_id: log.last_purged, last_log_id: last.or(log.last_purged) })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -201,7 +201,7 @@ impl RaftLogStorage<TypeConfig> for MemoryDisk {
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let mut log = self.log.lock();
-        log.cut = Some(log_id);
+        log.last_purged = Some(log_id);
         log.entries = log.entries.split_off(&(log_id.index + 1));
         log.synced.0 = log.synced.0.max(Some(log_id.index));
         Ok(())

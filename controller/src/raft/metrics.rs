@@ -77,17 +77,17 @@ impl Gauges {
             (
                 "clock_skew_seconds",
                 "Largest difference between the host's clock and another controller's",
-                self.0.findings().largest_skew_ms() / 1_000,
+                self.0.comparison().max_skew_ms() / 1_000,
             ),
             (
                 "expiry_hold_seconds",
                 "How much longer deletions for age ignore a jump of the clock",
-                number(self.0.bounded().expiry().hold_ms / 1_000),
+                number(self.0.bounded_clock().expiry().hold_ms / 1_000),
             ),
             (
                 "diverged_members",
                 "Controllers whose state differs from this one's",
-                count(self.0.findings().digests.differences().values().filter(|differs| **differs).count()),
+                count(self.0.comparison().digests.differences().values().filter(|differs| **differs).count()),
             ),
         ];
         values.extend(

@@ -4,7 +4,7 @@
 //! unreachable or rejects a call, retries back off, but never for so long that it would start an election against the
 //! leader.
 
-mod exchange;
+mod append_stream;
 mod pending;
 
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ use tonic::{Request, Response, Status};
 use super::commits::Commits;
 use super::peers::{PeerClient, Peers, request_for};
 use super::{ControllerId, LogId, SnapshotMeta, TypeConfig, Vote};
-use exchange::Exchange;
+use append_stream::AppendStreamPool;
 use pending::{Call, Entries, Pending};
 
 /// The factory from which openraft gets a `Connection` to each other controller.
@@ -40,7 +40,7 @@ pub(super) struct Network {
     peers: Peers,
     entropy: Entropy,
     commits: Commits,
-    exchanges: BTreeMap<ControllerId, Exchange>,
+    stream_pools: BTreeMap<ControllerId, AppendStreamPool>,
 }
 
 /// A connection to one controller.
@@ -48,11 +48,11 @@ pub(super) struct Connection {
     id: ControllerId,
     target: ControllerId,
     /// The target's address in the Raft membership.
-    known: String,
+    membership_address: String,
     peers: Peers,
     entropy: Entropy,
     commits: Commits,
-    exchange: Exchange,
+    stream_pool: AppendStreamPool,
     /// The commit index in the last message that was sent to the target.
     announced: Option<LogId>,
     /// Whether the last message carried entries and was accepted. Never true on a connection that only confirms
@@ -74,7 +74,7 @@ pub(super) struct SnapshotChunk {
 }
 
 /// The result that the remote openraft node returns for a message.
-type Answer<T, E> = Result<T, RaftError<ControllerId, E>>;
+type RemoteResult<T, E> = Result<T, RaftError<ControllerId, E>>;
 
 type Failure<E> = RPCError<ControllerId, BasicNode, RaftError<ControllerId, E>>;
 
@@ -86,7 +86,7 @@ const BACKOFF_CAP: Duration = Duration::from_millis(400);
 
 impl Network {
     pub(super) fn new(id: ControllerId, peers: Peers, entropy: Entropy, commits: Commits) -> Self {
-        Self { id, peers, entropy, commits, exchanges: BTreeMap::new() }
+        Self { id, peers, entropy, commits, stream_pools: BTreeMap::new() }
     }
 }
 
@@ -97,10 +97,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         Connection {
             id: self.id,
             target,
-            known: member.addr.clone(),
+            membership_address: member.addr.clone(),
             peers: self.peers.clone(),
             entropy: self.entropy.clone(),
-            exchange: self.exchanges.entry(target).or_default().clone(),
+            stream_pool: self.stream_pools.entry(target).or_default().clone(),
             commits: self.commits.clone(),
             announced: None,
             has_replicated: false,
@@ -117,7 +117,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<ControllerId>, Failure<openraft::error::Infallible>> {
-        let (timeout, began) = (patience(option.hard_ttl()), Instant::now());
+        let (timeout, began) = (call_timeout(option.hard_ttl()), Instant::now());
         let is_notice = request.entries.is_empty() && request.leader_commit > self.announced;
         if std::mem::take(&mut self.has_replicated)
             && is_notice
@@ -135,24 +135,24 @@ impl RaftNetwork<TypeConfig> for Connection {
         }
         self.announced = request.leader_commit;
         let limit = timeout.saturating_sub(began.elapsed());
-        let Some(asked) = Entries::of(&request) else {
+        let Some(requested) = Entries::of(&request) else {
             let answered = tokio::time::timeout(limit, self.call(&request)).await.ok();
             return self.read(RPCTypes::AppendEntries, limit, answered);
         };
-        let pending = self.pending.get_mut().take().filter(|pending| pending.serves(&asked));
+        let pending = self.pending.get_mut().take().filter(|pending| pending.can_satisfy(&requested));
         let mut pending = match pending {
             Some(pending) => pending,
-            None => Pending::new(asked.clone(), self.call(&request)),
+            None => Pending::new(requested.clone(), self.call(&request)),
         };
-        let answered = pending.answer(limit).await;
+        let answered = pending.wait_for_response(limit).await;
         let sent = pending.entries().clone();
         if answered.is_none() {
             *self.pending.get_mut() = Some(pending);
         }
-        let answer = self.read(RPCTypes::AppendEntries, limit, answered)?;
-        let answer = sent.answer(answer, &asked);
-        self.has_replicated = answer == AppendEntriesResponse::Success;
-        Ok(answer)
+        let response = self.read(RPCTypes::AppendEntries, limit, answered)?;
+        let response = sent.adapt_response(response, &requested);
+        self.has_replicated = response == AppendEntriesResponse::Success;
+        Ok(response)
     }
 
     async fn vote(
@@ -163,7 +163,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         let message = self.message(&request);
         let mut client = self.client();
         let call = client.vote(message);
-        let limit = patience(option.hard_ttl());
+        let limit = call_timeout(option.hard_ttl());
         let answered = tokio::time::timeout(limit, call).await.ok();
         self.read(RPCTypes::Vote, limit, answered)
     }
@@ -176,7 +176,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         let message = self.message(&SnapshotChunk::from(request));
         let mut client = self.client();
         let call = client.install_snapshot(message);
-        let limit = patience(option.hard_ttl());
+        let limit = call_timeout(option.hard_ttl());
         let answered = tokio::time::timeout(limit, call).await.ok();
         self.read(RPCTypes::InstallSnapshot, limit, answered)
     }
@@ -189,11 +189,11 @@ impl RaftNetwork<TypeConfig> for Connection {
 
 impl Connection {
     fn client(&self) -> PeerClient {
-        self.peers.client(&self.peers.place(self.target, &self.known))
+        self.peers.client(&self.peers.address_of(self.target, &self.membership_address))
     }
 
     fn call(&self, request: &AppendEntriesRequest<TypeConfig>) -> Call {
-        self.exchange.ask(self.client(), self.target, encode(request))
+        self.stream_pool.send(self.client(), self.target, encode(request))
     }
 
     fn message(&self, payload: &impl Serialize) -> Request<RaftMessage> {
@@ -210,27 +210,27 @@ impl Connection {
     ) -> Result<T, Failure<E>> {
         let Some(answered) = answered else {
             let late = Timeout { action, id: self.id, target: self.target, timeout };
-            self.peers.not_heard(self.target, &late);
+            self.peers.record_failure(self.target, &late);
             return Err(RPCError::Timeout(late));
         };
         let message = answered.map_err(|status| {
-            self.peers.not_heard(self.target, &status);
+            self.peers.record_failure(self.target, &status);
             unreachable(&AnyError::error(format!("{}: {}", status.code(), status.message())))
         })?;
-        let answer: Answer<T, E> =
+        let response: RemoteResult<T, E> =
             decode(&message.get_ref().payload).map_err(|malformed| unreachable(&malformed))?;
-        if let Err(RaftError::Fatal(stopped)) = answer {
-            self.peers.not_heard(self.target, &stopped);
+        if let Err(RaftError::Fatal(stopped)) = response {
+            self.peers.record_failure(self.target, &stopped);
             return Err(unreachable(&stopped));
         }
-        self.peers.heard(self.target);
-        answer.map_err(|refused| RPCError::RemoteError(RemoteError::new(self.target, refused)))
+        self.peers.record_success(self.target);
+        response.map_err(|refused| RPCError::RemoteError(RemoteError::new(self.target, refused)))
     }
 }
 
 /// Returns a timeout slightly shorter than openraft's `limit`, so that this module handles the timeout before openraft
 /// drops the call.
-fn patience(limit: Duration) -> Duration {
+fn call_timeout(limit: Duration) -> Duration {
     limit.mul_f64(0.95)
 }
 

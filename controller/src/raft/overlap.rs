@@ -32,13 +32,13 @@ pub(super) trait Log: RaftLogStorage<TypeConfig> {
 pub(super) type Syncing = oneshot::Receiver<io::Result<()>>;
 
 /// A log wrapper that reports a leader's appends as flushed before they are synced, and delays commits until they are.
-pub(super) struct Overlapped<L> {
+pub(super) struct OverlappedLog<L> {
     id: ControllerId,
     log: L,
     commits: Commits,
     /// Whether the newest vote makes this controller the leader. openraft always saves a vote before it appends entries
     /// under that vote.
-    leads: bool,
+    is_leader: bool,
     /// The pending syncs of appends that were already reported to openraft as flushed, each with its first index. The
     /// limit on entries in flight bounds their number.
     unsynced: VecDeque<(u64, Syncing)>,
@@ -61,11 +61,11 @@ pub(super) async fn suspend_elections(raft: &OpenRaft, id: ControllerId) -> bool
     voters >= 2
 }
 
-// === impl Overlapped ===
+// === impl OverlappedLog ===
 
-impl<L: Log> Overlapped<L> {
+impl<L: Log> OverlappedLog<L> {
     pub(super) fn new(id: ControllerId, log: L, commits: Commits) -> Self {
-        Self { id, log, commits, leads: false, unsynced: VecDeque::new() }
+        Self { id, log, commits, is_leader: false, unsynced: VecDeque::new() }
     }
 
     /// Waits until the entries up to `index` are durable.
@@ -84,7 +84,7 @@ impl<L: Log> Overlapped<L> {
     }
 }
 
-impl<L: Log> RaftLogReader<TypeConfig> for Overlapped<L> {
+impl<L: Log> RaftLogReader<TypeConfig> for OverlappedLog<L> {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -93,7 +93,7 @@ impl<L: Log> RaftLogReader<TypeConfig> for Overlapped<L> {
     }
 }
 
-impl<L: Log> RaftLogStorage<TypeConfig> for Overlapped<L> {
+impl<L: Log> RaftLogStorage<TypeConfig> for OverlappedLog<L> {
     type LogReader = L::LogReader;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
@@ -106,7 +106,7 @@ impl<L: Log> RaftLogStorage<TypeConfig> for Overlapped<L> {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         self.sync_to(u64::MAX).await?;
-        self.leads = vote.committed && vote.leader_id.node_id == self.id;
+        self.is_leader = vote.committed && vote.leader_id.node_id == self.id;
         let vote = self.durable(*vote);
         self.log.save_vote(&vote).await
     }
@@ -134,7 +134,7 @@ impl<L: Log> RaftLogStorage<TypeConfig> for Overlapped<L> {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        if !self.leads {
+        if !self.is_leader {
             return self.log.append(entries, callback).await;
         }
         let entries: Vec<Entry> = entries.into_iter().collect();
@@ -183,9 +183,9 @@ mod tests {
     }
 
     /// Returns the log of controller 1, with a stored vote for `leader`.
-    async fn led_by(leader: u64) -> (Overlapped<MemoryDisk>, MemoryDisk, Commits) {
+    async fn led_by(leader: u64) -> (OverlappedLog<MemoryDisk>, MemoryDisk, Commits) {
         let (disk, commits) = (MemoryDisk::slow(|| Duration::from_millis(10)), Commits::default());
-        let mut log = Overlapped::new(1.into(), disk.clone(), commits.clone());
+        let mut log = OverlappedLog::new(1.into(), disk.clone(), commits.clone());
         log.save_vote(&Vote::new_committed(3, leader.into())).await.unwrap();
         (log, disk, commits)
     }

@@ -29,7 +29,7 @@ pub(super) struct Peers {
     connector: Connector,
     signer: Signer,
     /// How long a controller may go without responding before it counts as unreachable.
-    silence_max: Duration,
+    unreachable_timeout: Duration,
     state: Arc<Mutex<State>>,
     /// Raft's Tokio runtime. It drives the shared connections, whichever runtime opens them.
     runtime: Handle,
@@ -39,23 +39,23 @@ pub(super) struct Peers {
 struct State {
     clients: BTreeMap<String, PeerClient>,
     /// The address that each controller announced, and when. An entry is removed once calls to that address fail.
-    places: BTreeMap<ControllerId, (String, Instant)>,
+    addresses: BTreeMap<ControllerId, (String, Instant)>,
     contacts: BTreeMap<ControllerId, Contact>,
 }
 
 /// The outcome of recent calls to one controller.
 #[derive(Default)]
 struct Contact {
-    heard: Option<Instant>,
+    last_success: Option<Instant>,
     /// The time of the first failed call since the last successful one.
-    failing: Option<Instant>,
+    failing_since: Option<Instant>,
     /// Whether the controller was logged as unreachable, so that its recovery is logged too.
-    is_told: bool,
+    is_logged: bool,
 }
 
 /// The metadata key for the id of the controller that a message is intended for. Another controller may take over an
 /// address, and the leader must not attribute the new controller's responses to the previous one.
-pub(super) const FOR: &str = "berth-controller";
+pub(super) const TARGET_ID_KEY: &str = "berth-controller";
 
 /// The metadata key that marks a rejected proposal whose command is certainly not in any log, and never will be.
 pub(super) const NOT_PROPOSED: &str = "berth-not-proposed";
@@ -70,13 +70,13 @@ impl Consensus {
 
     /// Returns a client of the controller at `address` on a separate connection, so that a stall on it does not stall
     /// Raft.
-    pub(crate) fn peer_apart(&self, address: &str) -> PeerClient {
+    pub(crate) fn dedicated_peer(&self, address: &str) -> PeerClient {
         self.peers().connect(address)
     }
 
     /// Opens a new connection with this controller's credentials, for another gRPC service of the controller at
     /// `address`.
-    pub(crate) fn channel_apart(&self, address: &str) -> InterceptedService<Channel, Signer> {
+    pub(crate) fn dedicated_channel(&self, address: &str) -> InterceptedService<Channel, Signer> {
         InterceptedService::new(self.peers().connector.channel(address), self.peers().signer.clone())
     }
 }
@@ -84,13 +84,13 @@ impl Consensus {
 // === impl Peers ===
 
 impl Peers {
-    pub(super) fn new(connector: Connector, signer: Signer, silence_max: Duration) -> Self {
-        Self { connector, signer, silence_max, state: Arc::default(), runtime: Handle::current() }
+    pub(super) fn new(connector: Connector, signer: Signer, unreachable_timeout: Duration) -> Self {
+        Self { connector, signer, unreachable_timeout, state: Arc::default(), runtime: Handle::current() }
     }
 
     /// Returns a copy with its own connections, whose tokens are timestamped by `clock`.
     pub(super) fn with_clock(&self, clock: Clock) -> Self {
-        let state = State { places: self.state.lock().places.clone(), ..State::default() };
+        let state = State { addresses: self.state.lock().addresses.clone(), ..State::default() };
         let signer = self.signer.clone().with_clock(clock);
         Self { signer, state: Arc::new(Mutex::new(state)), ..self.clone() }
     }
@@ -122,46 +122,50 @@ impl Peers {
     }
 
     /// Returns the address that controller `id` announced, or else `known`, its address in the Raft membership.
-    pub(super) fn place(&self, id: ControllerId, known: &str) -> String {
+    pub(super) fn address_of(&self, id: ControllerId, known: &str) -> String {
         let state = self.state.lock();
-        state.places.get(&id).map_or(known, |(place, _told)| place).to_owned()
+        state.addresses.get(&id).map_or(known, |(place, _told)| place).to_owned()
     }
 
     /// Records that controller `id` is at `address`.
-    pub(super) fn found(&self, id: ControllerId, address: &str) {
-        self.state.lock().places.insert(id, (address.to_owned(), Instant::now()));
+    pub(super) fn record_address(&self, id: ControllerId, address: &str) {
+        self.state.lock().addresses.insert(id, (address.to_owned(), Instant::now()));
     }
 
     /// Records that controller `id` has just responded.
-    pub(super) fn heard(&self, id: ControllerId) {
-        let contact = Contact { heard: Some(Instant::now()), ..Contact::default() };
+    pub(super) fn record_success(&self, id: ControllerId) {
+        let contact = Contact { last_success: Some(Instant::now()), ..Contact::default() };
         let before = self.state.lock().contacts.insert(id, contact);
-        if before.is_some_and(|before| before.is_told) {
+        if before.is_some_and(|before| before.is_logged) {
             info!(controller_id = %id, "a controller is reachable again");
         }
     }
 
     /// Records a failed call to controller `id`. Calls are retried constantly, so a warning is logged only once, when
-    /// the failures have lasted for `silence_max`.
-    pub(super) fn not_heard(&self, id: ControllerId, error: &dyn Display) {
+    /// the failures have lasted for `unreachable_timeout`.
+    pub(super) fn record_failure(&self, id: ControllerId, error: &dyn Display) {
         let mut state = self.state.lock();
         // Keep a recently announced address, because the failed call may have gone to the controller's previous
         // address.
-        if state.places.get(&id).is_some_and(|(_place, told)| told.elapsed() > self.silence_max) {
-            state.places.remove(&id);
+        if state
+            .addresses
+            .get(&id)
+            .is_some_and(|(_place, reported)| reported.elapsed() > self.unreachable_timeout)
+        {
+            state.addresses.remove(&id);
         }
         let contact = state.contacts.entry(id).or_default();
-        let failing = *contact.failing.get_or_insert_with(Instant::now);
-        if !contact.is_told && failing.elapsed() > self.silence_max {
-            contact.is_told = true;
+        let failing = *contact.failing_since.get_or_insert_with(Instant::now);
+        if !contact.is_logged && failing.elapsed() > self.unreachable_timeout {
+            contact.is_logged = true;
             warn!(controller_id = %id, %error, "a controller is unreachable");
         }
     }
 
-    /// Returns whether controller `id` has responded within `silence_max`.
-    pub(super) fn is_heard(&self, id: ControllerId) -> bool {
-        let heard = self.state.lock().contacts.get(&id).and_then(|contact| contact.heard);
-        heard.is_some_and(|heard| heard.elapsed() <= self.silence_max)
+    /// Returns whether controller `id` has responded within `unreachable_timeout`.
+    pub(super) fn is_reachable(&self, id: ControllerId) -> bool {
+        let heard = self.state.lock().contacts.get(&id).and_then(|contact| contact.last_success);
+        heard.is_some_and(|heard| heard.elapsed() <= self.unreachable_timeout)
     }
 }
 
@@ -169,13 +173,13 @@ impl Peers {
 pub(super) fn request_for<T>(id: ControllerId, message: T) -> Request<T> {
     let mut request = Request::new(message);
     let id = id.to_string().parse().expect("hexadecimal digits are ASCII");
-    request.metadata_mut().insert(FOR, id);
+    request.metadata_mut().insert(TARGET_ID_KEY, id);
     request
 }
 
 /// Returns whether a failed call certainly had no effect: it was never sent, or the peer rejected it without proposing
 /// it.
-pub(super) fn is_certainly_undone(status: &Status) -> bool {
+pub(super) fn had_no_effect(status: &Status) -> bool {
     let refused = status.metadata().contains_key(NOT_PROPOSED) || status.code() == Code::Unauthenticated;
     refused || is_unconnected(status)
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Consensus;
-use crate::budget::Space;
+use crate::disk_budget::DiskSpace;
 
 /// The interval at which a pending watchdog probe checks for a full disk.
 const DISK_POLL: Duration = Duration::from_secs(1);
@@ -21,7 +21,8 @@ impl Consensus {
                 let _ = self.feed().wait_for_revision(committed.index.min(applied + 1)).await;
             }
         });
-        let is_full = || self.data_dir().is_some_and(|path| Space::of(path).is_ok_and(Space::is_used_up));
+        let is_full =
+            || self.data_dir().is_some_and(|path| DiskSpace::of(path).is_ok_and(DiskSpace::is_below_reserve));
         while tokio::time::timeout(DISK_POLL, &mut probe).await.is_err() && !is_full() {}
     }
 }

@@ -16,9 +16,9 @@ use openraft::error::RaftError;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::TypeConfig;
-use super::basis::Lead;
 use super::leadership::Leadership;
 use super::peers::{Peers, request_for};
+use super::write_condition::LeaderStatus;
 use crate::limits::READS_IN_FLIGHT;
 
 /// The queue of reads that wait for a read index. Clones share the queue.
@@ -52,10 +52,10 @@ pub(super) type Waiter = oneshot::Sender<Result<Index, RoundError>>;
 
 /// The task that queries the read index for the waiting reads.
 #[derive(Clone)]
-pub(super) struct Rounds {
+pub(super) struct ReadIndexRounds {
     /// Whether the Raft read index is requested in order to validate writes, rather than to serve reads.
-    pub(super) is_for_changes: bool,
-    pub(super) lead: Lead,
+    pub(super) is_for_writes: bool,
+    pub(super) leader_status: LeaderStatus,
     pub(super) raft: Raft<TypeConfig>,
     pub(super) peers: Peers,
     pub(super) leadership: watch::Receiver<Leadership>,
@@ -84,9 +84,9 @@ impl ReadIndex {
     }
 }
 
-// === impl Rounds ===
+// === impl ReadIndexRounds ===
 
-impl Rounds {
+impl ReadIndexRounds {
     /// Queries the read index for each batch of waiting requests, until the last [`ReadIndex`] is dropped.
     pub(super) async fn run(self, mut waiters: mpsc::Receiver<Waiter>) {
         let mut waiting = Vec::new();
@@ -101,22 +101,22 @@ impl Rounds {
 
     async fn round(&self) -> Result<Index, RoundError> {
         let leader = self.leadership.borrow().leader.clone().ok_or(RoundError::NoLeader)?;
-        if leader.id == self.lead.id {
-            return if self.is_for_changes { self.own() } else { self.confirm().await };
+        if leader.id == self.leader_status.id {
+            return if self.is_for_writes { self.local_index() } else { self.confirm().await };
         }
         let mut client = self.peers.client(&leader.address);
-        let request = ReadIndexRequest { is_for_change: self.is_for_changes };
+        let request = ReadIndexRequest { is_for_change: self.is_for_writes };
         let call = client.read_index(request_for(leader.id, request));
         let answered = tokio::time::timeout(self.timeout, call).await;
         let answered = answered.map_err(|_elapsed| RoundError::Unconfirmed("no response".to_owned()))?;
-        let answer = answered.map_err(|status| RoundError::Unconfirmed(status.message().to_owned()))?;
-        let ReadIndexResponse { index, term } = answer.into_inner();
+        let response = answered.map_err(|status| RoundError::Unconfirmed(status.message().to_owned()))?;
+        let ReadIndexResponse { index, term } = response.into_inner();
         Ok(Index { revision: index, term: Some(term).filter(|term| *term != 0) })
     }
 
     /// Returns this leader's committed revision and term, without contacting a quorum.
-    fn own(&self) -> Result<Index, RoundError> {
-        let (revision, term) = self.lead.committed().ok_or(RoundError::NoLeader)?;
+    fn local_index(&self) -> Result<Index, RoundError> {
+        let (revision, term) = self.leader_status.committed().ok_or(RoundError::NoLeader)?;
         Ok(Index { revision, term: Some(term) })
     }
 

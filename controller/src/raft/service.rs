@@ -38,15 +38,15 @@ use tonic::{Request, Response, Status, Streaming};
 use super::consensus::{Consensus, ReadError};
 use super::membership::MembershipError;
 use super::network::{SnapshotChunk, decode, encode};
-use super::peers::{FOR, NOT_PROPOSED};
+use super::peers::{NOT_PROPOSED, TARGET_ID_KEY};
+use super::proposal_queue::{ProposalResult, SubmitError};
 use super::read_index::Index;
 use super::sessions::{AuditStore, LogStream, Sessions};
-use super::submit::{Answer, Refusal};
-use crate::conduit::Outputs;
+use crate::client_connection::{self, ClientConnection};
+use crate::exec_stream::Outputs;
 use crate::keyring::Keyring;
 use crate::limits::{FORWARD_COMMANDS, PEER_MESSAGE_BYTES, PROPOSAL_BYTES};
-use crate::line::{self, Line};
-use crate::samples::News;
+use crate::samples::SampleBatch;
 
 mod authentication;
 
@@ -77,14 +77,14 @@ impl PeerService {
     }
 
     /// Authenticates a peer's request, checks that it is intended for this controller, and returns its message.
-    fn open<T>(&self, request: Request<T>) -> Result<T, Status> {
-        self.open_at(request, &[self.consensus.clock()])
+    fn verify<T>(&self, request: Request<T>) -> Result<T, Status> {
+        self.verify_at(request, &[self.consensus.clock()])
     }
 
-    /// Checks a request like [`Self::open`], but accepts a token that is valid at the time of any one of `clocks`.
-    fn open_at<T>(&self, request: Request<T>, clocks: &[&Clock]) -> Result<T, Status> {
+    /// Checks a request like [`Self::verify`], but accepts a token that is valid at the time of any one of `clocks`.
+    fn verify_at<T>(&self, request: Request<T>, clocks: &[&Clock]) -> Result<T, Status> {
         self.authenticate(&request, clocks)?;
-        if let Some(meant) = request.metadata().get(FOR)
+        if let Some(meant) = request.metadata().get(TARGET_ID_KEY)
             && meant.as_bytes() != self.consensus.id().to_string().as_bytes()
         {
             return Err(not_proposed(Status::failed_precondition(
@@ -96,16 +96,16 @@ impl PeerService {
 
     /// Checks a request like `open`, and also requires this controller to be a leader with a quorum. A follower that is
     /// partitioned off together with its leader must drop its sessions too.
-    fn open_as_leader<T>(&self, request: Request<T>) -> Result<T, Status> {
-        let (message, leads) = (self.open(request)?, self.consensus.leadership().borrow().is_leader);
+    fn verify_as_leader<T>(&self, request: Request<T>) -> Result<T, Status> {
+        let (message, leads) = (self.verify(request)?, self.consensus.leadership().borrow().is_leader);
         leads
             .then_some(message)
             .ok_or_else(|| Status::unavailable("this controller is not a leader with a quorum"))
     }
 
-    async fn submit(&self, envelope: Bytes, term: Option<u64>) -> Answer {
+    async fn submit(&self, envelope: Bytes, term: Option<u64>) -> ProposalResult {
         let submitter = self.consensus.submitter();
-        let admitted = submitter.admit().ok_or(Refusal::Overloaded)?;
+        let admitted = submitter.try_acquire().ok_or(SubmitError::Overloaded)?;
         submitter.submit(envelope, term, admitted).await
     }
 
@@ -114,7 +114,7 @@ impl PeerService {
     }
 
     /// Returns an error unless this controller is the leader.
-    fn lead(&self) -> Result<(), Status> {
+    fn require_leader(&self) -> Result<(), Status> {
         if self.consensus.leadership().borrow().is_led_by(self.consensus.id()) {
             Ok(())
         } else {
@@ -125,8 +125,8 @@ impl PeerService {
 
 impl Peers for PeerService {
     async fn append_entries(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let message = payload(&self.open(request)?)?;
-        Ok(answer(&self.consensus.raft().append_entries(message).await))
+        let message = payload(&self.verify(request)?)?;
+        Ok(raft_response(&self.consensus.raft().append_entries(message).await))
     }
 
     type ExchangeAppendsStream = BoxStream<'static, Result<RaftMessage, Status>>;
@@ -135,32 +135,32 @@ impl Peers for PeerService {
         &self,
         request: Request<Streaming<RaftMessage>>,
     ) -> Result<Response<Self::ExchangeAppendsStream>, Status> {
-        let messages = self.open(request)?;
+        let messages = self.verify(request)?;
         let raft = self.consensus.raft().clone();
-        let answers = messages.then(move |message| {
+        let responses = messages.then(move |message| {
             let raft = raft.clone();
-            async move { Ok(answer(&raft.append_entries(payload(&message?)?).await).into_inner()) }
+            async move { Ok(raft_response(&raft.append_entries(payload(&message?)?).await).into_inner()) }
         });
         // End the stream at shutdown, because the server waits for all open calls.
         let ending = self.consensus.ending().clone().cancelled_owned();
-        Ok(Response::new(answers.take_until(ending).boxed()))
+        Ok(Response::new(responses.take_until(ending).boxed()))
     }
 
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let message = payload(&self.open(request)?)?;
-        Ok(answer(&self.consensus.raft().vote(message).await))
+        let message = payload(&self.verify(request)?)?;
+        Ok(raft_response(&self.consensus.raft().vote(message).await))
     }
 
     async fn install_snapshot(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let chunk: SnapshotChunk = payload(&self.open(request)?)?;
+        let chunk: SnapshotChunk = payload(&self.verify(request)?)?;
         let message = InstallSnapshotRequest::from(chunk);
-        Ok(answer(&self.consensus.raft().install_snapshot(message).await))
+        Ok(raft_response(&self.consensus.raft().install_snapshot(message).await))
     }
 
     /// Accepts proposals that a follower forwards. Only the leader does, because forwarding them again could loop.
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
-        let ProposeRequest { envelope: envelopes, terms } = self.open(request)?;
-        self.lead()?;
+        let ProposeRequest { envelope: envelopes, terms } = self.verify(request)?;
+        self.require_leader()?;
         let envelopes: Vec<Bytes> = decode(&envelopes).map_err(|error| not_proposed(malformed(&error)))?;
         let bytes: usize = envelopes.iter().map(Bytes::len).sum();
         if bytes > PROPOSAL_BYTES || envelopes.len() > FORWARD_COMMANDS {
@@ -168,22 +168,22 @@ impl Peers for PeerService {
         }
         let terms = terms.into_iter().map(|term| Some(term).filter(|term| *term != 0));
         let submissions = envelopes.into_iter().zip(terms.chain(std::iter::repeat(None)));
-        let answers = join_all(submissions.map(|(envelope, term)| self.submit(envelope, term))).await;
-        Ok(Response::new(ProposeResponse { reply: encode(&answers) }))
+        let responses = join_all(submissions.map(|(envelope, term)| self.submit(envelope, term))).await;
+        Ok(Response::new(ProposeResponse { reply: encode(&responses) }))
     }
 
     async fn read_index(
         &self,
         request: Request<ReadIndexRequest>,
     ) -> Result<Response<ReadIndexResponse>, Status> {
-        let request = self.open(request)?;
-        self.lead()?;
+        let request = self.verify(request)?;
+        self.require_leader()?;
         if request.is_for_change
             && let Some(Index { revision, term }) = self.consensus.change_index().await
         {
             return Ok(Response::new(ReadIndexResponse { index: revision, term: term.unwrap_or_default() }));
         }
-        let deadline = Instant::now() + self.consensus.config().silence_max();
+        let deadline = Instant::now() + self.consensus.config().unreachable_timeout();
         let index = self.consensus.read_revision(deadline).await.map_err(|error| match error {
             ReadError::Overloaded => Status::resource_exhausted(error.to_string()),
             ReadError::NoLeader(_) | ReadError::Behind(_) | ReadError::Stopping => {
@@ -197,14 +197,14 @@ impl Peers for PeerService {
         &self,
         request: Request<ReportSessionsRequest>,
     ) -> Result<Response<ReportSessionsResponse>, Status> {
-        let message = self.open_as_leader(request)?;
+        let message = self.verify_as_leader(request)?;
         self.sessions.report(message.controller_id.into(), message.container_instance_ids).await?;
-        self.sessions.vouch_for_proxies(message.live_proxies);
+        self.sessions.report_live_proxies(message.live_proxies);
         if message.is_liveness_only {
             return Ok(Response::new(ReportSessionsResponse::default()));
         }
-        self.sessions.hear_proxies(message.proxies);
-        self.sessions.hear_samples(News { tasks: message.samples, hosts: message.hosts });
+        self.sessions.receive_proxy_reports(message.proxies);
+        self.sessions.receive_samples(SampleBatch { tasks: message.samples, hosts: message.hosts });
         let proxies = self.sessions.describe_targets(String::new()).await;
         Ok(Response::new(ReportSessionsResponse { proxies }))
     }
@@ -213,8 +213,8 @@ impl Peers for PeerService {
         &self,
         request: Request<peer::ReportObservationsRequest>,
     ) -> Result<Response<peer::ReportObservationsResponse>, Status> {
-        let message = self.open_as_leader(request)?;
-        self.sessions.hear_samples(News { tasks: message.samples, hosts: message.hosts });
+        let message = self.verify_as_leader(request)?;
+        self.sessions.receive_samples(SampleBatch { tasks: message.samples, hosts: message.hosts });
         let unknown_proxies = self.sessions.observe_proxies(message.proxies, message.counters).await;
         Ok(Response::new(peer::ReportObservationsResponse { unknown_proxies }))
     }
@@ -223,7 +223,7 @@ impl Peers for PeerService {
         &self,
         request: Request<peer::DescribeTargetsRequest>,
     ) -> Result<Response<peer::DescribeTargetsResponse>, Status> {
-        let summaries = self.sessions.describe_targets(self.open_as_leader(request)?.target_group).await;
+        let summaries = self.sessions.describe_targets(self.verify_as_leader(request)?.target_group).await;
         Ok(Response::new(peer::DescribeTargetsResponse { summaries }))
     }
 
@@ -231,7 +231,7 @@ impl Peers for PeerService {
         &self,
         request: Request<StoreMetricsRequest>,
     ) -> Result<Response<StoreMetricsResponse>, Status> {
-        self.sessions.store_metrics(self.open(request)?).await;
+        self.sessions.store_metrics(self.verify(request)?).await;
         Ok(Response::new(StoreMetricsResponse {}))
     }
 
@@ -239,7 +239,7 @@ impl Peers for PeerService {
         &self,
         request: Request<CopyMetricsRequest>,
     ) -> Result<Response<CopyMetricsResponse>, Status> {
-        let request = self.open(request)?;
+        let request = self.verify(request)?;
         Ok(Response::new(self.sessions.copy_metrics(request).await?))
     }
 
@@ -247,21 +247,21 @@ impl Peers for PeerService {
         &self,
         request: Request<ReportBeatsRequest>,
     ) -> Result<Response<ReportBeatsResponse>, Status> {
-        self.sessions.hear_beats(self.open(request)?.beats);
+        self.sessions.receive_heartbeats(self.verify(request)?.beats);
         Ok(Response::new(ReportBeatsResponse {}))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         // A forwarded join request names its target controller, which must not forward it again.
-        let is_passed_on = request.metadata().contains_key(FOR);
-        let message = self.open(request)?;
+        let is_passed_on = request.metadata().contains_key(TARGET_ID_KEY);
+        let message = self.verify(request)?;
         if message.controller_id == 0 || !message.address.contains(':') {
             return Err(Status::invalid_argument(
                 "a join request requires an id and an address as host:port",
             ));
         }
-        if !is_passed_on && self.lead().is_err() {
-            return self.consensus.pass_on_join(message).await.map(Response::new);
+        if !is_passed_on && self.require_leader().is_err() {
+            return self.consensus.forward_join(message).await.map(Response::new);
         }
         let id = message.controller_id.into();
         let members = self.consensus.admit(id, &message.address, message.level).await;
@@ -278,14 +278,15 @@ impl Peers for PeerService {
         // Controllers use `Greet` calls to decide whether a jump of the host's clock is correct, so accept tokens that
         // match the clock after the jump. No other call may accept them: a controller that started with the same wrong
         // time could then vote, and write that time to the log.
-        let message = self.open_at(request, &[self.consensus.clock(), self.consensus.bounded().host()])?;
-        Ok(Response::new(self.consensus.greeted(&message)))
+        let message =
+            self.verify_at(request, &[self.consensus.clock(), self.consensus.bounded_clock().host()])?;
+        Ok(Response::new(self.consensus.respond_to_greeting(&message)))
     }
 
     type ReadLogsStream = LogStream;
 
     async fn read_logs(&self, request: Request<OpenLogs>) -> Result<Response<LogStream>, Status> {
-        let message = self.open(request)?;
+        let message = self.verify(request)?;
         self.sessions.read_logs(message).await.map(Response::new)
     }
 
@@ -293,7 +294,7 @@ impl Peers for PeerService {
         &self,
         request: Request<HasSessionRequest>,
     ) -> Result<Response<HasSessionResponse>, Status> {
-        let id = self.open(request)?.container_instance_id;
+        let id = self.verify(request)?.container_instance_id;
         Ok(Response::new(HasSessionResponse { has_session: self.sessions.has_session(&id) }))
     }
 
@@ -303,7 +304,7 @@ impl Peers for PeerService {
         &self,
         request: Request<Streaming<OpenConduitRequest>>,
     ) -> Result<Response<Outputs>, Status> {
-        let mut requests = self.open(request)?;
+        let mut requests = self.verify(request)?;
         let first = requests.message().await?.and_then(|first| first.message);
         let Some(Message::Start(start)) = first else {
             return Err(Status::invalid_argument("the first message must identify the exec stream"));
@@ -314,22 +315,22 @@ impl Peers for PeerService {
                 Some(Message::Start(_)) | None => None,
             }
         });
-        self.sessions.open_conduit(start, inputs.boxed()).map(Response::new)
+        self.sessions.open_exec_stream(start, inputs.boxed()).map(Response::new)
     }
 
     async fn end_conduit(
         &self,
         request: Request<EndConduitRequest>,
     ) -> Result<Response<EndConduitResponse>, Status> {
-        let id = self.open(request)?.request_id;
-        Ok(Response::new(EndConduitResponse { ended: self.sessions.end_conduit(&id) }))
+        let id = self.verify(request)?.request_id;
+        Ok(Response::new(EndConduitResponse { ended: self.sessions.end_exec_stream(&id) }))
     }
 
     async fn describe_keys(
         &self,
         request: Request<DescribeKeyRotationRequest>,
     ) -> Result<Response<ControllerKeys>, Status> {
-        self.open(request)?;
+        self.verify(request)?;
         let keys = self.keyring.as_ref().map(|keyring| keyring.describe(&self.consensus.view()));
         Ok(Response::new(keys.unwrap_or_default()))
     }
@@ -338,7 +339,7 @@ impl Peers for PeerService {
         &self,
         request: Request<HasChannelRequest>,
     ) -> Result<Response<HasChannelResponse>, Status> {
-        let id = self.open(request)?.session_id;
+        let id = self.verify(request)?.session_id;
         Ok(Response::new(HasChannelResponse { has_channel: self.sessions.has_channel(&id) }))
     }
 
@@ -348,19 +349,22 @@ impl Peers for PeerService {
         &self,
         request: Request<Streaming<ChannelFrame>>,
     ) -> Result<Response<Self::ResumeChannelStream>, Status> {
-        let mut frames = self.open(request)?;
+        let mut frames = self.verify(request)?;
         let first = frames.message().await?;
         let first =
             first.ok_or_else(|| Status::invalid_argument("the first frame must identify the session"))?;
         let frames = frames.take_while(|frame| ready(frame.is_ok()));
-        let (line, answers) =
-            Line::of_frames(frames.filter_map(async |frame| line::from_message(frame.ok()?)));
+        let (line, responses) = ClientConnection::from_frames(
+            frames.filter_map(async |frame| client_connection::from_message(frame.ok()?)),
+        );
         self.sessions.resume_channel(&first.session_id, line).await?;
-        Ok(Response::new(answers.filter_map(async |frame| line::to_message(frame).map(Ok)).boxed()))
+        Ok(Response::new(
+            responses.filter_map(async |frame| client_connection::to_message(frame).map(Ok)).boxed(),
+        ))
     }
 
     async fn read_usage(&self, request: Request<ReadUsage>) -> Result<Response<Usage>, Status> {
-        let question = self.open(request)?;
+        let question = self.verify(request)?;
         self.sessions.read_usage(question).await.map(Response::new)
     }
 
@@ -368,7 +372,7 @@ impl Peers for PeerService {
         &self,
         request: Request<ListTaskSamplesRequest>,
     ) -> Result<Response<TaskSamples>, Status> {
-        self.open(request)?;
+        self.verify(request)?;
         self.sessions.list_task_samples().map(Response::new)
     }
 
@@ -376,7 +380,7 @@ impl Peers for PeerService {
         &self,
         request: Request<RemoveControllerRequest>,
     ) -> Result<Response<RemoveControllerResponse>, Status> {
-        let id = self.open(request)?.controller_id;
+        let id = self.verify(request)?.controller_id;
         let id = id.parse().map_err(|_| Status::invalid_argument(format!("{id} is not a controller id")))?;
         match self.consensus.remove(id).await {
             Ok(()) => Ok(Response::new(RemoveControllerResponse {})),
@@ -392,7 +396,7 @@ impl Peers for PeerService {
         &self,
         request: Request<ListControllersRequest>,
     ) -> Result<Response<ListControllersResponse>, Status> {
-        self.open(request)?;
+        self.verify(request)?;
         let controllers = self.consensus.controllers();
         Ok(Response::new(ListControllersResponse { controllers, ..ListControllersResponse::default() }))
     }
@@ -401,7 +405,7 @@ impl Peers for PeerService {
         &self,
         request: Request<ListReconcilersRequest>,
     ) -> Result<Response<ListReconcilersResponse>, Status> {
-        self.open(request)?;
+        self.verify(request)?;
         let reconcilers = self.sessions.list_reconcilers().await?;
         Ok(Response::new(ListReconcilersResponse { reconcilers }))
     }
@@ -410,7 +414,7 @@ impl Peers for PeerService {
         &self,
         request: Request<StoreLogsRequest>,
     ) -> Result<Response<StoreLogsResponse>, Status> {
-        let message = self.open(request)?;
+        let message = self.verify(request)?;
         self.audit()?.store_audit(message).await.map(|()| Response::new(StoreLogsResponse {}))
     }
 
@@ -418,7 +422,7 @@ impl Peers for PeerService {
         &self,
         request: Request<ReadLogEventsRequest>,
     ) -> Result<Response<ReadLogEventsResponse>, Status> {
-        let message = self.open(request)?;
+        let message = self.verify(request)?;
         self.audit()?.read_audit(message).await.map(Response::new)
     }
 
@@ -426,7 +430,7 @@ impl Peers for PeerService {
         &self,
         request: Request<CopyLogsRequest>,
     ) -> Result<Response<CopyLogsResponse>, Status> {
-        let message = self.open(request)?;
+        let message = self.verify(request)?;
         self.audit()?.copy_audit(message).await.map(Response::new)
     }
 
@@ -434,7 +438,7 @@ impl Peers for PeerService {
         &self,
         request: Request<StoreLogsRequest>,
     ) -> Result<Response<StoreLogsResponse>, Status> {
-        let message = self.open(request)?;
+        let message = self.verify(request)?;
         self.sessions.store_logs(message).await?;
         Ok(Response::new(StoreLogsResponse {}))
     }
@@ -443,7 +447,7 @@ impl Peers for PeerService {
         &self,
         request: Request<ReadLogEventsRequest>,
     ) -> Result<Response<ReadLogEventsResponse>, Status> {
-        let message = self.open(request)?;
+        let message = self.verify(request)?;
         self.sessions.read_log_events(message).await.map(Response::new)
     }
 
@@ -451,7 +455,7 @@ impl Peers for PeerService {
         &self,
         request: Request<ListLogStreamsRequest>,
     ) -> Result<Response<ListLogStreamsResponse>, Status> {
-        let message = self.open(request)?;
+        let message = self.verify(request)?;
         self.sessions.list_log_streams(message).await.map(Response::new)
     }
 
@@ -459,7 +463,7 @@ impl Peers for PeerService {
         &self,
         request: Request<MeasureLogGroupsRequest>,
     ) -> Result<Response<MeasureLogGroupsResponse>, Status> {
-        let message = self.open(request)?;
+        let message = self.verify(request)?;
         self.sessions.measure_log_groups(&message).map(Response::new)
     }
 
@@ -467,7 +471,7 @@ impl Peers for PeerService {
         &self,
         request: Request<CopyLogsRequest>,
     ) -> Result<Response<CopyLogsResponse>, Status> {
-        let message = self.open(request)?;
+        let message = self.verify(request)?;
         self.sessions.copy_logs(message).await.map(Response::new)
     }
 }
@@ -477,7 +481,7 @@ fn payload<T: DeserializeOwned>(message: &RaftMessage) -> Result<T, Status> {
         .map_err(|error| Status::invalid_argument(format!("cannot decode the message: {error}")))
 }
 
-fn answer(payload: &impl Serialize) -> Response<RaftMessage> {
+fn raft_response(payload: &impl Serialize) -> Response<RaftMessage> {
     Response::new(RaftMessage { payload: encode(payload) })
 }
 

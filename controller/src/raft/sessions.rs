@@ -16,9 +16,9 @@ use futures::stream::BoxStream;
 use tonic::Status;
 
 use super::ControllerId;
-use crate::conduit::Outputs;
-use crate::line::Line;
-use crate::samples::News;
+use crate::client_connection::ClientConnection;
+use crate::exec_stream::Outputs;
+use crate::samples::SampleBatch;
 
 /// A stream of log chunks.
 pub type LogStream = Pin<Box<dyn Stream<Item = Result<LogChunk, Status>> + Send>>;
@@ -41,7 +41,7 @@ pub trait AuditStore: Send + Sync {
 #[tonic::async_trait]
 pub trait Sessions: Send + Sync + 'static {
     /// Receives the resource usage samples of tasks and hosts that agents sent to another controller.
-    fn hear_samples(&self, _news: News) {}
+    fn receive_samples(&self, _news: SampleBatch) {}
 
     /// Stores per-minute metrics on this controller.
     async fn store_metrics(&self, _request: berth_proto::peer::v1::StoreMetricsRequest) {}
@@ -62,7 +62,7 @@ pub trait Sessions: Send + Sync + 'static {
     ) -> Result<(), Status>;
 
     /// Receives another controller's list of the proxies that have a live session with it.
-    fn vouch_for_proxies(&self, _proxies: Vec<traffic::Beat>) {}
+    fn report_live_proxies(&self, _proxies: Vec<traffic::Beat>) {}
 
     /// Receives proxy statuses and counter increments. Returns the proxies whose next status must be a full one instead
     /// of a delta.
@@ -75,7 +75,7 @@ pub trait Sessions: Send + Sync + 'static {
     }
 
     /// Receives full proxy reports, which are used while the installation's feature level is below 17.
-    fn hear_proxies(&self, _reports: Vec<traffic::Report>) {}
+    fn receive_proxy_reports(&self, _reports: Vec<traffic::Report>) {}
 
     /// Returns the target health of a target group, or of all groups if the ARN is empty.
     async fn describe_targets(&self, _arn: String) -> Vec<traffic::Report> {
@@ -83,7 +83,7 @@ pub trait Sessions: Send + Sync + 'static {
     }
 
     /// Receives the proxy heartbeats that another controller relays.
-    fn hear_beats(&self, _beats: Vec<traffic::Beat>) {}
+    fn receive_heartbeats(&self, _beats: Vec<traffic::Beat>) {}
 
     /// Streams the logs of a task whose agent is connected to this controller.
     async fn read_logs(&self, request: OpenLogs) -> Result<LogStream, Status>;
@@ -94,7 +94,7 @@ pub trait Sessions: Send + Sync + 'static {
     }
 
     /// Opens an exec stream to an agent that is connected to this controller.
-    fn open_conduit(
+    fn open_exec_stream(
         &self,
         _start: OpenConduitStart,
         _inputs: BoxStream<'static, ConduitInput>,
@@ -103,7 +103,7 @@ pub trait Sessions: Send + Sync + 'static {
     }
 
     /// Ends an exec stream that this controller relays. Returns whether the stream existed.
-    fn end_conduit(&self, _request_id: &str) -> bool {
+    fn end_exec_stream(&self, _request_id: &str) -> bool {
         false
     }
 
@@ -113,7 +113,7 @@ pub trait Sessions: Send + Sync + 'static {
     }
 
     /// Attaches a client's new connection to an existing Session Manager session on this controller.
-    async fn resume_channel(&self, _session_id: &str, _line: Line) -> Result<(), Status> {
+    async fn resume_channel(&self, _session_id: &str, _line: ClientConnection) -> Result<(), Status> {
         Err(Status::not_found("the session is not on this controller"))
     }
 

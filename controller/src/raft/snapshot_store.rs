@@ -52,7 +52,7 @@ pub enum SnapshotError {
     State(#[from] berth_model::state::snapshot::DecodeError),
     /// The received snapshot does not match the metadata that the leader sent.
     #[error("the snapshot is {found}, expected {expected}")]
-    Other {
+    MetadataMismatch {
         /// A description of the received snapshot.
         found: String,
         /// A description of the snapshot that the sender announced.
@@ -125,14 +125,17 @@ impl SnapshotStore {
                 decoded
             }
             _ => {
-                return Err(SnapshotError::Other {
+                return Err(SnapshotError::MetadataMismatch {
                     found: "of another kind".to_owned(),
                     expected: meta.to_string(),
                 });
             }
         };
         if found.last_log_id != meta.last_log_id {
-            return Err(SnapshotError::Other { found: found.to_string(), expected: meta.to_string() });
+            return Err(SnapshotError::MetadataMismatch {
+                found: found.to_string(),
+                expected: meta.to_string(),
+            });
         }
         Ok(state)
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::disk::DiskError;
-use super::salvage::SalvageError;
+use super::recovery::RecoveryError;
 use super::snapshot_store::SnapshotError;
 
 /// The reason why Raft failed to start.
@@ -18,7 +18,7 @@ pub enum StartError {
     /// The log starts after the end of the newest readable snapshot, so this controller has lost the entries between
     /// them.
     #[error("the log begins after entry {cut}, but the newest readable snapshot ends at {snapshot:?}")]
-    Lost {
+    MissingEntries {
         /// The index of the newest purged entry.
         cut: u64,
         /// The last index that the newest readable snapshot covers, if there is a snapshot.
@@ -30,7 +30,7 @@ pub enum StartError {
          --restore FILE to restore a backup",
         path.display()
     )]
-    Damaged {
+    Corrupt {
         /// The data directory.
         path: PathBuf,
         /// The error that revealed the corruption.
@@ -43,7 +43,7 @@ pub enum StartError {
          use the matching --identity file or another --data-dir",
         path.display()
     )]
-    Foreign {
+    WrongCluster {
         /// The data directory.
         path: PathBuf,
         /// The cluster id in the data directory.
@@ -52,7 +52,7 @@ pub enum StartError {
         expected: String,
     },
     #[error("cannot quarantine the data in {}", path.display())]
-    SetAside {
+    Quarantine {
         /// The data directory.
         path: PathBuf,
         #[source]
@@ -60,7 +60,7 @@ pub enum StartError {
     },
     /// Recovering the cluster with `--recover` or `--restore` failed.
     #[error(transparent)]
-    Salvage(#[from] SalvageError),
+    Recovery(#[from] RecoveryError),
     #[error("this controller is stopping")]
     Stopping,
     /// openraft failed to start.
@@ -72,10 +72,10 @@ pub enum StartError {
 
 impl StartError {
     /// Returns whether the error means corrupt or lost data, which other controllers may still have.
-    pub(super) fn is_damage(&self) -> bool {
+    pub(super) fn is_corruption(&self) -> bool {
         match self {
-            Self::Disk(error) => error.is_damage(),
-            Self::Lost { .. } => true,
+            Self::Disk(error) => error.is_corruption(),
+            Self::MissingEntries { .. } => true,
             _ => false,
         }
     }

@@ -45,14 +45,14 @@ pub(super) struct SnapshotBuilder {
 /// the other controllers, so this error stops the controller.
 #[derive(Debug, thiserror::Error)]
 #[error("entry {index} holds a command that this build cannot read: it was written by a newer version")]
-struct Unreadable {
+struct UndecodableEntry {
     index: u64,
     #[source]
     source: Malformed,
 }
 
 /// How long entries are applied before yielding to other async tasks.
-const TURN: Duration = Duration::from_millis(5);
+const YIELD_INTERVAL: Duration = Duration::from_millis(5);
 
 // === impl StateMachine ===
 
@@ -114,7 +114,7 @@ impl StateMachine {
                 storage_error(
                     ErrorSubject::Apply(log_id),
                     ErrorVerb::Read,
-                    &Unreadable { index: revision, source },
+                    &UndecodableEntry { index: revision, source },
                 )
             })?;
             let applied = self.state.apply(revision, &envelope);
@@ -159,12 +159,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (mut replies, mut changes) = (Vec::with_capacity(entries.len()), Vec::new());
         let mut turn = Instant::now();
         for entry in entries {
-            let before = self.state.newest();
+            let before = self.state.last_command_at();
             replies.push(self.apply_entry(entry, &mut changes)?);
-            if digests::is_checkpoint(before, self.state.newest()) {
+            if digests::is_checkpoint(before, self.state.last_command_at()) {
                 self.digests.offer(Arc::new(self.state.clone()));
             }
-            if turn.elapsed() > TURN {
+            if turn.elapsed() > YIELD_INTERVAL {
                 tokio::task::yield_now().await;
                 turn = Instant::now();
             }

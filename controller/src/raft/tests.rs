@@ -7,7 +7,7 @@ mod level;
 mod membership;
 mod service;
 mod simulated;
-mod slow_line;
+mod throttled_stream;
 
 use std::sync::Arc;
 

@@ -16,19 +16,19 @@ use std::{fs, io};
 use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_process::clock::bounded::{Expiry, STEP_MS};
-use berth_process::clock::steady::Steady;
+use berth_process::clock::steady::SteadyClock;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use super::Consensus;
-use super::comparison::Witness;
+use super::comparison::PeerReport;
 use super::peers::Peers;
 use crate::feed::Feed;
 
 /// The source of command timestamps: this controller's clock, but no earlier than the newest timestamp in the state.
 #[derive(Clone)]
 pub(crate) struct ClusterTime {
-    steady: Steady,
+    steady: SteadyClock,
     feed: Feed,
 }
 
@@ -47,11 +47,11 @@ const EXPIRY_PERIOD: Duration = Duration::from_secs(600);
 
 impl ClusterTime {
     pub(super) fn new(clock: Clock, feed: Feed) -> Self {
-        Self { steady: Steady::new(clock), feed }
+        Self { steady: SteadyClock::new(clock), feed }
     }
 
     pub(super) fn now(&self) -> Timestamp {
-        Timestamp::from_unix_ms(self.steady.unix_ms(|| self.feed.view().newest().unix_ms()))
+        Timestamp::from_unix_ms(self.steady.unix_ms(|| self.feed.view().last_command_at().unix_ms()))
     }
 
     /// Returns whether the time was set back after this controller issued a command at `issued_at`. Such a command must
@@ -66,12 +66,12 @@ impl ClusterTime {
 impl Consensus {
     /// Returns the clock that age-based deletions use.
     pub(crate) fn expiry_clock(&self) -> Clock {
-        self.bounded().expiry_clock()
+        self.bounded_clock().expiry_clock()
     }
 
     /// Accepts the current time of the host's clock, including any jump.
     pub(crate) fn follow_host_clock(&self) {
-        self.bounded().follow();
+        self.bounded_clock().accept_host_time();
     }
 
     /// Watches for jumps of the host's clock until the future is dropped. `witnesses` is the client for calling the
@@ -80,7 +80,7 @@ impl Consensus {
         let mut known: Option<(i64, Instant)> = None;
         loop {
             sleep(CHECK_PERIOD).await;
-            let Some(jump_ms) = self.bounded().jump_ms() else {
+            let Some(jump_ms) = self.bounded_clock().jump_ms() else {
                 if known.take().is_some() {
                     info!("this host's clock is in use again");
                 }
@@ -94,10 +94,10 @@ impl Consensus {
                 (jump_ms, Instant::now())
             });
             let voters = self.members().iter().filter(|member| member.voter).count();
-            let heard = self.ask_witnesses(&witnesses).await;
+            let heard = self.collect_peer_reports(&witnesses).await;
             let is_unchanged = |now_ms: i64| now_ms.saturating_sub(jump_ms).saturating_abs() <= STEP_MS;
             if is_confirmed(jump_ms, since.elapsed(), voters, &heard)
-                && self.bounded().jump_ms().is_some_and(is_unchanged)
+                && self.bounded_clock().jump_ms().is_some_and(is_unchanged)
             {
                 self.follow_host_clock();
                 known = None;
@@ -109,13 +109,13 @@ impl Consensus {
     /// Resumes the clock that decides when old data is deleted. It continues from its stored value or, if there is
     /// none, from the newest timestamp in the replicated state.
     pub(super) fn resume_expiry_time(&self) {
-        let newest = Expiry { unix_ms: self.view().newest().unix_ms(), hold_ms: 0 };
+        let newest = Expiry { unix_ms: self.view().last_command_at().unix_ms(), hold_ms: 0 };
         let stored = self.data_dir().and_then(|directory| fs::read(directory.join(EXPIRY_FILE)).ok());
         let stored = stored.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or(newest);
         if stored.unix_ms > 0 {
-            self.bounded().resume(stored);
+            self.bounded_clock().resume(stored);
         }
-        let hold_seconds = self.bounded().expiry().hold_ms / 1_000;
+        let hold_seconds = self.bounded_clock().expiry().hold_ms / 1_000;
         if hold_seconds > 0 {
             info!(hold_seconds, "the clock is far ahead of the last run; postponing deletions for age");
         }
@@ -124,7 +124,7 @@ impl Consensus {
     /// Writes the time of the clock for age-based deletions to disk periodically, until the future is dropped.
     pub(super) async fn store_expiry_time(self) {
         while let Some(directory) = self.data_dir().map(Path::to_owned) {
-            let expiry = self.bounded().expiry();
+            let expiry = self.bounded_clock().expiry();
             let written = tokio::task::spawn_blocking(move || write(&directory, expiry)).await;
             // A failed write is harmless: an older stored time only postpones deletions.
             if let Ok(Err(error)) = written {
@@ -136,10 +136,10 @@ impl Consensus {
 }
 
 /// Returns whether to follow a clock jump, given how long it has lasted and the clocks of the other controllers.
-fn is_confirmed(jump_ms: i64, lasted: Duration, voters: usize, heard: &[Witness]) -> bool {
+fn is_confirmed(jump_ms: i64, lasted: Duration, voters: usize, heard: &[PeerReport]) -> bool {
     // Clocks always differ slightly. So another controller counts as agreeing if its clock is nearer to this host's
     // time after the jump than to the time before it.
-    let agrees = |one: &&Witness| one.is_voter && one.skew_ms.unsigned_abs() < jump_ms.unsigned_abs() / 2;
+    let agrees = |one: &&PeerReport| one.is_voter && one.skew_ms.unsigned_abs() < jump_ms.unsigned_abs() / 2;
     let agreeing = heard.iter().filter(agrees);
     let steady = agreeing.clone().filter(|one| !one.response.has_clock_jumped).count();
     let is_majority = |others: usize| others + 1 > voters / 2;
@@ -167,13 +167,13 @@ mod tests {
     #[test]
     fn a_clock_jump_needs_a_steady_majority_or_a_majority_and_a_delay() {
         const JUMP: i64 = 50_000;
-        let witness = |skew_ms, has_clock_jumped| Witness {
+        let witness = |skew_ms, has_clock_jumped| PeerReport {
             is_voter: true,
             skew_ms,
             response: GreetResponse { has_clock_jumped, ..GreetResponse::default() },
         };
         let (agrees, jumped, disagrees) = (witness(900, false), witness(0, true), witness(-JUMP, false));
-        let learner = Witness { is_voter: false, ..agrees.clone() };
+        let learner = PeerReport { is_voter: false, ..agrees.clone() };
         // Each row: the number of voters, the other controllers' clocks, whether this controller accepts its clock's
         // jump at once, and whether it accepts the jump after the delay.
         let rows = [

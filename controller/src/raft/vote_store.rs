@@ -17,7 +17,7 @@ pub(super) struct VoteStore(sled::Tree);
 const TREE: &str = "state";
 const VOTE: &[u8] = b"vote";
 const COMMITTED: &[u8] = b"committed";
-const CUT: &[u8] = b"cut";
+const LAST_PURGED: &[u8] = b"cut";
 const GENERATION: &[u8] = b"journal";
 
 // === impl VoteStore ===
@@ -39,11 +39,11 @@ impl VoteStore {
     }
 
     /// Returns the id of the last purged log entry.
-    pub(super) fn cut(&self) -> Result<Option<LogId>, DiskError> {
-        self.get(CUT, "purged entry")
+    pub(super) fn last_purged(&self) -> Result<Option<LogId>, DiskError> {
+        self.get(LAST_PURGED, "purged entry")
     }
 
-    /// Replaces the stored Raft vote. As with `put_committed` and `put_cut`, the change is not durable until the next
+    /// Replaces the stored Raft vote. As with `put_committed` and `put_last_purged`, the change is not durable until the next
     /// sync.
     pub(super) fn put_vote(&self, vote: &Vote) -> sled::Result<()> {
         self.put(VOTE, vote)
@@ -58,8 +58,8 @@ impl VoteStore {
     }
 
     /// Replaces the id of the last purged entry.
-    pub(super) fn put_cut(&self, cut: &LogId) -> sled::Result<()> {
-        self.put(CUT, cut)
+    pub(super) fn put_last_purged(&self, cut: &LogId) -> sled::Result<()> {
+        self.put(LAST_PURGED, cut)
     }
 
     /// Returns the current generation number of the [journal](super::log_store), which holds the Raft log changes that

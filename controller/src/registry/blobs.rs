@@ -10,7 +10,7 @@ use http::{HeaderName, StatusCode, header};
 
 use super::failure::{Code, Failure};
 use super::{CONTENT_DIGEST, Call, Registry, route};
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 use crate::services::ecr::content::Content;
 
 pub(super) async fn head(call: &Call<'_>, name: &str, digest: &Digest) -> Result<Response, Failure> {
@@ -47,7 +47,7 @@ pub(super) async fn get(call: &Call<'_>, name: &str, digest: &Digest) -> Result<
 /// Streams a blob, or a range of it, to a client that has already been authorised.
 pub(super) async fn send(
     registry: &Registry,
-    region: &Chosen,
+    region: &SelectedRegion,
     name: &str,
     digest: &Digest,
     request: &Parts,

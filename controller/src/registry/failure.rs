@@ -104,7 +104,7 @@ impl IntoResponse for Failure {
             }
             _ => {}
         }
-        let (status, code) = self.code.on_the_wire();
+        let (status, code) = self.code.status_and_name();
         let body =
             super::json("application/json", &json!({"errors": [{"code": code, "message": self.message}]}));
         (status, axum::response::AppendHeaders(self.headers), body).into_response()
@@ -116,7 +116,7 @@ impl IntoResponse for Failure {
 impl Code {
     /// Returns the HTTP status and the error code. Codes that the specification lacks follow the reference
     /// implementation.
-    fn on_the_wire(self) -> (StatusCode, &'static str) {
+    fn status_and_name(self) -> (StatusCode, &'static str) {
         match self {
             Self::BlobUnknown => (StatusCode::NOT_FOUND, "BLOB_UNKNOWN"),
             Self::BlobUploadInvalid => (StatusCode::BAD_REQUEST, "BLOB_UPLOAD_INVALID"),

@@ -47,7 +47,7 @@ pub(super) async fn put(
     if body.size_hint().lower() > MANIFEST_BYTES as u64 {
         return Err(too_large());
     }
-    let sent = call.registry.room.collect(std::mem::take(body)).await?;
+    let sent = call.registry.body_budget.collect(std::mem::take(body)).await?;
     if sent.bytes.len() > MANIFEST_BYTES {
         return Err(too_large());
     }

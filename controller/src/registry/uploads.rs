@@ -49,15 +49,14 @@ pub(super) async fn start(call: &Call<'_>, name: &str, body: &mut Body) -> Resul
     }
     match digest {
         Some(_) => finish(call, name, started.upload_id(), body).await,
-        None => {
-            Ok((StatusCode::ACCEPTED, position(name, upload_id(started.upload_id())?, 0)).into_response())
-        }
+        None => Ok((StatusCode::ACCEPTED, progress_headers(name, upload_id(started.upload_id())?, 0))
+            .into_response()),
     }
 }
 
 pub(super) async fn status(call: &Call<'_>, name: &str, id: &str) -> Result<Response, Failure> {
     let upload = Upload::open(call, name, id).await?;
-    Ok((StatusCode::NO_CONTENT, position(name, upload.id, upload.length)).into_response())
+    Ok((StatusCode::NO_CONTENT, progress_headers(name, upload.id, upload.length)).into_response())
 }
 
 /// Appends a chunk to an upload. The upload survives an interrupted chunk, so that the client can resume it.
@@ -69,7 +68,7 @@ pub(super) async fn append(
 ) -> Result<Response, Failure> {
     let upload = Upload::open(call, name, id).await?;
     let length = upload.append(call, body).await?;
-    Ok((StatusCode::ACCEPTED, position(name, upload.id, length)).into_response())
+    Ok((StatusCode::ACCEPTED, progress_headers(name, upload.id, length)).into_response())
 }
 
 pub(super) async fn finish(
@@ -133,7 +132,7 @@ impl<'a> Upload<'a> {
         let misplaced = |length| {
             let message =
                 format!("Content-Range must start at byte {length} and match the length of the chunk.");
-            Failure::new(Code::RangeInvalid, message).with(position(self.name, self.id, length))
+            Failure::new(Code::RangeInvalid, message).with(progress_headers(self.name, self.id, length))
         };
         let fits = |range: &std::ops::Range<u64>| {
             range.start == self.length
@@ -156,7 +155,7 @@ impl<'a> Upload<'a> {
 
 /// Returns the headers that report an upload's progress. `Location` is relative, so it works through any proxy and on
 /// any controller.
-fn position(name: &str, id: UploadId, length: u64) -> [(HeaderName, String); 3] {
+fn progress_headers(name: &str, id: UploadId, length: u64) -> [(HeaderName, String); 3] {
     [
         (header::LOCATION, format!("/v2/{name}/blobs/uploads/{id}")),
         (header::RANGE, format!("0-{}", length.saturating_sub(1))),

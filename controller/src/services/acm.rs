@@ -1,36 +1,36 @@
 //! The handlers of AWS Certificate Manager (ACM). Private keys are encrypted before they are proposed, and are sent
 //! only to proxies.
 
-use berth_model::acm::seal_of;
-use berth_model::acm::validate::{self, Brought};
+use berth_model::acm::seal_context;
+use berth_model::acm::validate::{self, ImportedCertificate};
 use berth_model::core::arn::uuid;
 use berth_proto::acm::v1 as pb;
 use berth_proto::acm::v1::certificates_server::Certificates;
 use tonic::Request;
 
 use crate::api::error::IntoStatus as _;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 pub mod acme;
 pub(super) mod definition;
+pub(crate) mod parse;
 mod permissions;
 mod private_ca;
-pub(crate) mod read;
 
 impl Certificates for Handlers {
     async fn import_certificate(
         &self,
         request: Request<pb::ImportCertificateRequest>,
-    ) -> Answer<pb::ImportCertificateResponse> {
+    ) -> RpcResult<pb::ImportCertificateResponse> {
         let shared = self.shared();
         let entropy = &shared.parts.entropy;
-        let read = read::read(request.get_ref()).map_err(|refusal| refusal.into_status())?;
+        let read = parse::parse_import(request.get_ref()).map_err(|rejection| rejection.into_status())?;
         let id = match request.get_ref().certificate_arn().rsplit('/').next() {
             Some(known) if !known.is_empty() => known.to_owned(),
             _ => uuid(entropy.u128()),
         };
-        let brought = Brought {
-            sealed_key: shared.authenticator.seal(&seal_of(&id), &read.key_pem, entropy),
+        let brought = ImportedCertificate {
+            sealed_key: shared.authenticator.seal(&seal_context(&id), &read.key_pem, entropy),
             id,
             spec: read.spec,
             body_pem: read.body_pem,
@@ -38,31 +38,31 @@ impl Certificates for Handlers {
         };
         let import =
             |request: &_, view: &_, admission: &mut _| validate::import(request, &brought, view, admission);
-        let answer = self.change(request, import, |arn, _| {
+        let response = self.change(request, import, |arn, _| {
             Ok(pb::ImportCertificateResponse { certificate_arn: Some(arn) })
         });
-        answer.await
+        response.await
     }
 
     async fn request_certificate(
         &self,
         request: Request<pb::RequestCertificateRequest>,
-    ) -> Answer<pb::RequestCertificateResponse> {
+    ) -> RpcResult<pb::RequestCertificateResponse> {
         let shared = self.shared();
         let id = uuid(shared.parts.entropy.u128());
         let ask = |request: &_, view: &_, admission: &mut _| validate::request(request, &id, view, admission);
-        let answer = self.decide(request, ask, |done| {
+        let response = self.decide(request, ask, |done| {
             Ok(pb::RequestCertificateResponse { certificate_arn: Some(done.subject) })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_certificate(
         &self,
         request: Request<pb::DescribeCertificateRequest>,
-    ) -> Answer<pb::DescribeCertificateResponse> {
+    ) -> RpcResult<pb::DescribeCertificateResponse> {
         let (now, domain) = (self.shared().now(), &self.shared().parts.traffic_domain);
-        let answer = self.read(request, |request, view| {
+        let response = self.read(request, |request, view| {
             let mut certificate = validate::describe(request, view, now)?;
             let records = certificate.domain_validation_options.iter_mut();
             for record in records.filter_map(|option| option.resource_record.as_mut()) {
@@ -72,42 +72,42 @@ impl Certificates for Handlers {
             }
             Ok(pb::DescribeCertificateResponse { certificate: Some(certificate) })
         });
-        answer.await
+        response.await
     }
 
     async fn get_certificate(
         &self,
         request: Request<pb::GetCertificateRequest>,
-    ) -> Answer<pb::GetCertificateResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::GetCertificateResponse> {
+        let response = self.read(request, |request, view| {
             let found = validate::find(request.certificate_arn(), view)?;
             Ok(pb::GetCertificateResponse {
                 certificate: Some(found.body_pem.clone()),
                 certificate_chain: Some(found.chain_pem.clone()).filter(|chain| !chain.is_empty()),
             })
         });
-        answer.await
+        response.await
     }
 
     async fn list_certificates(
         &self,
         request: Request<pb::ListCertificatesRequest>,
-    ) -> Answer<pb::ListCertificatesResponse> {
+    ) -> RpcResult<pb::ListCertificatesResponse> {
         let now = self.shared().now();
-        let answer = self.read(request, |request, view| {
+        let response = self.read(request, |request, view| {
             let page = validate::list(request, view, now)?;
             Ok(pb::ListCertificatesResponse {
                 certificate_summary_list: page.items,
                 next_token: page.next_token,
             })
         });
-        answer.await
+        response.await
     }
 
     async fn delete_certificate(
         &self,
         request: Request<pb::DeleteCertificateRequest>,
-    ) -> Answer<pb::DeleteCertificateResponse> {
+    ) -> RpcResult<pb::DeleteCertificateResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
         self.change(request, delete, |(), _| Ok(pb::DeleteCertificateResponse {})).await
     }
@@ -115,7 +115,7 @@ impl Certificates for Handlers {
     async fn add_tags_to_certificate(
         &self,
         request: Request<pb::AddTagsToCertificateRequest>,
-    ) -> Answer<pb::AddTagsToCertificateResponse> {
+    ) -> RpcResult<pb::AddTagsToCertificateResponse> {
         let add = |request: &pb::AddTagsToCertificateRequest, view: &_, _: &mut _| {
             validate::change_tags(request.certificate_arn(), &request.tags, &[], view)
         };
@@ -125,7 +125,7 @@ impl Certificates for Handlers {
     async fn remove_tags_from_certificate(
         &self,
         request: Request<pb::RemoveTagsFromCertificateRequest>,
-    ) -> Answer<pb::RemoveTagsFromCertificateResponse> {
+    ) -> RpcResult<pb::RemoveTagsFromCertificateResponse> {
         let remove = |request: &pb::RemoveTagsFromCertificateRequest, view: &_, _: &mut _| {
             validate::change_tags(request.certificate_arn(), &[], &request.tags, view)
         };
@@ -135,8 +135,8 @@ impl Certificates for Handlers {
     async fn list_tags_for_certificate(
         &self,
         request: Request<pb::ListTagsForCertificateRequest>,
-    ) -> Answer<pb::ListTagsForCertificateResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::ListTagsForCertificateResponse> {
+        let response = self.read(request, |request, view| {
             let tags = &validate::find(request.certificate_arn(), view)?.tags;
             let tag = |(key, value): (&String, &String)| pb::Tag {
                 key: Some(key.clone()),
@@ -144,6 +144,6 @@ impl Certificates for Handlers {
             };
             Ok(pb::ListTagsForCertificateResponse { tags: tags.iter().map(tag).collect() })
         });
-        answer.await
+        response.await
     }
 }

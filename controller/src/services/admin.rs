@@ -11,15 +11,15 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::api::RemoveError;
 use crate::api::error::{Error, IntoStatus};
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 use crate::backup;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
 mod access;
 mod blob_sweep;
-mod conduit;
 pub(super) mod definition;
 mod events;
+mod exec_stream;
 mod keys;
 mod load;
 mod logs;
@@ -42,7 +42,7 @@ impl Admin for Handlers {
     async fn list_controllers(
         &self,
         _: Request<pb::ListControllersRequest>,
-    ) -> Answer<pb::ListControllersResponse> {
+    ) -> RpcResult<pb::ListControllersResponse> {
         let controllers = self.shared().parts.membership.controllers().await.map_err(Error::from)?;
         let (aws_address, aws_tls) = (self.shared().parts.aws_address.clone(), self.shared().parts.aws_tls);
         Ok(Response::new(pb::ListControllersResponse { controllers, aws_address, aws_tls }))
@@ -51,7 +51,7 @@ impl Admin for Handlers {
     async fn remove_controller(
         &self,
         request: Request<pb::RemoveControllerRequest>,
-    ) -> Answer<pb::RemoveControllerResponse> {
+    ) -> RpcResult<pb::RemoveControllerResponse> {
         let digits = request.into_inner().controller_id;
         let id = u64::from_str_radix(&digits, 16)
             .map_err(|_| {
@@ -59,7 +59,7 @@ impl Admin for Handlers {
             })
             .map_err(IntoStatus::into_status)?;
         let parts = &self.shared().parts;
-        let only_there = parts.blobs.only_on(id, parts.consensus.view()).await;
+        let only_there = parts.blobs.count_only_on(id, parts.consensus.view()).await;
         if only_there > 0 {
             let message = format!(
                 "Controller {digits} has the only reachable copy of {only_there} blobs of images or S3 objects. Wait \
@@ -69,7 +69,7 @@ impl Admin for Handlers {
         }
         parts.membership.remove(id).await.map_err(|error| match error {
             RemoveError::Unknown(_) => ApiError::invalid(error.to_string()).into_status(),
-            RemoveError::Refused(_) => ApiError::client(error.to_string()).into_status(),
+            RemoveError::Rejected(_) => ApiError::client(error.to_string()).into_status(),
             RemoveError::Unavailable(unavailable) => unavailable.into_status(),
         })?;
         Ok(Response::new(pb::RemoveControllerResponse {}))
@@ -78,7 +78,7 @@ impl Admin for Handlers {
     async fn reset_cluster_time(
         &self,
         _: Request<pb::ResetClusterTimeRequest>,
-    ) -> Answer<pb::ResetClusterTimeResponse> {
+    ) -> RpcResult<pb::ResetClusterTimeResponse> {
         let (before, after) = self.shared().parts.membership.reset_time().await.map_err(Error::from)?;
         let (previous_time, time) = (Some(before.to_message()), Some(after.to_message()));
         Ok(Response::new(pb::ResetClusterTimeResponse { previous_time, time }))
@@ -87,7 +87,7 @@ impl Admin for Handlers {
     async fn list_reconcilers(
         &self,
         _: Request<pb::ListReconcilersRequest>,
-    ) -> Answer<pb::ListReconcilersResponse> {
+    ) -> RpcResult<pb::ListReconcilersResponse> {
         let reconcilers = self.shared().parts.reconcilers.reconcilers().await.map_err(Error::from)?;
         Ok(Response::new(pb::ListReconcilersResponse { reconcilers }))
     }
@@ -95,7 +95,7 @@ impl Admin for Handlers {
     async fn roll_back_service(
         &self,
         request: Request<pb::RollBackServiceRequest>,
-    ) -> Answer<pb::RollBackServiceResponse> {
+    ) -> RpcResult<pb::RollBackServiceResponse> {
         self.change(request, crate::services::ecs::service_deployment::roll_back, |(key, id), view| {
             let service_deployment_arn = view.scope().service_deployment(&key, id);
             Ok(pb::RollBackServiceResponse { service_deployment_arn })
@@ -106,12 +106,15 @@ impl Admin for Handlers {
     async fn watch_events(
         &self,
         request: Request<pb::WatchEventsRequest>,
-    ) -> Answer<Self::WatchEventsStream> {
-        let region = Chosen::of(request.extensions()).cloned();
+    ) -> RpcResult<Self::WatchEventsStream> {
+        let region = SelectedRegion::of(request.extensions()).cloned();
         events::watch(self.shared(), region, request.into_inner()).await.map(Response::new)
     }
 
-    async fn save_backup(&self, request: Request<pb::SaveBackupRequest>) -> Answer<Self::SaveBackupStream> {
+    async fn save_backup(
+        &self,
+        request: Request<pb::SaveBackupRequest>,
+    ) -> RpcResult<Self::SaveBackupStream> {
         let shared = self.shared();
         let view = shared.installation().await.map_err(IntoStatus::into_status)?;
         let images = request.get_ref().include_images.then(|| shared.parts.blobs.clone());
@@ -130,93 +133,93 @@ impl Admin for Handlers {
     async fn create_access_key(
         &self,
         request: Request<pb::CreateAccessKeyRequest>,
-    ) -> Answer<pb::CreateAccessKeyResponse> {
+    ) -> RpcResult<pb::CreateAccessKeyResponse> {
         keys::create(self, request).await
     }
 
-    async fn who_am_i(&self, request: Request<pb::WhoAmIRequest>) -> Answer<pb::WhoAmIResponse> {
+    async fn who_am_i(&self, request: Request<pb::WhoAmIRequest>) -> RpcResult<pb::WhoAmIResponse> {
         keys::caller(self, request).await
     }
 
     async fn list_access_keys(
         &self,
         _: Request<pb::ListAccessKeysRequest>,
-    ) -> Answer<pb::ListAccessKeysResponse> {
+    ) -> RpcResult<pb::ListAccessKeysResponse> {
         keys::list(self).await
     }
 
     async fn update_access_key(
         &self,
         request: Request<pb::UpdateAccessKeyRequest>,
-    ) -> Answer<pb::UpdateAccessKeyResponse> {
+    ) -> RpcResult<pb::UpdateAccessKeyResponse> {
         keys::update(self, request).await
     }
 
     async fn delete_access_key(
         &self,
         request: Request<pb::DeleteAccessKeyRequest>,
-    ) -> Answer<pb::DeleteAccessKeyResponse> {
+    ) -> RpcResult<pb::DeleteAccessKeyResponse> {
         keys::delete(self, request).await
     }
 
     async fn open_conduit(
         &self,
         request: Request<Streaming<pb::ConduitRequest>>,
-    ) -> Answer<Self::OpenConduitStream> {
-        conduit::open(self.shared(), request).await.map(Response::new)
+    ) -> RpcResult<Self::OpenConduitStream> {
+        exec_stream::open(self.shared(), request).await.map(Response::new)
     }
 
     async fn create_security_group(
         &self,
         request: Request<pb::CreateSecurityGroupRequest>,
-    ) -> Answer<pb::CreateSecurityGroupResponse> {
+    ) -> RpcResult<pb::CreateSecurityGroupResponse> {
         security_groups::create(self, request).await
     }
 
     async fn change_security_group(
         &self,
         request: Request<pb::ChangeSecurityGroupRequest>,
-    ) -> Answer<pb::ChangeSecurityGroupResponse> {
+    ) -> RpcResult<pb::ChangeSecurityGroupResponse> {
         security_groups::change(self, request).await
     }
 
     async fn describe_security_groups(
         &self,
         request: Request<pb::DescribeSecurityGroupsRequest>,
-    ) -> Answer<pb::DescribeSecurityGroupsResponse> {
+    ) -> RpcResult<pb::DescribeSecurityGroupsResponse> {
         security_groups::describe(self, request).await
     }
 
     async fn delete_security_group(
         &self,
         request: Request<pb::DeleteSecurityGroupRequest>,
-    ) -> Answer<pb::DeleteSecurityGroupResponse> {
+    ) -> RpcResult<pb::DeleteSecurityGroupResponse> {
         security_groups::delete(self, request).await
     }
 
     async fn describe_names(
         &self,
         request: Request<pb::DescribeNamesRequest>,
-    ) -> Answer<pb::DescribeNamesResponse> {
+    ) -> RpcResult<pb::DescribeNamesResponse> {
         let domain = &self.shared().parts.traffic_domain;
         self.read(request, |request, view| describe_names(request, view, domain)).await
     }
 
-    async fn read_usage(&self, request: Request<pb::ReadUsageRequest>) -> Answer<pb::ReadUsageResponse> {
-        let region = Chosen::of(request.extensions()).cloned();
+    async fn read_usage(&self, request: Request<pb::ReadUsageRequest>) -> RpcResult<pb::ReadUsageResponse> {
+        let region = SelectedRegion::of(request.extensions()).cloned();
         usage::read(self.shared(), region.as_ref(), request.into_inner()).await.map(Response::new)
     }
 
     async fn describe_load(
         &self,
         request: Request<pb::DescribeLoadRequest>,
-    ) -> Answer<pb::DescribeLoadResponse> {
-        let region = Chosen::of(request.extensions()).cloned();
+    ) -> RpcResult<pb::DescribeLoadResponse> {
+        let region = SelectedRegion::of(request.extensions()).cloned();
         load::describe(self.shared(), region.as_ref(), &request.into_inner()).await.map(Response::new)
     }
 
-    async fn read_logs(&self, request: Request<pb::ReadLogsRequest>) -> Answer<Self::ReadLogsStream> {
-        let region = Chosen::of(request.extensions()).cloned();
+    async fn read_logs(&self, request: Request<pb::ReadLogsRequest>) -> RpcResult<Self::ReadLogsStream> {
+        let region = SelectedRegion::of(request.extensions()).cloned();
         logs::read(self.shared(), region.as_ref(), request.into_inner()).await.map(Response::new)
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response};
 
 use crate::api::error::{Error, IntoStatus as _};
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 use crate::store::audit::{ALLOWED, Activity, DAY, NOT_ALLOWED, RETENTION_DAYS};
 
 pub(super) mod definition;
@@ -37,7 +37,7 @@ impl Audit for Handlers {
     async fn list_access_activity(
         &self,
         request: Request<pb::ListAccessActivityRequest>,
-    ) -> Answer<pb::ListAccessActivityResponse> {
+    ) -> RpcResult<pb::ListAccessActivityResponse> {
         let request = request.into_inner();
         let days = validate(&request).map_err(|error| error.into_status())?;
         let (trail, mut summary) = (&self.shared().parts.audit, Summary::default());

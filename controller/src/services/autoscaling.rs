@@ -7,7 +7,7 @@ use berth_proto::asg::v1::groups_server::Groups;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Done, Handlers};
+use crate::api::handlers::{Handlers, RpcResult, WriteResult};
 
 mod attachment;
 mod configuration;
@@ -22,7 +22,7 @@ impl Groups for Handlers {
     async fn create_auto_scaling_group(
         &self,
         request: Request<pb::CreateAutoScalingGroupRequest>,
-    ) -> Answer<pb::CreateAutoScalingGroupResponse> {
+    ) -> RpcResult<pb::CreateAutoScalingGroupResponse> {
         let create = |request: &_, view: &_, admission: &mut _| {
             group::create(request, view, &self.drivers(), admission)
         };
@@ -32,7 +32,7 @@ impl Groups for Handlers {
     async fn update_auto_scaling_group(
         &self,
         request: Request<pb::UpdateAutoScalingGroupRequest>,
-    ) -> Answer<pb::UpdateAutoScalingGroupResponse> {
+    ) -> RpcResult<pb::UpdateAutoScalingGroupResponse> {
         let update = |request: &_, view: &_, admission: &mut _| {
             group::update(request, view, &self.drivers(), admission)
         };
@@ -42,7 +42,7 @@ impl Groups for Handlers {
     async fn delete_auto_scaling_group(
         &self,
         request: Request<pb::DeleteAutoScalingGroupRequest>,
-    ) -> Answer<pb::DeleteAutoScalingGroupResponse> {
+    ) -> RpcResult<pb::DeleteAutoScalingGroupResponse> {
         let delete = |request: &_, view: &_, admission: &mut _| {
             group::delete(request, view, &self.drivers(), admission)
         };
@@ -52,7 +52,7 @@ impl Groups for Handlers {
     async fn describe_auto_scaling_groups(
         &self,
         request: Request<pb::DescribeAutoScalingGroupsRequest>,
-    ) -> Answer<pb::DescribeAutoScalingGroupsResponse> {
+    ) -> RpcResult<pb::DescribeAutoScalingGroupsResponse> {
         let response = self.read(request, |request, view| {
             let page = describe::groups(request, view)?;
             let render = |group| {
@@ -71,14 +71,14 @@ impl Groups for Handlers {
     async fn set_desired_capacity(
         &self,
         request: Request<pb::SetDesiredCapacityRequest>,
-    ) -> Answer<pb::SetDesiredCapacityResponse> {
+    ) -> RpcResult<pb::SetDesiredCapacityResponse> {
         self.change(request, group::set_desired, |(), _| Ok(pb::SetDesiredCapacityResponse {})).await
     }
 
     async fn suspend_processes(
         &self,
         request: Request<pb::SuspendProcessesRequest>,
-    ) -> Answer<pb::SuspendProcessesResponse> {
+    ) -> RpcResult<pb::SuspendProcessesResponse> {
         let suspend = |request: &_, view: &_, _: &mut _| process::suspend(request, view);
         self.change(request, suspend, |(), _| Ok(pb::SuspendProcessesResponse {})).await
     }
@@ -86,7 +86,7 @@ impl Groups for Handlers {
     async fn resume_processes(
         &self,
         request: Request<pb::ResumeProcessesRequest>,
-    ) -> Answer<pb::ResumeProcessesResponse> {
+    ) -> RpcResult<pb::ResumeProcessesResponse> {
         let resume = |request: &_, view: &_, _: &mut _| process::resume(request, view);
         self.change(request, resume, |(), _| Ok(pb::ResumeProcessesResponse {})).await
     }
@@ -94,7 +94,7 @@ impl Groups for Handlers {
     async fn enable_metrics_collection(
         &self,
         request: Request<pb::EnableMetricsCollectionRequest>,
-    ) -> Answer<pb::EnableMetricsCollectionResponse> {
+    ) -> RpcResult<pb::EnableMetricsCollectionResponse> {
         let enable = |request: &_, view: &_, _: &mut _| process::enable_metrics(request, view);
         self.change(request, enable, |(), _| Ok(pb::EnableMetricsCollectionResponse {})).await
     }
@@ -102,7 +102,7 @@ impl Groups for Handlers {
     async fn disable_metrics_collection(
         &self,
         request: Request<pb::DisableMetricsCollectionRequest>,
-    ) -> Answer<pb::DisableMetricsCollectionResponse> {
+    ) -> RpcResult<pb::DisableMetricsCollectionResponse> {
         let disable = |request: &_, view: &_, _: &mut _| process::disable_metrics(request, view);
         self.change(request, disable, |(), _| Ok(pb::DisableMetricsCollectionResponse {})).await
     }
@@ -110,7 +110,7 @@ impl Groups for Handlers {
     async fn describe_scaling_activities(
         &self,
         request: Request<pb::DescribeScalingActivitiesRequest>,
-    ) -> Answer<pb::DescribeScalingActivitiesResponse> {
+    ) -> RpcResult<pb::DescribeScalingActivitiesResponse> {
         let response = self.read(request, |request, view| {
             let page = describe::activities(request, view)?;
             let activities =
@@ -123,7 +123,7 @@ impl Groups for Handlers {
     async fn describe_account_limits(
         &self,
         request: Request<pb::DescribeAccountLimitsRequest>,
-    ) -> Answer<pb::DescribeAccountLimitsResponse> {
+    ) -> RpcResult<pb::DescribeAccountLimitsResponse> {
         let response = self.read(request, |_, view| {
             Ok(pb::DescribeAccountLimitsResponse {
                 max_number_of_auto_scaling_groups: render::int(GROUPS),
@@ -140,7 +140,7 @@ impl Groups for Handlers {
     async fn describe_auto_scaling_instances(
         &self,
         request: Request<pb::DescribeAutoScalingInstancesRequest>,
-    ) -> Answer<pb::DescribeAutoScalingInstancesResponse> {
+    ) -> RpcResult<pb::DescribeAutoScalingInstancesResponse> {
         let response = self.read(request, |request, view| {
             let page = describe::instances(request, view)?;
             let auto_scaling_instances =
@@ -156,7 +156,7 @@ impl Groups for Handlers {
     async fn set_instance_protection(
         &self,
         request: Request<pb::SetInstanceProtectionRequest>,
-    ) -> Answer<pb::SetInstanceProtectionResponse> {
+    ) -> RpcResult<pb::SetInstanceProtectionResponse> {
         let protect = |request: &_, view: &_, _: &mut _| instance::protect(request, view);
         self.decide(request, protect, |_| Ok(pb::SetInstanceProtectionResponse {})).await
     }
@@ -164,28 +164,33 @@ impl Groups for Handlers {
     async fn set_instance_health(
         &self,
         request: Request<pb::SetInstanceHealthRequest>,
-    ) -> Answer<pb::SetInstanceHealthResponse> {
+    ) -> RpcResult<pb::SetInstanceHealthResponse> {
         self.decide(request, instance::set_health, |_| Ok(pb::SetInstanceHealthResponse {})).await
     }
 
     async fn terminate_instance_in_auto_scaling_group(
         &self,
         request: Request<pb::TerminateInstanceInAutoScalingGroupRequest>,
-    ) -> Answer<pb::TerminateInstanceInAutoScalingGroupResponse> {
-        let respond =
-            |done: Done<_>| render::terminated(&done.subject, &done.view).ok_or(Error::Vanished("the group"));
+    ) -> RpcResult<pb::TerminateInstanceInAutoScalingGroupResponse> {
+        let respond = |write_result: WriteResult<_>| {
+            render::terminated(&write_result.subject, &write_result.view)
+                .ok_or(Error::DeletedConcurrently("the group"))
+        };
         self.decide(request, instance::terminate, respond).await
     }
 
     async fn create_or_update_tags(
         &self,
         request: Request<pb::CreateOrUpdateTagsRequest>,
-    ) -> Answer<pb::CreateOrUpdateTagsResponse> {
+    ) -> RpcResult<pb::CreateOrUpdateTagsResponse> {
         let create = |request: &_, view: &_, _: &mut _| tag::create(request, view, &self.drivers());
         self.change(request, create, |(), _| Ok(pb::CreateOrUpdateTagsResponse {})).await
     }
 
-    async fn delete_tags(&self, request: Request<pb::DeleteTagsRequest>) -> Answer<pb::DeleteTagsResponse> {
+    async fn delete_tags(
+        &self,
+        request: Request<pb::DeleteTagsRequest>,
+    ) -> RpcResult<pb::DeleteTagsResponse> {
         let delete = |request: &_, view: &_, _: &mut _| tag::delete(request, view, &self.drivers());
         self.change(request, delete, |(), _| Ok(pb::DeleteTagsResponse {})).await
     }
@@ -193,7 +198,7 @@ impl Groups for Handlers {
     async fn describe_tags(
         &self,
         request: Request<pb::DescribeTagsRequest>,
-    ) -> Answer<pb::DescribeTagsResponse> {
+    ) -> RpcResult<pb::DescribeTagsResponse> {
         let response = self.read(request, |request, view| {
             let page = describe::tags(request, view)?;
             let tags = page.items.into_iter().map(|(group, key, tag)| render::tag(group, key, tag)).collect();
@@ -205,7 +210,7 @@ impl Groups for Handlers {
     async fn start_instance_refresh(
         &self,
         request: Request<pb::StartInstanceRefreshRequest>,
-    ) -> Answer<pb::StartInstanceRefreshResponse> {
+    ) -> RpcResult<pb::StartInstanceRefreshResponse> {
         let start = |request: &_, view: &_, admission: &mut _| {
             refresh::start(request, view, &self.drivers(), admission)
         };
@@ -218,7 +223,7 @@ impl Groups for Handlers {
     async fn cancel_instance_refresh(
         &self,
         request: Request<pb::CancelInstanceRefreshRequest>,
-    ) -> Answer<pb::CancelInstanceRefreshResponse> {
+    ) -> RpcResult<pb::CancelInstanceRefreshResponse> {
         let cancel = |request: &_, view: &_, _: &mut _| refresh::cancel(request, view);
         self.change(request, cancel, |id, _| {
             Ok(pb::CancelInstanceRefreshResponse { instance_refresh_id: Some(id) })
@@ -229,7 +234,7 @@ impl Groups for Handlers {
     async fn describe_instance_refreshes(
         &self,
         request: Request<pb::DescribeInstanceRefreshesRequest>,
-    ) -> Answer<pb::DescribeInstanceRefreshesResponse> {
+    ) -> RpcResult<pb::DescribeInstanceRefreshesResponse> {
         let response = self.read(request, |request, view| {
             let (page, group) = (describe::refreshes(request, view)?, request.auto_scaling_group_name());
             let instance_refreshes =

@@ -5,7 +5,7 @@ use berth_proto::capacity::v1 as pb;
 use berth_proto::capacity::v1::capacity_server::Capacity;
 use tonic::{Request, Response, Status};
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 pub(super) mod definition;
 mod permissions;
@@ -15,7 +15,7 @@ impl Capacity for Handlers {
     async fn describe_machine_drivers(
         &self,
         request: Request<pb::DescribeMachineDriversRequest>,
-    ) -> Answer<pb::DescribeMachineDriversResponse> {
+    ) -> RpcResult<pb::DescribeMachineDriversResponse> {
         self.read(request, |_, deployment| {
             let drivers = deployment.asg().drivers.values().map(|driver| render::driver(driver)).collect();
             Ok(pb::DescribeMachineDriversResponse { drivers })
@@ -26,7 +26,7 @@ impl Capacity for Handlers {
     async fn list_capacity_groups(
         &self,
         request: Request<pb::ListCapacityGroupsRequest>,
-    ) -> Answer<pb::ListCapacityGroupsResponse> {
+    ) -> RpcResult<pb::ListCapacityGroupsResponse> {
         let now = self.shared().now();
         self.read(request, |request, view| {
             let cluster = match request.cluster.as_str() {
@@ -47,7 +47,7 @@ impl Capacity for Handlers {
     async fn describe_capacity_group(
         &self,
         request: Request<pb::DescribeCapacityGroupRequest>,
-    ) -> Answer<pb::DescribeCapacityGroupResponse> {
+    ) -> RpcResult<pb::DescribeCapacityGroupResponse> {
         let found =
             self.read(request, |request, view| Ok((view.asg().group(&request.name).cloned(), view.clone())));
         let (Some(group), view) = found.await?.into_inner() else {

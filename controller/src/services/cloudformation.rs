@@ -6,7 +6,7 @@ use berth_model::cloudformation::limits::REASON_BYTES;
 use berth_model::cloudformation::view::invalid;
 use berth_model::core::error::ApiError;
 use berth_model::state::State;
-use berth_model::validate::Decided;
+use berth_model::validate::MaybeAccepted;
 use berth_proto::cloudformation::v1 as pb;
 use berth_proto::cloudformation::v1::stacks_server::Stacks;
 use berth_stack::template::Template;
@@ -15,10 +15,9 @@ use tonic::{Request, Response};
 use self::data_key::compute;
 use self::session::Session;
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
-use crate::api::scope::InCluster;
+use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::scope::ScopedRequest;
 
-mod account;
 mod change_set;
 mod data_key;
 pub(super) mod definition;
@@ -32,14 +31,15 @@ mod proposal;
 mod render;
 mod session;
 mod source;
+mod stack_client;
 
 /// Truncates a status reason to the length that the state stores.
-fn cut(text: &str) -> String {
+fn truncate_reason(text: &str) -> String {
     text[..text.floor_char_boundary(REASON_BYTES)].to_owned()
 }
 
 /// Formats problems one per line, as many as fit into `limit` bytes.
-fn listed(problems: &[String], limit: usize) -> String {
+fn format_problems(problems: &[String], limit: usize) -> String {
     let mut text = if problems.len() > 1 {
         format!("The template has {} problems:", problems.len())
     } else {
@@ -63,22 +63,22 @@ async fn parse(text: String) -> Result<Template, ApiError> {
 impl Handlers {
     /// Proposes a command that was prepared from a snapshot of the state. The command is rejected if its stack has
     /// changed since that snapshot.
-    async fn commit_stack<Q: InCluster<Scope = State>, A>(
+    async fn commit_stack<Q: ScopedRequest<Scope = State>, A>(
         &self,
         request: Request<Q>,
         command: Option<Command>,
         response: A,
-    ) -> Answer<A> {
+    ) -> RpcResult<A> {
         let Some(command) = command else { return Ok(Response::new(response)) };
         self.change(request, |_, _, _| Ok(((), command.clone().into())), |(), _| Ok(response)).await
     }
 
-    async fn change_stack<Q: InCluster<Scope = State>, T: Send, A>(
+    async fn change_stack<Q: ScopedRequest<Scope = State>, T: Send, A>(
         &self,
         request: Request<Q>,
-        decide: impl Fn(&Q, &State, &Session) -> Decided<T> + Sync,
+        decide: impl Fn(&Q, &State, &Session) -> MaybeAccepted<T> + Sync,
         respond: impl FnOnce(T) -> A,
-    ) -> Answer<A> {
+    ) -> RpcResult<A> {
         let session = Session::of(self, &request)?;
         self.decide(
             request,
@@ -93,7 +93,7 @@ impl Stacks for Handlers {
     async fn create_stack(
         &self,
         request: Request<pb::CreateStackRequest>,
-    ) -> Answer<pb::CreateStackResponse> {
+    ) -> RpcResult<pb::CreateStackResponse> {
         let session = Session::of(self, &request)?;
         let ((id, operation_id), command) = Box::pin(operation::create(request.get_ref(), &session)).await?;
         self.commit_stack(request, command, pb::CreateStackResponse { stack_id: Some(id), operation_id })
@@ -103,7 +103,7 @@ impl Stacks for Handlers {
     async fn update_stack(
         &self,
         request: Request<pb::UpdateStackRequest>,
-    ) -> Answer<pb::UpdateStackResponse> {
+    ) -> RpcResult<pb::UpdateStackResponse> {
         let session = Session::of(self, &request)?;
         let ((id, operation_id), command) = Box::pin(operation::update(request.get_ref(), &session)).await?;
         self.commit_stack(request, command, pb::UpdateStackResponse { stack_id: Some(id), operation_id })
@@ -113,14 +113,14 @@ impl Stacks for Handlers {
     async fn delete_stack(
         &self,
         request: Request<pb::DeleteStackRequest>,
-    ) -> Answer<pb::DeleteStackResponse> {
+    ) -> RpcResult<pb::DeleteStackResponse> {
         self.change_stack(request, operation::delete, |()| pb::DeleteStackResponse {}).await
     }
 
     async fn cancel_update_stack(
         &self,
         request: Request<pb::CancelUpdateStackRequest>,
-    ) -> Answer<pb::CancelUpdateStackResponse> {
+    ) -> RpcResult<pb::CancelUpdateStackResponse> {
         self.change_stack(
             request,
             |request, view, _| operation::cancel(request, view),
@@ -132,7 +132,7 @@ impl Stacks for Handlers {
     async fn continue_update_rollback(
         &self,
         request: Request<pb::ContinueUpdateRollbackRequest>,
-    ) -> Answer<pb::ContinueUpdateRollbackResponse> {
+    ) -> RpcResult<pb::ContinueUpdateRollbackResponse> {
         self.change_stack(request, operation::continue_rollback, |()| pb::ContinueUpdateRollbackResponse {})
             .await
     }
@@ -140,7 +140,7 @@ impl Stacks for Handlers {
     async fn rollback_stack(
         &self,
         request: Request<pb::RollbackStackRequest>,
-    ) -> Answer<pb::RollbackStackResponse> {
+    ) -> RpcResult<pb::RollbackStackResponse> {
         let respond = |(id, operation_id)| pb::RollbackStackResponse { stack_id: Some(id), operation_id };
         self.change_stack(request, operation::roll_back, respond).await
     }
@@ -148,54 +148,62 @@ impl Stacks for Handlers {
     async fn update_termination_protection(
         &self,
         request: Request<pb::UpdateTerminationProtectionRequest>,
-    ) -> Answer<pb::UpdateTerminationProtectionResponse> {
+    ) -> RpcResult<pb::UpdateTerminationProtectionResponse> {
         let respond = |id| pb::UpdateTerminationProtectionResponse { stack_id: Some(id) };
-        self.change_stack(request, |request, view, _| operation::protect(request, view), respond).await
+        self.change_stack(
+            request,
+            |request, view, _| operation::update_termination_protection(request, view),
+            respond,
+        )
+        .await
     }
 
     async fn describe_stacks(
         &self,
         request: Request<pb::DescribeStacksRequest>,
-    ) -> Answer<pb::DescribeStacksResponse> {
+    ) -> RpcResult<pb::DescribeStacksResponse> {
         self.read(request, |request, view| describe::stacks(request, view, self.shared())).await
     }
 
-    async fn list_stacks(&self, request: Request<pb::ListStacksRequest>) -> Answer<pb::ListStacksResponse> {
+    async fn list_stacks(
+        &self,
+        request: Request<pb::ListStacksRequest>,
+    ) -> RpcResult<pb::ListStacksResponse> {
         self.read(request, |request, view| describe::summaries(request, view)).await
     }
 
     async fn describe_stack_events(
         &self,
         request: Request<pb::DescribeStackEventsRequest>,
-    ) -> Answer<pb::DescribeStackEventsResponse> {
+    ) -> RpcResult<pb::DescribeStackEventsResponse> {
         self.read(request, |request, view| describe::events(request, view)).await
     }
 
     async fn describe_stack_resource(
         &self,
         request: Request<pb::DescribeStackResourceRequest>,
-    ) -> Answer<pb::DescribeStackResourceResponse> {
+    ) -> RpcResult<pb::DescribeStackResourceResponse> {
         self.read(request, |request, view| describe::resource(request, view)).await
     }
 
     async fn describe_stack_resources(
         &self,
         request: Request<pb::DescribeStackResourcesRequest>,
-    ) -> Answer<pb::DescribeStackResourcesResponse> {
+    ) -> RpcResult<pb::DescribeStackResourcesResponse> {
         self.read(request, |request, view| describe::all_resources(request, view)).await
     }
 
     async fn list_stack_resources(
         &self,
         request: Request<pb::ListStackResourcesRequest>,
-    ) -> Answer<pb::ListStackResourcesResponse> {
+    ) -> RpcResult<pb::ListStackResourcesResponse> {
         self.read(request, |request, view| describe::resource_summaries(request, view)).await
     }
 
     async fn create_change_set(
         &self,
         request: Request<pb::CreateChangeSetRequest>,
-    ) -> Answer<pb::CreateChangeSetResponse> {
+    ) -> RpcResult<pb::CreateChangeSetResponse> {
         let session = Session::of(self, &request)?;
         let (response, command) = Box::pin(change_set::create(request.get_ref(), &session)).await?;
         self.commit_stack(request, command, response).await
@@ -204,21 +212,21 @@ impl Stacks for Handlers {
     async fn describe_change_set(
         &self,
         request: Request<pb::DescribeChangeSetRequest>,
-    ) -> Answer<pb::DescribeChangeSetResponse> {
+    ) -> RpcResult<pb::DescribeChangeSetResponse> {
         self.read(request, |request, view| describe::change_set(request, view, self.shared())).await
     }
 
     async fn execute_change_set(
         &self,
         request: Request<pb::ExecuteChangeSetRequest>,
-    ) -> Answer<pb::ExecuteChangeSetResponse> {
+    ) -> RpcResult<pb::ExecuteChangeSetResponse> {
         self.change_stack(request, change_set::execute, |()| pb::ExecuteChangeSetResponse {}).await
     }
 
     async fn delete_change_set(
         &self,
         request: Request<pb::DeleteChangeSetRequest>,
-    ) -> Answer<pb::DeleteChangeSetResponse> {
+    ) -> RpcResult<pb::DeleteChangeSetResponse> {
         self.change_stack(
             request,
             |request, view, _| change_set::delete(request, view),
@@ -230,14 +238,14 @@ impl Stacks for Handlers {
     async fn list_change_sets(
         &self,
         request: Request<pb::ListChangeSetsRequest>,
-    ) -> Answer<pb::ListChangeSetsResponse> {
+    ) -> RpcResult<pb::ListChangeSetsResponse> {
         self.read(request, |request, view| describe::change_sets(request, view)).await
     }
 
     async fn get_template(
         &self,
         request: Request<pb::GetTemplateRequest>,
-    ) -> Answer<pb::GetTemplateResponse> {
+    ) -> RpcResult<pb::GetTemplateResponse> {
         let response = self.read(request, |request, view| {
             let body =
                 describe::template(request.stack_name(), request.change_set_name(), view, self.shared())?;
@@ -250,7 +258,7 @@ impl Stacks for Handlers {
     async fn get_template_summary(
         &self,
         request: Request<pb::GetTemplateSummaryRequest>,
-    ) -> Answer<pb::GetTemplateSummaryResponse> {
+    ) -> RpcResult<pb::GetTemplateSummaryResponse> {
         let (session, request) = (Session::of(self, &request)?, request.get_ref());
         let text = match request.stack_name() {
             "" => source::text(self.shared(), request.template_body(), request.template_url()).await?,
@@ -267,7 +275,7 @@ impl Stacks for Handlers {
     async fn validate_template(
         &self,
         request: Request<pb::ValidateTemplateRequest>,
-    ) -> Answer<pb::ValidateTemplateResponse> {
+    ) -> RpcResult<pb::ValidateTemplateResponse> {
         let text =
             source::text(self.shared(), request.get_ref().template_body(), request.get_ref().template_url())
                 .await?;
@@ -277,14 +285,14 @@ impl Stacks for Handlers {
     async fn list_exports(
         &self,
         request: Request<pb::ListExportsRequest>,
-    ) -> Answer<pb::ListExportsResponse> {
+    ) -> RpcResult<pb::ListExportsResponse> {
         self.read(request, |request, view| describe::exports(request, view)).await
     }
 
     async fn list_imports(
         &self,
         request: Request<pb::ListImportsRequest>,
-    ) -> Answer<pb::ListImportsResponse> {
+    ) -> RpcResult<pb::ListImportsResponse> {
         self.read(request, |request, view| describe::imports(request, view)).await
     }
 }

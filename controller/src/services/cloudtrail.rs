@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult};
+use crate::region::SelectedRegion;
 use crate::store::audit::{EVENTS, event_stream};
 
 pub(super) mod definition;
@@ -28,9 +28,9 @@ impl Trails for Handlers {
     async fn lookup_events(
         &self,
         request: Request<pb::LookupEventsRequest>,
-    ) -> Answer<pb::LookupEventsResponse> {
+    ) -> RpcResult<pb::LookupEventsResponse> {
         let parts = &self.shared().parts;
-        let region = Chosen::of(request.extensions()).map(ToString::to_string);
+        let region = SelectedRegion::of(request.extensions()).map(ToString::to_string);
         let region = region.unwrap_or_else(|| parts.consensus.view().scope().region.clone());
         let request = request.into_inner();
         let query = Query::parse(&request).map_err(Error::from)?;

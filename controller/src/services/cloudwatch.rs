@@ -15,7 +15,7 @@ use berth_proto::peer::v1 as peer;
 use tonic::{Request, Response};
 
 use crate::api::error::{Error, IntoStatus as _};
-use crate::api::handlers::{Answer, Handlers, InCluster};
+use crate::api::handlers::{Handlers, RpcResult, ScopedRequest};
 use crate::api::tagging::tag_handlers;
 use crate::limits::{CUSTOM_METRICS, METRICS_PER_NAMESPACE};
 
@@ -31,17 +31,17 @@ mod remote_write;
 
 impl Handlers {
     /// Serves a request that reads metrics. `answer` runs on a compute thread, because it may read from disk.
-    async fn measured<Q: InCluster<Scope = State> + Clone + 'static, A: Send + 'static>(
+    async fn read_metrics<Q: ScopedRequest<Scope = State> + Clone + 'static, A: Send + 'static>(
         &self,
         request: Request<Q>,
-        answer: impl FnOnce(&Q, &State, &dyn Source, Timestamp) -> Result<A, ApiError> + Send + 'static,
-    ) -> Answer<A> {
+        response: impl FnOnce(&Q, &State, &dyn Source, Timestamp) -> Result<A, ApiError> + Send + 'static,
+    ) -> RpcResult<A> {
         let now = self.shared().now();
         let (request, view) =
             self.read(request, |request, view| Ok((request.clone(), view.clone()))).await?.into_inner();
-        let source = self.shared().parts.metrics.of(&view.scope().region);
-        let answer = crate::compute::run_for_request(move || answer(&request, &view, &source, now)).await;
-        Ok(Response::new(answer.map_err(|error| Error::from(error).into_status())?))
+        let source = self.shared().parts.metrics.for_region(&view.scope().region);
+        let response = crate::compute::run_for_request(move || response(&request, &view, &source, now)).await;
+        Ok(Response::new(response.map_err(|error| Error::from(error).into_status())?))
     }
 }
 
@@ -49,7 +49,7 @@ impl Metrics for Handlers {
     async fn put_metric_data(
         &self,
         request: Request<pb::PutMetricDataRequest>,
-    ) -> Answer<pb::PutMetricDataResponse> {
+    ) -> RpcResult<pb::PutMetricDataResponse> {
         let now = self.shared().now();
         let checked = self
             .read(request, |request, view| Ok((view.scope().region.clone(), samples::put(request, now)?)));
@@ -73,35 +73,35 @@ impl Metrics for Handlers {
     async fn list_metrics(
         &self,
         request: Request<pb::ListMetricsRequest>,
-    ) -> Answer<pb::ListMetricsResponse> {
-        let answer = self.measured(request, |request, view, source, _| {
+    ) -> RpcResult<pb::ListMetricsResponse> {
+        let response = self.read_metrics(request, |request, view, source, _| {
             let page = samples::list(request, source)?;
             if request.owning_account.as_ref().is_some_and(|account| *account != view.scope().account) {
                 return Ok(pb::ListMetricsResponse::default());
             }
             Ok(pb::ListMetricsResponse { metrics: page.items, next_token: page.next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn get_metric_data(
         &self,
         request: Request<pb::GetMetricDataRequest>,
-    ) -> Answer<pb::GetMetricDataResponse> {
+    ) -> RpcResult<pb::GetMetricDataResponse> {
         let permit = Arc::clone(&self.shared().metric_reads).acquire_owned().await;
-        let answer = self.measured(request, move |request, _, source, now| {
+        let response = self.read_metrics(request, move |request, _, source, now| {
             // Hold the permit until the evaluation ends, even if the client has disconnected.
             let _permit = permit;
-            read::figures(request, source, now)
+            read::metric_data(request, source, now)
         });
-        answer.await
+        response.await
     }
 
     async fn get_metric_statistics(
         &self,
         request: Request<pb::GetMetricStatisticsRequest>,
-    ) -> Answer<pb::GetMetricStatisticsResponse> {
-        self.measured(request, |request, _, source, _| read::statistics(request, source)).await
+    ) -> RpcResult<pb::GetMetricStatisticsResponse> {
+        self.read_metrics(request, |request, _, source, _| read::statistics(request, source)).await
     }
 }
 
@@ -125,41 +125,41 @@ impl Alarms for Handlers {
     async fn put_metric_alarm(
         &self,
         request: Request<pb::PutMetricAlarmRequest>,
-    ) -> Answer<pb::PutMetricAlarmResponse> {
+    ) -> RpcResult<pb::PutMetricAlarmResponse> {
         self.change(request, alarm::put, |(), _| Ok(pb::PutMetricAlarmResponse {})).await
     }
 
     async fn put_composite_alarm(
         &self,
         request: Request<pb::PutCompositeAlarmRequest>,
-    ) -> Answer<pb::PutCompositeAlarmResponse> {
+    ) -> RpcResult<pb::PutCompositeAlarmResponse> {
         self.change(request, alarm::put_composite, |(), _| Ok(pb::PutCompositeAlarmResponse {})).await
     }
 
     async fn describe_alarms(
         &self,
         request: Request<pb::DescribeAlarmsRequest>,
-    ) -> Answer<pb::DescribeAlarmsResponse> {
-        self.measured(request, describe::alarms).await
+    ) -> RpcResult<pb::DescribeAlarmsResponse> {
+        self.read_metrics(request, describe::alarms).await
     }
 
     async fn describe_alarms_for_metric(
         &self,
         request: Request<pb::DescribeAlarmsForMetricRequest>,
-    ) -> Answer<pb::DescribeAlarmsForMetricResponse> {
-        let answer = self.measured(request, |request, view, source, now| {
+    ) -> RpcResult<pb::DescribeAlarmsForMetricResponse> {
+        let response = self.read_metrics(request, |request, view, source, now| {
             let metric_alarms = describe::for_metric(request, view, source, now);
             Ok(pb::DescribeAlarmsForMetricResponse { metric_alarms })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_alarm_history(
         &self,
         request: Request<pb::DescribeAlarmHistoryRequest>,
-    ) -> Answer<pb::DescribeAlarmHistoryResponse> {
+    ) -> RpcResult<pb::DescribeAlarmHistoryResponse> {
         let now = self.shared().now();
-        let answer = self.read(request, |request, view| {
+        let response = self.read(request, |request, view| {
             let page = describe::history(request, view, now)?;
             // Berth's alarms have no contributors, so filtering by one matches nothing.
             if !request.alarm_contributor_id().is_empty() {
@@ -170,20 +170,20 @@ impl Alarms for Handlers {
                 next_token: page.next_token,
             })
         });
-        answer.await
+        response.await
     }
 
     async fn set_alarm_state(
         &self,
         request: Request<pb::SetAlarmStateRequest>,
-    ) -> Answer<pb::SetAlarmStateResponse> {
+    ) -> RpcResult<pb::SetAlarmStateResponse> {
         self.change(request, alarm::set_state, |(), _| Ok(pb::SetAlarmStateResponse {})).await
     }
 
     async fn delete_alarms(
         &self,
         request: Request<pb::DeleteAlarmsRequest>,
-    ) -> Answer<pb::DeleteAlarmsResponse> {
+    ) -> RpcResult<pb::DeleteAlarmsResponse> {
         let delete = |request: &_, view: &_, _: &mut _| alarm::delete(request, view);
         self.decide(request, delete, |_| Ok(pb::DeleteAlarmsResponse {})).await
     }
@@ -191,7 +191,7 @@ impl Alarms for Handlers {
     async fn enable_alarm_actions(
         &self,
         request: Request<pb::EnableAlarmActionsRequest>,
-    ) -> Answer<pb::EnableAlarmActionsResponse> {
+    ) -> RpcResult<pb::EnableAlarmActionsResponse> {
         let enable = |request: &pb::EnableAlarmActionsRequest, view: &_, _: &mut _| {
             alarm::enable(&request.alarm_names, true, view)
         };
@@ -201,7 +201,7 @@ impl Alarms for Handlers {
     async fn disable_alarm_actions(
         &self,
         request: Request<pb::DisableAlarmActionsRequest>,
-    ) -> Answer<pb::DisableAlarmActionsResponse> {
+    ) -> RpcResult<pb::DisableAlarmActionsResponse> {
         let disable = |request: &pb::DisableAlarmActionsRequest, view: &_, _: &mut _| {
             alarm::enable(&request.alarm_names, false, view)
         };
@@ -211,14 +211,14 @@ impl Alarms for Handlers {
     async fn put_alarm_mute_rule(
         &self,
         request: Request<pb::PutAlarmMuteRuleRequest>,
-    ) -> Answer<pb::PutAlarmMuteRuleResponse> {
+    ) -> RpcResult<pb::PutAlarmMuteRuleResponse> {
         self.change(request, mute::put, |(), _| Ok(pb::PutAlarmMuteRuleResponse {})).await
     }
 
     async fn get_alarm_mute_rule(
         &self,
         request: Request<pb::GetAlarmMuteRuleRequest>,
-    ) -> Answer<pb::GetAlarmMuteRuleResponse> {
+    ) -> RpcResult<pb::GetAlarmMuteRuleResponse> {
         let now = self.shared().now();
         self.read(request, |request, view| mute::get(request.alarm_mute_rule_name(), view, now)).await
     }
@@ -226,7 +226,7 @@ impl Alarms for Handlers {
     async fn delete_alarm_mute_rule(
         &self,
         request: Request<pb::DeleteAlarmMuteRuleRequest>,
-    ) -> Answer<pb::DeleteAlarmMuteRuleResponse> {
+    ) -> RpcResult<pb::DeleteAlarmMuteRuleResponse> {
         let delete = |request: &pb::DeleteAlarmMuteRuleRequest, view: &_, _: &mut _| {
             Ok(((), mute::delete(request.alarm_mute_rule_name(), view)))
         };
@@ -236,16 +236,16 @@ impl Alarms for Handlers {
     async fn list_alarm_mute_rules(
         &self,
         request: Request<pb::ListAlarmMuteRulesRequest>,
-    ) -> Answer<pb::ListAlarmMuteRulesResponse> {
+    ) -> RpcResult<pb::ListAlarmMuteRulesResponse> {
         let now = self.shared().now();
-        let answer = self.read(request, |request, view| {
+        let response = self.read(request, |request, view| {
             let page = mute::list(request, view, now)?;
             Ok(pb::ListAlarmMuteRulesResponse {
                 alarm_mute_rule_summaries: page.items,
                 next_token: page.next_token,
             })
         });
-        answer.await
+        response.await
     }
 
     tag_handlers!(alarm::change_tags, alarm::tags_of);

@@ -13,7 +13,7 @@ use pb::deployments_server::Deployments;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 use crate::api::tagging::tag_handlers;
 use crate::document;
 use crate::limits::{APP_SPEC_BYTES, REQUEST_BYTES};
@@ -26,37 +26,37 @@ impl DeploymentGroups for Handlers {
     async fn create_application(
         &self,
         request: Request<pb::CreateApplicationRequest>,
-    ) -> Answer<pb::CreateApplicationResponse> {
-        let answer = |id, _: &_| Ok(pb::CreateApplicationResponse { application_id: Some(id) });
-        self.change(request, validate::create, answer).await
+    ) -> RpcResult<pb::CreateApplicationResponse> {
+        let response = |id, _: &_| Ok(pb::CreateApplicationResponse { application_id: Some(id) });
+        self.change(request, validate::create, response).await
     }
 
     async fn get_application(
         &self,
         request: Request<pb::GetApplicationRequest>,
-    ) -> Answer<pb::GetApplicationResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::GetApplicationResponse> {
+        let response = self.read(request, |request, view| {
             let found = validate::application(request.application_name(), view)?;
-            Ok(pb::GetApplicationResponse { application: Some(validate::shown(found)) })
+            Ok(pb::GetApplicationResponse { application: Some(validate::render_application(found)) })
         });
-        answer.await
+        response.await
     }
 
     async fn list_applications(
         &self,
         request: Request<pb::ListApplicationsRequest>,
-    ) -> Answer<pb::ListApplicationsResponse> {
-        let answer = self.read(request, |_, view| {
+    ) -> RpcResult<pb::ListApplicationsResponse> {
+        let response = self.read(request, |_, view| {
             let applications = view.codedeploy().applications().map(|one| one.name.clone()).collect();
             Ok(pb::ListApplicationsResponse { applications, next_token: None })
         });
-        answer.await
+        response.await
     }
 
     async fn delete_application(
         &self,
         request: Request<pb::DeleteApplicationRequest>,
-    ) -> Answer<pb::DeleteApplicationResponse> {
+    ) -> RpcResult<pb::DeleteApplicationResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
         self.decide(request, delete, |_| Ok(pb::DeleteApplicationResponse {})).await
     }
@@ -64,7 +64,7 @@ impl DeploymentGroups for Handlers {
     async fn update_application(
         &self,
         request: Request<pb::UpdateApplicationRequest>,
-    ) -> Answer<pb::UpdateApplicationResponse> {
+    ) -> RpcResult<pb::UpdateApplicationResponse> {
         let rename = |request: &_, view: &_, _: &mut _| validate::rename(request, view);
         self.decide(request, rename, |_| Ok(pb::UpdateApplicationResponse {})).await
     }
@@ -72,45 +72,45 @@ impl DeploymentGroups for Handlers {
     async fn batch_get_applications(
         &self,
         request: Request<pb::BatchGetApplicationsRequest>,
-    ) -> Answer<pb::BatchGetApplicationsResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::BatchGetApplicationsResponse> {
+        let response = self.read(request, |request, view| {
             let applications_info = describe::applications(&request.application_names, view)?;
             Ok(pb::BatchGetApplicationsResponse { applications_info })
         });
-        answer.await
+        response.await
     }
 
     async fn batch_get_deployment_groups(
         &self,
         request: Request<pb::BatchGetDeploymentGroupsRequest>,
-    ) -> Answer<pb::BatchGetDeploymentGroupsResponse> {
+    ) -> RpcResult<pb::BatchGetDeploymentGroupsResponse> {
         self.read(request, |request, view| describe::groups(request, view)).await
     }
 
     async fn create_deployment_group(
         &self,
         request: Request<pb::CreateDeploymentGroupRequest>,
-    ) -> Answer<pb::CreateDeploymentGroupResponse> {
-        let answer = |id, _: &_| Ok(pb::CreateDeploymentGroupResponse { deployment_group_id: Some(id) });
-        self.change(request, validate::create_group, answer).await
+    ) -> RpcResult<pb::CreateDeploymentGroupResponse> {
+        let response = |id, _: &_| Ok(pb::CreateDeploymentGroupResponse { deployment_group_id: Some(id) });
+        self.change(request, validate::create_group, response).await
     }
 
     async fn get_deployment_group(
         &self,
         request: Request<pb::GetDeploymentGroupRequest>,
-    ) -> Answer<pb::GetDeploymentGroupResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::GetDeploymentGroupResponse> {
+        let response = self.read(request, |request, view| {
             let found = validate::group(request.application_name(), request.deployment_group_name(), view)?;
             let shown = describe::group(found, view);
             Ok(pb::GetDeploymentGroupResponse { deployment_group_info: Some(shown) })
         });
-        answer.await
+        response.await
     }
 
     async fn update_deployment_group(
         &self,
         request: Request<pb::UpdateDeploymentGroupRequest>,
-    ) -> Answer<pb::UpdateDeploymentGroupResponse> {
+    ) -> RpcResult<pb::UpdateDeploymentGroupResponse> {
         let update = |request: &_, view: &_, _: &mut _| validate::update_group(request, view);
         self.change(request, update, |(), _| Ok(pb::UpdateDeploymentGroupResponse {})).await
     }
@@ -118,7 +118,7 @@ impl DeploymentGroups for Handlers {
     async fn delete_deployment_group(
         &self,
         request: Request<pb::DeleteDeploymentGroupRequest>,
-    ) -> Answer<pb::DeleteDeploymentGroupResponse> {
+    ) -> RpcResult<pb::DeleteDeploymentGroupResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete_group(request, view);
         self.decide(request, delete, |_| Ok(pb::DeleteDeploymentGroupResponse {})).await
     }
@@ -126,8 +126,8 @@ impl DeploymentGroups for Handlers {
     async fn list_deployment_groups(
         &self,
         request: Request<pb::ListDeploymentGroupsRequest>,
-    ) -> Answer<pb::ListDeploymentGroupsResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::ListDeploymentGroupsResponse> {
+        let response = self.read(request, |request, view| {
             let found = validate::application(request.application_name(), view)?;
             Ok(pb::ListDeploymentGroupsResponse {
                 application_name: Some(found.name.clone()),
@@ -135,7 +135,7 @@ impl DeploymentGroups for Handlers {
                 next_token: None,
             })
         });
-        answer.await
+        response.await
     }
 
     tag_handlers!(validate::change_tags, validate::tags_of);
@@ -145,7 +145,7 @@ impl Deployments for Handlers {
     async fn create_deployment(
         &self,
         mut request: Request<pb::CreateDeploymentRequest>,
-    ) -> Answer<pb::CreateDeploymentResponse> {
+    ) -> RpcResult<pb::CreateDeploymentResponse> {
         let is_from_s3 = self.read_app_spec(request.get_mut()).await?;
         if let Some(revision) = &mut request.get_mut().revision {
             let contents = [&mut revision.app_spec_content, &mut revision.string];
@@ -165,93 +165,93 @@ impl Deployments for Handlers {
                 is_stream: false,
             })?;
         }
-        let answer = |id, _: &_| Ok(pb::CreateDeploymentResponse { deployment_id: Some(id) });
-        self.change(request, deployment::create, answer).await
+        let response = |id, _: &_| Ok(pb::CreateDeploymentResponse { deployment_id: Some(id) });
+        self.change(request, deployment::create, response).await
     }
 
     async fn get_deployment(
         &self,
         request: Request<pb::GetDeploymentRequest>,
-    ) -> Answer<pb::GetDeploymentResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::GetDeploymentResponse> {
+        let response = self.read(request, |request, view| {
             let shown = deployment::get(request.deployment_id(), view)?;
             Ok(pb::GetDeploymentResponse { deployment_info: Some(shown) })
         });
-        answer.await
+        response.await
     }
 
     async fn list_deployments(
         &self,
         request: Request<pb::ListDeploymentsRequest>,
-    ) -> Answer<pb::ListDeploymentsResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::ListDeploymentsResponse> {
+        let response = self.read(request, |request, view| {
             Ok(pb::ListDeploymentsResponse { deployments: deployment::list(request, view), next_token: None })
         });
-        answer.await
+        response.await
     }
 
     async fn batch_get_deployments(
         &self,
         request: Request<pb::BatchGetDeploymentsRequest>,
-    ) -> Answer<pb::BatchGetDeploymentsResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::BatchGetDeploymentsResponse> {
+        let response = self.read(request, |request, view| {
             let deployments_info = describe::deployments(&request.deployment_ids, view)?;
             Ok(pb::BatchGetDeploymentsResponse { deployments_info })
         });
-        answer.await
+        response.await
     }
 
     async fn list_deployment_targets(
         &self,
         request: Request<pb::ListDeploymentTargetsRequest>,
-    ) -> Answer<pb::ListDeploymentTargetsResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::ListDeploymentTargetsResponse> {
+        let response = self.read(request, |request, view| {
             let target_ids = vec![describe::target_id(deployment::find(request.deployment_id(), view)?)];
             Ok(pb::ListDeploymentTargetsResponse { target_ids, next_token: None })
         });
-        answer.await
+        response.await
     }
 
     async fn get_deployment_target(
         &self,
         request: Request<pb::GetDeploymentTargetRequest>,
-    ) -> Answer<pb::GetDeploymentTargetResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::GetDeploymentTargetResponse> {
+        let response = self.read(request, |request, view| {
             let target = describe::target(request.deployment_id(), request.target_id(), view)?;
             Ok(pb::GetDeploymentTargetResponse { deployment_target: Some(target) })
         });
-        answer.await
+        response.await
     }
 
     async fn batch_get_deployment_targets(
         &self,
         request: Request<pb::BatchGetDeploymentTargetsRequest>,
-    ) -> Answer<pb::BatchGetDeploymentTargetsResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::BatchGetDeploymentTargetsResponse> {
+        let response = self.read(request, |request, view| {
             Ok(pb::BatchGetDeploymentTargetsResponse {
                 deployment_targets: describe::targets(request, view)?,
             })
         });
-        answer.await
+        response.await
     }
 
     async fn stop_deployment(
         &self,
         request: Request<pb::StopDeploymentRequest>,
-    ) -> Answer<pb::StopDeploymentResponse> {
+    ) -> RpcResult<pb::StopDeploymentResponse> {
         let stop = |request: &_, view: &_, _: &mut _| deployment::stop(request, view);
-        let answer = |(), _: &_| {
+        let response = |(), _: &_| {
             let status_message = Some("The deployment is being stopped".to_owned());
             Ok(pb::StopDeploymentResponse { status: Some("Pending".to_owned()), status_message })
         };
-        self.change(request, stop, answer).await
+        self.change(request, stop, response).await
     }
 
     async fn continue_deployment(
         &self,
         request: Request<pb::ContinueDeploymentRequest>,
-    ) -> Answer<pb::ContinueDeploymentResponse> {
-        let go_on = |request: &_, view: &_, _: &mut _| deployment::go_on(request, view);
+    ) -> RpcResult<pb::ContinueDeploymentResponse> {
+        let go_on = |request: &_, view: &_, _: &mut _| deployment::continue_deployment(request, view);
         self.change(request, go_on, |(), _| Ok(pb::ContinueDeploymentResponse {})).await
     }
 }
@@ -268,7 +268,7 @@ impl Handlers {
         let text =
             Box::pin(self.shared().object_text((location.bucket(), location.key()), object, APP_SPEC_BYTES));
         let content = text.await.map_err(|error| match error {
-            Error::Refused(error) => ApiError::new(Exception::InvalidRevision, error.message).into(),
+            Error::Api(error) => ApiError::new(Exception::InvalidRevision, error.message).into(),
             other => other,
         })?;
         revision.app_spec_content = Some(pb::AppSpecContent { content: Some(content), sha256: None });

@@ -9,7 +9,7 @@ use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::networks_server::Networks;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 mod catalog;
 pub(super) mod definition;
@@ -25,121 +25,122 @@ mod tag;
 mod vpc;
 
 use select::vpc::with_zone_names;
-use select::{Asked, page, select};
+use select::{Selection, page, select};
 use vpc::named;
 
 impl Networks for Handlers {
     async fn describe_availability_zones(
         &self,
         request: Request<pb::DescribeAvailabilityZonesRequest>,
-    ) -> Answer<pb::DescribeAvailabilityZonesResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeAvailabilityZonesResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let filters = with_zone_names(&request.filters, &catalog.zones);
             let all = letters(request, catalog)?
                 .into_iter()
                 .map(|letter| render::vpc::zone(letter, catalog))
                 .collect();
-            let (availability_zones, _) = select(all, &Asked { filters: &filters, ..Asked::default() })?;
+            let (availability_zones, _) =
+                select(all, &Selection { filters: &filters, ..Selection::default() })?;
             Ok(pb::DescribeAvailabilityZonesResponse { availability_zones })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_vpcs(
         &self,
         request: Request<pb::DescribeVpcsRequest>,
-    ) -> Answer<pb::DescribeVpcsResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeVpcsResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let all = named(&request.vpc_ids, catalog)?;
             let all = all.iter().map(|vpc| render::vpc::vpc(vpc, catalog.view, self.task_range())).collect();
             let (vpcs, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeVpcsResponse { vpcs, next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_subnets(
         &self,
         request: Request<pb::DescribeSubnetsRequest>,
-    ) -> Answer<pb::DescribeSubnetsResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeSubnetsResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let filters = with_zone_names(&request.filters, &catalog.zones);
             let all = render::vpc::subnets(&named(&request.subnet_ids, catalog)?, catalog, self.task_range());
-            let (subnets, next_token) = select(all, &Asked { filters: &filters, ..page!(request) })?;
+            let (subnets, next_token) = select(all, &Selection { filters: &filters, ..page!(request) })?;
             Ok(pb::DescribeSubnetsResponse { subnets, next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_security_groups(
         &self,
         request: Request<pb::DescribeSecurityGroupsRequest>,
-    ) -> Answer<pb::DescribeSecurityGroupsResponse> {
-        let answer = self.read(request, |request, view| {
-            let asked = Asked {
+    ) -> RpcResult<pb::DescribeSecurityGroupsResponse> {
+        let response = self.read(request, |request, view| {
+            let requested = Selection {
                 ids: &request.group_ids,
                 filters: &request.filters,
                 max_results: request.max_results,
                 next_token: request.next_token.as_deref(),
             };
             let groups = select::named(render::group::all(view), &request.group_names)?;
-            let (security_groups, next_token) = select(groups, &asked)?;
+            let (security_groups, next_token) = select(groups, &requested)?;
             Ok(pb::DescribeSecurityGroupsResponse { security_groups, next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_network_interfaces(
         &self,
         request: Request<pb::DescribeNetworkInterfacesRequest>,
-    ) -> Answer<pb::DescribeNetworkInterfacesResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeNetworkInterfacesResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let filters = with_zone_names(&request.filters, &catalog.zones);
-            let asked = Asked { filters: &filters, ..page!(request, &request.network_interface_ids) };
-            let (network_interfaces, next_token) = select(render::network_interfaces(catalog), &asked)?;
+            let requested = Selection { filters: &filters, ..page!(request, &request.network_interface_ids) };
+            let (network_interfaces, next_token) = select(render::network_interfaces(catalog), &requested)?;
             Ok(pb::DescribeNetworkInterfacesResponse { network_interfaces, next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_route_tables(
         &self,
         request: Request<pb::DescribeRouteTablesRequest>,
-    ) -> Answer<pb::DescribeRouteTablesResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeRouteTablesResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let all =
                 render::route::tables(&named(&request.route_table_ids, catalog)?, catalog, self.task_range());
             let (route_tables, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeRouteTablesResponse { route_tables, next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_instance_types(
         &self,
         request: Request<pb::DescribeInstanceTypesRequest>,
-    ) -> Answer<pb::DescribeInstanceTypesResponse> {
+    ) -> RpcResult<pb::DescribeInstanceTypesResponse> {
         self.read(request, |request, _| catalog::instance_types(request, &self.drivers())).await
     }
 
     async fn describe_images(
         &self,
         request: Request<pb::DescribeImagesRequest>,
-    ) -> Answer<pb::DescribeImagesResponse> {
+    ) -> RpcResult<pb::DescribeImagesResponse> {
         self.read(request, |request, view| catalog::images(request, view, &self.drivers())).await
     }
 
     async fn describe_instances(
         &self,
         request: Request<pb::DescribeInstancesRequest>,
-    ) -> Answer<pb::DescribeInstancesResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeInstancesResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let filters = with_zone_names(&request.filters, &catalog.zones);
-            let asked = Asked { filters: &filters, ..page!(request, &request.instance_ids) };
-            let (reservations, next_token) = select(render::reservations(catalog), &asked)?;
+            let requested = Selection { filters: &filters, ..page!(request, &request.instance_ids) };
+            let (reservations, next_token) = select(render::reservations(catalog), &requested)?;
             Ok(pb::DescribeInstancesResponse { reservations, next_token })
         });
-        answer.await
+        response.await
     }
 }
 

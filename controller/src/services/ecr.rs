@@ -6,7 +6,7 @@ use berth_proto::ecr::v1 as pb;
 use berth_proto::ecr::v1::registries_server::Registries;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 use crate::api::tagging::tag_handlers;
 
 pub(crate) mod content;
@@ -25,14 +25,14 @@ impl Registries for Handlers {
     async fn get_authorization_token(
         &self,
         request: Request<pb::GetAuthorizationTokenRequest>,
-    ) -> Answer<pb::GetAuthorizationTokenResponse> {
+    ) -> RpcResult<pb::GetAuthorizationTokenResponse> {
         token::issue(self, request).await
     }
 
     async fn create_repository(
         &self,
         request: Request<pb::CreateRepositoryRequest>,
-    ) -> Answer<pb::CreateRepositoryResponse> {
+    ) -> RpcResult<pb::CreateRepositoryResponse> {
         let host = &self.shared().parts.registry_host;
         self.change(
             request,
@@ -45,7 +45,7 @@ impl Registries for Handlers {
     async fn describe_repositories(
         &self,
         request: Request<pb::DescribeRepositoriesRequest>,
-    ) -> Answer<pb::DescribeRepositoriesResponse> {
+    ) -> RpcResult<pb::DescribeRepositoriesResponse> {
         let host = &self.shared().parts.registry_host;
         self.read(request, |request, view| repository::describe(request, host, view)).await
     }
@@ -53,7 +53,7 @@ impl Registries for Handlers {
     async fn delete_repository(
         &self,
         request: Request<pb::DeleteRepositoryRequest>,
-    ) -> Answer<pb::DeleteRepositoryResponse> {
+    ) -> RpcResult<pb::DeleteRepositoryResponse> {
         let host = &self.shared().parts.registry_host;
         self.change(
             request,
@@ -66,7 +66,7 @@ impl Registries for Handlers {
     async fn put_image_tag_mutability(
         &self,
         request: Request<pb::PutImageTagMutabilityRequest>,
-    ) -> Answer<pb::PutImageTagMutabilityResponse> {
+    ) -> RpcResult<pb::PutImageTagMutabilityResponse> {
         self.change(
             request,
             |request, view, _| repository::put_mutability(request, view),
@@ -78,7 +78,7 @@ impl Registries for Handlers {
     async fn set_repository_policy(
         &self,
         request: Request<pb::SetRepositoryPolicyRequest>,
-    ) -> Answer<pb::SetRepositoryPolicyResponse> {
+    ) -> RpcResult<pb::SetRepositoryPolicyResponse> {
         self.change(
             request,
             |request, view, _| repository::set_policy(request, view),
@@ -90,14 +90,14 @@ impl Registries for Handlers {
     async fn get_repository_policy(
         &self,
         request: Request<pb::GetRepositoryPolicyRequest>,
-    ) -> Answer<pb::GetRepositoryPolicyResponse> {
+    ) -> RpcResult<pb::GetRepositoryPolicyResponse> {
         self.read(request, |request, view| repository::get_policy(request, view)).await
     }
 
     async fn delete_repository_policy(
         &self,
         request: Request<pb::DeleteRepositoryPolicyRequest>,
-    ) -> Answer<pb::DeleteRepositoryPolicyResponse> {
+    ) -> RpcResult<pb::DeleteRepositoryPolicyResponse> {
         self.change(
             request,
             |request, view, _| repository::delete_policy(request, view),
@@ -111,7 +111,7 @@ impl Registries for Handlers {
     async fn describe_registry(
         &self,
         request: Request<pb::DescribeRegistryRequest>,
-    ) -> Answer<pb::DescribeRegistryResponse> {
+    ) -> RpcResult<pb::DescribeRegistryResponse> {
         self.read(request, |_, view| {
             Ok(pb::DescribeRegistryResponse { registry_id: validate::registry_id(view) })
         })
@@ -121,78 +121,81 @@ impl Registries for Handlers {
     async fn batch_check_layer_availability(
         &self,
         request: Request<pb::BatchCheckLayerAvailabilityRequest>,
-    ) -> Answer<pb::BatchCheckLayerAvailabilityResponse> {
+    ) -> RpcResult<pb::BatchCheckLayerAvailabilityResponse> {
         layers::check(self, request).await
     }
 
     async fn initiate_layer_upload(
         &self,
         request: Request<pb::InitiateLayerUploadRequest>,
-    ) -> Answer<pb::InitiateLayerUploadResponse> {
+    ) -> RpcResult<pb::InitiateLayerUploadResponse> {
         layers::initiate(self, request).await
     }
 
     async fn upload_layer_part(
         &self,
         request: Request<pb::UploadLayerPartRequest>,
-    ) -> Answer<pb::UploadLayerPartResponse> {
+    ) -> RpcResult<pb::UploadLayerPartResponse> {
         layers::upload(self, request).await
     }
 
     async fn complete_layer_upload(
         &self,
         request: Request<pb::CompleteLayerUploadRequest>,
-    ) -> Answer<pb::CompleteLayerUploadResponse> {
+    ) -> RpcResult<pb::CompleteLayerUploadResponse> {
         layers::complete(self, request).await
     }
 
     async fn get_download_url_for_layer(
         &self,
         request: Request<pb::GetDownloadUrlForLayerRequest>,
-    ) -> Answer<pb::GetDownloadUrlForLayerResponse> {
+    ) -> RpcResult<pb::GetDownloadUrlForLayerResponse> {
         layers::download_url(self, request).await
     }
 
-    async fn put_image(&self, request: Request<pb::PutImageRequest>) -> Answer<pb::PutImageResponse> {
+    async fn put_image(&self, request: Request<pb::PutImageRequest>) -> RpcResult<pb::PutImageResponse> {
         images::put(self, request).await
     }
 
     async fn batch_get_image(
         &self,
         request: Request<pb::BatchGetImageRequest>,
-    ) -> Answer<pb::BatchGetImageResponse> {
+    ) -> RpcResult<pb::BatchGetImageResponse> {
         images::get(self, request).await
     }
 
-    async fn list_images(&self, request: Request<pb::ListImagesRequest>) -> Answer<pb::ListImagesResponse> {
+    async fn list_images(
+        &self,
+        request: Request<pb::ListImagesRequest>,
+    ) -> RpcResult<pb::ListImagesResponse> {
         self.read(request, |request, view| image::list(request, view)).await
     }
 
     async fn describe_images(
         &self,
         request: Request<pb::DescribeImagesRequest>,
-    ) -> Answer<pb::DescribeImagesResponse> {
+    ) -> RpcResult<pb::DescribeImagesResponse> {
         self.read(request, |request, view| image::describe(request, view)).await
     }
 
     async fn list_image_referrers(
         &self,
         request: Request<pb::ListImageReferrersRequest>,
-    ) -> Answer<pb::ListImageReferrersResponse> {
+    ) -> RpcResult<pb::ListImageReferrersResponse> {
         self.read(request, |request, view| image::referrers(request, view)).await
     }
 
     async fn batch_delete_image(
         &self,
         request: Request<pb::BatchDeleteImageRequest>,
-    ) -> Answer<pb::BatchDeleteImageResponse> {
+    ) -> RpcResult<pb::BatchDeleteImageResponse> {
         self.decide(request, |request, view, _| image::delete(request, view), |done| Ok(done.subject)).await
     }
 
     async fn put_lifecycle_policy(
         &self,
         request: Request<pb::PutLifecyclePolicyRequest>,
-    ) -> Answer<pb::PutLifecyclePolicyResponse> {
+    ) -> RpcResult<pb::PutLifecyclePolicyResponse> {
         self.change(request, |request, view, _| lifecycle::put(request, view), |response, _| Ok(response))
             .await
     }
@@ -200,14 +203,14 @@ impl Registries for Handlers {
     async fn get_lifecycle_policy(
         &self,
         request: Request<pb::GetLifecyclePolicyRequest>,
-    ) -> Answer<pb::GetLifecyclePolicyResponse> {
+    ) -> RpcResult<pb::GetLifecyclePolicyResponse> {
         self.read(request, |request, view| lifecycle::get(request, view)).await
     }
 
     async fn delete_lifecycle_policy(
         &self,
         request: Request<pb::DeleteLifecyclePolicyRequest>,
-    ) -> Answer<pb::DeleteLifecyclePolicyResponse> {
+    ) -> RpcResult<pb::DeleteLifecyclePolicyResponse> {
         self.change(request, |request, view, _| lifecycle::delete(request, view), |response, _| Ok(response))
             .await
     }
@@ -215,7 +218,7 @@ impl Registries for Handlers {
     async fn start_lifecycle_policy_preview(
         &self,
         request: Request<pb::StartLifecyclePolicyPreviewRequest>,
-    ) -> Answer<pb::StartLifecyclePolicyPreviewResponse> {
+    ) -> RpcResult<pb::StartLifecyclePolicyPreviewResponse> {
         self.change(
             request,
             |request, view, _| lifecycle::start_preview(request, view),
@@ -227,14 +230,14 @@ impl Registries for Handlers {
     async fn get_lifecycle_policy_preview(
         &self,
         request: Request<pb::GetLifecyclePolicyPreviewRequest>,
-    ) -> Answer<pb::GetLifecyclePolicyPreviewResponse> {
+    ) -> RpcResult<pb::GetLifecyclePolicyPreviewResponse> {
         self.read(request, |request, view| lifecycle::preview(request, view, self.shared().now())).await
     }
 
     async fn create_pull_through_cache_rule(
         &self,
         request: Request<pb::CreatePullThroughCacheRuleRequest>,
-    ) -> Answer<pb::CreatePullThroughCacheRuleResponse> {
+    ) -> RpcResult<pb::CreatePullThroughCacheRuleResponse> {
         self.change(
             request,
             |request, view, admission| cache::create(request, view, admission.now),
@@ -246,7 +249,7 @@ impl Registries for Handlers {
     async fn update_pull_through_cache_rule(
         &self,
         request: Request<pb::UpdatePullThroughCacheRuleRequest>,
-    ) -> Answer<pb::UpdatePullThroughCacheRuleResponse> {
+    ) -> RpcResult<pb::UpdatePullThroughCacheRuleResponse> {
         self.change(
             request,
             |request, view, admission| cache::update(request, view, admission.now),
@@ -258,14 +261,14 @@ impl Registries for Handlers {
     async fn describe_pull_through_cache_rules(
         &self,
         request: Request<pb::DescribePullThroughCacheRulesRequest>,
-    ) -> Answer<pb::DescribePullThroughCacheRulesResponse> {
+    ) -> RpcResult<pb::DescribePullThroughCacheRulesResponse> {
         self.read(request, |request, view| cache::describe(request, view)).await
     }
 
     async fn delete_pull_through_cache_rule(
         &self,
         request: Request<pb::DeletePullThroughCacheRuleRequest>,
-    ) -> Answer<pb::DeletePullThroughCacheRuleResponse> {
+    ) -> RpcResult<pb::DeletePullThroughCacheRuleResponse> {
         self.change(request, |request, view, _| cache::delete(request, view), |response, _| Ok(response))
             .await
     }
@@ -273,14 +276,14 @@ impl Registries for Handlers {
     async fn validate_pull_through_cache_rule(
         &self,
         request: Request<pb::ValidatePullThroughCacheRuleRequest>,
-    ) -> Answer<pb::ValidatePullThroughCacheRuleResponse> {
+    ) -> RpcResult<pb::ValidatePullThroughCacheRuleResponse> {
         upstream::validate(self, request).await
     }
 
     async fn put_image_scanning_configuration(
         &self,
         request: Request<pb::PutImageScanningConfigurationRequest>,
-    ) -> Answer<pb::PutImageScanningConfigurationResponse> {
+    ) -> RpcResult<pb::PutImageScanningConfigurationResponse> {
         self.change(
             request,
             |request, view, _| repository::put_scanning(request, view),
@@ -292,7 +295,7 @@ impl Registries for Handlers {
     async fn start_image_scan(
         &self,
         request: Request<pb::StartImageScanRequest>,
-    ) -> Answer<pb::StartImageScanResponse> {
+    ) -> RpcResult<pb::StartImageScanResponse> {
         self.read(request, |request, view| {
             let repository = validate::find(request.registry_id(), request.repository_name(), view)?;
             Err(image::scan(request.image_id.as_ref(), repository, EcrError::UnsupportedImageType))
@@ -303,7 +306,7 @@ impl Registries for Handlers {
     async fn describe_image_scan_findings(
         &self,
         request: Request<pb::DescribeImageScanFindingsRequest>,
-    ) -> Answer<pb::DescribeImageScanFindingsResponse> {
+    ) -> RpcResult<pb::DescribeImageScanFindingsResponse> {
         self.read(request, |request, view| {
             let repository = validate::find(request.registry_id(), request.repository_name(), view)?;
             Err(image::scan(request.image_id.as_ref(), repository, EcrError::ScanNotFound))

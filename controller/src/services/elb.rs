@@ -5,7 +5,7 @@ use berth_proto::classic::v1 as pb;
 use berth_proto::classic::v1::classic_load_balancers_server::ClassicLoadBalancers;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 pub(super) mod definition;
 mod permissions;
@@ -14,7 +14,7 @@ impl ClassicLoadBalancers for Handlers {
     async fn create_load_balancer(
         &self,
         request: Request<pb::CreateLoadBalancerRequest>,
-    ) -> Answer<pb::CreateLoadBalancerResponse> {
+    ) -> RpcResult<pb::CreateLoadBalancerResponse> {
         self.decide(request, classic::create, |done| {
             Ok(pb::CreateLoadBalancerResponse { dns_name: Some(done.subject) })
         })
@@ -24,43 +24,43 @@ impl ClassicLoadBalancers for Handlers {
     async fn describe_load_balancers(
         &self,
         request: Request<pb::DescribeLoadBalancersRequest>,
-    ) -> Answer<pb::DescribeLoadBalancersResponse> {
+    ) -> RpcResult<pb::DescribeLoadBalancersResponse> {
         let domain = &self.shared().parts.traffic_domain;
-        let answer = self.read(request, |request, view| {
+        let response = self.read(request, |request, view| {
             let page = classic::describe(request, view, domain)?;
             Ok(pb::DescribeLoadBalancersResponse {
                 load_balancer_descriptions: page.items,
                 next_marker: page.next_token,
             })
         });
-        answer.await
+        response.await
     }
 
     async fn delete_load_balancer(
         &self,
         request: Request<pb::DeleteLoadBalancerRequest>,
-    ) -> Answer<pb::DeleteLoadBalancerResponse> {
+    ) -> RpcResult<pb::DeleteLoadBalancerResponse> {
         self.decide(request, classic::delete, |_| Ok(pb::DeleteLoadBalancerResponse {})).await
     }
 
     async fn create_load_balancer_listeners(
         &self,
         request: Request<pb::CreateLoadBalancerListenersRequest>,
-    ) -> Answer<pb::CreateLoadBalancerListenersResponse> {
+    ) -> RpcResult<pb::CreateLoadBalancerListenersResponse> {
         self.change(request, listener::create, |(), _| Ok(pb::CreateLoadBalancerListenersResponse {})).await
     }
 
     async fn delete_load_balancer_listeners(
         &self,
         request: Request<pb::DeleteLoadBalancerListenersRequest>,
-    ) -> Answer<pb::DeleteLoadBalancerListenersResponse> {
+    ) -> RpcResult<pb::DeleteLoadBalancerListenersResponse> {
         self.change(request, listener::delete, |(), _| Ok(pb::DeleteLoadBalancerListenersResponse {})).await
     }
 
     async fn set_load_balancer_listener_ssl_certificate(
         &self,
         request: Request<pb::SetLoadBalancerListenerSslCertificateRequest>,
-    ) -> Answer<pb::SetLoadBalancerListenerSslCertificateResponse> {
+    ) -> RpcResult<pb::SetLoadBalancerListenerSslCertificateResponse> {
         self.change(request, listener::set_certificate, |(), _| {
             Ok(pb::SetLoadBalancerListenerSslCertificateResponse {})
         })
@@ -70,40 +70,40 @@ impl ClassicLoadBalancers for Handlers {
     async fn configure_health_check(
         &self,
         request: Request<pb::ConfigureHealthCheckRequest>,
-    ) -> Answer<pb::ConfigureHealthCheckResponse> {
-        let answer = |check, _: &_| Ok(pb::ConfigureHealthCheckResponse { health_check: Some(check) });
-        self.change(request, instance::configure_health_check, answer).await
+    ) -> RpcResult<pb::ConfigureHealthCheckResponse> {
+        let response = |check, _: &_| Ok(pb::ConfigureHealthCheckResponse { health_check: Some(check) });
+        self.change(request, instance::configure_health_check, response).await
     }
 
     async fn describe_load_balancer_attributes(
         &self,
         request: Request<pb::DescribeLoadBalancerAttributesRequest>,
-    ) -> Answer<pb::DescribeLoadBalancerAttributesResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeLoadBalancerAttributesResponse> {
+        let response = self.read(request, |request, view| {
             let attributes = attribute::describe(request.load_balancer_name(), view)?;
             Ok(pb::DescribeLoadBalancerAttributesResponse { load_balancer_attributes: Some(attributes) })
         });
-        answer.await
+        response.await
     }
 
     async fn modify_load_balancer_attributes(
         &self,
         request: Request<pb::ModifyLoadBalancerAttributesRequest>,
-    ) -> Answer<pb::ModifyLoadBalancerAttributesResponse> {
+    ) -> RpcResult<pb::ModifyLoadBalancerAttributesResponse> {
         let load_balancer_name = request.get_ref().load_balancer_name.clone();
-        let answer = |attributes, _: &_| {
+        let response = |attributes, _: &_| {
             Ok(pb::ModifyLoadBalancerAttributesResponse {
                 load_balancer_name,
                 load_balancer_attributes: Some(attributes),
             })
         };
-        self.change(request, attribute::modify, answer).await
+        self.change(request, attribute::modify, response).await
     }
 
     async fn apply_security_groups_to_load_balancer(
         &self,
         request: Request<pb::ApplySecurityGroupsToLoadBalancerRequest>,
-    ) -> Answer<pb::ApplySecurityGroupsToLoadBalancerResponse> {
+    ) -> RpcResult<pb::ApplySecurityGroupsToLoadBalancerResponse> {
         let apply = |request: &_, view: &_, _: &mut _| network::set_security_groups(request, view);
         self.change(request, apply, |security_groups, _| {
             Ok(pb::ApplySecurityGroupsToLoadBalancerResponse { security_groups })
@@ -114,7 +114,7 @@ impl ClassicLoadBalancers for Handlers {
     async fn attach_load_balancer_to_subnets(
         &self,
         request: Request<pb::AttachLoadBalancerToSubnetsRequest>,
-    ) -> Answer<pb::AttachLoadBalancerToSubnetsResponse> {
+    ) -> RpcResult<pb::AttachLoadBalancerToSubnetsResponse> {
         let change = |request: &pb::AttachLoadBalancerToSubnetsRequest, view: &_, _: &mut _| {
             network::change_subnets(request.load_balancer_name(), &request.subnets, &[], view)
         };
@@ -125,7 +125,7 @@ impl ClassicLoadBalancers for Handlers {
     async fn detach_load_balancer_from_subnets(
         &self,
         request: Request<pb::DetachLoadBalancerFromSubnetsRequest>,
-    ) -> Answer<pb::DetachLoadBalancerFromSubnetsResponse> {
+    ) -> RpcResult<pb::DetachLoadBalancerFromSubnetsResponse> {
         let change = |request: &pb::DetachLoadBalancerFromSubnetsRequest, view: &_, _: &mut _| {
             network::change_subnets(request.load_balancer_name(), &[], &request.subnets, view)
         };
@@ -136,7 +136,7 @@ impl ClassicLoadBalancers for Handlers {
     async fn enable_availability_zones_for_load_balancer(
         &self,
         request: Request<pb::EnableAvailabilityZonesForLoadBalancerRequest>,
-    ) -> Answer<pb::EnableAvailabilityZonesForLoadBalancerResponse> {
+    ) -> RpcResult<pb::EnableAvailabilityZonesForLoadBalancerResponse> {
         let change =
             |request: &pb::EnableAvailabilityZonesForLoadBalancerRequest, view: &_, admission: &mut _| {
                 network::change_zones(
@@ -155,7 +155,7 @@ impl ClassicLoadBalancers for Handlers {
     async fn disable_availability_zones_for_load_balancer(
         &self,
         request: Request<pb::DisableAvailabilityZonesForLoadBalancerRequest>,
-    ) -> Answer<pb::DisableAvailabilityZonesForLoadBalancerResponse> {
+    ) -> RpcResult<pb::DisableAvailabilityZonesForLoadBalancerResponse> {
         let change =
             |request: &pb::DisableAvailabilityZonesForLoadBalancerRequest, view: &_, admission: &mut _| {
                 network::change_zones(
@@ -174,54 +174,54 @@ impl ClassicLoadBalancers for Handlers {
     async fn register_instances_with_load_balancer(
         &self,
         request: Request<pb::RegisterInstancesWithLoadBalancerRequest>,
-    ) -> Answer<pb::RegisterInstancesWithLoadBalancerResponse> {
+    ) -> RpcResult<pb::RegisterInstancesWithLoadBalancerResponse> {
         let name = request.get_ref().load_balancer_name().to_owned();
         let change = |request: &pb::RegisterInstancesWithLoadBalancerRequest, view: &_, admission: &mut _| {
             instance::change(&name, (&request.instances, &[]), view, admission)
         };
-        let answer = self.change(request, change, |(), view| {
+        let response = self.change(request, change, |(), view| {
             Ok(pb::RegisterInstancesWithLoadBalancerResponse {
                 instances: instance::all(classic::find(&name, view)?, view),
             })
         });
-        answer.await
+        response.await
     }
 
     async fn deregister_instances_from_load_balancer(
         &self,
         request: Request<pb::DeregisterInstancesFromLoadBalancerRequest>,
-    ) -> Answer<pb::DeregisterInstancesFromLoadBalancerResponse> {
+    ) -> RpcResult<pb::DeregisterInstancesFromLoadBalancerResponse> {
         let name = request.get_ref().load_balancer_name().to_owned();
         let change =
             |request: &pb::DeregisterInstancesFromLoadBalancerRequest, view: &_, admission: &mut _| {
                 instance::change(&name, (&[], &request.instances), view, admission)
             };
-        let answer = self.change(request, change, |(), view| {
+        let response = self.change(request, change, |(), view| {
             Ok(pb::DeregisterInstancesFromLoadBalancerResponse {
                 instances: instance::all(classic::find(&name, view)?, view),
             })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_instance_health(
         &self,
         request: Request<pb::DescribeInstanceHealthRequest>,
-    ) -> Answer<pb::DescribeInstanceHealthResponse> {
+    ) -> RpcResult<pb::DescribeInstanceHealthResponse> {
         let reports = self.shared().parts.proxies.reports("").await;
-        let answer = self.read(request, |request, view| {
+        let response = self.read(request, |request, view| {
             Ok(pb::DescribeInstanceHealthResponse {
                 instance_states: instance::health(request, view, &reports)?,
             })
         });
-        answer.await
+        response.await
     }
 
     async fn create_lb_cookie_stickiness_policy(
         &self,
         request: Request<pb::CreateLbCookieStickinessPolicyRequest>,
-    ) -> Answer<pb::CreateLbCookieStickinessPolicyResponse> {
-        self.change(request, policy::create_for_own_cookie, |(), _| {
+    ) -> RpcResult<pb::CreateLbCookieStickinessPolicyResponse> {
+        self.change(request, policy::create_for_lb_cookie, |(), _| {
             Ok(pb::CreateLbCookieStickinessPolicyResponse {})
         })
         .await
@@ -230,7 +230,7 @@ impl ClassicLoadBalancers for Handlers {
     async fn create_app_cookie_stickiness_policy(
         &self,
         request: Request<pb::CreateAppCookieStickinessPolicyRequest>,
-    ) -> Answer<pb::CreateAppCookieStickinessPolicyResponse> {
+    ) -> RpcResult<pb::CreateAppCookieStickinessPolicyResponse> {
         self.change(request, policy::create_for_app_cookie, |(), _| {
             Ok(pb::CreateAppCookieStickinessPolicyResponse {})
         })
@@ -240,37 +240,40 @@ impl ClassicLoadBalancers for Handlers {
     async fn describe_load_balancer_policies(
         &self,
         request: Request<pb::DescribeLoadBalancerPoliciesRequest>,
-    ) -> Answer<pb::DescribeLoadBalancerPoliciesResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeLoadBalancerPoliciesResponse> {
+        let response = self.read(request, |request, view| {
             Ok(pb::DescribeLoadBalancerPoliciesResponse {
                 policy_descriptions: policy::describe(request, view)?,
             })
         });
-        answer.await
+        response.await
     }
 
     async fn set_load_balancer_policies_of_listener(
         &self,
         request: Request<pb::SetLoadBalancerPoliciesOfListenerRequest>,
-    ) -> Answer<pb::SetLoadBalancerPoliciesOfListenerResponse> {
+    ) -> RpcResult<pb::SetLoadBalancerPoliciesOfListenerResponse> {
         self.change(request, policy::set, |(), _| Ok(pb::SetLoadBalancerPoliciesOfListenerResponse {})).await
     }
 
     async fn delete_load_balancer_policy(
         &self,
         request: Request<pb::DeleteLoadBalancerPolicyRequest>,
-    ) -> Answer<pb::DeleteLoadBalancerPolicyResponse> {
+    ) -> RpcResult<pb::DeleteLoadBalancerPolicyResponse> {
         self.change(request, policy::delete, |(), _| Ok(pb::DeleteLoadBalancerPolicyResponse {})).await
     }
 
-    async fn add_tags(&self, request: Request<pb::AddTagsRequest>) -> Answer<pb::AddTagsResponse> {
+    async fn add_tags(&self, request: Request<pb::AddTagsRequest>) -> RpcResult<pb::AddTagsResponse> {
         let change = |request: &pb::AddTagsRequest, view: &_, _: &mut _| {
             classic::change_tags(&request.load_balancer_names, &request.tags, &[], view)
         };
         self.change(request, change, |(), _| Ok(pb::AddTagsResponse {})).await
     }
 
-    async fn remove_tags(&self, request: Request<pb::RemoveTagsRequest>) -> Answer<pb::RemoveTagsResponse> {
+    async fn remove_tags(
+        &self,
+        request: Request<pb::RemoveTagsRequest>,
+    ) -> RpcResult<pb::RemoveTagsResponse> {
         let change = |request: &pb::RemoveTagsRequest, view: &_, _: &mut _| {
             classic::change_tags(&request.load_balancer_names, &[], &request.tags, view)
         };
@@ -280,12 +283,12 @@ impl ClassicLoadBalancers for Handlers {
     async fn describe_tags(
         &self,
         request: Request<pb::DescribeTagsRequest>,
-    ) -> Answer<pb::DescribeTagsResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeTagsResponse> {
+        let response = self.read(request, |request, view| {
             Ok(pb::DescribeTagsResponse {
                 tag_descriptions: classic::tags(&request.load_balancer_names, view)?,
             })
         });
-        answer.await
+        response.await
     }
 }

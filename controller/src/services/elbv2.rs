@@ -8,7 +8,7 @@ use berth_proto::elb::v2::load_balancers_server::LoadBalancers;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 pub(super) mod definition;
 mod listener;
@@ -18,39 +18,39 @@ mod rule;
 mod tag;
 mod target_group;
 
-const GONE: Error = Error::Vanished("the resource");
+const DELETED_ERROR: Error = Error::DeletedConcurrently("the resource");
 
 impl LoadBalancers for Handlers {
     async fn create_load_balancer(
         &self,
         request: Request<pb::CreateLoadBalancerRequest>,
-    ) -> Answer<pb::CreateLoadBalancerResponse> {
+    ) -> RpcResult<pb::CreateLoadBalancerResponse> {
         let domain = &self.shared().parts.traffic_domain;
-        let answer = self.decide(request, validate::create_balancer, |done| {
+        let response = self.decide(request, validate::create_balancer, |done| {
             let found = done.view.elb().balancers().find(|balancer| balancer.name == done.subject);
-            let load_balancers = vec![balancer(found.ok_or(GONE)?, &done.view, domain)];
+            let load_balancers = vec![balancer(found.ok_or(DELETED_ERROR)?, &done.view, domain)];
             Ok(pb::CreateLoadBalancerResponse { load_balancers })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_load_balancers(
         &self,
         request: Request<pb::DescribeLoadBalancersRequest>,
-    ) -> Answer<pb::DescribeLoadBalancersResponse> {
+    ) -> RpcResult<pb::DescribeLoadBalancersResponse> {
         let domain = &self.shared().parts.traffic_domain;
-        let answer = self.read(request, |request, view| {
+        let response = self.read(request, |request, view| {
             let page = validate::balancers(request, view)?;
             let load_balancers = page.items.into_iter().map(|one| balancer(one, view, domain)).collect();
             Ok(pb::DescribeLoadBalancersResponse { load_balancers, next_marker: page.next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn delete_load_balancer(
         &self,
         request: Request<pb::DeleteLoadBalancerRequest>,
-    ) -> Answer<pb::DeleteLoadBalancerResponse> {
+    ) -> RpcResult<pb::DeleteLoadBalancerResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete_balancer(request, view);
         self.decide(request, delete, |_| Ok(pb::DeleteLoadBalancerResponse {})).await
     }
@@ -58,73 +58,76 @@ impl LoadBalancers for Handlers {
     async fn describe_load_balancer_attributes(
         &self,
         request: Request<pb::DescribeLoadBalancerAttributesRequest>,
-    ) -> Answer<pb::DescribeLoadBalancerAttributesResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeLoadBalancerAttributesResponse> {
+        let response = self.read(request, |request, view| {
             let attributes = validate::balancer_attributes(request, view)?;
             Ok(pb::DescribeLoadBalancerAttributesResponse { attributes })
         });
-        answer.await
+        response.await
     }
 
     async fn modify_load_balancer_attributes(
         &self,
         request: Request<pb::ModifyLoadBalancerAttributesRequest>,
-    ) -> Answer<pb::ModifyLoadBalancerAttributesResponse> {
-        let answer = self.change(request, validate::modify_balancer_attributes, |attributes, _| {
+    ) -> RpcResult<pb::ModifyLoadBalancerAttributesResponse> {
+        let response = self.change(request, validate::modify_balancer_attributes, |attributes, _| {
             Ok(pb::ModifyLoadBalancerAttributesResponse { attributes })
         });
-        answer.await
+        response.await
     }
 
-    async fn set_subnets(&self, request: Request<pb::SetSubnetsRequest>) -> Answer<pb::SetSubnetsResponse> {
+    async fn set_subnets(
+        &self,
+        request: Request<pb::SetSubnetsRequest>,
+    ) -> RpcResult<pb::SetSubnetsResponse> {
         let set = |request: &_, view: &_, _: &mut _| validate::set_subnets(request, view);
-        let answer = self.change(request, set, |availability_zones, _| {
+        let response = self.change(request, set, |availability_zones, _| {
             Ok(pb::SetSubnetsResponse { availability_zones, ip_address_type: Some("ipv4".to_owned()) })
         });
-        answer.await
+        response.await
     }
 
     async fn set_security_groups(
         &self,
         request: Request<pb::SetSecurityGroupsRequest>,
-    ) -> Answer<pb::SetSecurityGroupsResponse> {
+    ) -> RpcResult<pb::SetSecurityGroupsResponse> {
         let set = |request: &_, view: &_, _: &mut _| validate::set_security_groups(request, view);
-        let answer = self.change(request, set, |security_group_ids, _| {
+        let response = self.change(request, set, |security_group_ids, _| {
             Ok(pb::SetSecurityGroupsResponse { security_group_ids })
         });
-        answer.await
+        response.await
     }
 
     async fn set_ip_address_type(
         &self,
         request: Request<pb::SetIpAddressTypeRequest>,
-    ) -> Answer<pb::SetIpAddressTypeResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::SetIpAddressTypeResponse> {
+        let response = self.read(request, |request, view| {
             validate::set_address_type(request, view)?;
             Ok(pb::SetIpAddressTypeResponse { ip_address_type: Some("ipv4".to_owned()) })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_capacity_reservation(
         &self,
         request: Request<pb::DescribeCapacityReservationRequest>,
-    ) -> Answer<pb::DescribeCapacityReservationResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeCapacityReservationResponse> {
+        let response = self.read(request, |request, view| {
             validate::capacity_reservation(request, view).map(|()| pb::DescribeCapacityReservationResponse {})
         });
-        answer.await
+        response.await
     }
 
     async fn describe_account_limits(
         &self,
         request: Request<pb::DescribeAccountLimitsRequest>,
-    ) -> Answer<pb::DescribeAccountLimitsResponse> {
-        let answer = self.read(request, |request, _| {
+    ) -> RpcResult<pb::DescribeAccountLimitsResponse> {
+        let response = self.read(request, |request, _| {
             let page = validate::limits(request)?;
             Ok(pb::DescribeAccountLimitsResponse { limits: page.items, next_marker: page.next_token })
         });
-        answer.await
+        response.await
     }
 }
 

@@ -7,13 +7,13 @@ use berth_proto::events::v1 as pb;
 use berth_proto::events::v1::event_bridge_server::EventBridge;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers, Shared};
+use crate::api::handlers::{Handlers, RpcResult, Shared};
 use crate::api::tagging::tag_handlers;
 
 mod attempt;
 pub(super) mod definition;
 mod dispatcher;
-mod gate;
+mod limiter;
 mod limits;
 mod permissions;
 mod render;
@@ -34,101 +34,110 @@ impl EventBridge for Handlers {
     async fn create_event_bus(
         &self,
         request: Request<pb::CreateEventBusRequest>,
-    ) -> Answer<pb::CreateEventBusResponse> {
+    ) -> RpcResult<pb::CreateEventBusResponse> {
         self.change(request, bus::create, |response, _| Ok(response)).await
     }
 
     async fn describe_event_bus(
         &self,
         request: Request<pb::DescribeEventBusRequest>,
-    ) -> Answer<pb::DescribeEventBusResponse> {
+    ) -> RpcResult<pb::DescribeEventBusResponse> {
         self.read(request, |request, view| bus::describe(request, view)).await
     }
 
     async fn update_event_bus(
         &self,
         request: Request<pb::UpdateEventBusRequest>,
-    ) -> Answer<pb::UpdateEventBusResponse> {
+    ) -> RpcResult<pb::UpdateEventBusResponse> {
         self.change(request, bus::update, |response, _| Ok(response)).await
     }
 
     async fn list_event_buses(
         &self,
         request: Request<pb::ListEventBusesRequest>,
-    ) -> Answer<pb::ListEventBusesResponse> {
+    ) -> RpcResult<pb::ListEventBusesResponse> {
         self.read(request, |request, view| bus::list(request, view)).await
     }
 
     async fn delete_event_bus(
         &self,
         request: Request<pb::DeleteEventBusRequest>,
-    ) -> Answer<pb::DeleteEventBusResponse> {
+    ) -> RpcResult<pb::DeleteEventBusResponse> {
         self.change(request, bus::delete, |response, _| Ok(response)).await
     }
 
-    async fn put_rule(&self, request: Request<pb::PutRuleRequest>) -> Answer<pb::PutRuleResponse> {
+    async fn put_rule(&self, request: Request<pb::PutRuleRequest>) -> RpcResult<pb::PutRuleResponse> {
         self.change(request, rule::put, |response, _| Ok(response)).await
     }
 
     async fn describe_rule(
         &self,
         request: Request<pb::DescribeRuleRequest>,
-    ) -> Answer<pb::DescribeRuleResponse> {
+    ) -> RpcResult<pb::DescribeRuleResponse> {
         self.read(request, |request, view| rule::describe(request, view)).await
     }
 
-    async fn list_rules(&self, request: Request<pb::ListRulesRequest>) -> Answer<pb::ListRulesResponse> {
+    async fn list_rules(&self, request: Request<pb::ListRulesRequest>) -> RpcResult<pb::ListRulesResponse> {
         self.read(request, |request, view| rule::list(request, view)).await
     }
 
-    async fn enable_rule(&self, request: Request<pb::EnableRuleRequest>) -> Answer<pb::EnableRuleResponse> {
+    async fn enable_rule(
+        &self,
+        request: Request<pb::EnableRuleRequest>,
+    ) -> RpcResult<pb::EnableRuleResponse> {
         self.change(request, rule::enable, |response, _| Ok(response)).await
     }
 
     async fn disable_rule(
         &self,
         request: Request<pb::DisableRuleRequest>,
-    ) -> Answer<pb::DisableRuleResponse> {
+    ) -> RpcResult<pb::DisableRuleResponse> {
         self.change(request, rule::disable, |response, _| Ok(response)).await
     }
 
-    async fn delete_rule(&self, request: Request<pb::DeleteRuleRequest>) -> Answer<pb::DeleteRuleResponse> {
+    async fn delete_rule(
+        &self,
+        request: Request<pb::DeleteRuleRequest>,
+    ) -> RpcResult<pb::DeleteRuleResponse> {
         self.change(request, rule::delete, |response, _| Ok(response)).await
     }
 
-    async fn put_targets(&self, request: Request<pb::PutTargetsRequest>) -> Answer<pb::PutTargetsResponse> {
+    async fn put_targets(
+        &self,
+        request: Request<pb::PutTargetsRequest>,
+    ) -> RpcResult<pb::PutTargetsResponse> {
         self.change(request, target::put, |response, _| Ok(response)).await
     }
 
     async fn remove_targets(
         &self,
         request: Request<pb::RemoveTargetsRequest>,
-    ) -> Answer<pb::RemoveTargetsResponse> {
+    ) -> RpcResult<pb::RemoveTargetsResponse> {
         self.change(request, target::remove, |response, _| Ok(response)).await
     }
 
     async fn list_targets_by_rule(
         &self,
         request: Request<pb::ListTargetsByRuleRequest>,
-    ) -> Answer<pb::ListTargetsByRuleResponse> {
+    ) -> RpcResult<pb::ListTargetsByRuleResponse> {
         self.read(request, |request, view| target::list(request, view)).await
     }
 
     async fn list_rule_names_by_target(
         &self,
         request: Request<pb::ListRuleNamesByTargetRequest>,
-    ) -> Answer<pb::ListRuleNamesByTargetResponse> {
+    ) -> RpcResult<pb::ListRuleNamesByTargetResponse> {
         self.read(request, |request, view| rule::list_by_target(request, view)).await
     }
 
-    async fn put_events(&self, request: Request<pb::PutEventsRequest>) -> Answer<pb::PutEventsResponse> {
+    async fn put_events(&self, request: Request<pb::PutEventsRequest>) -> RpcResult<pb::PutEventsResponse> {
         self.decide(request, event::put, |done| Ok(done.subject)).await
     }
 
     async fn test_event_pattern(
         &self,
         request: Request<pb::TestEventPatternRequest>,
-    ) -> Answer<pb::TestEventPatternResponse> {
+    ) -> RpcResult<pb::TestEventPatternResponse> {
         self.read(request, |request, view| event::test(request, view)).await
     }
 
@@ -137,7 +146,7 @@ impl EventBridge for Handlers {
     async fn create_connection(
         &self,
         request: Request<pb::CreateConnectionRequest>,
-    ) -> Answer<pb::CreateConnectionResponse> {
+    ) -> RpcResult<pb::CreateConnectionResponse> {
         self.change(
             request,
             |request, view, admission| connection::create(request, &**self.shared(), view, admission),
@@ -149,7 +158,7 @@ impl EventBridge for Handlers {
     async fn update_connection(
         &self,
         request: Request<pb::UpdateConnectionRequest>,
-    ) -> Answer<pb::UpdateConnectionResponse> {
+    ) -> RpcResult<pb::UpdateConnectionResponse> {
         self.change(
             request,
             |request, view, admission| connection::update(request, &**self.shared(), view, admission),
@@ -161,56 +170,56 @@ impl EventBridge for Handlers {
     async fn describe_connection(
         &self,
         request: Request<pb::DescribeConnectionRequest>,
-    ) -> Answer<pb::DescribeConnectionResponse> {
+    ) -> RpcResult<pb::DescribeConnectionResponse> {
         self.read(request, |request, view| connection::describe(request, view)).await
     }
 
     async fn list_connections(
         &self,
         request: Request<pb::ListConnectionsRequest>,
-    ) -> Answer<pb::ListConnectionsResponse> {
+    ) -> RpcResult<pb::ListConnectionsResponse> {
         self.read(request, |request, view| connection::list(request, view)).await
     }
 
     async fn delete_connection(
         &self,
         request: Request<pb::DeleteConnectionRequest>,
-    ) -> Answer<pb::DeleteConnectionResponse> {
+    ) -> RpcResult<pb::DeleteConnectionResponse> {
         self.change(request, connection::delete, |response, _| Ok(response)).await
     }
 
     async fn create_api_destination(
         &self,
         request: Request<pb::CreateApiDestinationRequest>,
-    ) -> Answer<pb::CreateApiDestinationResponse> {
+    ) -> RpcResult<pb::CreateApiDestinationResponse> {
         self.change(request, destination::create, |response, _| Ok(response)).await
     }
 
     async fn update_api_destination(
         &self,
         request: Request<pb::UpdateApiDestinationRequest>,
-    ) -> Answer<pb::UpdateApiDestinationResponse> {
+    ) -> RpcResult<pb::UpdateApiDestinationResponse> {
         self.change(request, destination::update, |response, _| Ok(response)).await
     }
 
     async fn describe_api_destination(
         &self,
         request: Request<pb::DescribeApiDestinationRequest>,
-    ) -> Answer<pb::DescribeApiDestinationResponse> {
+    ) -> RpcResult<pb::DescribeApiDestinationResponse> {
         self.read(request, |request, view| destination::describe(request, view)).await
     }
 
     async fn list_api_destinations(
         &self,
         request: Request<pb::ListApiDestinationsRequest>,
-    ) -> Answer<pb::ListApiDestinationsResponse> {
+    ) -> RpcResult<pb::ListApiDestinationsResponse> {
         self.read(request, |request, view| destination::list(request, view)).await
     }
 
     async fn delete_api_destination(
         &self,
         request: Request<pb::DeleteApiDestinationRequest>,
-    ) -> Answer<pb::DeleteApiDestinationResponse> {
+    ) -> RpcResult<pb::DeleteApiDestinationResponse> {
         self.change(request, destination::delete, |response, _| Ok(response)).await
     }
 }

@@ -7,8 +7,8 @@ use berth_proto::host::v1::hosts_server::Hosts;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult};
+use crate::region::SelectedRegion;
 
 mod credential;
 pub(super) mod definition;
@@ -22,8 +22,8 @@ impl Hosts for Handlers {
     async fn create_join_token(
         &self,
         request: Request<pb::CreateJoinTokenRequest>,
-    ) -> Answer<pb::CreateJoinTokenResponse> {
-        let (shared, region) = (self.shared(), Chosen::of(request.extensions()).cloned());
+    ) -> RpcResult<pb::CreateJoinTokenResponse> {
+        let (shared, region) = (self.shared(), SelectedRegion::of(request.extensions()).cloned());
         let NewToken { token, hashed, controllers, ca_pin } = NewToken::generate(shared).await?;
         self.change(
             request,
@@ -46,7 +46,7 @@ impl Hosts for Handlers {
     async fn list_join_tokens(
         &self,
         request: Request<pb::ListJoinTokensRequest>,
-    ) -> Answer<pb::ListJoinTokensResponse> {
+    ) -> RpcResult<pb::ListJoinTokensResponse> {
         let now = self.shared().now();
         self.read(request, |_, view| {
             let join_tokens = view.hosts().tokens().map(|token| render::token(token, view, now)).collect();
@@ -58,7 +58,7 @@ impl Hosts for Handlers {
     async fn delete_join_token(
         &self,
         request: Request<pb::DeleteJoinTokenRequest>,
-    ) -> Answer<pb::DeleteJoinTokenResponse> {
+    ) -> RpcResult<pb::DeleteJoinTokenResponse> {
         self.change(
             request,
             |request, view, _| validate::delete_token(&request.token_id, view),
@@ -67,7 +67,7 @@ impl Hosts for Handlers {
         .await
     }
 
-    async fn list_hosts(&self, request: Request<pb::ListHostsRequest>) -> Answer<pb::ListHostsResponse> {
+    async fn list_hosts(&self, request: Request<pb::ListHostsRequest>) -> RpcResult<pb::ListHostsResponse> {
         let controllers = rotation::controller_keys(self.shared()).await;
         self.read(request, |request, view| {
             let hosts = view
@@ -86,12 +86,16 @@ impl Hosts for Handlers {
         .await
     }
 
-    async fn revoke_host(&self, request: Request<pb::RevokeHostRequest>) -> Answer<pb::RevokeHostResponse> {
+    async fn revoke_host(
+        &self,
+        request: Request<pb::RevokeHostRequest>,
+    ) -> RpcResult<pb::RevokeHostResponse> {
         self.decide(
             request,
             |request, view, _| validate::revoke(&request.host_id, view),
             |done| {
-                let host = done.view.hosts().host(&done.subject).ok_or(Error::Vanished("the host"))?;
+                let host =
+                    done.view.hosts().host(&done.subject).ok_or(Error::DeletedConcurrently("the host"))?;
                 Ok(pb::RevokeHostResponse { host: Some(render::host(host, &done.view)) })
             },
         )
@@ -101,7 +105,7 @@ impl Hosts for Handlers {
     async fn update_shared_keys(
         &self,
         request: Request<pb::UpdateSharedKeysRequest>,
-    ) -> Answer<pb::UpdateSharedKeysResponse> {
+    ) -> RpcResult<pb::UpdateSharedKeysResponse> {
         if !request.get_ref().enabled && !request.get_ref().force {
             check_unused(&rotation::controller_keys(self.shared()).await).map_err(Error::from)?;
         }
@@ -116,14 +120,14 @@ impl Hosts for Handlers {
     async fn describe_key_rotation(
         &self,
         _: Request<pb::DescribeKeyRotationRequest>,
-    ) -> Answer<pb::KeyRotation> {
+    ) -> RpcResult<pb::KeyRotation> {
         Ok(Response::new(rotation::describe(self.shared()).await?))
     }
 
     async fn start_key_rotation(
         &self,
         request: Request<pb::StartKeyRotationRequest>,
-    ) -> Answer<pb::KeyRotation> {
+    ) -> RpcResult<pb::KeyRotation> {
         rotation::start(self.shared(), &request.get_ref().fingerprint).await?;
         Ok(Response::new(rotation::describe(self.shared()).await?))
     }

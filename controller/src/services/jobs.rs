@@ -6,14 +6,14 @@ use berth_proto::jobs::v1 as pb;
 use berth_proto::jobs::v1::jobs_server::Jobs;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 pub(super) mod definition;
 mod permissions;
 mod render;
 
 impl Jobs for Handlers {
-    async fn list_jobs(&self, request: Request<pb::ListJobsRequest>) -> Answer<pb::ListJobsResponse> {
+    async fn list_jobs(&self, request: Request<pb::ListJobsRequest>) -> RpcResult<pb::ListJobsResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let jobs = page.items.iter().map(|key| render::job(key, view)).collect();
@@ -25,7 +25,7 @@ impl Jobs for Handlers {
     async fn describe_job(
         &self,
         request: Request<pb::DescribeJobRequest>,
-    ) -> Answer<pb::DescribeJobResponse> {
+    ) -> RpcResult<pb::DescribeJobResponse> {
         self.read(request, |request, view| {
             let key = validate::describe(request, view)?;
             let runs =
@@ -38,7 +38,7 @@ impl Jobs for Handlers {
         .await
     }
 
-    async fn put_job(&self, request: Request<pb::PutJobRequest>) -> Answer<pb::PutJobResponse> {
+    async fn put_job(&self, request: Request<pb::PutJobRequest>) -> RpcResult<pb::PutJobResponse> {
         self.decide(request, validate::put, |done| {
             let is_changed = done.outcome != Outcome::Unchanged;
             Ok(pb::PutJobResponse { job: Some(render::job(&done.subject, &done.view)), is_changed })
@@ -46,19 +46,19 @@ impl Jobs for Handlers {
         .await
     }
 
-    async fn update_job(&self, request: Request<pb::UpdateJobRequest>) -> Answer<pb::UpdateJobResponse> {
+    async fn update_job(&self, request: Request<pb::UpdateJobRequest>) -> RpcResult<pb::UpdateJobResponse> {
         self.change(request, validate::update, |key, view| {
             Ok(pb::UpdateJobResponse { job: Some(render::job(&key, view)) })
         })
         .await
     }
 
-    async fn run_job(&self, request: Request<pb::RunJobRequest>) -> Answer<pb::RunJobResponse> {
+    async fn run_job(&self, request: Request<pb::RunJobRequest>) -> RpcResult<pb::RunJobResponse> {
         self.change(request, validate::run, |run, _| Ok(pb::RunJobResponse { run: Some(render::run(&run)) }))
             .await
     }
 
-    async fn delete_job(&self, request: Request<pb::DeleteJobRequest>) -> Answer<pb::DeleteJobResponse> {
+    async fn delete_job(&self, request: Request<pb::DeleteJobRequest>) -> RpcResult<pb::DeleteJobResponse> {
         self.change(request, validate::delete, |(), _| Ok(pb::DeleteJobResponse {})).await
     }
 }

@@ -10,9 +10,9 @@ use berth_proto::logs::v1::logs_server::Logs;
 use tonic::{Request, Response, Status};
 
 use crate::api::error::{Error, IntoStatus};
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 use crate::api::tagging::tag_handlers;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
 pub(super) mod definition;
 mod event;
@@ -28,14 +28,14 @@ impl Logs for Handlers {
     async fn create_log_group(
         &self,
         request: Request<pb::CreateLogGroupRequest>,
-    ) -> Answer<pb::CreateLogGroupResponse> {
+    ) -> RpcResult<pb::CreateLogGroupResponse> {
         self.change(request, validate::create, |(), _| Ok(pb::CreateLogGroupResponse {})).await
     }
 
     async fn delete_log_group(
         &self,
         request: Request<pb::DeleteLogGroupRequest>,
-    ) -> Answer<pb::DeleteLogGroupResponse> {
+    ) -> RpcResult<pb::DeleteLogGroupResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::delete(request, view);
         self.change(request, validate, |(), _| Ok(pb::DeleteLogGroupResponse {})).await
     }
@@ -43,9 +43,9 @@ impl Logs for Handlers {
     async fn describe_log_groups(
         &self,
         request: Request<pb::DescribeLogGroupsRequest>,
-    ) -> Answer<pb::DescribeLogGroupsResponse> {
+    ) -> RpcResult<pb::DescribeLogGroupsResponse> {
         let mut ids = Vec::new();
-        let answer = self.read(request, |request, view| {
+        let response = self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
             let accounts = &request.account_identifiers;
             if request.include_linked_accounts()
@@ -58,22 +58,22 @@ impl Logs for Handlers {
             let log_groups = page.items.iter().map(|group| group_of(group, view)).collect();
             Ok(pb::DescribeLogGroupsResponse { log_groups, next_token: page.next_token })
         });
-        let mut answer = answer.await?;
+        let mut response = response.await?;
         // If no quorum of the log archive can report the sizes, return the log groups without them.
         if !ids.is_empty()
-            && let Ok(sizes) = self.shared().parts.archive.measure(&ids).await
+            && let Ok(sizes) = self.shared().parts.archive.group_sizes(&ids).await
         {
-            for (group, bytes) in answer.get_mut().log_groups.iter_mut().zip(sizes) {
+            for (group, bytes) in response.get_mut().log_groups.iter_mut().zip(sizes) {
                 group.stored_bytes = i64::try_from(bytes).ok();
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn put_retention_policy(
         &self,
         request: Request<pb::PutRetentionPolicyRequest>,
-    ) -> Answer<pb::PutRetentionPolicyResponse> {
+    ) -> RpcResult<pb::PutRetentionPolicyResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::put_retention(request, view);
         self.change(request, validate, |(), _| Ok(pb::PutRetentionPolicyResponse {})).await
     }
@@ -81,7 +81,7 @@ impl Logs for Handlers {
     async fn delete_retention_policy(
         &self,
         request: Request<pb::DeleteRetentionPolicyRequest>,
-    ) -> Answer<pb::DeleteRetentionPolicyResponse> {
+    ) -> RpcResult<pb::DeleteRetentionPolicyResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::delete_retention(request, view);
         self.change(request, validate, |(), _| Ok(pb::DeleteRetentionPolicyResponse {})).await
     }
@@ -89,7 +89,7 @@ impl Logs for Handlers {
     async fn put_log_group_deletion_protection(
         &self,
         request: Request<pb::PutLogGroupDeletionProtectionRequest>,
-    ) -> Answer<pb::PutLogGroupDeletionProtectionResponse> {
+    ) -> RpcResult<pb::PutLogGroupDeletionProtectionResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::protect(request, view);
         self.change(request, validate, |(), _| Ok(pb::PutLogGroupDeletionProtectionResponse {})).await
     }
@@ -99,7 +99,7 @@ impl Logs for Handlers {
     async fn tag_log_group(
         &self,
         request: Request<pb::TagLogGroupRequest>,
-    ) -> Answer<pb::TagLogGroupResponse> {
+    ) -> RpcResult<pb::TagLogGroupResponse> {
         let tag = |request: &pb::TagLogGroupRequest, view: &State, _: &mut _| {
             validate::change_tags(
                 validate::find(Some(request.log_group_name()), None, view)?,
@@ -113,7 +113,7 @@ impl Logs for Handlers {
     async fn untag_log_group(
         &self,
         request: Request<pb::UntagLogGroupRequest>,
-    ) -> Answer<pb::UntagLogGroupResponse> {
+    ) -> RpcResult<pb::UntagLogGroupResponse> {
         let untag = |request: &pb::UntagLogGroupRequest, view: &State, _: &mut _| {
             validate::change_tags(
                 validate::find(Some(request.log_group_name()), None, view)?,
@@ -127,18 +127,18 @@ impl Logs for Handlers {
     async fn list_tags_log_group(
         &self,
         request: Request<pb::ListTagsLogGroupRequest>,
-    ) -> Answer<pb::ListTagsLogGroupResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::ListTagsLogGroupResponse> {
+        let response = self.read(request, |request, view| {
             let group = validate::find(Some(request.log_group_name()), None, view)?;
             Ok(pb::ListTagsLogGroupResponse { tags: group.tags.clone() })
         });
-        answer.await
+        response.await
     }
 
     async fn create_log_stream(
         &self,
         request: Request<pb::CreateLogStreamRequest>,
-    ) -> Answer<pb::CreateLogStreamResponse> {
+    ) -> RpcResult<pb::CreateLogStreamResponse> {
         let view = self.view_for(&request).await?;
         let request = request.get_ref();
         let found = validate::event::stream(request.log_group_name(), request.log_stream_name(), &view);
@@ -150,7 +150,7 @@ impl Logs for Handlers {
     async fn delete_log_stream(
         &self,
         request: Request<pb::DeleteLogStreamRequest>,
-    ) -> Answer<pb::DeleteLogStreamResponse> {
+    ) -> RpcResult<pb::DeleteLogStreamResponse> {
         let view = self.view_for(&request).await?;
         let request = request.get_ref();
         let found = validate::event::stream(request.log_group_name(), request.log_stream_name(), &view);
@@ -162,17 +162,18 @@ impl Logs for Handlers {
     async fn describe_log_streams(
         &self,
         request: Request<pb::DescribeLogStreamsRequest>,
-    ) -> Answer<pb::DescribeLogStreamsResponse> {
+    ) -> RpcResult<pb::DescribeLogStreamsResponse> {
         let view = self.view_for(&request).await?;
-        let asked = validate::event::describe(request.get_ref(), &view).map_err(IntoStatus::into_status)?;
-        let arn = view.scope().log_group(&asked.group.name);
-        self.shared().describe_streams(asked, &arn).await.map(Response::new)
+        let requested =
+            validate::event::describe(request.get_ref(), &view).map_err(IntoStatus::into_status)?;
+        let arn = view.scope().log_group(&requested.group.name);
+        self.shared().describe_streams(requested, &arn).await.map(Response::new)
     }
 
     async fn put_log_events(
         &self,
         request: Request<pb::PutLogEventsRequest>,
-    ) -> Answer<pb::PutLogEventsResponse> {
+    ) -> RpcResult<pb::PutLogEventsResponse> {
         let view = self.view_for(&request).await?;
         let request = request.into_inner();
         let put =
@@ -181,15 +182,15 @@ impl Logs for Handlers {
         // entity as rejected.
         let unsupported =
             || pb::RejectedEntityInfo { error_type: Some("UnsupportedLogGroupType".to_owned()) };
-        let told = request.entity.is_some().then(unsupported);
-        let answer = self.shared().put_events(put, request.log_events).await?;
-        Ok(Response::new(pb::PutLogEventsResponse { rejected_entity_info: told, ..answer }))
+        let reported = request.entity.is_some().then(unsupported);
+        let response = self.shared().put_events(put, request.log_events).await?;
+        Ok(Response::new(pb::PutLogEventsResponse { rejected_entity_info: reported, ..response }))
     }
 
     async fn get_log_events(
         &self,
         request: Request<pb::GetLogEventsRequest>,
-    ) -> Answer<pb::GetLogEventsResponse> {
+    ) -> RpcResult<pb::GetLogEventsResponse> {
         let view = self.view_for(&request).await?;
         let now = self.shared().now();
         let read = validate::event::get(request.get_ref(), &view, now).map_err(IntoStatus::into_status)?;
@@ -199,14 +200,14 @@ impl Logs for Handlers {
     async fn filter_log_events(
         &self,
         request: Request<pb::FilterLogEventsRequest>,
-    ) -> Answer<pb::FilterLogEventsResponse> {
+    ) -> RpcResult<pb::FilterLogEventsResponse> {
         let view = self.view_for(&request).await?;
         let now = self.shared().now();
         let read = validate::event::filter(request.get_ref(), &view, now).map_err(IntoStatus::into_status)?;
         self.shared().filter_events(read).await.map(Response::new)
     }
 
-    async fn start_live_tail(&self, request: Request<pb::StartLiveTailRequest>) -> Answer<tail::Tail> {
+    async fn start_live_tail(&self, request: Request<pb::StartLiveTailRequest>) -> RpcResult<tail::Tail> {
         let view = self.view_for(&request).await?;
         let request = request.into_inner();
         let watched = validate::tail::start(&request, &view).map_err(IntoStatus::into_status)?;
@@ -221,7 +222,7 @@ impl Logs for Handlers {
 impl Handlers {
     /// Returns a linearizable view of the request's region.
     async fn view_for<Q>(&self, request: &Request<Q>) -> Result<Arc<State>, Status> {
-        let region = Chosen::of(request.extensions());
+        let region = SelectedRegion::of(request.extensions());
         self.shared().linearized_view(region).await.map_err(Error::into)
     }
 }

@@ -10,7 +10,7 @@ use berth_proto::route53::v1::hosted_zones_server::HostedZones;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers, InCluster};
+use crate::api::handlers::{Handlers, RpcResult, ScopedRequest};
 
 pub(super) mod definition;
 mod permissions;
@@ -19,12 +19,12 @@ mod permissions;
 
 impl Handlers {
     /// Applies a change to a hosted zone, for operations that respond with a `ChangeInfo`.
-    async fn change_zone<Q: InCluster<Scope = Installation>, A>(
+    async fn change_zone<Q: ScopedRequest<Scope = Installation>, A>(
         &self,
         (comment, request): (Option<String>, Request<Q>),
         validate: fn(&Q, &Installation) -> Accepted<String>,
         respond: fn(Option<pb::ChangeInfo>) -> A,
-    ) -> Answer<A> {
+    ) -> RpcResult<A> {
         let info = read::change(self.shared().now(), comment);
         self.change(request, |request, view, _| validate(request, view), |_, _| Ok(respond(Some(info)))).await
     }
@@ -34,10 +34,10 @@ impl HostedZones for Handlers {
     async fn create_hosted_zone(
         &self,
         request: Request<pb::CreateHostedZoneRequest>,
-    ) -> Answer<pb::CreateHostedZoneResponse> {
+    ) -> RpcResult<pb::CreateHostedZoneResponse> {
         let now = self.shared().now();
-        let answer = self.change(request, validate::create, |id, view| {
-            let zone = read::get(&id, view).map_err(|_| Error::Vanished("the hosted zone"))?;
+        let response = self.change(request, validate::create, |id, view| {
+            let zone = read::get(&id, view).map_err(|_| Error::DeletedConcurrently("the hosted zone"))?;
             Ok(pb::CreateHostedZoneResponse {
                 hosted_zone: zone.hosted_zone,
                 change_info: Some(read::change(now, None)),
@@ -46,20 +46,20 @@ impl HostedZones for Handlers {
                 location: Some(format!("/2013-04-01/hostedzone/{id}")),
             })
         });
-        answer.await
+        response.await
     }
 
     async fn get_hosted_zone(
         &self,
         request: Request<pb::GetHostedZoneRequest>,
-    ) -> Answer<pb::GetHostedZoneResponse> {
+    ) -> RpcResult<pb::GetHostedZoneResponse> {
         self.read(request, |request, view| read::get(request.id(), view)).await
     }
 
     async fn delete_hosted_zone(
         &self,
         request: Request<pb::DeleteHostedZoneRequest>,
-    ) -> Answer<pb::DeleteHostedZoneResponse> {
+    ) -> RpcResult<pb::DeleteHostedZoneResponse> {
         let delete = |request: &pb::DeleteHostedZoneRequest, view: &Installation| {
             validate::edit(request.id(), Edit::Delete, view)
         };
@@ -70,42 +70,42 @@ impl HostedZones for Handlers {
     async fn list_hosted_zones(
         &self,
         request: Request<pb::ListHostedZonesRequest>,
-    ) -> Answer<pb::ListHostedZonesResponse> {
+    ) -> RpcResult<pb::ListHostedZonesResponse> {
         self.read(request, |request, view| read::list(request, view)).await
     }
 
     async fn list_hosted_zones_by_name(
         &self,
         request: Request<pb::ListHostedZonesByNameRequest>,
-    ) -> Answer<pb::ListHostedZonesByNameResponse> {
+    ) -> RpcResult<pb::ListHostedZonesByNameResponse> {
         self.read(request, |request, view| read::list_by_name(request, view)).await
     }
 
     async fn list_hosted_zones_by_vpc(
         &self,
         request: Request<pb::ListHostedZonesByVpcRequest>,
-    ) -> Answer<pb::ListHostedZonesByVpcResponse> {
+    ) -> RpcResult<pb::ListHostedZonesByVpcResponse> {
         self.read(request, |request, view| read::list_by_vpc(request, view)).await
     }
 
     async fn update_hosted_zone_comment(
         &self,
         request: Request<pb::UpdateHostedZoneCommentRequest>,
-    ) -> Answer<pb::UpdateHostedZoneCommentResponse> {
+    ) -> RpcResult<pb::UpdateHostedZoneCommentResponse> {
         let update = |request: &pb::UpdateHostedZoneCommentRequest, view: &_, _: &mut _| {
             validate::edit(request.id(), Edit::Comment(request.comment.clone()), view)
         };
-        let answer = self.change(request, update, |id, view| {
-            let zone = read::get(&id, view).map_err(|_| Error::Vanished("the hosted zone"))?;
+        let response = self.change(request, update, |id, view| {
+            let zone = read::get(&id, view).map_err(|_| Error::DeletedConcurrently("the hosted zone"))?;
             Ok(pb::UpdateHostedZoneCommentResponse { hosted_zone: zone.hosted_zone })
         });
-        answer.await
+        response.await
     }
 
     async fn associate_vpc_with_hosted_zone(
         &self,
         request: Request<pb::AssociateVpcWithHostedZoneRequest>,
-    ) -> Answer<pb::AssociateVpcWithHostedZoneResponse> {
+    ) -> RpcResult<pb::AssociateVpcWithHostedZoneResponse> {
         let respond = |change_info| pb::AssociateVpcWithHostedZoneResponse { change_info };
         self.change_zone((request.get_ref().comment.clone(), request), validate::associate, respond).await
     }
@@ -113,24 +113,24 @@ impl HostedZones for Handlers {
     async fn disassociate_vpc_from_hosted_zone(
         &self,
         request: Request<pb::DisassociateVpcFromHostedZoneRequest>,
-    ) -> Answer<pb::DisassociateVpcFromHostedZoneResponse> {
+    ) -> RpcResult<pb::DisassociateVpcFromHostedZoneResponse> {
         let respond = |change_info| pb::DisassociateVpcFromHostedZoneResponse { change_info };
         self.change_zone((request.get_ref().comment.clone(), request), validate::disassociate, respond).await
     }
 
-    async fn get_dnssec(&self, request: Request<pb::GetDnssecRequest>) -> Answer<pb::GetDnssecResponse> {
-        let answer = self.read(request, |request, view| {
+    async fn get_dnssec(&self, request: Request<pb::GetDnssecRequest>) -> RpcResult<pb::GetDnssecResponse> {
+        let response = self.read(request, |request, view| {
             view.route53().zone(request.hosted_zone_id())?;
             let status = pb::DnssecStatus { serve_signature: Some("NOT_SIGNING".to_owned()) };
             Ok(pb::GetDnssecResponse { status: Some(status), key_signing_keys: Vec::new() })
         });
-        answer.await
+        response.await
     }
 
     async fn change_resource_record_sets(
         &self,
         request: Request<pb::ChangeResourceRecordSetsRequest>,
-    ) -> Answer<pb::ChangeResourceRecordSetsResponse> {
+    ) -> RpcResult<pb::ChangeResourceRecordSetsResponse> {
         let comment = request.get_ref().change_batch.as_ref().and_then(|batch| batch.comment.clone());
         let respond = |change_info| pb::ChangeResourceRecordSetsResponse { change_info };
         self.change_zone((comment, request), validate::change_records, respond).await
@@ -139,22 +139,22 @@ impl HostedZones for Handlers {
     async fn list_resource_record_sets(
         &self,
         request: Request<pb::ListResourceRecordSetsRequest>,
-    ) -> Answer<pb::ListResourceRecordSetsResponse> {
+    ) -> RpcResult<pb::ListResourceRecordSetsResponse> {
         self.read(request, |request, view| read::list_records(request, view)).await
     }
 
-    async fn get_change(&self, request: Request<pb::GetChangeRequest>) -> Answer<pb::GetChangeResponse> {
+    async fn get_change(&self, request: Request<pb::GetChangeRequest>) -> RpcResult<pb::GetChangeResponse> {
         let now = self.shared().now();
-        let answer = self.read(request, |request, _| {
+        let response = self.read(request, |request, _| {
             Ok(pb::GetChangeResponse { change_info: Some(read::get_change(request.id(), now)?) })
         });
-        answer.await
+        response.await
     }
 
     async fn change_tags_for_resource(
         &self,
         request: Request<pb::ChangeTagsForResourceRequest>,
-    ) -> Answer<pb::ChangeTagsForResourceResponse> {
+    ) -> RpcResult<pb::ChangeTagsForResourceResponse> {
         self.change_zone((None, request), validate::change_tags, |_| pb::ChangeTagsForResourceResponse {})
             .await
     }
@@ -162,22 +162,22 @@ impl HostedZones for Handlers {
     async fn list_tags_for_resource(
         &self,
         request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::ListTagsForResourceResponse> {
+        let response = self.read(request, |request, view| {
             let tags = read::tags(request.resource_type(), request.resource_id(), view)?;
             Ok(pb::ListTagsForResourceResponse { resource_tag_set: Some(tags) })
         });
-        answer.await
+        response.await
     }
 
     async fn list_tags_for_resources(
         &self,
         request: Request<pb::ListTagsForResourcesRequest>,
-    ) -> Answer<pb::ListTagsForResourcesResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::ListTagsForResourcesResponse> {
+        let response = self.read(request, |request, view| {
             let all = request.resource_ids.iter().map(|id| read::tags(request.resource_type(), id, view));
             Ok(pb::ListTagsForResourcesResponse { resource_tag_sets: all.collect::<Result<_, ApiError>>()? })
         });
-        answer.await
+        response.await
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use berth_model::s3::validate::{list, object, upload};
-use berth_model::s3::{Object, seal_of};
+use berth_model::s3::{Object, associated_data};
 use berth_model::state::Installation;
 use berth_model::validate::Admission;
 use berth_proto::s3::v1 as pb;
@@ -17,7 +17,7 @@ use tonic::{Request, Response};
 use self::cipher::DataKey;
 use self::content::Source;
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Done, Handlers};
+use crate::api::handlers::{Handlers, RpcResult, WriteResult};
 
 mod bucket;
 mod checksum;
@@ -32,7 +32,7 @@ pub(crate) use berth_model::s3::validate::{ALGORITHMS, HEADERS};
 pub(crate) use content::{Incoming, Transfer};
 
 impl Objects for Handlers {
-    async fn put_object(&self, mut request: Request<pb::PutObjectRequest>) -> Answer<pb::Object> {
+    async fn put_object(&self, mut request: Request<pb::PutObjectRequest>) -> RpcResult<pb::Object> {
         let (shared, transfer) = (self.shared(), Transfer::of(&request));
         let put = request.get_mut();
         let incoming = Incoming::of(transfer, put.content.as_mut());
@@ -43,25 +43,26 @@ impl Objects for Handlers {
         let key = DataKey::generate(&shared.parts.entropy);
         let stored = shared.store_part(incoming, &put.content.clone().unwrap_or_default(), &key).await?;
         let commit = |put: &pb::PutObjectRequest, view: &Installation, admission: &mut Admission| {
-            let sealed = shared.seal(&seal_of(&put.bucket_name, &put.key), key.text());
+            let sealed = shared.seal(&associated_data(&put.bucket_name, &put.key), key.text());
             object::put(put, (stored.clone(), sealed), view, admission.now)
         };
         self.change(request, commit, |object, _| Ok(object)).await
     }
 
-    async fn copy_object(&self, request: Request<pb::CopyObjectRequest>) -> Answer<pb::Object> {
+    async fn copy_object(&self, request: Request<pb::CopyObjectRequest>) -> RpcResult<pb::Object> {
         let shared = self.shared();
         let copy = |copy: &pb::CopyObjectRequest, view: &Installation, admission: &mut Admission| {
             let reseal = |source: &pb::CopySource, original: &Object| {
-                let key = shared.unseal(&seal_of(&source.bucket_name, &source.key), &original.sealed_key)?;
-                Ok(shared.seal(&seal_of(&copy.bucket_name, &copy.key), &key))
+                let key = shared
+                    .unseal(&associated_data(&source.bucket_name, &source.key), &original.sealed_key)?;
+                Ok(shared.seal(&associated_data(&copy.bucket_name, &copy.key), &key))
             };
             object::copy(copy, reseal, view, admission.now)
         };
         self.change(request, copy, |object, _| Ok(object)).await
     }
 
-    async fn get_object(&self, request: Request<pb::GetObjectRequest>) -> Answer<pb::GetObjectResponse> {
+    async fn get_object(&self, request: Request<pb::GetObjectRequest>) -> RpcResult<pb::GetObjectResponse> {
         let (shared, get) = (self.shared(), request.get_ref());
         let view = shared.installation().await?;
         let object::Selection { object, head, bytes } = object::select(get, &view).map_err(Error::from)?;
@@ -76,11 +77,11 @@ impl Objects for Handlers {
         Ok(Response::new(pb::GetObjectResponse { head: Some(head), body }))
     }
 
-    async fn head_object(&self, request: Request<pb::GetObjectRequest>) -> Answer<pb::HeadObjectResponse> {
+    async fn head_object(&self, request: Request<pb::GetObjectRequest>) -> RpcResult<pb::HeadObjectResponse> {
         self.read(request, |request, view| Ok(object::select(request, view)?.head)).await
     }
 
-    async fn delete_object(&self, request: Request<pb::DeleteObjectRequest>) -> Answer<pb::Changed> {
+    async fn delete_object(&self, request: Request<pb::DeleteObjectRequest>) -> RpcResult<pb::Changed> {
         let delete = |request: &pb::DeleteObjectRequest, view: &Installation, _: &mut Admission| {
             let keys = std::slice::from_ref(&request.key);
             object::delete(&request.bucket_name, keys, request.if_match.as_deref(), view)
@@ -88,7 +89,7 @@ impl Objects for Handlers {
         self.decide(request, delete, |_| Ok(pb::Changed {})).await
     }
 
-    async fn delete_objects(&self, request: Request<pb::DeleteObjectsRequest>) -> Answer<pb::Changed> {
+    async fn delete_objects(&self, request: Request<pb::DeleteObjectsRequest>) -> RpcResult<pb::Changed> {
         let delete = |request: &pb::DeleteObjectsRequest, view: &Installation, _: &mut Admission| {
             object::delete(&request.bucket_name, &request.keys, None, view)
         };
@@ -98,18 +99,18 @@ impl Objects for Handlers {
     async fn list_objects(
         &self,
         request: Request<pb::ListObjectsRequest>,
-    ) -> Answer<pb::ListObjectsResponse> {
+    ) -> RpcResult<pb::ListObjectsResponse> {
         self.read(request, |request, view| list::objects(request, view)).await
     }
 
     async fn list_object_versions(
         &self,
         request: Request<pb::ListObjectsRequest>,
-    ) -> Answer<pb::ListObjectsResponse> {
+    ) -> RpcResult<pb::ListObjectsResponse> {
         self.list_objects(request).await
     }
 
-    async fn get_object_tagging(&self, request: Request<pb::ObjectRequest>) -> Answer<pb::ObjectTags> {
+    async fn get_object_tagging(&self, request: Request<pb::ObjectRequest>) -> RpcResult<pb::ObjectTags> {
         let tags = self.read(request, |request, view| {
             let object = view.s3().bucket(&request.bucket_name)?.object(&request.key)?;
             Ok(pb::ObjectTags { tags: object.attributes.tags.clone() })
@@ -117,14 +118,17 @@ impl Objects for Handlers {
         tags.await
     }
 
-    async fn put_object_tagging(&self, request: Request<pb::PutObjectTaggingRequest>) -> Answer<pb::Changed> {
+    async fn put_object_tagging(
+        &self,
+        request: Request<pb::PutObjectTaggingRequest>,
+    ) -> RpcResult<pb::Changed> {
         let tag = |request: &pb::PutObjectTaggingRequest, view: &Installation, _: &mut Admission| {
             object::tag(&request.bucket_name, &request.key, &request.tags, view)
         };
         self.change(request, tag, |(), _| Ok(pb::Changed {})).await
     }
 
-    async fn delete_object_tagging(&self, request: Request<pb::ObjectRequest>) -> Answer<pb::Changed> {
+    async fn delete_object_tagging(&self, request: Request<pb::ObjectRequest>) -> RpcResult<pb::Changed> {
         let untag = |request: &pb::ObjectRequest, view: &Installation, _: &mut Admission| {
             object::tag(&request.bucket_name, &request.key, &BTreeMap::new(), view)
         };
@@ -134,24 +138,24 @@ impl Objects for Handlers {
     async fn create_multipart_upload(
         &self,
         request: Request<pb::CreateMultipartUploadRequest>,
-    ) -> Answer<pb::Upload> {
+    ) -> RpcResult<pb::Upload> {
         let shared = self.shared();
         let key = DataKey::generate(&shared.parts.entropy);
         let create =
             |request: &pb::CreateMultipartUploadRequest, view: &Installation, admission: &mut Admission| {
-                let sealed = shared.seal(&seal_of(&request.bucket_name, &request.key), key.text());
+                let sealed = shared.seal(&associated_data(&request.bucket_name, &request.key), key.text());
                 upload::create(request, sealed, view, admission)
             };
         self.change(request, create, |upload, _| Ok(upload)).await
     }
 
-    async fn upload_part(&self, mut request: Request<pb::UploadPartRequest>) -> Answer<pb::Part> {
+    async fn upload_part(&self, mut request: Request<pb::UploadPartRequest>) -> RpcResult<pb::Part> {
         let transfer = Transfer::of(&request);
         let incoming = Incoming::of(transfer, request.get_mut().content.as_mut());
         self.add_part(request, incoming).await
     }
 
-    async fn upload_part_copy(&self, request: Request<pb::UploadPartCopyRequest>) -> Answer<pb::Part> {
+    async fn upload_part_copy(&self, request: Request<pb::UploadPartCopyRequest>) -> RpcResult<pb::Part> {
         let (shared, copy) = (self.shared(), request.get_ref());
         let (view, from) = (shared.installation().await?, copy.source.clone().unwrap_or_default());
         let original = object::source(&from, &view).map_err(Error::from)?;
@@ -171,13 +175,14 @@ impl Objects for Handlers {
     async fn complete_multipart_upload(
         &self,
         mut request: Request<pb::CompleteMultipartUploadRequest>,
-    ) -> Answer<pb::Object> {
+    ) -> RpcResult<pb::Object> {
         let (shared, given) = (self.shared(), request.get_mut());
         let (view, named) = (shared.installation().await?, given.upload.clone().unwrap_or_default());
-        if let Some(checksum) = given.checksum.clone().filter(|_| upload::completed(&named, &view).is_none())
+        if let Some(checksum) =
+            given.checksum.clone().filter(|_| upload::completed_object(&named, &view).is_none())
         {
             let found = upload::find(&named, &view).map_err(Error::from)?;
-            let parts = upload::listed(given, found).map_err(Error::from)?;
+            let parts = upload::listed_parts(given, found).map_err(Error::from)?;
             given.checksum = Some(shared.verify_upload(&named, found, &parts, checksum).await?);
         }
         let etag = checksum::multipart_etag(&given.parts);
@@ -185,24 +190,25 @@ impl Objects for Handlers {
             |request: &pb::CompleteMultipartUploadRequest, view: &Installation, admission: &mut Admission| {
                 upload::complete(request, &etag, view, admission.now)
             };
-        self.decide(request, complete, |done: Done<pb::Object, _>| Ok(done.subject)).await
+        self.decide(request, complete, |write_result: WriteResult<pb::Object, _>| Ok(write_result.subject))
+            .await
     }
 
-    async fn abort_multipart_upload(&self, request: Request<pb::UploadRequest>) -> Answer<pb::Changed> {
+    async fn abort_multipart_upload(&self, request: Request<pb::UploadRequest>) -> RpcResult<pb::Changed> {
         let abort = |request: &pb::UploadRequest, view: &Installation, _: &mut Admission| {
             upload::abort(request, view)
         };
         self.change(request, abort, |(), _| Ok(pb::Changed {})).await
     }
 
-    async fn list_parts(&self, request: Request<pb::UploadRequest>) -> Answer<pb::ListPartsResponse> {
+    async fn list_parts(&self, request: Request<pb::UploadRequest>) -> RpcResult<pb::ListPartsResponse> {
         self.read(request, |request, view| upload::parts(request, view)).await
     }
 
     async fn list_multipart_uploads(
         &self,
         request: Request<pb::BucketRequest>,
-    ) -> Answer<pb::ListMultipartUploadsResponse> {
+    ) -> RpcResult<pb::ListMultipartUploadsResponse> {
         self.read(request, |request, view| upload::list(request, view)).await
     }
 }
@@ -214,7 +220,7 @@ impl Handlers {
         &self,
         request: Request<pb::UploadPartRequest>,
         incoming: Incoming,
-    ) -> Answer<pb::Part> {
+    ) -> RpcResult<pb::Part> {
         let (shared, part) = (self.shared(), request.get_ref());
         let (named, mut content) =
             (part.upload.clone().unwrap_or_default(), part.content.clone().unwrap_or_default());
@@ -226,7 +232,7 @@ impl Handlers {
             if content.checksum.is_none() && !algorithm.is_empty() {
                 content.checksum = Some(pb::Checksum { algorithm: algorithm.clone(), value: String::new() });
             }
-            shared.data_key(&seal_of(&named.bucket_name, &named.key), &found.sealed_key)?
+            shared.data_key(&associated_data(&named.bucket_name, &named.key), &found.sealed_key)?
         };
         let stored = shared.store_part(incoming, &content, &key).await?;
         let commit = |part: &pb::UploadPartRequest, view: &Installation, _: &mut Admission| {

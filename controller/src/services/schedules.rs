@@ -9,7 +9,7 @@ use berth_proto::schedules::v1::schedules_server::Schedules;
 use tonic::Request;
 
 use crate::api::authorization::trusts_service;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 use crate::api::tagging::tag_handlers;
 use crate::client::Client;
 
@@ -21,7 +21,7 @@ impl Schedules for Handlers {
     async fn create_schedule(
         &self,
         request: Request<pb::CreateScheduleRequest>,
-    ) -> Answer<pb::CreateScheduleResponse> {
+    ) -> RpcResult<pb::CreateScheduleResponse> {
         self.decide(
             request,
             |request, view, admission| {
@@ -36,7 +36,7 @@ impl Schedules for Handlers {
     async fn update_schedule(
         &self,
         request: Request<pb::UpdateScheduleRequest>,
-    ) -> Answer<pb::UpdateScheduleResponse> {
+    ) -> RpcResult<pb::UpdateScheduleResponse> {
         self.change(
             request,
             |request, view, admission| {
@@ -51,28 +51,28 @@ impl Schedules for Handlers {
     async fn get_schedule(
         &self,
         request: Request<pb::GetScheduleRequest>,
-    ) -> Answer<pb::GetScheduleResponse> {
+    ) -> RpcResult<pb::GetScheduleResponse> {
         self.read(request, |request, view| validate::get(request, view)).await
     }
 
     async fn list_schedules(
         &self,
         request: Request<pb::ListSchedulesRequest>,
-    ) -> Answer<pb::ListSchedulesResponse> {
+    ) -> RpcResult<pb::ListSchedulesResponse> {
         self.read(request, |request, view| validate::list(request, view)).await
     }
 
     async fn delete_schedule(
         &self,
         request: Request<pb::DeleteScheduleRequest>,
-    ) -> Answer<pb::DeleteScheduleResponse> {
+    ) -> RpcResult<pb::DeleteScheduleResponse> {
         self.change(request, validate::delete, |(), _| Ok(pb::DeleteScheduleResponse {})).await
     }
 
     async fn create_schedule_group(
         &self,
         request: Request<pb::CreateScheduleGroupRequest>,
-    ) -> Answer<pb::CreateScheduleGroupResponse> {
+    ) -> RpcResult<pb::CreateScheduleGroupResponse> {
         self.decide(request, group::create, |done| {
             Ok(pb::CreateScheduleGroupResponse { schedule_group_arn: Some(done.subject) })
         })
@@ -82,21 +82,21 @@ impl Schedules for Handlers {
     async fn get_schedule_group(
         &self,
         request: Request<pb::GetScheduleGroupRequest>,
-    ) -> Answer<pb::GetScheduleGroupResponse> {
+    ) -> RpcResult<pb::GetScheduleGroupResponse> {
         self.read(request, |request, view| group::get(request, view)).await
     }
 
     async fn list_schedule_groups(
         &self,
         request: Request<pb::ListScheduleGroupsRequest>,
-    ) -> Answer<pb::ListScheduleGroupsResponse> {
+    ) -> RpcResult<pb::ListScheduleGroupsResponse> {
         self.read(request, |request, view| group::list(request, view)).await
     }
 
     async fn delete_schedule_group(
         &self,
         request: Request<pb::DeleteScheduleGroupRequest>,
-    ) -> Answer<pb::DeleteScheduleGroupResponse> {
+    ) -> RpcResult<pb::DeleteScheduleGroupResponse> {
         self.change(request, group::delete, |(), _| Ok(pb::DeleteScheduleGroupResponse {})).await
     }
 
@@ -122,11 +122,11 @@ fn check_call(handlers: &Handlers, target: &pb::Target) -> Result<(), ApiError> 
         return Ok(());
     };
     let input = serde_json::from_str(target.input()).unwrap_or_else(|_| serde_json::json!({}));
-    let mistakes = match client.schema().members(service, &operation) {
-        Some(_) => client.schema().unknown_members(service, &operation, &input),
+    let errors = match client.schema().field_names(service, &operation) {
+        Some(_) => client.schema().unknown_fields(service, &operation, &input),
         None => vec![format!("Berth does not serve the operation {operation} of {service}.")],
     };
-    if mistakes.is_empty() { Ok(()) } else { Err(ApiError::new(Exception::Validation, mistakes.join(" "))) }
+    if errors.is_empty() { Ok(()) } else { Err(ApiError::new(Exception::Validation, errors.join(" "))) }
 }
 
 /// Rejects a role that the schedule could not assume. Terraform recognises the first sentence of the error message, and

@@ -10,8 +10,8 @@ use berth_proto::scheduler::v1::scheduler_server::Scheduler;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers, InCluster as _, note_cluster};
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult, ScopedRequest as _, note_cluster};
+use crate::region::SelectedRegion;
 use crate::services::ecs::render::container_instance::{self as instance, Include};
 
 pub(super) mod definition;
@@ -20,7 +20,7 @@ mod reconcile;
 mod render;
 
 impl Scheduler for Handlers {
-    async fn explain(&self, request: Request<pb::ExplainRequest>) -> Answer<pb::ExplainResponse> {
+    async fn explain(&self, request: Request<pb::ExplainRequest>) -> RpcResult<pb::ExplainResponse> {
         self.decide(
             request,
             |request, view, admission| Ok((validate::explain(request, view, admission)?, None)),
@@ -32,7 +32,7 @@ impl Scheduler for Handlers {
     async fn drain_instances(
         &self,
         request: Request<pb::DrainInstancesRequest>,
-    ) -> Answer<pb::DrainInstancesResponse> {
+    ) -> RpcResult<pb::DrainInstancesResponse> {
         let now = self.shared().now();
         self.decide(
             request,
@@ -51,7 +51,7 @@ impl Scheduler for Handlers {
     async fn interrupt_instances(
         &self,
         request: Request<pb::InterruptInstancesRequest>,
-    ) -> Answer<pb::InterruptInstancesResponse> {
+    ) -> RpcResult<pb::InterruptInstancesResponse> {
         self.decide(
             request,
             |request, view, admission| {
@@ -72,7 +72,7 @@ impl Scheduler for Handlers {
     async fn describe_drains(
         &self,
         request: Request<pb::DescribeDrainsRequest>,
-    ) -> Answer<pb::DescribeDrainsResponse> {
+    ) -> RpcResult<pb::DescribeDrainsResponse> {
         let now = self.shared().now();
         self.read(request, |request, view| {
             let found = validate::describe_drains(request, view)?;
@@ -81,8 +81,8 @@ impl Scheduler for Handlers {
         .await
     }
 
-    async fn rebalance(&self, request: Request<pb::RebalanceRequest>) -> Answer<pb::RebalanceResponse> {
-        let region = Chosen::of(request.extensions()).cloned();
+    async fn rebalance(&self, request: Request<pb::RebalanceRequest>) -> RpcResult<pb::RebalanceResponse> {
+        let region = SelectedRegion::of(request.extensions()).cloned();
         let request = request.into_inner();
         note_cluster(request.cluster());
         let view = self.shared().linearized_view(region.as_ref()).await?;
@@ -104,7 +104,7 @@ impl Scheduler for Handlers {
 impl Handlers {
     fn proposal(&self, view: &State, cluster: &ClusterName, service: Option<&ServiceKey>) -> Proposal {
         let policy = &self.shared().parts.policy;
-        propose(view, cluster, Scope::Asked(service), self.shared().now(), policy)
+        propose(view, cluster, Scope::Requested(service), self.shared().now(), policy)
     }
 }
 

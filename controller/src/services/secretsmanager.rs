@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use berth_model::core::error::ApiError;
 use berth_model::core::time::Timestamp;
-use berth_model::secretsmanager::validate::{self, Sealed};
+use berth_model::secretsmanager::validate::{self, SealedValue};
 use berth_model::secretsmanager::{Secret, SecretVersion};
 use berth_model::state::State;
 use berth_proto::secretsmanager::v1 as pb;
@@ -14,19 +14,19 @@ use http::Extensions;
 use tonic::{Request, Status};
 
 use crate::api::error::{Error, IntoStatus};
-use crate::api::handlers::{Answer, Handlers, Shared};
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::region::SelectedRegion;
 
 pub(super) mod definition;
 mod permissions;
 
-const GONE: Error = Error::Vanished("the secret");
+const DELETED_ERROR: Error = Error::DeletedConcurrently("the secret");
 
 impl Secrets for Handlers {
     async fn create_secret(
         &self,
         request: Request<pb::CreateSecretRequest>,
-    ) -> Answer<pb::CreateSecretResponse> {
+    ) -> RpcResult<pb::CreateSecretResponse> {
         let message = request.get_ref();
         let sealed = self.sealed(message.name(), &message.secret_string, &message.secret_binary);
         self.decide(
@@ -36,7 +36,7 @@ impl Secrets for Handlers {
             },
             |done| {
                 let (name, version_id) = done.subject;
-                let secret = done.view.secret(&name).ok_or(GONE)?;
+                let secret = done.view.secret(&name).ok_or(DELETED_ERROR)?;
                 Ok(pb::CreateSecretResponse {
                     arn: Some(validate::arn(secret, done.view.scope())),
                     name: Some(name),
@@ -50,7 +50,7 @@ impl Secrets for Handlers {
     async fn get_secret_value(
         &self,
         request: Request<pb::GetSecretValueRequest>,
-    ) -> Answer<pb::GetSecretValueResponse> {
+    ) -> RpcResult<pb::GetSecretValueResponse> {
         let shared = self.shared();
         self.read(request, |request, view| shared.secret(request, view)).await
     }
@@ -58,25 +58,25 @@ impl Secrets for Handlers {
     async fn batch_get_secret_value(
         &self,
         request: Request<pb::BatchGetSecretValueRequest>,
-    ) -> Answer<pb::BatchGetSecretValueResponse> {
+    ) -> RpcResult<pb::BatchGetSecretValueResponse> {
         let shared = self.shared();
         self.read(request, |request, view| {
             let page = validate::batch(request, view)?;
-            let mut answer =
+            let mut response =
                 pb::BatchGetSecretValueResponse { next_token: page.next_token, ..Default::default() };
             for secret_id in page.items {
                 let secret_id = Some(secret_id);
                 let one = pb::GetSecretValueRequest { secret_id: secret_id.clone(), ..Default::default() };
                 match shared.secret(&one, view) {
-                    Ok(found) => answer.secret_values.push(found),
-                    Err(ApiError { exception, message, .. }) => answer.errors.push(pb::SecretError {
+                    Ok(found) => response.secret_values.push(found),
+                    Err(ApiError { exception, message, .. }) => response.errors.push(pb::SecretError {
                         secret_id,
                         error_code: Some(exception.name().to_owned()),
                         message: Some(message),
                     }),
                 }
             }
-            Ok(answer)
+            Ok(response)
         })
         .await
     }
@@ -84,7 +84,7 @@ impl Secrets for Handlers {
     async fn put_secret_value(
         &self,
         request: Request<pb::PutSecretValueRequest>,
-    ) -> Answer<pb::PutSecretValueResponse> {
+    ) -> RpcResult<pb::PutSecretValueResponse> {
         let message = request.get_ref();
         let name = self.name(request.extensions(), message.secret_id()).await?;
         let sealed = self.sealed(&name, &message.secret_string, &message.secret_binary);
@@ -93,7 +93,7 @@ impl Secrets for Handlers {
             |request, view, admission| sealed.with(|sealed| validate::put(request, sealed, view, admission)),
             |done| {
                 let (name, id) = done.subject;
-                let secret = done.view.secret(&name).ok_or(GONE)?;
+                let secret = done.view.secret(&name).ok_or(DELETED_ERROR)?;
                 let version = secret.version(Some(&id), None);
                 Ok(pb::PutSecretValueResponse {
                     arn: Some(validate::arn(secret, done.view.scope())),
@@ -109,7 +109,7 @@ impl Secrets for Handlers {
     async fn update_secret(
         &self,
         request: Request<pb::UpdateSecretRequest>,
-    ) -> Answer<pb::UpdateSecretResponse> {
+    ) -> RpcResult<pb::UpdateSecretResponse> {
         let message = request.get_ref();
         let name = self.name(request.extensions(), message.secret_id()).await?;
         let sealed = self.sealed(&name, &message.secret_string, &message.secret_binary);
@@ -119,7 +119,7 @@ impl Secrets for Handlers {
                 sealed.with(|sealed| validate::update(request, sealed, view, admission))
             },
             |(name, version_id), view| {
-                let secret = view.secret(&name).ok_or(GONE)?;
+                let secret = view.secret(&name).ok_or(DELETED_ERROR)?;
                 Ok(pb::UpdateSecretResponse {
                     arn: Some(validate::arn(secret, view.scope())),
                     name: Some(name),
@@ -133,14 +133,14 @@ impl Secrets for Handlers {
     async fn describe_secret(
         &self,
         request: Request<pb::DescribeSecretRequest>,
-    ) -> Answer<pb::DescribeSecretResponse> {
+    ) -> RpcResult<pb::DescribeSecretResponse> {
         self.read(request, |request, view| {
             let secret = validate::find(request.secret_id(), view)?;
             Ok(pb::DescribeSecretResponse {
                 arn: Some(validate::arn(secret, view.scope())),
                 name: Some(secret.name.clone()),
-                description: given(&secret.description),
-                kms_key_id: given(&secret.key_id),
+                description: non_empty(&secret.description),
+                kms_key_id: non_empty(&secret.key_id),
                 last_changed_date: Some(secret.changed_at.to_message()),
                 deleted_date: secret.delete_at.map(Timestamp::to_message),
                 created_date: Some(secret.created_at.to_message()),
@@ -154,7 +154,7 @@ impl Secrets for Handlers {
     async fn list_secrets(
         &self,
         request: Request<pb::ListSecretsRequest>,
-    ) -> Answer<pb::ListSecretsResponse> {
+    ) -> RpcResult<pb::ListSecretsResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let secret_list = page.items.iter().map(|secret| entry(secret, view)).collect();
@@ -166,7 +166,7 @@ impl Secrets for Handlers {
     async fn list_secret_version_ids(
         &self,
         request: Request<pb::ListSecretVersionIdsRequest>,
-    ) -> Answer<pb::ListSecretVersionIdsResponse> {
+    ) -> RpcResult<pb::ListSecretVersionIdsResponse> {
         self.read(request, |request, view| {
             let secret = validate::find(request.secret_id(), view)?;
             let is_shown =
@@ -190,12 +190,12 @@ impl Secrets for Handlers {
     async fn update_secret_version_stage(
         &self,
         request: Request<pb::UpdateSecretVersionStageRequest>,
-    ) -> Answer<pb::UpdateSecretVersionStageResponse> {
+    ) -> RpcResult<pb::UpdateSecretVersionStageResponse> {
         self.decide(
             request,
             |request, view, _| validate::stage::change(request, view),
             |done| {
-                let secret = done.view.secret(&done.subject).ok_or(GONE)?;
+                let secret = done.view.secret(&done.subject).ok_or(DELETED_ERROR)?;
                 let arn = Some(validate::arn(secret, done.view.scope()));
                 Ok(pb::UpdateSecretVersionStageResponse { arn, name: Some(done.subject) })
             },
@@ -206,7 +206,7 @@ impl Secrets for Handlers {
     async fn delete_secret(
         &self,
         request: Request<pb::DeleteSecretRequest>,
-    ) -> Answer<pb::DeleteSecretResponse> {
+    ) -> RpcResult<pb::DeleteSecretResponse> {
         self.decide(
             request,
             |request, view, admission| validate::delete(request, view, admission),
@@ -222,12 +222,12 @@ impl Secrets for Handlers {
     async fn restore_secret(
         &self,
         request: Request<pb::RestoreSecretRequest>,
-    ) -> Answer<pb::RestoreSecretResponse> {
+    ) -> RpcResult<pb::RestoreSecretResponse> {
         self.change(
             request,
             |request, view, _| validate::restore(request, view),
             |name, view| {
-                let secret = view.secret(&name).ok_or(GONE)?;
+                let secret = view.secret(&name).ok_or(DELETED_ERROR)?;
                 let arn = Some(validate::arn(secret, view.scope()));
                 Ok(pb::RestoreSecretResponse { arn, name: Some(name) })
             },
@@ -238,7 +238,7 @@ impl Secrets for Handlers {
     async fn tag_resource(
         &self,
         request: Request<pb::TagResourceRequest>,
-    ) -> Answer<pb::TagResourceResponse> {
+    ) -> RpcResult<pb::TagResourceResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::tags::add(request, view);
         self.change(request, validate, |(), _| Ok(pb::TagResourceResponse {})).await
     }
@@ -246,7 +246,7 @@ impl Secrets for Handlers {
     async fn untag_resource(
         &self,
         request: Request<pb::UntagResourceRequest>,
-    ) -> Answer<pb::UntagResourceResponse> {
+    ) -> RpcResult<pb::UntagResourceResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::tags::remove(request, view);
         self.change(request, validate, |(), _| Ok(pb::UntagResourceResponse {})).await
     }
@@ -254,14 +254,14 @@ impl Secrets for Handlers {
     async fn get_resource_policy(
         &self,
         request: Request<pb::GetResourcePolicyRequest>,
-    ) -> Answer<pb::GetResourcePolicyResponse> {
+    ) -> RpcResult<pb::GetResourcePolicyResponse> {
         self.read(request, |request, view| validate::policy::get(request, view)).await
     }
 
     async fn put_resource_policy(
         &self,
         request: Request<pb::PutResourcePolicyRequest>,
-    ) -> Answer<pb::PutResourcePolicyResponse> {
+    ) -> RpcResult<pb::PutResourcePolicyResponse> {
         self.change(
             request,
             |request, view, _| validate::policy::put(request, view),
@@ -273,7 +273,7 @@ impl Secrets for Handlers {
     async fn delete_resource_policy(
         &self,
         request: Request<pb::DeleteResourcePolicyRequest>,
-    ) -> Answer<pb::DeleteResourcePolicyResponse> {
+    ) -> RpcResult<pb::DeleteResourcePolicyResponse> {
         self.change(
             request,
             |request, view, _| validate::policy::delete(request, view),
@@ -285,26 +285,26 @@ impl Secrets for Handlers {
     async fn validate_resource_policy(
         &self,
         request: Request<pb::ValidateResourcePolicyRequest>,
-    ) -> Answer<pb::ValidateResourcePolicyResponse> {
+    ) -> RpcResult<pb::ValidateResourcePolicyResponse> {
         self.read(request, |request, view| validate::policy::check(request, view)).await
     }
 
     async fn get_random_password(
         &self,
         request: Request<pb::GetRandomPasswordRequest>,
-    ) -> Answer<pb::GetRandomPasswordResponse> {
+    ) -> RpcResult<pb::GetRandomPasswordResponse> {
         let entropy = &self.shared().parts.entropy;
         self.read(request, |request, _| {
-            let recipe = validate::password::recipe(request)?;
+            let recipe = validate::password::parse_spec(request)?;
             let below = |bound: usize| usize::try_from(entropy.below(bound as u64)).unwrap_or_default();
-            Ok(pb::GetRandomPasswordResponse { random_password: Some(recipe.draw(below)) })
+            Ok(pb::GetRandomPasswordResponse { random_password: Some(recipe.generate(below)) })
         })
         .await
     }
 }
 
 /// A secret value from a request, in plain and in encrypted form.
-struct Brought<'a> {
+struct RequestValue<'a> {
     shared: &'a Shared,
     /// The identifier of the secret, to which the encrypted value is bound.
     subject: String,
@@ -313,15 +313,19 @@ struct Brought<'a> {
     sealed: Option<Vec<u8>>,
 }
 
-// === impl Brought ===
+// === impl RequestValue ===
 
-impl Brought<'_> {
-    fn with<T>(&self, validate: impl FnOnce(&Sealed<'_>) -> T) -> T {
+impl RequestValue<'_> {
+    fn with<T>(&self, validate: impl FnOnce(&SealedValue<'_>) -> T) -> T {
         let is_in = |version: &SecretVersion| {
             let known = self.shared.unseal(&self.subject, &version.sealed_value).ok();
             version.is_binary == self.is_binary && known.is_some() && known == self.value
         };
-        validate(&Sealed { value: self.sealed.as_deref(), is_binary: self.is_binary, is_in: &is_in })
+        validate(&SealedValue {
+            value: self.sealed.as_deref(),
+            is_binary: self.is_binary,
+            matches_version: &is_in,
+        })
     }
 }
 
@@ -335,7 +339,7 @@ impl Shared {
         view: &State,
     ) -> Result<pb::GetSecretValueResponse, ApiError> {
         let (secret, version) = validate::value(request, view)?;
-        let value = self.unseal(&Secret::seal_of(&secret.name), &version.sealed_value)?;
+        let value = self.unseal(&Secret::associated_data(&secret.name), &version.sealed_value)?;
         let (secret_string, secret_binary) =
             if version.is_binary { (None, Some(value)) } else { (Some(value), None) };
         Ok(pb::GetSecretValueResponse {
@@ -356,15 +360,16 @@ impl Handlers {
     /// Resolves a secret's name or ARN to its name. Encrypted values are bound to the name, even if the request uses
     /// the ARN.
     async fn name(&self, extensions: &Extensions, reference: &str) -> Result<String, Status> {
-        let view = self.shared().linearized_view(Chosen::of(extensions)).await.map_err(Status::from)?;
+        let view =
+            self.shared().linearized_view(SelectedRegion::of(extensions)).await.map_err(Status::from)?;
         validate::name(reference, &view).map_err(|error: ApiError| error.into_status())
     }
 
-    fn sealed(&self, name: &str, string: &Option<String>, binary: &Option<String>) -> Brought<'_> {
-        let (shared, subject) = (self.shared(), Secret::seal_of(name));
+    fn sealed(&self, name: &str, string: &Option<String>, binary: &Option<String>) -> RequestValue<'_> {
+        let (shared, subject) = (self.shared(), Secret::associated_data(name));
         let value = string.as_ref().or(binary.as_ref()).cloned();
         let sealed = value.as_ref().map(|value| shared.seal(&subject, value));
-        Brought { shared, subject, value, is_binary: string.is_none() && binary.is_some(), sealed }
+        RequestValue { shared, subject, value, is_binary: string.is_none() && binary.is_some(), sealed }
     }
 }
 
@@ -372,8 +377,8 @@ fn entry(secret: &Secret, view: &State) -> pb::SecretListEntry {
     pb::SecretListEntry {
         arn: Some(validate::arn(secret, view.scope())),
         name: Some(secret.name.clone()),
-        description: given(&secret.description),
-        kms_key_id: given(&secret.key_id),
+        description: non_empty(&secret.description),
+        kms_key_id: non_empty(&secret.key_id),
         last_changed_date: Some(secret.changed_at.to_message()),
         deleted_date: secret.delete_at.map(Timestamp::to_message),
         created_date: Some(secret.created_at.to_message()),
@@ -387,6 +392,6 @@ fn stages(secret: &Secret) -> BTreeMap<String, pb::StageList> {
     staged.map(|version| (version.id.clone(), pb::StageList { stages: version.stages.clone() })).collect()
 }
 
-fn given(text: &str) -> Option<String> {
+fn non_empty(text: &str) -> Option<String> {
     Some(text.to_owned()).filter(|text| !text.is_empty())
 }

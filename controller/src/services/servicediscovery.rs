@@ -6,7 +6,7 @@ use berth_proto::discovery::v1 as pb;
 use berth_proto::discovery::v1::namespaces_server::Namespaces;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 use crate::api::tagging::tag_handlers;
 
 pub(super) mod definition;
@@ -18,7 +18,7 @@ impl Namespaces for Handlers {
     async fn create_http_namespace(
         &self,
         request: Request<pb::CreateHttpNamespaceRequest>,
-    ) -> Answer<pb::CreateHttpNamespaceResponse> {
+    ) -> RpcResult<pb::CreateHttpNamespaceResponse> {
         let create = |request: &pb::CreateHttpNamespaceRequest, view: &_, admission: &mut _| {
             let new = NewNamespace {
                 kind: Kind::Http,
@@ -30,16 +30,16 @@ impl Namespaces for Handlers {
             };
             validate::create(&new, view, admission)
         };
-        let answer = self.decide(request, create, |done| {
+        let response = self.decide(request, create, |done| {
             Ok(pb::CreateHttpNamespaceResponse { operation_id: Some(done.subject) })
         });
-        answer.await
+        response.await
     }
 
     async fn create_private_dns_namespace(
         &self,
         request: Request<pb::CreatePrivateDnsNamespaceRequest>,
-    ) -> Answer<pb::CreatePrivateDnsNamespaceResponse> {
+    ) -> RpcResult<pb::CreatePrivateDnsNamespaceResponse> {
         let create = |request: &pb::CreatePrivateDnsNamespaceRequest, view: &_, admission: &mut _| {
             let new = NewNamespace {
                 kind: Kind::Private,
@@ -52,16 +52,16 @@ impl Namespaces for Handlers {
             validate::check_vpc(request.vpc(), view)?;
             validate::create(&new, view, admission)
         };
-        let answer = self.decide(request, create, |done| {
+        let response = self.decide(request, create, |done| {
             Ok(pb::CreatePrivateDnsNamespaceResponse { operation_id: Some(done.subject) })
         });
-        answer.await
+        response.await
     }
 
     async fn create_public_dns_namespace(
         &self,
         request: Request<pb::CreatePublicDnsNamespaceRequest>,
-    ) -> Answer<pb::CreatePublicDnsNamespaceResponse> {
+    ) -> RpcResult<pb::CreatePublicDnsNamespaceResponse> {
         let create = |request: &pb::CreatePublicDnsNamespaceRequest, view: &_, admission: &mut _| {
             let new = NewNamespace {
                 kind: Kind::Public,
@@ -73,37 +73,37 @@ impl Namespaces for Handlers {
             };
             validate::create(&new, view, admission)
         };
-        let answer = self.decide(request, create, |done| {
+        let response = self.decide(request, create, |done| {
             Ok(pb::CreatePublicDnsNamespaceResponse { operation_id: Some(done.subject) })
         });
-        answer.await
+        response.await
     }
 
     async fn get_namespace(
         &self,
         request: Request<pb::GetNamespaceRequest>,
-    ) -> Answer<pb::GetNamespaceResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::GetNamespaceResponse> {
+        let response = self.read(request, |request, view| {
             Ok(pb::GetNamespaceResponse { namespace: Some(validate::get(request, view)?) })
         });
-        answer.await
+        response.await
     }
 
     async fn list_namespaces(
         &self,
         request: Request<pb::ListNamespacesRequest>,
-    ) -> Answer<pb::ListNamespacesResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::ListNamespacesResponse> {
+        let response = self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             Ok(pb::ListNamespacesResponse { namespaces: page.items, next_token: page.next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn update_http_namespace(
         &self,
         request: Request<pb::UpdateHttpNamespaceRequest>,
-    ) -> Answer<pb::UpdateHttpNamespaceResponse> {
+    ) -> RpcResult<pb::UpdateHttpNamespaceResponse> {
         let update = |request: &pb::UpdateHttpNamespaceRequest, view: &_, admission: &mut _| {
             let change = request.namespace.as_ref();
             let change = NamespaceUpdate {
@@ -114,15 +114,15 @@ impl Namespaces for Handlers {
             };
             validate::update(&change, view, admission)
         };
-        let answer = self
+        let response = self
             .change(request, update, |id, _| Ok(pb::UpdateHttpNamespaceResponse { operation_id: Some(id) }));
-        answer.await
+        response.await
     }
 
     async fn update_private_dns_namespace(
         &self,
         request: Request<pb::UpdatePrivateDnsNamespaceRequest>,
-    ) -> Answer<pb::UpdatePrivateDnsNamespaceResponse> {
+    ) -> RpcResult<pb::UpdatePrivateDnsNamespaceResponse> {
         let update = |request: &pb::UpdatePrivateDnsNamespaceRequest, view: &_, admission: &mut _| {
             validate::update(
                 &update_of(Kind::Private, request.id(), request.namespace.as_ref()),
@@ -130,16 +130,16 @@ impl Namespaces for Handlers {
                 admission,
             )
         };
-        let answer = self.change(request, update, |id, _| {
+        let response = self.change(request, update, |id, _| {
             Ok(pb::UpdatePrivateDnsNamespaceResponse { operation_id: Some(id) })
         });
-        answer.await
+        response.await
     }
 
     async fn update_public_dns_namespace(
         &self,
         request: Request<pb::UpdatePublicDnsNamespaceRequest>,
-    ) -> Answer<pb::UpdatePublicDnsNamespaceResponse> {
+    ) -> RpcResult<pb::UpdatePublicDnsNamespaceResponse> {
         let update = |request: &pb::UpdatePublicDnsNamespaceRequest, view: &_, admission: &mut _| {
             validate::update(
                 &update_of(Kind::Public, request.id(), request.namespace.as_ref()),
@@ -147,43 +147,43 @@ impl Namespaces for Handlers {
                 admission,
             )
         };
-        let answer = self.change(request, update, |id, _| {
+        let response = self.change(request, update, |id, _| {
             Ok(pb::UpdatePublicDnsNamespaceResponse { operation_id: Some(id) })
         });
-        answer.await
+        response.await
     }
 
     async fn delete_namespace(
         &self,
         request: Request<pb::DeleteNamespaceRequest>,
-    ) -> Answer<pb::DeleteNamespaceResponse> {
-        let answer = self.change(request, validate::delete, |id, _| {
+    ) -> RpcResult<pb::DeleteNamespaceResponse> {
+        let response = self.change(request, validate::delete, |id, _| {
             Ok(pb::DeleteNamespaceResponse { operation_id: Some(id) })
         });
-        answer.await
+        response.await
     }
 
     async fn get_operation(
         &self,
         request: Request<pb::GetOperationRequest>,
-    ) -> Answer<pb::GetOperationResponse> {
+    ) -> RpcResult<pb::GetOperationResponse> {
         let now = self.shared().now();
-        let answer = self.read(request, |request, view| {
+        let response = self.read(request, |request, view| {
             Ok(pb::GetOperationResponse { operation: Some(validate::get_operation(request, view, now)?) })
         });
-        answer.await
+        response.await
     }
 
     async fn list_operations(
         &self,
         request: Request<pb::ListOperationsRequest>,
-    ) -> Answer<pb::ListOperationsResponse> {
+    ) -> RpcResult<pb::ListOperationsResponse> {
         let now = self.shared().now();
-        let answer = self.read(request, |request, view| {
+        let response = self.read(request, |request, view| {
             let page = validate::list_operations(request, view, now)?;
             Ok(pb::ListOperationsResponse { operations: page.items, next_token: page.next_token })
         });
-        answer.await
+        response.await
     }
 
     tag_handlers!(validate::change_tags, validate::tags_of);

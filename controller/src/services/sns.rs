@@ -10,7 +10,7 @@ use subtle::ConstantTimeEq as _;
 use tonic::{Request, Response};
 
 use crate::api::error::IntoStatus;
-use crate::api::handlers::{Answer, Handlers, Shared};
+use crate::api::handlers::{Handlers, RpcResult, Shared};
 use crate::api::tagging::tag_handlers;
 
 pub(super) mod definition;
@@ -23,7 +23,7 @@ impl Topics for Handlers {
     async fn create_topic(
         &self,
         request: Request<pb::CreateTopicRequest>,
-    ) -> Answer<pb::CreateTopicResponse> {
+    ) -> RpcResult<pb::CreateTopicResponse> {
         self.decide(request, validate::create, |done| {
             Ok(pb::CreateTopicResponse { topic_arn: Some(done.subject) })
         })
@@ -33,38 +33,41 @@ impl Topics for Handlers {
     async fn delete_topic(
         &self,
         request: Request<pb::DeleteTopicRequest>,
-    ) -> Answer<pb::DeleteTopicResponse> {
+    ) -> RpcResult<pb::DeleteTopicResponse> {
         self.decide(request, validate::delete, |_| Ok(pb::DeleteTopicResponse {})).await
     }
 
-    async fn list_topics(&self, request: Request<pb::ListTopicsRequest>) -> Answer<pb::ListTopicsResponse> {
+    async fn list_topics(
+        &self,
+        request: Request<pb::ListTopicsRequest>,
+    ) -> RpcResult<pb::ListTopicsResponse> {
         self.read(request, |request, view| validate::list(request, view)).await
     }
 
     async fn get_topic_attributes(
         &self,
         request: Request<pb::GetTopicAttributesRequest>,
-    ) -> Answer<pb::GetTopicAttributesResponse> {
+    ) -> RpcResult<pb::GetTopicAttributesResponse> {
         self.read(request, |request, view| validate::attributes(request, view)).await
     }
 
     async fn set_topic_attributes(
         &self,
         request: Request<pb::SetTopicAttributesRequest>,
-    ) -> Answer<pb::SetTopicAttributesResponse> {
+    ) -> RpcResult<pb::SetTopicAttributesResponse> {
         self.change(request, validate::set_attribute, |(), _| Ok(pb::SetTopicAttributesResponse {})).await
     }
 
     tag_handlers!(validate::change_tags, validate::tags_of);
 
-    async fn publish(&self, request: Request<pb::PublishRequest>) -> Answer<pb::PublishResponse> {
+    async fn publish(&self, request: Request<pb::PublishRequest>) -> RpcResult<pb::PublishResponse> {
         self.decide(request, validate::publish, |done| {
             Ok(pb::PublishResponse { message_id: Some(done.subject) })
         })
         .await
     }
 
-    async fn subscribe(&self, request: Request<pb::SubscribeRequest>) -> Answer<pb::SubscribeResponse> {
+    async fn subscribe(&self, request: Request<pb::SubscribeRequest>) -> RpcResult<pb::SubscribeResponse> {
         check_endpoint(request.get_ref()).map_err(|text| validate::invalid(text).into_status())?;
         self.decide(
             request,
@@ -79,7 +82,7 @@ impl Topics for Handlers {
     async fn confirm_subscription(
         &self,
         request: Request<pb::ConfirmSubscriptionRequest>,
-    ) -> Answer<pb::ConfirmSubscriptionResponse> {
+    ) -> RpcResult<pb::ConfirmSubscriptionResponse> {
         let (shared, request) = (self.shared(), request.into_inner());
         let view = shared.linearized_view(region_of(request.topic_arn()).map(Region::new).as_ref()).await?;
         let has_token = |open: Secrets| bool::from(open.token.as_bytes().ct_eq(request.token().as_bytes()));
@@ -95,35 +98,38 @@ impl Topics for Handlers {
         Ok(Response::new(pb::ConfirmSubscriptionResponse { subscription_arn: Some(found.arn.clone()) }))
     }
 
-    async fn unsubscribe(&self, request: Request<pb::UnsubscribeRequest>) -> Answer<pb::UnsubscribeResponse> {
+    async fn unsubscribe(
+        &self,
+        request: Request<pb::UnsubscribeRequest>,
+    ) -> RpcResult<pb::UnsubscribeResponse> {
         self.decide(request, subscription::unsubscribe, |_| Ok(pb::UnsubscribeResponse {})).await
     }
 
     async fn list_subscriptions(
         &self,
         request: Request<pb::ListSubscriptionsRequest>,
-    ) -> Answer<pb::ListSubscriptionsResponse> {
+    ) -> RpcResult<pb::ListSubscriptionsResponse> {
         self.read(request, |request, view| subscription::list(request, view)).await
     }
 
     async fn list_subscriptions_by_topic(
         &self,
         request: Request<pb::ListSubscriptionsByTopicRequest>,
-    ) -> Answer<pb::ListSubscriptionsByTopicResponse> {
+    ) -> RpcResult<pb::ListSubscriptionsByTopicResponse> {
         self.read(request, |request, view| subscription::list_by_topic(request, view)).await
     }
 
     async fn get_subscription_attributes(
         &self,
         request: Request<pb::GetSubscriptionAttributesRequest>,
-    ) -> Answer<pb::GetSubscriptionAttributesResponse> {
+    ) -> RpcResult<pb::GetSubscriptionAttributesResponse> {
         self.read(request, |request, view| subscription::attributes(request, &**self.shared(), view)).await
     }
 
     async fn set_subscription_attributes(
         &self,
         request: Request<pb::SetSubscriptionAttributesRequest>,
-    ) -> Answer<pb::SetSubscriptionAttributesResponse> {
+    ) -> RpcResult<pb::SetSubscriptionAttributesResponse> {
         self.change(request, subscription::set_attribute, |(), _| {
             Ok(pb::SetSubscriptionAttributesResponse {})
         })

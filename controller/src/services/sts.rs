@@ -5,18 +5,18 @@ use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::time::Timestamp;
 use berth_model::iam::policy::Context;
 use berth_model::iam::stored_issuer;
-use berth_model::iam::trust::{Visitor, admits};
+use berth_model::iam::trust::{WebIdentity, allows};
 use berth_model::state::Installation;
 use berth_proto::sts::v1 as pb;
 use berth_proto::sts::v1::security_tokens_server::SecurityTokens;
 use tonic::{Request, Response};
 
-use crate::api::audit::record::{CallRecord, Checked, Verdict};
+use crate::api::audit::record::{ActionCheck, CallRecord, Verdict};
 use crate::api::auth::oidc::issuer;
-use crate::api::auth::{Assumed, Claims, Origin, Principal};
+use crate::api::auth::{Claims, Origin, Principal, RoleSession};
 use crate::api::authorization::has_administrator_rights;
 use crate::api::error::{Error, Unauthenticated};
-use crate::api::handlers::{Answer, Handlers, Shared};
+use crate::api::handlers::{Handlers, RpcResult, Shared};
 
 pub(super) mod definition;
 mod permissions;
@@ -32,7 +32,7 @@ impl SecurityTokens for Handlers {
     async fn get_caller_identity(
         &self,
         request: Request<pb::GetCallerIdentityRequest>,
-    ) -> Answer<pb::GetCallerIdentityResponse> {
+    ) -> RpcResult<pb::GetCallerIdentityResponse> {
         let principal = caller(&request)?;
         let view = self.shared().parts.consensus.view();
         let key = view.access_key(&principal.access_key_id).filter(|_| principal.user.is_some());
@@ -51,7 +51,7 @@ impl SecurityTokens for Handlers {
     async fn get_session_token(
         &self,
         request: Request<pb::GetSessionTokenRequest>,
-    ) -> Answer<pb::GetSessionTokenResponse> {
+    ) -> RpcResult<pb::GetSessionTokenResponse> {
         let principal = caller(&request)?;
         // Reject role sessions: the new session would belong to the access key that assumed the role, which may have
         // more permissions.
@@ -72,7 +72,10 @@ impl SecurityTokens for Handlers {
         Ok(Response::new(pb::GetSessionTokenResponse { credentials }))
     }
 
-    async fn assume_role(&self, request: Request<pb::AssumeRoleRequest>) -> Answer<pb::AssumeRoleResponse> {
+    async fn assume_role(
+        &self,
+        request: Request<pb::AssumeRoleRequest>,
+    ) -> RpcResult<pb::AssumeRoleResponse> {
         let principal = caller(&request)?;
         let request = request.into_inner();
         let shared = self.shared();
@@ -83,8 +86,8 @@ impl SecurityTokens for Handlers {
             return Err(denied(text).into());
         }
         let mut assumed = session::new(request.role_arn(), request.role_session_name(), &view)?;
-        session::limit(&mut assumed, request.policy.as_deref(), &request.policy_arns, &view)?;
-        session::tag(&mut assumed, &request, principal.assumed())?;
+        session::add_policies(&mut assumed, request.policy.as_deref(), &request.policy_arns, &view)?;
+        session::add_tags(&mut assumed, &request, principal.assumed())?;
         assumed.is_restricted |= !has_administrator_rights(&principal, &view);
         // The new session inherits the caller's claims, so whatever revokes the caller's credential also revokes the
         // session.
@@ -106,7 +109,7 @@ impl SecurityTokens for Handlers {
     async fn assume_role_with_web_identity(
         &self,
         request: Request<pb::AssumeRoleWithWebIdentityRequest>,
-    ) -> Answer<pb::AssumeRoleWithWebIdentityResponse> {
+    ) -> RpcResult<pb::AssumeRoleWithWebIdentityResponse> {
         let record = request.extensions().get::<CallRecord>().cloned();
         let origin = Origin::of(request.extensions());
         let request = request.into_inner();
@@ -127,7 +130,7 @@ impl SecurityTokens for Handlers {
         let first = |name: &str| claims.get(name).and_then(|all| all.first()).cloned();
         let (subject, audience) = (first("sub"), first("aud"));
         let arn = view.scope().identity_provider(&provider.place);
-        let visitor = Visitor { provider: &arn, place: &provider.place, claims };
+        let visitor = WebIdentity { provider: &arn, issuer: &provider.place, claims };
         let mut context = Context::default();
         context.set_time(shared.now());
         context.set("sts:RoleSessionName", request.role_session_name());
@@ -135,11 +138,11 @@ impl SecurityTokens for Handlers {
         context.set_all("aws:SourceIp", origin.ip.map(|ip| ip.to_canonical().to_string()));
         let current = shared.installation().await?;
         let role =
-            current.role_by_arn(request.role_arn()).filter(|role| admits(&role.trust, &visitor, context));
+            current.role_by_arn(request.role_arn()).filter(|role| allows(&role.trust, &visitor, context));
         let role = role.ok_or_else(|| denied(&format!("Not authorized to perform {WEB_IDENTITY}")))?;
         check_web_role(&role.name, request.role_arn(), &current, record.as_ref())?;
         let mut assumed = session::new(request.role_arn(), request.role_session_name(), &current)?;
-        session::limit(&mut assumed, request.policy.as_deref(), &request.policy_arns, &current)?;
+        session::add_policies(&mut assumed, request.policy.as_deref(), &request.policy_arns, &current)?;
         let seconds = session::seconds(request.duration_seconds, &assumed, false, &current)?;
         let (credentials, assumed_role_user) = shared.assume(Claims::default(), assumed, seconds, &current);
         let provider = Some(arn);
@@ -168,7 +171,7 @@ fn check_web_role(
     let verdict = if view.role_mode(name) == Mode::Audit { Verdict::WouldDeny } else { Verdict::Denied };
     if let Some(record) = record {
         let (action, resource) = (WEB_IDENTITY.to_owned(), arn.to_owned());
-        record.note_for(name, Checked { action, resource, verdict, reason: reason.to_owned() });
+        record.add_role_check(name, ActionCheck { action, resource, verdict, reason: reason.to_owned() });
     }
     if verdict == Verdict::Denied {
         return Err(denied(&format!(
@@ -185,13 +188,13 @@ impl Shared {
     fn assume(
         &self,
         base: Claims,
-        assumed: Assumed,
+        role_session: RoleSession,
         seconds: i32,
         view: &Installation,
     ) -> (Option<pb::Credentials>, Option<pb::AssumedRoleUser>) {
-        let user = session::user(&assumed, view.scope());
+        let user = session::user(&role_session, view.scope());
         let until_unix_ms = self.parts.clock.host().unix_ms() + i64::from(seconds) * 1_000;
-        (Some(self.credentials(Claims { assumed: Some(assumed), until_unix_ms, ..base })), Some(user))
+        (Some(self.credentials(Claims { assumed: Some(role_session), until_unix_ms, ..base })), Some(user))
     }
 
     fn credentials(&self, claims: Claims) -> pb::Credentials {

@@ -10,7 +10,7 @@ use berth_model::ecs::task::Task;
 use berth_model::ecs::task_definition::TaskDefinition;
 use berth_model::ecs::validate::task_endpoint as validate;
 use berth_model::state::RegionView;
-use berth_process::token::proof::Proven;
+use berth_process::token::proof::ProvenId;
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::task_endpoints_server::TaskEndpoints;
 use berth_proto::ecs::v1 as ecs;
@@ -22,8 +22,8 @@ use crate::api::auth::{Claims, TaskRole};
 use crate::api::authorization::Workload;
 use crate::api::authorization::execution::ExecutionRole;
 use crate::api::error::{Error, IntoStatus};
-use crate::api::handlers::{Answer, Handlers};
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult};
+use crate::region::SelectedRegion;
 use crate::services::ecs::render;
 
 pub(super) mod definition;
@@ -31,31 +31,31 @@ mod log;
 mod pull;
 mod secrets;
 
-use secrets::Places;
+use secrets::ReferenceResolver;
 
 /// The lifetime of task role credentials. Source: ECS, six hours.
-const CREDENTIALS: Duration = Duration::from_secs(6 * 60 * 60);
+const CREDENTIALS_LIFETIME: Duration = Duration::from_secs(6 * 60 * 60);
 
 /// The agent that sent a request.
 struct Caller {
     region: Option<Region>,
-    proven: Proven,
+    proven: ProvenId,
 }
 
 impl TaskEndpoints for Handlers {
     async fn get_task_credentials(
         &self,
         request: Request<pb::GetTaskCredentialsRequest>,
-    ) -> Answer<pb::GetTaskCredentialsResponse> {
+    ) -> RpcResult<pb::GetTaskCredentialsResponse> {
         let caller = Caller::of(&request);
         let request = request.into_inner();
-        let asked = (&*request.container_instance_id, &*request.task_id);
-        let (view, task, definition) = self.task(&caller, asked).await?;
+        let requested = (&*request.container_instance_id, &*request.task_id);
+        let (view, task, definition) = self.task(&caller, requested).await?;
         let Some(role_arn) = validate::task_role(&task, &definition, view.scope()) else {
             return Err(ApiError::client("The task has no role.").into_status());
         };
         let shared = self.shared();
-        let until = shared.host_now().plus(CREDENTIALS);
+        let until = shared.host_now().plus(CREDENTIALS_LIFETIME);
         let role = TaskRole {
             role_arn: role_arn.clone(),
             task_id: task.id.to_string(),
@@ -76,11 +76,11 @@ impl TaskEndpoints for Handlers {
     async fn protect_task(
         &self,
         request: Request<pb::ProtectTaskRequest>,
-    ) -> Answer<pb::ProtectTaskResponse> {
+    ) -> RpcResult<pb::ProtectTaskResponse> {
         let caller = Caller::of(&request);
         let (_, extensions, request) = request.into_parts();
-        let asked = (&*request.container_instance_id, &*request.task_id);
-        let (_, task, _) = self.task(&caller, asked).await?;
+        let requested = (&*request.container_instance_id, &*request.task_id);
+        let (_, task, _) = self.task(&caller, requested).await?;
         let (cluster, tasks) = (Some(task.cluster.to_string()), vec![task.id.to_string()]);
         let (mut protected, mut failures) = if request.protection_enabled.is_some() {
             let mut update = Request::new(ecs::UpdateTaskProtectionRequest {
@@ -90,13 +90,13 @@ impl TaskEndpoints for Handlers {
                 expires_in_minutes: request.expires_in_minutes,
             });
             *update.extensions_mut() = extensions;
-            let answer = self.update_task_protection(update).await?.into_inner();
-            (answer.protected_tasks, answer.failures)
+            let response = self.update_task_protection(update).await?.into_inner();
+            (response.protected_tasks, response.failures)
         } else {
             let mut get = Request::new(ecs::GetTaskProtectionRequest { cluster, tasks });
             *get.extensions_mut() = extensions;
-            let answer = self.get_task_protection(get).await?.into_inner();
-            (answer.protected_tasks, answer.failures)
+            let response = self.get_task_protection(get).await?.into_inner();
+            (response.protected_tasks, response.failures)
         };
         Ok(Response::new(pb::ProtectTaskResponse { protection: protected.pop(), failure: failures.pop() }))
     }
@@ -104,11 +104,11 @@ impl TaskEndpoints for Handlers {
     async fn get_task_tags(
         &self,
         request: Request<pb::GetTaskTagsRequest>,
-    ) -> Answer<pb::GetTaskTagsResponse> {
+    ) -> RpcResult<pb::GetTaskTagsResponse> {
         let caller = Caller::of(&request);
         let request = request.into_inner();
-        let asked = (&*request.container_instance_id, &*request.task_id);
-        let (view, task, _) = self.task(&caller, asked).await?;
+        let requested = (&*request.container_instance_id, &*request.task_id);
+        let (view, task, _) = self.task(&caller, requested).await?;
         let instance = view.instance(task.instance);
         Ok(Response::new(pb::GetTaskTagsResponse {
             task_tags: render::tags(&task.tags),
@@ -119,18 +119,19 @@ impl TaskEndpoints for Handlers {
     async fn get_container_secrets(
         &self,
         request: Request<pb::GetContainerSecretsRequest>,
-    ) -> Answer<pb::GetContainerSecretsResponse> {
+    ) -> RpcResult<pb::GetContainerSecretsResponse> {
         let caller = Caller::of(&request);
         let record = request.extensions().get::<CallRecord>().cloned();
         let request = request.into_inner();
-        let asked = (&*request.container_instance_id, &*request.task_id);
-        let (view, task, definition) = self.task(&caller, asked).await?;
+        let requested = (&*request.container_instance_id, &*request.task_id);
+        let (view, task, definition) = self.task(&caller, requested).await?;
         let deployment = self.shared().installation().await?;
         let workload = Workload { definition: &definition.definition, overrides: task.overrides.as_deref() };
         let role = workload.execution_role().map(|role| {
             ExecutionRole::new(role, &task, (&view, &deployment), self.shared().now(), record.as_ref())
         });
-        let places = Places { home: &view, deployment: &deployment, role, record: record.as_ref() };
+        let places =
+            ReferenceResolver { home: &view, deployment: &deployment, role, record: record.as_ref() };
         let found =
             self.shared().container_secrets(&request.container, (&task, &definition), &places).await?;
         Ok(Response::new(found))
@@ -139,7 +140,7 @@ impl TaskEndpoints for Handlers {
     async fn open_container_log(
         &self,
         request: Request<pb::OpenContainerLogRequest>,
-    ) -> Answer<pb::OpenContainerLogResponse> {
+    ) -> RpcResult<pb::OpenContainerLogResponse> {
         self.open_log(request).await?;
         Ok(Response::new(pb::OpenContainerLogResponse {}))
     }
@@ -147,7 +148,7 @@ impl TaskEndpoints for Handlers {
     async fn put_container_log(
         &self,
         request: Request<pb::PutContainerLogRequest>,
-    ) -> Answer<pb::PutContainerLogResponse> {
+    ) -> RpcResult<pb::PutContainerLogResponse> {
         let refused = self.put_log(request).await?.unwrap_or_default();
         Ok(Response::new(pb::PutContainerLogResponse { refused }))
     }
@@ -157,7 +158,10 @@ impl TaskEndpoints for Handlers {
 
 impl Caller {
     fn of<M>(request: &Request<M>) -> Self {
-        Self { region: Chosen::of(request.extensions()).cloned(), proven: Proven::of(request.metadata()) }
+        Self {
+            region: SelectedRegion::of(request.extensions()).cloned(),
+            proven: ProvenId::of(request.metadata()),
+        }
     }
 }
 

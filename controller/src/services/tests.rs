@@ -6,6 +6,7 @@ mod admin;
 mod agents;
 mod capacity_provider;
 mod cluster;
+mod collected_metrics;
 mod consensus;
 mod container_instance;
 mod controller;
@@ -17,7 +18,7 @@ mod generated;
 mod identity;
 mod layers;
 mod log;
-mod observed;
+mod missing_gateways;
 mod permissions;
 mod protection;
 mod pull;
@@ -30,7 +31,6 @@ mod sts;
 mod task;
 mod task_definition;
 mod task_set;
-mod unmade;
 
 /// Defines a test for each case, with its own controller. Each case declares an operation and an outcome, and the test
 /// checks that such a call was made.

@@ -18,8 +18,8 @@ use tonic::{Request, Response, Status, Streaming};
 use self::access::Failure;
 use self::operation::Job;
 use crate::api::error::{Error, IntoStatus as _};
-use crate::api::handlers::{Answer, Handlers, InCluster};
-use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
+use crate::api::handlers::{Handlers, RpcResult, ScopedRequest};
+use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
 
 mod access;
 pub(super) mod definition;
@@ -37,37 +37,40 @@ impl Volumes for Handlers {
     async fn describe_volumes(
         &self,
         request: Request<pb::DescribeVolumesRequest>,
-    ) -> Answer<pb::VolumesResponse> {
+    ) -> RpcResult<pb::VolumesResponse> {
         self.read(request, |request, view| Ok(render::volumes(validate::describe(request, view)?, view)))
             .await
     }
 
-    async fn move_volume(&self, request: Request<pb::MoveVolumeRequest>) -> Answer<pb::VolumesResponse> {
+    async fn move_volume(&self, request: Request<pb::MoveVolumeRequest>) -> RpcResult<pb::VolumesResponse> {
         self.change(request, validate::start_move, changed).await
     }
 
     async fn release_volume(
         &self,
         request: Request<pb::ReleaseVolumeRequest>,
-    ) -> Answer<pb::VolumesResponse> {
+    ) -> RpcResult<pb::VolumesResponse> {
         self.change(request, validate::release, changed).await
     }
 
-    async fn delete_volume(&self, request: Request<pb::DeleteVolumeRequest>) -> Answer<pb::VolumesResponse> {
+    async fn delete_volume(
+        &self,
+        request: Request<pb::DeleteVolumeRequest>,
+    ) -> RpcResult<pb::VolumesResponse> {
         self.change(request, validate::delete, changed).await
     }
 
     async fn cancel_volume_operation(
         &self,
         request: Request<pb::CancelVolumeOperationRequest>,
-    ) -> Answer<pb::VolumesResponse> {
+    ) -> RpcResult<pb::VolumesResponse> {
         self.change(request, validate::cancel, changed).await
     }
 
     async fn backup_volume(
         &self,
         request: Request<pb::BackupVolumeRequest>,
-    ) -> Answer<Self::BackupVolumeStream> {
+    ) -> RpcResult<Self::BackupVolumeStream> {
         let slot = self.shared().load.open_stream()?;
         let archive = if request.get_ref().live {
             let found = self.read(request, |request, view| {
@@ -78,7 +81,7 @@ impl Volumes for Handlers {
             access::open(self.shared(), host, &volume, Action::ExportLive, stream::pending().boxed())
         } else {
             let job = begin(self, request, validate::backup).await?;
-            let (sender, chunks) = mpsc::channel(CONDUIT_CHUNKS_IN_FLIGHT);
+            let (sender, chunks) = mpsc::channel(EXEC_CHUNKS_IN_FLIGHT);
             let failure = stream::once(async move { job.backup(sender).await })
                 .filter_map(|ended| async { ended.err().map(Err) });
             stream::select(ReceiverStream::new(chunks).map(Ok), failure).boxed()
@@ -93,7 +96,7 @@ impl Volumes for Handlers {
     async fn restore_volume(
         &self,
         request: Request<Streaming<pb::RestoreVolumeRequest>>,
-    ) -> Answer<Self::RestoreVolumeStream> {
+    ) -> RpcResult<Self::RestoreVolumeStream> {
         let slot = self.shared().load.open_stream()?;
         let (metadata, extensions, mut messages) = request.into_parts();
         let first = tokio::time::timeout(access::TIMEOUT, messages.message()).await.unwrap_or(Ok(None))?;
@@ -116,7 +119,7 @@ impl Volumes for Handlers {
     }
 }
 
-async fn begin<Q: InCluster<Scope = State>>(
+async fn begin<Q: ScopedRequest<Scope = State>>(
     handlers: &Handlers,
     request: Request<Q>,
     validate: fn(&Q, &State, &mut Admission) -> Accepted<Command>,
@@ -125,7 +128,7 @@ async fn begin<Q: InCluster<Scope = State>>(
         let volume = command.names.first().and_then(|name| view.volume(&command.cluster, name));
         volume
             .and_then(|volume| Job::of(handlers.shared(), view, volume))
-            .ok_or(Error::Vanished("the operation"))
+            .ok_or(Error::DeletedConcurrently("the operation"))
     });
     Ok(begun.await?.into_inner())
 }

@@ -1,13 +1,13 @@
 //! The event loop of one agent session, from the agent's hello until the session ends.
 
-use super::manifest::{Sent, confirm_stops};
-use super::network::Told;
-use super::reports::{Batch, Gathering, commit};
+use super::manifest::{SentManifest, confirm_stops};
+use super::network::SentNetwork;
+use super::reports::{Batch, PendingReports, commit};
 use super::restore::{DeferredStops, stale_reports};
 use super::*;
+use crate::pacing::Turn;
 use crate::proposer::ProposeError;
-use crate::raft::directory::Directory;
-use crate::turns::Turn;
+use crate::raft::peer_addresses::PeerAddresses;
 
 use berth_model::ecs::instance_health::Checks;
 use futures::FutureExt;
@@ -28,12 +28,12 @@ const STALL: Duration = Duration::from_millis(100);
 
 /// A chunk of a DNS names update is queued only when fewer messages than this are waiting, which bounds memory use
 /// during a mass reconnect.
-const QUEUED_PIECES: usize = 2;
+const MAX_QUEUED_CHUNKS: usize = 2;
 
 type InFlight = BoxFuture<'static, (u64, Result<(), ProposeError>)>;
 
 /// The identity of the agent that a session belongs to.
-pub(super) struct Place {
+pub(super) struct AgentIdentity {
     /// The instance's region, or `None` for the home region.
     pub(super) region: Option<Region>,
     pub(super) instance: InstanceId,
@@ -49,14 +49,14 @@ pub(super) struct Connection {
     credential: HostCredential,
     end: CancellationToken,
     manifest_changed: Arc<Notify>,
-    directory: watch::Receiver<Directory>,
+    directory: watch::Receiver<PeerAddresses>,
     fleet: watch::Receiver<Arc<Fleet>>,
-    told: Told,
-    names: watch::Receiver<names::All>,
-    told_names: names::Told,
+    sent_network: SentNetwork,
+    names: watch::Receiver<dns::NamesByRegion>,
+    sent_names: dns::SentNames,
     outbound: mpsc::Sender<pb::ControllerMessage>,
-    sent: Sent,
-    gathering: Gathering,
+    sent: SentManifest,
+    pending_reports: PendingReports,
     health: Option<Checks>,
     deferred: DeferredStops,
     in_flight: Option<InFlight>,
@@ -67,19 +67,19 @@ pub(super) struct Connection {
 }
 
 /// The reason why a session ended, for the log.
-pub(super) type End = &'static str;
+pub(super) type EndReason = &'static str;
 
 // === impl Connection ===
 
 impl Connection {
     pub(super) fn new(
         sessions: Sessions,
-        Place { region, instance, credential }: Place,
+        AgentIdentity { region, instance, credential }: AgentIdentity,
         end: CancellationToken,
         manifest_changed: Arc<Notify>,
         outbound: mpsc::Sender<pb::ControllerMessage>,
     ) -> Self {
-        let (sent, gathering) = (Sent::default(), Gathering::default());
+        let (sent, gathering) = (SentManifest::default(), PendingReports::default());
         let directory = sessions.consensus.directory();
         let fleet = sessions.fleet.subscribe();
         let names = sessions.names.subscribe();
@@ -92,12 +92,12 @@ impl Connection {
             manifest_changed,
             directory,
             fleet,
-            told: Told::default(),
+            sent_network: SentNetwork::default(),
             names,
-            told_names: names::Told::default(),
+            sent_names: dns::SentNames::default(),
             outbound,
             sent,
-            gathering,
+            pending_reports: gathering,
             health: None,
             deferred: DeferredStops::default(),
             in_flight: None,
@@ -111,26 +111,30 @@ impl Connection {
     }
 
     /// Runs the session until it ends, and returns the reason.
-    pub(super) async fn run(mut self, mut inbound: Streaming<pb::AgentMessage>, hello: pb::Hello) -> End {
-        let greeted = self.greet(&hello).await;
+    pub(super) async fn run(
+        mut self,
+        mut inbound: Streaming<pb::AgentMessage>,
+        hello: pb::Hello,
+    ) -> EndReason {
+        let greeted = self.send_welcome(&hello).await;
         if let Err(end) = greeted {
             return end;
         }
         let (mut heard, mut stalls) = (Instant::now(), 0);
         loop {
             self.propose_health();
-            self.propose_gathered();
+            self.propose_reports();
             let silence = heard + HEARTBEAT_INTERVAL * MISSED_HEARTBEATS;
             let step = tokio::select! {
                 biased;
                 // Cancel-safe: a token stays cancelled.
                 () = self.end.cancelled() => Err("it was replaced by a newer session, or closed by this controller"),
                 // Cancel-safe: the future stays in `in_flight` and resumes where it left off.
-                (sequence, result) = pending_or(&mut self.in_flight) => self.proposed(sequence, result).await,
+                (sequence, result) = pending_or(&mut self.in_flight) => self.on_proposal_result(sequence, result).await,
                 // Cancel-safe: `Notify` retains a permit that was not consumed.
-                () = self.manifest_changed.notified(), if self.has_manifest => self.send_difference().await,
+                () = self.manifest_changed.notified(), if self.has_manifest => self.send_manifest_delta().await,
                 // Cancel-safe: `changed` marks a value as seen only when it completes.
-                Ok(()) = self.directory.changed() => self.send_directory().await,
+                Ok(()) = self.directory.changed() => self.send_controllers().await,
                 // Cancel-safe: `changed` marks a value as seen only when it completes.
                 Ok(()) = self.fleet.changed(), if self.turn.is_none() => {
                     self.turn = Some(self.sessions.turns.request());
@@ -169,11 +173,14 @@ impl Connection {
         }
     }
 
-    async fn greet(&mut self, hello: &pb::Hello) -> Result<(), End> {
-        self.told = Told::greeted(hello);
-        self.told_names = names::Told::greeted(hello);
-        let caught_up =
-            self.sessions.caught_up(self.region.as_ref(), self.instance, hello.manifest_generation);
+    async fn send_welcome(&mut self, hello: &pb::Hello) -> Result<(), EndReason> {
+        self.sent_network = SentNetwork::from_hello(hello);
+        self.sent_names = dns::SentNames::from_hello(hello);
+        let caught_up = self.sessions.view_with_generation(
+            self.region.as_ref(),
+            self.instance,
+            hello.manifest_generation,
+        );
         let view = caught_up.await.map_err(|_| "this controller is behind the agent's manifest")?;
         let cluster = view.instance(self.instance).map(|instance| instance.cluster.clone());
         let cluster = cluster.ok_or("the instance no longer exists")?;
@@ -189,35 +196,35 @@ impl Connection {
             stale_reports: stale_reports(&view, self.instance, hello),
             heartbeat_interval_ms: u32::try_from(HEARTBEAT_INTERVAL.as_millis()).unwrap_or(u32::MAX),
         };
-        self.gathering.add(0, &hello.tasks);
+        self.pending_reports.add(0, &hello.tasks);
         self.send(controller_message::Message::Welcome(welcome)).await?;
-        self.send_directory().await?;
+        self.send_controllers().await?;
         self.turn = Some(self.sessions.turns.request());
         Ok(())
     }
 
     /// Sends the changes to the task network and the DNS names. The first manifest is sent after these updates, because
     /// its tasks need both the network and the names.
-    async fn send_updates(&mut self) -> Result<(), End> {
+    async fn send_updates(&mut self) -> Result<(), EndReason> {
         self.turn = None;
         self.send_network().await?;
         self.send_names().await?;
         if !self.has_manifest {
-            self.send_whole().await?;
+            self.send_full_manifest().await?;
         }
         Ok(())
     }
 
-    async fn receive(&mut self, message: pb::AgentMessage) -> Result<(), End> {
+    async fn receive(&mut self, message: pb::AgentMessage) -> Result<(), EndReason> {
         use agent_message::Message;
         self.check_credential().await?;
         match message.message {
             Some(Message::Reports(reports)) => {
-                self.gathering.add(reports.sequence, &reports.tasks);
+                self.pending_reports.add(reports.sequence, &reports.tasks);
                 Ok(())
             }
-            Some(Message::ManifestReply(reply)) => self.replied(&reply).await,
-            Some(Message::RenewLease(lease)) => self.renew(lease).await,
+            Some(Message::ManifestReply(reply)) => self.on_manifest_reply(&reply).await,
+            Some(Message::RenewLease(lease)) => self.renew_lease(lease).await,
             Some(Message::StopCandidates(candidates)) => self.confirm(&candidates).await,
             Some(Message::Health(health)) => {
                 self.health = Some(health.into());
@@ -232,16 +239,16 @@ impl Connection {
                 }
                 self.send(controller_message::Message::Heartbeat(pb::Heartbeat {})).await
             }
-            Some(Message::Usage(answer)) => {
-                self.sessions.usage.answered(answer);
+            Some(Message::Usage(response)) => {
+                self.sessions.usage.deliver_response(response);
                 Ok(())
             }
-            Some(Message::Samples(told)) => {
-                self.sessions.samples.note(&self.view(), self.instance, told);
+            Some(Message::Samples(reported)) => {
+                self.sessions.samples.enqueue(&self.view(), self.instance, reported);
                 Ok(())
             }
             Some(Message::Goodbye(_)) => {
-                self.note_end().await;
+                self.record_agent_shutdown().await;
                 Err("the agent shut down")
             }
             Some(Message::Hello(_)) => Err("the agent sent a second hello"),
@@ -251,7 +258,7 @@ impl Connection {
     }
 
     /// Records in the state that the agent has shut down, so that no new tasks are placed on its instance for now.
-    async fn note_end(&mut self) {
+    async fn record_agent_shutdown(&mut self) {
         let command = self.view().addressed(Command::EndAgent(self.instance));
         if let Err(error) = self.sessions.proposer.propose(command).await {
             // The leader still notices the agent's shutdown a few seconds later, from the missing heartbeats.
@@ -259,9 +266,9 @@ impl Connection {
         }
     }
 
-    async fn replied(&mut self, reply: &pb::ManifestReply) -> Result<(), End> {
+    async fn on_manifest_reply(&mut self, reply: &pb::ManifestReply) -> Result<(), EndReason> {
         match reply.verdict() {
-            pb::manifest_reply::Verdict::Gap => self.send_whole().await,
+            pb::manifest_reply::Verdict::Gap => self.send_full_manifest().await,
             pb::manifest_reply::Verdict::Refused => {
                 // No retry is needed: the next change sends a new manifest.
                 tracing::info!(
@@ -276,7 +283,7 @@ impl Connection {
         }
     }
 
-    async fn confirm(&mut self, candidates: &pb::StopCandidates) -> Result<(), End> {
+    async fn confirm(&mut self, candidates: &pb::StopCandidates) -> Result<(), EndReason> {
         // Tell the agent to stop tasks only after a linearizable read. Stale state could lack a task that should run.
         let Ok(view) = self.sessions.consensus.linearize().await else { return Ok(()) };
         let view = view.in_region(self.region.as_ref());
@@ -291,49 +298,49 @@ impl Connection {
                 );
                 self.send(controller_message::Message::StopConfirmation(confirmation)).await
             }
-            None => self.send_difference().await,
+            None => self.send_manifest_delta().await,
         }
     }
 
     /// Grants a lease if a linearizable read shows the instance as connected. See `berth_model::lease`.
-    async fn renew(&mut self, lease: pb::Lease) -> Result<(), End> {
+    async fn renew_lease(&mut self, lease: pb::Lease) -> Result<(), EndReason> {
         let current = tokio::time::timeout(HEARTBEAT_INTERVAL, self.sessions.consensus.linearize()).await;
         let Ok(Ok(view)) = current else { return Ok(()) };
         if !view.in_region(self.region.as_ref()).instance(self.instance).is_some_and(|it| it.connected) {
             return Ok(());
         }
         // Before its lease is renewed, the agent must learn which of its tasks were replaced.
-        self.send_difference().await?;
+        self.send_manifest_delta().await?;
         self.send(controller_message::Message::Lease(lease)).await
     }
 
-    async fn send_whole(&mut self) -> Result<(), End> {
+    async fn send_full_manifest(&mut self) -> Result<(), EndReason> {
         let view = self.view();
         self.has_manifest = true;
-        let manifest = self.sent.whole(&view, self.instance);
+        let manifest = self.sent.full(&view, self.instance);
         self.send(controller_message::Message::Manifest(manifest)).await
     }
 
-    async fn send_directory(&mut self) -> Result<(), End> {
+    async fn send_controllers(&mut self) -> Result<(), EndReason> {
         let addresses = self.directory.borrow_and_update().to_vec();
         self.send(controller_message::Message::Controllers(pb::Controllers { addresses })).await
     }
 
-    async fn send_network(&mut self) -> Result<(), End> {
+    async fn send_network(&mut self) -> Result<(), EndReason> {
         let fleet = Arc::clone(&self.fleet.borrow_and_update());
-        match self.told.news(fleet, self.region.as_ref(), self.instance) {
+        match self.sent_network.next_update(fleet, self.region.as_ref(), self.instance) {
             Some(message) => self.send(message).await,
             None => Ok(()),
         }
     }
 
-    async fn send_names(&mut self) -> Result<(), End> {
+    async fn send_names(&mut self) -> Result<(), EndReason> {
         let all = self.names.borrow_and_update().clone();
-        match self.told_names.news(&all, self.region.as_ref()) {
-            Some(names::News::Pieces(pieces)) => {
+        match self.sent_names.next_update(&all, self.region.as_ref()) {
+            Some(dns::PendingUpdate::Chunks(pieces)) => {
                 for piece in pieces {
                     if piece.has_more {
-                        let room = self.outbound.reserve_many(SESSION_QUEUE - QUEUED_PIECES + 1);
+                        let room = self.outbound.reserve_many(SESSION_QUEUE - MAX_QUEUED_CHUNKS + 1);
                         let room = tokio::time::timeout(SEND_TIMEOUT, room).await;
                         drop(room.map_err(|_| "the agent is not reading messages")?);
                     }
@@ -341,17 +348,19 @@ impl Connection {
                 }
                 Ok(())
             }
-            Some(names::News::Legacy(names)) => self.send(controller_message::Message::Names(*names)).await,
+            Some(dns::PendingUpdate::Legacy(names)) => {
+                self.send(controller_message::Message::Names(*names)).await
+            }
             None => Ok(()),
         }
     }
 
-    async fn send_difference(&mut self) -> Result<(), End> {
+    async fn send_manifest_delta(&mut self) -> Result<(), EndReason> {
         if !self.has_manifest {
             return self.send_updates().await;
         }
         let view = self.view();
-        match self.sent.difference(&view, self.instance) {
+        match self.sent.delta(&view, self.instance) {
             Some(delta) => self.send(controller_message::Message::ManifestDelta(delta)).await,
             None => Ok(()),
         }
@@ -369,12 +378,12 @@ impl Connection {
         }
     }
 
-    fn propose_gathered(&mut self) {
-        if self.in_flight.is_some() || self.gathering.is_empty() {
+    fn propose_reports(&mut self) {
+        if self.in_flight.is_some() || self.pending_reports.is_empty() {
             return;
         }
         let view = self.view();
-        let Batch { command, sequence } = self.gathering.take(self.instance, &view);
+        let Batch { command, sequence } = self.pending_reports.take(self.instance, &view);
         let command = command.map(|command| view.addressed(command));
         let proposer = self.sessions.proposer.clone();
         self.in_flight = Some(
@@ -389,7 +398,11 @@ impl Connection {
         );
     }
 
-    async fn proposed(&mut self, sequence: u64, result: Result<(), ProposeError>) -> Result<(), End> {
+    async fn on_proposal_result(
+        &mut self,
+        sequence: u64,
+        result: Result<(), ProposeError>,
+    ) -> Result<(), EndReason> {
         self.in_flight = None;
         match result {
             Ok(()) if sequence > 0 => {
@@ -410,19 +423,19 @@ impl Connection {
 
     /// Ends the session if its credential is no longer valid. Called for every message in either direction, so a
     /// revocation takes effect within one heartbeat.
-    async fn check_credential(&mut self) -> Result<(), End> {
+    async fn check_credential(&mut self) -> Result<(), EndReason> {
         let whole = self.sessions.consensus.view();
         if self.credential.check_instance(self.instance, &whole).is_ok() {
             return Ok(());
         }
-        self.sessions.conduits.end_of_instance(self.instance);
+        self.sessions.exec_streams.end_of_instance(self.instance);
         if whole.hosts().is_revoked(self.instance) {
-            self.note_end().await;
+            self.record_agent_shutdown().await;
         }
         Err("its credential is no longer accepted")
     }
 
-    async fn send(&mut self, message: controller_message::Message) -> Result<(), End> {
+    async fn send(&mut self, message: controller_message::Message) -> Result<(), EndReason> {
         self.check_credential().await?;
         let message = pb::ControllerMessage { message: Some(message) };
         self.outbound.send_timeout(message, SEND_TIMEOUT).await.map_err(|error| match error {

@@ -6,7 +6,7 @@ use berth_model::state::{Installation, State};
 use berth_proto::agent::v1 as pb;
 use tonic::Status;
 
-use super::{Sessions, unrecorded};
+use super::{Sessions, proposal_status};
 use crate::keyring::HostCredential;
 
 // === impl Sessions ===
@@ -28,7 +28,7 @@ impl Sessions {
             return credential.check_instance(instance, &view).map_err(denied);
         };
         if let Some(bind) = validate::bind(host, instance, &hello.cluster, &view).map_err(denied)? {
-            self.proposer.propose(bind).await.map_err(unrecorded)?;
+            self.proposer.propose(bind).await.map_err(proposal_status)?;
         }
         Ok(())
     }

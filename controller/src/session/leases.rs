@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 /// The longest step by which the clock that times the instances' leases advances. A leader uses the leases every
 /// second, so a longer gap means that this controller was stalled. The excess does not count against any instance.
-const LONGEST_STEP: Duration = Duration::from_secs(2);
+const MAX_STEP: Duration = Duration::from_secs(2);
 
 /// If this many instances that had stopped reporting reconnect within [`RECOVERY_WINDOW`], the leases of the instances
 /// that are still not reporting are extended.
@@ -41,11 +41,11 @@ struct Inner {
     now: Duration,
     /// When `now`, the clock that times the leases, was last advanced.
     advanced_at: Instant,
-    heard: BTreeMap<InstanceId, Duration>,
+    renewed_at: BTreeMap<InstanceId, Duration>,
     /// The instances that missed their heartbeats and have not reconnected.
     suspects: BTreeSet<InstanceId>,
     /// The times of the last few reconnections by instances that had missed their heartbeats.
-    returns: VecDeque<Duration>,
+    reconnects: VecDeque<Duration>,
     /// When at least [`RECOVERY_INSTANCES`] previously silent instances last reconnected within one
     /// [`RECOVERY_WINDOW`].
     recovering_at: Option<Duration>,
@@ -58,23 +58,23 @@ impl Inner {
         Self {
             now: Duration::ZERO,
             advanced_at: Instant::now(),
-            heard: BTreeMap::new(),
+            renewed_at: BTreeMap::new(),
             suspects: BTreeSet::new(),
-            returns: VecDeque::new(),
+            reconnects: VecDeque::new(),
             recovering_at: None,
         }
     }
 
     fn advance(&mut self) -> Duration {
         let before = std::mem::replace(&mut self.advanced_at, Instant::now());
-        self.now += (self.advanced_at - before).min(LONGEST_STEP);
+        self.now += (self.advanced_at - before).min(MAX_STEP);
         self.now
     }
 
-    fn note_return(&mut self) {
-        self.returns.push_back(self.now);
-        if self.returns.len() == RECOVERY_INSTANCES
-            && self.returns.pop_front().is_some_and(|first| self.now - first <= RECOVERY_WINDOW)
+    fn record_reconnect(&mut self) {
+        self.reconnects.push_back(self.now);
+        if self.reconnects.len() == RECOVERY_INSTANCES
+            && self.reconnects.pop_front().is_some_and(|first| self.now - first <= RECOVERY_WINDOW)
         {
             self.recovering_at = Some(self.now);
         }
@@ -96,13 +96,13 @@ impl Leases {
     }
 
     /// Renews the leases of these instances, whose agents are connected to some controller right now.
-    pub fn vouch(&self, instances: impl IntoIterator<Item = InstanceId>) {
+    pub fn renew(&self, instances: impl IntoIterator<Item = InstanceId>) {
         let mut leases = self.0.lock();
         let now = leases.advance();
         for id in instances {
-            leases.heard.insert(id, now);
+            leases.renewed_at.insert(id, now);
             if leases.suspects.remove(&id) {
-                leases.note_return();
+                leases.record_reconnect();
             }
         }
     }
@@ -117,7 +117,7 @@ impl Leases {
         let extended = leases.recovering_at.map_or(Duration::MAX, |at| window + (now - at));
         let mut silent = BTreeMap::new();
         for instance in state.instances().filter(|instance| instance.connected) {
-            let silence = now - leases.heard.get(&instance.id).copied().unwrap_or_default();
+            let silence = now - leases.renewed_at.get(&instance.id).copied().unwrap_or_default();
             if silence > window {
                 leases.suspects.insert(instance.id);
                 silent.insert(
@@ -132,17 +132,17 @@ impl Leases {
     /// Drops the leases of instances that no longer exist in any region.
     pub fn forget_unknown(&self, state: &Installation) {
         let mut leases = self.0.lock();
-        leases.heard.retain(|id, _| state.region_of_instance(*id).is_some());
+        leases.renewed_at.retain(|id, _| state.region_of_instance(*id).is_some());
         leases.suspects.retain(|id| state.region_of_instance(*id).is_some());
     }
 
     /// Returns the instances that have come back: the state records them as lost or without an agent, but their lease
     /// was renewed within `window`.
-    pub fn returned(&self, state: &State, window: Duration) -> Vec<InstanceId> {
+    pub fn reconnected(&self, state: &State, window: Duration) -> Vec<InstanceId> {
         let mut leases = self.0.lock();
         let now = leases.advance();
         let lost = state.instances().filter(|instance| !instance.has_agent());
-        let vouched = |id: &InstanceId| leases.heard.get(id).is_some_and(|heard| now - *heard <= window);
+        let vouched = |id: &InstanceId| leases.renewed_at.get(id).is_some_and(|heard| now - *heard <= window);
         lost.map(|instance| instance.id).filter(vouched).collect()
     }
 }

@@ -16,14 +16,14 @@ use tokio::time::MissedTickBehavior;
 use super::Sessions;
 use super::leases::Leases;
 use crate::raft::Leadership;
-use crate::traffic::{Heard, Proxies};
+use crate::traffic::{Proxies, ProxyReports};
 
 /// The interval between liveness reports. Three reports fit easily into the shortest time after which an instance may
 /// be declared lost.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// After this many consecutive failed liveness reports, the controller disconnects its agents.
-const FAILURES: u32 = 4;
+const MAX_FAILURES: u32 = 4;
 
 /// The count of consecutive failed liveness reports.
 #[derive(Default)]
@@ -34,14 +34,14 @@ struct Failures {
 }
 
 /// Sends a liveness report every second, until cancelled. The leader renews the leases directly, without an RPC.
-pub async fn report(sessions: Sessions, leases: Leases, proxies: Proxies, heard: Heard) {
+pub async fn report(sessions: Sessions, leases: Leases, proxies: Proxies, proxy_reports: ProxyReports) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut failures = Failures::default();
     loop {
         ticks.tick().await;
-        let told = tell_leader(&sessions, &leases, (&proxies, &heard)).await;
-        let is_cut_off = failures.record(told, &sessions.consensus.leadership().borrow());
+        let reported = report_to_leader(&sessions, &leases, (&proxies, &proxy_reports)).await;
+        let is_cut_off = failures.record(reported, &sessions.consensus.leadership().borrow());
         sessions.is_cut_off.store(is_cut_off, Ordering::Relaxed);
         if is_cut_off && !sessions.registry().is_empty() {
             tracing::warn!(
@@ -56,13 +56,17 @@ pub async fn report(sessions: Sessions, leases: Leases, proxies: Proxies, heard:
     }
 }
 
-async fn tell_leader(sessions: &Sessions, leases: &Leases, (proxies, heard): (&Proxies, &Heard)) -> bool {
+async fn report_to_leader(
+    sessions: &Sessions,
+    leases: &Leases,
+    (proxies, heard): (&Proxies, &ProxyReports),
+) -> bool {
     let live = sessions.registry().live();
     let leader = sessions.consensus.leadership().borrow().leader.clone();
     let Some(leader) = leader else { return false };
     if leader.id == sessions.consensus.id() {
-        leases.vouch(live);
-        heard.vouch(proxies.live());
+        leases.renew(live);
+        heard.record_live(proxies.live());
         // A leader that has lost its quorum still appears as `leader`, because it cannot learn of its successor. So
         // check `is_leader`.
         return sessions.consensus.leadership().borrow().is_leader;
@@ -89,7 +93,7 @@ impl Failures {
             self.term = leadership.term;
         }
         self.count = if has_succeeded || has_new_leader { 0 } else { self.count.saturating_add(1) };
-        self.count >= FAILURES
+        self.count >= MAX_FAILURES
     }
 }
 

@@ -23,7 +23,7 @@ use crate::limits::{LOG_CHUNKS_IN_FLIGHT, LOG_STREAMS};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     #[error("the instance's agent is not connected to this controller")]
-    NotHere,
+    AgentNotConnected,
     #[error("the limit of {LOG_STREAMS} open log streams is reached")]
     TooMany,
 }
@@ -47,7 +47,7 @@ pub struct LogStream {
     chunks: mpsc::Receiver<pb::LogChunk>,
     /// Cancelled when the agent's session ends, after which no more chunks are expected.
     session_end: CancellationToken,
-    is_over: bool,
+    is_finished: bool,
     request_id: String,
     instance: InstanceId,
     logs: Logs,
@@ -62,7 +62,7 @@ impl Logs {
 
     /// Requests a task's output from an instance's agent. Assigns the request's id.
     pub fn open(&self, instance: InstanceId, request: pb::OpenLogs) -> Result<LogStream, OpenError> {
-        let entry = self.registry.get(instance).ok_or(OpenError::NotHere)?;
+        let entry = self.registry.get(instance).ok_or(OpenError::AgentNotConnected)?;
         let request_id = format!("{:032x}", self.entropy.u128());
         let (sender, chunks) = mpsc::channel(LOG_CHUNKS_IN_FLIGHT);
         {
@@ -75,7 +75,7 @@ impl Logs {
         let stream = LogStream {
             chunks,
             session_end: entry.end,
-            is_over: false,
+            is_finished: false,
             request_id: request_id.clone(),
             instance,
             logs: self.clone(),
@@ -84,7 +84,7 @@ impl Logs {
         let message =
             pb::ControllerMessage { message: Some(pb::controller_message::Message::OpenLogs(open)) };
         // If the session's queue is full, the session is about to be closed. The caller retries.
-        entry.outbound.try_send(message).map_err(|_| OpenError::NotHere)?;
+        entry.outbound.try_send(message).map_err(|_| OpenError::AgentNotConnected)?;
         Ok(stream)
     }
 
@@ -96,7 +96,7 @@ impl Logs {
         let Some(first) = chunks.next().await.transpose()? else { return Ok(()) };
         let request_id = first.request_id.clone();
         let Some(receiver) = self.waiting.lock().get(&request_id).cloned() else { return Ok(()) };
-        let result = pass_on(first, &mut chunks, &receiver).await;
+        let result = forward_chunks(first, &mut chunks, &receiver).await;
         self.finish(&request_id);
         result
     }
@@ -107,7 +107,7 @@ impl Logs {
     }
 }
 
-async fn pass_on(
+async fn forward_chunks(
     first: pb::LogChunk,
     chunks: &mut (impl Stream<Item = Result<pb::LogChunk, Status>> + Unpin),
     receiver: &mpsc::Sender<pb::LogChunk>,
@@ -131,7 +131,7 @@ impl LogStream {
     /// # Errors
     /// Returns [`SessionEnded`] once if the agent's session ends before the log does.
     pub async fn next(&mut self) -> Option<Result<pb::LogChunk, SessionEnded>> {
-        if self.is_over {
+        if self.is_finished {
             return None;
         }
         let next = tokio::select! {
@@ -141,7 +141,7 @@ impl LogStream {
             // Cancel-safe: the token stays cancelled.
             () = self.session_end.cancelled() => Some(Err(SessionEnded)),
         };
-        self.is_over = !matches!(next, Some(Ok(_)));
+        self.is_finished = !matches!(next, Some(Ok(_)));
         next
     }
 }

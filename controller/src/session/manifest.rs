@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use berth_model::core::id::{Generation, InstanceId, TaskId};
-use berth_model::ec2::network::Membership;
+use berth_model::ec2::network::AwsvpcConfig;
 use berth_model::ecr::view::resolve;
 use berth_model::ecs::task::{DesiredStatus, Task};
 use berth_model::ecs::view::fargate;
@@ -14,16 +14,16 @@ use berth_proto::agent::v1 as pb;
 
 /// The manifest that a session has sent so far, so that the next message can be a delta.
 #[derive(Debug, Default)]
-pub(super) struct Sent {
+pub(super) struct SentManifest {
     generation: Generation,
     tasks: BTreeMap<TaskId, DesiredStatus>,
 }
 
-// === impl Sent ===
+// === impl SentManifest ===
 
-impl Sent {
+impl SentManifest {
     /// Returns the instance's full manifest in `state`, and records it as sent.
-    pub(super) fn whole(&mut self, state: &State, instance: InstanceId) -> pb::Manifest {
+    pub(super) fn full(&mut self, state: &State, instance: InstanceId) -> pb::Manifest {
         self.generation = generation(state, instance);
         self.tasks = desired(state, instance);
         pb::Manifest {
@@ -37,7 +37,7 @@ impl Sent {
     }
 
     /// Returns the changes since the last manifest that was sent, or `None` if there is no newer generation.
-    pub(super) fn difference(&mut self, state: &State, instance: InstanceId) -> Option<pb::ManifestDelta> {
+    pub(super) fn delta(&mut self, state: &State, instance: InstanceId) -> Option<pb::ManifestDelta> {
         let generation = generation(state, instance);
         if generation <= self.generation {
             return None;
@@ -90,11 +90,15 @@ pub(super) fn generation(state: &State, instance: InstanceId) -> Generation {
 }
 
 fn desired(state: &State, instance: InstanceId) -> BTreeMap<TaskId, DesiredStatus> {
-    state.tasks_on(instance).filter(|task| task.is_on_manifest()).map(|task| (task.id, task.told())).collect()
+    state
+        .tasks_on(instance)
+        .filter(|task| task.is_on_manifest())
+        .map(|task| (task.id, task.desired_for_agent()))
+        .collect()
 }
 
 fn render(state: &State, task: &Task) -> pb::ManifestTask {
-    let desired_status = match task.told() {
+    let desired_status = match task.desired_for_agent() {
         DesiredStatus::Running => pb::DesiredTaskStatus::Running,
         DesiredStatus::Stopped => pb::DesiredTaskStatus::Stopped,
     };
@@ -133,7 +137,7 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
             .as_ref()
             .map(|network| groups(state, task, network))
             .unwrap_or_default(),
-        keeps_off_host: fargate::is_one(task),
+        keeps_off_host: fargate::is_fargate_task(task),
         interface: task.scheduling.interface.as_ref().map(|interface| interface.to_message()),
         awaited_ports: instances::awaited_ports(state, task),
         search_domain: state.search_domain(task).unwrap_or_default().to_owned(),
@@ -141,7 +145,7 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
 }
 
 /// Returns a task's security groups, and the groups that admit proxies to its ports.
-fn groups(state: &State, task: &Task, network: &Membership) -> Vec<String> {
+fn groups(state: &State, task: &Task, network: &AwsvpcConfig) -> Vec<String> {
     let ports = connect::proxy_groups(state, task);
     network.security_groups.iter().cloned().chain(ports).collect()
 }

@@ -5,48 +5,48 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_model::core::id::{InstanceId, Region};
-use berth_model::task_network::view::{Fleet, News};
+use berth_model::task_network::view::{Fleet, NetworkUpdate};
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::controller_message::Message;
 use tokio::time::Instant;
 
 use super::Sessions;
-use crate::feed::{Changes, Ended, Event, Feed, Subscription};
-use crate::limits::NETWORK_PAUSE;
+use crate::feed::{Changes, Event, Feed, FeedClosed, Subscription};
+use crate::limits::NETWORK_DEBOUNCE;
 
 /// The task network state that a session has sent to its agent, and the agent's capabilities.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct SentNetwork {
     /// The last version of the network that was sent.
     last: Option<Arc<Fleet>>,
     /// Whether the agent understands deltas. Otherwise every update contains the whole network.
-    takes_deltas: bool,
+    supports_deltas: bool,
     /// True if the agent does not use the task network, and so is sent no network updates.
     is_ignored: bool,
     /// Whether the agent is sent digests of its network configuration, which let it reuse its copy after a reconnect.
-    takes_digests: bool,
+    supports_digests: bool,
     /// The digests of the agent's copy of the network, from its `Hello` message. `None` once the parts that differ have
     /// been sent.
     resumed: Option<BTreeMap<String, u64>>,
 }
 
-// === impl Told ===
+// === impl SentNetwork ===
 
-impl Told {
+impl SentNetwork {
     /// Creates the record of what an agent knows about the task network, from the capabilities and digests in its hello
     /// message.
-    pub(super) fn greeted(hello: &pb::Hello) -> Self {
+    pub(super) fn from_hello(hello: &pb::Hello) -> Self {
         Self {
             last: None,
-            takes_deltas: hello.takes_network_deltas,
+            supports_deltas: hello.takes_network_deltas,
             is_ignored: hello.ignores_network,
-            takes_digests: hello.resume.is_some(),
+            supports_digests: hello.resume.is_some(),
             resumed: hello.resume.as_ref().map(|resume| resume.network.clone()),
         }
     }
 
     /// Returns the message that brings the agent up to date with `fleet`, or `None` if there is nothing to send.
-    pub(super) fn news(
+    pub(super) fn next_update(
         &mut self,
         fleet: Arc<Fleet>,
         region: Option<&Region>,
@@ -64,19 +64,24 @@ impl Told {
         };
         self.last = Some(fleet);
         news.map(|news| match news {
-            News::Whole(whole) => Message::Network(whole),
-            News::Delta(delta) => Message::NetworkDelta(delta),
+            NetworkUpdate::Full(whole) => Message::Network(whole),
+            NetworkUpdate::Delta(delta) => Message::NetworkDelta(delta),
         })
     }
 
-    fn since_last(&self, fleet: &Fleet, region: Option<&Region>, instance: InstanceId) -> Option<News> {
+    fn since_last(
+        &self,
+        fleet: &Fleet,
+        region: Option<&Region>,
+        instance: InstanceId,
+    ) -> Option<NetworkUpdate> {
         let news = match &self.last {
-            Some(last) => Some(fleet.news(last, region, instance)?),
+            Some(last) => Some(fleet.update_since(last, region, instance)?),
             None => None,
         };
-        let news = news.filter(|_| self.takes_deltas);
-        let mut news = news.or_else(|| fleet.whole(region, instance).map(News::Whole))?;
-        if self.takes_digests {
+        let news = news.filter(|_| self.supports_deltas);
+        let mut news = news.or_else(|| fleet.snapshot(region, instance).map(NetworkUpdate::Full))?;
+        if self.supports_digests {
             fleet.add_digests(&mut news, region, instance);
         }
         Some(news)
@@ -98,8 +103,8 @@ impl Sessions {
                 continue;
             }
             // Changes come in bursts, so batch each burst into one update.
-            let is_over = gather(&mut fleet, &feed, &mut changes, not_before).await;
-            not_before = Instant::now() + self.broadcast_pause();
+            let is_over = batch_changes(&mut fleet, &feed, &mut changes, not_before).await;
+            not_before = Instant::now() + self.broadcast_interval();
             self.fleet.send_replace(Arc::new(fleet.clone()));
             if is_over {
                 return;
@@ -109,15 +114,20 @@ impl Sessions {
 }
 
 /// Applies further changes to `fleet` until the batching pause is over. Returns `true` if the feed has ended.
-async fn gather(fleet: &mut Fleet, feed: &Feed, changes: &mut Subscription, not_before: Instant) -> bool {
-    let pause = not_before.max(Instant::now() + NETWORK_PAUSE);
+async fn batch_changes(
+    fleet: &mut Fleet,
+    feed: &Feed,
+    changes: &mut Subscription,
+    not_before: Instant,
+) -> bool {
+    let pause = not_before.max(Instant::now() + NETWORK_DEBOUNCE);
     while Instant::now() < pause {
         // Cancel-safe: an event that was not returned stays in the subscription.
         match tokio::time::timeout_at(pause, changes.next()).await {
             Ok(Ok(event)) => {
                 follow(fleet, feed, event);
             }
-            Ok(Err(Ended)) => return true,
+            Ok(Err(FeedClosed)) => return true,
             Err(_pause_is_over) => break,
         }
     }
@@ -128,8 +138,8 @@ async fn gather(fleet: &mut Fleet, feed: &Feed, changes: &mut Subscription, not_
 fn follow(fleet: &mut Fleet, feed: &Feed, event: Event) -> bool {
     match event {
         Event::Changed(Changes { revision, region, changes }) => {
-            fleet.follow(&feed.view().in_region(region.as_ref()), revision, &changes)
+            fleet.apply_changes(&feed.view().in_region(region.as_ref()), revision, &changes)
         }
-        Event::Missed { .. } => fleet.renew(&feed.view()),
+        Event::Missed { .. } => fleet.rebuild(&feed.view()),
     }
 }

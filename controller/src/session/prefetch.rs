@@ -16,7 +16,7 @@ use berth_proto::agent::v1 as pb;
 use tokio::time::Instant;
 
 use super::registry::Registry;
-use crate::limits::{PREFETCH_PAUSE, PREFETCHES_REMEMBERED};
+use crate::limits::{PREFETCH_DELAY, TRACKED_PREFETCHES};
 
 /// Identifies a service by its region and its key.
 pub(super) type Key = (Option<Region>, ServiceKey);
@@ -34,18 +34,18 @@ pub(super) struct Hints {
 
 impl Hints {
     /// Schedules an image prefetch hint for agents if the changed service has started a new deployment.
-    pub(super) fn notice(&mut self, view: &State, service: &ServiceKey) {
+    pub(super) fn schedule(&mut self, view: &State, service: &ServiceKey) {
         let primary = view.service(service).and_then(|service| service.primary());
         let Some(primary) = primary.filter(|primary| primary.rollout == Rollout::InProgress) else { return };
         let key = (view.region().cloned(), service.clone());
         if self.seen.get(&key) == Some(&primary.id) {
             return;
         }
-        if self.seen.len() >= PREFETCHES_REMEMBERED {
+        if self.seen.len() >= TRACKED_PREFETCHES {
             self.seen.clear();
         }
         self.seen.insert(key.clone(), primary.id);
-        self.due.push_back((Instant::now() + PREFETCH_PAUSE, key));
+        self.due.push_back((Instant::now() + PREFETCH_DELAY, key));
     }
 
     /// Waits until the next image prefetch hint is due, and returns the service that it is for. Cancel-safe: the hint
@@ -62,7 +62,7 @@ impl Hints {
 }
 
 /// Sends a prefetch hint to the connected agents that may get a task of the service but do not have one yet.
-pub(super) fn tell(view: &State, service: &ServiceKey, registry: &Registry) {
+pub(super) fn send_hints(view: &State, service: &ServiceKey, registry: &Registry) {
     let Some(found) = view.service(service).and_then(|service| prefetch(view, service)) else { return };
     let (builtin_images, images) = found.images.into_iter().partition(|image| resolve(image, view).is_some());
     let wanted = pb::Prefetch { images, builtin_images, service: service.name.to_string() };

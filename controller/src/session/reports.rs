@@ -17,7 +17,7 @@ use crate::proposer::{ProposeError, Proposer};
 
 /// The task reports that are not proposed yet, and the sequence number to acknowledge once they are committed.
 #[derive(Debug, Default)]
-pub(super) struct Gathering {
+pub(super) struct PendingReports {
     tasks: BTreeMap<TaskId, TaskReport>,
     sequence: u64,
 }
@@ -40,9 +40,9 @@ pub(super) async fn commit(proposer: &Proposer, reports: Command) -> Result<(), 
     }
 }
 
-// === impl Gathering ===
+// === impl PendingReports ===
 
-impl Gathering {
+impl PendingReports {
     /// Adds the reports of one message. Each invalid report is logged and dropped.
     pub(super) fn add(&mut self, sequence: u64, reports: &[pb::TaskReport]) {
         self.sequence = self.sequence.max(sequence);

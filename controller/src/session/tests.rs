@@ -11,7 +11,7 @@ use berth_model::ecs::cluster::{Cluster, ClusterStatus};
 use berth_model::state::Installation;
 use berth_proto::ecs::v1 as ecs;
 
-use super::network::Told;
+use super::network::SentNetwork;
 use super::*;
 use crate::raft::tests::harness;
 
@@ -51,9 +51,9 @@ async fn a_lagging_controller_catches_up_to_the_agents_manifest() {
     let entropy = Entropy::seeded(1);
     let shutdown = Shutdown::new();
     let sessions =
-        Sessions::new(follower.clone(), Addressing::DEFAULT, Turns::start(&shutdown), entropy, shutdown);
+        Sessions::new(follower.clone(), Addressing::DEFAULT, TurnQueue::start(&shutdown), entropy, shutdown);
     // The follower lags, because it learns of a commit only with the leader's next message.
-    let view = sessions.caught_up(None, id, generation).await.unwrap();
+    let view = sessions.view_with_generation(None, id, generation).await.unwrap();
     assert_eq!(manifest::generation(&view, id), generation);
 }
 
@@ -78,7 +78,7 @@ pub(super) fn join(state: &mut Installation, number: u8) -> InstanceId {
         address: format!("10.0.0.{number}"),
         ..hello()
     };
-    let place = place(&hello, state, &Addressing::DEFAULT).unwrap();
+    let place = instance_network(&hello, state, &Addressing::DEFAULT).unwrap();
     let (id, register) =
         from_hello(&hello, place, &Addressing::DEFAULT, state, Timestamp::default()).unwrap();
     apply(state, register);
@@ -94,21 +94,22 @@ fn network_updates_are_deltas_only_if_the_agent_supports_them() {
     join(&mut state, 2);
     let two = Arc::new(Fleet::of(&state, Addressing::DEFAULT));
     for takes_deltas in [true, false] {
-        let mut told = Told::greeted(&pb::Hello { takes_network_deltas: takes_deltas, ..hello() });
-        let Some(Message::Network(whole)) = told.news(alone.clone(), None, id) else {
+        let mut reported =
+            SentNetwork::from_hello(&pb::Hello { takes_network_deltas: takes_deltas, ..hello() });
+        let Some(Message::Network(whole)) = reported.next_update(alone.clone(), None, id) else {
             panic!("nothing whole")
         };
         assert!(whole.peers.is_empty());
-        let peers = match told.news(two.clone(), None, id) {
+        let peers = match reported.next_update(two.clone(), None, id) {
             Some(Message::NetworkDelta(delta)) if takes_deltas => delta.peers,
             Some(Message::Network(whole)) if !takes_deltas => whole.peers,
             other => panic!("{other:?}"),
         };
         assert_eq!(peers.len(), 1);
-        assert_eq!(told.news(two.clone(), None, id), None, "it knows");
+        assert_eq!(reported.next_update(two.clone(), None, id), None, "it knows");
     }
-    let mut told = Told::greeted(&pb::Hello { ignores_network: true, ..hello() });
-    assert_eq!(told.news(two, None, id), None, "it has no use for it");
+    let mut reported = SentNetwork::from_hello(&pb::Hello { ignores_network: true, ..hello() });
+    assert_eq!(reported.next_update(two, None, id), None, "it has no use for it");
 }
 
 #[test]
@@ -119,10 +120,11 @@ fn an_agent_that_resumes_is_not_sent_the_network_again() {
     join(&mut state, 2);
     let greet = |network| {
         let resume = Some(pb::Resume { network, ..Default::default() });
-        let mut told = Told::greeted(&pb::Hello { takes_network_deltas: true, resume, ..hello() });
+        let mut reported =
+            SentNetwork::from_hello(&pb::Hello { takes_network_deltas: true, resume, ..hello() });
         let not_started = Arc::new(Fleet::new(Addressing::DEFAULT));
-        assert_eq!(told.news(not_started, None, id), None);
-        told.news(Arc::new(Fleet::of(&state, Addressing::DEFAULT)), None, id)
+        assert_eq!(reported.next_update(not_started, None, id), None);
+        reported.next_update(Arc::new(Fleet::of(&state, Addressing::DEFAULT)), None, id)
     };
     let Some(Message::Network(whole)) = greet(Default::default()) else { panic!("nothing whole") };
     assert_eq!(whole.peers.len(), 1);
@@ -133,10 +135,10 @@ fn an_agent_that_resumes_is_not_sent_the_network_again() {
 #[test]
 fn names_are_not_sent_before_the_controller_has_computed_them() {
     for resume in [None, Some(pb::Resume::default())] {
-        let mut told = names::Told::greeted(&pb::Hello { takes_names: true, resume, ..hello() });
-        assert!(told.news(&names::All::default(), None).is_none());
+        let mut reported = dns::SentNames::from_hello(&pb::Hello { takes_names: true, resume, ..hello() });
+        assert!(reported.next_update(&dns::NamesByRegion::default(), None).is_none());
         let computed = Arc::new([(None, Default::default())].into());
-        assert!(told.news(&computed, None).is_some());
-        assert!(told.news(&computed, None).is_none(), "it has them");
+        assert!(reported.next_update(&computed, None).is_some());
+        assert!(reported.next_update(&computed, None).is_none(), "it has them");
     }
 }

@@ -14,75 +14,79 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::registry::Registry;
-use crate::limits::USAGE_QUESTIONS;
+use crate::limits::USAGE_QUERIES;
 
 /// How long an agent may take to respond to a usage query.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a usage query failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AskError {
+pub enum QueryError {
     #[error("the instance's agent is not connected to this controller")]
-    NotHere,
-    #[error("the limit of {USAGE_QUESTIONS} concurrent usage requests is reached")]
+    AgentNotConnected,
+    #[error("the limit of {USAGE_QUERIES} concurrent usage requests is reached")]
     TooMany,
-    #[error("the instance's agent did not respond within {} s", ANSWER_TIMEOUT.as_secs())]
-    Silent,
+    #[error("the instance's agent did not respond within {} s", RESPONSE_TIMEOUT.as_secs())]
+    Timeout,
 }
 
 /// The pending usage queries to this controller's agents. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Questions {
+pub struct UsageQueries {
     registry: Registry,
     entropy: Entropy,
     waiting: Arc<Mutex<BTreeMap<String, oneshot::Sender<pb::Usage>>>>,
 }
 
 /// A guard that removes a pending query when its caller stops waiting.
-struct Asked<'a> {
-    questions: &'a Questions,
+struct QueryGuard<'a> {
+    queries: &'a UsageQueries,
     id: String,
 }
 
-// === impl Questions ===
+// === impl UsageQueries ===
 
-impl Questions {
+impl UsageQueries {
     pub(super) fn new(registry: Registry, entropy: Entropy) -> Self {
         Self { registry, entropy, waiting: Arc::default() }
     }
 
     /// Sends a usage query to an instance's agent and waits for the response. Assigns the query's id.
-    pub async fn ask(&self, instance: InstanceId, question: pb::ReadUsage) -> Result<pb::Usage, AskError> {
-        let entry = self.registry.get(instance).ok_or(AskError::NotHere)?;
-        let asked = Asked { questions: self, id: format!("{:032x}", self.entropy.u128()) };
-        let (sender, answer) = oneshot::channel();
+    pub async fn query(
+        &self,
+        instance: InstanceId,
+        question: pb::ReadUsage,
+    ) -> Result<pb::Usage, QueryError> {
+        let entry = self.registry.get(instance).ok_or(QueryError::AgentNotConnected)?;
+        let requested = QueryGuard { queries: self, id: format!("{:032x}", self.entropy.u128()) };
+        let (sender, response) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock();
-            if waiting.len() >= USAGE_QUESTIONS {
-                return Err(AskError::TooMany);
+            if waiting.len() >= USAGE_QUERIES {
+                return Err(QueryError::TooMany);
             }
-            waiting.insert(asked.id.clone(), sender);
+            waiting.insert(requested.id.clone(), sender);
         }
-        let question = pb::ReadUsage { request_id: asked.id.clone(), ..question };
+        let question = pb::ReadUsage { request_id: requested.id.clone(), ..question };
         let message = pb::controller_message::Message::ReadUsage(question);
         let message = pb::ControllerMessage { message: Some(message) };
-        entry.outbound.try_send(message).map_err(|_| AskError::NotHere)?;
-        match tokio::time::timeout(ANSWER_TIMEOUT, answer).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) | Err(_) => Err(AskError::Silent),
+        entry.outbound.try_send(message).map_err(|_| QueryError::AgentNotConnected)?;
+        match tokio::time::timeout(RESPONSE_TIMEOUT, response).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(_)) | Err(_) => Err(QueryError::Timeout),
         }
     }
 
     /// Passes an agent's response to the caller that is waiting for it.
-    pub(super) fn answered(&self, answer: pb::Usage) {
-        if let Some(waiting) = self.waiting.lock().remove(&answer.request_id) {
-            let _ = waiting.send(answer);
+    pub(super) fn deliver_response(&self, response: pb::Usage) {
+        if let Some(waiting) = self.waiting.lock().remove(&response.request_id) {
+            let _ = waiting.send(response);
         }
     }
 }
 
-impl Drop for Asked<'_> {
+impl Drop for QueryGuard<'_> {
     fn drop(&mut self) {
-        self.questions.waiting.lock().remove(&self.id);
+        self.queries.waiting.lock().remove(&self.id);
     }
 }

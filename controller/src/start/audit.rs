@@ -14,7 +14,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::api::audit::Trail;
 use crate::raft::Consensus;
 use crate::store::audit::sweep;
-use crate::store::logs::{Disk, Kind, LogArchive, OpenError, Quorum, fill};
+use crate::store::logs::{Disk, Kind, LogArchive, OpenError, ReplicatedArchive, fill};
 
 /// The running audit trail.
 pub(super) struct Audit {
@@ -49,7 +49,8 @@ impl Audit {
         };
         let (disk, writer) = Disk::open_as(Kind::Audit, directory, mib.saturating_mul(1 << 20))?;
         shutdown.spawn("audit archive", OnError::Shutdown, writer.run(stop.clone(), entropy.clone()));
-        let quorum = Quorum::new(consensus.clone(), Some(disk.clone()), shutdown.child()).of(Kind::Audit);
+        let quorum = ReplicatedArchive::new(consensus.clone(), Some(disk.clone()), shutdown.child())
+            .with_kind(Kind::Audit);
         let archive: Arc<dyn LogArchive> = Arc::new(quorum.clone());
         let trail = Trail::new(Some(archive), scope, clock, entropy.clone());
         let copies = fill(disk.clone(), quorum, entropy.clone());

@@ -24,23 +24,23 @@ use crate::raft::Consensus;
 use crate::raft::consensus::ReadError;
 
 /// The pause between attempts to write a new installation's initial state. Each attempt also waits for a leader.
-const BIRTH_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Bootstraps or joins a Raft cluster, unless this controller is already a member.
-pub(super) async fn enter(
+pub(super) async fn bootstrap_or_join(
     config: &Config,
     identity: &ClusterIdentity,
     consensus: &Consensus,
     (clock, entropy): (&Clock, &Entropy),
 ) -> Result<(), Error> {
-    if let Some(others) = consensus.joining() {
+    if let Some(others) = consensus.join_addresses() {
         let members = consensus.join(others).await;
         tracing::info!(controllers = members.len(), "this controller joined the existing cluster");
         return Ok(());
     }
     if config.bootstrap {
         consensus.bootstrap().await.map_err(Error::Bootstrap)?;
-        return give_birth(identity, consensus, clock, entropy).await;
+        return ensure_initial_state(identity, consensus, clock, entropy).await;
     }
     if !config.join.is_empty() && !consensus.is_voter(consensus.id()) {
         let members = consensus.join(&config.join).await;
@@ -51,7 +51,7 @@ pub(super) async fn enter(
 
 /// Writes the initial state, unless the installation already has it. Waits for a quorum indefinitely, because
 /// `--bootstrap` may still be set when an old installation restarts, one controller at a time.
-async fn give_birth(
+async fn ensure_initial_state(
     identity: &ClusterIdentity,
     consensus: &Consensus,
     clock: &Clock,
@@ -60,26 +60,28 @@ async fn give_birth(
     loop {
         let failure = match consensus.linearize().await {
             Ok(view) if view.cluster_id() == identity.cluster_id => return Ok(()),
-            Ok(view) => match be_born(&view, identity, consensus, clock, entropy).await {
+            Ok(view) => match propose_initial_state(&view, identity, consensus, clock, entropy).await {
                 Ok(()) => return Ok(()),
                 // The command was definitely rejected, so a retry would not help.
-                Err(Error::Birth(refused @ (ProposeError::Rejected(_) | ProposeError::TooLarge { .. }))) => {
-                    return Err(Error::Birth(refused));
+                Err(Error::InitialState(
+                    refused @ (ProposeError::Rejected(_) | ProposeError::TooLarge { .. }),
+                )) => {
+                    return Err(Error::InitialState(refused));
                 }
-                Err(Error::Birth(failure)) => failure.to_string(),
+                Err(Error::InitialState(failure)) => failure.to_string(),
                 Err(other) => return Err(other),
             },
             Err(ReadError::Stopping) => return Ok(()),
             Err(failure) => failure.to_string(),
         };
         tracing::info!(reason = failure, "waiting for a quorum of controllers");
-        tokio::time::sleep(BIRTH_PAUSE).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
 /// Proposes the initial state. The installation's identity and access keys are proposed last, so an installation that
 /// has them is fully initialised.
-async fn be_born(
+async fn propose_initial_state(
     view: &View,
     identity: &ClusterIdentity,
     consensus: &Consensus,
@@ -90,9 +92,9 @@ async fn be_born(
     let bootstrap = bootstrap(identity, now, entropy)?;
     let proposer = consensus.proposer();
     if let Some(create) = default_cluster(view, now) {
-        proposer.propose(create).await.map_err(Error::Birth)?;
+        proposer.propose(create).await.map_err(Error::InitialState)?;
     }
-    proposer.propose(Command::Bootstrap(bootstrap)).await.map_err(Error::Birth)?;
+    proposer.propose(Command::Bootstrap(bootstrap)).await.map_err(Error::InitialState)?;
     Ok(())
 }
 

@@ -17,9 +17,9 @@ use crate::threads::Threads;
 /// Keeps the readiness check up to date. The controller is ready while there is a leader that a quorum confirms,
 /// because calls would fail otherwise.
 pub(super) fn follow_readiness(consensus: &Consensus, readiness: Readiness, shutdown: &Shutdown) {
-    let asked = consensus.clone();
-    readiness.try_with(move || {
-        let consensus = asked.clone();
+    let requested = consensus.clone();
+    readiness.set_probe(move || {
+        let consensus = requested.clone();
         Box::pin(async move {
             let view = consensus.linearize().await.map_err(|error| error.to_string())?;
             if view.cluster_id().is_empty() { Err("the cluster is bootstrapping".to_owned()) } else { Ok(()) }
@@ -71,7 +71,7 @@ pub(super) fn local_address(listen: &impl Listen, flag: &str) -> Result<String, 
 
 /// Returns the address at which clients reach a listener. A wildcard IP is replaced with the controller's advertised
 /// host.
-pub(super) fn as_others_see(listened: &str, advertised: &str) -> String {
+pub(super) fn advertised_address(listened: &str, advertised: &str) -> String {
     match (listened.parse::<SocketAddr>(), advertised.rsplit_once(':')) {
         (Ok(at), Some((host, _))) if at.ip().is_unspecified() => format!("{host}:{}", at.port()),
         _ => listened.to_owned(),

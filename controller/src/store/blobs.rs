@@ -26,7 +26,6 @@ use crate::raft::Consensus;
 
 mod bucket;
 mod disk;
-mod draft;
 mod file;
 mod hash;
 mod limits;
@@ -36,6 +35,7 @@ mod read;
 mod repair;
 mod replicate;
 mod service;
+mod staged;
 mod sweep;
 mod upload;
 mod wire;
@@ -47,7 +47,7 @@ pub(crate) use hash::verified;
 pub use limits::MAX_BLOB_BYTES;
 use metrics::Metrics;
 use peers::Peers;
-use read::Reach;
+use read::ReadScope;
 pub use service::Service;
 pub(crate) use sweep::BucketSweeper;
 pub use upload::{ParseUploadIdError, UploadId};
@@ -61,7 +61,7 @@ pub struct Blobs(Arc<Store>);
 
 /// The digest and size of a stored blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct BlobInfo {
     pub digest: Digest,
     /// The blob's length in bytes.
     pub size: u64,
@@ -145,7 +145,7 @@ struct Store {
     bucket: Option<Bucket>,
     peers: Peers,
     uploads: upload::Table,
-    copying: replicate::Copying,
+    transfers: replicate::Transfers,
     metrics: Metrics,
     settings: Settings,
     clock: Clock,
@@ -211,7 +211,7 @@ impl Blobs {
 
     /// Returns the current length of an upload.
     pub async fn offset(&self, owner: &str, id: UploadId) -> Result<u64, Error> {
-        match self.0.peers.staging(id)? {
+        match self.0.peers.upload_host(id)? {
             Some(peer) => peer.offset(owner, id).await,
             None => self.0.offset(owner, id).await,
         }
@@ -225,7 +225,7 @@ impl Blobs {
         at: Option<u64>,
         body: ByteStream,
     ) -> Result<u64, Error> {
-        match self.0.peers.staging(id)? {
+        match self.0.peers.upload_host(id)? {
             Some(peer) => Box::pin(peer.append(owner, id, at, body)).await,
             None => Box::pin(self.0.append(owner, id, at, body)).await,
         }
@@ -238,8 +238,8 @@ impl Blobs {
         owner: &str,
         id: UploadId,
         expected: Option<&Digest>,
-    ) -> Result<Stored, Error> {
-        match self.0.peers.staging(id)? {
+    ) -> Result<BlobInfo, Error> {
+        match self.0.peers.upload_host(id)? {
             Some(peer) => Box::pin(peer.commit(owner, id, expected)).await,
             None => Box::pin(self.0.commit(owner, id, expected)).await,
         }
@@ -247,32 +247,32 @@ impl Blobs {
 
     /// Discards an upload.
     pub async fn abort(&self, owner: &str, id: UploadId) -> Result<(), Error> {
-        match self.0.peers.staging(id)? {
+        match self.0.peers.upload_host(id)? {
             Some(peer) => peer.abort(owner, id).await,
             None => self.0.abort(owner, id).await,
         }
     }
 
     /// Stores a whole blob. An error or a cancellation leaves no upload behind.
-    pub async fn put(&self, body: ByteStream, expected: Option<&Digest>) -> Result<Stored, Error> {
+    pub async fn put(&self, body: ByteStream, expected: Option<&Digest>) -> Result<BlobInfo, Error> {
         Box::pin(self.0.put(body, expected)).await
     }
 
     /// Streams a range of a blob. If the copy being read fails, the stream continues from another copy.
-    pub async fn read(&self, blob: &Stored, range: Range<u64>) -> Result<ByteStream, Error> {
-        Box::pin(self.0.read(blob, range, Reach::Everywhere)).await
+    pub async fn read(&self, blob: &BlobInfo, range: Range<u64>) -> Result<ByteStream, Error> {
+        Box::pin(self.0.read(blob, range, ReadScope::Everywhere)).await
     }
 
     /// Returns `false` if the blob is lost, so that a client should upload it again. Returns `true` if the blob exists,
     /// or if its presence cannot be checked right now.
-    pub async fn is_available(&self, blob: &Stored) -> bool {
+    pub async fn is_available(&self, blob: &BlobInfo) -> bool {
         Box::pin(self.0.is_available(blob)).await
     }
 
     /// Counts the blobs referenced by `view` whose only copy is on the controller `controller_id`. A controller that
     /// does not respond counts as having no blobs.
-    pub async fn only_on(&self, controller_id: u64, view: View) -> usize {
-        Box::pin(self.0.only_on(controller_id, view)).await
+    pub async fn count_only_on(&self, controller_id: u64, view: View) -> usize {
+        Box::pin(self.0.count_only_on(controller_id, view)).await
     }
 }
 
@@ -322,7 +322,7 @@ impl Import {
 
     /// Stores a blob, and fails if its content does not match `digest`.
     pub(crate) async fn put(&self, digest: &Digest, body: ByteStream) -> Result<(), Error> {
-        replicate::store_here(&self.0, digest, body).await
+        replicate::store_local(&self.0, digest, body).await
     }
 }
 
@@ -343,7 +343,7 @@ impl Store {
             bucket: None,
             peers: Peers::new(None),
             uploads: upload::Table::default(),
-            copying: replicate::Copying::default(),
+            transfers: replicate::Transfers::default(),
             metrics,
             settings: settings.clone(),
             clock,

@@ -1,10 +1,10 @@
 //! The log archive: container output, stored on the controllers' disks.
 //!
 //! Log groups are in the replicated state. Streams and events are not, because the Raft log is meant for small data.
-//! The controller that ingests events ([`Quorum::store`]) sends them to every controller, and responds once a majority
-//! has them on disk. A read ([`Quorum::read`]) queries all controllers and needs a majority, so it sees every
+//! The controller that ingests events ([`ReplicatedArchive::store`]) sends them to every controller, and responds once a majority
+//! has them on disk. A read ([`ReplicatedArchive::read`]) queries all controllers and needs a majority, so it sees every
 //! acknowledged event. The sender assigns each event its position, so an event that is sent twice appears once. A new
-//! controller copies the events that were written before it joined ([`fill`]). Until then it is queried, but does not
+//! controller copies the events that were written before it joined ([`backfill`]). Until then it is queried, but does not
 //! count towards a complete read ([`completeness`]). If too few of the responding majority count, a read returns the
 //! events that they have, with a warning.
 //!
@@ -19,10 +19,10 @@ use tonic::async_trait;
 
 use crate::error::Unavailable;
 
+pub(crate) mod backfill;
 mod completeness;
 mod copy;
 mod disk;
-pub(crate) mod fill;
 mod key;
 mod kind;
 mod merge;
@@ -32,10 +32,10 @@ mod slices;
 pub(crate) mod sweep;
 mod writer;
 
+pub use backfill::fill;
 pub use disk::{Disk, OpenError};
-pub use fill::fill;
 pub use kind::Kind;
-pub use quorum::Quorum;
+pub use quorum::ReplicatedArchive;
 pub use sweep::sweep;
 pub use writer::{WriteError, Writer};
 
@@ -54,7 +54,7 @@ pub trait LogArchive: Send + Sync + 'static {
     ) -> Result<peer::ReadLogEventsResponse, Unavailable>;
 
     /// Returns the stored size in bytes of each given log group. The sizes are at most a minute old.
-    async fn measure(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable>;
+    async fn group_sizes(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable>;
 
     /// Returns the streams of a log group whose names start with `prefix`, sorted by name and including deleted
     /// streams.

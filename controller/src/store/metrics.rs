@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::cloudwatch::histogram::Spread;
-use berth_model::cloudwatch::metric::{KEPT, Metric, Point, RESOLUTION, Source, Stats};
+use berth_model::cloudwatch::histogram::Histogram;
+use berth_model::cloudwatch::metric::{METRIC_RETENTION, Metric, Point, RESOLUTION, Source, Stats};
 use berth_model::core::time::Timestamp;
 use berth_proto::peer::v1 as peer;
 use parking_lot::{Mutex, RwLock};
@@ -22,14 +22,14 @@ mod block;
 mod chunk;
 mod copy;
 pub mod exposition;
-pub mod forward;
 mod journal;
 pub(crate) mod key;
 mod maintenance;
 mod quota;
+pub mod remote_write;
 
-pub use copy::fill;
-pub use maintenance::keep;
+pub use copy::backfill;
+pub use maintenance::maintain;
 
 use block::Block;
 use chunk::MINUTES;
@@ -48,7 +48,7 @@ pub struct MetricStore(Arc<Inner>);
 
 struct Inner {
     /// The store's directory. `None` for a simulated controller, which persists nothing.
-    folder: Option<PathBuf>,
+    dir: Option<PathBuf>,
     head: Mutex<Head>,
     /// The journal has its own lock, so that disk writes do not block other users of the store. Lock order: take this
     /// lock alone or before `head`.
@@ -77,7 +77,7 @@ struct Head {
     unwritten: Vec<Record>,
     /// The minute of the last attempt to evict metrics from a full quota: for custom metrics at index 0, and for
     /// built-in metrics at index 1.
-    looked_for_room: [u32; 2],
+    last_eviction_minute: [u32; 2],
 }
 
 /// Data points that were read from block files, keyed by metric and minute.
@@ -93,7 +93,7 @@ pub enum Mode {
 }
 
 /// A view of the metric store that is limited to one region.
-pub struct OfRegion {
+pub struct RegionMetrics {
     store: MetricStore,
     region: String,
 }
@@ -133,16 +133,21 @@ impl MetricStore {
         head.quotas = Quotas::of(head.known.keys());
         let newest = folder.as_ref().and_then(|folder| maintenance::blocks(folder).ok()?.pop_last());
         let blocks_end = RwLock::new(newest.map_or(0, |(number, _)| (number + 1) * MINUTES));
-        Self(Arc::new(Inner { folder, head: Mutex::new(head), journal: Mutex::new(journal), blocks_end }))
+        Self(Arc::new(Inner {
+            dir: folder,
+            head: Mutex::new(head),
+            journal: Mutex::new(journal),
+            blocks_end,
+        }))
     }
 
     /// Returns the metrics of the named region. Adds a warning for the client if this controller is still copying data
     /// points.
-    pub fn of(&self, region: &str) -> OfRegion {
+    pub fn for_region(&self, region: &str) -> RegionMetrics {
         if self.0.head.lock().is_copying {
             crate::warning::add("Older data points may be missing: this controller is still copying them.");
         }
-        OfRegion { store: self.clone(), region: region.to_owned() }
+        RegionMetrics { store: self.clone(), region: region.to_owned() }
     }
 
     /// Stores data points. Returns how many were dropped because their metric would exceed a quota.
@@ -152,20 +157,20 @@ impl MetricStore {
         let late = request.points.iter().filter(|point| mode == Mode::Add && point.minute < *blocks_end);
         let on_disk = self.read_from_blocks(late);
         let mut head = self.0.head.lock();
-        request.points.iter().filter(|point| !head.note(point, mode, &on_disk)).count()
+        request.points.iter().filter(|point| !head.record_point(point, mode, &on_disk)).count()
     }
 
     /// Returns the data stored in the on-disk block files for the same metrics and minutes as `points`. Reads each
     /// chunk of a file only once.
     fn read_from_blocks<'a>(&self, points: impl Iterator<Item = &'a peer::MetricPoint>) -> OnDisk {
         let mut found = OnDisk::new();
-        let Some(folder) = &self.0.folder else { return found };
+        let Some(dir) = &self.0.dir else { return found };
         let mut wanted: BTreeMap<(u32, Key), Vec<u32>> = BTreeMap::new();
         for point in points {
             wanted.entry((point.minute / MINUTES, key_of(point))).or_default().push(point.minute % MINUTES);
         }
         for ((number, key), minutes) in wanted {
-            let read = Block::open(&folder.join(number.to_string())).and_then(|block| block.read(&key));
+            let read = Block::open(&dir.join(number.to_string())).and_then(|block| block.read(&key));
             let read = read.unwrap_or_default().into_iter().filter(|(minute, _)| minutes.contains(minute));
             found
                 .entry(key)
@@ -182,8 +187,8 @@ impl MetricStore {
             return found;
         }
         let _blocks_end = self.0.blocks_end.read();
-        if let Some(folder) = &self.0.folder {
-            let blocks = maintenance::blocks(folder).unwrap_or_default();
+        if let Some(dir) = &self.0.dir {
+            let blocks = maintenance::blocks(dir).unwrap_or_default();
             for (number, path) in blocks.range(from / MINUTES..=until / MINUTES) {
                 let read = Block::open(path).and_then(|block| block.read(key));
                 let read = read.unwrap_or_default();
@@ -201,14 +206,14 @@ impl MetricStore {
 
 impl std::fmt::Debug for MetricStore {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("MetricStore").field("folder", &self.0.folder).finish_non_exhaustive()
+        formatter.debug_struct("MetricStore").field("folder", &self.0.dir).finish_non_exhaustive()
     }
 }
 
 // === impl Head ===
 
 impl Head {
-    fn note(&mut self, point: &peer::MetricPoint, mode: Mode, on_disk: &OnDisk) -> bool {
+    fn record_point(&mut self, point: &peer::MetricPoint, mode: Mode, on_disk: &OnDisk) -> bool {
         let key = key_of(point);
         let mut stats = Stats { count: point.count, sum: point.sum, min: point.min, max: point.max };
         if !self.known.contains_key(&key) && !self.has_room(&key, point.minute) {
@@ -219,7 +224,7 @@ impl Head {
         if let Some(earlier) = on_disk.get(&key).and_then(|minutes| minutes.get(&point.minute))
             && self.in_memory(&key, point.minute).is_none()
         {
-            stats = earlier.and(stats);
+            stats = earlier.merge(stats);
         }
         let now = self.put(&key, point.minute, stats, mode);
         self.unwritten.push((key, point.minute, now));
@@ -238,13 +243,15 @@ impl Head {
             return true;
         }
         // Eviction scans all metrics, so attempt it at most once a minute.
-        let looked = &mut self.looked_for_room[usize::from(key.is_built_in())];
+        let looked = &mut self.last_eviction_minute[usize::from(key.is_built_in())];
         if *looked >= minute {
             return false;
         }
         *looked = minute;
         let ended = self.known.iter().filter(|(other, _)| {
-            other.is_of_task() && other.is_built_in() == key.is_built_in() && !self.recent.contains_key(other)
+            other.is_per_task()
+                && other.is_built_in() == key.is_built_in()
+                && !self.recent.contains_key(other)
         });
         let mut ended: Vec<(u32, Key)> = ended.map(|(key, last)| (*last, key.clone())).collect();
         ended.sort_unstable_by_key(|(last, _)| *last);
@@ -279,19 +286,19 @@ impl Head {
             return stats;
         };
         let known = minutes.entry(minute).or_default();
-        *known = if mode == Mode::Add { known.and(stats) } else { stats };
+        *known = if mode == Mode::Add { known.merge(stats) } else { stats };
         *known
     }
 }
 
 /// Returns the exclusive end minute of a query that ends at `until`. Rounds up, so a partly covered minute is included.
-fn last(until: Timestamp) -> u32 {
+fn end_minute(until: Timestamp) -> u32 {
     minute(until.plus(RESOLUTION).minus(Duration::from_millis(1)))
 }
 
-// === impl OfRegion ===
+// === impl RegionMetrics ===
 
-impl OfRegion {
+impl RegionMetrics {
     /// Returns the storage keys of a metric that match the predicate `is_asked`.
     fn keys(&self, metric: &Metric, is_asked: impl Fn(&Key) -> bool) -> Vec<Key> {
         let head = self.store.0.head.lock();
@@ -302,14 +309,14 @@ impl OfRegion {
     }
 }
 
-impl Source for OfRegion {
+impl Source for RegionMetrics {
     fn points(&self, metric: &Metric, unit: &str, from: Timestamp, until: Timestamp) -> Vec<Point> {
         let is_asked = |key: &Key| key.bucket().is_none() && (unit.is_empty() || key.unit == unit);
         let mut all: BTreeMap<u32, Stats> = BTreeMap::new();
         for key in self.keys(metric, is_asked) {
-            for (minute, stats) in self.store.minutes(&key, minute(from), last(until)) {
+            for (minute, stats) in self.store.minutes(&key, minute(from), end_minute(until)) {
                 let known = all.entry(minute).or_default();
-                *known = known.and(stats);
+                *known = known.merge(stats);
             }
         }
         all.into_iter().map(|(minute, stats)| Point { at: time(minute), stats }).collect()
@@ -319,11 +326,11 @@ impl Source for OfRegion {
         self.keys(metric, |key| key.bucket().is_none()).into_iter().map(|key| key.unit).collect()
     }
 
-    fn spread(&self, metric: &Metric, from: Timestamp, until: Timestamp) -> Vec<(Timestamp, Spread)> {
-        let mut all: BTreeMap<u32, Spread> = BTreeMap::new();
+    fn histograms(&self, metric: &Metric, from: Timestamp, until: Timestamp) -> Vec<(Timestamp, Histogram)> {
+        let mut all: BTreeMap<u32, Histogram> = BTreeMap::new();
         for key in self.keys(metric, |key| key.bucket().is_some()) {
             let Some(bucket) = key.bucket() else { continue };
-            for (minute, stats) in self.store.minutes(&key, minute(from), last(until)) {
+            for (minute, stats) in self.store.minutes(&key, minute(from), end_minute(until)) {
                 all.entry(minute).or_default().0.insert(bucket, stats.sum);
             }
         }

@@ -14,7 +14,7 @@ use tonic::Status;
 use super::Proxies;
 
 /// The log group and stream that receive a load balancer's access log.
-struct Place {
+struct Destination {
     group_id: u64,
     stream: String,
 }
@@ -24,7 +24,7 @@ struct Place {
 impl Proxies {
     /// Stores a batch of access log lines. Returns an error if the batch is too large, or the load balancer has no
     /// access log destination.
-    pub(super) async fn keep(
+    pub(super) async fn store_access_log(
         &self,
         region: Option<&Region>,
         request: pb::KeepAccessLogRequest,
@@ -35,13 +35,13 @@ impl Proxies {
             return Err(Status::invalid_argument(text));
         }
         // Try the local view first, which usually knows the destination already.
-        let known = Place::of(&request, &self.consensus.view().in_region(region));
+        let known = Destination::of(&request, &self.consensus.view().in_region(region));
         let place = match known {
             Ok(place) => place,
             Err(_) => {
                 let newest = self.consensus.linearize().await;
                 let newest = newest.map_err(|error| Status::unavailable(error.to_string()))?;
-                Place::of(&request, &newest.in_region(region))?
+                Destination::of(&request, &newest.in_region(region))?
             }
         };
         let (at_ms, origin) = (self.consensus.clock().unix_ms(), request.origin);
@@ -60,9 +60,9 @@ impl Proxies {
     }
 }
 
-// === impl Place ===
+// === impl Destination ===
 
-impl Place {
+impl Destination {
     fn of(request: &pb::KeepAccessLogRequest, view: &State) -> Result<Self, Status> {
         let arn = &request.load_balancer;
         let balancer = view.elb().balancer(arn, view.scope());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::elbv2::compatibility::{WITH_UPDATES, understood};
+use berth_model::elbv2::compatibility::{WITH_UPDATES, downgrade_table};
 use berth_process::tls::{Certificate, PROXY_NAME};
 use berth_proto::traffic::v1 as pb;
 use prost::Message as _;
@@ -11,10 +11,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tonic::Streaming;
 
-use super::publisher::{Desired, Progress};
+use super::publisher::{DesiredRouting, Progress};
 use super::{Proxies, credential};
 use crate::keyring::HostCredential;
-use crate::limits::{PROXY_SYNC_TURN, ROUTE_PART_BYTES};
+use crate::limits::{PROXY_SYNC_SLOT_TIMEOUT, ROUTE_PART_BYTES};
 
 /// A session without a report for this long is closed. Proxies send one every second.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -38,8 +38,8 @@ pub(super) struct Connection {
 
 /// The routing state that a session has sent to its proxy so far.
 #[derive(Default)]
-struct Sent {
-    desired: Option<Desired>,
+struct SentState {
+    desired: Option<DesiredRouting>,
     /// The digests of the routing entries that the proxy had when it connected. The first message consumes them.
     digests: Vec<u64>,
     /// The proxy's certificate for tunnels, and the key generation that issued it.
@@ -55,7 +55,7 @@ impl Connection {
     pub(super) async fn run(
         &self,
         (reports, digests): (Streaming<pb::Report>, Vec<u64>),
-        desired: watch::Receiver<Option<Desired>>,
+        desired: watch::Receiver<Option<DesiredRouting>>,
         tables: mpsc::Sender<pb::Table>,
     ) -> &'static str {
         tokio::select! {
@@ -73,7 +73,7 @@ impl Connection {
         let mut error = String::new();
         loop {
             let report = match timeout(REPORT_TIMEOUT, reports.message()).await {
-                Ok(Ok(Some(report))) => credential::own(report, &self.credential, &self.host),
+                Ok(Ok(Some(report))) => credential::scope_to_host(report, &self.credential, &self.host),
                 Ok(Ok(None)) => return CLOSED,
                 Ok(Err(_)) => return "the connection was lost",
                 Err(_) => return "the proxy stopped sending reports",
@@ -93,7 +93,7 @@ impl Connection {
                 }
             }
             self.proxies.key_sets.mark_stale(&report.stale_key_sets);
-            if !self.proxies.roster.lock().hear(&self.id, &self.progress, report) {
+            if !self.proxies.registry.lock().record_report(&self.id, &self.progress, report) {
                 return "the proxy opened another one";
             }
         }
@@ -101,11 +101,11 @@ impl Connection {
 
     async fn write(
         &self,
-        mut desired: watch::Receiver<Option<Desired>>,
+        mut desired: watch::Receiver<Option<DesiredRouting>>,
         digests: Vec<u64>,
         tables: mpsc::Sender<pb::Table>,
     ) -> &'static str {
-        let mut sent = Sent { digests, ..Sent::default() };
+        let mut sent = SentState { digests, ..SentState::default() };
         while desired.changed().await.is_ok() {
             // A session's first routing table can be large, so only a few are sent at a time.
             let permit = if sent.desired.is_none() { self.proxies.syncs.acquire().await.ok() } else { None };
@@ -118,7 +118,7 @@ impl Connection {
             }
             let has_updates = self.level >= WITH_UPDATES && next.settings.allows_updates;
             let parts =
-                if has_updates { self.update(&next, &mut sent) } else { self.whole(&next, &mut sent) };
+                if has_updates { self.update(&next, &mut sent) } else { self.full_table(&next, &mut sent) };
             self.progress.advance(next.revision, !parts.is_empty(), !has_updates);
             sent.desired = Some(next);
             let mut sending = Box::pin(async {
@@ -130,7 +130,7 @@ impl Connection {
             });
             // After the timeout, a slow proxy no longer counts against the limit on concurrent initial routing tables,
             // but its table is still sent.
-            let in_time = timeout(PROXY_SYNC_TURN, &mut sending).await;
+            let in_time = timeout(PROXY_SYNC_SLOT_TIMEOUT, &mut sending).await;
             drop(permit);
             let is_sent = match in_time {
                 Ok(result) => result.is_some(),
@@ -144,60 +144,60 @@ impl Connection {
     }
 
     /// Returns the incremental messages that bring the proxy from the last sent state to `next`.
-    fn update(&self, next: &Desired, sent: &mut Sent) -> Vec<pb::Table> {
-        let old = sent.desired.as_ref().filter(|old| old.settings.allows_updates);
+    fn update(&self, next: &DesiredRouting, sent_state: &mut SentState) -> Vec<pb::Table> {
+        let old = sent_state.desired.as_ref().filter(|old| old.settings.allows_updates);
         let has_settings = old.is_none_or(|old| !has_same_settings(old, next));
         let update = match old {
             Some(old) => next.table.update(&next.proxy, &old.table, &old.proxy),
-            None => next.table.resume(&next.proxy, &std::mem::take(&mut sent.digests)),
+            None => next.table.resume(&next.proxy, &std::mem::take(&mut sent_state.digests)),
         };
         if !has_settings && update.entries.is_empty() && update.removed.is_empty() {
             return Vec::new();
         }
-        let settings = if has_settings { self.settings(next, sent) } else { pb::Table::default() };
+        let settings = if has_settings { self.settings(next, sent_state) } else { pb::Table::default() };
         split(settings, pb::Update { revision: next.revision, has_settings, ..update })
     }
 
     /// Returns the full routing table, or no message if it has not changed. Used for a proxy that is too old for
     /// incremental updates, and during an upgrade of the controllers.
-    fn whole(&self, next: &Desired, sent: &mut Sent) -> Vec<pb::Table> {
-        if let Some(old) = sent.desired.as_ref().filter(|old| has_same_settings(old, next)) {
+    fn full_table(&self, next: &DesiredRouting, sent_state: &mut SentState) -> Vec<pb::Table> {
+        if let Some(old) = sent_state.desired.as_ref().filter(|old| has_same_settings(old, next)) {
             let update = next.table.update(&next.proxy, &old.table, &old.proxy);
             if update.entries.is_empty() && update.removed.is_empty() {
                 return Vec::new();
             }
         }
-        sent.digests.clear();
-        let mut table = self.settings(next, sent);
+        sent_state.digests.clear();
+        let mut table = self.settings(next, sent_state);
         next.table.fill(&next.proxy, &mut table);
-        let mut table = understood(table, self.level, next.proxy.has_keys);
+        let mut table = downgrade_table(table, self.level, next.proxy.has_keys);
         if !table.listeners.iter().any(|listener| listener.is_passage) {
             table.passage = None;
         }
         let is_too_large = self.level < WITH_UPDATES && table.encoded_len() > OLD_MESSAGE_BYTES;
-        if is_too_large && !sent.is_too_large {
+        if is_too_large && !sent_state.is_too_large {
             tracing::warn!(
                 proxy = self.id,
                 host = self.host,
                 "the routing table is too large for this proxy; upgrade it"
             );
         }
-        sent.is_too_large = is_too_large;
+        sent_state.is_too_large = is_too_large;
         vec![table]
     }
 
     /// Returns a routing table message that has all settings but no entries.
-    fn settings(&self, next: &Desired, sent: &mut Sent) -> pb::Table {
+    fn settings(&self, next: &DesiredRouting, sent_state: &mut SentState) -> pb::Table {
         let generation = next.settings.key_generation;
         let port = next.settings.tunnel_port.filter(|_| next.proxy.has_keys);
-        let issued = sent.tunnel.take().filter(|(by, _)| *by == generation);
-        sent.tunnel =
+        let issued = sent_state.tunnel.take().filter(|(by, _)| *by == generation);
+        sent_state.tunnel =
             port.and_then(|port| issued.or_else(|| Some((generation, self.issue(port, generation)?))));
         pb::Table {
             addresses: next.addresses.clone(),
             addresses_revision: next.revision,
             zone: next.proxy.host.zone.clone(),
-            passage: sent.tunnel.as_ref().map(|(_, tunnel)| tunnel.clone()),
+            passage: sent_state.tunnel.as_ref().map(|(_, tunnel)| tunnel.clone()),
             ..next.settings.common.clone()
         }
     }
@@ -219,7 +219,7 @@ impl Connection {
     }
 }
 
-fn has_same_settings(one: &Desired, other: &Desired) -> bool {
+fn has_same_settings(one: &DesiredRouting, other: &DesiredRouting) -> bool {
     Arc::ptr_eq(&one.settings, &other.settings)
         && one.addresses == other.addresses
         && one.proxy.host.zone == other.proxy.host.zone

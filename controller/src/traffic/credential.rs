@@ -15,7 +15,7 @@ pub(super) fn is_valid_id(id: &str) -> bool {
 
 /// Rewrites a report to use the session's host name, and prefixes its proxy ids with the credential's host id, if there
 /// is one.
-pub(super) fn own(mut report: Report, credential: &HostCredential, host_name: &str) -> Report {
+pub(super) fn scope_to_host(mut report: Report, credential: &HostCredential, host_name: &str) -> Report {
     for id in [&mut report.proxy_id, &mut report.predecessor] {
         if !is_valid_id(id) {
             id.clear();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use berth_proto::peer::v1::ReportBeatsRequest;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::{Heard, Proxies};
+use super::{Proxies, ProxyReports};
 
 /// The interval of proxy heartbeats, both from proxies to this controller and from this controller to the leader.
 pub(super) const INTERVAL_MS: u32 = 250;
@@ -14,7 +14,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reports proxy heartbeats to the leader until the future is dropped. Sends nothing while no load balancer has a
 /// virtual IP.
-pub async fn report(proxies: Proxies, heard: Heard) {
+pub async fn report(proxies: Proxies, proxy_reports: ProxyReports) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -25,9 +25,9 @@ pub async fn report(proxies: Proxies, heard: Heard) {
         }
         let leader = proxies.consensus.leadership().borrow().leader.clone();
         let Some(leader) = leader else { continue };
-        let (beats, controller_id) = (proxies.roster.lock().beats(), proxies.consensus.id());
+        let (beats, controller_id) = (proxies.registry.lock().heartbeats(), proxies.consensus.id());
         if leader.id == controller_id {
-            heard.beat(beats);
+            proxy_reports.record_heartbeats(beats);
             continue;
         }
         let request = ReportBeatsRequest { controller_id: controller_id.get(), beats };

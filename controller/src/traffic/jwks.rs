@@ -12,43 +12,43 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Proxies;
-use crate::limits::{JWKS_REFETCH, PROVIDER_KEYS_FRESH, PROVIDER_PATIENCE, PROVIDER_RETRY};
+use crate::limits::{JWKS_REFETCH, PROVIDER_KEYS_TTL, PROVIDER_RETRY, PROVIDER_TIMEOUT};
 use crate::web;
 
 /// The interval between checks for key sets that are due to be fetched.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The minimum interval between warnings that a key set cannot be fetched.
-const TELLING: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The maximum number of keys in a key set. A larger set is rejected entirely. Source: ELB user guide, "Verify JWTs
 /// using an Application Load Balancer".
-const KEYS: usize = 10;
+const MAX_KEYS: usize = 10;
 
 /// The cached JSON Web Key Sets, keyed by URL.
 #[derive(Debug)]
 pub(super) struct KeySets {
     web: web::Client,
-    kept: Mutex<BTreeMap<String, Kept>>,
+    cache: Mutex<BTreeMap<String, CachedKeySet>>,
     /// Incremented whenever a cached key set changes.
     version: watch::Sender<u64>,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct CachedKeySet {
     fetched: Instant,
     due: Instant,
     /// The key set as JSON, from the last successful fetch.
     text: Option<String>,
     /// When a failure to fetch this key set was last logged.
-    told: Option<Instant>,
+    last_warned: Option<Instant>,
 }
 
 // === impl KeySets ===
 
 impl KeySets {
     pub(super) fn new(web: web::Client) -> Self {
-        Self { web, kept: Mutex::default(), version: watch::Sender::new(0) }
+        Self { web, cache: Mutex::default(), version: watch::Sender::new(0) }
     }
 
     pub(super) fn versions(&self) -> watch::Receiver<u64> {
@@ -57,14 +57,14 @@ impl KeySets {
 
     /// Returns the cached key sets for `urls` as JSON, keyed by URL. Skips URLs that have not been fetched yet.
     pub(super) fn of<'a>(&self, urls: impl Iterator<Item = &'a str>) -> BTreeMap<String, String> {
-        let kept = self.kept.lock();
+        let kept = self.cache.lock();
         urls.filter_map(|url| Some((url.to_owned(), kept.get(url)?.text.clone()?))).collect()
     }
 
     /// Schedules an early refetch of the key sets at `urls`, because a proxy has seen a token that they do not verify.
     pub(super) fn mark_stale(&self, urls: &[String]) {
         for url in urls {
-            if let Some(known) = self.kept.lock().get_mut(url) {
+            if let Some(known) = self.cache.lock().get_mut(url) {
                 known.due = known.due.min(known.fetched + JWKS_REFETCH);
             }
         }
@@ -72,24 +72,28 @@ impl KeySets {
 
     /// Fetches the key sets in `wanted` that are due, and evicts key sets that are not in `wanted`.
     async fn refresh(&self, wanted: BTreeSet<String>) {
-        self.kept.lock().retain(|url, _| wanted.contains(url));
+        self.cache.lock().retain(|url, _| wanted.contains(url));
         join_all(wanted.into_iter().map(|url| self.refresh_one(url))).await;
     }
 
     async fn refresh_one(&self, url: String) {
-        if self.kept.lock().get(&url).is_some_and(|kept| kept.due > Instant::now()) {
+        if self.cache.lock().get(&url).is_some_and(|kept| kept.due > Instant::now()) {
             return;
         }
-        let asked = timeout(PROVIDER_PATIENCE, self.fetch(&url)).await;
-        let asked = asked.unwrap_or_else(|_| Err(format!("no response in {PROVIDER_PATIENCE:?}")));
+        let requested = timeout(PROVIDER_TIMEOUT, self.fetch(&url)).await;
+        let requested = requested.unwrap_or_else(|_| Err(format!("no response in {PROVIDER_TIMEOUT:?}")));
         let now = Instant::now();
-        let mut kept = self.kept.lock();
-        let known =
-            kept.entry(url.clone()).or_insert(Kept { fetched: now, due: now, text: None, told: None });
+        let mut kept = self.cache.lock();
+        let known = kept.entry(url.clone()).or_insert(CachedKeySet {
+            fetched: now,
+            due: now,
+            text: None,
+            last_warned: None,
+        });
         known.fetched = now;
-        match asked {
+        match requested {
             Ok(text) => {
-                known.due = now + PROVIDER_KEYS_FRESH;
+                known.due = now + PROVIDER_KEYS_TTL;
                 if known.text.as_ref() != Some(&text) {
                     known.text = Some(text);
                     self.version.send_modify(|version| *version += 1);
@@ -98,10 +102,10 @@ impl KeySets {
             // Retain the cached keys after a failed fetch: they may still be valid.
             Err(reason) => {
                 known.due = now + PROVIDER_RETRY;
-                if known.told.is_some_and(|told| now - told < TELLING) {
+                if known.last_warned.is_some_and(|told| now - told < WARNING_INTERVAL) {
                     return;
                 }
-                known.told = Some(now);
+                known.last_warned = Some(now);
                 let has_some = known.text.is_some();
                 tracing::warn!(url, reason, has_some, "cannot fetch the JWKS of a load balancer; retrying");
             }
@@ -114,8 +118,8 @@ impl KeySets {
             return Err(format!("the response status is {status}"));
         }
         let keys = KeySet::parse(&body).map_err(|error| format!("the response is not a JWKS: {error}"))?;
-        if keys.count() > KEYS {
-            return Err(format!("it has {} signature keys, and the limit is {KEYS}", keys.count()));
+        if keys.count() > MAX_KEYS {
+            return Err(format!("it has {} signature keys, and the limit is {MAX_KEYS}", keys.count()));
         }
         Ok(keys.to_json())
     }
@@ -129,10 +133,11 @@ impl Proxies {
         loop {
             let view = self.consensus.view();
             let balancers = view.every_region().flat_map(|region| region.elb().balancers());
-            let wanted = balancers.flat_map(|balancer| balancer.key_sets()).map(str::to_owned).collect();
+            let wanted =
+                balancers.flat_map(|balancer| balancer.jwks_endpoints()).map(str::to_owned).collect();
             drop(view);
             self.key_sets.refresh(wanted).await;
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

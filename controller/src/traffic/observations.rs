@@ -13,14 +13,14 @@ use prost::Message as _;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::async_trait;
 
-use super::{Heard, Proxies};
+use super::{Proxies, ProxyReports};
 use crate::api::ProxySource;
 use crate::limits::OBSERVATION_BYTES;
 use crate::raft::Consensus;
-use crate::samples::{News, Samples};
+use crate::samples::{SampleBatch, Samples};
 
 /// The interval at which urgent changes are sent to the leader: target health, and acknowledgements of routing tables.
-const URGENT: Duration = Duration::from_millis(200);
+const URGENT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The interval at which non-urgent observations, such as counters and usage samples, are sent to the leader.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -31,14 +31,14 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The health of targets, for API requests on any controller.
 pub struct Targets {
     /// The proxy reports that this controller has received.
-    pub heard: Heard,
+    pub proxy_reports: ProxyReports,
     /// Used to find and call the leader.
     pub consensus: Consensus,
 }
 
 /// Periodically sends proxy statuses, counters and usage samples to the leader. Runs until the future is dropped.
-pub async fn report(proxies: Proxies, heard: Heard, samples: Samples) {
-    let mut ticks = interval(URGENT);
+pub async fn report(proxies: Proxies, proxy_reports: ProxyReports, samples: Samples) {
+    let mut ticks = interval(URGENT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (consensus, mut due) = (&proxies.consensus, Instant::now());
     loop {
@@ -49,40 +49,42 @@ pub async fn report(proxies: Proxies, heard: Heard, samples: Samples) {
         if is_due {
             due = now + PERIOD;
         }
-        let news = if is_due { samples.take_news() } else { News::default() };
+        let news = if is_due { samples.take_pending() } else { SampleBatch::default() };
         if leader.id == consensus.id() {
             let request = take(&proxies, is_due);
-            let counters = if is_due { proxies.roster.lock().take_counters() } else { Vec::new() };
-            let unknown = heard.unblocked(move |heard| heard.observe(request.proxies, &counters)).await;
-            proxies.roster.lock().resend(&unknown);
+            let counters = if is_due { proxies.registry.lock().take_counters() } else { Vec::new() };
+            let unknown = proxy_reports
+                .on_blocking_thread(move |proxy_reports| proxy_reports.observe(request.proxies, &counters))
+                .await;
+            proxies.registry.lock().resend(&unknown);
             if is_due {
-                samples.hear(news);
+                samples.receive(news);
             }
         } else if consensus.view().level() >= health::LEVEL {
             send(&proxies, &leader.address, news, is_due).await;
         } else if is_due {
-            send_whole(&proxies, &heard, &leader.address, news).await;
+            send_full_reports(&proxies, &proxy_reports, &leader.address, news).await;
         }
     }
 }
 
 fn take(proxies: &Proxies, of_all: bool) -> ReportObservationsRequest {
-    let statuses = proxies.roster.lock().take_statuses(of_all);
+    let statuses = proxies.registry.lock().take_statuses(of_all);
     ReportObservationsRequest { proxies: statuses, ..ReportObservationsRequest::default() }
 }
 
 /// Sends proxy statuses, counters and usage samples to the leader. Statuses go first, because deployments wait for
 /// them. If a status is lost, the leader notices because the next status refers to an unknown base version.
-async fn send(proxies: &Proxies, leader: &str, news: News, is_due: bool) {
+async fn send(proxies: &Proxies, leader: &str, sample_batch: SampleBatch, is_due: bool) {
     let mut requests = vec![take(proxies, is_due)];
     if is_due {
-        let counters = proxies.roster.lock().take_counters();
-        requests.extend(pack(news, counters));
+        let counters = proxies.registry.lock().take_counters();
+        requests.extend(pack(sample_batch, counters));
     }
     let mut client = proxies.consensus.peer_at(leader);
     for request in requests.into_iter().filter(|request| *request != ReportObservationsRequest::default()) {
         match timeout(TIMEOUT, client.report_observations(request)).await {
-            Ok(Ok(response)) => proxies.roster.lock().resend(&response.get_ref().unknown_proxies),
+            Ok(Ok(response)) => proxies.registry.lock().resend(&response.get_ref().unknown_proxies),
             Ok(Err(error)) => return tracing::debug!(%error, "cannot report observations to the leader"),
             Err(_) => return tracing::debug!("the report of observations to the leader timed out"),
         }
@@ -90,9 +92,10 @@ async fn send(proxies: &Proxies, leader: &str, news: News, is_due: bool) {
 }
 
 /// Packs usage samples and counters into requests of about [`OBSERVATION_BYTES`] each.
-fn pack(news: News, counters: Vec<pb::Report>) -> Vec<ReportObservationsRequest> {
+fn pack(sample_batch: SampleBatch, counters: Vec<pb::Report>) -> Vec<ReportObservationsRequest> {
     let mut requests = Vec::new();
-    let (mut request, mut bytes) = (ReportObservationsRequest { hosts: news.hosts, ..Default::default() }, 0);
+    let (mut request, mut bytes) =
+        (ReportObservationsRequest { hosts: sample_batch.hosts, ..Default::default() }, 0);
     let mut make_room = |request: &mut ReportObservationsRequest, more: usize| {
         if bytes >= OBSERVATION_BYTES {
             requests.push(std::mem::take(request));
@@ -104,7 +107,7 @@ fn pack(news: News, counters: Vec<pb::Report>) -> Vec<ReportObservationsRequest>
         make_room(&mut request, report.encoded_len());
         request.counters.push(report);
     }
-    for sample in news.tasks {
+    for sample in sample_batch.tasks {
         make_room(&mut request, sample.encoded_len());
         request.samples.push(sample);
     }
@@ -114,17 +117,22 @@ fn pack(news: News, counters: Vec<pb::Report>) -> Vec<ReportObservationsRequest>
 
 /// Sends full proxy reports and usage samples with the `ReportSessions` call, which every controller version supports.
 /// The request carries no liveness data.
-async fn send_whole(proxies: &Proxies, heard: &Heard, leader: &str, news: News) {
+async fn send_full_reports(
+    proxies: &Proxies,
+    proxy_reports: &ProxyReports,
+    leader: &str,
+    sample_batch: SampleBatch,
+) {
     let request = ReportSessionsRequest {
         controller_id: proxies.consensus.id().get(),
-        proxies: proxies.roster.lock().take_reports(),
-        samples: news.tasks,
-        hosts: news.hosts,
+        proxies: proxies.registry.lock().take_reports(),
+        samples: sample_batch.tasks,
+        hosts: sample_batch.hosts,
         ..ReportSessionsRequest::default()
     };
     let mut client = proxies.consensus.peer_at(leader);
     if let Ok(Ok(response)) = timeout(TIMEOUT, client.report_sessions(request)).await {
-        heard.relay(response.into_inner().proxies);
+        proxy_reports.relay(response.into_inner().proxies);
     }
 }
 
@@ -137,10 +145,10 @@ impl ProxySource for Targets {
         let Some(leader) = leader else { return Vec::new() };
         if leader.id == self.consensus.id() {
             let arn = arn.to_owned();
-            return self.heard.unblocked(move |heard| heard.targets(&arn)).await;
+            return self.proxy_reports.on_blocking_thread(move |heard| heard.targets(&arn)).await;
         }
         if self.consensus.view().level() < health::LEVEL {
-            return self.heard.relayed();
+            return self.proxy_reports.relayed();
         }
         let mut client = self.consensus.peer_at(&leader.address);
         let request = DescribeTargetsRequest { target_group: arn.to_owned() };

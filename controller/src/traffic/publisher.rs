@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use berth_model::acm::{Certificate, seal_of};
+use berth_model::acm::{Certificate, seal_context};
 use berth_model::core::id::{Region, Revision};
 use berth_model::elbv2::health;
 use berth_model::elbv2::view::handover;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::{Proxies, heartbeat};
 
 /// Routing changes within this interval are batched into one update.
-const PACE: Duration = Duration::from_millis(50);
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The interval between checks for whether the handover has timed out. The handover is the period after a restore in
 /// which proxies keep their current targets.
@@ -32,7 +32,7 @@ const LINGER: Duration = Duration::from_secs(60);
 
 /// The routing table and settings that a proxy should have.
 #[derive(Clone, Debug)]
-pub(super) struct Desired {
+pub(super) struct DesiredRouting {
     pub(super) revision: Revision,
     pub(super) table: Table,
     pub(super) proxy: Arc<Subscriber>,
@@ -54,12 +54,12 @@ pub(super) struct Settings {
 
 /// The routing table publisher's handle to one proxy session.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct SessionHandle {
     pub(super) region: Option<Region>,
     pub(super) id: String,
     pub(super) host_name: String,
     pub(super) has_keys: bool,
-    pub(super) desired: watch::Sender<Option<Desired>>,
+    pub(super) desired: watch::Sender<Option<DesiredRouting>>,
     pub(super) progress: Arc<Progress>,
 }
 
@@ -79,7 +79,7 @@ struct Revisions {
     /// The revision of the last update that was sent to the proxy.
     sent: Revision,
     acknowledged: Revision,
-    has_whole_tables: bool,
+    has_full_tables: bool,
 }
 
 /// The routing table and the proxy sessions of one region.
@@ -90,7 +90,7 @@ struct Publication {
     /// The assigned virtual IPs, keyed by proxy id.
     addresses: BTreeMap<String, Vec<String>>,
     key_sets: Option<u64>,
-    slots: Vec<Slot>,
+    slots: Vec<SessionHandle>,
     unused_since: Option<Instant>,
     published: Arc<AtomicU64>,
 }
@@ -104,7 +104,7 @@ impl Progress {
     /// about to send an update.
     pub(super) fn advance(&self, revision: Revision, has_message: bool, has_whole_tables: bool) {
         let mut known = self.0.lock();
-        (known.compared, known.has_whole_tables) = (Some(revision), has_whole_tables);
+        (known.compared, known.has_full_tables) = (Some(revision), has_whole_tables);
         if has_message {
             known.sent = revision;
         }
@@ -123,8 +123,8 @@ impl Progress {
         if is_settled { known.published.load(Ordering::SeqCst) } else { known.acknowledged }
     }
 
-    pub(super) fn has_whole_tables(&self) -> bool {
-        self.0.lock().has_whole_tables
+    pub(super) fn has_full_tables(&self) -> bool {
+        self.0.lock().has_full_tables
     }
 }
 
@@ -153,7 +153,7 @@ impl Proxies {
                 let proxies = self.clone();
                 regions = crate::compute::run_now(move || proxies.update(regions, &view, key_sets)).await;
             }
-            sleep(PACE).await;
+            sleep(BATCH_INTERVAL).await;
             tokio::select! {
                 // Cancel-safe: an unseen change is still reported by the next call.
                 changed = views.changed() => if changed.is_err() { return },
@@ -186,7 +186,7 @@ impl Proxies {
             cookie_key: self.cookie_key.to_vec(),
             beat_ms: if here.elb().addresses().next().is_some() { heartbeat::INTERVAL_MS } else { 0 },
             proofs: requests.flat_map(|request| request.proofs.clone()).collect(),
-            key_sets: self.key_sets.of(here.elb().balancers().flat_map(|balancer| balancer.key_sets())),
+            key_sets: self.key_sets.of(here.elb().balancers().flat_map(|balancer| balancer.jwks_endpoints())),
             ..pb::Table::default()
         }
     }
@@ -200,7 +200,7 @@ impl Publication {
     fn update(&mut self, proxies: &Proxies, view: &View, here: &State, key_sets: u64) {
         let (old, revision) = (self.routes.table().clone(), view.revision());
         let unseal = |it: &Certificate| {
-            proxies.sealing_key.unseal_stored(&seal_of(&it.id), &it.sealed_key).unwrap_or_default()
+            proxies.sealing_key.unseal_stored(&seal_context(&it.id), &it.sealed_key).unwrap_or_default()
         };
         let changed = self.routes.update(here, proxies.consensus.now(), &unseal);
         let has_settings = self.key_sets.replace(key_sets) != Some(key_sets) || changed.has_settings;
@@ -221,7 +221,7 @@ impl Publication {
             }
         }
         let table = self.routes.table().clone();
-        let difference = table.since(&old);
+        let difference = table.diff_since(&old);
         for slot in &self.slots {
             let addresses = self.addresses.get(&slot.id).map(Vec::as_slice).unwrap_or_default();
             let current = slot.desired.borrow();
@@ -243,7 +243,13 @@ impl Publication {
                 slot.progress.0.lock().due = revision;
                 let (table, settings) = (table.clone(), Arc::clone(&self.settings));
                 let addresses = addresses.to_vec();
-                slot.desired.send_replace(Some(Desired { revision, table, proxy, settings, addresses }));
+                slot.desired.send_replace(Some(DesiredRouting {
+                    revision,
+                    table,
+                    proxy,
+                    settings,
+                    addresses,
+                }));
             }
         }
         self.published.store(revision, Ordering::SeqCst);

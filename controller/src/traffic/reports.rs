@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use berth_model::core::id::ServiceKey;
 use berth_model::core::time::Timestamp;
-use berth_model::elbv2::plan::address::Live;
+use berth_model::elbv2::plan::address::LiveProxy;
 use berth_model::elbv2::plan::target_health::Planner;
 use berth_model::elbv2::plan::votes::Proxy;
 use berth_model::plan::Plan;
@@ -20,20 +20,20 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::counters::Counters;
-use crate::limits::PROXY_SILENCE;
+use crate::limits::PROXY_REPORT_TIMEOUT;
 
 /// How long a new leader waits for the reports of all controllers. Long enough for three reports.
 const WINDOW: Duration = Duration::from_secs(4);
 
 /// The interval at which the counters of deleted target groups and load balancers are dropped.
-const SWEEP: Duration = Duration::from_secs(600);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A proxy loses its virtual IPs after this long without a heartbeat, which is four heartbeat intervals.
-const LOST: Duration = Duration::from_secs(1);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The proxy reports and heartbeats that the leader has received. Cheap to clone; clones share the data.
 #[derive(Clone, Debug)]
-pub struct Heard {
+pub struct ProxyReports {
     liveness: Arc<Mutex<Liveness>>,
     reports: Arc<Mutex<Reports>>,
 }
@@ -45,12 +45,12 @@ struct Liveness {
     proxies: BTreeMap<String, (Instant, String)>,
     /// The latest heartbeat of each proxy and its time, keyed by proxy id. Heartbeats are sent only while virtual IPs
     /// exist.
-    beats: BTreeMap<String, (Instant, pb::Beat)>,
+    heartbeats: BTreeMap<String, (Instant, pb::Beat)>,
 }
 
 #[derive(Debug, Default)]
 struct Reports {
-    sources: BTreeMap<String, Source>,
+    sources: BTreeMap<String, ProxyRecord>,
     regions: BTreeMap<String, Region>,
     /// The proxy reports in the leader's last response, and when that response arrived. Used only on a follower below
     /// feature level 17.
@@ -59,15 +59,15 @@ struct Reports {
 
 /// The leader's record of one live proxy.
 #[derive(Debug)]
-struct Source {
+struct ProxyRecord {
     region: String,
     host: String,
-    heard: Instant,
+    last_seen: Instant,
     /// The version of the proxy's last status, or 0 if it has none.
     version: u64,
-    proofs: Vec<String>,
+    acme_tokens: Vec<String>,
     /// The proxy's last full report, for computing counter increases. Used only below feature level 17.
-    whole: Option<pb::Report>,
+    full_report: Option<pb::Report>,
 }
 
 #[derive(Debug, Default)]
@@ -78,18 +78,21 @@ struct Region {
     swept: Option<Instant>,
 }
 
-// === impl Heard ===
+// === impl ProxyReports ===
 
-impl Default for Heard {
+impl Default for ProxyReports {
     fn default() -> Self {
         Self { liveness: Arc::new(Mutex::new(Liveness::new())), reports: Arc::default() }
     }
 }
 
-impl Heard {
+impl ProxyReports {
     /// Runs `call` on a blocking thread. The planner can hold the lock on the reports for longer than an election
     /// timeout. If callers waited for that lock on Raft's threads, a new leader would lose its leadership.
-    pub async fn unblocked<T: Send + 'static>(&self, call: impl FnOnce(&Self) -> T + Send + 'static) -> T {
+    pub async fn on_blocking_thread<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
         let heard = self.clone();
         crate::compute::run_now(move || call(&heard)).await
     }
@@ -101,9 +104,9 @@ impl Heard {
     }
 
     /// Records that these proxies have a session on some controller.
-    pub fn vouch(&self, proxies: Vec<pb::Beat>) {
+    pub fn record_live(&self, proxies: Vec<pb::Beat>) {
         let mut liveness = self.liveness.lock();
-        liveness.proxies.retain(|_, (at, _)| at.elapsed() <= PROXY_SILENCE);
+        liveness.proxies.retain(|_, (at, _)| at.elapsed() <= PROXY_REPORT_TIMEOUT);
         for proxy in proxies {
             let at = ago(proxy.silent_ms);
             let known = liveness.proxies.entry(proxy.proxy_id).or_insert((at, proxy.region));
@@ -118,11 +121,11 @@ impl Heard {
         for report in counters {
             reports.regions.entry(report.region.clone()).or_default().counters.add(report);
         }
-        statuses.into_iter().filter_map(|status| reports.hear(status).err()).collect()
+        statuses.into_iter().filter_map(|status| reports.apply_status(status).err()).collect()
     }
 
     /// Records full proxy reports, which followers send below feature level 17.
-    pub fn hear(&self, all: Vec<pb::Report>) {
+    pub fn record_full_reports(&self, all: Vec<pb::Report>) {
         let mut reports = self.reports.lock();
         for mut report in all {
             let status = ProxyStatus {
@@ -134,7 +137,8 @@ impl Heard {
                 host_name: report.host_name.clone(),
                 ..ProxyStatus::default()
             };
-            let before = reports.sources.get_mut(&report.proxy_id).and_then(|source| source.whole.take());
+            let before =
+                reports.sources.get_mut(&report.proxy_id).and_then(|source| source.full_report.take());
             if let Some(before) = before {
                 reports
                     .regions
@@ -143,10 +147,10 @@ impl Heard {
                     .counters
                     .add_since(&report, &before);
             }
-            if reports.hear(status).is_ok()
+            if reports.apply_status(status).is_ok()
                 && let Some(source) = reports.sources.get_mut(&report.proxy_id)
             {
-                source.whole = Some(report);
+                source.full_report = Some(report);
             }
         }
     }
@@ -170,13 +174,13 @@ impl Heard {
 
     /// Records proxy heartbeats from the controllers that hold their sessions. The newest heartbeat wins, because a
     /// proxy that has just reconnected is still reported by its previous controller.
-    pub fn beat(&self, beats: Vec<pb::Beat>) {
+    pub fn record_heartbeats(&self, beats: Vec<pb::Beat>) {
         let now = Instant::now();
         let mut heard = self.liveness.lock();
-        heard.beats.retain(|_, (at, _)| now - *at <= WINDOW);
+        heard.heartbeats.retain(|_, (at, _)| now - *at <= WINDOW);
         for beat in beats {
             let at = ago(beat.silent_ms);
-            let known = heard.beats.entry(beat.proxy_id.clone()).or_insert_with(|| (at, beat.clone()));
+            let known = heard.heartbeats.entry(beat.proxy_id.clone()).or_insert_with(|| (at, beat.clone()));
             if known.0 <= at {
                 *known = (at, beat);
             }
@@ -220,10 +224,10 @@ impl Heard {
     }
 
     /// Returns whether a region has proxies, and all of them serve the ACME challenge `token`.
-    pub fn has_proof(&self, region: &str, token: &str) -> bool {
+    pub fn serves_acme_token(&self, region: &str, token: &str) -> bool {
         let reports = self.reports.lock();
         let mut here = reports.sources.values().filter(|source| source.region == region).peekable();
-        here.peek().is_some() && here.all(|source| source.proofs.iter().any(|known| known == token))
+        here.peek().is_some() && here.all(|source| source.acme_tokens.iter().any(|known| known == token))
     }
 
     /// Returns the commands that update a region's target health from the proxies' reports. A new leader returns an
@@ -234,11 +238,11 @@ impl Heard {
         if liveness.since.elapsed() <= WINDOW {
             return Plan::default();
         }
-        reports.follow(&liveness);
+        reports.sync_sessions(&liveness);
         drop(liveness);
         let region = reports.regions.entry(view.scope().region.clone()).or_default();
         let plan = region.planner.plan(view, level, now);
-        if region.swept.get_or_insert_with(Instant::now).elapsed() > SWEEP {
+        if region.swept.get_or_insert_with(Instant::now).elapsed() > SWEEP_INTERVAL {
             let (planner, scope) = (&region.planner, view.scope());
             region.counters.groups.retain(|arn, _| planner.is_served(arn));
             region.counters.balancers.retain(|arn, _| view.elb().balancer(arn, scope).is_some());
@@ -249,14 +253,18 @@ impl Heard {
 
     /// Returns the proxies of a region that have a recent heartbeat, as candidates for virtual IPs. A new leader
     /// returns `None` until all proxies have had time to report.
-    pub fn live(&self, view: &State) -> Option<Vec<Live>> {
+    pub fn live(&self, view: &State) -> Option<Vec<LiveProxy>> {
         let heard = self.liveness.lock();
-        if heard.since.elapsed() <= LOST {
+        if heard.since.elapsed() <= HEARTBEAT_TIMEOUT {
             return None;
         }
-        let fresh = heard.beats.values().filter(|(at, _)| at.elapsed() <= LOST).map(|(_, beat)| beat);
+        let fresh = heard
+            .heartbeats
+            .values()
+            .filter(|(at, _)| at.elapsed() <= HEARTBEAT_TIMEOUT)
+            .map(|(_, beat)| beat);
         let here = fresh.filter(|beat| beat.region == view.scope().region);
-        let live = |beat: &pb::Beat| Live {
+        let live = |beat: &pb::Beat| LiveProxy {
             proxy: beat.proxy_id.clone(),
             host: beat.host_name.clone(),
             predecessor: beat.predecessor.clone(),
@@ -275,7 +283,7 @@ fn ago(ms: u32) -> Instant {
 
 impl Liveness {
     fn new() -> Self {
-        Self { since: Instant::now(), proxies: BTreeMap::new(), beats: BTreeMap::new() }
+        Self { since: Instant::now(), proxies: BTreeMap::new(), heartbeats: BTreeMap::new() }
     }
 }
 
@@ -284,55 +292,57 @@ impl Liveness {
 impl Reports {
     /// Applies a proxy's status. Fails with the proxy's id if the status is stale, or if it is a delta against a
     /// version that the leader does not have.
-    fn hear(&mut self, status: ProxyStatus) -> Result<(), String> {
+    fn apply_status(&mut self, status: ProxyStatus) -> Result<(), String> {
         let (id, heard, is_whole) = (status.proxy_id, ago(status.silent_ms), status.base == 0);
         if is_whole {
             // Ignore a stale status: the proxy has reconnected elsewhere, and its previous controller has not noticed
             // yet.
-            if self.sources.get(&id).is_some_and(|known| known.version != 0 && known.heard > heard) {
+            if self.sources.get(&id).is_some_and(|known| known.version != 0 && known.last_seen > heard) {
                 return Err(id);
             }
-            self.sources.insert(id.clone(), Source::new(status.region, status.host_name, heard));
+            self.sources.insert(id.clone(), ProxyRecord::new(status.region, status.host_name, heard));
         }
         let source = self.sources.get_mut(&id).filter(|source| is_whole || source.version == status.base);
         let Some(source) = source else { return Err(id) };
-        (source.heard, source.version, source.proofs) = (heard, status.version, status.proofs);
+        (source.last_seen, source.version, source.acme_tokens) = (heard, status.version, status.proofs);
         let proxy = Proxy {
             host: source.host.clone(),
             revision: status.revision,
-            has_whole_tables: status.has_whole_tables,
+            has_full_tables: status.has_whole_tables,
             has_error: status.has_error,
         };
         let region = self.regions.entry(source.region.clone()).or_default();
-        region.planner.votes.hear(&id, proxy, &status.targets, is_whole);
+        region.planner.votes.record_report(&id, proxy, &status.targets, is_whole);
         Ok(())
     }
 
     /// Adds the proxies that have a session but have not sent a status, and removes those that have not been heard from
     /// recently.
-    fn follow(&mut self, liveness: &Liveness) {
+    fn sync_sessions(&mut self, liveness: &Liveness) {
         let now = Instant::now();
-        for (id, (at, region)) in liveness.proxies.iter().filter(|(_, (at, _))| now - *at <= PROXY_SILENCE) {
+        for (id, (at, region)) in
+            liveness.proxies.iter().filter(|(_, (at, _))| now - *at <= PROXY_REPORT_TIMEOUT)
+        {
             if !self.sources.contains_key(id) {
-                self.sources.insert(id.clone(), Source::new(region.clone(), String::new(), *at));
-                self.regions.entry(region.clone()).or_default().planner.votes.expect(id);
+                self.sources.insert(id.clone(), ProxyRecord::new(region.clone(), String::new(), *at));
+                self.regions.entry(region.clone()).or_default().planner.votes.add_live_proxy(id);
             }
         }
-        let is_silent = |id: &String, source: &mut Source| {
-            now - source.heard > PROXY_SILENCE
-                && liveness.proxies.get(id).is_none_or(|(at, _)| now - *at > PROXY_SILENCE)
+        let is_silent = |id: &String, source: &mut ProxyRecord| {
+            now - source.last_seen > PROXY_REPORT_TIMEOUT
+                && liveness.proxies.get(id).is_none_or(|(at, _)| now - *at > PROXY_REPORT_TIMEOUT)
         };
         for (id, source) in self.sources.extract_if(.., is_silent) {
-            self.regions.entry(source.region).or_default().planner.votes.forget(&id);
+            self.regions.entry(source.region).or_default().planner.votes.remove_proxy(&id);
         }
     }
 }
 
-// === impl Source ===
+// === impl ProxyRecord ===
 
-impl Source {
-    const fn new(region: String, host: String, heard: Instant) -> Self {
-        Self { region, host, heard, version: 0, proofs: Vec::new(), whole: None }
+impl ProxyRecord {
+    const fn new(region: String, host: String, last_seen: Instant) -> Self {
+        Self { region, host, last_seen, version: 0, acme_tokens: Vec::new(), full_report: None }
     }
 }
 
@@ -349,20 +359,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_proxy_is_lost_after_a_second_without_a_heartbeat() {
-        let (heard, view) = (Heard::default(), State::default());
-        heard.beat(vec![beat("a", 0), beat("b", 900)]);
+        let (heard, view) = (ProxyReports::default(), State::default());
+        heard.record_heartbeats(vec![beat("a", 0), beat("b", 900)]);
         assert!(heard.live(&view).is_none(), "others may not have been heard yet");
         advance(Duration::from_millis(1_100)).await;
-        heard.beat(vec![beat("a", 100), beat("b", 2_000)]);
+        heard.record_heartbeats(vec![beat("a", 100), beat("b", 2_000)]);
         // A stale heartbeat: proxy `a` has reconnected elsewhere, and its previous controller has not noticed yet.
-        heard.beat(vec![beat("a", 1_200)]);
+        heard.record_heartbeats(vec![beat("a", 1_200)]);
         let live = heard.live(&view).expect("the new leader's waiting period has passed");
         assert_eq!(live.iter().map(|live| live.proxy.as_str()).collect::<Vec<_>>(), ["a"]);
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_runtime_keeps_running_while_a_call_waits_for_the_planner() {
-        let heard = Heard::default();
+        let heard = ProxyReports::default();
         let ((locked, is_locked), (finish, planning)) =
             (std::sync::mpsc::channel(), std::sync::mpsc::channel());
         let reports = Arc::clone(&heard.reports);
@@ -373,7 +383,8 @@ mod tests {
         });
         is_locked.recv().unwrap();
         let heartbeat = async { finish.send(()) };
-        let (targets, _) = tokio::join!(biased; heard.unblocked(|heard| heard.targets("")), heartbeat);
+        let (targets, _) =
+            tokio::join!(biased; heard.on_blocking_thread(|heard| heard.targets("")), heartbeat);
         assert_eq!((targets, planner.join().unwrap()), (Vec::new(), Ok(())));
     }
 }

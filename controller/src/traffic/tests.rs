@@ -8,13 +8,13 @@ use prost::Message as _;
 use tokio::time::advance;
 
 use super::*;
-use crate::limits::PROXY_SILENCE;
+use crate::limits::PROXY_REPORT_TIMEOUT;
 
 /// A test fixture: a follower with one proxy, and the leader.
-struct Pair {
-    roster: Roster,
+struct Fixture {
+    registry: ProxyRegistry,
     session: Arc<Progress>,
-    leader: Heard,
+    leader: ProxyReports,
 }
 
 fn target(number: usize, health: TargetHealth) -> pb::TargetReport {
@@ -22,7 +22,7 @@ fn target(number: usize, health: TargetHealth) -> pb::TargetReport {
     pb::TargetReport { target_group: "g".to_owned(), address, health: health.into(), detail: String::new() }
 }
 
-fn whole(targets: usize, requests: u64) -> pb::Report {
+fn full_report(targets: usize, requests: u64) -> pb::Report {
     pb::Report {
         proxy_id: "p".to_owned(),
         region: State::default().scope().region.clone(),
@@ -32,16 +32,20 @@ fn whole(targets: usize, requests: u64) -> pb::Report {
     }
 }
 
-impl Pair {
+impl Fixture {
     fn new(targets: usize) -> Self {
-        let mut pair = Self { roster: Roster::default(), session: Arc::default(), leader: Heard::default() };
-        pair.roster.open(whole(targets, 100), Arc::clone(&pair.session), 7);
+        let mut pair = Self {
+            registry: ProxyRegistry::default(),
+            session: Arc::default(),
+            leader: ProxyReports::default(),
+        };
+        pair.registry.open(full_report(targets, 100), Arc::clone(&pair.session), 7);
         pair.send();
         pair
     }
 
-    fn hear(&mut self, targets: Vec<pb::TargetReport>) {
-        assert!(self.roster.hear(
+    fn record_report(&mut self, targets: Vec<pb::TargetReport>) {
+        assert!(self.registry.record_report(
             "p",
             &self.session,
             pb::Report { targets, is_delta: true, ..Default::default() }
@@ -50,14 +54,14 @@ impl Pair {
 
     /// Sends the follower's pending statuses to the leader, and returns their size in bytes.
     fn send(&mut self) -> usize {
-        let statuses = self.roster.take_statuses(true);
+        let statuses = self.registry.take_statuses(true);
         let bytes = statuses.iter().map(ProxyStatus::encoded_len).sum();
-        let unknown = self.leader.observe(statuses, &self.roster.take_counters());
-        self.roster.resend(&unknown);
+        let unknown = self.leader.observe(statuses, &self.registry.take_counters());
+        self.registry.resend(&unknown);
         bytes
     }
 
-    fn known(&self) -> Vec<TargetHealth> {
+    fn leader_health(&self) -> Vec<TargetHealth> {
         self.leader
             .targets("g")
             .iter()
@@ -74,12 +78,15 @@ impl Pair {
 #[tokio::test(start_paused = true)]
 async fn an_idle_proxy_costs_the_same_with_any_number_of_targets() {
     let idle = |targets, is_old| {
-        let mut pair = Pair::new(targets);
-        assert_eq!(pair.known().len(), targets);
-        let report =
-            if is_old { whole(targets, 100) } else { pb::Report { is_delta: true, ..Default::default() } };
-        pair.roster.hear("p", &pair.session, report);
-        assert!(pair.roster.take_statuses(false).is_empty());
+        let mut pair = Fixture::new(targets);
+        assert_eq!(pair.leader_health().len(), targets);
+        let report = if is_old {
+            full_report(targets, 100)
+        } else {
+            pb::Report { is_delta: true, ..Default::default() }
+        };
+        pair.registry.record_report("p", &pair.session, report);
+        assert!(pair.registry.take_statuses(false).is_empty());
         pair.send()
     };
     assert_eq!([idle(1_000, false), idle(1_000, true)], [idle(0, false); 2]);
@@ -87,54 +94,55 @@ async fn an_idle_proxy_costs_the_same_with_any_number_of_targets() {
 
 #[tokio::test(start_paused = true)]
 async fn the_leader_catches_up_after_a_lost_call_and_after_an_election() {
-    let mut pair = Pair::new(3);
-    pair.hear(vec![target(0, Unhealthy), target(1, Unspecified)]);
-    drop(pair.roster.take_statuses(false));
-    pair.hear(vec![target(2, Draining)]);
+    let mut pair = Fixture::new(3);
+    pair.record_report(vec![target(0, Unhealthy), target(1, Unspecified)]);
+    drop(pair.registry.take_statuses(false));
+    pair.record_report(vec![target(2, Draining)]);
     pair.send();
-    assert_eq!(pair.known(), [Healthy; 3], "a delta does not apply without the one before");
+    assert_eq!(pair.leader_health(), [Healthy; 3], "a delta does not apply without the one before");
     pair.send();
-    assert_eq!(pair.known(), [Unhealthy, Draining]);
+    assert_eq!(pair.leader_health(), [Unhealthy, Draining]);
     pair.leader.reset();
     pair.send();
     pair.send();
-    assert_eq!(pair.known(), [Unhealthy, Draining]);
+    assert_eq!(pair.leader_health(), [Unhealthy, Draining]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_proxy_is_forgotten_unless_the_liveness_call_lists_it() {
-    let mut pair = Pair::new(1);
-    let plan = |pair: &Pair| pair.leader.plan(&State::default(), 0, Timestamp::default());
-    advance(PROXY_SILENCE * 2).await;
-    pair.hear(Vec::new());
-    pair.leader.vouch(pair.roster.live());
+    let mut pair = Fixture::new(1);
+    let plan = |pair: &Fixture| pair.leader.plan(&State::default(), 0, Timestamp::default());
+    advance(PROXY_REPORT_TIMEOUT * 2).await;
+    pair.record_report(Vec::new());
+    pair.leader.record_live(pair.registry.live());
     plan(&pair);
-    assert_eq!(pair.known(), [Healthy]);
-    advance(PROXY_SILENCE * 2).await;
-    pair.leader.vouch(pair.roster.live());
+    assert_eq!(pair.leader_health(), [Healthy]);
+    advance(PROXY_REPORT_TIMEOUT * 2).await;
+    pair.leader.record_live(pair.registry.live());
     plan(&pair);
-    assert_eq!(pair.known(), []);
+    assert_eq!(pair.leader_health(), []);
 }
 
 #[tokio::test(start_paused = true)]
 async fn requests_are_counted_once_from_full_and_delta_reports() {
-    let mut pair = Pair::new(0);
-    pair.roster.hear("p", &pair.session, whole(0, 103));
-    pair.roster.hear("p", &pair.session, pb::Report { is_delta: true, ..whole(0, 4) });
+    let mut pair = Fixture::new(0);
+    pair.registry.record_report("p", &pair.session, full_report(0, 103));
+    pair.registry.record_report("p", &pair.session, pb::Report { is_delta: true, ..full_report(0, 4) });
     pair.send();
     pair.send();
     assert_eq!(pair.requests(), 7, "what the first report has was counted elsewhere");
     for requests in [50, 60] {
-        pair.leader.hear(vec![pb::Report { proxy_id: "old".to_owned(), ..whole(0, requests) }]);
+        pair.leader
+            .record_full_reports(vec![pb::Report { proxy_id: "old".to_owned(), ..full_report(0, requests) }]);
     }
     assert_eq!(pair.requests(), 17);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_end_of_a_replaced_session_does_not_end_its_successor() {
-    let mut pair = Pair::new(0);
-    pair.roster.open(whole(0, 0), Arc::default(), 9);
-    assert!(!pair.roster.hear("p", &pair.session, whole(0, 0)));
-    pair.roster.close("p", &pair.session);
-    assert_eq!(pair.roster.live().len(), 1);
+    let mut pair = Fixture::new(0);
+    pair.registry.open(full_report(0, 0), Arc::default(), 9);
+    assert!(!pair.registry.record_report("p", &pair.session, full_report(0, 0)));
+    pair.registry.close("p", &pair.session);
+    assert_eq!(pair.registry.live().len(), 1);
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::routing::{any, get};
 use berth_process::net::{Listen as _, Protocol, bind, serve_as};
 use berth_process::shutdown::{OnError, Shutdown};
-use berth_process::tls::Authority;
+use berth_process::tls::CertificateAuthority;
 
 use super::*;
 
@@ -13,7 +13,7 @@ use super::*;
 const NOW_MS: i64 = 1_700_000_000_000;
 
 fn client(ca: Option<&str>, transport: Option<Arc<dyn Transport>>) -> Client {
-    Client::new(Web::new(ca).unwrap(), Clock::manual(NOW_MS).0, transport).unwrap()
+    Client::new(WebConnector::new(ca).unwrap(), Clock::manual(NOW_MS).0, transport).unwrap()
 }
 
 /// A transport that responds 429 with the given `Retry-After` value, and counts the requests.
@@ -30,7 +30,7 @@ impl Transport for Busy {
 
 #[test]
 fn retry_after_is_seconds_or_a_date_and_has_a_limit() {
-    let week = LONGEST_RETRY_AFTER.as_secs();
+    let week = MAX_RETRY_AFTER.as_secs();
     let rows = [
         ("30", Some(30)),
         ("Tue, 14 Nov 2023 22:15:20 GMT", Some(120)),
@@ -62,14 +62,14 @@ async fn a_document_is_not_requested_again_before_its_retry_after() {
 #[tokio::test]
 async fn trust_redirects_sizes_and_errors_over_a_real_connection() {
     let shutdown = Shutdown::new();
-    let authority = Authority::generate("hooks").unwrap();
+    let authority = CertificateAuthority::generate("hooks").unwrap();
     let certificate = authority.issue(&["127.0.0.1".to_owned()]).unwrap();
     let listen = bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let base = format!("https://{}", listen.local_addr().unwrap());
     let router = axum::Router::new()
         .route("/echo", any(|body: String| async { body }))
         .route("/moved", get(|| async { axum::response::Redirect::temporary("/echo") }))
-        .route("/large", get(|| async { vec![0_u8; WEB_ANSWER_BYTES + 1] }));
+        .route("/large", get(|| async { vec![0_u8; WEB_RESPONSE_BYTES + 1] }));
     let scope = shutdown.clone();
     shutdown.spawn("server", OnError::Shutdown, async move {
         serve_as(Protocol::Http1, router.into(), listen, Some(&certificate), &scope).await

@@ -8,22 +8,22 @@ use tonic::async_trait;
 use super::PEER_TIMEOUT;
 use crate::api;
 use crate::error::Unavailable;
-use crate::leader::Current;
+use crate::leader::ActiveReconcilers;
 use crate::raft::Consensus;
 
 /// Provides the status of the reconcilers and background jobs to the API.
-pub(crate) struct Reconciling {
+pub(crate) struct ReconcilerStatuses {
     /// The reconcilers and jobs that run on this controller while it is the leader.
-    pub(crate) current: Current,
+    pub(crate) current: ActiveReconcilers,
     /// Used to call the leader when this controller is a follower.
     pub(crate) consensus: Consensus,
 }
 
-// === impl Reconciling ===
+// === impl ReconcilerStatuses ===
 
-impl Reconciling {
+impl ReconcilerStatuses {
     /// Returns the status of the local reconcilers and jobs, or `None` if this controller is not the leader.
-    pub(super) fn here(&self) -> Option<Vec<admin::Reconciler>> {
+    pub(super) fn local(&self) -> Option<Vec<admin::Reconciler>> {
         Some(self.current.statuses()?.into_iter().map(|status| self.render(status)).collect())
     }
 
@@ -36,7 +36,7 @@ impl Reconciling {
             commands: status.commands,
             queued: count(status.queue_length),
             running: count(status.in_flight),
-            restless_keys: status.restless,
+            restless_keys: status.unconverged,
             quarantined_keys: status.quarantined,
             failing_keys: status.failing,
             ..Default::default()
@@ -55,19 +55,19 @@ impl Reconciling {
 }
 
 #[async_trait]
-impl api::Reconcilers for Reconciling {
+impl api::Reconcilers for ReconcilerStatuses {
     async fn reconcilers(&self) -> Result<Vec<admin::Reconciler>, Unavailable> {
-        if let Some(reconcilers) = self.here() {
+        if let Some(reconcilers) = self.local() {
             return Ok(reconcilers);
         }
         let leader = self.consensus.leadership().borrow().leader.clone();
         let leader = leader.ok_or_else(|| Unavailable("there is no leader".into()))?;
         let mut leader = self.consensus.peer_at(&leader.address);
-        let answer =
+        let response =
             tokio::time::timeout(PEER_TIMEOUT, leader.list_reconcilers(admin::ListReconcilersRequest {}))
                 .await;
-        match answer {
-            Ok(Ok(answer)) => Ok(answer.into_inner().reconcilers),
+        match response {
+            Ok(Ok(response)) => Ok(response.into_inner().reconcilers),
             Ok(Err(status)) => Err(Unavailable(status.message().to_owned())),
             Err(_elapsed) => Err(Unavailable("the leader is not responding".into())),
         }

@@ -5,32 +5,32 @@ use berth_proto::agent::v1 as agent;
 use berth_proto::peer::v1 as peer;
 use tonic::async_trait;
 
-use super::{PEER_TIMEOUT, Usages, unavailable};
+use super::{PEER_TIMEOUT, UsageRouter, unavailable};
 use crate::api;
 use crate::error::Unavailable;
-use crate::session::usage::AskError;
+use crate::session::usage::QueryError;
 
-// === impl Usages ===
+// === impl UsageRouter ===
 
 #[async_trait]
-impl api::UsageSource for Usages {
+impl api::UsageSource for UsageRouter {
     async fn read(
         &self,
         instance: InstanceId,
         question: agent::ReadUsage,
     ) -> Result<agent::Usage, Unavailable> {
-        match self.sessions.usage().ask(instance, question.clone()).await {
-            Ok(answer) => return Ok(answer),
-            Err(AskError::NotHere) => {}
+        match self.sessions.usage().query(instance, question.clone()).await {
+            Ok(response) => return Ok(response),
+            Err(QueryError::AgentNotConnected) => {}
             Err(error) => return Err(unavailable(error)),
         }
         let others = self.consensus.members().into_iter().filter(|member| member.id != self.consensus.id());
         for member in others {
             let mut peer = self.consensus.peer_at(&member.address);
-            if let Ok(Ok(answer)) =
+            if let Ok(Ok(response)) =
                 tokio::time::timeout(PEER_TIMEOUT, peer.read_usage(question.clone())).await
             {
-                return Ok(answer.into_inner());
+                return Ok(response.into_inner());
             }
         }
         Err(Unavailable("the task's agent is not connected to any controller".into()))
@@ -43,9 +43,9 @@ impl api::UsageSource for Usages {
             return Ok(self.sessions.samples().all());
         }
         let mut leader = self.consensus.peer_at(&leader.address);
-        let answer = leader.list_task_samples(peer::ListTaskSamplesRequest {});
-        match tokio::time::timeout(PEER_TIMEOUT, answer).await {
-            Ok(Ok(answer)) => Ok(answer.into_inner().tasks),
+        let response = leader.list_task_samples(peer::ListTaskSamplesRequest {});
+        match tokio::time::timeout(PEER_TIMEOUT, response).await {
+            Ok(Ok(response)) => Ok(response.into_inner().tasks),
             Ok(Err(status)) => Err(Unavailable(status.message().to_owned())),
             Err(_elapsed) => Err(Unavailable("the leader is not responding".into())),
         }

@@ -23,7 +23,7 @@ use crate::world::World;
 pub(crate) const EXITING_IMAGE: &str = "exit";
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
-const SILENCE: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A simulated agent. Clones share its state.
 #[derive(Clone)]
@@ -52,7 +52,7 @@ struct Host {
 impl Agent {
     /// Creates an agent that is not connected yet.
     pub(crate) fn new(world: &World, region: &str, number: u8) -> Self {
-        let proof = Proof::new(world.dice());
+        let proof = Proof::new(world.entropy());
         let resource = |name: &str| ecs::Resource {
             name: Some(name.to_owned()),
             r#type: Some("INTEGER".to_owned()),
@@ -122,15 +122,15 @@ impl Agent {
         controller: usize,
     ) -> Result<Streaming<pb::ControllerMessage>, Status> {
         let (outbound, messages) = mpsc::unbounded();
-        self.host.borrow_mut().greet(outbound, self.hello.clone());
+        self.host.borrow_mut().send_hello(outbound, self.hello.clone());
         let mut client = AgentsClient::with_interceptor(self.world.channel(controller), self.signer.clone());
-        let response = timeout(SILENCE, client.session(messages)).await;
+        let response = timeout(IDLE_TIMEOUT, client.session(messages)).await;
         Ok(response.map_err(|_| Status::deadline_exceeded("no response"))??.into_inner())
     }
 
     async fn follow(&self, mut inbound: Streaming<pb::ControllerMessage>) {
         let (mut heard, mut heartbeat) = (Instant::now(), Instant::now());
-        while heard.elapsed() < SILENCE && !self.host.borrow().is_cut_off {
+        while heard.elapsed() < IDLE_TIMEOUT && !self.host.borrow().is_cut_off {
             match timeout_at(heartbeat, inbound.message()).await {
                 Ok(Ok(Some(message))) => {
                     heard = Instant::now();
@@ -181,7 +181,7 @@ impl Agent {
 // === impl Host ===
 
 impl Host {
-    fn greet(&mut self, outbound: UnboundedSender<pb::AgentMessage>, hello: pb::Hello) {
+    fn send_hello(&mut self, outbound: UnboundedSender<pb::AgentMessage>, hello: pb::Hello) {
         self.outbound = Some(outbound);
         let tasks = self.tasks.values().map(|(_, report)| report.clone()).collect();
         self.send(Up::Hello(pb::Hello { manifest_generation: self.generation, tasks, ..hello }));

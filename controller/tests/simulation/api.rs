@@ -21,7 +21,7 @@ use crate::world::World;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a failing call is retried.
-const RETRIES: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 static SCHEMA: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).unwrap());
@@ -35,7 +35,7 @@ pub(crate) struct Api {
 
 /// A gRPC codec for dynamic protobuf messages, which decodes the given message type.
 #[derive(Clone)]
-struct Dynamic(MessageDescriptor);
+struct DynamicCodec(MessageDescriptor);
 
 /// Returns the items of a repeated field. Protobuf's JSON form omits an empty one, which yields an empty slice.
 pub(crate) fn items(value: &Value) -> &[Value] {
@@ -81,12 +81,12 @@ impl Api {
     }
 
     /// Calls an operation, and retries while the error is temporary. Any other error fails the test.
-    pub(crate) async fn must(&self, operation: &str, request: Value) -> Value {
+    pub(crate) async fn must_call(&self, operation: &str, request: Value) -> Value {
         let began = Instant::now();
         loop {
             match self.call(operation, request.clone()).await {
                 Ok(response) => return response,
-                Err(status) if is_temporary(&status) && began.elapsed() < RETRIES => {
+                Err(status) if is_temporary(&status) && began.elapsed() < RETRY_TIMEOUT => {
                     sleep(Duration::from_millis(100)).await;
                 }
                 Err(status) => panic!("{operation} {request} failed: {status}"),
@@ -95,7 +95,7 @@ impl Api {
     }
 
     /// Calls an operation once. Returns `None` after a temporary error, and fails the test on any other error.
-    pub(crate) async fn attempt(&self, operation: &str, request: Value) -> Option<Value> {
+    pub(crate) async fn try_call(&self, operation: &str, request: Value) -> Option<Value> {
         match self.call(operation, request.clone()).await {
             Err(status) if !is_temporary(&status) => panic!("{operation} {request} failed: {status}"),
             result => result.ok(),
@@ -115,15 +115,15 @@ impl Api {
         let mut client = tonic::client::Grpc::new(signed);
         client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let response =
-            client.unary(Request::new(message), path.parse().unwrap(), Dynamic(method.output())).await?;
+            client.unary(Request::new(message), path.parse().unwrap(), DynamicCodec(method.output())).await?;
         let options = SerializeOptions::new().use_proto_field_name(true).stringify_64_bit_integers(false);
         Ok(response.get_ref().serialize_with_options(serde_json::value::Serializer, &options).unwrap())
     }
 }
 
-// === impl Dynamic ===
+// === impl DynamicCodec ===
 
-impl Codec for Dynamic {
+impl Codec for DynamicCodec {
     type Encode = DynamicMessage;
     type Decode = DynamicMessage;
     type Encoder = Self;
@@ -138,7 +138,7 @@ impl Codec for Dynamic {
     }
 }
 
-impl Encoder for Dynamic {
+impl Encoder for DynamicCodec {
     type Item = DynamicMessage;
     type Error = Status;
 
@@ -148,7 +148,7 @@ impl Encoder for Dynamic {
     }
 }
 
-impl Decoder for Dynamic {
+impl Decoder for DynamicCodec {
     type Item = DynamicMessage;
     type Error = Status;
 

@@ -36,11 +36,14 @@ fn a_stack_continues_while_the_leaders_clock_is_weeks_ahead() {
             (format!("T{number}"), json!({"Type": "AWS::SNS::Topic", "DependsOn": before}))
         };
         let template = json!({"Resources": serde_json::Map::from_iter((0..10).map(topic))}).to_string();
-        api.must("cloudformation.CreateStack", json!({"stack_name": "chain", "template_body": template}))
-            .await;
+        api.must_call(
+            "cloudformation.CreateStack",
+            json!({"stack_name": "chain", "template_body": template}),
+        )
+        .await;
         world.step_clock(leader, 30 * 24 * 3_600);
         let status = until("the operation ends", async || {
-            let read = api.must("cloudformation.DescribeStacks", json!({"stack_name": "chain"})).await;
+            let read = api.must_call("cloudformation.DescribeStacks", json!({"stack_name": "chain"})).await;
             let status = items(&read["stacks"])[0]["stack_status"].to_string();
             ensure!(!status.contains("IN_PROGRESS"), "{read}");
             Ok(status)
@@ -67,7 +70,7 @@ fn a_controller_that_started_with_a_wrong_clock_cannot_move_cluster_time() {
         for _ in 0..5 {
             sleep(Duration::from_secs(1)).await;
             api.at(restarted)
-                .attempt(
+                .try_call(
                     "ssm.PutParameter",
                     json!({"name": "during", "value": "1", "type": "String", "overwrite": true}),
                 )
@@ -104,7 +107,7 @@ fn a_command_from_before_a_clock_correction_does_not_move_cluster_time() {
 }
 
 async fn assert_cluster_time_is_right(world: &World, api: &Api) {
-    api.must("ssm.PutParameter", json!({"name": "after", "value": "1", "type": "String"})).await;
-    let read = api.must("ssm.GetParameter", json!({"name": "after"})).await;
+    api.must_call("ssm.PutParameter", json!({"name": "after", "value": "1", "type": "String"})).await;
+    let read = api.must_call("ssm.GetParameter", json!({"name": "after"})).await;
     assert!(unix_ms(&read["parameter"]["last_modified_date"]).abs_diff(world.now_ms()) < 60_000, "{read}");
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::api::{Api, items};
-use crate::outside::HEALTHY;
+use crate::external::HEALTHY;
 use crate::trace;
 use crate::workload::resources;
 use crate::world::{SECOND_REGION, World, scenario, until};
@@ -62,7 +62,7 @@ pub(crate) fn before_round(job: &'static str, key: String) -> BoxFuture<'static,
     })
 }
 
-fn plant(fault: Fault) {
+fn inject(fault: Fault) {
     trace::allow_error("quarantined");
     FAULT.get_or_init(|| fault);
 }
@@ -80,7 +80,7 @@ fn a_hang_in_a_job_quarantines_one_key() {
 }
 
 async fn check(world: &World, fault: Fault, delay: Duration, error: &str) {
-    plant(fault);
+    inject(fault);
     let (home, second) = (world.api(), world.api().in_region(SECOND_REGION));
     Box::pin(create_work(&second, "second")).await;
     Box::pin(create_work(&home, "home")).await;
@@ -108,7 +108,7 @@ async fn check(world: &World, fault: Fault, delay: Duration, error: &str) {
 
 /// Returns the job name and the error for each resource that is quarantined after a panic or hang, sorted by job.
 async fn quarantined(api: &Api) -> Vec<(Value, Value)> {
-    let (listed, mut found) = (api.must("admin.ListReconcilers", json!({})).await, Vec::new());
+    let (listed, mut found) = (api.must_call("admin.ListReconcilers", json!({})).await, Vec::new());
     for job in items(&listed["reconcilers"]) {
         let errors = job["quarantined_keys"].as_object().into_iter().flat_map(|keys| keys.values());
         found.extend(errors.map(|error| (job["name"].clone(), error.clone())));
@@ -119,30 +119,33 @@ async fn quarantined(api: &Api) -> Vec<(Value, Value)> {
 
 async fn create_work(api: &Api, name: &str) {
     let url = |path: &str| format!("{HEALTHY}/{name}/{path}");
-    api.must("ecs.CreateCluster", json!({"cluster_name": "default"})).await;
+    api.must_call("ecs.CreateCluster", json!({"cluster_name": "default"})).await;
     resources::definition(api, "web", "web").await;
     let hook = json!({"hook_target_arn": url("hook"), "lifecycle_stages": ["DEPLOYMENT_LIFECYCLE_HOOK_STAGE_PRE_SCALE_UP"]});
     let service = json!({
         "service_name": "web", "task_definition": "web", "desired_count": 1, "deployment_configuration": {"lifecycle_hooks": [hook]},
     });
-    api.must("ecs.CreateService", service).await;
+    api.must_call("ecs.CreateService", service).await;
     let alarm = json!({
         "alarm_name": "alarm", "namespace": "Shop", "metric_name": "Errors", "statistic": "Sum", "period": 60, "evaluation_periods": 1,
         "threshold": 1, "comparison_operator": "GreaterThanThreshold", "treat_missing_data": "breaching", "alarm_actions": [url("alarm")],
     });
-    api.must("cloudwatch.PutMetricAlarm", alarm).await;
-    api.must("acm.RequestCertificate", json!({"domain_name": "shop.example"})).await;
-    api.must(
+    api.must_call("cloudwatch.PutMetricAlarm", alarm).await;
+    api.must_call("acm.RequestCertificate", json!({"domain_name": "shop.example"})).await;
+    api.must_call(
         "cloudformation.CreateStack",
         json!({"stack_name": "stack", "template_body": resources::TEMPLATE}),
     )
     .await;
-    api.must("ecr.CreateRepository", json!({"repository_name": "web"})).await;
-    let topic = api.must("sns.CreateTopic", json!({"name": "news"})).await["topic_arn"].take();
-    api.must("sns.Subscribe", json!({"topic_arn": topic, "protocol": "http", "endpoint": url("sns")})).await;
-    api.must("events.PutRule", json!({"name": "shop", "event_pattern": r#"{"source": ["shop"]}"#})).await;
-    api.must("events.PutTargets", json!({"rule": "shop", "targets": [{"id": "topic", "arn": topic}]})).await;
-    api.must(
+    api.must_call("ecr.CreateRepository", json!({"repository_name": "web"})).await;
+    let topic = api.must_call("sns.CreateTopic", json!({"name": "news"})).await["topic_arn"].take();
+    api.must_call("sns.Subscribe", json!({"topic_arn": topic, "protocol": "http", "endpoint": url("sns")}))
+        .await;
+    api.must_call("events.PutRule", json!({"name": "shop", "event_pattern": r#"{"source": ["shop"]}"#}))
+        .await;
+    api.must_call("events.PutTargets", json!({"rule": "shop", "targets": [{"id": "topic", "arn": topic}]}))
+        .await;
+    api.must_call(
         "events.PutEvents",
         json!({"entries": [{"source": "shop", "detail_type": "order", "detail": "{}"}]}),
     )
@@ -153,13 +156,13 @@ async fn await_work(world: &World, api: &Api, name: &str) {
     until("the jobs have done their work", async || {
         for path in ["hook", "alarm", "sns"] {
             ensure!(
-                !world.outside().accepted(&format!("{HEALTHY}/{name}/{path}"), "").is_empty(),
+                !world.external().accepted(&format!("{HEALTHY}/{name}/{path}"), "").is_empty(),
                 "no {path}"
             );
         }
-        let stacks = api.must("cloudformation.DescribeStacks", json!({"stack_name": "stack"})).await;
+        let stacks = api.must_call("cloudformation.DescribeStacks", json!({"stack_name": "stack"})).await;
         ensure!(stacks["stacks"][0]["stack_status"] == "CREATE_COMPLETE", "{stacks}");
-        let certificates = api.must("acm.ListCertificates", json!({})).await;
+        let certificates = api.must_call("acm.ListCertificates", json!({})).await;
         ensure!(certificates.to_string().contains("ISSUED"), "{certificates}");
         Ok(())
     })

@@ -12,14 +12,14 @@ fn rollbacks_task_sets_express_and_codedeploy_need_pass_role() {
     scenario(1, async |world| {
         let admin = world.api();
         let requests = Box::pin(requests(&admin)).await;
-        admin.must("iam.CreateUser", json!({"user_name": "deployer"})).await;
-        let key = admin.must("iam.CreateAccessKey", json!({"user_name": "deployer"})).await;
+        admin.must_call("iam.CreateUser", json!({"user_name": "deployer"})).await;
+        let key = admin.must_call("iam.CreateAccessKey", json!({"user_name": "deployer"})).await;
         let text = |field: &str| key["access_key"][field].as_str().unwrap();
         let user = Api::new(&world, world.signer_of(text("access_key_id"), text("secret_access_key")));
         let denied = async |actions: &[&str]| {
             let policy =
                 json!({"user_name": "deployer", "policy_name": "own", "policy_document": allow(actions)});
-            admin.must("iam.PutUserPolicy", policy).await;
+            admin.must_call("iam.PutUserPolicy", policy).await;
             let mut denied = Vec::new();
             for (operation, request) in &requests {
                 let status = user.call(operation, request.clone()).await.err();
@@ -42,18 +42,19 @@ async fn requests(admin: &Api) -> Vec<(&'static str, Value)> {
     let container = json!({"name": "main", "image": "web", "memory": 16});
     let request = json!({"family": "powerful", "task_role_arn": role, "container_definitions": [container]});
     let powerful =
-        admin.must("ecs.RegisterTaskDefinition", request).await["task_definition"]["task_definition_arn"]
+        admin.must_call("ecs.RegisterTaskDefinition", request).await["task_definition"]["task_definition_arn"]
             .take();
     let plain = resources::definition(admin, "plain", "web").await;
     admin
-        .must(
+        .must_call(
             "ecs.CreateService",
             json!({"service_name": "web", "task_definition": powerful, "desired_count": 0}),
         )
         .await;
-    let mut deployments = admin.must("ecs.ListServiceDeployments", json!({"service": "web"})).await;
+    let mut deployments = admin.must_call("ecs.ListServiceDeployments", json!({"service": "web"})).await;
     let revision = deployments["service_deployments"][0]["target_service_revision_arn"].take();
-    let service = admin.must("ecs.UpdateService", json!({"service": "web", "task_definition": plain})).await;
+    let service =
+        admin.must_call("ecs.UpdateService", json!({"service": "web", "task_definition": plain})).await;
     let arn = &service["service"]["service_arn"];
     let properties = json!({"TaskDefinition": powerful, "LoadBalancerInfo": {"ContainerName": "main", "ContainerPort": 80}});
     let target = json!({"TargetService": {"Type": "AWS::ECS::Service", "Properties": properties}});

@@ -43,11 +43,11 @@ fn a_seed_gives_the_same_trace_twice() {
 async fn run_with_faults(world: &World, time: Duration) -> Workload {
     let mut workload = Box::pin(Workload::create(world)).await;
     let (agents, began) = (workload.agents(), Instant::now());
-    world.outside().set_faulty(true);
+    world.external().set_faulty(true);
     let faults = async {
         while began.elapsed() < time {
             inject(world, &agents);
-            sleep(Duration::from_millis(world.dice().below(3_000))).await;
+            sleep(Duration::from_millis(world.entropy().below(3_000))).await;
         }
     };
     tokio::join!(workload.run(time), faults);
@@ -55,9 +55,9 @@ async fn run_with_faults(world: &World, time: Duration) -> Workload {
 }
 
 fn inject(world: &World, agents: &[Agent]) {
-    let one = world.any(&[0, 1, 2]);
-    let agent = &agents[world.any(&[0, 1, 2])];
-    match world.dice().below(16) {
+    let one = world.choose(&[0, 1, 2]);
+    let agent = &agents[world.choose(&[0, 1, 2])];
+    match world.entropy().below(16) {
         0 => world.crash(one),
         1 => {
             world.crash(one);
@@ -71,8 +71,8 @@ fn inject(world: &World, agents: &[Agent]) {
         3 => world.partition(one, (one + 1) % 3),
         4 => world.others(one).for_each(|other| world.delay(one, other)),
         5 => world.delay_clients(one),
-        6 => world.slow_disk(one, world.any(&[100, 2_000])),
-        7..=9 => world.step_clock(one, world.any(&CLOCK_STEPS_S)),
+        6 => world.slow_disk(one, world.choose(&[100, 2_000])),
+        7..=9 => world.step_clock(one, world.choose(&CLOCK_STEPS_S)),
         10 => agent.set_cut_off(true),
         11 => agent.exit_all(),
         _ => world.heal(),

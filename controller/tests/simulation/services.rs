@@ -16,11 +16,14 @@ fn a_first_release_agent_runs_the_tasks_of_its_capacity_provider() {
         let old = Agent::new(&world, HOME, 1).of_first_release().start(0);
         let other = Agent::new(&world, HOME, 2).start(0);
         let group = json!({"auto_scaling_group_arn": format!("arn:aws:autoscaling:{HOME}:{ACCOUNT}:pool")});
-        api.must("ecs.CreateCapacityProvider", json!({"name": "pool", "auto_scaling_group_provider": group}))
-            .await;
+        api.must_call(
+            "ecs.CreateCapacityProvider",
+            json!({"name": "pool", "auto_scaling_group_provider": group}),
+        )
+        .await;
         let strategy = json!([{"capacity_provider": "pool", "weight": 1}]);
         let request = json!({"cluster": "default", "capacity_providers": ["pool"], "default_capacity_provider_strategy": strategy});
-        api.must("ecs.PutClusterCapacityProviders", request).await;
+        api.must_call("ecs.PutClusterCapacityProviders", request).await;
         let attribute =
             json!({"name": "berth.capacity-provider", "value": "pool", "target_id": old.instance_id()});
         until("the host is in the pool", async || {
@@ -28,14 +31,14 @@ fn a_first_release_agent_runs_the_tasks_of_its_capacity_provider() {
         })
         .await;
         resources::definition(&api, "web", "web").await;
-        api.must(
+        api.must_call(
             "ecs.CreateService",
             json!({"service_name": "web", "task_definition": "web", "desired_count": 3}),
         )
         .await;
         until("the old agent runs all tasks", async || {
             assert_eq!(other.running("service:web"), 0);
-            let read = api.must("ecs.DescribeServices", json!({"services": ["web"]})).await;
+            let read = api.must_call("ecs.DescribeServices", json!({"services": ["web"]})).await;
             ensure!(read["services"][0]["running_count"] == 3 && old.running("service:web") == 3, "{read}");
             Ok(())
         })
@@ -52,7 +55,7 @@ fn target_health_lists_an_old_revisions_tasks_in_their_own_group() {
         let old = resources::balanced_service(&api).await;
         let new = resources::target_group(&api, "new", 8081).await;
         let targets = async |group: &Value| {
-            let read = api.must("elb.DescribeTargetHealth", json!({"target_group_arn": group})).await;
+            let read = api.must_call("elb.DescribeTargetHealth", json!({"target_group_arn": group})).await;
             items(&read["descriptions"]).len()
         };
         until("the tasks are registered", async || {
@@ -64,8 +67,11 @@ fn target_health_lists_an_old_revisions_tasks_in_their_own_group() {
         // that revision's target group has been replaced.
         agent.set_cut_off(true);
         let balancer = json!({"target_group_arn": new, "container_name": "main", "container_port": 80});
-        api.must("ecs.UpdateService", json!({"service": "web", "load_balancers": {"items": [balancer]}}))
-            .await;
+        api.must_call(
+            "ecs.UpdateService",
+            json!({"service": "web", "load_balancers": {"items": [balancer]}}),
+        )
+        .await;
         assert_eq!((targets(&old).await, targets(&new).await), (2, 0));
     });
 }

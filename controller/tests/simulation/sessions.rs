@@ -85,7 +85,7 @@ fn a_lost_hosts_tasks_are_replaced_and_then_stopped_when_it_returns() {
         let (api, lost) = (world.api(), Agent::new(&world, HOME, 1).start(0));
         resources::definition(&api, "web", "web").await;
         let service = json!({"service_name": "web", "task_definition": "web", "desired_count": 1});
-        api.must("ecs.CreateService", service).await;
+        api.must_call("ecs.CreateService", service).await;
         let await_tasks = async |agents: &[&Agent], count: usize| {
             until("the tasks are where they should be", async || {
                 let running: usize = agents.iter().map(|agent| agent.running("service:web")).sum();

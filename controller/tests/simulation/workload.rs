@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::agent::Agent;
 use crate::api::{Api, items, unix_ms};
-use crate::outside::HEALTHY;
+use crate::external::HEALTHY;
 use crate::proxy::Proxy;
 use crate::world::{HOME, SECOND_REGION, World, until};
 
@@ -50,7 +50,7 @@ impl Workload {
         let (home, second, topic, ()) = tokio::join!(
             Box::pin(Region::create(world, HOME, &[1, 2])),
             Box::pin(Region::create(world, SECOND_REGION, &[3])),
-            resources::topic(&api, world.outside()),
+            resources::topic(&api, world.external()),
             async {
                 resources::rule(&api).await;
                 resources::alarm(&api).await;
@@ -72,38 +72,38 @@ impl Workload {
             self.requests += 1;
             let write = Box::pin(self.request(format!("request-{}-", self.requests))).await;
             self.acknowledged.extend(write);
-            sleep(Duration::from_millis(self.world.dice().below(600))).await;
+            sleep(Duration::from_millis(self.world.entropy().below(600))).await;
         }
     }
 
     /// Sends one random request. Returns the write to verify later, if the request made one and was acknowledged.
     async fn request(&self, name: String) -> Option<Write> {
-        let region = self.world.any(&[0, 0, 1]);
+        let region = self.world.choose(&[0, 0, 1]);
         let (api, home) = (&self.regions[region].api, &self.regions[0].api);
-        match self.world.dice().below(10) {
+        match self.world.entropy().below(10) {
             0 | 1 => {
-                let count = self.world.any(&[1, 2, 3]);
+                let count = self.world.choose(&[1, 2, 3]);
                 let request =
                     json!({"service": "web", "desired_count": count, "force_new_deployment": count < 3});
-                api.attempt("ecs.UpdateService", request).await.and(None)
+                api.try_call("ecs.UpdateService", request).await.and(None)
             }
             2 => {
                 let request = json!({"stack_name": name, "template_body": resources::TEMPLATE});
-                api.attempt("cloudformation.CreateStack", request).await?;
+                api.try_call("cloudformation.CreateStack", request).await?;
                 Some(Write::Stack { region, name })
             }
             3 | 4 => {
-                home.attempt("sns.Publish", json!({"topic_arn": self.topic, "message": name})).await?;
+                home.try_call("sns.Publish", json!({"topic_arn": self.topic, "message": name})).await?;
                 Some(Write::Delivery { url: format!("{HEALTHY}/sns"), text: name })
             }
             5 => {
                 let entry = json!({"source": "shop", "detail_type": name, "detail": "{}"});
-                let response = home.attempt("events.PutEvents", json!({"entries": [entry]})).await?;
+                let response = home.try_call("events.PutEvents", json!({"entries": [entry]})).await?;
                 let is_accepted = response["entries"][0]["event_id"].is_string();
                 is_accepted.then(|| Write::Delivery { url: format!("{HEALTHY}/events"), text: name })
             }
             6 => home
-                .attempt("cloudwatch.SetAlarmState", alarm_state(self.world.any(&["OK", "ALARM"]), &name))
+                .try_call("cloudwatch.SetAlarmState", alarm_state(self.world.choose(&["OK", "ALARM"]), &name))
                 .await
                 .and(None),
             _ => self.put_parameter(api, &name).await.map(|()| Write::Parameter { region, name }),
@@ -112,8 +112,8 @@ impl Workload {
 
     /// Writes an SSM parameter, and checks from its timestamp that cluster time is close to the true time.
     async fn put_parameter(&self, api: &Api, name: &str) -> Option<()> {
-        api.attempt("ssm.PutParameter", json!({"name": name, "value": name, "type": "String"})).await?;
-        if let Some(read) = api.attempt("ssm.GetParameter", json!({"name": name})).await {
+        api.try_call("ssm.PutParameter", json!({"name": name, "value": name, "type": "String"})).await?;
+        if let Some(read) = api.try_call("ssm.GetParameter", json!({"name": name})).await {
             let error_ms = unix_ms(&read["parameter"]["last_modified_date"]) - self.world.now_ms();
             assert!(error_ms.abs() < TIME_TOLERANCE_MS, "cluster time is wrong by {} s", error_ms / 1_000);
         }
@@ -123,7 +123,7 @@ impl Workload {
     /// Ends all faults, and checks that nothing was lost and that every part works again.
     pub(crate) async fn check_recovery(&self) {
         self.world.heal();
-        self.world.outside().set_faulty(false);
+        self.world.external().set_faulty(false);
         self.agents().iter().for_each(|agent| agent.set_cut_off(false));
         let (healed_ms, api) = (self.world.now_ms(), &self.regions[0].api);
         self.world.await_voters().await;
@@ -143,8 +143,8 @@ impl Workload {
             Box::pin(self.check_timers(api, healed_ms)),
         );
         // This call fails if the secret was permanently deleted before the end of its recovery window.
-        api.must("secretsmanager.RestoreSecret", json!({"secret_id": "deleted"})).await;
-        let listed = api.must("admin.ListReconcilers", json!({})).await;
+        api.must_call("secretsmanager.RestoreSecret", json!({"secret_id": "deleted"})).await;
+        let listed = api.must_call("admin.ListReconcilers", json!({})).await;
         assert!(!items(&listed["reconcilers"]).is_empty());
         for reconciler in items(&listed["reconcilers"]) {
             assert!(reconciler["quarantined_keys"].is_null(), "{reconciler}");
@@ -156,14 +156,14 @@ impl Workload {
             match write {
                 Write::Parameter { region, name } => {
                     let read =
-                        self.regions[*region].api.must("ssm.GetParameter", json!({"name": name})).await;
+                        self.regions[*region].api.must_call("ssm.GetParameter", json!({"name": name})).await;
                     assert_eq!(read["parameter"]["value"], *name);
                 }
                 Write::Stack { region, name } => {
                     let api = &self.regions[*region].api;
                     until("a stack is complete", async || {
                         let read =
-                            api.must("cloudformation.DescribeStacks", json!({"stack_name": name})).await;
+                            api.must_call("cloudformation.DescribeStacks", json!({"stack_name": name})).await;
                         ensure!(read["stacks"][0]["stack_status"] == "CREATE_COMPLETE", "{read}");
                         Ok(())
                     })
@@ -175,11 +175,11 @@ impl Workload {
     }
 
     async fn check_timers(&self, api: &Api, healed_ms: i64) {
-        api.must("cloudwatch.SetAlarmState", alarm_state("OK", "reset")).await;
-        api.must("cloudwatch.SetAlarmState", alarm_state("ALARM", "the last alarm")).await;
+        api.must_call("cloudwatch.SetAlarmState", alarm_state("OK", "reset")).await;
+        api.must_call("cloudwatch.SetAlarmState", alarm_state("ALARM", "the last alarm")).await;
         self.await_delivery(&format!("{HEALTHY}/alarm"), "the last alarm").await;
         until("the schedule runs again", async || {
-            let job = api.must("jobs.DescribeJob", json!({"name": "tick"})).await;
+            let job = api.must_call("jobs.DescribeJob", json!({"name": "tick"})).await;
             let is_new =
                 |run: &Value| (healed_ms..self.world.now_ms()).contains(&unix_ms(&run["scheduled_at"]));
             ensure!(
@@ -193,7 +193,7 @@ impl Workload {
 
     async fn await_delivery(&self, url: &str, text: &str) {
         until("a message is delivered", async || {
-            ensure!(!self.world.outside().accepted(url, text).is_empty(), "{url} has not got {text}");
+            ensure!(!self.world.external().accepted(url, text).is_empty(), "{url} has not got {text}");
             Ok(())
         })
         .await;
@@ -205,7 +205,7 @@ impl Workload {
 impl Region {
     async fn create(world: &World, region: &'static str, hosts: &[u8]) -> Self {
         let api = world.api().in_region(region);
-        api.must("ecs.CreateCluster", json!({"cluster_name": "default"})).await;
+        api.must_call("ecs.CreateCluster", json!({"cluster_name": "default"})).await;
         let agents =
             hosts.iter().map(|host| Agent::new(world, region, *host).start((*host).into())).collect();
         let proxy = Proxy::start(world, region, hosts[0], hosts[0].into());
@@ -216,17 +216,17 @@ impl Region {
     /// Checks that a new deployment completes, and that the controllers, the agents and the proxy agree on its tasks.
     async fn check_deployment(&self) {
         let request = json!({"service": "web", "desired_count": 2, "force_new_deployment": true});
-        self.api.must("ecs.UpdateService", request).await;
+        self.api.must_call("ecs.UpdateService", request).await;
         until("the service is steady", async || {
             let running: usize = self.agents.iter().map(|agent| agent.running("service:web")).sum();
-            let read = self.api.must("ecs.DescribeServices", json!({"services": ["web"]})).await;
+            let read = self.api.must_call("ecs.DescribeServices", json!({"services": ["web"]})).await;
             let (service, routed) = (&read["services"][0], self.proxy.targets());
             let is_complete = |only: &Value| only["rollout_state"] == "DEPLOYMENT_ROLLOUT_STATE_COMPLETED";
             ensure!(matches!(items(&service["deployments"]), [only] if is_complete(only)), "{service}");
             ensure!(service["running_count"] == 2, "{service}");
             ensure!((running, routed) == (2, 2), "{running} tasks run, and {routed} get traffic");
             let request = json!({"target_group_arn": self.target_group});
-            let read = self.api.must("elb.DescribeTargetHealth", request).await;
+            let read = self.api.must_call("elb.DescribeTargetHealth", request).await;
             let healthy =
                 items(&read["descriptions"]).iter().filter(|it| it["target_health"]["state"] == "healthy");
             ensure!(healthy.count() == 2, "{read}");

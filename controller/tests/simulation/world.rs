@@ -28,7 +28,7 @@ use turmoil::Sim;
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::api::{Api, items};
-use crate::outside::Outside;
+use crate::external::ExternalServers;
 use crate::{isolation, jobs, trace};
 
 pub(crate) const HOME: &str = "us-east-1";
@@ -60,11 +60,11 @@ pub(crate) struct Setup {
 struct Shared {
     setup: Setup,
     identity: ClusterIdentity,
-    dice: Entropy,
+    entropy: Entropy,
     /// The simulation's reference clock, which is never skewed.
     clock: (Clock, ManualClock),
     machines: Vec<Machine>,
-    outside: Outside,
+    external: ExternalServers,
     faults: RefCell<Vec<Fault>>,
 }
 
@@ -73,7 +73,7 @@ type Fault = Box<dyn FnOnce(&mut Sim<'static>)>;
 /// The state of a simulated machine that survives a restart of its controller process.
 struct Machine {
     disk: MemoryDisk,
-    longest_sync_ms: Arc<AtomicU64>,
+    max_sync_ms: Arc<AtomicU64>,
     clock: (Clock, ManualClock),
     clock_offset_ms: Cell<i64>,
     entropy: Entropy,
@@ -161,18 +161,18 @@ impl Setup {
 
 impl World {
     fn new(seed: u64, setup: Setup) -> Self {
-        let dice = Entropy::seeded(seed);
-        let mut identity = ClusterIdentity::generate(&dice, HOME, ACCOUNT, "aws").unwrap();
+        let entropy = Entropy::seeded(seed);
+        let mut identity = ClusterIdentity::generate(&entropy, HOME, ACCOUNT, "aws").unwrap();
         if setup.is_rotating {
-            identity = identity.prepare(&[KeyKind::Sealing], &dice).unwrap();
+            identity = identity.prepare(&[KeyKind::Sealing], &entropy).unwrap();
         }
         Self(Rc::new(Shared {
             identity,
             clock: Clock::manual(START_UNIX_MS),
-            machines: (0..setup.controllers).map(|_| Machine::new(&dice)).collect(),
-            outside: Outside::new(Entropy::seeded(dice.u64())),
+            machines: (0..setup.controllers).map(|_| Machine::new(&entropy)).collect(),
+            external: ExternalServers::new(Entropy::seeded(entropy.u64())),
             faults: RefCell::default(),
-            dice,
+            entropy,
             setup,
         }))
     }
@@ -198,7 +198,7 @@ impl World {
             storage: Storage::Memory(machine.disk.clone()),
             drivers: Some(self.0.setup.drivers.clone()),
             before_round: Some(Arc::new(jobs::before_round)),
-            web: Some(Arc::new(self.0.outside.clone())),
+            web: Some(Arc::new(self.0.external.clone())),
             clock: machine.clock.0.clone(),
             entropy: machine.entropy.clone(),
             signal: shutdown.token().clone().cancelled_owned().boxed(),
@@ -217,17 +217,17 @@ impl World {
         &self.0.identity
     }
 
-    pub(crate) fn outside(&self) -> &Outside {
-        &self.0.outside
+    pub(crate) fn external(&self) -> &ExternalServers {
+        &self.0.external
     }
 
-    pub(crate) fn dice(&self) -> &Entropy {
-        &self.0.dice
+    pub(crate) fn entropy(&self) -> &Entropy {
+        &self.0.entropy
     }
 
     /// Picks one of `choices` with the seeded random number generator.
-    pub(crate) fn any<T: Copy>(&self, choices: &[T]) -> T {
-        choices[self.0.dice.below(choices.len() as u64) as usize]
+    pub(crate) fn choose<T: Copy>(&self, choices: &[T]) -> T {
+        choices[self.0.entropy.below(choices.len() as u64) as usize]
     }
 
     /// Returns the simulation's true time, in Unix milliseconds.
@@ -349,7 +349,7 @@ impl World {
 
     pub(crate) fn slow_disk(&self, controller: usize, longest_sync_ms: u64) {
         info!(controller, longest_sync_ms, "FAULT: slow disk");
-        self.0.machines[controller].longest_sync_ms.store(longest_sync_ms, Ordering::Relaxed);
+        self.0.machines[controller].max_sync_ms.store(longest_sync_ms, Ordering::Relaxed);
     }
 
     /// Skews one controller's clock and corrects all others. A cluster cannot determine the time if most of its clocks
@@ -366,7 +366,7 @@ impl World {
         self.repair_network();
         for (number, machine) in self.0.machines.iter().enumerate() {
             machine.clock_offset_ms.set(0);
-            machine.longest_sync_ms.store(Machine::SYNC_MS, Ordering::Relaxed);
+            machine.max_sync_ms.store(Machine::SYNC_MS, Ordering::Relaxed);
             self.restart(number);
         }
     }
@@ -379,13 +379,13 @@ impl Machine {
     const SYNC_MS: u64 = 4;
 
     fn new(dice: &Entropy) -> Self {
-        let longest_sync_ms = Arc::new(AtomicU64::new(Self::SYNC_MS));
-        let (longest, latency) = (Arc::clone(&longest_sync_ms), Entropy::seeded(dice.u64()));
+        let max_sync_ms = Arc::new(AtomicU64::new(Self::SYNC_MS));
+        let (longest, latency) = (Arc::clone(&max_sync_ms), Entropy::seeded(dice.u64()));
         Self {
             disk: MemoryDisk::slow(move || {
                 Duration::from_millis(latency.below(longest.load(Ordering::Relaxed)))
             }),
-            longest_sync_ms,
+            max_sync_ms,
             clock: Clock::manual(START_UNIX_MS),
             clock_offset_ms: Cell::new(0),
             entropy: Entropy::seeded(dice.u64()),

@@ -46,31 +46,31 @@ use berth_proto::volume::v1 as volume;
 use berth_proto::volume::v1::volumes_client::VolumesClient;
 use tonic::Status;
 
-use super::{MAX_ANSWER_BYTES, Repeat, Signed};
-use crate::json::Described;
+use super::{MAX_RESPONSE_BYTES, RetrySafety, SignedChannel};
+use crate::json::HasDescriptor;
 
-type Answer<T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send>>;
+type ResponseFuture<T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send>>;
 
 /// The request of a unary gRPC operation.
-pub(crate) trait Operation: Described + Clone {
-    type Response: Described;
+pub(crate) trait Operation: HasDescriptor + Clone {
+    type Response: HasDescriptor;
     /// Returns whether the request is safe to retry.
-    fn repeat(&self) -> Repeat;
+    fn retry_safety(&self) -> RetrySafety;
     /// Sends the request once on `channel`.
-    fn send(channel: Signed, request: Self) -> Answer<Self::Response>;
+    fn send(channel: SignedChannel, request: Self) -> ResponseFuture<Self::Response>;
 }
 
 /// The request of a server-streaming gRPC operation.
-pub(crate) trait StreamOperation: Described + Clone {
+pub(crate) trait StreamOperation: HasDescriptor + Clone {
     /// The type of the streamed response messages.
-    type Item: Described;
+    type Item: HasDescriptor;
     /// Sends the request on `channel`, and returns the response stream.
-    fn open(channel: Signed, request: Self) -> Answer<tonic::Streaming<Self::Item>>;
+    fn open(channel: SignedChannel, request: Self) -> ResponseFuture<tonic::Streaming<Self::Item>>;
 }
 
 macro_rules! described {
     ($package:literal, $module:ident: $($message:ident),* $(,)?) => { $(
-        impl Described for $module::$message {
+        impl HasDescriptor for $module::$message {
             const NAME: &'static str = concat!($package, ".", stringify!($message));
         }
     )* };
@@ -80,13 +80,13 @@ macro_rules! operations {
     ($module:ident, $client:ident: $($request:ident => $response:ident by $method:ident, $repeat:expr;)*) => { $(
         impl Operation for $module::$request {
             type Response = $module::$response;
-            fn repeat(&self) -> Repeat {
-                let repeat: fn(&Self) -> Repeat = $repeat;
+            fn retry_safety(&self) -> RetrySafety {
+                let repeat: fn(&Self) -> RetrySafety = $repeat;
                 repeat(self)
             }
-            fn send(channel: Signed, request: Self) -> Answer<Self::Response> {
+            fn send(channel: SignedChannel, request: Self) -> ResponseFuture<Self::Response> {
                 Box::pin(async move {
-                    let mut client = $client::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES);
+                    let mut client = $client::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
                     client.$method(request).await.map(crate::client::warning::report)
                 })
             }
@@ -98,9 +98,9 @@ macro_rules! streams {
     ($client:ident: $($request:ty => $item:ty, by $method:ident;)*) => { $(
         impl StreamOperation for $request {
             type Item = $item;
-            fn open(channel: Signed, request: Self) -> Answer<tonic::Streaming<Self::Item>> {
+            fn open(channel: SignedChannel, request: Self) -> ResponseFuture<tonic::Streaming<Self::Item>> {
                 Box::pin(async move {
-                    let mut client = $client::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES);
+                    let mut client = $client::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
                     client.$method(request).await.map(crate::client::warning::report)
                 })
             }
@@ -116,21 +116,21 @@ mod jobs;
 mod notify;
 mod rules;
 
-fn safe<R>(_: &R) -> Repeat {
-    Repeat::Safe
+fn safe<R>(_: &R) -> RetrySafety {
+    RetrySafety::Safe
 }
 
-fn never<R>(_: &R) -> Repeat {
-    Repeat::Unsafe
+fn never<R>(_: &R) -> RetrySafety {
+    RetrySafety::Unsafe
 }
 
 /// Treats `UpdateService` as safe to retry unless it forces a deployment, because a retry would force a second one.
-fn unless_forced(request: &ecs::UpdateServiceRequest) -> Repeat {
-    if request.force_new_deployment() { Repeat::Unsafe } else { Repeat::Safe }
+fn unless_forced(request: &ecs::UpdateServiceRequest) -> RetrySafety {
+    if request.force_new_deployment() { RetrySafety::Unsafe } else { RetrySafety::Safe }
 }
 
-fn unless_dry(request: &scheduler::RebalanceRequest) -> Repeat {
-    if request.dry_run { Repeat::Safe } else { Repeat::Unsafe }
+fn unless_dry(request: &scheduler::RebalanceRequest) -> RetrySafety {
+    if request.dry_run { RetrySafety::Safe } else { RetrySafety::Unsafe }
 }
 
 operations! { ecs, ClustersClient:
@@ -443,6 +443,6 @@ described! { "berth.admin.v1", admin:
     DeleteSecurityGroupResponse, SecurityGroup,
 }
 
-impl Described for berth_proto::agent::v1::LogChunk {
+impl HasDescriptor for berth_proto::agent::v1::LogChunk {
     const NAME: &'static str = "berth.agent.v1.LogChunk";
 }

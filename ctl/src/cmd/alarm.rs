@@ -9,7 +9,7 @@ use berth_proto::cloudwatch::v1::{
 use clap::{Args, Subcommand};
 use prost_types::Timestamp;
 
-use super::metric::Of;
+use super::metric::MetricSelector;
 use crate::context::{Context, Session};
 use crate::details::render_all;
 use crate::failure::{Exit, Failure};
@@ -80,7 +80,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "NAME")]
     metric: String,
     #[command(flatten)]
-    of: Of,
+    of: MetricSelector,
     /// Fire above this threshold
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     #[arg(required_unless_present = "below", conflicts_with = "below")]
@@ -127,7 +127,8 @@ impl Alarm {
             Self::Create(create) => create.run(context, &session).await?,
             Self::Mute { name, time } => mute(context, &session, name, time).await?,
             Self::Unmute { name } => {
-                let request = DeleteAlarmMuteRuleRequest { alarm_mute_rule_name: Some(rule_of(&name)) };
+                let request =
+                    DeleteAlarmMuteRuleRequest { alarm_mute_rule_name: Some(mute_rule_name(&name)) };
                 session.client.call(request).await?;
                 context.output.note(&format!("Unmuted alarm {name}."));
             }
@@ -174,7 +175,7 @@ impl Create {
 }
 
 /// Returns the name of the mute rule that the CLI creates for an alarm.
-fn rule_of(alarm: &str) -> String {
+fn mute_rule_name(alarm: &str) -> String {
     format!("mute {alarm}")
 }
 
@@ -190,7 +191,7 @@ async fn mute(context: &Context, session: &Session, name: String, time: Duration
         timezone: None,
     };
     let request = PutAlarmMuteRuleRequest {
-        name: Some(rule_of(&name)),
+        name: Some(mute_rule_name(&name)),
         rule: Some(Rule { schedule: Some(schedule) }),
         mute_targets: Some(MuteTargets { alarm_names: vec![name.clone()] }),
         ..PutAlarmMuteRuleRequest::default()
@@ -204,11 +205,11 @@ async fn describe(context: &Context, session: &Session, names: Vec<String>) -> R
     let found = all(session, names.clone(), None).await?;
     let known = self::names(&found);
     if let Some(missing) = names.iter().find(|name| !known.contains(name)) {
-        return Err(Failure::refused(format!("there is no alarm {missing}"))
+        return Err(Failure::rejected(format!("there is no alarm {missing}"))
             .hint("`berth alarm list` shows all alarms"));
     }
     let mut all = Vec::new();
-    if context.output.is_for_people() {
+    if context.output.is_human_readable() {
         for name in &known {
             let request = DescribeAlarmHistoryRequest {
                 alarm_name: Some(name.clone()),
@@ -220,7 +221,7 @@ async fn describe(context: &Context, session: &Session, names: Vec<String>) -> R
             all.extend(view::alarm::details(&found, name, &history));
         }
     }
-    context.output.result(&found, || known.clone(), || render_all(&all, context.output.surface()))
+    context.output.result(&found, || known.clone(), || render_all(&all, context.output.render_options()))
 }
 
 /// Fetches all pages of the matching alarms.

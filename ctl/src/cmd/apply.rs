@@ -9,7 +9,7 @@ use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::image::Mode;
 use crate::input;
-use crate::output::Ink;
+use crate::output::TextStyle;
 use crate::syntax;
 use crate::wait::WaitArgs;
 
@@ -159,13 +159,13 @@ impl Apply {
     /// Returns a manifest's normalised name, from `--name`, the document or its directory. Earlier releases named
     /// Compose projects this way too.
     fn plain_name(&self, document: Option<&serde_json::Value>) -> String {
-        let folder = || {
+        let dir = || {
             let file =
                 Some(self.file.first().map_or("compose.yaml", String::as_str)).filter(|file| *file != "-")?;
             Some(std::path::absolute(file).ok()?.parent()?.file_name()?.to_string_lossy().into_owned())
         };
         let name = self.name.clone().or_else(|| Some(document?.get("name")?.as_str()?.to_owned()));
-        manifest::plain_name(&name.or_else(folder).unwrap_or_default())
+        manifest::plain_name(&name.or_else(dir).unwrap_or_default())
     }
 
     async fn apply(
@@ -187,19 +187,19 @@ impl Apply {
 
 fn show(context: &Context, steps: &[Step], notes: &[String]) -> Result<(), Failure> {
     let document: Vec<_> = steps.iter().map(Step::document).collect();
-    let changed = || steps.iter().filter(|step| step.kind != Kind::Same);
+    let changed = || steps.iter().filter(|step| step.kind != Kind::Unchanged);
     context.output.document(
         &document,
         || changed().map(|step| step.name.clone()).collect(),
         || {
             let line = |step: &Step| {
                 let (sign, ink) = match step.kind {
-                    Kind::New => ("+", Ink::Green),
-                    Kind::Changed => ("~", Ink::Bold),
-                    Kind::Gone => ("-", Ink::Red),
-                    Kind::Same => ("=", Ink::Dim),
+                    Kind::New => ("+", TextStyle::Green),
+                    Kind::Changed => ("~", TextStyle::Bold),
+                    Kind::Removed => ("-", TextStyle::Red),
+                    Kind::Unchanged => ("=", TextStyle::Dim),
                 };
-                context.output.ink(ink, &format!("{sign} {}", step.text())) + "\n"
+                context.output.styled(ink, &format!("{sign} {}", step.text())) + "\n"
             };
             steps.iter().map(line).collect()
         },

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
-use crate::json::Described;
+use crate::json::HasDescriptor;
 use crate::view;
 
 /// Manage the instance attributes that task placement uses
@@ -61,14 +61,14 @@ impl Attribute {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Put { instance, attributes } => {
-                let attributes = of_instance(session, instance, &attributes).await?;
+                let attributes = parse_attributes(session, instance, &attributes).await?;
                 let request = PutAttributesRequest { cluster: session.cluster(), attributes };
                 let response = session.client.call(request).await?;
                 show(context, &response, &response.attributes)
             }
             Self::List(list) => list.run(context, session).await,
             Self::Delete { instance, names } => {
-                let attributes = of_instance(session, instance, &names).await?;
+                let attributes = parse_attributes(session, instance, &names).await?;
                 let request = DeleteAttributesRequest { cluster: session.cluster(), attributes };
                 let response = session.client.call(request).await?;
                 show(context, &response, &response.attributes)
@@ -78,8 +78,12 @@ impl Attribute {
 }
 
 /// Converts `NAME=VALUE` and `NAME` arguments to attributes of one container instance.
-async fn of_instance(session: &Session, instance: String, texts: &[String]) -> Result<Vec<Message>, Failure> {
-    let target_id = api::whole_instance_ids(session, &[instance]).await?.pop();
+async fn parse_attributes(
+    session: &Session,
+    instance: String,
+    texts: &[String],
+) -> Result<Vec<Message>, Failure> {
+    let target_id = api::expand_instance_ids(session, &[instance]).await?.pop();
     let one = |text: &String| {
         let (name, value) = match text.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
@@ -95,13 +99,13 @@ async fn of_instance(session: &Session, instance: String, texts: &[String]) -> R
     Ok(texts.iter().map(one).collect())
 }
 
-fn show(context: &Context, response: &impl Described, attributes: &[Message]) -> Result<(), Failure> {
+fn show(context: &Context, response: &impl HasDescriptor, attributes: &[Message]) -> Result<(), Failure> {
     context.output.result(
         response,
         || attributes.iter().map(|attribute| attribute.name().to_owned()).collect(),
         || {
             context.output.table(
-                &view::instance::attributes(attributes, context.output.surface().wide),
+                &view::instance::attributes(attributes, context.output.render_options().wide),
                 "No attributes found.",
             )
         },
@@ -120,9 +124,9 @@ impl List {
             max_results: Some(100),
             ..ListAttributesRequest::default()
         };
-        let mut attributes = api::every(&session.client, request).await?;
+        let mut attributes = api::list_all(&session.client, request).await?;
         if let Some(instance) = self.instance {
-            let ids = api::whole_instance_ids(session, &[instance]).await?;
+            let ids = api::expand_instance_ids(session, &[instance]).await?;
             attributes.retain(|attribute| {
                 ids.iter().any(|id| crate::names::short(id) == crate::names::short(attribute.target_id()))
             });

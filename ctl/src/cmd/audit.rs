@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::parse_duration;
 
 pub(crate) mod activity;
@@ -45,27 +45,29 @@ pub(crate) struct Audit {
     #[arg(long)]
     denied: bool,
     /// Only events after this: an age such as 2h, or a time such as 2026-01-31T12:00:00Z
-    #[arg(long, value_parser = parse_moment, value_name = "TIME")]
-    since: Option<Moment>,
+    #[arg(long, value_parser = parse_time_spec, value_name = "TIME")]
+    since: Option<TimeSpec>,
     /// Only events before this, in the same format
-    #[arg(long, value_parser = parse_moment, value_name = "TIME")]
-    until: Option<Moment>,
+    #[arg(long, value_parser = parse_time_spec, value_name = "TIME")]
+    until: Option<TimeSpec>,
     /// Maximum number of events; 0 for all
     #[arg(short = 'n', long, default_value_t = 50, value_name = "COUNT")]
     limit: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Moment {
+enum TimeSpec {
     Ago(Duration),
     At(Timestamp),
 }
 
-fn parse_moment(text: &str) -> Result<Moment, String> {
+fn parse_time_spec(text: &str) -> Result<TimeSpec, String> {
     let at = || {
-        text.parse().map(Moment::At).map_err(|_| "expected an age such as 2h, or an RFC 3339 time".to_owned())
+        text.parse()
+            .map(TimeSpec::At)
+            .map_err(|_| "expected an age such as 2h, or an RFC 3339 time".to_owned())
     };
-    parse_duration(text).map(Moment::Ago).or_else(|_| at())
+    parse_duration(text).map(TimeSpec::Ago).or_else(|_| at())
 }
 
 // === impl Audit ===
@@ -93,7 +95,7 @@ impl Audit {
             || records.iter().map(|record| text(&record["eventID"])).collect(),
             || context.output.table(&table(&records), "No events found."),
         )?;
-        if request.next_token.is_some() && context.output.is_for_people() {
+        if request.next_token.is_some() && context.output.is_human_readable() {
             context.output.note("There may be older events: raise --limit, or use --until.");
         }
         Ok(Exit::Success)
@@ -115,8 +117,8 @@ impl Audit {
             Some(LookupAttribute { attribute_key: Some(key.to_owned()), attribute_value: Some(value?) })
         };
         let time = |moment| match moment {
-            Moment::At(time) => time,
-            Moment::Ago(age) => {
+            TimeSpec::At(time) => time,
+            TimeSpec::Ago(age) => {
                 let seconds = (now_unix_ms / 1_000).saturating_sub_unsigned(age.as_secs()).max(0);
                 Timestamp { seconds, nanos: 0 }
             }
@@ -151,14 +153,14 @@ fn text(value: &Value) -> String {
 
 fn table(records: &[Value]) -> Table {
     let mut table = Table::new(&[
-        ("TIME", Keep::Always),
-        ("USER", Keep::Always),
-        ("ACTION", Keep::Always),
-        ("RESOURCE", Keep::Sentence(1)),
-        ("RESULT", Keep::Always),
-        ("ADDRESS", Keep::IfRoom(2)),
-        ("MESSAGE", Keep::Wide),
-        ("EVENT ID", Keep::Wide),
+        ("TIME", Visibility::Always),
+        ("USER", Visibility::Always),
+        ("ACTION", Visibility::Always),
+        ("RESOURCE", Visibility::Wrapped(1)),
+        ("RESULT", Visibility::Always),
+        ("ADDRESS", Visibility::IfRoom(2)),
+        ("MESSAGE", Visibility::Wide),
+        ("EVENT ID", Visibility::Wide),
     ]);
     for record in records {
         let identity = &record["userIdentity"];
@@ -167,7 +169,7 @@ fn table(records: &[Value]) -> Table {
         let source = text(&record["eventSource"]).replace("monitoring", "cloudwatch");
         let action = format!("{}:{}", source.trim_end_matches(".amazonaws.com"), text(&record["eventName"]));
         let result = match record["errorCode"].as_str() {
-            Some(code) => Cell::toned(printable(code), Tone::Bad),
+            Some(code) => Cell::with_tone(printable(code), Tone::Bad),
             None => "OK".into(),
         };
         table.row([
@@ -197,12 +199,12 @@ fn resources(record: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::Surface;
+    use crate::table::RenderOptions;
 
     #[test]
     fn a_callers_text_cannot_control_the_terminal() {
         let resource = serde_json::json!({ "ARN": "arn:aws:ecs:r:1:cluster/a\u{1b}[2J\nb" });
-        let shown = table(&[serde_json::json!({ "resources": [resource] })]).render(Surface::default());
+        let shown = table(&[serde_json::json!({ "resources": [resource] })]).render(RenderOptions::default());
         assert!(shown.contains("cluster/a\u{fffd}[2J\u{fffd}b"), "{shown}");
     }
 }

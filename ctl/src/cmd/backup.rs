@@ -66,7 +66,7 @@ impl Backup {
             Self::Inspect { file } => inspect(file)?,
         };
         let file = report.file.display().to_string();
-        context.output.document(&report, || vec![file.clone()], || report.for_people())?;
+        context.output.document(&report, || vec![file.clone()], || report.to_text())?;
         Ok(Exit::Success)
     }
 }
@@ -114,7 +114,7 @@ fn inspect(file: &Path) -> Result<Report<'_>, Failure> {
 // === impl Report ===
 
 impl Report<'_> {
-    fn for_people(&self) -> String {
+    fn to_text(&self) -> String {
         let Header { cluster_id, region, account, revision, version, .. } = &self.header;
         let Header { clusters, services, running_tasks, instances, .. } = &self.header;
         format!(

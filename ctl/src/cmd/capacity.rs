@@ -89,7 +89,7 @@ impl Capacity {
             Self::Describe { name } => {
                 let (group, response) = existing(session, &name).await?;
                 let details = view::details(&group, &response, now);
-                output.result(&response, || vec![name], || details.render(output.surface()))?;
+                output.result(&response, || vec![name], || details.render(output.render_options()))?;
             }
             Self::Activities { name } => {
                 let (_, response) = existing(session, &name).await?;
@@ -106,7 +106,7 @@ impl Capacity {
                 let names = || response.drivers.iter().map(|driver| driver.name.clone()).collect();
                 let details: Vec<_> =
                     response.drivers.iter().map(|driver| view::driver(driver, now)).collect();
-                output.result(&response, names, || render_all(&details, output.surface()))?;
+                output.result(&response, names, || render_all(&details, output.render_options()))?;
             }
         }
         Ok(Exit::Success)
@@ -127,7 +127,7 @@ async fn existing(
 }
 
 fn not_found(name: &str) -> Failure {
-    Failure::refused(format!("group {name} does not exist"))
+    Failure::rejected(format!("group {name} does not exist"))
         .hint("`berth capacity list --all-clusters` shows the groups")
 }
 
@@ -146,7 +146,7 @@ async fn wait(
     timeout: Duration,
     outcome: impl Fn(&pb::DescribeCapacityGroupResponse) -> Result<Option<String>, Failure>,
 ) -> Result<(), Failure> {
-    let (session, deadline) = (session.patient(), Instant::now() + timeout);
+    let (session, deadline) = (session.for_waits(), Instant::now() + timeout);
     let mut progress = Progress::start(&context.output, &format!("waiting for {name}"));
     loop {
         let response = describe(&session, name).await?;

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _};
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 
 mod plan;
 
@@ -62,7 +62,7 @@ impl Check {
         if !counts.is_empty() {
             context.output.note(&format!("Resources: {}.", counts.join(", ")));
         }
-        Ok(if failing().next().is_some() { Exit::Refused } else { Exit::Success })
+        Ok(if failing().next().is_some() { Exit::Rejected } else { Exit::Success })
     }
 
     fn read(&self) -> std::io::Result<Vec<u8>> {
@@ -78,8 +78,11 @@ impl Check {
 }
 
 fn table(findings: &[Finding]) -> Table {
-    let mut table =
-        Table::new(&[("RESOURCE", Keep::Always), ("SUPPORT", Keep::Always), ("REASON", Keep::Sentence(1))]);
+    let mut table = Table::new(&[
+        ("RESOURCE", Visibility::Always),
+        ("SUPPORT", Visibility::Always),
+        ("REASON", Visibility::Wrapped(1)),
+    ]);
     for finding in findings {
         let tone = match finding.support {
             Support::Supported => Tone::Good,
@@ -89,7 +92,7 @@ fn table(findings: &[Finding]) -> Table {
         };
         table.row([
             finding.address.as_str().into(),
-            Cell::toned(finding.support.text(), tone),
+            Cell::with_tone(finding.support.text(), tone),
             finding.reason.as_str().into(),
         ]);
     }

@@ -82,7 +82,7 @@ impl Cluster {
                     ..CreateClusterRequest::default()
                 };
                 let response = session.client.call(request).await?;
-                one(context, &response, response.cluster.as_ref())?;
+                show_one(context, &response, response.cluster.as_ref())?;
             }
             Self::List => list(context, &session).await?,
             Self::Describe { names } => describe(context, &session, names).await?,
@@ -94,11 +94,11 @@ impl Cluster {
                     ..UpdateClusterRequest::default()
                 };
                 let response = session.client.call(request).await?;
-                one(context, &response, response.cluster.as_ref())?;
+                show_one(context, &response, response.cluster.as_ref())?;
             }
             Self::Delete { name } => {
                 let response = session.client.call(DeleteClusterRequest { cluster: Some(name) }).await?;
-                one(context, &response, response.cluster.as_ref())?;
+                show_one(context, &response, response.cluster.as_ref())?;
             }
         }
         Ok(Exit::Success)
@@ -109,9 +109,9 @@ fn defaults(namespace: Option<String>) -> Option<ClusterServiceConnectDefaultsRe
     namespace.map(|namespace| ClusterServiceConnectDefaultsRequest { namespace: Some(namespace) })
 }
 
-fn one(
+fn show_one(
     context: &Context,
-    response: &impl crate::json::Described,
+    response: &impl crate::json::HasDescriptor,
     cluster: Option<&ClusterMessage>,
 ) -> Result<(), Failure> {
     let clusters = cluster.map(std::slice::from_ref).unwrap_or_default();
@@ -128,7 +128,7 @@ fn names(clusters: &[ClusterMessage]) -> Vec<String> {
 
 async fn list(context: &Context, session: &Session) -> Result<(), Failure> {
     let request = ListClustersRequest { max_results: Some(100), ..ListClustersRequest::default() };
-    let arns = api::every(&session.client, request).await?;
+    let arns = api::list_all(&session.client, request).await?;
     let response = api::clusters(&session.client, &arns).await?;
     context.output.result(
         &response,
@@ -150,8 +150,8 @@ async fn describe(context: &Context, session: &Session, mut wanted: Vec<String>)
         || names(&response.clusters),
         || {
             let all: Vec<_> = response.clusters.iter().map(view::cluster::details).collect();
-            render_all(&all, context.output.surface())
+            render_all(&all, context.output.render_options())
         },
     )?;
-    api::all_found(&response.failures, "cluster", "`berth cluster list` shows all clusters")
+    api::ensure_all_found(&response.failures, "cluster", "`berth cluster list` shows all clusters")
 }

@@ -36,7 +36,7 @@ const LINK_DURATION: Duration = Duration::from_secs(60);
 
 /// The default offset from a controller's port to the port of its AWS API. Used with early controller releases, which
 /// do not report the address of the AWS API.
-const PORTS_ABOVE: u16 = 2;
+const AWS_PORT_OFFSET: u16 = 2;
 
 /// The commands that open a URL in a browser, on Linux and on macOS.
 const OPENERS: [&str; 2] = ["xdg-open", "open"];
@@ -56,8 +56,8 @@ impl Console {
         let url = match &self.url {
             Some(url) => url.trim_end_matches('/').to_owned(),
             None => {
-                let told = context.connect()?.client.call(ListControllersRequest {}).await?;
-                address(&told, &connection.endpoints)?
+                let reported = context.connect()?.client.call(ListControllersRequest {}).await?;
+                address(&reported, &connection.endpoints)?
             }
         };
         let token = token::sign(id, secret, context.now_unix_ms(), LINK_DURATION);
@@ -71,24 +71,24 @@ impl Console {
 }
 
 /// Returns the base URL of the console and the AWS API, from a controller's `ListControllers` response.
-pub(super) fn address(told: &ListControllersResponse, endpoints: &[String]) -> Result<String, Failure> {
+pub(super) fn address(reported: &ListControllersResponse, endpoints: &[String]) -> Result<String, Failure> {
     let endpoint = endpoints.first().map_or("", String::as_str);
-    if told.aws_address.is_empty() {
+    if reported.aws_address.is_empty() {
         let above = |(host, port): (&str, &str)| Some((host.to_owned(), port.parse::<u16>().ok()?));
         let (host, port) = endpoint.rsplit_once(':').and_then(above).ok_or_else(|| {
             Failure::usage(format!("`{endpoint}` has no port")).hint("set the console's address with --url")
         })?;
-        return Ok(format!("http://{host}:{}", port.saturating_add(PORTS_ABOVE)));
+        return Ok(format!("http://{host}:{}", port.saturating_add(AWS_PORT_OFFSET)));
     }
-    if is_loopback(&told.aws_address) && !endpoints.iter().any(|endpoint| is_loopback(endpoint)) {
-        return Err(Failure::refused(format!(
+    if is_loopback(&reported.aws_address) && !endpoints.iter().any(|endpoint| is_loopback(endpoint)) {
+        return Err(Failure::rejected(format!(
             "the console and the AWS API listen only on {}, which is not reachable from other hosts",
-            told.aws_address
+            reported.aws_address
         ))
         .hint("start the controller with --aws-listen 0.0.0.0:7402, or forward the port and pass --url"));
     }
-    let scheme = if told.aws_tls { "https" } else { "http" };
-    Ok(format!("{scheme}://{}", told.aws_address))
+    let scheme = if reported.aws_tls { "https" } else { "http" };
+    Ok(format!("{scheme}://{}", reported.aws_address))
 }
 
 fn is_loopback(address: &str) -> bool {
@@ -110,9 +110,9 @@ mod tests {
     use super::*;
 
     fn found(aws_address: &str, aws_tls: bool, endpoint: &str) -> Result<String, String> {
-        let told =
+        let reported =
             ListControllersResponse { aws_address: aws_address.to_owned(), aws_tls, ..Default::default() };
-        address(&told, &[endpoint.to_owned()]).map_err(|failure| failure.to_string())
+        address(&reported, &[endpoint.to_owned()]).map_err(|failure| failure.to_string())
     }
 
     #[test]

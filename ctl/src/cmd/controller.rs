@@ -53,8 +53,10 @@ impl Controller {
             Self::Remove { id } => {
                 let mut fits = response.controllers.iter().filter(|one| one.controller_id.starts_with(&id));
                 let (Some(one), None) = (fits.next(), fits.next()) else {
-                    return Err(Failure::refused(format!("`{id}` does not match exactly one controller id"))
-                        .hint("`berth controller list` shows all controllers"));
+                    return Err(Failure::rejected(format!(
+                        "`{id}` does not match exactly one controller id"
+                    ))
+                    .hint("`berth controller list` shows all controllers"));
                 };
                 client.call(RemoveControllerRequest { controller_id: one.controller_id.clone() }).await?;
                 context.output.note(&format!(

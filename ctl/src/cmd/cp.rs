@@ -9,15 +9,15 @@ use clap::Args;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
-use crate::conduit::{CHUNK_BYTES, Inlet, Of, Outlet};
 use crate::context::{Context, Session};
+use crate::exec_stream::{CHUNK_BYTES, ContainerArgs, InputSender, OutputReceiver};
 use crate::failure::{Exit, Failure, OrUsage as _};
 
 mod pack;
 mod unpack;
 
 /// The capacity, in archive chunks, of the channel between file I/O and the connection.
-const CHUNKS: usize = 16;
+const CHANNEL_CAPACITY: usize = 16;
 
 /// The path argument that means a tar archive on standard input or standard output.
 const STREAM: &str = "-";
@@ -38,20 +38,20 @@ pub(crate) struct Cp {
     /// Destination: a local path or TASK:PATH
     to: String,
     #[command(flatten)]
-    of: Of,
+    of: ContainerArgs,
 }
 
 /// The source or the destination of a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
-    Here(PathBuf),
+enum Location {
+    Local(PathBuf),
     Stream,
-    There { task: String, path: String },
+    Remote { task: String, path: String },
 }
 
-// === impl Place ===
+// === impl Location ===
 
-impl Place {
+impl Location {
     fn parse(text: &str) -> Self {
         if text == STREAM {
             return Self::Stream;
@@ -59,14 +59,14 @@ impl Place {
         match text.split_once(':') {
             // An ARN contains colons, so the path starts after the last colon.
             Some(("arn", _)) => match text.rsplit_once(':') {
-                Some((task, path)) => Self::There { task: task.to_owned(), path: path.to_owned() },
-                None => Self::Here(text.into()),
+                Some((task, path)) => Self::Remote { task: task.to_owned(), path: path.to_owned() },
+                None => Self::Local(text.into()),
             },
             // As in scp, an argument with a slash before its first colon is a local path.
             Some((task, path)) if !task.is_empty() && !task.contains('/') => {
-                Self::There { task: task.to_owned(), path: path.to_owned() }
+                Self::Remote { task: task.to_owned(), path: path.to_owned() }
             }
-            _ => Self::Here(text.into()),
+            _ => Self::Local(text.into()),
         }
     }
 }
@@ -76,39 +76,45 @@ impl Place {
 impl Cp {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
-        match (Place::parse(&self.from), Place::parse(&self.to)) {
-            (Place::There { task, path }, to @ (Place::Here(_) | Place::Stream)) => {
-                let task = Of::task(&session, &task).await?;
-                let read = Target::ReadFiles(ReadFiles { path: rooted(&path) });
+        match (Location::parse(&self.from), Location::parse(&self.to)) {
+            (Location::Remote { task, path }, to @ (Location::Local(_) | Location::Stream)) => {
+                let task = ContainerArgs::resolve_task(&session, &task).await?;
+                let read = Target::ReadFiles(ReadFiles { path: absolute_path(&path) });
                 let (inlet, outlet) = self.of.open(&session, task, read).await?;
-                fetch(context, (inlet, outlet), to).await
+                download(context, (inlet, outlet), to).await
             }
-            (from @ (Place::Here(_) | Place::Stream), Place::There { task, path }) => {
-                let task = Of::task(&session, &task).await?;
-                self.bring(&session, from, task, &rooted(&path)).await
+            (from @ (Location::Local(_) | Location::Stream), Location::Remote { task, path }) => {
+                let task = ContainerArgs::resolve_task(&session, &task).await?;
+                self.upload(&session, from, task, &absolute_path(&path)).await
             }
             _ => Err(Failure::usage("one path must be local and the other TASK:PATH")),
         }
     }
 
-    async fn bring(&self, session: &Session, from: Place, task: String, path: &str) -> Result<Exit, Failure> {
-        let Place::Here(local) = from else {
+    async fn upload(
+        &self,
+        session: &Session,
+        from: Location,
+        task: String,
+        path: &str,
+    ) -> Result<Exit, Failure> {
+        let Location::Local(local) = from else {
             let write = Target::WriteFiles(WriteFiles { path: path.to_owned() });
-            let conduit = self.of.open(session, task, write).await?;
-            return pass_on(conduit).await;
+            let exec_stream = self.of.open(session, task, write).await?;
+            return upload_stdin(exec_stream).await;
         };
         let metadata =
             std::fs::symlink_metadata(&local).or_usage(|| format!("reading {}", local.display()))?;
         let into = if self.is_directory(session, &task, path).await? {
-            (path.to_owned(), own_name(&local)?)
+            (path.to_owned(), local_file_name(&local)?)
         } else if path.ends_with('/') && !metadata.is_dir() {
-            return Err(Failure::refused(format!("there is no directory {path} in the container")));
+            return Err(Failure::rejected(format!("there is no directory {path} in the container")));
         } else {
             split(path)
         };
         let write = Target::WriteFiles(WriteFiles { path: into.0 });
         let (inlet, mut outlet) = self.of.open(session, task, write).await?;
-        let (sender, mut chunks) = mpsc::channel(CHUNKS);
+        let (sender, mut chunks) = mpsc::channel(CHANNEL_CAPACITY);
         let packed = tokio::task::spawn_blocking(move || pack::pack(&local, &into.1, sender));
         let sent = async {
             while let Some(chunk) = chunks.recv().await {
@@ -121,13 +127,13 @@ impl Cp {
             inlet.send(Input::End(true)).await;
             Ok(())
         };
-        exchange(sent, written(&mut outlet)).await
+        exchange(sent, wait_for_exit_code(&mut outlet)).await
     }
 
     async fn is_directory(&self, session: &Session, task: &str, path: &str) -> Result<bool, Failure> {
         let look = Target::StatFile(StatFile { path: path.to_owned() });
         let (_inlet, mut outlet) = self.of.open(session, task.to_owned(), look).await?;
-        Ok(written(&mut outlet).await? == 0)
+        Ok(wait_for_exit_code(&mut outlet).await? == 0)
     }
 }
 
@@ -135,21 +141,21 @@ impl Cp {
 /// finished.
 async fn exchange(
     sent: impl Future<Output = Result<(), Failure>>,
-    answer: impl Future<Output = Result<i32, Failure>>,
+    response: impl Future<Output = Result<i32, Failure>>,
 ) -> Result<Exit, Failure> {
-    let mut answer = std::pin::pin!(answer);
+    let mut response = std::pin::pin!(response);
     tokio::select! {
         biased;
         // Cancel-safe: the future is pinned, and is awaited again below.
-        answer = &mut answer => return answer.map(|_| Exit::Success),
+        response = &mut response => return response.map(|_| Exit::Success),
         // Not cancel-safe, but the upload is only dropped once the response has arrived.
         sent = sent => sent?,
     }
-    answer.await.map(|_| Exit::Success)
+    response.await.map(|_| Exit::Success)
 }
 
 /// Sends a tar archive from standard input to the container.
-async fn pass_on((inlet, mut outlet): (Inlet, Outlet)) -> Result<Exit, Failure> {
+async fn upload_stdin((inlet, mut outlet): (InputSender, OutputReceiver)) -> Result<Exit, Failure> {
     let sent = async {
         let mut stdin = tokio::io::stdin();
         let mut buffer = vec![0; CHUNK_BYTES];
@@ -166,21 +172,25 @@ async fn pass_on((inlet, mut outlet): (Inlet, Outlet)) -> Result<Exit, Failure> 
         inlet.send(Input::End(true)).await;
         Ok(())
     };
-    exchange(sent, written(&mut outlet)).await
+    exchange(sent, wait_for_exit_code(&mut outlet)).await
 }
 
 /// Waits until the operation in the container has finished, and returns its exit code.
-async fn written(outlet: &mut Outlet) -> Result<i32, Failure> {
+async fn wait_for_exit_code(output_receiver: &mut OutputReceiver) -> Result<i32, Failure> {
     loop {
-        if let Some(code) = outlet.next().await?.exit_code {
+        if let Some(code) = output_receiver.next().await?.exit_code {
             return Ok(code);
         }
     }
 }
 
 /// Receives a tar archive from the container, and unpacks it locally or writes it to standard output.
-async fn fetch(context: &Context, (_inlet, mut outlet): (Inlet, Outlet), to: Place) -> Result<Exit, Failure> {
-    let Place::Here(local) = to else {
+async fn download(
+    context: &Context,
+    (_inlet, mut outlet): (InputSender, OutputReceiver),
+    to: Location,
+) -> Result<Exit, Failure> {
+    let Location::Local(local) = to else {
         let mut stdout = tokio::io::stdout();
         loop {
             let output = outlet.next().await?;
@@ -192,7 +202,7 @@ async fn fetch(context: &Context, (_inlet, mut outlet): (Inlet, Outlet), to: Pla
             }
         }
     };
-    let (sender, chunks) = mpsc::channel(CHUNKS);
+    let (sender, chunks) = mpsc::channel(CHANNEL_CAPACITY);
     let unpacking = tokio::task::spawn_blocking(move || unpack::unpack(chunks, &local));
     let received = async {
         loop {
@@ -223,7 +233,7 @@ async fn fetch(context: &Context, (_inlet, mut outlet): (Inlet, Outlet), to: Pla
 }
 
 /// Makes a container path absolute. A copy has no working directory, so relative paths start at the root.
-fn rooted(path: &str) -> String {
+fn absolute_path(path: &str) -> String {
     if path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
 }
 
@@ -238,7 +248,7 @@ fn split(path: &str) -> (String, PathBuf) {
 }
 
 /// Returns the file name of a local path, resolving paths such as `.` first.
-fn own_name(local: &Path) -> Result<PathBuf, Failure> {
+fn local_file_name(local: &Path) -> Result<PathBuf, Failure> {
     let named = match local.file_name() {
         Some(name) => return Ok(name.into()),
         None => local.canonicalize().or_usage(|| format!("reading {}", local.display()))?,
@@ -253,18 +263,18 @@ mod tests {
 
     #[test]
     fn parses_local_paths_and_task_paths() {
-        let there = |task: &str, path: &str| Place::There { task: task.into(), path: path.into() };
+        let there = |task: &str, path: &str| Location::Remote { task: task.into(), path: path.into() };
         let arn = "arn:aws:ecs:us-east-1:000000000000:task/default/3f2a";
         let rows = [
-            ("a.txt", Place::Here("a.txt".into())),
-            ("./a:b", Place::Here("./a:b".into())),
-            ("-", Place::Stream),
+            ("a.txt", Location::Local("a.txt".into())),
+            ("./a:b", Location::Local("./a:b".into())),
+            ("-", Location::Stream),
             ("3f2a:/srv", there("3f2a", "/srv")),
             ("3f2a:srv", there("3f2a", "srv")),
             (&format!("{arn}:/srv"), there(arn, "/srv")),
         ];
         for (text, expected) in rows {
-            assert_eq!(Place::parse(text), expected, "{text}");
+            assert_eq!(Location::parse(text), expected, "{text}");
         }
     }
 

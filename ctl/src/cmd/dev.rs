@@ -7,9 +7,9 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::context::Context;
-use crate::dev::{self, Kind, Member, State, Wanted};
+use crate::dev::{self, DevOptions, Kind, Member, State};
 use crate::failure::{Exit, Failure, OrUsage as _};
-use crate::table::{Cell, Keep, Table};
+use crate::table::{Cell, Table, Visibility};
 
 /// Run a whole cluster on this machine
 #[derive(Debug, Args)]
@@ -37,14 +37,14 @@ pub(crate) struct Dev {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Stop the cluster and delete its machines, containers, state and profile
-    Down(Place),
+    Down(StateDir),
     /// List the cluster's processes; exits with 5 if one is not running
-    Status(Place),
+    Status(StateDir),
 }
 
 /// The state directory of the dev cluster
 #[derive(Clone, Debug, Args)]
-struct Place {
+struct StateDir {
     /// State directory [default: ~/.config/berth/dev, or dev in $BERTH_HOME]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -53,7 +53,7 @@ struct Place {
 #[derive(Debug, Args)]
 struct Up {
     /// Number of controllers; three tolerate one failure [default: 1]
-    #[arg(long, value_name = "1|3", value_parser = odd)]
+    #[arg(long, value_name = "1|3", value_parser = parse_controller_count)]
     controllers: Option<usize>,
     /// Number of agents; they share CPU and memory equally, and only one runs awsvpc tasks [default: 1]
     #[arg(long, value_name = "COUNT")]
@@ -74,10 +74,10 @@ struct Up {
     #[arg(short, long)]
     detach: bool,
     #[command(flatten)]
-    place: Place,
+    place: StateDir,
 }
 
-fn odd(text: &str) -> Result<usize, String> {
+fn parse_controller_count(text: &str) -> Result<usize, String> {
     match text.parse::<usize>() {
         Ok(count @ (1 | 3 | 5)) => Ok(count),
         _ => Err("must be an odd number up to 5, so that a quorum survives a failure".to_owned()),
@@ -85,12 +85,12 @@ fn odd(text: &str) -> Result<usize, String> {
 }
 
 /// How often the processes of a foreground dev cluster are checked.
-const WATCH: Duration = Duration::from_millis(500);
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One process in the output of `berth dev status`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Shown<'a> {
+struct ProcessStatus<'a> {
     #[serde(flatten)]
     member: &'a Member,
     running: bool,
@@ -112,9 +112,9 @@ impl Dev {
     }
 }
 
-// === impl Place ===
+// === impl StateDir ===
 
-impl Place {
+impl StateDir {
     fn path(&self, context: &Context) -> Result<PathBuf, Failure> {
         let dir = self.dir.clone().unwrap_or_else(|| context.home.join("dev"));
         std::path::absolute(&dir).or_usage(|| format!("finding {}", dir.display()))
@@ -126,7 +126,7 @@ impl Place {
 impl Up {
     async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let dir = self.place.path(context)?;
-        let wanted = Wanted {
+        let wanted = DevOptions {
             controllers: self.controllers,
             agents: self.agents,
             zones: self.zones,
@@ -184,14 +184,14 @@ The profile `dev` is the current one. Try:
 
 /// Waits for a stop signal (returns `None`) or for a process of the dev cluster to exit (returns the failure).
 async fn watch(state: &State, dir: &Path) -> Option<Failure> {
-    let mut look = tokio::time::interval(WATCH);
+    let mut look = tokio::time::interval(WATCH_INTERVAL);
     loop {
         tokio::select! {
             // Cancel-safe: the next iteration listens for signals again.
             () = stop_signal() => return None,
             // Cancel-safe: a cancelled wait consumes no tick.
             _ = look.tick() => {
-                if let Some(failure) = dev::first_ended(state, dir) {
+                if let Some(failure) = dev::first_exited(state, dir) {
                     return Some(failure);
                 }
             }
@@ -212,12 +212,16 @@ async fn stop_signal() {
 
 fn status(context: &Context, dir: &Path) -> Result<Exit, Failure> {
     let Some(state) = State::load(dir)? else {
-        return Err(Failure::refused("there is no dev cluster here").hint("`berth dev` starts one"));
+        return Err(Failure::rejected("there is no dev cluster here").hint("`berth dev` starts one"));
     };
-    let shown: Vec<Shown<'_>> = state
+    let shown: Vec<ProcessStatus<'_>> = state
         .members
         .iter()
-        .map(|member| Shown { member, running: member.is_running(dir), log_file: member.log_file(dir) })
+        .map(|member| ProcessStatus {
+            member,
+            running: member.is_running(dir),
+            log_file: member.log_file(dir),
+        })
         .collect();
     context.output.document(
         &shown,
@@ -227,16 +231,16 @@ fn status(context: &Context, dir: &Path) -> Result<Exit, Failure> {
     Ok(if shown.iter().all(|one| one.running) { Exit::Success } else { Exit::WaitFailed })
 }
 
-fn table(shown: &[Shown<'_>]) -> Table {
+fn table(shown: &[ProcessStatus<'_>]) -> Table {
     let mut table = Table::new(&[
-        ("PROCESS", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("PID", Keep::Always),
-        ("ADDRESS", Keep::IfRoom(1)),
-        ("ZONE", Keep::IfRoom(2)),
-        ("LOG", Keep::IfRoom(3)),
+        ("PROCESS", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("PID", Visibility::Always),
+        ("ADDRESS", Visibility::IfRoom(1)),
+        ("ZONE", Visibility::IfRoom(2)),
+        ("LOG", Visibility::IfRoom(3)),
     ]);
-    for Shown { member, running, log_file } in shown {
+    for ProcessStatus { member, running, log_file } in shown {
         let zone = match &member.kind {
             Kind::Agent { zone, .. } => zone.as_str(),
             Kind::Controller { .. } | Kind::Proxy | Kind::Router => "",

@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _};
-use crate::output::{Ink, Output};
+use crate::output::{Output, TextStyle};
 use crate::time::parse_duration;
 
 #[derive(Debug, Subcommand)]
@@ -76,7 +76,7 @@ impl Check {
         };
         let mut steps = Vec::new();
         let mut report = |step: Step| {
-            if output.is_for_people() {
+            if output.is_human_readable() {
                 // Ignore write errors: the test machines must be deleted even if standard output is closed.
                 let _ = output.line(&line(&step, output));
             }
@@ -114,7 +114,7 @@ impl Check {
 fn line(step: &Step, output: &Output) -> String {
     let rule = format!("{} ({:.1} s)", step.rule, step.elapsed.as_secs_f64());
     match &step.problem {
-        None => format!("{}  {rule}", output.ink(Ink::Green, "PASS")),
-        Some(problem) => format!("{}  {rule}\n      {problem}", output.ink(Ink::Red, "FAIL")),
+        None => format!("{}  {rule}", output.styled(TextStyle::Green, "PASS")),
+        Some(problem) => format!("{}  {rule}\n      {problem}", output.styled(TextStyle::Red, "FAIL")),
     }
 }

@@ -44,7 +44,7 @@ enum Shell {
 type Variables = BTreeMap<String, Option<String>>;
 
 /// The environment variables that `berth env` may set, apart from the CA bundles.
-const OWN: [&str; 10] = [
+const MANAGED_VARIABLES: [&str; 10] = [
     "AWS_ACCESS_KEY_ID",
     "AWS_DEFAULT_REGION",
     "AWS_DISABLE_HOST_PREFIX_INJECTION",
@@ -80,7 +80,7 @@ impl Env {
         let variables = if self.unset { Ok(unset(&context.home)) } else { self.variables(context).await };
         // On failure, print the shell command `false`. Otherwise `eval` would succeed on empty output, and the user's
         // next command would go to the real AWS.
-        if variables.is_err() && context.output.is_for_people() && !std::io::stdout().is_terminal() {
+        if variables.is_err() && context.output.is_human_readable() && !std::io::stdout().is_terminal() {
             context.output.line("false")?;
         }
         let variables = variables?;
@@ -157,7 +157,11 @@ impl Shell {
 /// user set is left alone.
 fn unset(home: &Path) -> Variables {
     let is_own = |name: &&str| std::env::var_os(name).is_some_and(|path| Path::new(&path).starts_with(home));
-    OWN.into_iter().chain(BUNDLES.into_iter().filter(is_own)).map(|name| (name.to_owned(), None)).collect()
+    MANAGED_VARIABLES
+        .into_iter()
+        .chain(BUNDLES.into_iter().filter(is_own))
+        .map(|name| (name.to_owned(), None))
+        .collect()
 }
 
 /// Returns whether an environment variable must be unset because it conflicts with `berth env`. Names are printed

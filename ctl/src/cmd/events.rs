@@ -8,8 +8,8 @@ use clap::Args;
 use crate::api;
 use crate::client::Client;
 use crate::context::Context;
-use crate::failure::{Exit, Failure, from_status, is_loss};
-use crate::output::Ink;
+use crate::failure::{Exit, Failure, from_status, is_connection_loss};
+use crate::output::TextStyle;
 use crate::time::{parse_duration, unix_ms};
 use crate::view;
 
@@ -39,7 +39,7 @@ pub(crate) struct Events {
 const NAME_WIDTH: usize = 30;
 
 /// The delay before a watch is reopened. It prevents a busy loop if a controller closes streams immediately.
-const RESUME: Duration = Duration::from_millis(500);
+const RESUME_DELAY: Duration = Duration::from_millis(500);
 
 /// The position of a watch in the event stream, from which it resumes after a lost connection.
 #[derive(Default)]
@@ -55,7 +55,7 @@ struct Position {
 impl Events {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
-        let client = if self.follow { session.patient().client } else { session.client };
+        let client = if self.follow { session.for_waits().client } else { session.client };
         let mut request = WatchEventsRequest {
             cluster: if self.all_clusters { String::new() } else { session.cluster },
             service: self.service.as_deref().map(api::service_name).unwrap_or_default(),
@@ -68,7 +68,7 @@ impl Events {
             if !self.follow {
                 return Ok(Exit::Success);
             }
-            tokio::time::sleep(RESUME).await;
+            tokio::time::sleep(RESUME_DELAY).await;
             if position.unix_ms > 0 {
                 let ago_ms = context.now_unix_ms().saturating_sub(position.unix_ms).max(0);
                 request.since_seconds = u32::try_from(ago_ms / 1_000 + 2).ok();
@@ -93,7 +93,7 @@ impl Events {
                     }
                 }
                 Ok(None) => return Ok(()),
-                Err(status) if self.follow && is_loss(&status) => return Ok(()),
+                Err(status) if self.follow && is_connection_loss(&status) => return Ok(()),
                 Err(status) => return Err(from_status(&status)),
             }
         }
@@ -105,8 +105,8 @@ fn print(context: &Context, event: &Event) -> Result<(), Failure> {
         let (time, name, message) = view::admin::event(event);
         format!(
             "{}  {}  {message}",
-            context.output.ink(Ink::Dim, &time),
-            context.output.ink(Ink::Bold, &format!("{name:NAME_WIDTH$}"))
+            context.output.styled(TextStyle::Dim, &time),
+            context.output.styled(TextStyle::Bold, &format!("{name:NAME_WIDTH$}"))
         )
     })
 }

@@ -10,12 +10,12 @@ use clap::Args;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::conduit::{CHUNK_BYTES, Inlet, Of, Outlet};
 use crate::context::Context;
+use crate::exec_stream::{CHUNK_BYTES, ContainerArgs, InputSender, OutputReceiver};
 use crate::failure::{Exit, Failure, OrUsage as _};
 
 /// By shell convention, a process that is killed by a signal exits with this value plus the signal number.
-const SIGNALLED: u8 = 128;
+const SIGNAL_EXIT_BASE: u8 = 128;
 
 /// Run a command in a container of a task
 #[derive(Debug, Args)]
@@ -30,7 +30,7 @@ pub(crate) struct Exec {
     /// Task ID, ID prefix or ARN
     task: String,
     #[command(flatten)]
-    of: Of,
+    of: ContainerArgs,
     /// Forward terminal input
     #[arg(short, long)]
     interactive: bool,
@@ -43,18 +43,18 @@ pub(crate) struct Exec {
 }
 
 /// A guard that keeps the terminal in raw mode until it is dropped.
-struct Raw;
+struct RawModeGuard;
 
-// === impl Raw ===
+// === impl RawModeGuard ===
 
-impl Raw {
-    fn begin() -> Result<Self, Failure> {
+impl RawModeGuard {
+    fn enable() -> Result<Self, Failure> {
         crossterm::terminal::enable_raw_mode().or_usage(|| "preparing the terminal".to_owned())?;
         Ok(Self)
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawModeGuard {
     fn drop(&mut self) {
         // `drop` cannot return an error, so a failure is ignored.
         let _ = crossterm::terminal::disable_raw_mode();
@@ -69,18 +69,18 @@ impl Exec {
             return Err(Failure::usage("-t needs a terminal, but standard input is not one"));
         }
         let session = context.connect()?;
-        let task = Of::task(&session, &self.task).await?;
+        let task = ContainerArgs::resolve_task(&session, &self.task).await?;
         // Listen for resizes before reading the terminal size, which may change while the command starts.
         let resized = listen(SignalKind::window_change())?;
         let command =
             Command { arguments: self.command.clone(), tty: self.tty, size: self.tty.then(size).flatten() };
         let (inlet, mut outlet) = self.of.open(&session, task, Target::Command(command)).await?;
-        let ended = ended()?;
-        let raw = self.tty.then(Raw::begin).transpose()?;
+        let ended = termination_signal()?;
+        let raw = self.tty.then(RawModeGuard::enable).transpose()?;
         let exit = tokio::select! {
             // These futures are not cancel-safe, but the CLI exits as soon as one of them completes.
             exit = show(&mut outlet) => exit,
-            never = self.pass_on(inlet, resized) => match never {},
+            never = self.forward_input(inlet, resized) => match never {},
             exit = ended => Ok(exit),
         };
         drop(raw);
@@ -88,11 +88,11 @@ impl Exec {
     }
 
     /// Forwards standard input and terminal size changes to the container.
-    async fn pass_on(&self, inlet: Inlet, mut resized: Signal) -> Infallible {
+    async fn forward_input(&self, input_sender: InputSender, mut resized: Signal) -> Infallible {
         let mut stdin = tokio::io::stdin();
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut is_open = self.interactive || !std::io::stdin().is_terminal();
-        let mut is_taken = is_open || inlet.send(Input::End(true)).await;
+        let mut is_taken = is_open || input_sender.send(Input::End(true)).await;
         loop {
             let input = tokio::select! {
                 // Cancel-safe: a cancelled read consumes no input.
@@ -111,20 +111,20 @@ impl Exec {
                 // There is no more input to forward. The command finishes when its output stream ends.
                 else => std::future::pending().await,
             };
-            is_taken = inlet.send(input).await;
+            is_taken = input_sender.send(input).await;
         }
     }
 }
 
 /// Returns a future that completes on SIGTERM or SIGHUP, so that the terminal can be restored before the CLI exits.
-fn ended() -> Result<impl Future<Output = Exit>, Failure> {
+fn termination_signal() -> Result<impl Future<Output = Exit>, Failure> {
     let mut terminated = listen(SignalKind::terminate())?;
     let mut hung_up = listen(SignalKind::hangup())?;
     Ok(async move {
         tokio::select! {
             // Both branches are cancel-safe: a pending signal is not lost.
-            _ = terminated.recv() => ended_by(SignalKind::terminate()),
-            _ = hung_up.recv() => ended_by(SignalKind::hangup()),
+            _ = terminated.recv() => exit_for_signal(SignalKind::terminate()),
+            _ = hung_up.recv() => exit_for_signal(SignalKind::hangup()),
         }
     })
 }
@@ -133,8 +133,8 @@ fn listen(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).or_usage(|| "installing signal handlers".to_owned())
 }
 
-fn ended_by(kind: SignalKind) -> Exit {
-    Exit::Container(SIGNALLED.saturating_add(u8::try_from(kind.as_raw_value()).unwrap_or(0)))
+fn exit_for_signal(kind: SignalKind) -> Exit {
+    Exit::Container(SIGNAL_EXIT_BASE.saturating_add(u8::try_from(kind.as_raw_value()).unwrap_or(0)))
 }
 
 fn size() -> Option<TerminalSize> {
@@ -143,10 +143,10 @@ fn size() -> Option<TerminalSize> {
 }
 
 /// Copies the command's output unchanged to standard output and standard error, and returns its exit code.
-async fn show(outlet: &mut Outlet) -> Result<Exit, Failure> {
+async fn show(output_receiver: &mut OutputReceiver) -> Result<Exit, Failure> {
     let (mut out, mut err) = (tokio::io::stdout(), tokio::io::stderr());
     loop {
-        let output = outlet.next().await?;
+        let output = output_receiver.next().await?;
         if let Some(code) = output.exit_code {
             return Ok(Exit::Container(u8::try_from(code & 0xff).unwrap_or(u8::MAX)));
         }

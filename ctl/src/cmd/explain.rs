@@ -54,7 +54,7 @@ impl Task {
     pub(crate) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let subject = match (self.task, self.run) {
             (Some(task), _) => {
-                let ids = api::whole_task_ids(session, &[task]).await?;
+                let ids = api::expand_task_ids(session, &[task]).await?;
                 Subject::Task(ids.into_iter().next().unwrap_or_default())
             }
             (None, definition) => Subject::Run(RunTaskRequest {
@@ -88,6 +88,6 @@ async fn explain(context: &Context, session: &Session, subject: Subject) -> Resu
     context.output.result(&response, able, || {
         let table = view::scheduler::verdicts(&response);
         let empty = "The cluster has no container instances.";
-        format!("{}\n\n{}", view::scheduler::explained(&response), context.output.table(&table, empty))
+        format!("{}\n\n{}", view::scheduler::explanation(&response), context.output.table(&table, empty))
     })
 }

@@ -55,7 +55,7 @@ impl Host {
                         )
                     },
                 )?;
-                if output.is_for_people() && listed.shared_keys_enabled {
+                if output.is_human_readable() && listed.shared_keys_enabled {
                     output.note(&shared_keys(&listed));
                 }
             }

@@ -91,7 +91,7 @@ async fn list(context: &Context, mut repositories: Vec<String>) -> Result<(), Fa
     let is_all = repositories.is_empty();
     if is_all {
         let request = ecr::DescribeRepositoriesRequest { max_results: PAGE, ..Default::default() };
-        let all = api::every(&session.client, request).await?;
+        let all = api::list_all(&session.client, request).await?;
         repositories = all.into_iter().filter_map(|repository| repository.repository_name).collect();
     }
     let mut response = ecr::DescribeImagesResponse::default();
@@ -119,7 +119,7 @@ async fn images(session: &Session, repository: &str) -> Result<Vec<ecr::ImageDet
         max_results: PAGE,
         ..Default::default()
     };
-    let mut images = api::every(&session.client, request).await?;
+    let mut images = api::list_all(&session.client, request).await?;
     images.sort_by_key(|image| std::cmp::Reverse(image.image_pushed_at.map(|at| (at.seconds, at.nanos))));
     Ok(images)
 }

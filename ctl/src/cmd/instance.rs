@@ -17,7 +17,7 @@ mod drain;
 mod interrupt;
 
 /// The maximum number of instances in one `UpdateContainerInstancesState` call.
-const UPDATED_AT_ONCE: usize = 10;
+const UPDATE_BATCH_SIZE: usize = 10;
 
 /// Manage container instances (hosts)
 #[derive(Debug, Subcommand)]
@@ -86,7 +86,7 @@ impl Instance {
             Self::Drains => drain::list(context, &session).await?,
             Self::Interrupt(interrupt) => interrupt.run(context, &session).await?,
             Self::Activate { instances } => {
-                let ids = api::whole_instance_ids(&session, &instances).await?;
+                let ids = api::expand_instance_ids(&session, &instances).await?;
                 set_status(context, &session, &ids, ContainerInstanceStatus::Active).await?;
             }
             Self::Deregister(deregister) => deregister.run(context, &session).await?,
@@ -101,20 +101,24 @@ fn ids(instances: &[ContainerInstance]) -> Vec<String> {
 }
 
 async fn describe(context: &Context, session: &Session, instances: &[String]) -> Result<(), Failure> {
-    let whole = api::whole_instance_ids(session, instances).await?;
+    let whole = api::expand_instance_ids(session, instances).await?;
     let response = api::instances(session, &whole).await?;
     let now = context.now_unix_ms();
-    let is_wide = context.output.surface().wide;
+    let is_wide = context.output.render_options().wide;
     context.output.result(
         &response,
         || ids(&response.container_instances),
         || {
             let details = |instance: &ContainerInstance| view::instance::details(instance, now, is_wide);
             let all: Vec<_> = response.container_instances.iter().map(details).collect();
-            render_all(&all, context.output.surface())
+            render_all(&all, context.output.render_options())
         },
     )?;
-    api::all_found(&response.failures, "container instance", "`berth instance list` shows all instances")
+    api::ensure_all_found(
+        &response.failures,
+        "container instance",
+        "`berth instance list` shows all instances",
+    )
 }
 
 /// Sets the status of container instances, and prints them.
@@ -124,7 +128,7 @@ async fn set_status(
     instances: &[String],
     status: ContainerInstanceStatus,
 ) -> Result<(), Failure> {
-    for instances in instances.chunks(UPDATED_AT_ONCE) {
+    for instances in instances.chunks(UPDATE_BATCH_SIZE) {
         let request = UpdateContainerInstancesStateRequest {
             cluster: session.cluster(),
             container_instances: instances.to_vec(),
@@ -134,7 +138,7 @@ async fn set_status(
         let table = view::instance::table(&response.container_instances, context.now_unix_ms());
         let names = || ids(&response.container_instances);
         context.output.result(&response, names, || context.output.table(&table, ""))?;
-        api::all_found(
+        api::ensure_all_found(
             &response.failures,
             "container instance",
             "`berth instance list` shows all instances",
@@ -162,7 +166,7 @@ impl List {
 
 impl Deregister {
     async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
-        for id in api::whole_instance_ids(session, &self.instances).await? {
+        for id in api::expand_instance_ids(session, &self.instances).await? {
             let request = DeregisterContainerInstanceRequest {
                 cluster: session.cluster(),
                 container_instance: Some(id),

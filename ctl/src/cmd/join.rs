@@ -113,7 +113,7 @@ impl Join {
         agent.set("--cluster", Some(&host.cluster))?;
         let has_proxy = host.has_proxy && !self.no_proxy;
         if self.no_agent && !has_proxy {
-            return Err(Failure::refused(format!(
+            return Err(Failure::rejected(format!(
                 "host {} has joined without a proxy credential",
                 host.host_id
             ))
@@ -169,7 +169,7 @@ impl Join {
             cluster: String::new(),
             region: None,
         };
-        Ok(Client::through(Connector::trusting(trust), &connection, &context.clock))
+        Ok(Client::with_connector(Connector::trusting(trust), &connection, &context.clock))
     }
 
     /// Builds the join request, without the public keys. The request names the installation and cluster that the host
@@ -233,7 +233,7 @@ impl Join {
         let started = Instant::now();
         loop {
             sleep((started.elapsed() / 2).clamp(POLL.0, POLL.1)).await;
-            let host = client.patient().call(request.clone()).await?.host.unwrap_or_default();
+            let host = client.for_waits().call(request.clone()).await?.host.unwrap_or_default();
             if host.agent_connected {
                 return Ok(host);
             }

@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::details::render_all;
 use crate::failure::{Exit, Failure};
-use crate::view::load_balancer::{self as view, Group, Known, Port};
+use crate::view::load_balancer::{self as view, DescribedBalancer, Group, Port};
 
 /// Manage load balancers
 #[derive(Debug, Subcommand)]
@@ -49,7 +49,7 @@ impl LoadBalancer {
         match self {
             Self::List => {
                 let found = client.call(DescribeLoadBalancersRequest::default()).await?;
-                let all = known(&client, &found).await?;
+                let all = fetch_details(&client, &found).await?;
                 let empty = "No load balancers found. Create one with `berth service create NAME --port 8080 \
                      --expose 80`.";
                 context.output.result(
@@ -60,9 +60,12 @@ impl LoadBalancer {
             }
             Self::Describe { names: wanted } => {
                 let found = client.call(named(wanted)).await?;
-                let all = known(&client, &found).await?;
-                let impaired =
-                    if context.output.is_for_people() { impaired_hosts(context).await? } else { Vec::new() };
+                let all = fetch_details(&client, &found).await?;
+                let impaired = if context.output.is_human_readable() {
+                    impaired_hosts(context).await?
+                } else {
+                    Vec::new()
+                };
                 context.output.result(
                     &found,
                     || names(&found),
@@ -71,7 +74,7 @@ impl LoadBalancer {
                         for details in &mut all {
                             details.lines("Impaired hosts", impaired.clone());
                         }
-                        render_all(&all, context.output.surface())
+                        render_all(&all, context.output.render_options())
                     },
                 )?;
             }
@@ -111,7 +114,10 @@ pub(super) async fn delete(client: &Client, balancer: &Message) -> Result<(), Fa
 }
 
 /// Fetches the listeners, rules and target health of each load balancer.
-async fn known(client: &Client, found: &DescribeLoadBalancersResponse) -> Result<Vec<Known>, Failure> {
+async fn fetch_details(
+    client: &Client,
+    found: &DescribeLoadBalancersResponse,
+) -> Result<Vec<DescribedBalancer>, Failure> {
     let mut all = Vec::new();
     for balancer in &found.load_balancers {
         let request = DescribeListenersRequest {
@@ -136,7 +142,7 @@ async fn known(client: &Client, found: &DescribeLoadBalancersResponse) -> Result
             };
             groups.push(Group { arn, targets: client.call(request).await?.descriptions });
         }
-        all.push(Known { balancer: balancer.clone(), ports, groups });
+        all.push(DescribedBalancer { balancer: balancer.clone(), ports, groups });
     }
     Ok(all)
 }
@@ -150,7 +156,7 @@ fn groups_of(action: &Action) -> impl Iterator<Item = String> {
 /// serves every load balancer.
 async fn impaired_hosts(context: &Context) -> Result<Vec<String>, Failure> {
     let (session, mut lines) = (context.connect()?, Vec::new());
-    for cluster in api::every(&session.client, ListClustersRequest::default()).await? {
+    for cluster in api::list_all(&session.client, ListClustersRequest::default()).await? {
         let session = session.in_cluster(&cluster);
         let arns = api::instance_arns(&session, None).await?;
         for instance in api::instances(&session, &arns).await?.container_instances {

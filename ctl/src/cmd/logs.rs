@@ -10,7 +10,7 @@ use futures::stream::{SelectAll, StreamExt as _};
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
-use crate::logs::{self, Lines, LogStream, Prefix, Source, Start};
+use crate::logs::{self, LinePrinter, LogStream, Prefix, Source, Start};
 use crate::names::{cluster_of, short, short_id, without_kind};
 use crate::time::parse_duration;
 
@@ -45,10 +45,10 @@ pub(crate) struct Logs {
 }
 
 /// How often a followed service is polled for new tasks.
-const LOOK_FOR_TASKS: Duration = Duration::from_secs(2);
+const TASK_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The open log streams, and the followed services, for whose new tasks further streams are opened.
-struct Feed<'a> {
+struct LogPrinter<'a> {
     logs: &'a Logs,
     context: &'a Context,
     session: Session,
@@ -62,11 +62,11 @@ struct Feed<'a> {
 impl Logs {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
-        let session = if self.follow { session.patient() } else { session };
+        let session = if self.follow { session.for_waits() } else { session };
         let is_service = |target: &&String| without_kind(target, &["service", "svc"]).len() < target.len();
         let (services, tasks): (Vec<&String>, Vec<&String>) = self.targets.iter().partition(is_service);
         let tasks: Vec<String> = tasks.into_iter().cloned().collect();
-        let mut feed = Feed {
+        let mut feed = LogPrinter {
             logs: &self,
             context,
             services: services.into_iter().map(|service| api::service_name(service)).collect(),
@@ -74,8 +74,8 @@ impl Logs {
             streams: SelectAll::new(),
             session,
         };
-        let prefix = feed.first(&tasks).await?;
-        feed.show(Lines::new(&context.output, prefix, self.timestamps)).await?;
+        let prefix = feed.open_initial(&tasks).await?;
+        feed.show(LinePrinter::new(&context.output, prefix, self.timestamps)).await?;
         Ok(Exit::Success)
     }
 
@@ -84,21 +84,25 @@ impl Logs {
     }
 }
 
-// === impl Feed ===
+// === impl LogPrinter ===
 
-impl Feed<'_> {
+impl LogPrinter<'_> {
     /// Opens the log streams of the existing tasks, and returns the kind of prefix to print before each log line.
-    async fn first(&mut self, tasks: &[String]) -> Result<Prefix, Failure> {
-        let whole = api::whole_task_ids(&self.session, tasks).await?;
+    async fn open_initial(&mut self, tasks: &[String]) -> Result<Prefix, Failure> {
+        let whole = api::expand_task_ids(&self.session, tasks).await?;
         let mut found = Vec::new();
         for id in &whole {
             let session = self.session.in_cluster(cluster_of(id).unwrap_or_default());
             let response = api::tasks(&session, std::slice::from_ref(id)).await?;
-            api::all_found(&response.failures, "task", "`berth ps --all` shows the tasks of the cluster")?;
+            api::ensure_all_found(
+                &response.failures,
+                "task",
+                "`berth ps --all` shows the tasks of the cluster",
+            )?;
             found.extend(response.tasks);
         }
         for service in self.services.clone() {
-            found.extend(self.of_service(&service).await?);
+            found.extend(self.service_tasks(&service).await?);
         }
         for task in &found {
             self.add(task, self.logs.start());
@@ -119,7 +123,7 @@ impl Feed<'_> {
 
     /// Returns the running tasks of a service. If no task is running and `--follow` is not set, returns the stopped
     /// tasks instead, because their logs may show why they stopped.
-    async fn of_service(&self, service: &str) -> Result<Vec<Task>, Failure> {
+    async fn service_tasks(&self, service: &str) -> Result<Vec<Task>, Failure> {
         let running = self.tasks_of(service, false).await?;
         if !running.is_empty() || self.logs.follow {
             return Ok(running);
@@ -156,29 +160,29 @@ impl Feed<'_> {
         self.streams.push(logs::open(&self.session.client, &self.context.clock, source, start));
     }
 
-    async fn show(&mut self, mut lines: Lines) -> Result<(), Failure> {
+    async fn show(&mut self, mut line_printer: LinePrinter) -> Result<(), Failure> {
         let keeps_up = self.logs.follow && !self.services.is_empty();
-        let mut look = tokio::time::interval(LOOK_FOR_TASKS);
+        let mut look = tokio::time::interval(TASK_POLL_INTERVAL);
         look.tick().await;
         loop {
             tokio::select! {
                 // Cancel-safe: a received chunk is printed before the next await.
                 next = self.streams.next(), if !self.streams.is_empty() => {
                     if let Some(next) = next {
-                        self.print(&mut lines, next)?;
+                        self.print(&mut line_printer, next)?;
                     }
                 }
                 // Cancel-safe: a cancelled wait consumes no tick.
-                _ = look.tick(), if keeps_up => self.look_for_tasks().await?,
+                _ = look.tick(), if keeps_up => self.poll_new_tasks().await?,
                 else => break,
             }
         }
-        lines.finish()
+        line_printer.finish()
     }
 
     fn print(
         &self,
-        lines: &mut Lines,
+        line_printer: &mut LinePrinter,
         next: Result<berth_proto::agent::v1::LogChunk, Failure>,
     ) -> Result<(), Failure> {
         match next {
@@ -190,7 +194,7 @@ impl Feed<'_> {
                 ));
                 Ok(())
             }
-            Ok(chunk) => lines.chunk(&chunk),
+            Ok(chunk) => line_printer.chunk(&chunk),
             // If one of several log streams fails, report the error and continue with the others.
             Err(failure) if self.shown.len() > 1 && !failure.silent => {
                 self.context.output.failure(&failure);
@@ -200,7 +204,7 @@ impl Feed<'_> {
         }
     }
 
-    async fn look_for_tasks(&mut self) -> Result<(), Failure> {
+    async fn poll_new_tasks(&mut self) -> Result<(), Failure> {
         for service in self.services.clone() {
             for task in self.tasks_of(&service, false).await? {
                 self.add(&task, Start::default());

@@ -13,7 +13,7 @@ use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::syntax::key_value;
-use crate::table::{Keep, Table};
+use crate::table::{Table, Visibility};
 use crate::time::{date_time, parse_duration};
 use crate::view::chart;
 
@@ -45,7 +45,7 @@ pub(crate) enum Metric {
         /// Metric name, such as CPUUtilization
         name: String,
         #[command(flatten)]
-        of: Of,
+        of: MetricSelector,
         /// Statistic: Average, Sum, Minimum, Maximum, SampleCount or p99
         #[arg(long, default_value = "Average")]
         stat: String,
@@ -57,7 +57,7 @@ pub(crate) enum Metric {
 
 /// The options that select a metric's namespace and dimensions.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Of {
+pub(crate) struct MetricSelector {
     /// Service that the metric belongs to
     #[arg(long, value_name = "NAME", conflicts_with = "dimension")]
     service: Option<String>,
@@ -84,9 +84,9 @@ impl Metric {
     }
 }
 
-// === impl Of ===
+// === impl MetricSelector ===
 
-impl Of {
+impl MetricSelector {
     /// Returns the series of the metric `name`, with the selected namespace and dimensions.
     pub(crate) fn series(self, session: &Session, name: String) -> Series {
         let mut dimensions = self.dimension;
@@ -107,10 +107,13 @@ impl Of {
 
 async fn list(context: &Context, session: &Session, namespace: Option<String>) -> Result<(), Failure> {
     let request = ListMetricsRequest { namespace, ..ListMetricsRequest::default() };
-    let metrics = api::every(&session.client, request).await?;
+    let metrics = api::list_all(&session.client, request).await?;
     let found = ListMetricsResponse { metrics, next_token: None };
-    let mut table =
-        Table::new(&[("NAMESPACE", Keep::Always), ("METRIC", Keep::Always), ("OF", Keep::Sentence(1))]);
+    let mut table = Table::new(&[
+        ("NAMESPACE", Visibility::Always),
+        ("METRIC", Visibility::Always),
+        ("OF", Visibility::Wrapped(1)),
+    ]);
     for metric in &found.metrics {
         table.row([metric.namespace().into(), metric.metric_name().into(), dimensions(metric).into()]);
     }
@@ -132,7 +135,8 @@ async fn show(
     stat: String,
     since: Duration,
 ) -> Result<(), Failure> {
-    let columns = i64::from(context.output.surface().width.unwrap_or(COLUMNS).saturating_sub(MARGIN).max(10));
+    let columns =
+        i64::from(context.output.render_options().width.unwrap_or(COLUMNS).saturating_sub(MARGIN).max(10));
     let minutes = i64::try_from(since.as_secs()).unwrap_or(i64::MAX).div_euclid(60).max(1);
     // Use the shortest period, in whole minutes, at which every data point gets a column of the chart.
     let period = 60 * (minutes.saturating_add(columns - 1) / columns).max(1);
@@ -171,7 +175,7 @@ async fn show(
         let ends = [date_time(time(start).as_ref()), date_time(time(end - period).as_ref())];
         let title =
             format!("{} {}: {stat} per {} min", series.metric_name(), dimensions(&series), period / 60);
-        let figures = figures(&result, start, end, period);
+        let figures = values_by_period(&result, start, end, period);
         let room = usize::try_from(columns).unwrap_or_default();
         let lines = chart::columns(&figures, [&ends[0], &ends[1]], room);
         let last = result.values.last().copied().map(chart::number).unwrap_or_default();
@@ -181,7 +185,7 @@ async fn show(
 }
 
 /// Returns one value for each period from `start` to `end`, with `None` for periods without a data point.
-fn figures(result: &MetricDataResult, start: i64, end: i64, period: i64) -> Vec<Option<f64>> {
+fn values_by_period(result: &MetricDataResult, start: i64, end: i64, period: i64) -> Vec<Option<f64>> {
     let places = usize::try_from((end - start) / period).unwrap_or_default();
     let mut figures = vec![None; places];
     for (at, value) in result.timestamps.iter().zip(&result.values) {
@@ -205,6 +209,6 @@ mod tests {
             values: vec![1.0, 3.0, 9.0],
             ..MetricDataResult::default()
         };
-        assert_eq!(figures(&result, 120, 300, 60), [Some(1.0), None, Some(3.0)]);
+        assert_eq!(values_by_period(&result, 120, 300, 60), [Some(1.0), None, Some(3.0)]);
     }
 }

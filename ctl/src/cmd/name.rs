@@ -49,7 +49,7 @@ impl Name {
                     || names(&found),
                     || {
                         let all: Vec<_> = found.names.iter().map(view::name::details).collect();
-                        render_all(&all, context.output.surface())
+                        render_all(&all, context.output.render_options())
                     },
                 )?;
             }

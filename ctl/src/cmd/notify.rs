@@ -14,7 +14,7 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::input;
-use crate::table::{Keep, Table};
+use crate::table::{Table, Visibility};
 use crate::wait::POLL;
 
 const NAME: &str = "berth-notifications";
@@ -155,7 +155,7 @@ async fn put_rule(client: &Client, topic_arn: Option<String>) -> Result<(), Fail
     let targets = vec![events::Target { id: text(TARGET), arn: topic_arn, ..events::Target::default() }];
     let response =
         client.call(events::PutTargetsRequest { rule: text(NAME), event_bus_name: None, targets }).await?;
-    response.failed_entries.first().map_or(Ok(()), |failed| Err(Failure::refused(failed.error_message())))
+    response.failed_entries.first().map_or(Ok(()), |failed| Err(Failure::rejected(failed.error_message())))
 }
 
 /// Unsubscribes a webhook. Removing the last webhook also deletes the rule. The topic stays, because alarms may refer
@@ -164,7 +164,7 @@ async fn remove(client: &Client, topic: Option<&str>, id: &str) -> Result<Webhoo
     let all = webhooks(client, topic).await?;
     let found = all.iter().find(|webhook| webhook.id == id || webhook.subscription_arn == id);
     let found = found.ok_or_else(|| {
-        Failure::refused("no webhook has this ID").hint("`berth notify list` shows the IDs")
+        Failure::rejected("no webhook has this ID").hint("`berth notify list` shows the IDs")
     })?;
     if all.len() == 1 {
         let ids = vec![TARGET.to_owned()];
@@ -185,7 +185,7 @@ async fn remove(client: &Client, topic: Option<&str>, id: &str) -> Result<Webhoo
 async fn send_test(client: &Client, topic_arn: Option<String>) -> Result<Vec<Webhook>, Failure> {
     let before = webhooks(client, topic_arn.as_deref()).await?;
     if before.is_empty() {
-        return Err(Failure::refused("there are no webhooks").hint("add one with `berth notify add URL`"));
+        return Err(Failure::rejected("there are no webhooks").hint("add one with `berth notify add URL`"));
     }
     let message = text("This is a test message from Berth.");
     client.call(sns::PublishRequest { topic_arn, message, ..sns::PublishRequest::default() }).await?;
@@ -259,11 +259,11 @@ async fn webhook(client: &Client, arn: &str) -> Result<Webhook, Failure> {
 
 fn table(webhooks: &[Webhook]) -> Table {
     let mut table = Table::new(&[
-        ("ID", Keep::Always),
-        ("WEBHOOK", Keep::Always),
-        ("DELIVERED", Keep::IfRoom(1)),
-        ("PENDING", Keep::IfRoom(2)),
-        ("LAST ERROR", Keep::Always),
+        ("ID", Visibility::Always),
+        ("WEBHOOK", Visibility::Always),
+        ("DELIVERED", Visibility::IfRoom(1)),
+        ("PENDING", Visibility::IfRoom(2)),
+        ("LAST ERROR", Visibility::Always),
     ]);
     for webhook in webhooks {
         table.row([

@@ -101,7 +101,7 @@ impl Parameter {
                 context.output.result(&found, || vec![value.clone()], || value.clone())?;
             }
             Self::List { path } => {
-                let parameters = api::every(&client, listing(path)).await?;
+                let parameters = api::list_all(&client, listing(path)).await?;
                 let response = DescribeParametersResponse { parameters, next_token: None };
                 context.output.result(
                     &response,

@@ -12,13 +12,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::conduit::{CHUNK_BYTES, Inlet, Of, Outlet};
 use crate::context::{Context, Session};
+use crate::exec_stream::{CHUNK_BYTES, ContainerArgs, InputSender, OutputReceiver};
 use crate::failure::{Exit, Failure, OrUsage as _};
 
 /// The maximum number of concurrent forwarded connections; further connections wait to be accepted. An agent has the
 /// same limit for all its clients together.
-const CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 
 /// Forward local ports to a task
 #[derive(Debug, Args)]
@@ -39,7 +39,7 @@ pub(crate) struct PortForward {
     #[arg(long, default_value = "127.0.0.1", value_name = "ADDRESS")]
     address: IpAddr,
     #[command(flatten)]
-    of: Of,
+    of: ContainerArgs,
 }
 
 /// A local port and the remote port to which it is forwarded.
@@ -78,7 +78,7 @@ impl FromStr for Ports {
 impl PortForward {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
-        let task = Of::task(&session, &self.task).await?;
+        let task = ContainerArgs::resolve_task(&session, &self.task).await?;
         let mut listeners = Vec::new();
         for ports in &self.ports {
             let listener = TcpListener::bind((self.address, ports.local)).await;
@@ -100,10 +100,10 @@ impl PortForward {
         loop {
             tokio::select! {
                 // Cancel-safe: a connection that was not accepted stays in the listener's backlog.
-                next = accepted.next(), if running.len() < CONNECTIONS => {
+                next = accepted.next(), if running.len() < MAX_CONNECTIONS => {
                     let Some(next) = next else { return Ok(Exit::Success) };
                     let (stream, remote) = next.or_usage(|| "accepting a connection".to_owned())?;
-                    running.push(self.carry(&session, task.clone(), stream, remote));
+                    running.push(self.forward_connection(&session, task.clone(), stream, remote));
                 }
                 // Cancel-safe: unfinished connections stay in `running`.
                 Some(ended) = running.next() => {
@@ -116,7 +116,7 @@ impl PortForward {
     }
 
     /// Forwards one connection until it closes.
-    async fn carry(
+    async fn forward_connection(
         &self,
         session: &Session,
         task: String,
@@ -135,10 +135,10 @@ impl PortForward {
 }
 
 /// Copies data from the task to the local connection, until the stream ends.
-async fn receive(mut outlet: Outlet, writing: OwnedWriteHalf) -> Result<(), Failure> {
+async fn receive(mut output_receiver: OutputReceiver, writing: OwnedWriteHalf) -> Result<(), Failure> {
     let mut writing = Some(writing);
     loop {
-        let output = outlet.next().await?;
+        let output = output_receiver.next().await?;
         if output.exit_code.is_some() {
             return Ok(());
         }
@@ -156,7 +156,7 @@ async fn receive(mut outlet: Outlet, writing: OwnedWriteHalf) -> Result<(), Fail
 }
 
 /// Copies data from the local connection to the task. Returns only on a read error, not after a clean end of input.
-async fn send(mut reading: OwnedReadHalf, inlet: Inlet) {
+async fn send(mut reading: OwnedReadHalf, input_sender: InputSender) {
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         let input = match reading.read(&mut buffer).await {
@@ -165,7 +165,7 @@ async fn send(mut reading: OwnedReadHalf, inlet: Inlet) {
             Err(_) => return,
         };
         let is_end = matches!(input, Input::End(_));
-        if !inlet.send(input).await || is_end {
+        if !input_sender.send(input).await || is_end {
             // There is no more to send. `receive` decides when the connection ends.
             return std::future::pending().await;
         }

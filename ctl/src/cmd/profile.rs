@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::details::Details;
 use crate::failure::{Exit, Failure};
 use crate::profile::{self as profiles, Profiles};
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 
 /// Manage CLI profiles
 #[derive(Debug, Subcommand)]
@@ -75,7 +75,7 @@ pub(crate) struct Set {
 
 /// A profile for display, without its secret access key.
 #[derive(Serialize)]
-struct Shown<'a> {
+struct ProfileOutput<'a> {
     name: &'a str,
     current: bool,
     endpoints: &'a [String],
@@ -113,21 +113,24 @@ fn current(context: &Context, all: &Profiles) -> Result<String, Failure> {
 
 fn list(context: &Context, all: &Profiles) -> Result<(), Failure> {
     let current = current(context, all)?;
-    let shown: Vec<Shown<'_>> =
-        all.profiles.iter().map(|(name, profile)| Shown::of(name, profile, *name == current)).collect();
+    let shown: Vec<ProfileOutput<'_>> = all
+        .profiles
+        .iter()
+        .map(|(name, profile)| ProfileOutput::of(name, profile, *name == current))
+        .collect();
     context.output.document(
         &shown,
         || shown.iter().map(|profile| profile.name.to_owned()).collect(),
         || {
             let mut table = Table::new(&[
-                ("", Keep::Always),
-                ("NAME", Keep::Always),
-                ("ENDPOINTS", Keep::Always),
-                ("CLUSTER", Keep::IfRoom(1)),
-                ("IDENTITY", Keep::Wide),
+                ("", Visibility::Always),
+                ("NAME", Visibility::Always),
+                ("ENDPOINTS", Visibility::Always),
+                ("CLUSTER", Visibility::IfRoom(1)),
+                ("IDENTITY", Visibility::Wide),
             ]);
             for profile in &shown {
-                let star = if profile.current { Cell::toned("*", Tone::Good) } else { Cell::from(" ") };
+                let star = if profile.current { Cell::with_tone("*", Tone::Good) } else { Cell::from(" ") };
                 let identity = profile.identity.map(|path| path.display().to_string()).unwrap_or_default();
                 let cluster = profile.cluster.unwrap_or("default");
                 table.row([
@@ -147,7 +150,7 @@ fn show(context: &Context, all: &Profiles, name: Option<&str>) -> Result<(), Fai
     let current = current(context, all)?;
     let name = name.unwrap_or(&current);
     let profile = all.profiles.get(name).ok_or_else(|| all.no_such(name))?;
-    let shown = Shown::of(name, profile, name == current);
+    let shown = ProfileOutput::of(name, profile, name == current);
     context.output.document(
         &shown,
         || vec![name.to_owned()],
@@ -163,7 +166,7 @@ fn show(context: &Context, all: &Profiles, name: Option<&str>) -> Result<(), Fai
                 .optional("Access key", shown.access_key_id)
                 .field("Cluster", shown.cluster.unwrap_or("default"))
                 .optional("Region", shown.region);
-            details.render(context.output.surface())
+            details.render(context.output.render_options())
         },
     )
 }
@@ -227,9 +230,9 @@ impl Set {
     }
 }
 
-// === impl Shown ===
+// === impl ProfileOutput ===
 
-impl<'a> Shown<'a> {
+impl<'a> ProfileOutput<'a> {
     fn of(name: &'a str, profile: &'a profiles::Profile, current: bool) -> Self {
         Self {
             name,

@@ -83,7 +83,7 @@ impl Rotate {
                 directory.update(context, |identity| {
                     if identity.prepared().is_some_and(|next| next.history.generation <= generation) {
                         return Err(
-                            Failure::refused("the new keys are in use").hint("finish the rotation instead")
+                            Failure::rejected("the new keys are in use").hint("finish the rotation instead")
                         );
                     }
                     Ok(ClusterIdentity { next: None, ..identity })
@@ -191,18 +191,18 @@ fn finish(
         .iter()
         .any(|keys| [&keys.fingerprint, &keys.next_fingerprint].contains(&&fingerprint));
     if !is_known || rotation.generation != newest.history.generation {
-        return Err(Failure::refused("the cluster does not use the newest keys in this controller.json")
+        return Err(Failure::rejected("the cluster does not use the newest keys in this controller.json")
             .hint("run `berth rotate start` first, and check --dir"));
     }
-    let obstacles = obstacles(newest, rotation, now_unix_ms);
+    let obstacles = blockers(newest, rotation, now_unix_ms);
     if force || obstacles.is_empty() || identity.prepared().is_none() {
         return Ok(newest.clone());
     }
-    Err(Failure::refused(format!("the old keys are still needed: {}", obstacles.join("; ")))
+    Err(Failure::rejected(format!("the old keys are still needed: {}", obstacles.join("; ")))
         .hint("repeat this later; after a leak, --force locks the old keys out regardless"))
 }
 
-fn obstacles(next: &ClusterIdentity, rotation: &KeyRotation, now_unix_ms: i64) -> Vec<String> {
+fn blockers(next: &ClusterIdentity, rotation: &KeyRotation, now_unix_ms: i64) -> Vec<String> {
     let behind = rotation.controllers.iter().filter(|keys| keys.active_generation != rotation.generation);
     let mut obstacles: Vec<_> =
         behind.map(|keys| format!("controller {} has not switched", keys.address)).collect();

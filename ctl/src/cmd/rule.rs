@@ -43,7 +43,7 @@ impl Rule {
             Self::List { bus } => {
                 let request = pb::ListRulesRequest { event_bus_name: Some(bus), ..Default::default() };
                 let response = pb::ListRulesResponse {
-                    rules: api::every(&session.client, request).await?,
+                    rules: api::list_all(&session.client, request).await?,
                     next_token: None,
                 };
                 let names = || response.rules.iter().map(|rule| rule.name().to_owned()).collect();
@@ -59,7 +59,8 @@ impl Rule {
                 };
                 let response = session.client.call(request).await?;
                 let ids = || response.targets.iter().map(|target| target.id().to_owned()).collect();
-                output.result(&response, ids, || view::targets(&response.targets, output.surface()))?;
+                output
+                    .result(&response, ids, || view::targets(&response.targets, output.render_options()))?;
             }
         }
         Ok(Exit::Success)

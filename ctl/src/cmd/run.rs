@@ -16,7 +16,7 @@ use crate::syntax;
 use crate::time::parse_duration;
 use crate::view;
 
-mod attend;
+mod follow;
 mod image;
 
 /// Run a task, print its output and exit with its exit code
@@ -97,15 +97,15 @@ impl Run {
         let (detach, timeout) = (self.detach, self.timeout);
         let request = self.request(&session, &definition, &container);
         let response = session.client.call(request).await?;
-        task::placed(&response.failures)?;
+        task::check_placed(&response.failures)?;
         let Some(task) = response.tasks.first() else {
-            return Err(Failure::refused("no task was started, and no reason was returned"));
+            return Err(Failure::rejected("no task was started, and no reason was returned"));
         };
         if detach {
             show(context, &response, task)?;
             return Ok(Exit::Success);
         }
-        attend::attend(context, &session.patient(), task, &container, timeout).await
+        follow::follow_task(context, &session.for_waits(), task, &container, timeout).await
     }
 
     /// Returns the task definition named on the command line. With `--image`, returns a task definition registered for
@@ -117,7 +117,7 @@ impl Run {
             }
             (None, Some(image)) => {
                 let wanted = image::definition(image, self.cpu, self.memory, self.publish.clone());
-                image::registered(session, wanted).await
+                image::ensure_registered(session, wanted).await
             }
             (None, None) => Err(Failure::usage("specify a task definition or an image")),
         }

@@ -170,7 +170,7 @@ impl Schedule {
                 let job = response.job.clone().unwrap_or_default();
                 let details = view::details(&job, &response.runs, context.now_unix_ms());
                 let ids = || response.runs.iter().map(|run| run.id.to_string()).collect();
-                output.result(&response, ids, || details.render(output.surface()))?;
+                output.result(&response, ids, || details.render(output.render_options()))?;
             }
             Self::Run { name, wait } => run_now(context, session, &name, &wait).await?,
             Self::Update(update) => {
@@ -193,7 +193,7 @@ impl Create {
     fn request(self, session: &Session) -> pb::PutJobRequest {
         let cron = self.cron.map(|fields| format!("cron({fields})"));
         let at = self.at.map(|time| format!("at({time})"));
-        let network = self.network.over(None).and_then(|it| it.awsvpc_configuration).unwrap_or_default();
+        let network = self.network.apply_to(None).and_then(|it| it.awsvpc_configuration).unwrap_or_default();
         let variable = |pair: &KeyValuePair| (pair.name().to_owned(), pair.value().to_owned());
         pb::PutJobRequest {
             name: self.name,
@@ -260,7 +260,7 @@ async fn run_now(context: &Context, session: &Session, name: &str, wait: &WaitAr
     let response = session.client.call(pb::RunJobRequest { name: name.to_owned() }).await?;
     let mut run = response.run.unwrap_or_default();
     if wait.wait {
-        run = wait_for(context, &session.patient(), name, run.id, wait.timeout).await?;
+        run = wait_for(context, &session.for_waits(), name, run.id, wait.timeout).await?;
     }
     let text = format!("Run {} of {name}: {}", run.id, view::outcome(&run));
     if wait.wait && run.status != "SUCCEEDED" {

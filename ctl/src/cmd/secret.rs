@@ -145,7 +145,8 @@ impl Secret {
 async fn list(context: &Context, all: bool) -> Result<(), Failure> {
     let client = context.connect()?.client;
     let request = ListSecretsRequest { include_planned_deletion: Some(all), ..ListSecretsRequest::default() };
-    let response = ListSecretsResponse { secret_list: api::every(&client, request).await?, next_token: None };
+    let response =
+        ListSecretsResponse { secret_list: api::list_all(&client, request).await?, next_token: None };
     context.output.result(
         &response,
         || response.secret_list.iter().map(|found| found.name().to_owned()).collect(),

@@ -9,26 +9,26 @@ use crate::api;
 use crate::context::{Context, Session};
 use crate::details::render_all;
 use crate::failure::{Exit, Failure};
-use crate::json::Described;
+use crate::json::HasDescriptor;
 use crate::time::parse_duration;
 use crate::view;
 use crate::wait::{WaitArgs, service as wait};
 
+mod alternate_group;
 mod autoscale;
 mod create;
 mod delete;
 mod deployments;
 mod events;
 mod expose;
-mod pair;
 mod rebalance;
 mod revisions;
 mod settings;
 mod update;
 
+pub(super) use alternate_group::{create_missing as complete_pairs, refresh as refresh_pairs};
 pub(super) use autoscale::Autoscale;
-pub(super) use expose::{GRACE_PERIOD_SECONDS, own_name};
-pub(super) use pair::{complete as complete_pairs, refresh as refresh_pairs};
+pub(super) use expose::{GRACE_PERIOD_SECONDS, unique_name};
 
 /// Manage services and deployments
 #[derive(Debug, Subcommand)]
@@ -141,7 +141,7 @@ fn names(services: &[Message]) -> Vec<String> {
 /// Shows the services of a response as a table.
 fn show(
     context: &Context,
-    response: &impl Described,
+    response: &impl HasDescriptor,
     services: &[Message],
     when_empty: &str,
 ) -> Result<(), Failure> {
@@ -153,7 +153,7 @@ fn show(
 async fn show_changed(
     context: &Context,
     session: &Session,
-    response: &impl Described,
+    response: &impl HasDescriptor,
     service: Option<&Message>,
     wait: &WaitArgs,
 ) -> Result<(), Failure> {
@@ -164,7 +164,7 @@ async fn show_changed(
     let deployment = view::service::primary(service);
     let stable =
         wait::until_deployed(context, session, service.service_name(), deployment, wait.timeout).await?;
-    if context.output.is_for_people() {
+    if context.output.is_human_readable() {
         return Ok(());
     }
     let response = berth_proto::ecs::v1::DescribeServicesResponse { services: stable, failures: Vec::new() };
@@ -186,18 +186,22 @@ async fn describe(context: &Context, session: &Session, wanted: &[String]) -> Re
     let response = api::services(session, wanted).await?;
     let now = context.now_unix_ms();
     let mut all: Vec<_> = response.services.iter().map(|one| view::service::details(one, now)).collect();
-    if context.output.is_for_people() {
+    if context.output.is_human_readable() {
         for (service, details) in response.services.iter().zip(&mut all) {
-            details.field("Address", api::addresses_of(session, service).await.join(", "));
-            details.table("Names", view::name::table(&api::names_of(session, [service]).await));
+            details.field("Address", api::service_urls(session, service).await.join(", "));
+            details.table("Names", view::name::table(&api::discovery_names(session, [service]).await));
         }
     }
     context.output.result(
         &response,
         || names(&response.services),
-        || render_all(&all, context.output.surface()),
+        || render_all(&all, context.output.render_options()),
     )?;
-    api::all_found(&response.failures, "service", "`berth service list` shows the services of the cluster")
+    api::ensure_all_found(
+        &response.failures,
+        "service",
+        "`berth service list` shows the services of the cluster",
+    )
 }
 
 // === impl Scale ===
@@ -221,8 +225,9 @@ impl Wait {
     async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let services: Vec<String> = self.names.iter().map(|name| api::service_name(name)).collect();
         let stable =
-            wait::until_stable(context, session, &services, self.timeout, wait::Story::Deployment).await?;
-        if context.output.is_for_people() {
+            wait::until_stable(context, session, &services, self.timeout, wait::EventScope::Deployment)
+                .await?;
+        if context.output.is_human_readable() {
             return Ok(());
         }
         let response =

@@ -71,7 +71,7 @@ impl Stack {
                 output.document(
                     &document,
                     || vec![stack.stack_name().to_owned()],
-                    || details.render(output.surface()),
+                    || details.render(output.render_options()),
                 )?;
             }
             Self::Events { name, all, follow } => return events(context, session, name, (all, follow)).await,

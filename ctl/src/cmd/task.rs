@@ -18,7 +18,7 @@ pub(super) mod network;
 pub(crate) mod usage;
 mod wait;
 
-pub(crate) use launch::{Overrides, Queue, client_token, main_container, placed};
+pub(crate) use launch::{Overrides, Queue, check_placed, client_token, main_container};
 pub(crate) use network::Network;
 
 /// Manage tasks
@@ -115,14 +115,14 @@ pub(crate) fn ids(tasks: &[Message]) -> Vec<String> {
 }
 
 async fn describe(context: &Context, session: &Session, tasks: &[String]) -> Result<(), Failure> {
-    let whole = api::whole_task_ids(session, tasks).await?;
+    let whole = api::expand_task_ids(session, tasks).await?;
     let response = api::tasks(session, &whole).await?;
     let now = context.now_unix_ms();
     let mut all = Vec::new();
     for task in &response.tasks {
         let mut details = view::task::details(task, now);
         let is_starting = ["PROVISIONING", "PENDING", "ACTIVATING"].contains(&task.last_status());
-        if is_starting && context.output.is_for_people() {
+        if is_starting && context.output.is_human_readable() {
             // The image pull progress comes from the agent. If the agent does not respond, show the task without it.
             let usage = usage::of_task(session, task.task_arn(), Some(0)).await.unwrap_or_default();
             details.lines("Images", view::usage::pulls(&usage.pulls, now));
@@ -132,9 +132,9 @@ async fn describe(context: &Context, session: &Session, tasks: &[String]) -> Res
     context.output.result(
         &response,
         || ids(&response.tasks),
-        || render_all(&all, context.output.surface()),
+        || render_all(&all, context.output.render_options()),
     )?;
-    api::all_found(&response.failures, "task", "`berth ps --all` shows the tasks of the cluster")
+    api::ensure_all_found(&response.failures, "task", "`berth ps --all` shows the tasks of the cluster")
 }
 
 // === impl List ===
@@ -143,7 +143,7 @@ impl List {
     /// Returns the tasks that match the filters, sorted by group and then oldest first.
     pub(crate) async fn fetch(&self, session: &Session) -> Result<DescribeTasksResponse, Failure> {
         let container_instance = match &self.instance {
-            Some(instance) => api::whole_instance_ids(session, std::slice::from_ref(instance)).await?.pop(),
+            Some(instance) => api::expand_instance_ids(session, std::slice::from_ref(instance)).await?.pop(),
             None => None,
         };
         let filter = ListTasksRequest {
@@ -192,7 +192,7 @@ fn order(task: &Message) -> (&str, i64, i32, &str) {
 
 impl Stop {
     async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
-        let whole = api::whole_task_ids(session, &self.tasks).await?;
+        let whole = api::expand_task_ids(session, &self.tasks).await?;
         for task in whole {
             let request =
                 StopTaskRequest { cluster: session.cluster(), task: Some(task), reason: self.reason.clone() };

@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
-use crate::json::Described;
+use crate::json::HasDescriptor;
 use crate::names::{short, without_kind};
 use crate::view::task_definition as view;
 
@@ -108,14 +108,17 @@ impl TaskDefinition {
 }
 
 /// Strips the `task-definition/` or `td/` prefix from a name.
-fn bare(name: &str) -> String {
+fn strip_kind_prefix(name: &str) -> String {
     without_kind(name, &["task-definition", "td"]).to_owned()
 }
 
 /// Describes one task definition, with its tags.
 pub(crate) async fn fetch(session: &Session, name: &str) -> Result<DescribeTaskDefinitionResponse, Failure> {
     let include = vec![TaskDefinitionField::Tags.into()];
-    session.client.call(DescribeTaskDefinitionRequest { task_definition: Some(bare(name)), include }).await
+    session
+        .client
+        .call(DescribeTaskDefinitionRequest { task_definition: Some(strip_kind_prefix(name)), include })
+        .await
 }
 
 async fn describe(context: &Context, name: &str) -> Result<(), Failure> {
@@ -124,14 +127,14 @@ async fn describe(context: &Context, name: &str) -> Result<(), Failure> {
     context.output.result(
         &response,
         || vec![view::name(&definition)],
-        || view::details(&definition, &response.tags).render(context.output.surface()),
+        || view::details(&definition, &response.tags).render(context.output.render_options()),
     )
 }
 
 async fn deregister(context: &Context, names: &[String]) -> Result<(), Failure> {
     let session = context.connect()?;
     for name in names {
-        let request = DeregisterTaskDefinitionRequest { task_definition: Some(bare(name)) };
+        let request = DeregisterTaskDefinitionRequest { task_definition: Some(strip_kind_prefix(name)) };
         let response = session.client.call(request).await?;
         show(context, &response, response.task_definition.as_slice())?;
     }
@@ -139,7 +142,7 @@ async fn deregister(context: &Context, names: &[String]) -> Result<(), Failure> 
 }
 
 /// Shows the definitions of a response as a table.
-fn show(context: &Context, response: &impl Described, definitions: &[Definition]) -> Result<(), Failure> {
+fn show(context: &Context, response: &impl HasDescriptor, definitions: &[Definition]) -> Result<(), Failure> {
     context.output.result(
         response,
         || definitions.iter().map(view::name).collect(),
@@ -157,7 +160,7 @@ impl List {
             max_results: Some(100),
             ..ListTaskDefinitionsRequest::default()
         };
-        let arns = api::every(&context.connect()?.client, request).await?;
+        let arns = api::list_all(&context.connect()?.client, request).await?;
         let table = view::arns(&arns);
         let response = ListTaskDefinitionsResponse { task_definition_arns: arns, next_token: None };
         context.output.result(
@@ -183,13 +186,13 @@ impl Families {
             max_results: Some(100),
             ..ListTaskDefinitionFamiliesRequest::default()
         };
-        let families = api::every(&context.connect()?.client, request).await?;
+        let families = api::list_all(&context.connect()?.client, request).await?;
         let response = ListTaskDefinitionFamiliesResponse { families, next_token: None };
         context.output.result(
             &response,
             || response.families.clone(),
             || {
-                let mut table = crate::table::Table::new(&[("FAMILY", crate::table::Keep::Always)]);
+                let mut table = crate::table::Table::new(&[("FAMILY", crate::table::Visibility::Always)]);
                 for family in &response.families {
                     table.row([family.as_str().into()]);
                 }
@@ -205,23 +208,23 @@ impl Families {
 // === impl Delete ===
 
 /// The maximum number of revisions in one `DeleteTaskDefinitions` call.
-const DELETED_AT_ONCE: usize = 10;
+const DELETE_BATCH_SIZE: usize = 10;
 
 impl Delete {
     async fn run(self, context: &Context) -> Result<(), Failure> {
         let session = context.connect()?;
-        let names: Vec<String> = self.names.iter().map(|name| bare(name)).collect();
+        let names: Vec<String> = self.names.iter().map(|name| strip_kind_prefix(name)).collect();
         if self.force {
             for name in &names {
                 let request = DeregisterTaskDefinitionRequest { task_definition: Some(name.clone()) };
                 session.client.call(request).await?;
             }
         }
-        for names in names.chunks(DELETED_AT_ONCE) {
+        for names in names.chunks(DELETE_BATCH_SIZE) {
             let request = DeleteTaskDefinitionsRequest { task_definitions: names.to_vec() };
             let response = session.client.call(request).await?;
             show(context, &response, &response.task_definitions)?;
-            api::all_found(
+            api::ensure_all_found(
                 &response.failures,
                 "task definition",
                 "only deregistered revisions can be deleted; `--force` deregisters them first",

@@ -49,19 +49,19 @@ impl Top {
             Ok(load)
         };
         // An unknown terminal width means that the output is not a terminal, so print only once.
-        if self.once || !output.is_for_people() || output.surface().width.is_none() {
+        if self.once || !output.is_human_readable() || output.render_options().width.is_none() {
             let load = load(&session.client).await?;
             let names = || load.tasks.iter().map(|task| task.task_id.clone()).collect();
-            let people = || view::load::page(&session.cluster, &load, None, output.surface());
+            let people = || view::load::page(&session.cluster, &load, None, output.render_options());
             output.result(&load, names, people)?;
             return Ok(Exit::Success);
         }
-        let client = session.patient().client;
+        let client = session.for_waits().client;
         output.text(&format!("{HOME}{CLEAR_BELOW}"))?;
         loop {
             let load = load(&client).await?;
             let lines = crossterm::terminal::size().ok().map(|(_, lines)| usize::from(lines));
-            let page = view::load::page(&session.cluster, &load, lines, output.surface());
+            let page = view::load::page(&session.cluster, &load, lines, output.render_options());
             let page = page.replace('\n', &format!("{CLEAR_LINE}\n"));
             output.text(&format!("{HOME}{page}{CLEAR_BELOW}"))?;
             tokio::time::sleep(PERIOD).await;

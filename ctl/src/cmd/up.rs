@@ -129,9 +129,9 @@ impl Up {
     }
 
     fn build(&self) -> Result<Option<Build>, Failure> {
-        let Some(folder) = &self.folder else { return Ok(None) };
-        if !folder.is_dir() {
-            let failure = Failure::usage(format!("{} is not a folder", folder.display()));
+        let Some(dir) = &self.folder else { return Ok(None) };
+        if !dir.is_dir() {
+            let failure = Failure::usage(format!("{} is not a folder", dir.display()));
             return Err(
                 failure.hint(format!("to deploy an image, run `berth up {} --image IMAGE`", self.name))
             );
@@ -139,8 +139,8 @@ impl Up {
         let arguments =
             self.build_arg.iter().map(|pair| format!("--build-arg={}={}", pair.name(), pair.value()));
         let build = Build {
-            context: folder.clone(),
-            dockerfile: Dockerfile::Path(self.file.clone().unwrap_or_else(|| folder.join("Dockerfile"))),
+            context: dir.clone(),
+            dockerfile: Dockerfile::Path(self.file.clone().unwrap_or_else(|| dir.join("Dockerfile"))),
             architectures: self.platform.into_iter().collect(),
             flags: arguments.chain(self.target.iter().map(|stage| format!("--target={stage}"))).collect(),
             variables: Vec::new(),

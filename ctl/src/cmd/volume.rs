@@ -110,7 +110,7 @@ pub(crate) async fn wait(
     if names.is_empty() {
         return Ok(pb::VolumesResponse::default());
     }
-    let (session, deadline) = (session.patient(), Instant::now() + timeout);
+    let (session, deadline) = (session.for_waits(), Instant::now() + timeout);
     let mut progress = Progress::start(&context.output, &format!("waiting for {}", names.join(", ")));
     loop {
         // List all volumes, because describing a deleted volume by name would be an error.
@@ -132,8 +132,9 @@ pub(crate) async fn wait(
             }
             for (line, (_, operation)) in lines.iter().zip(&operations) {
                 let checksum = if operation.checksum.is_empty() { "" } else { ", SHA-256 " };
-                progress
-                    .say(format!("{line}{checksum}{}. {}", operation.checksum, operation.message).trim_end());
+                progress.print_above(
+                    format!("{line}{checksum}{}. {}", operation.checksum, operation.message).trim_end(),
+                );
             }
             return Ok(response);
         }
@@ -158,7 +159,11 @@ impl Volume {
             Self::Describe { names: wanted } => {
                 let response = describe(session, wanted).await?;
                 let details: Vec<_> = response.volumes.iter().map(view::volume::details).collect();
-                output.result(&response, || names(&response), || render_all(&details, output.surface()))?;
+                output.result(
+                    &response,
+                    || names(&response),
+                    || render_all(&details, output.render_options()),
+                )?;
                 return Ok(Exit::Success);
             }
             Self::Move { name, to, timeout } => {
@@ -207,7 +212,7 @@ async fn describe(session: &Session, names: Vec<String>) -> Result<pb::VolumesRe
 }
 
 async fn instance(session: &Session, given: Option<String>) -> Result<String, Failure> {
-    Ok(api::whole_instance_ids(session, given.as_slice()).await?.pop().unwrap_or_default())
+    Ok(api::expand_instance_ids(session, given.as_slice()).await?.pop().unwrap_or_default())
 }
 
 fn names(response: &pb::VolumesResponse) -> Vec<String> {

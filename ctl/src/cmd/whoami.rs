@@ -10,7 +10,7 @@ use crate::view;
 pub(crate) async fn run(context: &Context) -> Result<Exit, Failure> {
     let client = context.connect()?.client;
     let caller = client.call(WhoAmIRequest {}).await?;
-    let text = || details(&caller, context.now_unix_ms()).render(context.output.surface());
+    let text = || details(&caller, context.now_unix_ms()).render(context.output.render_options());
     context.output.result(&caller, || vec![caller.arn.clone()], text)?;
     super::iam::enforce::remind(context, &client).await;
     Ok(Exit::Success)

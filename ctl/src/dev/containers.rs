@@ -41,10 +41,13 @@ fn docker(host: Option<&str>, arguments: &[&str]) -> Result<Output, Failure> {
         command.args(["--host", host]);
     }
     let failed = |why: String| {
-        Failure::refused(format!("`docker {}` failed: {why}", arguments.first().copied().unwrap_or_default()))
-            .hint(format!(
-                "remove the remaining containers with `docker rm -f $(docker ps -aq --filter label={LABEL})`"
-            ))
+        Failure::rejected(format!(
+            "`docker {}` failed: {why}",
+            arguments.first().copied().unwrap_or_default()
+        ))
+        .hint(format!(
+            "remove the remaining containers with `docker rm -f $(docker ps -aq --filter label={LABEL})`"
+        ))
     };
     let output = command.args(arguments).output().map_err(|error| failed(error.to_string()))?;
     if !output.status.success() {

@@ -12,7 +12,7 @@ use crate::profile::DEFAULT_PORT;
 
 /// The options of `berth dev`. An unset option keeps the existing cluster's value, or takes the default.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct DevOptions {
     pub(crate) controllers: Option<usize>,
     pub(crate) agents: Option<usize>,
     pub(crate) zones: Vec<String>,
@@ -45,7 +45,7 @@ const PORT_STEP: u16 = 10;
 
 impl Host {
     /// Detects the CPU and memory of the local machine.
-    pub(crate) fn look() -> Self {
+    pub(crate) fn detect() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
         Self {
@@ -65,11 +65,15 @@ fn memory_total_mib(meminfo: &str) -> Option<u64> {
 
 /// Returns the state of a new dev cluster. `free_port` returns its argument if that port is free, and otherwise another
 /// port.
-pub(super) fn new_state(wanted: &Wanted, host: Host, mut free_port: impl FnMut(u16) -> u16) -> State {
-    let controllers = wanted.controllers.unwrap_or(1);
-    let agents = wanted.agents.unwrap_or(1);
+pub(super) fn new_state(
+    dev_options: &DevOptions,
+    host: Host,
+    mut free_port: impl FnMut(u16) -> u16,
+) -> State {
+    let controllers = dev_options.controllers.unwrap_or(1);
+    let agents = dev_options.agents.unwrap_or(1);
     let default_zones = ["a", "b", "c"].map(str::to_owned);
-    let zones = if wanted.zones.is_empty() { &default_zones[..] } else { &wanted.zones };
+    let zones = if dev_options.zones.is_empty() { &default_zones[..] } else { &dev_options.zones };
     let mut members = Vec::new();
     let mut port = DEFAULT_PORT;
     for number in 1..=controllers {
@@ -92,16 +96,18 @@ pub(super) fn new_state(wanted: &Wanted, host: Host, mut free_port: impl FnMut(u
     }
     State {
         members,
-        runtime: wanted.runtime.clone().unwrap_or_else(|| "docker".to_owned()),
-        docker_host: wanted.docker_host.clone(),
+        runtime: dev_options.runtime.clone().unwrap_or_else(|| "docker".to_owned()),
+        docker_host: dev_options.docker_host.clone(),
         ..State::default()
     }
 }
 
 /// Returns an error if the options differ from the existing dev cluster, whose layout cannot be changed.
-pub(super) fn check_same(state: &State, wanted: &Wanted) -> Result<(), Failure> {
-    let differs = |asked: Option<usize>, has: usize, what: &str| match asked {
-        Some(asked) if asked != has => Some(format!("it has {}, not {asked}", counted(has, what))),
+pub(super) fn check_same(state: &State, dev_options: &DevOptions) -> Result<(), Failure> {
+    let differs = |requested: Option<usize>, has: usize, what: &str| match requested {
+        Some(requested) if requested != has => {
+            Some(format!("it has {}, not {requested}", counted(has, what)))
+        }
         _ => None,
     };
     let zones: Vec<&String> = state
@@ -111,16 +117,19 @@ pub(super) fn check_same(state: &State, wanted: &Wanted) -> Result<(), Failure> 
             Kind::Controller { .. } | Kind::Proxy | Kind::Router => None,
         })
         .collect();
-    let other_zone = wanted.zones.iter().zip(&zones).find(|(asked, has)| asked != *has);
-    let difference = differs(wanted.controllers, state.controllers().count(), "controller")
-        .or_else(|| differs(wanted.agents, state.agents().count(), "agent"))
-        .or_else(|| other_zone.map(|(asked, has)| format!("an agent is in zone {has}, not {asked}")))
+    let other_zone = dev_options.zones.iter().zip(&zones).find(|(requested, has)| requested != *has);
+    let difference = differs(dev_options.controllers, state.controllers().count(), "controller")
+        .or_else(|| differs(dev_options.agents, state.agents().count(), "agent"))
+        .or_else(|| other_zone.map(|(requested, has)| format!("an agent is in zone {has}, not {requested}")))
         .or_else(|| {
-            let asked = wanted.runtime.as_ref().filter(|runtime| **runtime != state.runtime)?;
-            Some(format!("its runtime is {}, not {asked}", state.runtime))
+            let requested = dev_options.runtime.as_ref().filter(|runtime| **runtime != state.runtime)?;
+            Some(format!("its runtime is {}, not {requested}", state.runtime))
         })
         .or_else(|| {
-            state.machine_subnet.filter(|_| wanted.no_driver).map(|_| "it has a machine driver".to_owned())
+            state
+                .machine_subnet
+                .filter(|_| dev_options.no_driver)
+                .map(|_| "it has a machine driver".to_owned())
         });
     match difference {
         Some(difference) => Err(Failure::usage(format!("a dev cluster already exists, and {difference}"))
@@ -167,7 +176,7 @@ pub(super) fn command(state: &State, member: &Member, dir: &Path) -> (&'static s
             }
             // Trust plain HTTP on loopback, because the policy of the CDK's bucket denies requests without TLS.
             arguments.push("--aws-trust-loopback".to_owned());
-            arguments.extend(flat(pairs));
+            arguments.extend(flatten_args(pairs));
             ("berth-controller", arguments)
         }
         Kind::Agent { .. } | Kind::Router => {
@@ -188,20 +197,20 @@ pub(super) fn command(state: &State, member: &Member, dir: &Path) -> (&'static s
                 pairs.push(("--docker-host", host.clone()));
             }
             let mut arguments = common(AGENT_FILE);
-            arguments.extend(flat(pairs));
+            arguments.extend(flatten_args(pairs));
             ("berth-agent", arguments)
         }
         Kind::Proxy => {
             pairs.push(("--controllers", state.endpoints().join(",")));
             pairs.push(("--ops-listen", "127.0.0.1:0".to_owned()));
             let mut arguments = common(PROXY_FILE);
-            arguments.extend(flat(pairs));
+            arguments.extend(flatten_args(pairs));
             (PROXY, arguments)
         }
     }
 }
 
-fn flat(pairs: Vec<(&str, String)>) -> impl Iterator<Item = String> {
+fn flatten_args(pairs: Vec<(&str, String)>) -> impl Iterator<Item = String> {
     pairs.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value])
 }
 
@@ -211,14 +220,14 @@ mod tests {
 
     const HOST: Host = Host { cpu_units: 4096, memory_mib: 9000 };
 
-    fn wanted(controllers: usize, agents: usize) -> Wanted {
-        Wanted { controllers: Some(controllers), agents: Some(agents), ..Wanted::default() }
+    fn wanted(controllers: usize, agents: usize) -> DevOptions {
+        DevOptions { controllers: Some(controllers), agents: Some(agents), ..DevOptions::default() }
     }
 
     #[test]
     fn agents_share_the_host_and_get_zones_round_robin() {
         let state =
-            new_state(&Wanted { zones: vec!["x".into(), "y".into()], ..wanted(1, 3) }, HOST, |port| port);
+            new_state(&DevOptions { zones: vec!["x".into(), "y".into()], ..wanted(1, 3) }, HOST, |port| port);
         let agents: Vec<_> = state.agents().map(|agent| (agent.name.clone(), agent.kind.clone())).collect();
         let agent = |zone: &str| Kind::Agent { zone: zone.to_owned(), cpu_units: 1365, memory_mib: 3000 };
         assert_eq!(
@@ -262,7 +271,7 @@ mod tests {
     #[test]
     fn an_existing_cluster_is_not_reshaped() {
         let state = new_state(&wanted(1, 2), HOST, |port| port);
-        assert!(check_same(&state, &Wanted::default()).is_ok());
+        assert!(check_same(&state, &DevOptions::default()).is_ok());
         assert!(check_same(&state, &wanted(1, 2)).is_ok());
         let failure = check_same(&state, &wanted(3, 2)).expect_err("the number of controllers differs");
         assert_eq!(failure.message, "a dev cluster already exists, and it has 1 controller, not 3");

@@ -17,8 +17,8 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// The number of attempts to identify a process. A new process lacks its command line in `/proc` only for microseconds,
 /// so the attempts outlast that gap.
-const LOOKS: u32 = 10;
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const INSPECT_ATTEMPTS: u32 = 10;
+const INSPECT_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Finds another Berth binary: next to the running one, or else in `PATH`.
 pub(crate) fn find(program: &str) -> Result<PathBuf, Failure> {
@@ -29,11 +29,11 @@ pub(crate) fn find(program: &str) -> Result<PathBuf, Failure> {
 
 fn find_in(program: &str, own_folder: &Path, path: &OsStr) -> Result<PathBuf, Failure> {
     let beside = std::iter::once(own_folder.to_owned());
-    let mut places = beside.chain(std::env::split_paths(path)).map(|folder| folder.join(program));
+    let mut places = beside.chain(std::env::split_paths(path)).map(|dir| dir.join(program));
     places.find(|place| place.is_file()).ok_or_else(|| {
-        let folder = own_folder.display();
+        let dir = own_folder.display();
         Failure::usage(format!(
-            "cannot find `{program}`: it is neither next to `berth` in {folder} nor in PATH"
+            "cannot find `{program}`: it is neither next to `berth` in {dir} nor in PATH"
         ))
         .hint(format!(
             "Berth's package includes all binaries; if you installed `berth` with cargo, run `cargo install \
@@ -70,44 +70,44 @@ pub(crate) fn start(binary: &Path, arguments: &[String], log: &Path) -> Result<u
 /// Returns whether `pid` is the running process that was started with `data_dir`. PIDs are reused, so the directory
 /// identifies the process.
 pub(super) fn is_running(pid: u32, data_dir: &Path) -> bool {
-    for _ in 0..LOOKS {
-        match look(pid, data_dir) {
-            Seen::Running => return true,
-            Seen::Ended => return false,
-            Seen::Unclear => std::thread::sleep(LOOK_AGAIN),
+    for _ in 0..INSPECT_ATTEMPTS {
+        match inspect(pid, data_dir) {
+            ProcessState::Running => return true,
+            ProcessState::Exited => return false,
+            ProcessState::Unknown => std::thread::sleep(INSPECT_INTERVAL),
         }
     }
     false
 }
 
 /// The result of inspecting a process in `/proc`.
-enum Seen {
+enum ProcessState {
     Running,
-    Ended,
+    Exited,
     /// The command line is empty or different: the process is starting or exiting, or its PID was reused.
-    Unclear,
+    Unknown,
 }
 
-fn look(pid: u32, data_dir: &Path) -> Seen {
+fn inspect(pid: u32, data_dir: &Path) -> ProcessState {
     // The format is `pid (name) state …`. The name may contain anything, so split at the last parenthesis. A process
     // that has exited but was not reaped is a zombie.
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     if stat.rsplit_once(')').is_none_or(|(_, rest)| rest.trim_start().starts_with(['Z', 'X'])) {
-        return Seen::Ended;
+        return ProcessState::Exited;
     }
     let command_line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let data_dir = data_dir.as_os_str().as_encoded_bytes();
     let is_it = command_line.split(|byte| *byte == 0).any(|argument| argument == data_dir);
-    if is_it { Seen::Running } else { Seen::Unclear }
+    if is_it { ProcessState::Running } else { ProcessState::Unknown }
 }
 
 /// Sends SIGTERM to a process, and SIGKILL if it has not exited within `patience`.
-pub(crate) async fn stop(pid: u32, data_dir: &Path, patience: Duration) {
+pub(crate) async fn stop(pid: u32, data_dir: &Path, timeout: Duration) {
     if !is_running(pid, data_dir) {
         return;
     }
     signal(pid, "TERM");
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     while is_running(pid, data_dir) && Instant::now() < deadline {
         tokio::time::sleep(POLL).await;
     }

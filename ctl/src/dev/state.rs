@@ -98,7 +98,7 @@ impl State {
 
     /// Records the container instances that are listed in `others` or in the agents' ready files (the files that agents
     /// write once they have started).
-    pub(crate) fn learn_instances(&mut self, dir: &Path, others: impl IntoIterator<Item = String>) {
+    pub(crate) fn record_instances(&mut self, dir: &Path, others: impl IntoIterator<Item = String>) {
         let own: Vec<String> =
             self.members.iter().flat_map(|member| instances_of(&member.ready_file(dir))).collect();
         self.instance_ids.extend(own);
@@ -165,11 +165,11 @@ mod tests {
         let kind = Kind::Agent { zone: "a".to_owned(), cpu_units: 1, memory_mib: 1 };
         let agent = Member { name: "agent-1".to_owned(), kind, pid: Some(7) };
         let mut state = State { members: vec![agent.clone()], ..State::default() };
-        state.learn_instances(dir.path(), ["b".to_owned()]);
+        state.record_instances(dir.path(), ["b".to_owned()]);
         assert_eq!(state.instance_ids, ["b"]);
         std::fs::write(agent.ready_file(dir.path()), r#"{"ops":"127.0.0.1:1","container_instances":["a"]}"#)
             .expect("the ready file can be written");
-        state.learn_instances(dir.path(), ["b".to_owned()]);
+        state.record_instances(dir.path(), ["b".to_owned()]);
         assert_eq!(state.instance_ids, ["a", "b"]);
         state.store(dir.path()).expect("the state can be written");
         assert_eq!(State::load(dir.path()).expect("the state can be read"), Some(state));

@@ -13,10 +13,10 @@ use crate::profile::Profiles;
 use crate::progress::Progress;
 
 /// How long a process may take to exit before it is killed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for listing container instances before the dev cluster is removed.
-const LAST_QUESTION: Duration = Duration::from_secs(3);
+const LIST_INSTANCES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Stops the processes that `chosen` selects. Controllers stop last, so that the other processes can disconnect
 /// cleanly. Containers and state remain.
@@ -31,7 +31,7 @@ pub(crate) async fn stop_processes(
     for group in [others, controllers] {
         let stops = group.iter().filter_map(|member| {
             let data_dir = member.data_dir(dir);
-            member.pid.map(|pid| async move { process::stop(pid, &data_dir, PATIENCE).await })
+            member.pid.map(|pid| async move { process::stop(pid, &data_dir, STOP_TIMEOUT).await })
         });
         futures::future::join_all(stops).await;
     }
@@ -48,7 +48,7 @@ pub(crate) async fn down(context: &Context, dir: &Path) -> Result<(), Failure> {
         return Ok(());
     };
     let mut progress = Progress::start(&context.output, "stopping the processes");
-    learn_instances(&mut state, dir).await;
+    record_instances(&mut state, dir).await;
     stop_processes(&mut state, dir, |_| true).await?;
     let (mut removed, mut deleted) = (0, 0);
     if let Some(subnet) = state.machine_subnet {
@@ -59,12 +59,12 @@ pub(crate) async fn down(context: &Context, dir: &Path) -> Result<(), Failure> {
         progress.update("removing the containers");
         match containers::remove(&state.instance_ids, state.docker_host.as_deref()) {
             Ok(count) => removed = count,
-            Err(failure) => progress.aside(|| context.output.failure(&failure)),
+            Err(failure) => progress.suspend(|| context.output.failure(&failure)),
         }
         process::remove_task_network();
     }
     remove_files(&state, dir)?;
-    give_back_profile(context, &state)?;
+    restore_profile(context, &state)?;
     progress.done(&match (layout::counted(deleted, "machine"), layout::counted(removed, "container")) {
         _ if deleted + removed == 0 => "removed the dev cluster".to_owned(),
         (_, containers) if deleted == 0 => format!("removed the dev cluster and {containers}"),
@@ -76,8 +76,8 @@ pub(crate) async fn down(context: &Context, dir: &Path) -> Result<(), Failure> {
 
 /// Records the dev cluster's container instances. Each local agent lists its instances in the file that it writes when
 /// it is ready. Agents that joined from elsewhere are known only to the controllers.
-async fn learn_instances(state: &mut State, dir: &Path) {
-    state.learn_instances(dir, []);
+async fn record_instances(state: &mut State, dir: &Path) {
+    state.record_instances(dir, []);
     if !state.controllers().any(|member| member.is_running(dir)) {
         return;
     }
@@ -85,8 +85,10 @@ async fn learn_instances(state: &mut State, dir: &Path) {
         return;
     };
     // If the call fails, remove the cluster anyway, using the instances that are already known.
-    if let Ok(Ok(arns)) = tokio::time::timeout(LAST_QUESTION, api::instance_arns(&session, None)).await {
-        state.learn_instances(dir, arns.iter().map(|arn| short(arn).to_owned()));
+    if let Ok(Ok(arns)) =
+        tokio::time::timeout(LIST_INSTANCES_TIMEOUT, api::instance_arns(&session, None)).await
+    {
+        state.record_instances(dir, arns.iter().map(|arn| short(arn).to_owned()));
     }
 }
 
@@ -110,7 +112,7 @@ fn remove_files(state: &State, dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn give_back_profile(context: &Context, state: &State) -> Result<(), Failure> {
+fn restore_profile(context: &Context, state: &State) -> Result<(), Failure> {
     let mut all = Profiles::load(&context.home)?;
     all.profiles.remove(up::PROFILE);
     if all.current.as_deref() == Some(up::PROFILE) {

@@ -11,7 +11,7 @@ use berth_proto::capacity::v1::DescribeMachineDriversRequest;
 use berth_proto::ecs::v1::CreateClusterRequest;
 use tokio::time::Instant;
 
-use super::layout::{self, Host, Wanted};
+use super::layout::{self, DevOptions, Host};
 use super::state::{Kind, Member, State};
 use super::{machines, process};
 use crate::api;
@@ -42,20 +42,20 @@ const LOG_LINES: usize = 5;
 pub(crate) async fn up(
     context: &Context,
     dir: &Path,
-    wanted: &Wanted,
+    dev_options: &DevOptions,
     begun: &mut Vec<String>,
 ) -> Result<State, Failure> {
     let mut state = match State::load(dir)? {
         Some(state) => {
-            layout::check_same(&state, wanted)?;
+            layout::check_same(&state, dev_options)?;
             state
         }
         None => {
-            let mut state = layout::new_state(wanted, Host::look(), process::free_port);
+            let mut state = layout::new_state(dev_options, Host::detect(), process::free_port);
             if process::find(layout::PROXY).is_ok() {
                 state.members.push(Member { name: "proxy".to_owned(), kind: Kind::Proxy, pid: None });
             }
-            if !wanted.no_driver {
+            if !dev_options.no_driver {
                 match machines::choose_subnet(&state, dir).await {
                     Ok(subnet) => state.machine_subnet = Some(subnet),
                     Err(reason) => {
@@ -97,13 +97,13 @@ pub(crate) async fn up(
         }
     }
     let session = session(&state, dir)?;
-    works(&session, &state, dir, &mut progress).await?;
+    wait_until_ready(&session, &state, dir, &mut progress).await?;
     if state.machine_subnet.is_some() {
         await_drivers(&session).await?;
     }
     let instances = api::instance_arns(&session, None).await?;
-    state.learn_instances(dir, instances.iter().map(|arn| short(arn).to_owned()));
-    take_profile(context, &mut state, dir)?;
+    state.record_instances(dir, instances.iter().map(|arn| short(arn).to_owned()));
+    activate_profile(context, &mut state, dir)?;
     state.store(dir)?;
     progress.done(&summary(&state));
     if state.agents().count() > 1 && state.runtime == "docker" {
@@ -117,7 +117,10 @@ pub(crate) async fn up(
 /// Returns a session with the dev cluster, regardless of the configured profiles.
 pub(super) fn session(state: &State, dir: &Path) -> Result<Session, Failure> {
     let connection = profile(state, dir).into_connection(dir)?;
-    Ok(Session { client: Client::new(&connection, &Clock::system()).patient(), cluster: connection.cluster })
+    Ok(Session {
+        client: Client::new(&connection, &Clock::system()).for_waits(),
+        cluster: connection.cluster,
+    })
 }
 
 fn profile(state: &State, dir: &Path) -> Profile {
@@ -132,7 +135,7 @@ impl Profile {
     }
 }
 
-fn take_profile(context: &Context, state: &mut State, dir: &Path) -> Result<(), Failure> {
+fn activate_profile(context: &Context, state: &mut State, dir: &Path) -> Result<(), Failure> {
     let mut all = Profiles::load(&context.home)?;
     if all.current.as_deref() != Some(PROFILE) {
         state.previous_profile = all.current.replace(PROFILE.to_owned());
@@ -161,10 +164,10 @@ async fn start(state: &mut State, index: usize, dir: &Path) -> Result<(), Failur
     let deadline = Instant::now() + START_TIMEOUT;
     while !ready_file.exists() {
         if !state.members[index].is_running(dir) {
-            return Err(ended(&member, dir));
+            return Err(exit_failure(&member, dir));
         }
         if Instant::now() >= deadline {
-            return Err(late(&format!("{} is not ready", member.name), &member.log_file(dir)));
+            return Err(timeout_failure(&format!("{} is not ready", member.name), &member.log_file(dir)));
         }
         tokio::time::sleep(POLL).await;
     }
@@ -172,11 +175,11 @@ async fn start(state: &mut State, index: usize, dir: &Path) -> Result<(), Failur
 }
 
 /// Returns a failure for the first process that is not running, or `None` if all are running.
-pub(crate) fn first_ended(state: &State, dir: &Path) -> Option<Failure> {
-    state.members.iter().find(|member| !member.is_running(dir)).map(|member| ended(member, dir))
+pub(crate) fn first_exited(state: &State, dir: &Path) -> Option<Failure> {
+    state.members.iter().find(|member| !member.is_running(dir)).map(|member| exit_failure(member, dir))
 }
 
-fn ended(member: &Member, dir: &Path) -> Failure {
+fn exit_failure(member: &Member, dir: &Path) -> Failure {
     let log = member.log_file(dir);
     let last = process::tail(&log, LOG_LINES);
     let last = if last.is_empty() { String::new() } else { format!(":\n{last}") };
@@ -184,17 +187,22 @@ fn ended(member: &Member, dir: &Path) -> Failure {
         .hint(format!("its log is {}; `berth dev down` removes everything", log.display()))
 }
 
-fn late(what: &str, log: &Path) -> Failure {
+fn timeout_failure(what: &str, log: &Path) -> Failure {
     Failure::timed_out(format!("{what} after {START_TIMEOUT:?}"))
         .hint(format!("its log is {}", log.display()))
 }
 
 /// Waits until there is a leader, all controllers are voters and all agents are connected.
-async fn works(session: &Session, state: &State, dir: &Path, progress: &mut Progress) -> Result<(), Failure> {
+async fn wait_until_ready(
+    session: &Session,
+    state: &State,
+    dir: &Path,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
     let (controllers, agents) = (state.controllers().count(), state.agents().count());
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
-        if let Some(failure) = first_ended(state, dir) {
+        if let Some(failure) = first_exited(state, dir) {
             return Err(failure);
         }
         let listed = session.client.call(ListControllersRequest {}).await?.controllers;
@@ -207,7 +215,7 @@ async fn works(session: &Session, state: &State, dir: &Path, progress: &mut Prog
         progress.update(&format!("{voting} of {controllers} controllers, {connected} of {agents} agents"));
         if Instant::now() >= deadline {
             let missing = if has_leader && voting >= controllers { "agent-1" } else { "controller-1" };
-            return Err(late(
+            return Err(timeout_failure(
                 &format!(
                     "only {voting} of {controllers} controllers and {connected} of {agents} agents are ready"
                 ),

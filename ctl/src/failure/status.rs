@@ -21,7 +21,7 @@ pub(crate) fn from_status(status: &Status) -> Failure {
         (None, message) => message.to_owned(),
     };
     let failure = Failure::new(exit(status.code(), reason.as_deref()), message);
-    match remedy(status.code(), reason.as_deref().unwrap_or_default(), status.message()) {
+    match hint_for(status.code(), reason.as_deref().unwrap_or_default(), status.message()) {
         Some(hint) => failure.hint(hint),
         None => failure,
     }
@@ -40,7 +40,7 @@ pub(crate) fn was_not_sent(status: &Status) -> bool {
 }
 
 /// Returns whether a stream ended because the connection or the controller failed, and not because of the request.
-pub(crate) fn is_loss(status: &Status) -> bool {
+pub(crate) fn is_connection_loss(status: &Status) -> bool {
     matches!(
         status.code(),
         Code::Aborted | Code::Cancelled | Code::Internal | Code::Unavailable | Code::Unknown | Code::DataLoss
@@ -58,7 +58,7 @@ fn exit(code: Code, reason: Option<&str>) -> Exit {
         (_, Some(reason)) if AUTHENTICATION.contains(&reason) => Exit::Unreachable,
         (Code::Unavailable | Code::Unauthenticated, _) => Exit::Unreachable,
         (Code::DeadlineExceeded, _) => Exit::TimedOut,
-        _ => Exit::Refused,
+        _ => Exit::Rejected,
     }
 }
 
@@ -70,9 +70,8 @@ const AUTHENTICATION: &[&str] = &[
     "ExpiredTokenException",
 ];
 
-fn remedy(code: Code, reason: &str, message: &str) -> Option<&'static str> {
-    if let Some((_, _, hint)) =
-        REMEDIES.iter().find(|(name, part, _)| *name == reason && message.contains(part))
+fn hint_for(code: Code, reason: &str, message: &str) -> Option<&'static str> {
+    if let Some((_, _, hint)) = HINTS.iter().find(|(name, part, _)| *name == reason && message.contains(part))
     {
         return Some(hint);
     }
@@ -91,7 +90,7 @@ fn remedy(code: Code, reason: &str, message: &str) -> Option<&'static str> {
 }
 
 /// Hints for errors, as (exception name, message substring, hint). The first matching row is used.
-const REMEDIES: &[(&str, &str, &str)] = &[
+const HINTS: &[(&str, &str, &str)] = &[
     (
         "ClusterNotFoundException",
         "",
@@ -173,16 +172,16 @@ mod tests {
     #[test]
     fn each_error_status_maps_to_its_exit_code() {
         let rows = [
-            (refused(Code::NotFound, "ClusterNotFoundException", "Cluster not found."), Exit::Refused),
-            (refused(Code::InvalidArgument, "InvalidParameterException", "no"), Exit::Refused),
-            (refused(Code::PermissionDenied, "AccessDeniedException", "no"), Exit::Refused),
-            (refused(Code::Internal, "ServerException", "oops"), Exit::Refused),
+            (refused(Code::NotFound, "ClusterNotFoundException", "Cluster not found."), Exit::Rejected),
+            (refused(Code::InvalidArgument, "InvalidParameterException", "no"), Exit::Rejected),
+            (refused(Code::PermissionDenied, "AccessDeniedException", "no"), Exit::Rejected),
+            (refused(Code::Internal, "ServerException", "oops"), Exit::Rejected),
             (refused(Code::Unauthenticated, "UnrecognizedClientException", "who?"), Exit::Unreachable),
             (refused(Code::InvalidArgument, "ExpiredTokenException", "late"), Exit::Unreachable),
             (Status::unauthenticated("who?"), Exit::Unreachable),
             (Status::unavailable("no leader"), Exit::Unreachable),
             (Status::deadline_exceeded("late"), Exit::TimedOut),
-            (Status::unimplemented(""), Exit::Refused),
+            (Status::unimplemented(""), Exit::Rejected),
         ];
         for (status, exit) in rows {
             assert_eq!(from_status(&status).exit, exit, "{status:?}");

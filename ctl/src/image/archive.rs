@@ -13,14 +13,14 @@ use tar::EntryType;
 /// manifests.
 const DOCUMENT_BYTES: u64 = 4 << 20;
 /// The maximum number of entries in an archive. An image with Docker's maximum of 127 layers has about 500.
-const ENTRIES: usize = 65_536;
+const MAX_ENTRIES: usize = 65_536;
 /// The maximum number of manifests and indexes in one archive.
-const MANIFESTS: usize = 256;
+const MAX_MANIFESTS: usize = 256;
 /// The maximum number of layers in one image.
-const LAYERS: usize = 1_024;
+const MAX_LAYERS: usize = 1_024;
 /// The limit on the length of a chain of links in an archive. Docker stores a repeated layer as one link to the first
 /// copy.
-const LINKS: usize = 8;
+const MAX_LINK_DEPTH: usize = 8;
 
 /// An image for one platform.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,8 +121,8 @@ impl<F: Read + Seek> Archive<F> {
         let mut tar = tar::Archive::new(&mut file);
         for (count, entry) in tar.entries_with_seek()?.enumerate() {
             let entry = entry.map_err(|_| invalid("it is damaged, or not a tar archive".to_owned()))?;
-            if count == ENTRIES {
-                return Err(invalid(format!("it has more than {ENTRIES} entries")));
+            if count == MAX_ENTRIES {
+                return Err(invalid(format!("it has more than {MAX_ENTRIES} entries")));
             }
             let path = normalized(&String::from_utf8_lossy(&entry.path_bytes()));
             let target = String::from_utf8_lossy(&entry.link_name_bytes().unwrap_or_default()).into_owned();
@@ -143,7 +143,7 @@ impl<F: Read + Seek> Archive<F> {
 
     fn find(&self, path: &str) -> Option<Extent> {
         let mut entry = self.entries.get(&normalized(path))?;
-        for _ in 0..LINKS {
+        for _ in 0..MAX_LINK_DEPTH {
             match entry {
                 Entry::File(extent) => return Some(*extent),
                 Entry::Link(target) => entry = self.entries.get(target)?,
@@ -168,8 +168,8 @@ impl<F: Read + Seek> Archive<F> {
 
     fn docker_images(&mut self) -> io::Result<Vec<Image>> {
         let (_, listed) = self.document("manifest.json")?;
-        if items(&listed).len() > MANIFESTS {
-            return Err(invalid(format!("it has more than {MANIFESTS} manifests")));
+        if items(&listed).len() > MAX_MANIFESTS {
+            return Err(invalid(format!("it has more than {MAX_MANIFESTS} manifests")));
         }
         let mut images = Vec::new();
         for one in items(&listed) {
@@ -189,8 +189,8 @@ impl<F: Read + Seek> Archive<F> {
             if self.find(&path).is_none() || !seen.insert(path.clone()) {
                 continue;
             }
-            if seen.len() > MANIFESTS {
-                return Err(invalid(format!("it has more than {MANIFESTS} manifests")));
+            if seen.len() > MAX_MANIFESTS {
+                return Err(invalid(format!("it has more than {MAX_MANIFESTS} manifests")));
             }
             let (_, document) = self.document(&path)?;
             pending.extend(items(&document["manifests"]).iter().map(blob_path));
@@ -222,8 +222,8 @@ impl<F: Read + Seek> Archive<F> {
         if platform.os.is_empty() || platform.architecture.is_empty() || diff_ids.len() != layer_paths.len() {
             return Err(invalid(format!("{config_path:?} is not the configuration of its image")));
         }
-        if diff_ids.len() > LAYERS {
-            return Err(invalid(format!("an image has more than {LAYERS} layers")));
+        if diff_ids.len() > MAX_LAYERS {
+            return Err(invalid(format!("an image has more than {MAX_LAYERS} layers")));
         }
         let mut layers = Vec::new();
         for (diff_id, path) in diff_ids.iter().map(text).zip(layer_paths) {

@@ -39,7 +39,7 @@ pub(super) struct Blob {
 
 impl Descriptor {
     pub(super) fn of(bytes: &[u8]) -> Self {
-        let mut hashed = Hashed::new(io::sink());
+        let mut hashed = HashingWriter::new(io::sink());
         hashed.add(bytes);
         hashed.finish().0
     }
@@ -61,7 +61,7 @@ impl Blob {
             let (descriptor, _) = copy(&archive, layer.extent, io::sink())?;
             return Ok(Self { descriptor, file: archive, offset: layer.extent.offset });
         }
-        let target = Hashed::new(BufWriter::new(tempfile::tempfile()?));
+        let target = HashingWriter::new(BufWriter::new(tempfile::tempfile()?));
         let encoder = GzEncoder::new(target, flate2::Compression::new(GZIP_LEVEL));
         let (plain, encoder) = copy(&archive, layer.extent, encoder)?;
         if plain.digest != layer.diff_id {
@@ -78,16 +78,16 @@ impl Blob {
     }
 }
 
-// === impl Hashed ===
+// === impl HashingWriter ===
 
 /// A writer that computes the descriptor of the bytes written through it.
-struct Hashed<W> {
+struct HashingWriter<W> {
     target: W,
     hash: Context,
     size: u64,
 }
 
-impl<W> Hashed<W> {
+impl<W> HashingWriter<W> {
     fn new(target: W) -> Self {
         Self { target, hash: Context::new(&SHA256), size: 0 }
     }
@@ -103,7 +103,7 @@ impl<W> Hashed<W> {
     }
 }
 
-impl<W: Write> Write for Hashed<W> {
+impl<W: Write> Write for HashingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.target.write(bytes)?;
         self.add(&bytes[..written]);
@@ -116,7 +116,7 @@ impl<W: Write> Write for Hashed<W> {
 }
 
 fn copy<W: Write>(file: &File, extent: Extent, target: W) -> io::Result<(Descriptor, W)> {
-    let mut hashed = Hashed::new(target);
+    let mut hashed = HashingWriter::new(target);
     while hashed.size < extent.size {
         let chunk = read(file, extent.offset + hashed.size, CHUNK_BYTES.min(extent.size - hashed.size))?;
         hashed.write_all(&chunk)?;

@@ -8,7 +8,7 @@ use berth_process::entropy::Entropy;
 use super::docker::{self, Sink};
 use super::limits::BUILD_TIMEOUT;
 use super::platform::Architecture;
-use super::push::{Mode, Pushed, push};
+use super::push::{Mode, PushedImage, push};
 use super::repository::Repository;
 use super::source::Source;
 use crate::context::{Context, Session};
@@ -40,8 +40,8 @@ pub(crate) enum Dockerfile {
 }
 
 /// A built image in the registry.
-pub(crate) struct Built {
-    pub(crate) pushed: Pushed,
+pub(crate) struct BuiltImage {
+    pub(crate) pushed: PushedImage,
     /// The image's architecture, or `None` if it has several.
     pub(crate) architecture: Option<Architecture>,
     /// The TCP ports of `EXPOSE`, in ascending order.
@@ -56,7 +56,7 @@ pub(crate) async fn build(
     service: &str,
     build: &Build,
     mode: Mode,
-) -> Result<Built, Failure> {
+) -> Result<BuiltImage, Failure> {
     let local = Architecture::parse(&docker::architecture().await?).unwrap_or(Architecture::Amd64);
     let name = super::name::of_service(&session.cluster, service);
     let repository = Repository::open(session, &name).await?;
@@ -79,7 +79,7 @@ pub(crate) async fn build(
         })?);
     }
     let tag = repository.is_mutable().then_some(TAG);
-    Ok(Built {
+    Ok(BuiltImage {
         pushed: push(context, repository, &sources, tag, mode).await?,
         architecture: architectures.first().copied().filter(|_| architectures.len() == 1),
         ports: sources.first().map(|source| source.image.ports.clone()).unwrap_or_default(),

@@ -12,7 +12,7 @@ use super::limits::CACHED_LAYERS;
 
 /// The layers of earlier pushes, oldest first.
 pub(super) struct Cache {
-    folder: PathBuf,
+    dir: PathBuf,
     entries: Vec<Entry>,
 }
 
@@ -33,11 +33,11 @@ const FILE: &str = "layers.json";
 
 impl Cache {
     pub(super) fn load(home: &Path) -> Self {
-        let folder = home.join("cache");
-        let bytes = std::fs::read(folder.join(FILE)).unwrap_or_default();
+        let dir = home.join("cache");
+        let bytes = std::fs::read(dir.join(FILE)).unwrap_or_default();
         let mut entries: Vec<Entry> = serde_json::from_slice(&bytes).unwrap_or_default();
         entries.retain(|entry| super::archive::is_digest(&entry.blob.digest));
-        Self { folder, entries }
+        Self { dir, entries }
     }
 
     pub(super) fn get(&self, local_digest: &str) -> Option<Entry> {
@@ -53,10 +53,10 @@ impl Cache {
     }
 
     fn store(&self) -> io::Result<()> {
-        std::fs::create_dir_all(&self.folder)?;
-        let mut file = tempfile::NamedTempFile::new_in(&self.folder)?;
+        std::fs::create_dir_all(&self.dir)?;
+        let mut file = tempfile::NamedTempFile::new_in(&self.dir)?;
         file.write_all(&serde_json::to_vec(&self.entries)?)?;
-        file.persist(self.folder.join(FILE))?;
+        file.persist(self.dir.join(FILE))?;
         Ok(())
     }
 }
@@ -78,7 +78,7 @@ mod tests {
         cache.put(entry("new"));
         let cache = Cache::load(home.path());
         assert_eq!(["0", "1", "new"].map(|id| cache.get(id)), [None, Some(entry("1")), Some(entry("new"))]);
-        std::fs::write(cache.folder.join(FILE), "[[").unwrap();
+        std::fs::write(cache.dir.join(FILE), "[[").unwrap();
         assert_eq!(Cache::load(home.path()).get("new"), None);
     }
 }

@@ -38,7 +38,7 @@ pub(crate) enum Mode {
 /// The result of a push.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Pushed {
+pub(crate) struct PushedImage {
     pub(crate) repository_name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     image_tag: Option<String>,
@@ -75,7 +75,7 @@ pub(crate) async fn push(
     sources: &[Source],
     tag: Option<&str>,
     mode: Mode,
-) -> Result<Pushed, Failure> {
+) -> Result<PushedImage, Failure> {
     if mode == Mode::Push && !repository.exists() {
         repository.create().await?;
         context.output.note(&format!("Created repository {}.", repository.name));
@@ -107,7 +107,7 @@ pub(crate) async fn push(
         repository.put_manifest(&top, media_type, tag).await?;
         transfer.progress.into_inner().done(&summary(&repository.name, tag, &layers));
     }
-    Ok(Pushed {
+    Ok(PushedImage {
         repository_name: repository.name.clone(),
         image_tag: tag.map(str::to_owned),
         image_uri: format!("{}@{digest}", repository.uri()),
@@ -168,7 +168,9 @@ impl Transfer<'_> {
         self.show(id, None);
         if self.mode == Mode::Push {
             let outcome = if uploaded { "uploaded" } else { "already exists" };
-            self.progress.borrow().say(&format!("  layer {id}: {outcome} ({})", HumanBytes(blob.size)));
+            self.progress
+                .borrow()
+                .print_above(&format!("  layer {id}: {outcome} ({})", HumanBytes(blob.size)));
             let repository = self.repository.name.clone();
             self.cache.borrow_mut().put(Entry { local_digest: key(&blob), blob: blob.clone(), repository });
         }

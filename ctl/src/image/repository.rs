@@ -34,7 +34,7 @@ impl Repository {
             message: format!("cannot use the cluster's image registry: {}", failure.message),
             ..failure
         })?;
-        let client = session.client.patient();
+        let client = session.client.for_waits();
         Ok(Self { name: name.to_owned(), found, transfers: client.for_transfers(), client })
     }
 
@@ -53,7 +53,8 @@ impl Repository {
     }
 
     pub(super) async fn create(&mut self) -> Result<(), Failure> {
-        let request = ecr::CreateRepositoryRequest { repository_name: self.own(), ..Default::default() };
+        let request =
+            ecr::CreateRepositoryRequest { repository_name: self.name_field(), ..Default::default() };
         self.found = match call(&self.client, request).await {
             Err(failure) if failure.is("RepositoryAlreadyExistsException") => {
                 describe(&self.client, &self.name).await?
@@ -70,7 +71,7 @@ impl Repository {
     pub(super) async fn has_image(&self, digest: &str) -> Result<bool, Failure> {
         let id = ecr::ImageIdentifier { image_digest: Some(digest.to_owned()), image_tag: None };
         let request = ecr::DescribeImagesRequest {
-            repository_name: self.own(),
+            repository_name: self.name_field(),
             image_ids: vec![id],
             ..Default::default()
         };
@@ -88,7 +89,7 @@ impl Repository {
     /// caller may not read it.
     pub(super) async fn mount(&self, blob: &Descriptor, from: &str) -> bool {
         let request = ecr::InitiateLayerUploadRequest {
-            repository_name: self.own(),
+            repository_name: self.name_field(),
             mount_repository_name: Some(from.to_owned()),
             mount_digest: Some(blob.digest.clone()),
             ..Default::default()
@@ -128,7 +129,7 @@ impl Repository {
         tag: Option<&str>,
     ) -> Result<(), Failure> {
         let request = ecr::PutImageRequest {
-            repository_name: self.own(),
+            repository_name: self.name_field(),
             image_manifest: Some(manifest.to_owned()),
             image_manifest_media_type: Some(media_type.to_owned()),
             image_tag: tag.map(str::to_owned),
@@ -142,7 +143,8 @@ impl Repository {
     }
 
     async fn upload_once(&self, blob: &Blob, report: &dyn Fn(u64)) -> Result<(), Failure> {
-        let request = ecr::InitiateLayerUploadRequest { repository_name: self.own(), ..Default::default() };
+        let request =
+            ecr::InitiateLayerUploadRequest { repository_name: self.name_field(), ..Default::default() };
         let started = call(&self.client, request).await?;
         let suggested = u64::try_from(started.part_size()).ok().filter(|size| *size > 0);
         let part_size = suggested.unwrap_or(PART_BYTES).min(PART_BYTES);
@@ -153,7 +155,7 @@ impl Repository {
                 blob.part(sent, part_size).or_usage(|| format!("reading {}", blob.descriptor.digest))?;
             let end = sent + part.len() as u64;
             let request = ecr::UploadLayerPartRequest {
-                repository_name: self.own(),
+                repository_name: self.name_field(),
                 upload_id: started.upload_id.clone(),
                 part_first_byte: i64::try_from(sent).ok(),
                 part_last_byte: i64::try_from(end - 1).ok(),
@@ -165,7 +167,7 @@ impl Repository {
         }
         report(sent);
         let request = ecr::CompleteLayerUploadRequest {
-            repository_name: self.own(),
+            repository_name: self.name_field(),
             upload_id: started.upload_id,
             layer_digests: vec![blob.descriptor.digest.clone()],
             ..Default::default()
@@ -173,7 +175,7 @@ impl Repository {
         call(&self.transfers, request).await.map(drop)
     }
 
-    fn own(&self) -> Option<String> {
+    fn name_field(&self) -> Option<String> {
         Some(self.name.clone())
     }
 }

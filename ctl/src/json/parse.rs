@@ -7,35 +7,35 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescri
 use serde_json::Value as Json;
 
 use super::nearest::nearest;
-use super::{Described, is_bare_list, spelling};
+use super::{HasDescriptor, aws_spelling, is_bare_list};
 
 /// The errors found in a document; never empty.
 #[derive(Debug)]
-pub(crate) struct Mistakes(Vec<Mistake>);
+pub(crate) struct ParseErrors(Vec<FieldError>);
 
 #[derive(Debug)]
-struct Mistake {
+struct FieldError {
     path: String,
     problem: String,
 }
 
 /// Parses a message from AWS-style JSON. A null field counts as absent, and an unknown field is an error.
-pub(crate) fn from_value<M: Described>(value: &Json) -> Result<M, Mistakes> {
+pub(crate) fn from_value<M: HasDescriptor>(value: &Json) -> Result<M, ParseErrors> {
     let mut parser = Parser::default();
-    let message = parser.message(&M::described(), value);
+    let message = parser.message(&M::schema_descriptor(), value);
     match message {
-        Some(message) if parser.mistakes.is_empty() => {
+        Some(message) if parser.errors.is_empty() => {
             Ok(M::read(&message.encode_to_vec()).expect("the message was built from the descriptor of M"))
         }
-        _ => Err(Mistakes(parser.mistakes)),
+        _ => Err(ParseErrors(parser.errors)),
     }
 }
 
-// === impl Mistakes ===
+// === impl ParseErrors ===
 
-impl fmt::Display for Mistakes {
+impl fmt::Display for ParseErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, Mistake { path, problem }) in self.0.iter().enumerate() {
+        for (index, FieldError { path, problem }) in self.0.iter().enumerate() {
             let path = if path.is_empty() { "the document" } else { path };
             write!(f, "{}{path}: {problem}", if index == 0 { "" } else { "\n  " })?;
         }
@@ -43,7 +43,7 @@ impl fmt::Display for Mistakes {
     }
 }
 
-impl std::error::Error for Mistakes {}
+impl std::error::Error for ParseErrors {}
 
 /// The field to suggest in the error message when a user passes a plain list of containers instead of a task
 /// definition.
@@ -52,24 +52,24 @@ const CONTAINERS: &str = "containerDefinitions";
 #[derive(Default)]
 struct Parser {
     path: String,
-    mistakes: Vec<Mistake>,
+    errors: Vec<FieldError>,
 }
 
 // === impl Parser ===
 
 impl Parser {
-    fn mistake<T>(&mut self, problem: impl Into<String>) -> Option<T> {
-        self.mistakes.push(Mistake { path: self.path.clone(), problem: problem.into() });
+    fn error<T>(&mut self, problem: impl Into<String>) -> Option<T> {
+        self.errors.push(FieldError { path: self.path.clone(), problem: problem.into() });
         None
     }
 
-    fn wanted<T>(&mut self, what: &str, found: &Json) -> Option<T> {
+    fn expected<T>(&mut self, what: &str, found: &Json) -> Option<T> {
         let remedy = match found {
             Json::Number(_) | Json::Bool(_) if what == "a string" => ": put it in quotes",
             Json::String(text) if what != "a string" && text.parse::<f64>().is_ok() => ": remove the quotes",
             _ => "",
         };
-        self.mistake(format!("expected {what}, not {}{remedy}", describe(found)))
+        self.error(format!("expected {what}, not {}{remedy}", describe(found)))
     }
 
     /// Runs `read` with `step` appended to the path that errors report.
@@ -100,15 +100,15 @@ impl Parser {
         let Json::Object(members) = value else {
             if value.is_array() && descriptor.get_field_by_json_name(CONTAINERS).is_some() {
                 let way_out = format!("a list of containers belongs in `{CONTAINERS}`, next to `family`");
-                return self.mistake(format!("expected an object, not a list: {way_out}"));
+                return self.error(format!("expected an object, not a list: {way_out}"));
             }
-            return self.wanted("an object", value);
+            return self.expected("an object", value);
         };
         for (name, value) in members.iter().filter(|(_, value)| !value.is_null()) {
             let Some(field) =
                 descriptor.get_field_by_json_name(name).filter(|field| field.json_name() == name)
             else {
-                self.at(name, |parser| parser.mistake::<()>(unknown(descriptor, name)));
+                self.at(name, |parser| parser.error::<()>(unknown(descriptor, name)));
                 continue;
             };
             if let Some(value) = self.at(name, |parser| parser.field(&field, value)) {
@@ -130,7 +130,7 @@ impl Parser {
 
     fn list(&mut self, field: &FieldDescriptor, value: &Json) -> Option<Value> {
         let Json::Array(items) = value else {
-            return self.wanted("a list", value);
+            return self.expected("a list", value);
         };
         let kind = field.kind();
         let mut list = Vec::with_capacity(items.len());
@@ -142,7 +142,7 @@ impl Parser {
 
     fn map(&mut self, field: &FieldDescriptor, value: &Json) -> Option<Value> {
         let Json::Object(entries) = value else {
-            return self.wanted("an object", value);
+            return self.expected("an object", value);
         };
         let kind = field.kind().as_message()?.map_entry_value_field().kind();
         let mut map = std::collections::HashMap::new();
@@ -160,38 +160,38 @@ impl Parser {
             Kind::Enum(kind) => self.enumeration(kind, value),
             Kind::Bool => match value.as_bool() {
                 Some(value) => Some(Value::Bool(value)),
-                None => self.wanted("true or false", value),
+                None => self.expected("true or false", value),
             },
             Kind::String => match value.as_str() {
                 Some(value) => Some(Value::String(value.to_owned())),
-                None => self.wanted("a string", value),
+                None => self.expected("a string", value),
             },
             Kind::Double => match value.as_f64() {
                 Some(number) => Some(Value::F64(number)),
-                None => self.wanted("a number", value),
+                None => self.expected("a number", value),
             },
             Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => match value.as_i64() {
                 Some(value) => Some(Value::I64(value)),
-                None => self.wanted("an integer", value),
+                None => self.expected("an integer", value),
             },
             Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => match value.as_i64().map(i32::try_from) {
                 Some(Ok(value)) => Some(Value::I32(value)),
-                _ => self.wanted("an integer of at most 2147483647", value),
+                _ => self.expected("an integer of at most 2147483647", value),
             },
             Kind::Uint32 | Kind::Fixed32 | Kind::Uint64 | Kind::Fixed64 | Kind::Float | Kind::Bytes => {
-                self.mistake("cannot be given in a file")
+                self.error("cannot be given in a file")
             }
         }
     }
 
     fn enumeration(&mut self, kind: &prost_reflect::EnumDescriptor, value: &Json) -> Option<Value> {
         let Some(text) = value.as_str() else {
-            return self.wanted("a string", value);
+            return self.expected("a string", value);
         };
         let named: Vec<(String, i32)> = kind
             .values()
             .filter(|value| value.number() != 0)
-            .map(|value| (spelling(&value), value.number()))
+            .map(|value| (aws_spelling(&value), value.number()))
             .collect();
         // ECS ignores case in the protocol of a port, but in no other enum.
         let in_any_case = kind.name() == "TransportProtocol";
@@ -204,7 +204,7 @@ impl Parser {
             Some(name) => format!("; did you mean `{name}`?"),
             None => String::new(),
         };
-        self.mistake(format!("`{text}` is not one of {}{suggestion}", names.join(", ")))
+        self.error(format!("`{text}` is not one of {}{suggestion}", names.join(", ")))
     }
 
     fn timestamp(&mut self, descriptor: &MessageDescriptor, value: &Json) -> Option<DynamicMessage> {
@@ -215,7 +215,7 @@ impl Parser {
         };
         match time {
             Some(time) => decode(descriptor, &time),
-            None => self.wanted("a time such as 2030-01-31T12:00:00Z or seconds since 1970", value),
+            None => self.expected("a time such as 2030-01-31T12:00:00Z or seconds since 1970", value),
         }
     }
 }

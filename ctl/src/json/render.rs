@@ -3,18 +3,18 @@
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, ReflectMessage, Value};
 use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
 
-use super::{Described, is_bare_list, spelling, to_dynamic};
+use super::{HasDescriptor, aws_spelling, is_bare_list, to_dynamic};
 
 /// A protobuf message that serialises as AWS-style JSON.
 pub(crate) struct Rendered(DynamicMessage);
 
 /// Wraps a message so that any serde format can serialise it.
-pub(crate) fn render<M: Described>(message: &M) -> Rendered {
+pub(crate) fn render<M: HasDescriptor>(message: &M) -> Rendered {
     Rendered(to_dynamic(message))
 }
 
 /// Converts a message to a JSON value.
-pub(crate) fn to_value<M: Described>(message: &M) -> serde_json::Value {
+pub(crate) fn to_value<M: HasDescriptor>(message: &M) -> serde_json::Value {
     serde_json::to_value(render(message)).expect("a message has only string keys and finite depth")
 }
 
@@ -22,7 +22,7 @@ struct Message<'a> {
     message: &'a DynamicMessage,
     /// Whether this is the top-level message. Its lists are written even when empty, so that scripts can iterate over
     /// them without a check.
-    outermost: bool,
+    is_top_level: bool,
 }
 
 struct Field<'a> {
@@ -39,7 +39,7 @@ struct Single<'a> {
 
 impl Serialize for Rendered {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Message { message: &self.0, outermost: true }.serialize(serializer)
+        Message { message: &self.0, is_top_level: true }.serialize(serializer)
     }
 }
 
@@ -47,7 +47,7 @@ impl Serialize for Rendered {
 
 impl Message<'_> {
     fn shows(&self, field: &FieldDescriptor) -> bool {
-        if self.message.has_field(field) || (self.outermost && field.is_list()) {
+        if self.message.has_field(field) || (self.is_top_level && field.is_list()) {
             return true;
         }
         // A scalar field without presence tracking always has a value. Enums are the exception: their default means
@@ -134,7 +134,7 @@ impl Serialize for Single<'_> {
 
 fn enumeration<S: Serializer>(kind: &Kind, number: i32, serializer: S) -> Result<S::Ok, S::Error> {
     match kind.as_enum().and_then(|kind| kind.get_value(number)) {
-        Some(value) => serializer.serialize_str(&spelling(&value)),
+        Some(value) => serializer.serialize_str(&aws_spelling(&value)),
         // A controller of a newer release sent an enum value that this CLI does not know.
         None => serializer.serialize_str(&format!("UNKNOWN_{number}")),
     }
@@ -155,7 +155,7 @@ fn nested<S: Serializer>(message: &DynamicMessage, serializer: S) -> Result<S::O
             let items = descriptor.fields().next().expect("a bare list has one field");
             list(&items.kind(), message.get_field(&items).as_list().unwrap_or_default(), serializer)
         }
-        _ => Message { message, outermost: false }.serialize(serializer),
+        _ => Message { message, is_top_level: false }.serialize(serializer),
     }
 }
 

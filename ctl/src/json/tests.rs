@@ -24,7 +24,7 @@ fn normal(value: &Value) -> Value {
     }
 }
 
-fn round_trip<M: Described>(document: &Value) -> Result<Value, Mistakes> {
+fn round_trip<M: HasDescriptor>(document: &Value) -> Result<Value, ParseErrors> {
     from_value::<M>(document).map(|message| normal(&to_value(&message)))
 }
 
@@ -45,13 +45,13 @@ fn task_definitions(dir: &Path) -> Vec<(String, Value)> {
 
 /// Returns whether AWS would also reject a sample task definition with these parse errors. AWS rejects a quoted number,
 /// a field of another request, and the Windows network mode.
-fn is_refused_by_aws_too(mistakes: &str) -> bool {
+fn is_rejected_by_aws_too(errors: &str) -> bool {
     let known = [
         ".containerPort: expected an integer",
         "networkConfiguration: unknown field",
         "networkMode: `default` is not",
     ];
-    mistakes.lines().all(|line| known.iter().any(|known| line.contains(known)))
+    errors.lines().all(|line| known.iter().any(|known| line.contains(known)))
 }
 
 /// `BERTH_TASK_DEFINITIONS` can name a directory with more task definitions, collected from public repositories.
@@ -69,8 +69,8 @@ fn task_definitions_round_trip() {
         match round_trip::<RegisterTaskDefinitionRequest>(&document) {
             Ok(after) if after == normal(&document) => {}
             Ok(_) => wrong.push(format!("{name}: changed on the way")),
-            Err(mistakes) if is_refused_by_aws_too(&mistakes.to_string()) => {}
-            Err(mistakes) => wrong.push(format!("{name}: {mistakes}")),
+            Err(errors) if is_rejected_by_aws_too(&errors.to_string()) => {}
+            Err(errors) => wrong.push(format!("{name}: {errors}")),
         }
     }
     assert_eq!(wrong, Vec::<String>::new());
@@ -189,8 +189,8 @@ fn all_parse_errors_are_reported_with_a_suggestion() {
         ),
     ];
     for (document, expected) in rows {
-        let mistakes =
+        let errors =
             from_value::<RegisterTaskDefinitionRequest>(&document).expect_err("the document is invalid");
-        assert_eq!(mistakes.to_string(), expected);
+        assert_eq!(errors.to_string(), expected);
     }
 }

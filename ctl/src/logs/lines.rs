@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::names::short_id;
-use crate::output::{Format, Ink, Output};
+use crate::output::{Format, Output, TextStyle};
 
 /// The prefix of each log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,17 +22,17 @@ pub(crate) enum Prefix {
 
 /// A printer for the log lines of any number of containers.
 #[derive(Debug)]
-pub(crate) struct Lines {
+pub(crate) struct LinePrinter {
     output: Output,
     prefix: Prefix,
     timestamps: bool,
     /// The unfinished last line of each container's standard output and standard error.
-    partial: BTreeMap<Place, Vec<u8>>,
+    partial: BTreeMap<StreamKey, Vec<u8>>,
     /// The colour index of each container, assigned in order of appearance.
-    lanes: BTreeMap<String, usize>,
+    color_indexes: BTreeMap<String, usize>,
 }
 
-type Place = (String, String, i32);
+type StreamKey = (String, String, i32);
 
 /// An unterminated line that grows beyond this size is printed without waiting for its newline.
 const MAX_LINE_BYTES: usize = 256 * 1024;
@@ -48,11 +48,17 @@ struct Record<'a> {
     message: &'a str,
 }
 
-// === impl Lines ===
+// === impl LinePrinter ===
 
-impl Lines {
+impl LinePrinter {
     pub(crate) fn new(output: &Output, prefix: Prefix, timestamps: bool) -> Self {
-        Self { output: output.clone(), prefix, timestamps, partial: BTreeMap::new(), lanes: BTreeMap::new() }
+        Self {
+            output: output.clone(),
+            prefix,
+            timestamps,
+            partial: BTreeMap::new(),
+            color_indexes: BTreeMap::new(),
+        }
     }
 
     /// Prints the lines that this chunk completes.
@@ -96,7 +102,7 @@ impl Lines {
         }
         let mut line = String::new();
         if let Some(time) = time.filter(|_| self.timestamps) {
-            line.push_str(&self.output.ink(Ink::Dim, &time));
+            line.push_str(&self.output.styled(TextStyle::Dim, &time));
             line.push(' ');
         }
         let origin = match self.prefix {
@@ -105,9 +111,9 @@ impl Lines {
             Prefix::Task => Some(format!("{}/{}", short_id(&chunk.task_id), chunk.container)),
         };
         if let Some(origin) = origin {
-            let next = self.lanes.len();
-            let lane = *self.lanes.entry(origin.clone()).or_insert(next);
-            line.push_str(&self.output.ink(Ink::Lane(lane), &format!("{origin} |")));
+            let next = self.color_indexes.len();
+            let lane = *self.color_indexes.entry(origin.clone()).or_insert(next);
+            line.push_str(&self.output.styled(TextStyle::Palette(lane), &format!("{origin} |")));
             line.push(' ');
         }
         line.push_str(text);

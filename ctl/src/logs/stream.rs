@@ -10,7 +10,7 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::Streaming;
 
 use crate::client::Client;
-use crate::failure::{Failure, from_status, is_loss};
+use crate::failure::{Failure, from_status, is_connection_loss};
 
 /// The log chunks of one task, in order of arrival.
 pub(crate) type LogStream = BoxStream<'static, Result<LogChunk, Failure>>;
@@ -35,7 +35,7 @@ pub(crate) struct Start {
 }
 
 /// The maximum number of consecutive reconnects that deliver no new log chunk. After that, following the log fails.
-const MAX_LOSSES: u32 = 5;
+const MAX_RECONNECTS: u32 = 5;
 
 struct Follower {
     client: Client,
@@ -47,7 +47,7 @@ struct Follower {
     newest: BTreeMap<(String, i32), (i64, i32)>,
     /// The value of `newest` at the last reconnect. Chunks up to these timestamps have already been printed.
     resumed: BTreeMap<(String, i32), (i64, i32)>,
-    losses: u32,
+    reconnects: u32,
     ended: bool,
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn open(client: &Client, clock: &Clock, source: Source, start: Start)
         chunks: None,
         newest: BTreeMap::new(),
         resumed: BTreeMap::new(),
-        losses: 0,
+        reconnects: 0,
         ended: false,
     };
     stream::unfold(follower, |mut follower| async move { follower.next().await.map(|item| (item, follower)) })
@@ -82,12 +82,16 @@ impl Follower {
             let chunks = self.chunks.as_mut()?;
             match chunks.message().await {
                 Ok(Some(chunk)) if self.is_new(&chunk) => {
-                    self.losses = 0;
+                    self.reconnects = 0;
                     return Some(Ok(chunk));
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => self.ended = true,
-                Err(status) if self.source.follow && self.losses < MAX_LOSSES && is_loss(&status) => {
+                Err(status)
+                    if self.source.follow
+                        && self.reconnects < MAX_RECONNECTS
+                        && is_connection_loss(&status) =>
+                {
                     self.resume()
                 }
                 Err(status) => return self.end_with(from_status(&status)),
@@ -115,7 +119,7 @@ impl Follower {
     /// Prepares to reconnect after a lost connection. Reading restarts two seconds before the newest chunk, and
     /// duplicates are skipped.
     fn resume(&mut self) {
-        self.losses += 1;
+        self.reconnects += 1;
         self.chunks = None;
         self.resumed.clone_from(&self.newest);
         if let Some((seconds, _)) = self.newest.values().max() {
@@ -171,7 +175,7 @@ mod tests {
             chunks: None,
             newest: BTreeMap::new(),
             resumed: BTreeMap::new(),
-            losses: 0,
+            reconnects: 0,
             ended: false,
         }
     }

@@ -3,7 +3,7 @@
 use berth_proto::admin::v1::{Controller, Event, Reconciler};
 
 use crate::names::short_id;
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::{age, span_ms, time_of_day};
 
 /// A controller's clock is reported as wrong if it differs from cluster time by more than this.
@@ -12,17 +12,17 @@ const CLOCK_TOLERANCE_MS: i64 = 5_000;
 /// Returns a table with one row for each controller.
 pub(crate) fn controllers(controllers: &[Controller]) -> Table {
     let mut table = Table::new(&[
-        ("CONTROLLER", Keep::Always),
-        ("ADDRESS", Keep::Always),
-        ("ROLE", Keep::Always),
-        ("REACHABLE", Keep::Always),
-        ("LOG INDEX", Keep::IfRoom(1)),
+        ("CONTROLLER", Visibility::Always),
+        ("ADDRESS", Visibility::Always),
+        ("ROLE", Visibility::Always),
+        ("REACHABLE", Visibility::Always),
+        ("LOG INDEX", Visibility::IfRoom(1)),
     ]);
     for controller in controllers {
         let role = match (controller.leader, controller.voter) {
-            (true, _) => Cell::toned("leader", Tone::Good),
+            (true, _) => Cell::with_tone("leader", Tone::Good),
             (false, true) => Cell::from("follower"),
-            (false, false) => Cell::toned("learner", Tone::Busy),
+            (false, false) => Cell::with_tone("learner", Tone::Busy),
         };
         table.row([
             controller.controller_id.as_str().into(),
@@ -57,22 +57,22 @@ pub(crate) fn controller_problems(controllers: &[Controller]) -> String {
 /// Returns a table with one row for each reconciler.
 pub(crate) fn reconcilers(reconcilers: &[Reconciler], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("LAST RUN", Keep::Always),
-        ("DURATION", Keep::IfRoom(2)),
-        ("RUNS", Keep::IfRoom(3)),
-        ("COMMANDS", Keep::Always),
-        ("RUNNING", Keep::IfRoom(3)),
-        ("QUEUED", Keep::Always),
-        ("LAST ERROR", Keep::Always),
-        ("NOT CONVERGING", Keep::Always),
-        ("LAST KEY", Keep::IfRoom(4)),
-        ("LAST REASON", Keep::Sentence(5)),
+        ("NAME", Visibility::Always),
+        ("LAST RUN", Visibility::Always),
+        ("DURATION", Visibility::IfRoom(2)),
+        ("RUNS", Visibility::IfRoom(3)),
+        ("COMMANDS", Visibility::Always),
+        ("RUNNING", Visibility::IfRoom(3)),
+        ("QUEUED", Visibility::Always),
+        ("LAST ERROR", Visibility::Always),
+        ("NOT CONVERGING", Visibility::Always),
+        ("LAST KEY", Visibility::IfRoom(4)),
+        ("LAST REASON", Visibility::Wrapped(5)),
     ]);
     for reconciler in reconcilers {
         let restless = match reconciler.restless_keys.as_slice() {
             [] => Cell::from(""),
-            keys => Cell::toned(keys.join(", "), Tone::Bad),
+            keys => Cell::with_tone(keys.join(", "), Tone::Bad),
         };
         table.row([
             reconciler.name.as_str().into(),
@@ -132,7 +132,7 @@ pub(crate) fn event(event: &Event) -> (String, String, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::Surface;
+    use crate::table::RenderOptions;
 
     #[test]
     fn failures_are_shown_with_their_keys_and_cannot_control_the_terminal() {
@@ -168,7 +168,7 @@ a1          a1:7400  leader    yes        42
 b2          b2:7400  follower  no         -
 ";
         let text = controllers(&[controller("a1", true, true), controller("b2", false, false)]);
-        assert_eq!(text.render(Surface::default()), expected);
+        assert_eq!(text.render(RenderOptions::default()), expected);
     }
 
     #[test]

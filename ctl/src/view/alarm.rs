@@ -5,16 +5,16 @@ use berth_proto::cloudwatch::v1::{AlarmHistoryItem, DescribeAlarmsResponse, Metr
 use super::chart::number;
 use crate::cmd::metric::dimensions;
 use crate::details::Details;
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::{age, date_time};
 
 /// Returns a table with one row per alarm.
 pub(crate) fn table(found: &DescribeAlarmsResponse, now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("STATE", Keep::Always),
-        ("SINCE", Keep::IfRoom(2)),
-        ("CONDITION", Keep::Sentence(1)),
+        ("NAME", Visibility::Always),
+        ("STATE", Visibility::Always),
+        ("SINCE", Visibility::IfRoom(2)),
+        ("CONDITION", Visibility::Wrapped(1)),
     ]);
     for alarm in &found.metric_alarms {
         table.row([
@@ -57,7 +57,7 @@ pub(crate) fn details(
         details.field("Condition", alarm.alarm_rule());
         details.field("Actions", alarm.alarm_actions.join(", "));
     }
-    let mut table = Table::new(&[("TIME", Keep::Always), ("SUMMARY", Keep::Sentence(1))]);
+    let mut table = Table::new(&[("TIME", Visibility::Always), ("SUMMARY", Visibility::Wrapped(1))]);
     for item in history {
         table.row([date_time(item.timestamp.as_ref()).into(), item.history_summary().into()]);
     }
@@ -96,7 +96,7 @@ fn state(state: &str) -> Cell {
         "ALARM" => Tone::Bad,
         _ => Tone::Quiet,
     };
-    Cell::toned(state, tone)
+    Cell::with_tone(state, tone)
 }
 
 #[cfg(test)]

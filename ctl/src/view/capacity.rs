@@ -4,7 +4,7 @@ use berth_proto::capacity::v1 as pb;
 
 use crate::details::Details;
 use crate::names::short_id;
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::{age, date_time};
 
 /// The number of recent scaling activities shown in a group's detail view.
@@ -12,18 +12,18 @@ const RECENT_ACTIVITIES: usize = 5;
 
 pub(crate) fn table(groups: &[pb::Group], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("GROUP", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("CLUSTER", Keep::IfRoom(3)),
-        ("DRIVER", Keep::IfRoom(4)),
-        ("MACHINES", Keep::Always),
-        ("MIN", Keep::IfRoom(2)),
-        ("MAX", Keep::Always),
-        ("WAITING", Keep::IfRoom(2)),
-        ("SHAPES", Keep::Wide),
-        ("ZONES", Keep::Wide),
-        ("AGE", Keep::IfRoom(5)),
-        ("PROBLEM", Keep::Sentence(1)),
+        ("GROUP", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("CLUSTER", Visibility::IfRoom(3)),
+        ("DRIVER", Visibility::IfRoom(4)),
+        ("MACHINES", Visibility::Always),
+        ("MIN", Visibility::IfRoom(2)),
+        ("MAX", Visibility::Always),
+        ("WAITING", Visibility::IfRoom(2)),
+        ("SHAPES", Visibility::Wide),
+        ("ZONES", Visibility::Wide),
+        ("AGE", Visibility::IfRoom(5)),
+        ("PROBLEM", Visibility::Wrapped(1)),
     ]);
     for group in groups {
         table.row([
@@ -38,7 +38,7 @@ pub(crate) fn table(groups: &[pb::Group], now_unix_ms: i64) -> Table {
             group.instance_types.join(",").into(),
             group.zones.join(",").into(),
             age(group.created_at.as_ref(), now_unix_ms).into(),
-            Cell::toned(one_line(&group.problem), Tone::Bad),
+            Cell::with_tone(one_line(&group.problem), Tone::Bad),
         ]);
     }
     table
@@ -86,12 +86,12 @@ pub(crate) fn details(
 
 pub(crate) fn activities(activities: &[pb::Activity], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("AGE", Keep::Always),
-        ("ACTIVITY", Keep::Always),
-        ("MACHINE", Keep::Always),
-        ("ZONE", Keep::IfRoom(2)),
-        ("STATUS", Keep::Always),
-        ("CAUSE", Keep::Sentence(1)),
+        ("AGE", Visibility::Always),
+        ("ACTIVITY", Visibility::Always),
+        ("MACHINE", Visibility::Always),
+        ("ZONE", Visibility::IfRoom(2)),
+        ("STATUS", Visibility::Always),
+        ("CAUSE", Visibility::Wrapped(1)),
     ]);
     for activity in activities {
         table.row([
@@ -133,7 +133,7 @@ pub(crate) fn progress(group: &pb::Group) -> String {
 
 /// Describes how an Auto Scaling group is responding to tasks that wait for capacity, for a command's progress line.
 /// Returns `None` if there is nothing to report.
-pub(crate) fn growth(group: &pb::Group) -> Option<String> {
+pub(crate) fn scaling_note(group: &pb::Group) -> Option<String> {
     let name = &group.name;
     if group.waiting_tasks == 0 {
         None
@@ -183,17 +183,17 @@ fn provider(provider: &pb::Provider) -> String {
 
 fn machines(machines: &[pb::Machine], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("MACHINE", Keep::Always),
-        ("PHASE", Keep::Always),
-        ("INSTANCE", Keep::IfRoom(2)),
-        ("SHAPE", Keep::IfRoom(3)),
-        ("ZONE", Keep::IfRoom(4)),
-        ("TASKS", Keep::Always),
-        ("ADDRESS", Keep::Wide),
-        ("DRIVER ID", Keep::Wide),
-        ("VERSION", Keep::Wide),
-        ("AGE", Keep::IfRoom(5)),
-        ("NOTE", Keep::Sentence(1)),
+        ("MACHINE", Visibility::Always),
+        ("PHASE", Visibility::Always),
+        ("INSTANCE", Visibility::IfRoom(2)),
+        ("SHAPE", Visibility::IfRoom(3)),
+        ("ZONE", Visibility::IfRoom(4)),
+        ("TASKS", Visibility::Always),
+        ("ADDRESS", Visibility::Wide),
+        ("DRIVER ID", Visibility::Wide),
+        ("VERSION", Visibility::Wide),
+        ("AGE", Visibility::IfRoom(5)),
+        ("NOTE", Visibility::Wrapped(1)),
     ]);
     for machine in machines {
         let is_disconnected = machine.phase == "IN_SERVICE" && !machine.agent_connected;
@@ -222,15 +222,15 @@ fn machines(machines: &[pb::Machine], now_unix_ms: i64) -> Table {
 
 fn shapes(shapes: &[pb::Shape]) -> Table {
     let mut table = Table::new(&[
-        ("SHAPE", Keep::Always),
-        ("VCPUS", Keep::Always),
-        ("MEMORY", Keep::Always),
-        ("DISK", Keep::IfRoom(4)),
-        ("GPUS", Keep::IfRoom(3)),
-        ("ARCH", Keep::IfRoom(2)),
-        ("MAX", Keep::IfRoom(1)),
-        ("PRICE", Keep::IfRoom(5)),
-        ("ZONES", Keep::IfRoom(1)),
+        ("SHAPE", Visibility::Always),
+        ("VCPUS", Visibility::Always),
+        ("MEMORY", Visibility::Always),
+        ("DISK", Visibility::IfRoom(4)),
+        ("GPUS", Visibility::IfRoom(3)),
+        ("ARCH", Visibility::IfRoom(2)),
+        ("MAX", Visibility::IfRoom(1)),
+        ("PRICE", Visibility::IfRoom(5)),
+        ("ZONES", Visibility::IfRoom(1)),
     ]);
     for shape in shapes {
         table.row([
@@ -255,7 +255,7 @@ fn status(text: &str) -> Cell {
         "Cancelled" => Tone::Quiet,
         _ => Tone::Busy,
     };
-    Cell::toned(text, tone)
+    Cell::with_tone(text, tone)
 }
 
 /// Collapses text into one line without control characters. Driver messages and machine console output may contain line
@@ -287,7 +287,7 @@ mod tests {
             (group(3, 0, 2, ""), Some("group pool is at its maximum of 2 machines")),
             (group(3, 1, 0, "Quota\n\u{1b}[2Jreached."), Some("group pool: Quota [2Jreached.")),
         ] {
-            assert_eq!(growth(&group).as_deref(), expected);
+            assert_eq!(scaling_note(&group).as_deref(), expected);
         }
     }
 }

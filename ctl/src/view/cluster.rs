@@ -5,18 +5,18 @@ use berth_proto::ecs::v1::{Cluster, ClusterSetting};
 
 use super::{count, tags};
 use crate::details::Details;
-use crate::table::{Cell, Keep, Table};
+use crate::table::{Cell, Table, Visibility};
 
 /// Returns a table with one row per cluster.
 pub(crate) fn table(clusters: &[Cluster]) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("INSTANCES", Keep::IfRoom(1)),
-        ("SERVICES", Keep::IfRoom(2)),
-        ("RUNNING", Keep::Always),
-        ("PENDING", Keep::IfRoom(3)),
-        ("ARN", Keep::Wide),
+        ("NAME", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("INSTANCES", Visibility::IfRoom(1)),
+        ("SERVICES", Visibility::IfRoom(2)),
+        ("RUNNING", Visibility::Always),
+        ("PENDING", Visibility::IfRoom(3)),
+        ("ARN", Visibility::Wide),
     ]);
     for cluster in clusters {
         table.row([

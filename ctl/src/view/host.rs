@@ -2,19 +2,19 @@
 
 use berth_proto::host::v1::{ControllerKeys, Host, JoinToken, SharedKeySession};
 
-use crate::table::{Cell, Keep, Table};
+use crate::table::{Cell, Table, Visibility};
 use crate::time::{age, date_time};
 
 pub(crate) fn hosts(hosts: &[Host], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("HOST", Keep::Always),
-        ("NAME", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("CLUSTER", Keep::Always),
-        ("CONNECTED", Keep::IfRoom(1)),
-        ("KEY AGE", Keep::IfRoom(2)),
-        ("INSTANCE", Keep::IfRoom(3)),
-        ("REGION", Keep::IfRoom(4)),
+        ("HOST", Visibility::Always),
+        ("NAME", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("CLUSTER", Visibility::Always),
+        ("CONNECTED", Visibility::IfRoom(1)),
+        ("KEY AGE", Visibility::IfRoom(2)),
+        ("INSTANCE", Visibility::IfRoom(3)),
+        ("REGION", Visibility::IfRoom(4)),
     ]);
     for host in hosts {
         table.row([
@@ -33,13 +33,13 @@ pub(crate) fn hosts(hosts: &[Host], now_unix_ms: i64) -> Table {
 
 pub(crate) fn tokens(tokens: &[JoinToken]) -> Table {
     let mut table = Table::new(&[
-        ("TOKEN", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("CLUSTER", Keep::Always),
-        ("USES", Keep::Always),
-        ("EXPIRES", Keep::IfRoom(1)),
-        ("REGION", Keep::IfRoom(3)),
-        ("DESCRIPTION", Keep::Sentence(2)),
+        ("TOKEN", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("CLUSTER", Visibility::Always),
+        ("USES", Visibility::Always),
+        ("EXPIRES", Visibility::IfRoom(1)),
+        ("REGION", Visibility::IfRoom(3)),
+        ("DESCRIPTION", Visibility::Wrapped(2)),
     ]);
     for token in tokens {
         table.row([
@@ -57,11 +57,11 @@ pub(crate) fn tokens(tokens: &[JoinToken]) -> Table {
 
 pub(crate) fn controller_keys(controllers: &[ControllerKeys]) -> Table {
     let mut table = Table::new(&[
-        ("CONTROLLER", Keep::Always),
-        ("GENERATION", Keep::Always),
-        ("KEYS", Keep::Always),
-        ("NEW KEYS", Keep::Always),
-        ("DETAIL", Keep::Sentence(1)),
+        ("CONTROLLER", Visibility::Always),
+        ("GENERATION", Visibility::Always),
+        ("KEYS", Visibility::Always),
+        ("NEW KEYS", Visibility::Always),
+        ("DETAIL", Visibility::Wrapped(1)),
     ]);
     for keys in controllers {
         let is_known = keys.error.is_empty();

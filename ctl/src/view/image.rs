@@ -4,17 +4,17 @@ use berth_proto::ecr::v1::{ImageDetail, ImageUser};
 use indicatif::HumanBytes;
 
 use crate::names::{short_digest, short_id};
-use crate::table::{Keep, Table};
+use crate::table::{Table, Visibility};
 use crate::time::age;
 
 pub(crate) fn table(images: &[ImageDetail], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("REPOSITORY", Keep::Always),
-        ("TAGS", Keep::Always),
-        ("DIGEST", Keep::Always),
-        ("SIZE", Keep::IfRoom(2)),
-        ("AGE", Keep::IfRoom(3)),
-        ("USED BY", Keep::Sentence(1)),
+        ("REPOSITORY", Visibility::Always),
+        ("TAGS", Visibility::Always),
+        ("DIGEST", Visibility::Always),
+        ("SIZE", Visibility::IfRoom(2)),
+        ("AGE", Visibility::IfRoom(3)),
+        ("USED BY", Visibility::Wrapped(1)),
     ]);
     // Hide the untagged per-platform images of a multi-platform image: users do not think of them as separate images.
     for image in images.iter().filter(|image| !image.is_in_index() || !image.image_tags.is_empty()) {

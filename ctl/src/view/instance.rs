@@ -6,7 +6,7 @@ use berth_proto::ecs::v1::{Attribute, ContainerInstance, Resource};
 use super::tags;
 use crate::details::Details;
 use crate::names::{short, short_id};
-use crate::table::{Cell, Keep, Table};
+use crate::table::{Cell, Table, Visibility};
 use crate::time::{age, date_time};
 
 /// The prefix of the attributes that list the isolation levels a host offers to Fargate tasks.
@@ -17,17 +17,17 @@ const ZONE: &str = "ecs.availability-zone";
 /// Returns a table with one row per container instance.
 pub(crate) fn table(instances: &[ContainerInstance], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("INSTANCE", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("CONNECTED", Keep::Always),
-        ("ZONE", Keep::IfRoom(1)),
-        ("HOST", Keep::IfRoom(5)),
-        ("TASKS", Keep::IfRoom(2)),
-        ("CPU FREE", Keep::IfRoom(3)),
-        ("MEMORY FREE", Keep::IfRoom(3)),
-        ("AGE", Keep::IfRoom(4)),
-        ("AGENT", Keep::Wide),
-        ("ARN", Keep::Wide),
+        ("INSTANCE", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("CONNECTED", Visibility::Always),
+        ("ZONE", Visibility::IfRoom(1)),
+        ("HOST", Visibility::IfRoom(5)),
+        ("TASKS", Visibility::IfRoom(2)),
+        ("CPU FREE", Visibility::IfRoom(3)),
+        ("MEMORY FREE", Visibility::IfRoom(3)),
+        ("AGE", Visibility::IfRoom(4)),
+        ("AGENT", Visibility::Wide),
+        ("ARN", Visibility::Wide),
     ]);
     for instance in instances {
         let version = instance.version_info.as_ref().map(|version| version.agent_version().to_owned());
@@ -98,8 +98,11 @@ fn is_capability(attribute: &Attribute) -> bool {
 
 /// Returns a table of attributes. Capability attributes are included only if `with_capabilities` is set.
 pub(crate) fn attributes(attributes: &[Attribute], with_capabilities: bool) -> Table {
-    let mut table =
-        Table::new(&[("INSTANCE", Keep::Always), ("NAME", Keep::Always), ("VALUE", Keep::Always)]);
+    let mut table = Table::new(&[
+        ("INSTANCE", Visibility::Always),
+        ("NAME", Visibility::Always),
+        ("VALUE", Visibility::Always),
+    ]);
     for attribute in attributes.iter().filter(|one| with_capabilities || !is_capability(one)) {
         table.row([
             short_id(attribute.target_id()).into(),
@@ -153,8 +156,11 @@ fn isolation(attributes: &[Attribute]) -> &str {
 }
 
 fn resources(instance: &ContainerInstance) -> Table {
-    let mut table =
-        Table::new(&[("NAME", Keep::Always), ("REGISTERED", Keep::Always), ("FREE", Keep::Always)]);
+    let mut table = Table::new(&[
+        ("NAME", Visibility::Always),
+        ("REGISTERED", Visibility::Always),
+        ("FREE", Visibility::Always),
+    ]);
     for registered in &instance.registered_resources {
         let remaining = instance.remaining_resources.iter().find(|one| one.name() == registered.name());
         table.row([
@@ -178,7 +184,7 @@ fn value(resource: &Resource) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::Surface;
+    use crate::table::RenderOptions;
 
     #[test]
     fn an_instance_is_rendered_as_one_row() {
@@ -207,6 +213,6 @@ mod tests {
 INSTANCE      STATUS  CONNECTED  ZONE  HOST  TASKS   CPU FREE      MEMORY FREE   AGE
 fedcba987654  ACTIVE  yes        a     -     2 (+1)  3072 of 4096  7000 of 8000  3m
 ";
-        assert_eq!(table(&[instance], 180_000).render(Surface::default()), expected);
+        assert_eq!(table(&[instance], 180_000).render(RenderOptions::default()), expected);
     }
 }

@@ -2,19 +2,19 @@
 
 use berth_proto::admin::v1::AccessKey;
 
-use crate::table::{Cell, Keep, Table};
+use crate::table::{Cell, Table, Visibility};
 use crate::time::{age, span_ms, unix_ms};
 
 /// Returns a table with one row per access key.
 pub(crate) fn keys(keys: &[AccessKey], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("ACCESS KEY", Keep::Always),
-        ("ROLE", Keep::Always),
-        ("ENABLED", Keep::Always),
-        ("EXPIRES", Keep::Always),
-        ("LAST USED", Keep::IfRoom(1)),
-        ("AGE", Keep::IfRoom(2)),
-        ("DESCRIPTION", Keep::Sentence(3)),
+        ("ACCESS KEY", Visibility::Always),
+        ("ROLE", Visibility::Always),
+        ("ENABLED", Visibility::Always),
+        ("EXPIRES", Visibility::Always),
+        ("LAST USED", Visibility::IfRoom(1)),
+        ("AGE", Visibility::IfRoom(2)),
+        ("DESCRIPTION", Visibility::Wrapped(3)),
     ]);
     for key in keys {
         table.row([
@@ -49,8 +49,9 @@ pub(crate) fn expiry(key: &AccessKey, now_unix_ms: i64) -> String {
 }
 
 /// Returns a table with a newly created key. This is the only time that its secret is shown.
-pub(crate) fn made(id: &str, secret: &str) -> Table {
-    let mut table = Table::new(&[("ACCESS KEY", Keep::Always), ("SECRET ACCESS KEY", Keep::Always)]);
+pub(crate) fn created(id: &str, secret: &str) -> Table {
+    let mut table =
+        Table::new(&[("ACCESS KEY", Visibility::Always), ("SECRET ACCESS KEY", Visibility::Always)]);
     table.row([id.into(), secret.into()]);
     table
 }
@@ -58,7 +59,7 @@ pub(crate) fn made(id: &str, secret: &str) -> Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::Surface;
+    use crate::table::RenderOptions;
 
     #[test]
     fn a_key_is_shown_with_its_description() {
@@ -69,7 +70,7 @@ mod tests {
             description: "pipeline".into(),
             ..AccessKey::default()
         };
-        let text = keys(&[key], 0).render(Surface::default());
+        let text = keys(&[key], 0).render(RenderOptions::default());
         assert!(text.contains("BKU1") && text.contains("no") && text.contains("pipeline"), "{text}");
     }
 }

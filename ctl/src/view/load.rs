@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 use berth_proto::admin::v1::{DescribeLoadResponse, TaskLoad};
 use indicatif::BinaryBytes;
 
-use crate::table::{Cell, Keep, Surface, Table, Tone};
+use crate::table::{Cell, RenderOptions, Table, Tone, Visibility};
 
 /// Thresholds for highlighting usage, in percent of the reservation. Usage is shown as busy from `BUSY` upwards, and as
-/// bad from `SHORT` upwards.
+/// bad from `EXHAUSTED` upwards.
 const BUSY: f64 = 80.0;
-const SHORT: f64 = 100.0;
+const EXHAUSTED: f64 = 100.0;
 /// The minimum number of rows that the service table and the task table each show, however short the terminal is.
-const FEWEST_ROWS: usize = 3;
+const MIN_ROWS: usize = 3;
 /// The number of lines on a page that are not table rows: the cluster summary, two table headers, an empty line and two
 /// counts of omitted rows.
 const FRAME: usize = 7;
 
 /// The reserved amount of a resource, and the used amount if it is known.
 #[derive(Clone, Copy, Default)]
-struct Share {
+struct Utilization {
     reserved: f64,
     used: Option<f64>,
 }
@@ -27,8 +27,8 @@ struct Share {
 #[derive(Clone, Copy, Default)]
 struct Row {
     tasks: u32,
-    cpu: Share,
-    memory: Share,
+    cpu: Utilization,
+    memory: Utilization,
 }
 
 /// Renders the usage of the cluster, its services and its tasks, busiest first. Omits rows that do not fit into `lines`
@@ -37,7 +37,7 @@ pub(crate) fn page(
     cluster: &str,
     load: &DescribeLoadResponse,
     lines: Option<usize>,
-    surface: Surface,
+    render_options: RenderOptions,
 ) -> String {
     let mut services = BTreeMap::<&str, Row>::new();
     for task in &load.tasks {
@@ -51,19 +51,19 @@ pub(crate) fn page(
     tasks.sort_by(|a, b| Row::of(b).busier_than(&Row::of(a)));
 
     let room = lines.map(|lines| lines.saturating_sub(FRAME));
-    let of_services = room.map_or(usize::MAX, |room| (room / 2).max(FEWEST_ROWS)).min(services.len());
+    let of_services = room.map_or(usize::MAX, |room| (room / 2).max(MIN_ROWS)).min(services.len());
     let of_tasks =
-        room.map_or(usize::MAX, |room| room.saturating_sub(of_services).max(FEWEST_ROWS)).min(tasks.len());
+        room.map_or(usize::MAX, |room| room.saturating_sub(of_services).max(MIN_ROWS)).min(tasks.len());
 
     let mut table = Table::new(&[
-        ("SERVICE", Keep::Always),
-        ("TASKS", Keep::Always),
-        ("CPU", Keep::Always),
-        ("RESERVED", Keep::IfRoom(2)),
-        ("CPU %", Keep::Always),
-        ("MEMORY", Keep::Always),
-        ("RESERVED", Keep::IfRoom(1)),
-        ("MEMORY %", Keep::Always),
+        ("SERVICE", Visibility::Always),
+        ("TASKS", Visibility::Always),
+        ("CPU", Visibility::Always),
+        ("RESERVED", Visibility::IfRoom(2)),
+        ("CPU %", Visibility::Always),
+        ("MEMORY", Visibility::Always),
+        ("RESERVED", Visibility::IfRoom(1)),
+        ("MEMORY %", Visibility::Always),
     ]);
     for (name, row) in &services[..of_services] {
         let name = if name.is_empty() { "-" } else { *name };
@@ -81,28 +81,28 @@ pub(crate) fn page(
         ]);
     }
     let mut text = headline(cluster, load, &all);
-    text.push_str(&table.render(surface));
-    text.push_str(&left_out(services.len() - of_services, "services"));
+    text.push_str(&table.render(render_options));
+    text.push_str(&omitted_note(services.len() - of_services, "services"));
 
     let mut table = Table::new(&[
-        ("TASK", Keep::Always),
-        ("SERVICE", Keep::Always),
-        ("INSTANCE", Keep::IfRoom(3)),
-        ("CPU", Keep::Always),
-        ("RESERVED", Keep::IfRoom(2)),
-        ("CPU %", Keep::Always),
-        ("MEMORY", Keep::Always),
-        ("RESERVED", Keep::IfRoom(1)),
-        ("MEMORY %", Keep::Always),
+        ("TASK", Visibility::Always),
+        ("SERVICE", Visibility::Always),
+        ("INSTANCE", Visibility::IfRoom(3)),
+        ("CPU", Visibility::Always),
+        ("RESERVED", Visibility::IfRoom(2)),
+        ("CPU %", Visibility::Always),
+        ("MEMORY", Visibility::Always),
+        ("RESERVED", Visibility::IfRoom(1)),
+        ("MEMORY %", Visibility::Always),
     ]);
     for task in &tasks[..of_tasks] {
         let row = Row::of(task);
         let [cpu, cpu_reserved, cpu_percent] = row.cpu.cells(units);
         let [memory, memory_reserved, memory_percent] = row.memory.cells(mib);
         table.row([
-            beginning(&task.task_id).into(),
+            id_prefix(&task.task_id).into(),
             task.service.as_str().into(),
-            beginning(&task.container_instance_id).into(),
+            id_prefix(&task.container_instance_id).into(),
             cpu,
             cpu_reserved,
             cpu_percent,
@@ -113,8 +113,8 @@ pub(crate) fn page(
     }
     if !table.is_empty() {
         text.push('\n');
-        text.push_str(&table.render(surface));
-        text.push_str(&left_out(tasks.len() - of_tasks, "tasks"));
+        text.push_str(&table.render(render_options));
+        text.push_str(&omitted_note(tasks.len() - of_tasks, "tasks"));
     }
     text
 }
@@ -123,9 +123,9 @@ fn headline(cluster: &str, load: &DescribeLoadResponse, all: &Row) -> String {
     // A cluster's CPU units and MiB of memory are far below 2⁵³, so the casts are exact.
     #[expect(clippy::cast_precision_loss, reason = "see above")]
     let (cpu, memory) = (load.cpu_units as f64, load.memory_mib as f64);
-    let part = |share: Share, of: f64, text: fn(f64) -> String| {
-        let used = share.used.map_or_else(|| "?".to_owned(), text);
-        format!("{used} used, {} reserved of {}", text(share.reserved), text(of))
+    let part = |utilization: Utilization, of: f64, text: fn(f64) -> String| {
+        let used = utilization.used.map_or_else(|| "?".to_owned(), text);
+        format!("{used} used, {} reserved of {}", text(utilization.reserved), text(of))
     };
     format!(
         "Cluster {cluster}: {} on {}\nCPU {}; memory {}\n",
@@ -143,12 +143,12 @@ fn counted(count: impl Into<i128>, what: &str) -> String {
     }
 }
 
-fn left_out(count: usize, what: &str) -> String {
+fn omitted_note(count: usize, what: &str) -> String {
     if count == 0 { String::new() } else { format!("and {count} more {what}\n") }
 }
 
 /// Returns the first 12 characters of an id, which are enough to distinguish it.
-fn beginning(id: &str) -> &str {
+fn id_prefix(id: &str) -> &str {
     id.get(..12).unwrap_or(id)
 }
 
@@ -167,7 +167,7 @@ fn mib(mib: f64) -> String {
 
 impl Row {
     fn of(task: &TaskLoad) -> Self {
-        let share = |reserved: u32, used| Share { reserved: reserved.into(), used };
+        let share = |reserved: u32, used| Utilization { reserved: reserved.into(), used };
         Self {
             tasks: 1,
             cpu: share(task.reserved_cpu_units, task.used_cpu_units),
@@ -187,9 +187,9 @@ impl Row {
     }
 }
 
-// === impl Share ===
+// === impl Utilization ===
 
-impl Share {
+impl Utilization {
     fn add(&mut self, other: Self) {
         self.reserved += other.reserved;
         self.used = match (self.used, other.used) {
@@ -206,11 +206,11 @@ impl Share {
             || Cell::from(""),
             |percent| {
                 let tone = match percent {
-                    SHORT.. => Tone::Bad,
+                    EXHAUSTED.. => Tone::Bad,
                     BUSY.. => Tone::Busy,
                     _ => Tone::Plain,
                 };
-                Cell::toned(format!("{percent:.0}"), tone)
+                Cell::with_tone(format!("{percent:.0}"), tone)
             },
         );
         [used.into(), text(self.reserved).into(), percent]
@@ -240,7 +240,7 @@ mod tests {
     #[test]
     fn the_busiest_comes_first_and_unreported_usage_is_a_dash() {
         let load = load(vec![task(1, "idle", Some(2.0)), task(2, "web", Some(128.0)), task(3, "web", None)]);
-        let text = page("default", &load, None, Surface::default());
+        let text = page("default", &load, None, RenderOptions::default());
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "Cluster default: 3 tasks on 2 instances");
         assert!(lines[1].starts_with("CPU 130 used, 768 reserved of 4096; memory 130.00 MiB"), "{text}");
@@ -254,7 +254,7 @@ mod tests {
     fn a_page_is_no_longer_than_the_terminal() {
         let load = load((0..100).map(|id| task(id, &format!("s{}", id % 30), Some(1.0))).collect());
         for lines in [24, 50] {
-            let text = page("default", &load, Some(lines), Surface::default());
+            let text = page("default", &load, Some(lines), RenderOptions::default());
             assert!(text.lines().count() < lines + 2, "{lines}: {text}");
             assert!(text.contains("more services") && text.contains("more tasks"), "{text}");
         }

@@ -5,10 +5,10 @@ use berth_proto::elb::v2::{
 };
 
 use crate::details::Details;
-use crate::table::{Cell, Keep, Table};
+use crate::table::{Cell, Table, Visibility};
 
 /// A load balancer with its listeners and target groups.
-pub(crate) struct Known {
+pub(crate) struct DescribedBalancer {
     pub(crate) balancer: LoadBalancer,
     pub(crate) ports: Vec<Port>,
     pub(crate) groups: Vec<Group>,
@@ -27,14 +27,14 @@ pub(crate) struct Group {
 }
 
 /// Returns a table with one row per load balancer.
-pub(crate) fn table(all: &[Known]) -> Table {
+pub(crate) fn table(all: &[DescribedBalancer]) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("PORTS", Keep::Always),
-        ("HEALTHY", Keep::Always),
-        ("ADDRESS", Keep::IfRoom(1)),
+        ("NAME", Visibility::Always),
+        ("PORTS", Visibility::Always),
+        ("HEALTHY", Visibility::Always),
+        ("ADDRESS", Visibility::IfRoom(1)),
     ]);
-    for Known { balancer, ports, groups } in all {
+    for DescribedBalancer { balancer, ports, groups } in all {
         let named: Vec<String> = ports.iter().map(|port| port.listener.port().to_string()).collect();
         let targets = || groups.iter().flat_map(|group| &group.targets);
         let healthy = targets().filter(|target| state(target) == "healthy").count();
@@ -57,8 +57,8 @@ pub(crate) fn address(balancer: &LoadBalancer) -> &str {
 }
 
 /// Returns the detail view of a load balancer, with its rules and targets.
-pub(crate) fn details(known: &Known) -> Details {
-    let balancer = &known.balancer;
+pub(crate) fn details(described_balancer: &DescribedBalancer) -> Details {
+    let balancer = &described_balancer.balancer;
     let mut details = Details::new();
     details
         .field("Name", balancer.load_balancer_name())
@@ -68,12 +68,12 @@ pub(crate) fn details(known: &Known) -> Details {
         .field("Security groups", balancer.security_groups.join(", "))
         .field("ARN", balancer.load_balancer_arn());
     let mut rules = Table::new(&[
-        ("PORT", Keep::Always),
-        ("PRIORITY", Keep::Always),
-        ("CONDITIONS", Keep::Always),
-        ("ACTIONS", Keep::Always),
+        ("PORT", Visibility::Always),
+        ("PRIORITY", Visibility::Always),
+        ("CONDITIONS", Visibility::Always),
+        ("ACTIONS", Visibility::Always),
     ]);
-    for Port { listener, rules: of_port } in &known.ports {
+    for Port { listener, rules: of_port } in &described_balancer.ports {
         for rule in of_port {
             let conditions: Vec<String> = rule.conditions.iter().map(condition).collect();
             rules.row([
@@ -85,13 +85,13 @@ pub(crate) fn details(known: &Known) -> Details {
         }
     }
     let mut targets = Table::new(&[
-        ("TARGET GROUP", Keep::Always),
-        ("TARGET", Keep::Always),
-        ("STATE", Keep::Always),
-        ("ZONE", Keep::IfRoom(1)),
-        ("REASON", Keep::Always),
+        ("TARGET GROUP", Visibility::Always),
+        ("TARGET", Visibility::Always),
+        ("STATE", Visibility::Always),
+        ("ZONE", Visibility::IfRoom(1)),
+        ("REASON", Visibility::Always),
     ]);
-    for group in &known.groups {
+    for group in &described_balancer.groups {
         for one in &group.targets {
             let target = one.target.clone().unwrap_or_default();
             let health = one.target_health.clone().unwrap_or_default();
@@ -176,7 +176,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::table::Surface;
+    use crate::table::RenderOptions;
 
     #[test]
     fn details_show_the_rules_and_why_a_target_is_unhealthy() {
@@ -192,7 +192,7 @@ mod tests {
             ..Default::default()
         };
         let fixed = FixedResponseConfig { status_code: Some("404".into()), ..Default::default() };
-        let answer = Action { fixed_response_config: Some(fixed), ..Default::default() };
+        let response = Action { fixed_response_config: Some(fixed), ..Default::default() };
         let rule = |priority: &str, conditions, action| Rule {
             priority: Some(priority.into()),
             conditions,
@@ -212,20 +212,20 @@ mod tests {
             }),
             ..Default::default()
         };
-        let known = Known {
+        let known = DescribedBalancer {
             balancer: LoadBalancer { load_balancer_name: Some("shop".into()), ..Default::default() },
             ports: vec![Port {
                 listener: Listener { port: Some(80), ..Default::default() },
-                rules: vec![rule("5", vec![path], forward), rule("default", Vec::new(), answer)],
+                rules: vec![rule("5", vec![path], forward), rule("default", Vec::new(), response)],
             }],
             groups: vec![Group { arn: arn.into(), targets: vec![target] }],
         };
-        let text = details(&known).render(Surface::default());
+        let text = details(&known).render(RenderOptions::default());
         for expected in
             ["path is /a/*", "forward to web", "fixed response 404", "10.0.0.1:80", "codes: [503]"]
         {
             assert!(text.contains(expected), "{expected}: {text}");
         }
-        assert!(table(&[known]).render(Surface::default()).contains("0/1"));
+        assert!(table(&[known]).render(RenderOptions::default()).contains("0/1"));
     }
 }

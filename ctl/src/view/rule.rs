@@ -3,18 +3,18 @@
 use berth_proto::events::v1::{Rule, Target};
 
 use crate::details::{Details, render_all};
-use crate::table::{Cell, Keep, Surface, Table, Tone};
+use crate::table::{Cell, RenderOptions, Table, Tone, Visibility};
 use crate::time::date_time;
 
 pub(crate) fn table(rules: &[Rule]) -> Table {
     let mut table = Table::new(&[
-        ("RULE", Keep::Always),
-        ("STATE", Keep::Always),
-        ("DELIVERED", Keep::IfRoom(2)),
-        ("PENDING", Keep::IfRoom(1)),
-        ("FAILED", Keep::Always),
-        ("DROPPED", Keep::IfRoom(1)),
-        ("ERROR", Keep::Always),
+        ("RULE", Visibility::Always),
+        ("STATE", Visibility::Always),
+        ("DELIVERED", Visibility::IfRoom(2)),
+        ("PENDING", Visibility::IfRoom(1)),
+        ("FAILED", Visibility::Always),
+        ("DROPPED", Visibility::IfRoom(1)),
+        ("ERROR", Visibility::Always),
     ]);
     for rule in rules {
         let status = rule.deliveries.clone().unwrap_or_default();
@@ -25,17 +25,17 @@ pub(crate) fn table(rules: &[Rule]) -> Table {
             status.pending().to_string().into(),
             status.failed().to_string().into(),
             status.dropped().to_string().into(),
-            Cell::toned(if status.is_failing() { status.last_error_code() } else { "" }, Tone::Bad),
+            Cell::with_tone(if status.is_failing() { status.last_error_code() } else { "" }, Tone::Bad),
         ]);
     }
     table
 }
 
-pub(crate) fn targets(targets: &[Target], surface: Surface) -> String {
+pub(crate) fn targets(targets: &[Target], render_options: RenderOptions) -> String {
     if targets.is_empty() {
         return "The rule has no targets.\n".to_owned();
     }
-    render_all(&targets.iter().map(details).collect::<Vec<_>>(), surface)
+    render_all(&targets.iter().map(details).collect::<Vec<_>>(), render_options)
 }
 
 fn details(target: &Target) -> Details {

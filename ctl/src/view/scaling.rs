@@ -3,7 +3,7 @@
 use berth_proto::autoscaling::v1::{ScalableTarget, ScalingActivity, ScalingPolicy, ScheduledAction};
 
 use crate::details::Details;
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::date_time;
 
 /// Returns the detail view of a service's auto scaling: its task count limits, policies, schedules and scaling
@@ -42,10 +42,10 @@ pub(crate) fn details(
 
 fn policies(policies: &[ScalingPolicy]) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("METRIC", Keep::Always),
-        ("TARGET", Keep::Always),
-        ("SCALE IN", Keep::IfRoom(1)),
+        ("NAME", Visibility::Always),
+        ("METRIC", Visibility::Always),
+        ("TARGET", Visibility::Always),
+        ("SCALE IN", Visibility::IfRoom(1)),
     ]);
     for policy in policies {
         let tracking = policy.target_tracking_scaling_policy_configuration.clone().unwrap_or_default();
@@ -64,8 +64,11 @@ fn policies(policies: &[ScalingPolicy]) -> Table {
 }
 
 fn schedules(actions: &[ScheduledAction]) -> Table {
-    let mut table =
-        Table::new(&[("NAME", Keep::Always), ("SCHEDULE", Keep::Always), ("TASKS", Keep::Always)]);
+    let mut table = Table::new(&[
+        ("NAME", Visibility::Always),
+        ("SCHEDULE", Visibility::Always),
+        ("TASKS", Visibility::Always),
+    ]);
     for action in actions {
         let bounds = action.scalable_target_action.unwrap_or_default();
         let count =
@@ -80,11 +83,14 @@ fn schedules(actions: &[ScheduledAction]) -> Table {
 }
 
 fn changes(activities: &[ScalingActivity]) -> Table {
-    let mut table =
-        Table::new(&[("TIME", Keep::Always), ("CHANGE", Keep::Always), ("CAUSE", Keep::Sentence(1))]);
+    let mut table = Table::new(&[
+        ("TIME", Visibility::Always),
+        ("CHANGE", Visibility::Always),
+        ("CAUSE", Visibility::Wrapped(1)),
+    ]);
     for activity in activities {
         let change = match activity.not_scaled_reasons.first() {
-            Some(reason) => Cell::toned(reason.code(), Tone::Busy),
+            Some(reason) => Cell::with_tone(reason.code(), Tone::Busy),
             None => activity.description().trim_end_matches('.').into(),
         };
         table.row([date_time(activity.start_time.as_ref()).into(), change, activity.details().into()]);

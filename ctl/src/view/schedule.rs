@@ -4,17 +4,17 @@ use berth_proto::jobs::v1::{Job, Run, Target};
 
 use crate::details::Details;
 use crate::names::short_id;
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::{date_time, span_ms, unix_ms};
 
 pub(crate) fn table(jobs: &[Job]) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("SCHEDULE", Keep::Always),
-        ("TARGET", Keep::IfRoom(2)),
-        ("NEXT RUN", Keep::Always),
-        ("LAST RUN", Keep::IfRoom(1)),
-        ("RESULT", Keep::Always),
+        ("NAME", Visibility::Always),
+        ("SCHEDULE", Visibility::Always),
+        ("TARGET", Visibility::IfRoom(2)),
+        ("NEXT RUN", Visibility::Always),
+        ("LAST RUN", Visibility::IfRoom(1)),
+        ("RESULT", Visibility::Always),
     ]);
     for job in jobs {
         let last = job.last_run.as_ref();
@@ -63,14 +63,14 @@ pub(crate) fn next_run(job: &Job) -> String {
 
 fn history(runs: &[Run], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("RUN", Keep::Always),
-        ("SCHEDULED", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("EXIT", Keep::Always),
-        ("DURATION", Keep::IfRoom(2)),
-        ("ATTEMPTS", Keep::IfRoom(3)),
-        ("TASK", Keep::IfRoom(1)),
-        ("REASON", Keep::Always),
+        ("RUN", Visibility::Always),
+        ("SCHEDULED", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("EXIT", Visibility::Always),
+        ("DURATION", Visibility::IfRoom(2)),
+        ("ATTEMPTS", Visibility::IfRoom(3)),
+        ("TASK", Visibility::IfRoom(1)),
+        ("REASON", Visibility::Always),
     ]);
     for run in runs {
         let end = run.ended_at.as_ref().map_or(now_unix_ms, unix_ms);
@@ -95,7 +95,7 @@ fn status(run: &Run) -> Cell {
         "OVERLAP" | "REPLACED" => Tone::Quiet,
         _ => Tone::Bad,
     };
-    Cell::toned(&run.status, tone)
+    Cell::with_tone(&run.status, tone)
 }
 
 fn expression(job: &Job) -> String {

@@ -3,11 +3,11 @@
 use berth_proto::scheduler::v1::{Drain, DrainPhase, ExplainResponse, RebalanceResponse, RefusalGroup};
 
 use crate::names::short_id;
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::date_time;
 
 /// Formats a placement explanation: its summary, and the number of instances that rejected the task for each reason.
-pub(crate) fn explained(response: &ExplainResponse) -> String {
+pub(crate) fn explanation(response: &ExplainResponse) -> String {
     let mut text = response.summary.clone();
     if !response.groups.is_empty() {
         text.push_str(&format!("\nRejected by {}.", groups(&response.groups)));
@@ -27,17 +27,17 @@ pub(crate) fn explained(response: &ExplainResponse) -> String {
 /// Returns a table with one row per container instance, showing whether the task fits there and why not.
 pub(crate) fn verdicts(response: &ExplainResponse) -> Table {
     let mut table = Table::new(&[
-        ("INSTANCE", Keep::Always),
-        ("ZONE", Keep::IfRoom(1)),
-        ("RESULT", Keep::Always),
-        ("REASON", Keep::Sentence(0)),
+        ("INSTANCE", Visibility::Always),
+        ("ZONE", Visibility::IfRoom(1)),
+        ("RESULT", Visibility::Always),
+        ("REASON", Visibility::Wrapped(0)),
     ]);
     for verdict in &response.verdicts {
         let is_chosen = verdict.container_instance_arn == response.chosen_container_instance_arn;
         let answer = match (verdict.reasons.as_slice(), is_chosen) {
-            ([], true) => Cell::toned("chosen", Tone::Good),
+            ([], true) => Cell::with_tone("chosen", Tone::Good),
             ([], false) => Cell::from("fits"),
-            (_, _) => Cell::toned("rejected", Tone::Bad),
+            (_, _) => Cell::with_tone("rejected", Tone::Bad),
         };
         let why: Vec<&str> = verdict.reasons.iter().map(|reason| reason.detail.as_str()).collect();
         table.row([
@@ -53,13 +53,13 @@ pub(crate) fn verdicts(response: &ExplainResponse) -> Table {
 /// Returns a table with one row per task that blocks a drain, and one row for each drain that no task blocks.
 pub(crate) fn drains(drains: &[Drain]) -> Table {
     let mut table = Table::new(&[
-        ("INSTANCE", Keep::Always),
-        ("PHASE", Keep::Always),
-        ("DEADLINE", Keep::IfRoom(2)),
-        ("REMAINING", Keep::IfRoom(1)),
-        ("TASK", Keep::Always),
-        ("SERVICE", Keep::IfRoom(1)),
-        ("WAITING FOR", Keep::Sentence(0)),
+        ("INSTANCE", Visibility::Always),
+        ("PHASE", Visibility::Always),
+        ("DEADLINE", Visibility::IfRoom(2)),
+        ("REMAINING", Visibility::IfRoom(1)),
+        ("TASK", Visibility::Always),
+        ("SERVICE", Visibility::IfRoom(1)),
+        ("WAITING FOR", Visibility::Wrapped(0)),
     ]);
     for drain in drains {
         let left = format!("{}/{}", drain.blockers.len(), drain.tasks_at_start);
@@ -87,11 +87,11 @@ pub(crate) fn drains(drains: &[Drain]) -> Table {
 /// Returns a table with one row per task that rebalancing moves.
 pub(crate) fn moves(response: &RebalanceResponse) -> Table {
     let mut table = Table::new(&[
-        ("SERVICE", Keep::Always),
-        ("TASK", Keep::Always),
-        ("FROM", Keep::Always),
-        ("TO", Keep::Always),
-        ("REASON", Keep::Sentence(0)),
+        ("SERVICE", Visibility::Always),
+        ("TASK", Visibility::Always),
+        ("FROM", Visibility::Always),
+        ("TO", Visibility::Always),
+        ("REASON", Visibility::Wrapped(0)),
     ]);
     let place = |arn: &str, zone: &str| match zone {
         "" => short_id(arn).to_owned(),
@@ -121,10 +121,10 @@ fn groups(groups: &[RefusalGroup]) -> String {
 
 fn phase(phase: DrainPhase) -> Cell {
     match phase {
-        DrainPhase::Draining => Cell::toned("DRAINING", Tone::Busy),
-        DrainPhase::Done => Cell::toned("DONE", Tone::Good),
-        DrainPhase::Lost => Cell::toned("LOST", Tone::Bad),
-        DrainPhase::NotDraining => Cell::toned("NOT DRAINING", Tone::Quiet),
+        DrainPhase::Draining => Cell::with_tone("DRAINING", Tone::Busy),
+        DrainPhase::Done => Cell::with_tone("DONE", Tone::Good),
+        DrainPhase::Lost => Cell::with_tone("LOST", Tone::Bad),
+        DrainPhase::NotDraining => Cell::with_tone("NOT DRAINING", Tone::Quiet),
         DrainPhase::Unspecified => Cell::from(""),
     }
 }

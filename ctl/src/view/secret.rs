@@ -3,17 +3,17 @@
 use berth_proto::secretsmanager::v1::SecretListEntry;
 use berth_proto::ssm::v1::ParameterMetadata;
 
-use crate::table::{Cell, Keep, Table};
+use crate::table::{Cell, Table, Visibility};
 use crate::time::age;
 
 /// Returns a table with one row per parameter.
 pub(crate) fn parameters(parameters: &[ParameterMetadata], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("TYPE", Keep::Always),
-        ("VERSION", Keep::IfRoom(1)),
-        ("CHANGED", Keep::IfRoom(2)),
-        ("DESCRIPTION", Keep::Sentence(3)),
+        ("NAME", Visibility::Always),
+        ("TYPE", Visibility::Always),
+        ("VERSION", Visibility::IfRoom(1)),
+        ("CHANGED", Visibility::IfRoom(2)),
+        ("DESCRIPTION", Visibility::Wrapped(3)),
     ]);
     for parameter in parameters {
         table.row([
@@ -30,11 +30,11 @@ pub(crate) fn parameters(parameters: &[ParameterMetadata], now_unix_ms: i64) -> 
 /// Returns a table with one row per secret.
 pub(crate) fn secrets(secrets: &[SecretListEntry], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("CHANGED", Keep::IfRoom(1)),
-        ("DESCRIPTION", Keep::Sentence(2)),
-        ("ARN", Keep::IfRoom(3)),
+        ("NAME", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("CHANGED", Visibility::IfRoom(1)),
+        ("DESCRIPTION", Visibility::Wrapped(2)),
+        ("ARN", Visibility::IfRoom(3)),
     ]);
     for secret in secrets {
         table.row([
@@ -51,7 +51,7 @@ pub(crate) fn secrets(secrets: &[SecretListEntry], now_unix_ms: i64) -> Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::Surface;
+    use crate::table::RenderOptions;
 
     #[test]
     fn a_deleted_secret_is_shown_as_deleted() {
@@ -60,7 +60,7 @@ mod tests {
             deleted_date: Some(prost_types::Timestamp::default()),
             ..SecretListEntry::default()
         };
-        let text = secrets(&[secret], 0).render(Surface::default());
+        let text = secrets(&[secret], 0).render(RenderOptions::default());
         assert!(text.contains("db") && text.contains("DELETED"), "{text}");
     }
 }

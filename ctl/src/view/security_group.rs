@@ -3,18 +3,18 @@
 use berth_proto::admin::v1::SecurityGroup;
 use berth_proto::agent::v1::SecurityGroupRule;
 
-use crate::table::{Keep, Table};
+use crate::table::{Table, Visibility};
 
 /// Returns a table with one row per security group rule. A group without rules still gets one row.
 pub(crate) fn groups(groups: &[SecurityGroup]) -> Table {
     let mut table = Table::new(&[
-        ("SECURITY GROUP", Keep::Always),
-        ("NAME", Keep::Always),
-        ("DIRECTION", Keep::Always),
-        ("PROTOCOL", Keep::Always),
-        ("PORTS", Keep::Always),
-        ("PEER", Keep::Always),
-        ("DESCRIPTION", Keep::Sentence(1)),
+        ("SECURITY GROUP", Visibility::Always),
+        ("NAME", Visibility::Always),
+        ("DIRECTION", Visibility::Always),
+        ("PROTOCOL", Visibility::Always),
+        ("PORTS", Visibility::Always),
+        ("PEER", Visibility::Always),
+        ("DESCRIPTION", Visibility::Wrapped(1)),
     ]);
     for group in groups {
         let ingress = group.ingress.iter().map(|rule| ("in", rule));
@@ -67,7 +67,7 @@ fn ports(rule: &SecurityGroupRule) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::Surface;
+    use crate::table::RenderOptions;
 
     #[test]
     fn every_rule_has_a_line() {
@@ -84,7 +84,7 @@ mod tests {
             ingress: vec![rule(80, "10.0.0.0/8"), rule(443, "0.0.0.0/0")],
             ..SecurityGroup::default()
         };
-        let text = groups(&[group]).render(Surface::default());
+        let text = groups(&[group]).render(RenderOptions::default());
         assert!(text.contains("443") && text.contains("10.0.0.0/8") && text.lines().count() == 3, "{text}");
     }
 }

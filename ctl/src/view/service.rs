@@ -6,7 +6,7 @@ use berth_proto::ecs::v1::{Deployment, PlacementConstraint, PlacementStrategy, S
 use super::tags;
 use crate::details::Details;
 use crate::names::short;
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::{age, date_time, span_ms, time_of_day, unix_ms};
 
 /// The number of events in a service's detail view. `berth service events` shows all retained events.
@@ -15,15 +15,15 @@ const EVENTS_SHOWN: usize = 10;
 /// Returns a table with one row per service.
 pub(crate) fn table(services: &[Service], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("RUNNING", Keep::Always),
-        ("PENDING", Keep::IfRoom(4)),
-        ("TASK DEFINITION", Keep::IfRoom(3)),
-        ("ROLLOUT", Keep::IfRoom(2)),
-        ("STRATEGY", Keep::Wide),
-        ("AGE", Keep::IfRoom(1)),
-        ("ARN", Keep::Wide),
+        ("NAME", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("RUNNING", Visibility::Always),
+        ("PENDING", Visibility::IfRoom(4)),
+        ("TASK DEFINITION", Visibility::IfRoom(3)),
+        ("ROLLOUT", Visibility::IfRoom(2)),
+        ("STRATEGY", Visibility::Wide),
+        ("AGE", Visibility::IfRoom(1)),
+        ("ARN", Visibility::Wide),
     ]);
     for service in services {
         let rollout =
@@ -49,7 +49,7 @@ fn running(service: &Service) -> Cell {
     let (running, desired) = (service.running_count(), service.desired_count());
     match lost(service) {
         lost if lost.is_empty() => ratio(running, desired),
-        lost => Cell::toned(format!("{running}/{desired}{lost}"), Tone::Busy),
+        lost => Cell::with_tone(format!("{running}/{desired}{lost}"), Tone::Busy),
     }
 }
 
@@ -68,7 +68,7 @@ fn ratio(running: i32, desired: i32) -> Cell {
         0 => Tone::Bad,
         _ => Tone::Busy,
     };
-    Cell::toned(format!("{running}/{desired}"), tone)
+    Cell::with_tone(format!("{running}/{desired}"), tone)
 }
 
 /// Returns the service's PRIMARY deployment, which replaces all its other deployments.
@@ -146,15 +146,15 @@ fn placement(strategies: &[PlacementStrategy], constraints: &[PlacementConstrain
 
 fn deployments(deployments: &[Deployment], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("ID", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("ROLLOUT", Keep::Always),
-        ("TASK DEFINITION", Keep::IfRoom(1)),
-        ("RUNNING", Keep::Always),
-        ("PENDING", Keep::IfRoom(3)),
-        ("FAILED", Keep::IfRoom(4)),
-        ("AGE", Keep::IfRoom(2)),
-        ("REASON", Keep::Sentence(5)),
+        ("ID", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("ROLLOUT", Visibility::Always),
+        ("TASK DEFINITION", Visibility::IfRoom(1)),
+        ("RUNNING", Visibility::Always),
+        ("PENDING", Visibility::IfRoom(3)),
+        ("FAILED", Visibility::IfRoom(4)),
+        ("AGE", Visibility::IfRoom(2)),
+        ("REASON", Visibility::Wrapped(5)),
     ]);
     for deployment in deployments {
         table.row([
@@ -197,7 +197,7 @@ mod tests {
     use berth_proto::ecs::v1::{DeploymentRolloutState, SchedulingStrategy};
 
     use super::*;
-    use crate::table::Surface;
+    use crate::table::RenderOptions;
 
     #[test]
     fn a_service_is_rendered_as_one_row() {
@@ -223,16 +223,19 @@ mod tests {
 NAME  STATUS  RUNNING  PENDING  TASK DEFINITION  ROLLOUT      AGE
 web   ACTIVE  2/3      1        web:7            IN_PROGRESS  3m
 ";
-        assert_eq!(table(std::slice::from_ref(&service), 1_180_000).render(Surface::default()), expected);
-        let text = details(&service, 1_180_000).render(Surface::default());
+        assert_eq!(
+            table(std::slice::from_ref(&service), 1_180_000).render(RenderOptions::default()),
+            expected
+        );
+        let text = details(&service, 1_180_000).render(RenderOptions::default());
         assert!(text.contains("Tasks:                3 desired, 2 running, 1 pending\n"), "{text}");
         assert!(text.contains("Deployments:\n  ID  STATUS"), "{text}");
 
         let service =
             Service { running_count: Some(3), pending_count: Some(0), lost_count: Some(2), ..service };
-        let line = table(std::slice::from_ref(&service), 1_180_000).render(Surface::default());
+        let line = table(std::slice::from_ref(&service), 1_180_000).render(RenderOptions::default());
         assert!(line.contains("web   ACTIVE  3/3, 2 lost  0 "), "{line}");
-        let text = details(&service, 1_180_000).render(Surface::default());
+        let text = details(&service, 1_180_000).render(RenderOptions::default());
         assert!(text.contains("3 desired, 3 running, 0 pending, 2 lost\n"), "{text}");
     }
 }

@@ -8,21 +8,21 @@ use berth_proto::ecs::v1::{
 
 use crate::details::Details;
 use crate::names::{short, short_id};
-use crate::shift::Answers;
-use crate::table::{Cell, Keep, Table};
+use crate::table::{Cell, Table, Visibility};
 use crate::time::{age, date_time, unix_ms};
+use crate::traffic_shift::RequestCountsByRevision;
 
 /// Returns a table with one row per service deployment.
 pub(crate) fn table(deployments: &[ServiceDeployment], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("ID", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("REVISION", Keep::IfRoom(2)),
-        ("STAGE", Keep::IfRoom(4)),
-        ("FAILED", Keep::IfRoom(5)),
-        ("AGE", Keep::IfRoom(1)),
-        ("DURATION", Keep::IfRoom(3)),
-        ("REASON", Keep::Sentence(6)),
+        ("ID", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("REVISION", Visibility::IfRoom(2)),
+        ("STAGE", Visibility::IfRoom(4)),
+        ("FAILED", Visibility::IfRoom(5)),
+        ("AGE", Visibility::IfRoom(1)),
+        ("DURATION", Visibility::IfRoom(3)),
+        ("REASON", Visibility::Wrapped(6)),
     ]);
     for deployment in deployments {
         let failures = deployment.deployment_circuit_breaker.as_ref().map(|breaker| breaker.failure_count());
@@ -46,7 +46,7 @@ pub(crate) fn table(deployments: &[ServiceDeployment], now_unix_ms: i64) -> Tabl
 }
 
 /// Returns the detail view of a service deployment.
-pub(crate) fn details(deployment: &ServiceDeployment, answers: &Answers) -> Details {
+pub(crate) fn details(deployment: &ServiceDeployment, responses: &RequestCountsByRevision) -> Details {
     let mut details = Details::new();
     details
         .field("ID", short(deployment.service_deployment_arn()))
@@ -69,7 +69,7 @@ pub(crate) fn details(deployment: &ServiceDeployment, answers: &Answers) -> Deta
         details.lines("First failure", failure_lines(failure));
     }
     details
-        .table("Revisions", summaries(deployment, answers))
+        .table("Revisions", summaries(deployment, responses))
         .lines("Hooks", deployment.lifecycle_hook_details.iter().map(hook).collect());
     details
 }
@@ -77,10 +77,10 @@ pub(crate) fn details(deployment: &ServiceDeployment, answers: &Answers) -> Deta
 /// Returns a table with one row per service revision.
 pub(crate) fn revisions(revisions: &[ServiceRevision], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("REVISION", Keep::Always),
-        ("TASK DEFINITION", Keep::Always),
-        ("AGE", Keep::IfRoom(1)),
-        ("IMAGES", Keep::Sentence(2)),
+        ("REVISION", Visibility::Always),
+        ("TASK DEFINITION", Visibility::Always),
+        ("AGE", Visibility::IfRoom(1)),
+        ("IMAGES", Visibility::Wrapped(2)),
     ]);
     for revision in revisions {
         let images = revision.container_images.iter().map(|image| match image.image_digest.as_deref() {
@@ -115,15 +115,15 @@ fn failure_lines(failure: &TaskFailure) -> Vec<String> {
     std::iter::once(first).chain(lines).collect()
 }
 
-fn summaries(deployment: &ServiceDeployment, answers: &Answers) -> Table {
+fn summaries(deployment: &ServiceDeployment, responses: &RequestCountsByRevision) -> Table {
     let mut table = Table::new(&[
-        ("REVISION", Keep::Always),
-        ("ROLE", Keep::Always),
-        ("RUNNING", Keep::Always),
-        ("PENDING", Keep::IfRoom(1)),
-        ("TRAFFIC", Keep::IfRoom(2)),
-        ("TESTS", Keep::IfRoom(3)),
-        ("ERRORS", Keep::IfRoom(2)),
+        ("REVISION", Visibility::Always),
+        ("ROLE", Visibility::Always),
+        ("RUNNING", Visibility::Always),
+        ("PENDING", Visibility::IfRoom(1)),
+        ("TRAFFIC", Visibility::IfRoom(2)),
+        ("TESTS", Visibility::IfRoom(3)),
+        ("ERRORS", Visibility::IfRoom(2)),
     ]);
     let percent = |weight: Option<f64>| weight.map(|weight| format!("{weight} %")).unwrap_or_default();
     let row = |summary: &ServiceRevisionSummary, role: &str| -> [Cell; 7] {
@@ -134,7 +134,7 @@ fn summaries(deployment: &ServiceDeployment, answers: &Answers) -> Table {
             summary.pending_task_count().to_string().into(),
             percent(summary.requested_production_traffic_weight).into(),
             percent(summary.requested_test_traffic_weight).into(),
-            answers.get(summary.arn()).map(ToString::to_string).unwrap_or_default().into(),
+            responses.get(summary.arn()).map(ToString::to_string).unwrap_or_default().into(),
         ]
     };
     if let Some(target) = &deployment.target_service_revision {

@@ -3,7 +3,7 @@
 use berth_proto::cloudformation::v1 as pb;
 
 use crate::details::Details;
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::{age, date_time};
 
 /// Returns true if a stack or resource status indicates a failure or a rollback.
@@ -17,7 +17,7 @@ fn status(status: &str) -> Cell {
         _ if status.ends_with("_IN_PROGRESS") => Tone::Busy,
         _ => Tone::Good,
     };
-    Cell::toned(status, tone)
+    Cell::with_tone(status, tone)
 }
 
 /// Removes control characters other than newlines. A status reason can contain container output, which must not control
@@ -32,10 +32,10 @@ fn first_line(text: &str) -> Cell {
 
 pub(crate) fn table(stacks: &[pb::Stack], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("UPDATED", Keep::IfRoom(2)),
-        ("REASON", Keep::Sentence(1)),
+        ("NAME", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("UPDATED", Visibility::IfRoom(2)),
+        ("REASON", Visibility::Wrapped(1)),
     ]);
     for stack in stacks {
         let updated = age(stack.last_updated_time.or(stack.creation_time).as_ref(), now_unix_ms);
@@ -61,12 +61,15 @@ pub(crate) fn details(stack: &pb::Stack, resources: &[pb::StackResource]) -> Det
     details.field("Role", stack.role_arn());
     details.field("Parent", stack.parent_id());
     details.optional("Termination protection", stack.enable_termination_protection().then_some("on"));
-    let mut parameters = Table::new(&[("NAME", Keep::Always), ("VALUE", Keep::Always)]);
+    let mut parameters = Table::new(&[("NAME", Visibility::Always), ("VALUE", Visibility::Always)]);
     for parameter in &stack.parameters {
         parameters.row([parameter.parameter_key().into(), first_line(parameter.parameter_value())]);
     }
-    let mut outputs =
-        Table::new(&[("NAME", Keep::Always), ("VALUE", Keep::Always), ("EXPORT", Keep::IfRoom(1))]);
+    let mut outputs = Table::new(&[
+        ("NAME", Visibility::Always),
+        ("VALUE", Visibility::Always),
+        ("EXPORT", Visibility::IfRoom(1)),
+    ]);
     for output in &stack.outputs {
         outputs.row([
             output.output_key().into(),
@@ -75,11 +78,11 @@ pub(crate) fn details(stack: &pb::Stack, resources: &[pb::StackResource]) -> Det
         ]);
     }
     let columns = [
-        ("LOGICAL ID", Keep::Always),
-        ("TYPE", Keep::IfRoom(1)),
-        ("STATUS", Keep::Always),
-        ("PHYSICAL ID", Keep::IfRoom(3)),
-        ("REASON", Keep::Sentence(2)),
+        ("LOGICAL ID", Visibility::Always),
+        ("TYPE", Visibility::IfRoom(1)),
+        ("STATUS", Visibility::Always),
+        ("PHYSICAL ID", Visibility::IfRoom(3)),
+        ("REASON", Visibility::Wrapped(2)),
     ];
     let mut table = Table::new(&columns);
     for it in resources {

@@ -6,24 +6,24 @@ use berth_proto::ecs::v1::{Connectivity, Container, HealthStatus, NetworkBinding
 use super::tags;
 use crate::details::Details;
 use crate::names::{service_of_group, short, short_id};
-use crate::table::{Cell, Keep, Table, Tone};
+use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::{age, date_time};
 
 /// Returns a table with one row per task.
 pub(crate) fn table(tasks: &[Task], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("TASK", Keep::Always),
-        ("SERVICE", Keep::Always),
-        ("TASK DEFINITION", Keep::IfRoom(4)),
-        ("STATUS", Keep::Always),
-        ("HEALTH", Keep::IfRoom(6)),
-        ("INSTANCE", Keep::IfRoom(3)),
-        ("ZONE", Keep::IfRoom(2)),
-        ("PORTS", Keep::IfRoom(5)),
-        ("AGE", Keep::IfRoom(1)),
-        ("STARTED BY", Keep::Wide),
-        ("REASON", Keep::Wide),
-        ("ARN", Keep::Wide),
+        ("TASK", Visibility::Always),
+        ("SERVICE", Visibility::Always),
+        ("TASK DEFINITION", Visibility::IfRoom(4)),
+        ("STATUS", Visibility::Always),
+        ("HEALTH", Visibility::IfRoom(6)),
+        ("INSTANCE", Visibility::IfRoom(3)),
+        ("ZONE", Visibility::IfRoom(2)),
+        ("PORTS", Visibility::IfRoom(5)),
+        ("AGE", Visibility::IfRoom(1)),
+        ("STARTED BY", Visibility::Wide),
+        ("REASON", Visibility::Wide),
+        ("ARN", Visibility::Wide),
     ]);
     for task in tasks {
         table.row([
@@ -32,7 +32,7 @@ pub(crate) fn table(tasks: &[Task], now_unix_ms: i64) -> Table {
             short(task.task_definition_arn()).into(),
             status(task),
             health(task.health_status()),
-            short_id(place(task)).into(),
+            short_id(instance_arn(task)).into(),
             task.availability_zone().into(),
             ports(task).into(),
             age(task.created_at.as_ref(), now_unix_ms).into(),
@@ -46,7 +46,7 @@ pub(crate) fn table(tasks: &[Task], now_unix_ms: i64) -> Table {
 
 /// Returns the ARN of the container instance that the task was placed on. Prefers `placed_on_arn`, because ECS omits
 /// `container_instance_arn` for some tasks. Older controller releases send only `container_instance_arn`.
-pub(crate) fn place(task: &Task) -> &str {
+pub(crate) fn instance_arn(task: &Task) -> &str {
     task.placed_on_arn.as_deref().unwrap_or_else(|| task.container_instance_arn())
 }
 
@@ -61,8 +61,8 @@ fn status(task: &Task) -> Cell {
     let status = task.last_status();
     let code = task.containers.iter().filter_map(|container| container.exit_code).find(|code| *code != 0);
     match code {
-        Some(code) if status == "STOPPED" => Cell::toned(format!("STOPPED ({code})"), Tone::Bad),
-        _ if is_lost(task) => Cell::toned(format!("{status} (lost)"), Tone::Bad),
+        Some(code) if status == "STOPPED" => Cell::with_tone(format!("STOPPED ({code})"), Tone::Bad),
+        _ if is_lost(task) => Cell::with_tone(format!("{status} (lost)"), Tone::Bad),
         _ => Cell::status(status),
     }
 }
@@ -71,7 +71,7 @@ fn health(health: HealthStatus) -> Cell {
     match health {
         HealthStatus::Healthy | HealthStatus::Unhealthy => Cell::status(health.aws_name()),
         // A task without a health check has no health status, so leave the cell empty.
-        HealthStatus::Unknown | HealthStatus::Unspecified => Cell::toned("", Tone::Quiet),
+        HealthStatus::Unknown | HealthStatus::Unspecified => Cell::with_tone("", Tone::Quiet),
     }
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn details(task: &Task, now_unix_ms: i64) -> Details {
         .field("Health", task.health_status().aws_name())
         .field("Stopped reason", task.stopped_reason())
         .field("Stop code", stop_code)
-        .field("Container instance", short(place(task)))
+        .field("Container instance", short(instance_arn(task)))
         .field("Availability zone", task.availability_zone())
         .field("Placement reason", placement(task))
         .field("Queue", queue(task))
@@ -156,14 +156,14 @@ fn last_log_lines(container: &Container) -> impl Iterator<Item = String> {
 
 fn containers(containers: &[Container]) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("EXIT", Keep::Always),
-        ("HEALTH", Keep::IfRoom(3)),
-        ("IMAGE", Keep::IfRoom(2)),
-        ("PORTS", Keep::IfRoom(1)),
-        ("RUNTIME ID", Keep::Wide),
-        ("REASON", Keep::Sentence(4)),
+        ("NAME", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("EXIT", Visibility::Always),
+        ("HEALTH", Visibility::IfRoom(3)),
+        ("IMAGE", Visibility::IfRoom(2)),
+        ("PORTS", Visibility::IfRoom(1)),
+        ("RUNTIME ID", Visibility::Wide),
+        ("REASON", Visibility::Wrapped(4)),
     ]);
     for container in containers {
         let ports: Vec<String> = container.network_bindings.iter().map(port).collect();
@@ -186,7 +186,7 @@ mod tests {
     use berth_proto::ecs::v1::TransportProtocol;
 
     use super::*;
-    use crate::table::Surface;
+    use crate::table::RenderOptions;
 
     fn task() -> Task {
         let binding = |host, container, protocol: TransportProtocol| NetworkBinding {
@@ -224,12 +224,12 @@ mod tests {
 TASK          SERVICE  TASK DEFINITION  STATUS   HEALTH   INSTANCE      ZONE  PORTS                   AGE
 0123456789ab  web      web:7            RUNNING  HEALTHY  fedcba987654  a     8080->80, 5353->53/udp  3m
 ";
-        assert_eq!(table(&[task()], 1_180_000).render(Surface::default()), expected);
+        assert_eq!(table(&[task()], 1_180_000).render(RenderOptions::default()), expected);
     }
 
     #[test]
     fn a_narrow_terminal_keeps_the_most_important_columns() {
-        let surface = Surface { width: Some(80), ..Surface::default() };
+        let surface = RenderOptions { width: Some(80), ..RenderOptions::default() };
         let text = table(&[task()], 1_180_000).render(surface);
         let header = text.lines().next().expect("the table has a header");
         assert_eq!(header, "TASK          SERVICE  TASK DEFINITION  STATUS   INSTANCE      ZONE  AGE");
@@ -240,16 +240,18 @@ TASK          SERVICE  TASK DEFINITION  STATUS   HEALTH   INSTANCE      ZONE  PO
         let mut task = task();
         task.last_status = Some("STOPPED".to_owned());
         task.containers[0].exit_code = Some(137);
-        assert!(table(&[task], 0).render(Surface::default()).contains("STOPPED (137)"));
+        assert!(table(&[task], 0).render(RenderOptions::default()).contains("STOPPED (137)"));
     }
 
     #[test]
     fn a_lost_task_is_marked_as_lost() {
         let connectivity_at = Some(prost_types::Timestamp { seconds: 0, nanos: 0 });
         let lost = Task { connectivity: Some(Connectivity::Disconnected.into()), connectivity_at, ..task() };
-        assert!(table(std::slice::from_ref(&lost), 0).render(Surface::default()).contains("RUNNING (lost)"));
-        let text = details(&lost, 0).render(Surface::default());
+        assert!(
+            table(std::slice::from_ref(&lost), 0).render(RenderOptions::default()).contains("RUNNING (lost)")
+        );
+        let text = details(&lost, 0).render(RenderOptions::default());
         assert!(text.contains("with its host, at 1970-01-01"), "{text}");
-        assert!(!details(&task(), 0).render(Surface::default()).contains("Lost"));
+        assert!(!details(&task(), 0).render(RenderOptions::default()).contains("Lost"));
     }
 }

@@ -6,18 +6,18 @@ use berth_proto::ecs::v1::{Compatibility, ContainerDefinition, PortMapping, Tag,
 use super::{count, tags};
 use crate::details::Details;
 use crate::names::short;
-use crate::table::{Cell, Keep, Table};
+use crate::table::{Cell, Table, Visibility};
 use crate::time::date_time;
 
 /// Returns a table with one row per task definition.
 pub(crate) fn table(definitions: &[TaskDefinition]) -> Table {
     let mut table = Table::new(&[
-        ("TASK DEFINITION", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("CONTAINERS", Keep::IfRoom(1)),
-        ("CPU", Keep::IfRoom(2)),
-        ("MEMORY", Keep::IfRoom(2)),
-        ("ARN", Keep::Wide),
+        ("TASK DEFINITION", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("CONTAINERS", Visibility::IfRoom(1)),
+        ("CPU", Visibility::IfRoom(2)),
+        ("MEMORY", Visibility::IfRoom(2)),
+        ("ARN", Visibility::Wide),
     ]);
     for definition in definitions {
         let names: Vec<&str> =
@@ -36,7 +36,7 @@ pub(crate) fn table(definitions: &[TaskDefinition]) -> Table {
 
 /// Returns a table with one row per task definition, for responses that contain only ARNs.
 pub(crate) fn arns(arns: &[String]) -> Table {
-    let mut table = Table::new(&[("TASK DEFINITION", Keep::Always), ("ARN", Keep::Wide)]);
+    let mut table = Table::new(&[("TASK DEFINITION", Visibility::Always), ("ARN", Visibility::Wide)]);
     for arn in arns {
         table.row([short(arn).into(), arn.as_str().into()]);
     }
@@ -80,13 +80,13 @@ pub(crate) fn details(definition: &TaskDefinition, tag_list: &[Tag]) -> Details 
 
 fn containers(containers: &[ContainerDefinition]) -> Table {
     let mut table = Table::new(&[
-        ("NAME", Keep::Always),
-        ("IMAGE", Keep::Always),
-        ("ESSENTIAL", Keep::IfRoom(3)),
-        ("CPU", Keep::IfRoom(1)),
-        ("MEMORY", Keep::IfRoom(1)),
-        ("PORTS", Keep::IfRoom(2)),
-        ("COMMAND", Keep::Sentence(4)),
+        ("NAME", Visibility::Always),
+        ("IMAGE", Visibility::Always),
+        ("ESSENTIAL", Visibility::IfRoom(3)),
+        ("CPU", Visibility::IfRoom(1)),
+        ("MEMORY", Visibility::IfRoom(1)),
+        ("PORTS", Visibility::IfRoom(2)),
+        ("COMMAND", Visibility::Wrapped(4)),
     ]);
     for container in containers {
         let memory = match container.memory_reservation {

@@ -3,7 +3,7 @@
 use berth_proto::agent::v1::{ContainerUsage, ImagePull, UsageSample};
 use indicatif::BinaryBytes;
 
-use crate::table::{Keep, Table};
+use crate::table::{Table, Visibility};
 use crate::time::age;
 
 const UNITS_PER_CORE: u64 = 1_024;
@@ -11,16 +11,16 @@ const UNITS_PER_CORE: u64 = 1_024;
 /// Returns a table with one row per container that has usage samples.
 pub(crate) fn containers(containers: &[ContainerUsage]) -> Table {
     let mut table = Table::new(&[
-        ("CONTAINER", Keep::Always),
-        ("CPU", Keep::Always),
-        ("CPU AVG", Keep::IfRoom(1)),
-        ("CPU MAX", Keep::IfRoom(2)),
-        ("MEMORY", Keep::Always),
-        ("MEMORY MAX", Keep::IfRoom(3)),
-        ("RECEIVED", Keep::IfRoom(4)),
-        ("SENT", Keep::IfRoom(5)),
-        ("READ", Keep::IfRoom(6)),
-        ("WRITTEN", Keep::IfRoom(7)),
+        ("CONTAINER", Visibility::Always),
+        ("CPU", Visibility::Always),
+        ("CPU AVG", Visibility::IfRoom(1)),
+        ("CPU MAX", Visibility::IfRoom(2)),
+        ("MEMORY", Visibility::Always),
+        ("MEMORY MAX", Visibility::IfRoom(3)),
+        ("RECEIVED", Visibility::IfRoom(4)),
+        ("SENT", Visibility::IfRoom(5)),
+        ("READ", Visibility::IfRoom(6)),
+        ("WRITTEN", Visibility::IfRoom(7)),
     ]);
     for container in containers {
         let samples = &container.samples;
@@ -98,8 +98,8 @@ mod tests {
             total_bytes,
             ..Default::default()
         };
-        let told = pulls(&[pull(0, 0, 0, 0), pull(3, 1, 1 << 20, 4 << 20)], 0);
-        assert!(told[0].ends_with("queued"), "{}", told[0]);
-        assert!(told[1].ends_with("1.00 MiB of 4.00 MiB, 1 of 3 layers"), "{}", told[1]);
+        let reported = pulls(&[pull(0, 0, 0, 0), pull(3, 1, 1 << 20, 4 << 20)], 0);
+        assert!(reported[0].ends_with("queued"), "{}", reported[0]);
+        assert!(reported[1].ends_with("1.00 MiB of 4.00 MiB, 1 of 3 layers"), "{}", reported[1]);
     }
 }

@@ -5,17 +5,17 @@ use indicatif::HumanBytes;
 
 use crate::details::Details;
 use crate::names::short_id;
-use crate::table::{Cell, Keep, Table};
+use crate::table::{Cell, Table, Visibility};
 use crate::time::{age, date_time};
 
 pub(crate) fn table(volumes: &[Volume], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("VOLUME", Keep::Always),
-        ("STATUS", Keep::Always),
-        ("INSTANCE", Keep::Always),
-        ("HOST", Keep::IfRoom(2)),
-        ("SERVICES", Keep::IfRoom(1)),
-        ("AGE", Keep::IfRoom(3)),
+        ("VOLUME", Visibility::Always),
+        ("STATUS", Visibility::Always),
+        ("INSTANCE", Visibility::Always),
+        ("HOST", Visibility::IfRoom(2)),
+        ("SERVICES", Visibility::IfRoom(1)),
+        ("AGE", Visibility::IfRoom(3)),
     ]);
     for volume in volumes {
         table.row([

@@ -8,13 +8,13 @@ use berth_proto::ecs::v1::{LaunchType, Service, Task};
 use tokio::time::Instant;
 
 use crate::context::Session;
-use crate::view::capacity::growth;
+use crate::view::capacity::scaling_note;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Tracks the scaling progress of a cluster's Auto Scaling groups while a command waits.
 #[derive(Debug, Default)]
-pub(crate) struct Machines {
+pub(crate) struct ScalingProgress {
     note: String,
     read_at: Option<Instant>,
     /// True if there are no Auto Scaling groups to report on: the cluster has none, the controller's release is too old
@@ -22,9 +22,9 @@ pub(crate) struct Machines {
     is_unavailable: bool,
 }
 
-// === impl Machines ===
+// === impl ScalingProgress ===
 
-impl Machines {
+impl ScalingProgress {
     /// Returns a note about group scaling to append to a service's progress line. It may be empty.
     pub(crate) async fn of_service(&mut self, session: &Session, service: &Service) -> &str {
         let may_grow =
@@ -48,7 +48,8 @@ impl Machines {
             let response =
                 session.client.call(ListCapacityGroupsRequest { cluster: session.cluster.clone() }).await;
             let groups = response.map(|response| response.groups).unwrap_or_default();
-            self.note = groups.iter().filter_map(growth).flat_map(|text| ["; ".to_owned(), text]).collect();
+            self.note =
+                groups.iter().filter_map(scaling_note).flat_map(|text| ["; ".to_owned(), text]).collect();
             (self.read_at, self.is_unavailable) = (Some(Instant::now()), groups.is_empty());
         }
         &self.note

@@ -9,20 +9,20 @@ use berth_proto::ecs::v1::{Deployment, DeploymentRolloutState, Service, ServiceE
 use tokio::time::Instant;
 
 use super::POLL;
-use super::machines::Machines;
+use super::machines::ScalingProgress;
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::names::short;
-use crate::output::Ink;
+use crate::output::TextStyle;
 use crate::progress::Progress;
-use crate::shift::Shifts;
 use crate::time::unix_ms;
+use crate::traffic_shift::TrafficShifts;
 use crate::view::service::{lost, primary, timed_event_line};
 
 /// How long before the start of the wait an event may be dated and still be shown. This margin prevents slight clock
 /// skew between the CLI and the controller from hiding the events of the preceding request.
-const CLOCKS_DIFFER_MS: i64 = 1_000;
+const CLOCK_SKEW_MS: i64 = 1_000;
 
 /// The number of consecutive failed attempts to start tasks after which the CLI stops waiting. Without a circuit
 /// breaker, the scheduler itself retries for ever. With the scheduler's backoff, these attempts give an application's
@@ -39,7 +39,7 @@ pub(crate) enum Verdict {
 
 /// Selects which service events are printed while waiting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Story {
+pub(crate) enum EventScope {
     /// All events since the deployment in progress began. Used when the command only waits and changes nothing.
     #[default]
     Deployment,
@@ -53,10 +53,10 @@ pub(crate) enum Story {
 /// The state tracked for one service while waiting for it to become stable.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
-    story: Story,
+    event_scope: EventScope,
     began_unix_ms: i64,
     /// The deployment to wait for. Defaults to the primary deployment at the first poll.
-    wanted: Option<Deployment>,
+    awaited: Option<Deployment>,
     seen: BTreeSet<String>,
 }
 
@@ -66,9 +66,9 @@ pub(crate) async fn until_stable(
     session: &Session,
     names: &[String],
     timeout: Duration,
-    story: Story,
+    event_scope: EventScope,
 ) -> Result<Vec<Service>, Failure> {
-    let watches = names.iter().map(|_| Watch::new(context.now_unix_ms(), story)).collect();
+    let watches = names.iter().map(|_| Watch::new(context.now_unix_ms(), event_scope)).collect();
     follow(context, session, names, timeout, watches).await
 }
 
@@ -91,9 +91,9 @@ pub(crate) async fn until_all_deployed(
     services: Vec<(String, Option<Deployment>)>,
     timeout: Duration,
 ) -> Result<Vec<Service>, Failure> {
-    let watch = |wanted| Watch { wanted, ..Watch::new(context.now_unix_ms(), Story::SinceNow) };
+    let watch = |awaited| Watch { awaited, ..Watch::new(context.now_unix_ms(), EventScope::SinceNow) };
     let (names, watches): (Vec<_>, Vec<_>) =
-        services.into_iter().map(|(name, wanted)| (name, watch(wanted))).unzip();
+        services.into_iter().map(|(name, awaited)| (name, watch(awaited))).unzip();
     follow(context, session, &names, timeout, watches).await
 }
 
@@ -104,13 +104,14 @@ async fn follow(
     timeout: Duration,
     mut watches: Vec<Watch>,
 ) -> Result<Vec<Service>, Failure> {
-    let session = session.patient();
+    let session = session.for_waits();
     let deadline = Instant::now() + timeout;
     let mut progress = Progress::start(&context.output, &format!("waiting for {}", names.join(", ")));
-    let (mut last_event, mut shifts, mut machines) = (None, Shifts::default(), Machines::default());
+    let (mut last_event, mut shifts, mut machines) =
+        (None, TrafficShifts::default(), ScalingProgress::default());
     loop {
         let response = api::services(&session, names).await?;
-        api::all_found(
+        api::ensure_all_found(
             &response.failures,
             "service",
             "`berth service list` shows the services of the cluster",
@@ -120,10 +121,13 @@ async fn follow(
             .iter()
             .zip(&mut watches)
             .map(|(service, watch)| {
-                let verdict = watch.judge(service);
-                for event in watch.news(service) {
-                    progress
-                        .say(&context.output.error_ink(Ink::Dim, &format!("  {}", timed_event_line(&event))));
+                let verdict = watch.evaluate(service);
+                for event in watch.new_events(service) {
+                    progress.print_above(
+                        &context
+                            .output
+                            .styled_for_stderr(TextStyle::Dim, &format!("  {}", timed_event_line(&event))),
+                    );
                     last_event = Some(event);
                 }
                 verdict
@@ -138,7 +142,7 @@ async fn follow(
         }
         let mut lines = Vec::new();
         for service in &response.services {
-            let shift = shifts.of(&session, service, context.now_unix_ms()).await;
+            let shift = shifts.status(&session, service, context.now_unix_ms()).await;
             lines.push(line(service) + &shift + machines.of_service(&session, service).await);
         }
         progress.update_all(&lines);
@@ -210,19 +214,19 @@ fn line(service: &Service) -> String {
 // === impl Watch ===
 
 impl Watch {
-    pub(crate) fn new(began_unix_ms: i64, story: Story) -> Self {
-        Self { story, began_unix_ms, ..Self::default() }
+    pub(crate) fn new(began_unix_ms: i64, event_scope: EventScope) -> Self {
+        Self { event_scope, began_unix_ms, ..Self::default() }
     }
 
     /// Decides from the latest description of the service whether it is stable, has failed or is still deploying.
-    pub(crate) fn judge(&mut self, service: &Service) -> Verdict {
+    pub(crate) fn evaluate(&mut self, service: &Service) -> Verdict {
         if matches!(service.status(), "DRAINING" | "INACTIVE") {
             return Verdict::Failed(format!("it is being deleted ({})", service.status()));
         }
         let Some(primary) = primary(service) else {
             return Verdict::Waiting;
         };
-        let wanted = &*self.wanted.get_or_insert_with(|| primary.clone());
+        let wanted = &*self.awaited.get_or_insert_with(|| primary.clone());
         let mut judged = service.deployments.iter().filter(|one| one.id == wanted.id || one.id == primary.id);
         if let Some(deployment) = judged.find(|deployment| has_failed(deployment)) {
             let reason = match deployment.rollout_state_reason() {
@@ -236,7 +240,7 @@ impl Watch {
         }
         let is_other = wanted.id != primary.id;
         let is_rolling_back = primary.rollout_state_reason().to_lowercase().contains("rolling back");
-        if is_rolling_back && (is_other || self.story != Story::Rollback) {
+        if is_rolling_back && (is_other || self.event_scope != EventScope::Rollback) {
             return Verdict::Failed(primary.rollout_state_reason().to_owned());
         }
         if is_stable(service) {
@@ -263,17 +267,17 @@ impl Watch {
         Verdict::Waiting
     }
 
-    /// Returns the service events that have not been shown yet, oldest first. With [`Story::Deployment`] they go back
+    /// Returns the service events that have not been shown yet, oldest first. With [`EventScope::Deployment`] they go back
     /// to the start of the deployment in progress, and otherwise to the start of the wait.
-    pub(crate) fn news(&mut self, service: &Service) -> Vec<ServiceEvent> {
+    pub(crate) fn new_events(&mut self, service: &Service) -> Vec<ServiceEvent> {
         let since_unix_ms = match primary(service) {
             Some(deployment)
-                if self.story == Story::Deployment
+                if self.event_scope == EventScope::Deployment
                     && deployment.rollout_state() != DeploymentRolloutState::Completed =>
             {
                 deployment.created_at.as_ref().map(unix_ms).unwrap_or_default()
             }
-            _ => self.began_unix_ms - CLOCKS_DIFFER_MS,
+            _ => self.began_unix_ms - CLOCK_SKEW_MS,
         };
         let is_first_look = self.seen.is_empty();
         let is_settled = is_stable(service);
@@ -338,9 +342,9 @@ mod tests {
         let new = deployment("ecs-svc/2", "PRIMARY", "web:2");
         let old = deployment("ecs-svc/1", "ACTIVE", "web:1");
         let mut watch = Watch::default();
-        assert_eq!(watch.judge(&service(3, vec![new.clone(), old])), Verdict::Waiting);
-        assert_eq!(watch.judge(&service(2, vec![new.clone()])), Verdict::Waiting);
-        assert_eq!(watch.judge(&service(3, vec![new])), Verdict::Stable);
+        assert_eq!(watch.evaluate(&service(3, vec![new.clone(), old])), Verdict::Waiting);
+        assert_eq!(watch.evaluate(&service(2, vec![new.clone()])), Verdict::Waiting);
+        assert_eq!(watch.evaluate(&service(3, vec![new])), Verdict::Stable);
     }
 
     #[test]
@@ -355,7 +359,7 @@ mod tests {
         ] {
             let mut only = deployment("ecs-svc/1", "PRIMARY", "web:1");
             only.set_rollout_state(state);
-            assert_eq!(Watch::default().judge(&Service { steady, ..service(3, vec![only]) }), expected);
+            assert_eq!(Watch::default().evaluate(&Service { steady, ..service(3, vec![only]) }), expected);
         }
     }
 
@@ -364,19 +368,19 @@ mod tests {
         let mut old = deployment("ecs-svc/1", "ACTIVE", "web:1");
         old.set_rollout_state(DeploymentRolloutState::Failed);
         let mut service = service(3, vec![deployment("ecs-svc/2", "PRIMARY", "web:2"), old]);
-        assert_eq!(Watch::default().judge(&service), Verdict::Waiting);
+        assert_eq!(Watch::default().evaluate(&service), Verdict::Waiting);
         service.deployments[0].rollout_state_reason = Some("Rolling back to deploymentId 2.".to_owned());
-        assert_eq!(Watch::new(0, Story::Rollback).judge(&service), Verdict::Waiting);
-        assert!(matches!(Watch::default().judge(&service), Verdict::Failed(_)));
+        assert_eq!(Watch::new(0, EventScope::Rollback).evaluate(&service), Verdict::Waiting);
+        assert!(matches!(Watch::default().evaluate(&service), Verdict::Failed(_)));
     }
 
     #[test]
     fn a_forced_deployment_rolled_back_before_the_first_poll_fails() {
         let mut forced = deployment("ecs-svc/2", "PRIMARY", "web:1");
         forced.created_at = Some(prost_types::Timestamp { seconds: 200, nanos: 0 });
-        let mut watch = Watch { wanted: Some(forced), ..Watch::default() };
+        let mut watch = Watch { awaited: Some(forced), ..Watch::default() };
         let back = service(3, vec![deployment("ecs-svc/1", "PRIMARY", "web:1")]);
-        assert!(matches!(watch.judge(&back), Verdict::Failed(_)));
+        assert!(matches!(watch.evaluate(&back), Verdict::Failed(_)));
     }
 
     #[test]
@@ -384,9 +388,9 @@ mod tests {
         let mut service = service(0, vec![deployment("ecs-svc/1", "PRIMARY", "web:1")]);
         let mut watch = Watch::default();
         service.deployments[0].failed_attempts = Some(FAILED_ATTEMPTS);
-        assert_eq!(watch.judge(&service), Verdict::Waiting);
+        assert_eq!(watch.evaluate(&service), Verdict::Waiting);
         service.deployments[0].failed_attempts = Some(FAILED_ATTEMPTS + 1);
-        assert!(matches!(watch.judge(&service), Verdict::Failed(_)));
+        assert!(matches!(watch.evaluate(&service), Verdict::Failed(_)));
     }
 
     #[test]
@@ -396,7 +400,7 @@ mod tests {
         failed.rollout_state_reason =
             Some("ECS deployment circuit breaker: tasks failed to start.".to_owned());
         let expected = "deployment of web:2: ECS deployment circuit breaker: tasks failed to start.";
-        let verdict = Watch::default().judge(&service(0, vec![failed]));
+        let verdict = Watch::default().evaluate(&service(0, vec![failed]));
         assert_eq!(verdict, Verdict::Failed(expected.to_owned()));
     }
 
@@ -404,10 +408,10 @@ mod tests {
     fn stabilising_on_the_old_revision_fails_the_wait() {
         let mut watch = Watch::default();
         let new = deployment("ecs-svc/2", "PRIMARY", "web:2");
-        assert_eq!(watch.judge(&service(1, vec![new])), Verdict::Waiting);
+        assert_eq!(watch.evaluate(&service(1, vec![new])), Verdict::Waiting);
         let back = deployment("ecs-svc/3", "PRIMARY", "web:1");
         assert!(
-            matches!(watch.judge(&service(3, vec![back])), Verdict::Failed(reason) if reason.contains("web:1 instead of web:2"))
+            matches!(watch.evaluate(&service(3, vec![back])), Verdict::Failed(reason) if reason.contains("web:1 instead of web:2"))
         );
     }
 
@@ -415,7 +419,7 @@ mod tests {
     fn deleting_the_service_fails_the_wait() {
         let mut gone = service(3, vec![deployment("ecs-svc/1", "PRIMARY", "web:1")]);
         gone.status = Some("DRAINING".to_owned());
-        assert!(matches!(Watch::default().judge(&gone), Verdict::Failed(_)));
+        assert!(matches!(Watch::default().evaluate(&gone), Verdict::Failed(_)));
     }
 
     #[test]
@@ -430,13 +434,13 @@ mod tests {
         service.events = vec![event("b", 101), event("a", 100), event("before", 99)];
         let ids =
             |events: Vec<ServiceEvent>| events.iter().map(|event| event.id().to_owned()).collect::<Vec<_>>();
-        assert_eq!(ids(watch.news(&service)), ["a", "b"]);
+        assert_eq!(ids(watch.new_events(&service)), ["a", "b"]);
         service.events.insert(0, event("c", 102));
-        assert_eq!(ids(watch.news(&service)), ["c"]);
-        assert!(watch.news(&service).is_empty());
-        let mut watch = Watch::new(103_500, Story::SinceNow);
+        assert_eq!(ids(watch.new_events(&service)), ["c"]);
+        assert!(watch.new_events(&service).is_empty());
+        let mut watch = Watch::new(103_500, EventScope::SinceNow);
         service.events.insert(0, event("d", 103));
-        assert_eq!(ids(watch.news(&service)), ["d"]);
+        assert_eq!(ids(watch.new_events(&service)), ["d"]);
     }
 
     #[test]

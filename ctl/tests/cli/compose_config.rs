@@ -9,7 +9,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// A directory name that Compose has to normalise to get the project name.
-const FOLDER: &str = "My.Shop_1";
+const DIR_NAME: &str = "My.Shop_1";
 
 #[expect(clippy::print_stderr, reason = "says why the test is skipped")]
 fn docker_compose() -> Option<String> {
@@ -25,12 +25,12 @@ fn docker_compose() -> Option<String> {
 }
 
 /// Runs the command and returns the Compose model that it prints, without extension keys, or its error message.
-fn model(command: &mut Command, folder: &Path, variables: &[&str]) -> Result<Value, String> {
+fn model(command: &mut Command, dir: &Path, variables: &[&str]) -> Result<Value, String> {
     let variables = variables.iter().filter_map(|word| word.split_once('='));
     let output = command
-        .current_dir(folder)
+        .current_dir(dir)
         .env_clear()
-        .env("HOME", folder)
+        .env("HOME", dir)
         .envs(variables)
         .output()
         .expect("the command runs");
@@ -58,13 +58,13 @@ fn compare(projects: &str, is_valid: bool) {
     let mut wrong = Vec::new();
     for project in projects.trim_start_matches("=== ").split("\n=== ") {
         let root = tempfile::tempdir().expect("a temporary directory is created");
-        let folder = root.path().join(FOLDER);
+        let dir = root.path().join(DIR_NAME);
         let mut parts = project.split("\n--- ");
         let header: Vec<&str> = parts.next().expect("the project has a title").lines().collect();
         for (name, content) in
             parts.map(|part| part.split_once('\n').expect("the file name is followed by content"))
         {
-            let path = folder.join(name);
+            let path = dir.join(name);
             std::fs::create_dir_all(path.parent().expect("the path has a parent directory"))
                 .expect("the directory is created");
             std::fs::write(path, content).expect("the file is written");
@@ -73,10 +73,10 @@ fn compare(projects: &str, is_valid: bool) {
             let (variables, flags): (Vec<_>, Vec<_>) =
                 run.split(' ').skip(1).partition(|word| word.contains('='));
             let mut berth = Command::new(env!("CARGO_BIN_EXE_berth"));
-            let ours = model(berth.args(["apply", "--print-config"]).args(&flags), &folder, &variables);
+            let ours = model(berth.args(["apply", "--print-config"]).args(&flags), &dir, &variables);
             let theirs = model(
                 Command::new(&compose).args(&flags).args(["config", "--format", "json"]),
-                &folder,
+                &dir,
                 &variables,
             );
             let title = format!("{} {run} ", header[0]);

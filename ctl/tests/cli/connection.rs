@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use berth_proto::ecs::v1::Cluster;
 use tonic::Code;
 
-use crate::{Ran, Script, Stage, run_in};
+use crate::{CliOutput, Fixture, Script, run_in};
 
 fn clusters() -> Vec<Cluster> {
     ["default", "prod"]
@@ -24,7 +24,7 @@ fn clusters() -> Vec<Cluster> {
 
 #[tokio::test]
 async fn init_creates_working_credentials_and_is_idempotent() {
-    let stage = Stage::new(Script { clusters: clusters(), ..Script::default() }).await;
+    let stage = Fixture::new(Script { clusters: clusters(), ..Script::default() }).await;
     let before = std::fs::read(stage.home.path().join("admin.json")).expect("init wrote admin.json");
     let again = stage.berth("init").await;
     assert_eq!(again.code, 0);
@@ -61,7 +61,7 @@ async fn an_unreachable_endpoint_exits_with_3_and_prints_a_hint() {
 
 #[tokio::test]
 async fn the_next_controller_is_tried_when_one_is_unreachable() {
-    let stage = Stage::new(Script { clusters: clusters(), ..Script::default() }).await;
+    let stage = Fixture::new(Script { clusters: clusters(), ..Script::default() }).await;
     let ran = stage.berth(&format!("--endpoints 127.0.0.1:1,{} cluster list -o name", stage.address)).await;
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "default\nprod\n"), "{}", ran.stderr);
 }
@@ -69,13 +69,13 @@ async fn the_next_controller_is_tried_when_one_is_unreachable() {
 #[tokio::test]
 async fn a_read_is_retried_during_an_election() {
     let script = Script { clusters: clusters(), unavailable: AtomicUsize::new(3), ..Script::default() };
-    let ran = Stage::new(script).await.berth("cluster list -o name").await;
+    let ran = Fixture::new(script).await.berth("cluster list -o name").await;
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "default\nprod\n"), "{}", ran.stderr);
 }
 
 #[tokio::test]
 async fn a_wrong_key_exits_with_3() {
-    let stage = Stage::new(Script::default()).await;
+    let stage = Fixture::new(Script::default()).await;
     let ran = crate::berth(stage.home.path())
         .args(["cluster", "list"])
         .env("BERTH_ACCESS_KEY_ID", "BKA")
@@ -83,14 +83,14 @@ async fn a_wrong_key_exits_with_3() {
         .output()
         .await
         .expect("the binary runs");
-    let ran = Ran::from(ran);
+    let ran = CliOutput::from(ran);
     assert_eq!(ran.code, 3, "{}", ran.stderr);
     assert!(ran.stderr.contains("(UnrecognizedClientException)\nhint: "), "{}", ran.stderr);
 }
 
 #[tokio::test]
 async fn a_certificate_from_another_ca_exits_with_3() {
-    let stage = Stage::new(Script::default()).await;
+    let stage = Fixture::new(Script::default()).await;
     let other = tempfile::tempdir().expect("a temporary directory is created");
     let made = run_in(other.path(), &format!("init --endpoint {}", stage.address)).await;
     assert_eq!(made.code, 0, "{}", made.stderr);
@@ -101,8 +101,8 @@ async fn a_certificate_from_another_ca_exits_with_3() {
 
 #[tokio::test]
 async fn a_rejected_request_exits_with_1_and_prints_the_exception_and_a_hint() {
-    let refusal = Some((Code::NotFound, "ClusterNotFoundException", "Cluster not found."));
-    let ran = Stage::new(Script { refusal, ..Script::default() }).await.berth("service delete web").await;
+    let rejection = Some((Code::NotFound, "ClusterNotFoundException", "Cluster not found."));
+    let ran = Fixture::new(Script { rejection, ..Script::default() }).await.berth("service delete web").await;
     assert_eq!(ran.code, 1);
     assert!(
         ran.stderr
@@ -113,7 +113,7 @@ async fn a_rejected_request_exits_with_1_and_prints_the_exception_and_a_hint() {
 
 #[tokio::test]
 async fn describe_prints_existing_clusters_and_exits_with_1_for_missing_ones() {
-    let stage = Stage::new(Script { clusters: clusters(), ..Script::default() }).await;
+    let stage = Fixture::new(Script { clusters: clusters(), ..Script::default() }).await;
     let ran = stage.berth("cluster describe prod staging -o name").await;
     assert_eq!((ran.code, ran.stdout.as_str()), (1, "prod\n"));
     assert_eq!(
@@ -124,7 +124,7 @@ async fn describe_prints_existing_clusters_and_exits_with_1_for_missing_ones() {
 
 #[tokio::test]
 async fn profiles_can_be_created_selected_and_removed() {
-    let stage = Stage::new(Script { clusters: clusters(), ..Script::default() }).await;
+    let stage = Fixture::new(Script { clusters: clusters(), ..Script::default() }).await;
     let made = stage.berth("profile set far --endpoint 127.0.0.1:1 --use").await;
     assert_eq!(made.code, 0, "{}", made.stderr);
     assert_eq!(stage.berth("cluster list").await.code, 3);

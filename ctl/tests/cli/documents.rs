@@ -3,11 +3,11 @@
 use berth_proto::ecs::v1::Cluster;
 use serde_json::{Value, json};
 
-use crate::{Script, Stage, berth};
+use crate::{Fixture, Script, berth};
 
 #[tokio::test]
 async fn a_task_definition_registered_from_a_file_is_printed_as_json() {
-    let stage = Stage::new(Script::default()).await;
+    let stage = Fixture::new(Script::default()).await;
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/task-definitions/web.json");
     let ran = stage.berth(&format!("td register -f {file} --image app=web:v43 -o json")).await;
     assert_eq!(ran.code, 0, "{}", ran.stderr);
@@ -26,7 +26,7 @@ async fn a_task_definition_registered_from_a_file_is_printed_as_json() {
 #[tokio::test]
 async fn invalid_yaml_on_standard_input_exits_with_2() {
     use tokio::io::AsyncWriteExt as _;
-    let stage = Stage::new(Script::default()).await;
+    let stage = Fixture::new(Script::default()).await;
     let mut child = berth(stage.home.path())
         .args(["td", "register", "-f", "-"])
         .stdin(std::process::Stdio::piped())
@@ -49,7 +49,7 @@ async fn invalid_yaml_on_standard_input_exits_with_2() {
 
 #[tokio::test]
 async fn responses_are_printed_as_json_or_yaml() {
-    let stage = Stage::new(Script::default()).await;
+    let stage = Fixture::new(Script::default()).await;
     let ran = stage.berth("cluster create prod -o json").await;
     let response: Value = serde_json::from_str(&ran.stdout).expect("the output is JSON");
     assert_eq!(response, json!({"cluster": {"clusterName": "prod", "status": "ACTIVE"}}));
@@ -67,7 +67,7 @@ async fn a_closed_output_pipe_ends_the_command_silently() {
         cluster_arn: Some(format!("arn:aws:ecs:us-east-1:000000000000:cluster/cluster-{number}")),
         ..Cluster::default()
     };
-    let stage = Stage::new(Script { clusters: (0..20).map(cluster).collect(), ..Script::default() }).await;
+    let stage = Fixture::new(Script { clusters: (0..20).map(cluster).collect(), ..Script::default() }).await;
     let (reader, writer) = std::io::pipe().expect("a pipe is created");
     drop(reader);
     let output = berth(stage.home.path())

@@ -24,22 +24,22 @@ use tokio::process::Command;
 pub(crate) use server::Script;
 
 /// A test fixture: a mock server, and a Berth home directory with a profile that points to it.
-pub(crate) struct Stage {
+pub(crate) struct Fixture {
     pub(crate) home: TempDir,
     pub(crate) address: String,
     shutdown: Shutdown,
 }
 
 /// The exit code and output of one run of the CLI.
-pub(crate) struct Ran {
+pub(crate) struct CliOutput {
     pub(crate) code: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-// === impl Stage ===
+// === impl Fixture ===
 
-impl Stage {
+impl Fixture {
     /// Creates keys and a profile with `berth init`, as a user would, and starts a mock server that uses them.
     pub(crate) async fn new(script: Script) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory is created");
@@ -61,12 +61,12 @@ impl Stage {
     }
 
     /// Runs `berth` with these arguments, split at spaces.
-    pub(crate) async fn berth(&self, line: &str) -> Ran {
+    pub(crate) async fn berth(&self, line: &str) -> CliOutput {
         run_in(self.home.path(), line).await
     }
 }
 
-impl Drop for Stage {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.shutdown.trigger();
     }
@@ -84,13 +84,13 @@ pub(crate) fn berth(home: &Path) -> Command {
     command
 }
 
-pub(crate) async fn run_in(home: &Path, line: &str) -> Ran {
+pub(crate) async fn run_in(home: &Path, line: &str) -> CliOutput {
     berth(home).args(line.split_whitespace()).output().await.expect("the binary runs").into()
 }
 
-// === impl Ran ===
+// === impl CliOutput ===
 
-impl From<Output> for Ran {
+impl From<Output> for CliOutput {
     fn from(output: Output) -> Self {
         Self {
             code: output.status.code().unwrap_or(-1),

@@ -3,7 +3,7 @@
 use berth_proto::agent::v1::{LogChunk, LogSource};
 use berth_proto::ecs::v1::{Container, Task};
 
-use crate::{Script, Stage};
+use crate::{Fixture, Script};
 
 const ID: &str = "0123456789abcdef0123456789abcdef";
 
@@ -46,7 +46,7 @@ fn ran(status: &str, exit_code: Option<i32>) -> Script {
 async fn run_prints_the_output_and_returns_the_container_exit_code() {
     let script = ran("STOPPED", Some(3));
     let calls = script.calls.clone();
-    let stage = Stage::new(script).await;
+    let stage = Fixture::new(script).await;
     let ran = stage.berth("run --image alpine -- sh -c something").await;
     assert_eq!((ran.code, ran.stdout.as_str()), (3, "hello\nworld\n"), "{}", ran.stderr);
     let calls = calls.lock().await;
@@ -64,7 +64,7 @@ async fn run_prints_the_output_and_returns_the_container_exit_code() {
 async fn run_registers_one_task_definition_per_image() {
     let script = ran("STOPPED", Some(0));
     let calls = script.calls.clone();
-    let stage = Stage::new(script).await;
+    let stage = Fixture::new(script).await;
     for _ in 0..2 {
         assert_eq!(stage.berth("run --image alpine --detach -q").await.code, 0);
     }
@@ -77,14 +77,14 @@ async fn run_registers_one_task_definition_per_image() {
 async fn a_task_that_cannot_start_exits_with_5() {
     let mut script = ran("STOPPED", None);
     script.tasks.remove(2);
-    let ran = Stage::new(script).await.berth("run --image alpine").await;
+    let ran = Fixture::new(script).await.berth("run --image alpine").await;
     assert_eq!(ran.code, 5, "{}", ran.stderr);
     assert!(ran.stderr.contains("error: task 0123456789ab did not run: Essential container in task exited"));
 }
 
 #[tokio::test]
 async fn tasks_are_listed_and_found_by_id_prefix() {
-    let stage = Stage::new(Script { tasks: [task("RUNNING", None)].into(), ..Script::default() }).await;
+    let stage = Fixture::new(Script { tasks: [task("RUNNING", None)].into(), ..Script::default() }).await;
     let listed = stage.berth("ps -o name").await;
     assert_eq!(listed.stdout, format!("{ID}\n"));
     let described = stage.berth("task describe 0123456789ab -o name").await;
@@ -97,7 +97,8 @@ async fn tasks_are_listed_and_found_by_id_prefix() {
 #[tokio::test]
 async fn log_lines_of_a_service_are_prefixed_with_task_and_container() {
     let log = vec![chunk(LogSource::Stdout, "one\ntwo\n"), chunk(LogSource::Stderr, "bad\n")];
-    let stage = Stage::new(Script { tasks: [task("RUNNING", None)].into(), log, ..Script::default() }).await;
+    let stage =
+        Fixture::new(Script { tasks: [task("RUNNING", None)].into(), log, ..Script::default() }).await;
     let ran = stage.berth(&format!("logs {ID}")).await;
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "one\ntwo\nbad\n"), "{}", ran.stderr);
     let ran = stage.berth("logs service/web").await;

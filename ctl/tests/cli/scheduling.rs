@@ -9,8 +9,8 @@ use berth_proto::scheduler::v1::{
     Blocker, Drain, DrainPhase, ExplainResponse, Move, Reason, RebalanceResponse, RefusalGroup, Verdict,
 };
 
-use crate::server::scheduler::Answers;
-use crate::{Script, Stage};
+use crate::server::scheduler::Responses;
+use crate::{Fixture, Script};
 
 const ID: &str = "0123456789abcdef0123456789abcdef";
 
@@ -18,7 +18,7 @@ fn instance(number: u32) -> String {
     format!("arn:aws:ecs:us-east-1:000000000000:container-instance/default/{number:032x}")
 }
 
-fn scripted(scheduling: Answers) -> Script {
+fn scripted(scheduling: Responses) -> Script {
     Script { scheduling, ..Script::default() }
 }
 
@@ -35,7 +35,7 @@ fn task(last_status: &str) -> Task {
 async fn a_queued_run_sends_its_priority_and_timeout() {
     let script = Script { tasks: [vec![task("PROVISIONING")]].into(), ..Script::default() };
     let calls = script.calls.clone();
-    let stage = Stage::new(script).await;
+    let stage = Fixture::new(script).await;
     let line = "task run batch --queue --priority -5 --queue-timeout 10m";
     let ran = stage.berth(line).await;
     assert_eq!(ran.code, 0, "{}", ran.stderr);
@@ -46,7 +46,7 @@ async fn a_queued_run_sends_its_priority_and_timeout() {
 
 #[tokio::test]
 async fn priority_and_queue_timeout_require_the_queue_flag() {
-    let stage = Stage::new(Script::default()).await;
+    let stage = Fixture::new(Script::default()).await;
     for line in ["task run batch --priority 5", "run batch --queue-timeout 10m"] {
         let ran = stage.berth(line).await;
         assert_eq!(ran.code, 2, "{line}: {}", ran.stderr);
@@ -59,8 +59,8 @@ async fn task_describe_shows_the_placement_reason_and_priority() {
     let summary = "2 of 3 instances were eligible (excluded: 1: memory).";
     let decision = PlacementDecision { summary: Some(summary.to_owned()), ..PlacementDecision::default() };
     let queue = QueueStatus { priority: Some(7), expires_at: None };
-    let told = Task { placement_decision: Some(decision), queue: Some(queue), ..task("STOPPED") };
-    let stage = Stage::new(Script { tasks: [vec![told]].into(), ..Script::default() }).await;
+    let reported = Task { placement_decision: Some(decision), queue: Some(queue), ..task("STOPPED") };
+    let stage = Fixture::new(Script { tasks: [vec![reported]].into(), ..Script::default() }).await;
     let ran = stage.berth(&format!("task describe {ID}")).await;
     assert!(ran.stdout.contains(summary) && ran.stdout.contains("priority 7"), "{}", ran.stdout);
 }
@@ -73,21 +73,21 @@ async fn explain_shows_a_verdict_for_every_instance() {
         availability_zone: "a".to_owned(),
         reasons,
     };
-    let explained = ExplainResponse {
+    let explanation = ExplainResponse {
         summary: "A task would be placed.".to_owned(),
         chosen_container_instance_arn: instance(1),
         verdicts: vec![verdict(1, vec![]), verdict(2, vec![refused])],
         groups: vec![RefusalGroup { reason: "cpu".to_owned(), instances: 1 }],
         ..ExplainResponse::default()
     };
-    let script = scripted(Answers { explained, ..Answers::default() });
+    let script = scripted(Responses { explanation, ..Responses::default() });
     let calls = script.calls.clone();
-    let stage = Stage::new(script).await;
+    let stage = Fixture::new(script).await;
     for line in ["task explain --run web", "service explain web"] {
         let ran = stage.berth(line).await;
-        let told =
+        let reported =
             ["A task would be placed.", "Rejected by 1 instance: cpu.", "chosen", "cpu 512 needed, 300 free"];
-        assert!(told.iter().all(|text| ran.stdout.contains(text)), "{line}: {}", ran.stdout);
+        assert!(reported.iter().all(|text| ran.stdout.contains(text)), "{line}: {}", ran.stdout);
     }
     let calls = calls.lock().await;
     assert!(
@@ -111,20 +111,20 @@ async fn a_drain_shows_the_tasks_that_block_it() {
         blockers: vec![blocker],
         ..Drain::default()
     };
-    let script = scripted(Answers { drains: vec![drain], ..Answers::default() });
+    let script = scripted(Responses { drains: vec![drain], ..Responses::default() });
     let calls = script.calls.clone();
-    let stage = Stage::new(script).await;
+    let stage = Fixture::new(script).await;
     let ran = stage.berth(&format!("instance drain {:032x} --deadline 90s --stop-standalone", 1)).await;
-    let told = ["DRAINING", "1/3", "its replacement cannot be placed"];
-    assert!(told.iter().all(|text| ran.stdout.contains(text)), "{} {}", ran.stdout, ran.stderr);
+    let reported = ["DRAINING", "1/3", "its replacement cannot be placed"];
+    assert!(reported.iter().all(|text| ran.stdout.contains(text)), "{} {}", ran.stdout, ran.stderr);
     assert!(calls.lock().await.contains(&"DrainInstances Some(90) true".to_owned()));
 }
 
 #[tokio::test]
 async fn an_interruption_can_be_started_and_ended() {
-    let script = scripted(Answers::default());
+    let script = scripted(Responses::default());
     let calls = script.calls.clone();
-    let stage = Stage::new(script).await;
+    let stage = Fixture::new(script).await;
     for (flag, end) in [("", false), (" --end", true)] {
         let ran = stage.berth(&format!("instance interrupt {:032x}{flag}", 1)).await;
         assert_eq!(ran.code, 0, "{}", ran.stderr);
@@ -147,9 +147,9 @@ async fn a_rebalance_dry_run_shows_moves_and_skipped_services() {
         moves: vec![one],
         held_back: vec!["api: it is not in a steady state".to_owned()],
     };
-    let script = scripted(Answers { rebalance, ..Answers::default() });
+    let script = scripted(Responses { rebalance, ..Responses::default() });
     let calls = script.calls.clone();
-    let stage = Stage::new(script).await;
+    let stage = Fixture::new(script).await;
     let ran = stage.berth("service rebalance --dry-run").await;
     assert!(ran.stdout.contains("zone a has 3 tasks, b has 1"), "{}", ran.stdout);
     assert!(ran.stderr.contains("api: it is not in a steady state"), "{}", ran.stderr);
@@ -179,9 +179,9 @@ fn deployment(
 async fn continue_works_only_on_a_paused_deployment() {
     let waits =
         deployment(ServiceDeploymentStatus::InProgress, Some(DeploymentLifecycleHookStatus::AwaitingAction));
-    let script = scripted(Answers { deployments: vec![waits], ..Answers::default() });
+    let script = scripted(Responses { deployments: vec![waits], ..Responses::default() });
     let calls = script.calls.clone();
-    let stage = Stage::new(script).await;
+    let stage = Fixture::new(script).await;
     assert_eq!(stage.berth("service continue web").await.code, 0);
     assert_eq!(stage.berth("service continue web --rollback").await.code, 0);
     let calls = calls.lock().await;
@@ -191,7 +191,7 @@ async fn continue_works_only_on_a_paused_deployment() {
         ["ContinueServiceDeployment hook-1 Continue", "ContinueServiceDeployment hook-1 Rollback"]
     );
     let over = deployment(ServiceDeploymentStatus::Successful, None);
-    let stage = Stage::new(scripted(Answers { deployments: vec![over], ..Answers::default() })).await;
+    let stage = Fixture::new(scripted(Responses { deployments: vec![over], ..Responses::default() })).await;
     let ran = stage.berth("service continue web").await;
     assert_eq!(ran.code, 1);
     assert!(ran.stderr.contains("the deployment of web is not awaiting approval"), "{}", ran.stderr);
@@ -200,9 +200,9 @@ async fn continue_works_only_on_a_paused_deployment() {
 #[tokio::test]
 async fn a_deployment_in_progress_is_listed_and_can_be_rolled_back() {
     let under_way = deployment(ServiceDeploymentStatus::InProgress, None);
-    let script = scripted(Answers { deployments: vec![under_way], ..Answers::default() });
+    let script = scripted(Responses { deployments: vec![under_way], ..Responses::default() });
     let calls = script.calls.clone();
-    let stage = Stage::new(script).await;
+    let stage = Fixture::new(script).await;
     let ran = stage.berth("service deployments web").await;
     assert!(ran.code == 0 && ran.stdout.contains("IN_PROGRESS"), "{} {}", ran.stdout, ran.stderr);
     assert_eq!(stage.berth("service rollback web").await.code, 0);

@@ -42,12 +42,12 @@ pub(crate) struct Script {
     pub(crate) tasks: VecDeque<Vec<Task>>,
     pub(crate) task_definition: Option<TaskDefinition>,
     pub(crate) log: Vec<LogChunk>,
-    pub(crate) conduit: Vec<ConduitOutput>,
+    pub(crate) exec_output: Vec<ConduitOutput>,
     pub(crate) events: Vec<Event>,
     pub(crate) backup: Vec<u8>,
     /// If set, every call is rejected with this gRPC code, exception name and message.
-    pub(crate) refusal: Option<(Code, &'static str, &'static str)>,
-    pub(crate) scheduling: scheduler::Answers,
+    pub(crate) rejection: Option<(Code, &'static str, &'static str)>,
+    pub(crate) scheduling: scheduler::Responses,
     /// The calls received so far, with their main arguments, for the test to inspect.
     pub(crate) calls: Arc<Mutex<Vec<String>>>,
     /// The number of initial calls that fail with `UNAVAILABLE`.
@@ -60,7 +60,7 @@ struct Server(Arc<Mutex<Script>>);
 type Stream<T> = Pin<Box<dyn futures::Stream<Item = Result<T, Status>> + Send>>;
 
 /// Builds an error status in the format that controllers send.
-pub(crate) fn refused(code: Code, exception: &str, message: &str) -> Status {
+pub(crate) fn error_status(code: Code, exception: &str, message: &str) -> Status {
     Status::with_error_details(code, message, ErrorDetails::with_error_info(exception, "berth.ecs", []))
 }
 
@@ -69,7 +69,11 @@ pub(crate) fn routes(script: Script, identity: ClusterIdentity) -> Routes {
     let key = identity.admin_key;
     let check = move |request: Request<()>| -> Result<Request<()>, Status> {
         let unknown = |_| {
-            refused(Code::Unauthenticated, "UnrecognizedClientException", "The security token is invalid.")
+            error_status(
+                Code::Unauthenticated,
+                "UnrecognizedClientException",
+                "The security token is invalid.",
+            )
         };
         let token = token::bearer(request.metadata()).map_err(unknown)?;
         token::verify(token, &key.secret_access_key, Clock::system().unix_ms()).map_err(unknown)?;
@@ -85,11 +89,11 @@ pub(crate) fn routes(script: Script, identity: ClusterIdentity) -> Routes {
         .add_service(AdminServer::with_interceptor(server, check))
 }
 
-fn next<T: Clone + Default>(answers: &mut VecDeque<T>) -> T {
-    if answers.len() > 1 {
-        answers.pop_front().unwrap_or_default()
+fn next<T: Clone + Default>(responses: &mut VecDeque<T>) -> T {
+    if responses.len() > 1 {
+        responses.pop_front().unwrap_or_default()
     } else {
-        answers.front().cloned().unwrap_or_default()
+        responses.front().cloned().unwrap_or_default()
     }
 }
 
@@ -97,7 +101,7 @@ fn next<T: Clone + Default>(answers: &mut VecDeque<T>) -> T {
 
 impl Server {
     /// Records a call, and returns an error if the script is set to fail it. Otherwise returns the locked script.
-    async fn called(&self, call: String) -> Result<tokio::sync::MutexGuard<'_, Script>, Status> {
+    async fn record_call(&self, call: String) -> Result<tokio::sync::MutexGuard<'_, Script>, Status> {
         let script = self.0.lock().await;
         script.calls.lock().await.push(call);
         let left = script.unavailable.load(Ordering::Relaxed);
@@ -105,8 +109,8 @@ impl Server {
             script.unavailable.store(left - 1, Ordering::Relaxed);
             return Err(Status::unavailable("no leader is known"));
         }
-        match script.refusal {
-            Some((code, exception, message)) => Err(refused(code, exception, message)),
+        match script.rejection {
+            Some((code, exception, message)) => Err(error_status(code, exception, message)),
             None => Ok(script),
         }
     }
@@ -129,7 +133,7 @@ impl Clusters for Server {
         &self,
         request: Request<CreateClusterRequest>,
     ) -> Result<Response<CreateClusterResponse>, Status> {
-        drop(self.called("CreateCluster".to_owned()).await?);
+        drop(self.record_call("CreateCluster".to_owned()).await?);
         let cluster_name = request.into_inner().cluster_name;
         let cluster = Cluster { cluster_name, status: Some("ACTIVE".to_owned()), ..Cluster::default() };
         Ok(Response::new(CreateClusterResponse { cluster: Some(cluster) }))
@@ -139,7 +143,7 @@ impl Clusters for Server {
         &self,
         request: Request<DescribeClustersRequest>,
     ) -> Result<Response<DescribeClustersResponse>, Status> {
-        let script = self.called("DescribeClusters".to_owned()).await?;
+        let script = self.record_call("DescribeClusters".to_owned()).await?;
         let mut response = DescribeClustersResponse::default();
         for name in request.into_inner().clusters {
             match script.clusters.iter().find(|one| one.cluster_name() == name || one.cluster_arn() == name) {
@@ -159,7 +163,7 @@ impl Clusters for Server {
         request: Request<ListClustersRequest>,
     ) -> Result<Response<ListClustersResponse>, Status> {
         // Return one cluster per page, so that every listing exercises pagination.
-        let script = self.called("ListClusters".to_owned()).await?;
+        let script = self.record_call("ListClusters".to_owned()).await?;
         let page: usize = request.into_inner().next_token().parse().unwrap_or_default();
         let cluster_arns =
             script.clusters.get(page).map(|one| one.cluster_arn().to_owned()).into_iter().collect();
@@ -179,7 +183,7 @@ impl Services for Server {
         &self,
         _request: Request<DescribeServicesRequest>,
     ) -> Result<Response<DescribeServicesResponse>, Status> {
-        let mut script = self.called("DescribeServices".to_owned()).await?;
+        let mut script = self.record_call("DescribeServices".to_owned()).await?;
         Ok(Response::new(DescribeServicesResponse {
             services: next(&mut script.services),
             failures: Vec::new(),
@@ -191,7 +195,7 @@ impl Services for Server {
         request: Request<UpdateServiceRequest>,
     ) -> Result<Response<UpdateServiceResponse>, Status> {
         let mut script =
-            self.called(format!("UpdateService {:?}", request.into_inner().desired_count)).await?;
+            self.record_call(format!("UpdateService {:?}", request.into_inner().desired_count)).await?;
         Ok(Response::new(UpdateServiceResponse { service: next(&mut script.services).into_iter().next() }))
     }
 
@@ -199,7 +203,7 @@ impl Services for Server {
         &self,
         _request: Request<DeleteServiceRequest>,
     ) -> Result<Response<DeleteServiceResponse>, Status> {
-        drop(self.called("DeleteService".to_owned()).await?);
+        drop(self.record_call("DeleteService".to_owned()).await?);
         Ok(Response::new(DeleteServiceResponse::default()))
     }
 
@@ -225,7 +229,7 @@ impl Tasks for Server {
             .map(|queue| format!(" queued at {} for {} s", queue.priority(), queue.timeout_seconds()));
         let (definition, command) = (request.task_definition(), command.join(" "));
         let call = format!("RunTask {definition} {command}{}", queue.unwrap_or_default());
-        let mut script = self.called(call).await?;
+        let mut script = self.record_call(call).await?;
         assert!(!request.client_token().is_empty(), "a run can be repeated");
         Ok(Response::new(RunTaskResponse { tasks: next(&mut script.tasks), failures: Vec::new() }))
     }
@@ -234,7 +238,7 @@ impl Tasks for Server {
         &self,
         _request: Request<DescribeTasksRequest>,
     ) -> Result<Response<DescribeTasksResponse>, Status> {
-        let mut script = self.called("DescribeTasks".to_owned()).await?;
+        let mut script = self.record_call("DescribeTasks".to_owned()).await?;
         Ok(Response::new(DescribeTasksResponse { tasks: next(&mut script.tasks), failures: Vec::new() }))
     }
 
@@ -242,7 +246,7 @@ impl Tasks for Server {
         &self,
         _request: Request<ListTasksRequest>,
     ) -> Result<Response<ListTasksResponse>, Status> {
-        let script = self.called("ListTasks".to_owned()).await?;
+        let script = self.record_call("ListTasks".to_owned()).await?;
         let tasks = script.tasks.front().cloned().unwrap_or_default();
         let task_arns = tasks.iter().map(|task| task.task_arn().to_owned()).collect();
         Ok(Response::new(ListTasksResponse { task_arns, next_token: None }))
@@ -260,7 +264,7 @@ impl TaskDefinitions for Server {
         request: Request<RegisterTaskDefinitionRequest>,
     ) -> Result<Response<RegisterTaskDefinitionResponse>, Status> {
         let request = request.into_inner();
-        let mut script = self.called(format!("RegisterTaskDefinition {}", request.family())).await?;
+        let mut script = self.record_call(format!("RegisterTaskDefinition {}", request.family())).await?;
         let definition = TaskDefinition {
             task_definition_arn: Some(format!(
                 "arn:aws:ecs:us-east-1:000000000000:task-definition/{}:1",
@@ -283,15 +287,17 @@ impl TaskDefinitions for Server {
         &self,
         _request: Request<DescribeTaskDefinitionRequest>,
     ) -> Result<Response<DescribeTaskDefinitionResponse>, Status> {
-        let script = self.called("DescribeTaskDefinition".to_owned()).await?;
+        let script = self.record_call("DescribeTaskDefinition".to_owned()).await?;
         match &script.task_definition {
             Some(definition) => Ok(Response::new(DescribeTaskDefinitionResponse {
                 task_definition: Some(definition.clone()),
                 tags: Vec::new(),
             })),
-            None => {
-                Err(refused(Code::InvalidArgument, "ClientException", "Unable to describe task definition."))
-            }
+            None => Err(error_status(
+                Code::InvalidArgument,
+                "ClientException",
+                "Unable to describe task definition.",
+            )),
         }
     }
 
@@ -313,7 +319,7 @@ impl Admin for Server {
         &self,
         _request: Request<SaveBackupRequest>,
     ) -> Result<Response<Self::SaveBackupStream>, Status> {
-        let script = self.called("SaveBackup".to_owned()).await?;
+        let script = self.record_call("SaveBackup".to_owned()).await?;
         let parts = script.backup.chunks(100).map(|data| Ok(BackupPart { data: data.to_vec() }));
         Ok(Response::new(Box::pin(futures::stream::iter(parts.collect::<Vec<_>>()))))
     }
@@ -326,8 +332,9 @@ impl Admin for Server {
         let Some(conduit_request::Message::Start(start)) = first else {
             return Err(Status::invalid_argument("the first message says what is wanted"));
         };
-        let script = self.called(format!("OpenConduit {} force={}", start.task, start.force)).await?;
-        let outputs: Vec<Result<ConduitOutput, Status>> = script.conduit.iter().cloned().map(Ok).collect();
+        let script = self.record_call(format!("OpenConduit {} force={}", start.task, start.force)).await?;
+        let outputs: Vec<Result<ConduitOutput, Status>> =
+            script.exec_output.iter().cloned().map(Ok).collect();
         Ok(Response::new(Box::pin(futures::stream::iter(outputs))))
     }
 
@@ -335,7 +342,7 @@ impl Admin for Server {
         &self,
         _request: Request<WatchEventsRequest>,
     ) -> Result<Response<Self::WatchEventsStream>, Status> {
-        let script = self.called("WatchEvents".to_owned()).await?;
+        let script = self.record_call("WatchEvents".to_owned()).await?;
         let events: Vec<Result<Event, Status>> = script.events.iter().cloned().map(Ok).collect();
         Ok(Response::new(Box::pin(futures::stream::iter(events))))
     }
@@ -344,7 +351,7 @@ impl Admin for Server {
         &self,
         _request: Request<ReadLogsRequest>,
     ) -> Result<Response<Self::ReadLogsStream>, Status> {
-        let script = self.called("ReadLogs".to_owned()).await?;
+        let script = self.record_call("ReadLogs".to_owned()).await?;
         let chunks: Vec<Result<LogChunk, Status>> = script.log.iter().cloned().map(Ok).collect();
         Ok(Response::new(Box::pin(futures::stream::iter(chunks))))
     }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use berth_proto::admin::v1::Event;
 use berth_proto::ecs::v1::{Deployment, DeploymentRolloutState, Service, ServiceEvent};
 
-use crate::{Script, Stage};
+use crate::{Fixture, Script};
 
 fn time(seconds: i64) -> Option<prost_types::Timestamp> {
     Some(prost_types::Timestamp { seconds, nanos: 0 })
@@ -44,7 +44,7 @@ fn script(services: Vec<Service>) -> Script {
 
 #[tokio::test]
 async fn a_wait_prints_progress_and_service_events() {
-    let stage = Stage::new(script(vec![service(0), service(1), service(1), service(2)])).await;
+    let stage = Fixture::new(script(vec![service(0), service(1), service(1), service(2)])).await;
     let ran = stage.berth("service wait web --timeout 30s").await;
     assert_eq!((ran.code, ran.stdout.as_str()), (0, ""), "{}", ran.stderr);
     let expected = "\
@@ -58,7 +58,7 @@ web: 1/2 running, 1 pending
 
 #[tokio::test]
 async fn a_wait_that_times_out_exits_with_4() {
-    let ran = Stage::new(script(vec![service(1)])).await.berth("service wait web --timeout 300ms").await;
+    let ran = Fixture::new(script(vec![service(1)])).await.berth("service wait web --timeout 300ms").await;
     assert_eq!(ran.code, 4, "{}", ran.stderr);
     assert!(
         ran.stderr
@@ -72,7 +72,7 @@ async fn a_failed_deployment_exits_with_5() {
     failed.deployments[0].rollout_state = Some(DeploymentRolloutState::Failed.into());
     failed.deployments[0].rollout_state_reason =
         Some("ECS deployment circuit breaker: tasks failed to start.".to_owned());
-    let ran = Stage::new(script(vec![service(0), failed])).await.berth("service wait web").await;
+    let ran = Fixture::new(script(vec![service(0), failed])).await.berth("service wait web").await;
     assert_eq!(ran.code, 5, "{}", ran.stderr);
     assert!(ran.stderr.contains(
         "error: service web: deployment of web:7: ECS deployment circuit breaker: tasks failed to start.\nhint: "
@@ -83,7 +83,7 @@ async fn a_failed_deployment_exits_with_5() {
 async fn scale_sends_the_count_and_waits_with_the_wait_flag() {
     let script = script(vec![service(1), service(2)]);
     let calls = script.calls.clone();
-    let ran = Stage::new(script).await.berth("service scale web 2 --wait -q -o name").await;
+    let ran = Fixture::new(script).await.berth("service scale web 2 --wait -q -o name").await;
     assert_eq!((ran.code, ran.stdout.as_str(), ran.stderr.as_str()), (0, "web\n", ""));
     assert_eq!(calls.lock().await[0], "UpdateService Some(2)");
 }
@@ -99,7 +99,7 @@ async fn events_are_printed_as_text_lines_or_json_records() {
         message: "has reached a steady state.".to_owned(),
         service: "web".to_owned(),
     };
-    let stage = Stage::new(Script { events: vec![event], ..Script::default() }).await;
+    let stage = Fixture::new(Script { events: vec![event], ..Script::default() }).await;
     let ran = stage.berth("events").await;
     assert_eq!(ran.stdout, "01:01:01  service/web                     has reached a steady state.\n");
     let ran = stage.berth("events -o json").await;

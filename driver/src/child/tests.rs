@@ -46,7 +46,7 @@ async fn dropping_the_call_kills_grandchildren() {
 
 #[tokio::test]
 async fn a_background_process_survives_and_is_not_waited_for() {
-    let pid = succeed(&mut shell("sleep 600 & echo $!"), &[], LONG).await.unwrap();
+    let pid = run_checked(&mut shell("sleep 600 & echo $!"), &[], LONG).await.unwrap();
     assert!(is_running(&pid));
-    succeed(&mut shell(&format!("kill {pid}")), &[], LONG).await.unwrap();
+    run_checked(&mut shell(&format!("kill {pid}")), &[], LONG).await.unwrap();
 }

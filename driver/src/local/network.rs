@@ -27,7 +27,7 @@ pub(super) async fn up(subnet: Subnet, owner: &Path, ports: &[u16], masquerade: 
     if !claim.is_symlink() {
         let mut routes = init::command("ip");
         routes.args(["-4", "route", "show", "root", &subnet.to_string()]);
-        if let Some(route) = child::succeed(&mut routes, &[], COMMAND_TIMEOUT).await?.lines().next() {
+        if let Some(route) = child::run_checked(&mut routes, &[], COMMAND_TIMEOUT).await?.lines().next() {
             return Err(in_use(format!("the route {}", route.trim())));
         }
     }

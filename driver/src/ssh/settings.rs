@@ -11,7 +11,7 @@ use crate::contract::{Create, Shape};
 use crate::{bootstrap, shape};
 
 /// The maximum size of a pool. It is limited because `create` and `list` connect to every machine.
-const MACHINES: usize = 256;
+const MAX_MACHINES: usize = 256;
 /// The default time that a machine may take to boot. It is one minute shorter than the default timeout of `create`.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(240);
 
@@ -69,8 +69,8 @@ pub(super) struct Member {
 
 impl Settings {
     pub(super) fn members(&self) -> Result<Vec<Member>, String> {
-        if !(1..=MACHINES).contains(&self.machines.len()) {
-            return Err(format!("a pool has 1 to {MACHINES} machines"));
+        if !(1..=MAX_MACHINES).contains(&self.machines.len()) {
+            return Err(format!("a pool has 1 to {MAX_MACHINES} machines"));
         }
         if let Some((name, _)) = self.shapes.iter().find(|(_, it)| it.max.is_some() || !it.zones.is_empty()) {
             return Err(format!("shape {name}: max and zones follow from the machines, and cannot be set"));
@@ -162,7 +162,7 @@ impl Settings {
 // === impl Member ===
 
 impl Member {
-    pub(super) fn suits(&self, request: &Create) -> bool {
+    pub(super) fn matches(&self, request: &Create) -> bool {
         self.shape == request.shape
             && self.zone.as_ref().is_none_or(|zone| request.zone.is_empty() || *zone == request.zone)
     }
@@ -202,7 +202,7 @@ mod tests {
         );
         let request = Create { shape: "s".to_owned(), zone: "y".to_owned(), ..Create::default() };
         let suited: Vec<_> =
-            members.iter().filter(|it| it.suits(&request)).map(|it| it.host.as_str()).collect();
+            members.iter().filter(|it| it.matches(&request)).map(|it| it.host.as_str()).collect();
         assert_eq!(suited, ["b", "c"]);
     }
 

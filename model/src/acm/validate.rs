@@ -14,10 +14,10 @@ use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted};
 
 /// The maximum number of domain names in a certificate. Source: ACM user guide, "Quotas".
-const NAMES: usize = 10;
+const MAX_DOMAIN_NAMES: usize = 10;
 /// The key algorithm of every requested certificate. Requests may also name AWS's default, `AWS_KEY_ALGORITHM`, but
 /// that value is only echoed in responses.
 const KEY_ALGORITHM: &str = "EC_prime256v1";
@@ -26,11 +26,11 @@ const NOT_EXPORTABLE: &str = "DISABLED";
 const LOGGED: &str = "ENABLED";
 
 /// The maximum page size. Source: ACM API, `ListCertificates.MaxItems`.
-const MOST_PER_PAGE: i32 = 1_000;
+const MAX_PAGE_SIZE: i32 = 1_000;
 
 /// A certificate to import, already parsed and with its private key encrypted.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Brought {
+pub struct ImportedCertificate {
     /// The certificate's id, which is part of the encryption context of its private key.
     pub id: String,
     /// The details parsed from the certificate.
@@ -47,13 +47,13 @@ pub struct Brought {
 /// certificate is replaced.
 pub fn import(
     request: &pb::ImportCertificateRequest,
-    brought: &Brought,
+    imported_certificate: &ImportedCertificate,
     view: &State,
     admission: &Admission,
 ) -> Accepted<String> {
     let tags = of_pairs(request.tags.iter().map(|tag| (tag.key(), tag.value())))?;
     let known = if request.certificate_arn().is_empty() {
-        check_number(view)?;
+        check_quota(view)?;
         None
     } else {
         if !tags.is_empty() {
@@ -68,11 +68,11 @@ pub fn import(
         Some(known)
     };
     let certificate = Certificate {
-        id: brought.id.clone(),
-        spec: Wire::new(brought.spec.clone()),
-        body_pem: brought.body_pem.clone(),
-        chain_pem: brought.chain_pem.clone(),
-        sealed_key: brought.sealed_key.clone(),
+        id: imported_certificate.id.clone(),
+        spec: Wire::new(imported_certificate.spec.clone()),
+        body_pem: imported_certificate.body_pem.clone(),
+        chain_pem: imported_certificate.chain_pem.clone(),
+        sealed_key: imported_certificate.sealed_key.clone(),
         created_at: known.map_or(admission.now, |known| known.created_at),
         imported_at: admission.now,
         tags: known.map_or(tags, |known| known.tags.clone()),
@@ -90,7 +90,7 @@ pub fn request(
     id: &str,
     view: &State,
     admission: &Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let hosted = admission.installation.route53();
     let is_private = !admission.has_issuer;
     let names = names(request, is_private)?;
@@ -119,7 +119,7 @@ pub fn request(
     if let Some(known) = view.certificates().find(is_same) {
         return Ok((arn(&known.id, view.scope()), None));
     }
-    check_number(view)?;
+    check_quota(view)?;
     let spec = pb::CertificateDetail {
         domain_name: names.first().cloned(),
         subject_alternative_names: names.clone(),
@@ -128,7 +128,7 @@ pub fn request(
     };
     let method = if request.validation_method() == "HTTP" { "HTTP" } else { "DNS" };
     let is_hosted = hosted.zones().any(|zone| names.iter().any(|name| zone.contains(name)));
-    let asked = acm::Request {
+    let requested = acm::Request {
         names,
         method: method.to_owned(),
         token: token.to_owned(),
@@ -143,7 +143,7 @@ pub fn request(
         created_at: admission.now,
         tags: of_pairs(request.tags.iter().map(|tag| (tag.key(), tag.value())))?,
         generation: 1,
-        request: Some(asked),
+        request: Some(requested),
         ..Certificate::default()
     };
     Ok((arn(&certificate.id, view.scope()), Some(put(certificate))))
@@ -176,13 +176,13 @@ fn names(request: &pb::RequestCertificateRequest, allows_wildcards: bool) -> Res
             names.push(name);
         }
     }
-    if names.len() > NAMES {
-        return refuse(format!("A certificate can have at most {NAMES} names."));
+    if names.len() > MAX_DOMAIN_NAMES {
+        return refuse(format!("A certificate can have at most {MAX_DOMAIN_NAMES} names."));
     }
     Ok(names)
 }
 
-fn check_number(view: &State) -> Result<(), ApiError> {
+fn check_quota(view: &State) -> Result<(), ApiError> {
     if view.certificates().count() < CERTIFICATES {
         return Ok(());
     }
@@ -208,7 +208,7 @@ pub fn describe(
     view: &State,
     now: Timestamp,
 ) -> Result<pb::CertificateDetail, ApiError> {
-    find(request.certificate_arn(), view).map(|found| shown(found, view, now))
+    find(request.certificate_arn(), view).map(|found| render(found, view, now))
 }
 
 /// Returns the validation status and DNS record for each domain name of a requested certificate. ACME validation only
@@ -216,7 +216,7 @@ pub fn describe(
 fn validations(certificate: &Certificate, now: Timestamp) -> Vec<pb::DomainValidation> {
     let status = match certificate.is_issued() {
         true => "SUCCESS",
-        false if certificate.is_given_up(now) => "FAILED",
+        false if certificate.has_timed_out(now) => "FAILED",
         false => "PENDING_VALIDATION",
     };
     let one = |(request, name): (&acm::Request, &String)| pb::DomainValidation {
@@ -225,8 +225,8 @@ fn validations(certificate: &Certificate, now: Timestamp) -> Vec<pb::DomainValid
         validation_method: Some(request.method.clone()),
         resource_record: Some(validation_record(request, name)),
     };
-    let asked = certificate.request.iter();
-    asked.flat_map(|request| request.names.iter().map(move |name| (request, name))).map(one).collect()
+    let requested = certificate.request.iter();
+    requested.flat_map(|request| request.names.iter().map(move |name| (request, name))).map(one).collect()
 }
 
 /// Returns the DNS validation record for a domain name. As on AWS, a `_TOKEN` record is the same for a name and its
@@ -241,14 +241,14 @@ fn validation_record(request: &acm::Request, name: &str) -> pb::ResourceRecord {
     }
 }
 
-fn shown(certificate: &Certificate, view: &State, now: Timestamp) -> pb::CertificateDetail {
+fn render(certificate: &Certificate, view: &State, now: Timestamp) -> pb::CertificateDetail {
     let arn = arn(&certificate.id, view.scope());
     let spec = certificate.spec.to_owned_message();
     let is_over = spec.not_after.as_ref().is_some_and(|end| end.seconds * 1_000 <= now.unix_ms());
     let status = match certificate.is_issued() {
         true if is_over => "EXPIRED",
         true => "ISSUED",
-        false if certificate.is_given_up(now) => "VALIDATION_TIMED_OUT",
+        false if certificate.has_timed_out(now) => "VALIDATION_TIMED_OUT",
         false => "PENDING_VALIDATION",
     };
     let is_requested = certificate.request.is_some();
@@ -279,16 +279,16 @@ pub fn list(
     request: &pb::ListCertificatesRequest,
     view: &State,
     now: Timestamp,
-) -> Listed<pb::CertificateSummary> {
-    let size = request.max_items.unwrap_or(MOST_PER_PAGE);
-    let allowed = usize::try_from(size).ok().filter(|_| (1..=MOST_PER_PAGE).contains(&size));
+) -> ListResult<pb::CertificateSummary> {
+    let size = request.max_items.unwrap_or(MAX_PAGE_SIZE);
+    let allowed = usize::try_from(size).ok().filter(|_| (1..=MAX_PAGE_SIZE).contains(&size));
     let allowed = allowed.ok_or_else(|| {
-        let text = format!("MaxItems must be between 1 and {MOST_PER_PAGE}, is {size}.");
+        let text = format!("MaxItems must be between 1 and {MAX_PAGE_SIZE}, is {size}.");
         ApiError::new(Exception::Validation, text)
     })?;
     let is_wanted = |given: &[String], value: &str| given.is_empty() || given.iter().any(|one| one == value);
     let kinds = request.includes.as_ref().map(|includes| includes.key_types.as_slice()).unwrap_or_default();
-    let all = view.certificates().map(|one| shown(one, view, now));
+    let all = view.certificates().map(|one| render(one, view, now));
     let wanted = all.filter(|one| {
         is_wanted(&request.certificate_statuses, one.status()) && is_wanted(kinds, one.key_algorithm())
     });
@@ -318,7 +318,7 @@ pub fn list(
         Some(at) => format!("{:012}.{:09} {}", at.seconds, at.nanos, one.certificate_arn()),
         None => one.certificate_arn().to_owned(),
     };
-    let Page { items, next_token } = bounds.cut(wanted, order, key);
+    let Page { items, next_token } = bounds.paginate(wanted, order, key);
     Ok(Page { items: items.into_iter().map(summary).collect(), next_token })
 }
 

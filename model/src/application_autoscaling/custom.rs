@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use berth_proto::cloudwatch::v1 as watch;
 
-use super::Tracking;
-use super::target_tracking::{self, Situation, Vote, count};
-use crate::cloudwatch::evaluate::{AlarmState, MORE, Missing, Need};
+use super::TargetTracking;
+use super::target_tracking::{self, PolicyInputs, Vote, count};
+use crate::cloudwatch::evaluate::{AlarmState, DatapointsToAlarm, EXTRA_PERIODS, TreatMissingData};
 use crate::cloudwatch::metric::{RESOLUTION, Source, floor};
 use crate::cloudwatch::query::{self, Range};
 use crate::core::time::Timestamp;
@@ -18,51 +18,53 @@ use crate::core::wire::Wire;
 
 /// The number of consecutive minutes above the target that trigger a scale-out. Source: ECS developer guide, on the
 /// alarms of target tracking policies.
-pub const HIGH: u32 = 3;
+pub const SCALE_OUT_MINUTES: u32 = 3;
 /// The number of consecutive minutes below the target that trigger a scale-in. Source: ECS developer guide, as for
-/// [`HIGH`].
-pub const LOW: u32 = 15;
+/// [`SCALE_OUT_MINUTES`].
+pub const SCALE_IN_MINUTES: u32 = 15;
 /// How long after the end of a minute its data points are assumed to have arrived.
-const LATE: Duration = Duration::from_secs(10);
+const INGESTION_DELAY: Duration = Duration::from_secs(10);
 
 /// Evaluates a target tracking policy on a custom metric. Returns the policy's scaling decision, and the metric's
 /// recent average for display.
-pub fn judge(
-    tracking: &Tracking,
+pub fn evaluate_policy(
+    tracking: &TargetTracking,
     queries: &[Wire<watch::MetricDataQuery>],
     source: &dyn Source,
-    situation: &Situation<'_>,
+    policy_inputs: &PolicyInputs<'_>,
 ) -> (Vote, f64) {
-    let until = floor(situation.now.minus(LATE), RESOLUTION, Timestamp::default());
-    let changes = [situation.last_out, situation.last_in].into_iter().flatten().map(|change| change.at);
+    let until = floor(policy_inputs.now.minus(INGESTION_DELAY), RESOLUTION, Timestamp::default());
+    let changes =
+        [policy_inputs.last_out, policy_inputs.last_in].into_iter().flatten().map(|change| change.at);
     let begin = changes.max().unwrap_or_default();
-    let from = until.minus(RESOLUTION * (LOW + MORE));
-    let series = query::stored(queries, source, Range { from, until, anchor: until }).ok();
-    let (Some(series), Some(sample)) = (series, situation.samples.last()) else {
+    let from = until.minus(RESOLUTION * (SCALE_IN_MINUTES + EXTRA_PERIODS));
+    let series = query::evaluate_stored(queries, source, Range { from, until, anchor: until }).ok();
+    let (Some(series), Some(sample)) = (series, policy_inputs.samples.last()) else {
         return (Vote::Unknown, 0.0);
     };
     // The minutes to evaluate, newest first.
-    let minutes = (1..=LOW + MORE).map(|ago| until.minus(RESOLUTION * ago));
+    let minutes = (1..=SCALE_IN_MINUTES + EXTRA_PERIODS).map(|ago| until.minus(RESOLUTION * ago));
     let figures: Vec<Option<f64>> =
         minutes.map(|minute| series.get(&minute).copied().filter(|_| minute >= begin)).collect();
     let is_so = |of: u32, is_past: &dyn Fn(f64) -> bool| {
-        let looked = usize::try_from(of + MORE).unwrap_or(usize::MAX);
+        let looked = usize::try_from(of + EXTRA_PERIODS).unwrap_or(usize::MAX);
         let breaches: Vec<_> = figures.iter().take(looked).map(|figure| figure.map(is_past)).collect();
-        Need { breaching: of, of }.judge(&breaches, Missing::Missing, AlarmState::Ok) == AlarmState::Alarm
+        DatapointsToAlarm { breaching: of, of }.evaluate(&breaches, TreatMissingData::Missing, AlarmState::Ok)
+            == AlarmState::Alarm
     };
     let known: Vec<f64> = figures.iter().copied().flatten().collect();
-    let lately = &known[..known.len().min(usize::try_from(HIGH).unwrap_or(usize::MAX))];
+    let lately = &known[..known.len().min(usize::try_from(SCALE_OUT_MINUTES).unwrap_or(usize::MAX))];
     let value = lately.iter().sum::<f64>() / f64::from(u32::try_from(lately.len()).unwrap_or(1).max(1));
     // Treat a service without tasks as having one, so that there is a scale-out whenever there is work.
     let needed = |value: f64| f64::from(sample.ready.max(1)) * value / tracking.target;
     let highest = known.iter().copied().fold(0.0, f64::max);
     let vote = if known.is_empty() {
         Vote::Unknown
-    } else if is_so(HIGH, &|value| value > tracking.target) {
-        tracking.rise(needed(value), situation)
-    } else if is_so(LOW, &|value| value < target_tracking::DEAD_BAND * tracking.target)
-        && count(needed(highest)) < situation.desired
-        && !tracking.is_held(situation)
+    } else if is_so(SCALE_OUT_MINUTES, &|value| value > tracking.target) {
+        tracking.vote_scale_out(needed(value), policy_inputs)
+    } else if is_so(SCALE_IN_MINUTES, &|value| value < target_tracking::DEAD_BAND * tracking.target)
+        && count(needed(highest)) < policy_inputs.desired
+        && !tracking.is_in_scale_in_cooldown(policy_inputs)
     {
         Vote::In(count(needed(highest)))
     } else {
@@ -87,8 +89,8 @@ mod tests {
             let count = u32::try_from(self.0.len()).unwrap();
             let at = |number: u32| self.1.minus(RESOLUTION * (count - number));
             let all = (0..).zip(&self.0).map(|(number, value)| (at(number), *value));
-            let asked = all.filter(|(at, value)| (from..until).contains(at) && !value.is_nan());
-            asked.map(|(at, value)| Point { at, stats: Stats::of(value, 1.0) }).collect()
+            let requested = all.filter(|(at, value)| (from..until).contains(at) && !value.is_nan());
+            requested.map(|(at, value)| Point { at, stats: Stats::of(value, 1.0) }).collect()
         }
 
         fn metrics(&self, _: Option<&str>) -> Vec<Watched> {
@@ -111,7 +113,7 @@ mod tests {
         };
         let queries = vec![Wire::new(query)];
         let cooldown = Duration::from_secs(300);
-        let tracking = Tracking {
+        let tracking = TargetTracking {
             metric: Metric::Custom { queries: queries.clone() },
             target: 60.0,
             out_cooldown: cooldown,
@@ -148,9 +150,9 @@ mod tests {
             let samples = [Sample { at: now, ready: 4, ..Sample::default() }];
             let last = changed.map(scaled);
             let situation =
-                Situation { samples: &samples, desired: 4, last_out: last.as_ref(), last_in: None, now };
+                PolicyInputs { samples: &samples, desired: 4, last_out: last.as_ref(), last_in: None, now };
             let source = Minutes(figures.clone(), now.minus(RESOLUTION));
-            let (vote, _) = judge(&tracking, &queries, &source, &situation);
+            let (vote, _) = evaluate_policy(&tracking, &queries, &source, &situation);
             assert_eq!(vote, expected, "{figures:?} {changed:?}");
         }
     }

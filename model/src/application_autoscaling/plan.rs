@@ -3,10 +3,10 @@
 //! Load samples come from outside the Raft log. Until samples have been reported, policies change nothing.
 
 use crate::application_autoscaling::sample::Sample;
-use crate::application_autoscaling::target_tracking::{Outcome, Situation, Vote, agree};
+use crate::application_autoscaling::target_tracking::{Outcome, PolicyInputs, Vote, combine_votes};
 use crate::application_autoscaling::{
-    Activity, Bounds, Cause, Command as Change, Firing, Metric, Obstacle, Rule, Scaling, ScheduledAction,
-    Target, Tracking, custom,
+    Activity, Bounds, Cause, Command as Change, Firing, Metric, NotScaledReason, Rule, Scaling,
+    ScheduledAction, Target, TargetTracking, custom,
 };
 use crate::cloudwatch::metric::Source;
 use crate::command::Command;
@@ -35,7 +35,7 @@ pub fn plan(
     let due = target.schedules.iter().filter_map(|(name, action)| Some((next(action)?, name, action)));
     let change = match due.filter(|(at, ..)| *at <= now).min_by_key(|(at, ..)| *at) {
         Some((_, name, action)) => Some(Change::Fire(scaler.fire(name, action, ids))),
-        None => scaler.follow((samples, source), ids).map(Change::Scale),
+        None => scaler.track_targets((samples, source), ids).map(Change::Scale),
     };
     if let Some(change) = change {
         plan.notes.push(format!("{key} has a new scaling activity"));
@@ -67,7 +67,7 @@ struct Scaler<'a> {
 
 impl Scaler<'_> {
     /// Evaluates the service's target tracking policies, and returns the resulting scaling decision, if any.
-    fn follow(&self, (samples, source): (&[Sample], &dyn Source), ids: &mut Ids) -> Option<Scaling> {
+    fn track_targets(&self, (samples, source): (&[Sample], &dyn Source), ids: &mut Ids) -> Option<Scaling> {
         let tracked = self.target.policies.iter().filter_map(|(name, policy)| match &policy.rule {
             Rule::Track(tracking) => Some((name, policy, tracking)),
             Rule::Step(_) => None,
@@ -80,19 +80,20 @@ impl Scaler<'_> {
             of_policies.find(|one| one.from != one.to && (one.to > one.from) == is_out)
         };
         let (last_out, last_in) = (last(true), last(false));
-        let situation = Situation { samples, desired, last_out, last_in, now: self.now };
-        let judge = |tracking: &Tracking| match &tracking.metric {
-            Metric::Custom { queries } => custom::judge(tracking, queries, source, &situation),
-            Metric::Cpu | Metric::Memory | Metric::Requests { .. } => tracking.judge(&situation),
+        let situation = PolicyInputs { samples, desired, last_out, last_in, now: self.now };
+        let judge = |tracking: &TargetTracking| match &tracking.metric {
+            Metric::Custom { queries } => custom::evaluate_policy(tracking, queries, source, &situation),
+            Metric::Cpu | Metric::Memory | Metric::Requests { .. } => tracking.evaluate(&situation),
         };
         let judged: Vec<_> = tracked.iter().map(|(_, _, tracking)| judge(tracking)).collect();
         let votes = judged
             .iter()
             .zip(&tracked)
             .map(|((vote, _), (_, _, tracking))| (self.allowed(*vote), tracking.only_out));
-        let (to, at, obstacle) = match agree(&votes.collect::<Vec<_>>(), desired, self.target.bounds) {
+        let (to, at, obstacle) = match combine_votes(&votes.collect::<Vec<_>>(), desired, self.target.bounds)
+        {
             Outcome::To(count, at) => (count, at, None),
-            Outcome::AtMaximum(at) => (desired, at, Some(Obstacle::AlreadyAtMaxCapacity)),
+            Outcome::AtMaximum(at) => (desired, at, Some(NotScaledReason::AlreadyAtMaxCapacity)),
             Outcome::Stay => return None,
         };
         let (name, policy, tracking) = tracked[at];
@@ -100,7 +101,7 @@ impl Scaler<'_> {
         let alarm = self.target.alarm(policy, to > desired || obstacle.is_some());
         let activity = Activity {
             obstacle,
-            inputs: told(tracking, judged[at], ready),
+            inputs: describe_inputs(tracking, judged[at], ready),
             ..self.activity(to, Cause::Policy { name: name.clone(), alarm }, self.target.bounds, ids)
         };
         let newest = self.view.autoscaling().activities(&self.target.service).next();
@@ -150,8 +151,8 @@ impl Scaler<'_> {
 }
 
 /// Describes the inputs of a target tracking decision, for the scaling activity.
-fn told(tracking: &Tracking, (vote, value): (Vote, f64), ready: u32) -> String {
-    let (metric, target) = (&tracking.metric, tracking.target);
+fn describe_inputs(target_tracking: &TargetTracking, (vote, value): (Vote, f64), ready: u32) -> String {
+    let (metric, target) = (&target_tracking.metric, target_tracking.target);
     let wanted = match vote {
         Vote::Out(count) | Vote::In(count) => format!(", which requires {count}"),
         Vote::Stay | Vote::Unknown => String::new(),

@@ -8,7 +8,7 @@ use crate::core::time::Timestamp;
 
 /// The recent CPU and memory usage of a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Use {
+pub struct TaskUsage {
     /// 1024 CPU units are one core.
     pub cpu_units: f64,
     pub memory_mib: f64,
@@ -36,30 +36,30 @@ pub struct Load {
     /// The total usage that the tasks have reported.
     pub used: f64,
     /// The amount reserved by the tasks that have not reported their usage.
-    pub unheard: f64,
+    pub unreported: f64,
 }
 
 /// The range in which a metric's true value lies, given that some tasks may not have reported their usage.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Span {
+pub struct ValueRange {
     /// The metric's lower estimate, which assumes that tasks without a usage report use no resources.
-    pub least: f64,
+    pub min: f64,
     /// The metric's value if the tasks without a usage report use their whole reservation.
-    pub most: f64,
+    pub max: f64,
 }
 
 // === impl Sample ===
 
 impl Sample {
     /// Returns the value of a policy's metric in this sample, or `None` if the sample has no data for it.
-    pub fn of(&self, metric: &Metric) -> Option<Span> {
+    pub fn of(&self, metric: &Metric) -> Option<ValueRange> {
         match metric {
             Metric::Custom { .. } => None,
             Metric::Cpu => self.cpu.percent(),
             Metric::Memory => self.memory.percent(),
             Metric::Requests { target_group } => {
                 let a_minute = self.requests.get(target_group.as_str())? / f64::from(self.ready.max(1));
-                Some(Span { least: a_minute, most: a_minute })
+                Some(ValueRange { min: a_minute, max: a_minute })
             }
         }
     }
@@ -70,10 +70,10 @@ impl Sample {
 impl Load {
     /// Returns usage as a percentage of the reservation, or `None` if nothing is reserved or no task has reported its
     /// usage.
-    pub fn percent(self) -> Option<Span> {
-        let all = self.reserved + self.unheard;
+    pub fn percent(self) -> Option<ValueRange> {
+        let all = self.reserved + self.unreported;
         let percent = |used: f64| 100.0 * used / all;
         (self.reserved > 0.0)
-            .then(|| Span { least: percent(self.used), most: percent(self.used + self.unheard) })
+            .then(|| ValueRange { min: percent(self.used), max: percent(self.used + self.unreported) })
     }
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cloudwatch::{Alarm, Subject};
+use crate::cloudwatch::{Alarm, AlarmInput};
 
 /// The parameters of a step scaling policy, which an alarm triggers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Steps {
+pub struct StepScaling {
     /// How each step's `adjustment` is interpreted.
     pub adjustment: Adjustment,
     /// The steps, sorted by interval. The intervals have no gaps and do not overlap.
@@ -55,7 +55,7 @@ pub struct Step {
 
 /// The reason why a list of step adjustments is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Mistake {
+pub enum StepError {
     #[error("at least one step adjustment is required")]
     None,
     #[error("a step adjustment without bounds must be the only one")]
@@ -76,19 +76,19 @@ pub enum Mistake {
 
 /// Sorts step adjustments by interval, and checks that the intervals have no gaps or overlaps. Source: ECS developer
 /// guide, "Step adjustments for step scaling".
-pub fn order(mut steps: Vec<Step>) -> Result<Vec<Step>, Mistake> {
+pub fn sort_and_check(mut steps: Vec<Step>) -> Result<Vec<Step>, StepError> {
     if steps.is_empty() {
-        return Err(Mistake::None);
+        return Err(StepError::None);
     }
     if steps.len() > 1 && steps.iter().any(|step| step.lower.is_none() && step.upper.is_none()) {
-        return Err(Mistake::Unbounded);
+        return Err(StepError::Unbounded);
     }
     if steps.iter().any(|step| step.lower.zip(step.upper).is_some_and(|(lower, upper)| lower >= upper)) {
-        return Err(Mistake::Reversed);
+        return Err(StepError::Reversed);
     }
     let open = |bound: fn(&Step) -> Option<f64>| steps.iter().filter(|step| bound(step).is_none()).count();
     if open(|step| step.lower) > 1 || open(|step| step.upper) > 1 {
-        return Err(Mistake::OpenTwice);
+        return Err(StepError::OpenTwice);
     }
     steps.sort_by(|a, b| {
         let lower = |step: &Step| step.lower.unwrap_or(f64::NEG_INFINITY);
@@ -96,25 +96,25 @@ pub fn order(mut steps: Vec<Step>) -> Result<Vec<Step>, Mistake> {
     });
     for pair in steps.windows(2) {
         match (pair[0].upper, pair[1].lower) {
-            (Some(end), Some(begin)) if end < begin => return Err(Mistake::Gap),
-            (Some(end), Some(begin)) if end > begin => return Err(Mistake::Overlap),
-            (None, _) | (_, None) => return Err(Mistake::Overlap),
+            (Some(end), Some(begin)) if end < begin => return Err(StepError::Gap),
+            (Some(end), Some(begin)) if end > begin => return Err(StepError::Overlap),
+            (None, _) | (_, None) => return Err(StepError::Overlap),
             _ => {}
         }
     }
     let (first, last) = (steps[0], steps[steps.len() - 1]);
     if first.lower.is_some_and(|lower| lower < 0.0) {
-        return Err(Mistake::NoLowest);
+        return Err(StepError::NoLowest);
     }
     if last.upper.is_some_and(|upper| upper > 0.0) {
-        return Err(Mistake::NoHighest);
+        return Err(StepError::NoHighest);
     }
     Ok(steps)
 }
 
-// === impl Steps ===
+// === impl StepScaling ===
 
-impl Steps {
+impl StepScaling {
     /// Returns the new task count, given the current `capacity` and the metric's signed `distance` from the alarm
     /// threshold.
     pub fn apply(&self, capacity: u32, distance: f64) -> u32 {
@@ -139,14 +139,14 @@ impl Steps {
     /// `StepAdjustment`.
     fn step_at(&self, distance: f64) -> Option<&Step> {
         let ends_at_threshold = |step: &&Step| distance == 0.0 && step.upper == Some(0.0);
-        let step = self.steps.iter().find(|step| step.holds(distance));
+        let step = self.steps.iter().find(|step| step.contains(distance));
         step.or_else(|| self.steps.iter().find(ends_at_threshold))
     }
 
     /// Aggregates the alarm's latest data points into one value, and returns that value's signed distance from the
     /// alarm threshold.
     pub fn distance(&self, alarm: &Alarm) -> Option<f64> {
-        let Subject::Figures(watch) = &alarm.subject else { return None };
+        let AlarmInput::Figures(watch) = &alarm.subject else { return None };
         let needed = usize::try_from(watch.need.of).unwrap_or(usize::MAX);
         let recent = &alarm.standing.recent;
         let recent = &recent[recent.len().saturating_sub(needed)..];
@@ -172,7 +172,7 @@ impl Steps {
 impl Step {
     /// Returns whether the step's interval contains `distance`. For a metric at or above the alarm threshold, the lower
     /// bound is inclusive. For a metric below the threshold, the upper bound is inclusive.
-    fn holds(&self, distance: f64) -> bool {
+    fn contains(&self, distance: f64) -> bool {
         let (lower, upper) = (self.lower.unwrap_or(f64::NEG_INFINITY), self.upper.unwrap_or(f64::INFINITY));
         if distance >= 0.0 {
             lower <= distance && distance < upper
@@ -186,16 +186,16 @@ impl Step {
 mod tests {
     use super::*;
 
-    fn steps(adjustment: Adjustment, steps: &[(f64, f64, i32)]) -> Steps {
+    fn steps(adjustment: Adjustment, steps: &[(f64, f64, i32)]) -> StepScaling {
         let bound = |value: f64| Some(value).filter(|value| value.is_finite());
         let steps = steps.iter().map(|(lower, upper, adjustment)| Step {
             lower: bound(*lower),
             upper: bound(*upper),
             adjustment: *adjustment,
         });
-        let steps = order(steps.collect()).unwrap();
+        let steps = sort_and_check(steps.collect()).unwrap();
         let cooldown = Duration::from_secs(300);
-        Steps { adjustment, steps, least: 0, cooldown, aggregation: Aggregation::Average }
+        StepScaling { adjustment, steps, least: 0, cooldown, aggregation: Aggregation::Average }
     }
 
     const ABOVE: f64 = f64::INFINITY;
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(all(Adjustment::Exact, 5).apply(3, 1.0), 5);
         assert_eq!(all(Adjustment::Change, 5).apply(3, 1.0), 8);
         assert_eq!(all(Adjustment::Change, -5).apply(3, 1.0), 0);
-        assert_eq!(Steps { least: 2, ..all(Adjustment::Percent, 25) }.apply(4, 1.0), 6);
+        assert_eq!(StepScaling { least: 2, ..all(Adjustment::Percent, 25) }.apply(4, 1.0), 6);
         // Each row: the change in hundredths of a task, and the expected change in tasks.
         for (hundredths, expected) in [(1_270, 12), (67, 1), (-58, -1), (-667, -6), (0, 0)] {
             assert_eq!(all(Adjustment::Percent, 0).share(hundredths), expected, "{hundredths}");
@@ -250,19 +250,19 @@ mod tests {
     fn invalid_step_intervals_are_rejected() {
         let step = |lower, upper| Step { lower, upper, adjustment: 1 };
         let rows = [
-            (vec![], Mistake::None),
-            (vec![step(None, None), step(Some(0.0), None)], Mistake::Unbounded),
-            (vec![step(Some(5.0), Some(5.0))], Mistake::Reversed),
-            (vec![step(Some(0.0), None), step(Some(5.0), None)], Mistake::OpenTwice),
-            (vec![step(Some(0.0), Some(10.0)), step(Some(5.0), None)], Mistake::Overlap),
-            (vec![step(Some(0.0), Some(10.0)), step(Some(20.0), None)], Mistake::Gap),
-            (vec![step(Some(-5.0), None)], Mistake::NoLowest),
-            (vec![step(None, Some(5.0))], Mistake::NoHighest),
+            (vec![], StepError::None),
+            (vec![step(None, None), step(Some(0.0), None)], StepError::Unbounded),
+            (vec![step(Some(5.0), Some(5.0))], StepError::Reversed),
+            (vec![step(Some(0.0), None), step(Some(5.0), None)], StepError::OpenTwice),
+            (vec![step(Some(0.0), Some(10.0)), step(Some(5.0), None)], StepError::Overlap),
+            (vec![step(Some(0.0), Some(10.0)), step(Some(20.0), None)], StepError::Gap),
+            (vec![step(Some(-5.0), None)], StepError::NoLowest),
+            (vec![step(None, Some(5.0))], StepError::NoHighest),
         ];
         for (steps, expected) in rows {
-            assert_eq!(order(steps.clone()), Err(expected), "{steps:?}");
+            assert_eq!(sort_and_check(steps.clone()), Err(expected), "{steps:?}");
         }
-        assert!(order(vec![step(Some(0.0), None)]).is_ok());
-        assert!(order(vec![step(None, Some(0.0))]).is_ok());
+        assert!(sort_and_check(vec![step(Some(0.0), None)]).is_ok());
+        assert!(sort_and_check(vec![step(None, Some(0.0))]).is_ok());
     }
 }

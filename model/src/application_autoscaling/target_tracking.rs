@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use super::sample::{Sample, Span};
-use super::{Activity, Bounds, Metric, Tracking};
+use super::sample::{Sample, ValueRange};
+use super::{Activity, Bounds, Metric, TargetTracking};
 use crate::core::time::Timestamp;
 
 /// The interval between load samples.
@@ -21,17 +21,17 @@ const RISE: Duration = Duration::from_secs(10);
 const SLOW_RISE: Duration = Duration::from_secs(180);
 /// The ratio of needed to desired tasks above which a service is clearly overloaded. Source: the tolerance of
 /// Kubernetes' autoscaler.
-const CLEARLY: f64 = 1.1;
-const SLIGHTLY: f64 = 1.01;
+const FAST_RISE_RATIO: f64 = 1.1;
+const SLOW_RISE_RATIO: f64 = 1.01;
 /// A policy scales in only while the metric is below this fraction of its target. Source: ECS developer guide, "Target
 /// tracking scaling policies".
 pub(super) const DEAD_BAND: f64 = 0.9;
-/// The minimum interval between scale-outs. Each scale-out at most doubles the count or adds `LEAP` tasks, whichever is
+/// The minimum interval between scale-outs. Each scale-out at most doubles the count or adds `SCALE_OUT_STEP` tasks, whichever is
 /// more.
-const LEAP_PERIOD: Duration = Duration::from_secs(15);
-const LEAP: u32 = 4;
+const SCALE_OUT_INTERVAL: Duration = Duration::from_secs(15);
+const SCALE_OUT_STEP: u32 = 4;
 /// If the newest sample is older than this, the current load is treated as unknown.
-const FRESH: Duration = Duration::from_secs(10);
+const MAX_SAMPLE_AGE: Duration = Duration::from_secs(10);
 
 /// The scaling decision of one policy, before it is combined with those of the service's other policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub enum Outcome {
 
 /// The inputs for evaluating a target tracking policy.
 #[derive(Clone, Copy, Debug)]
-pub struct Situation<'a> {
+pub struct PolicyInputs<'a> {
     /// The samples of the last [`WINDOW`], oldest first.
     pub samples: &'a [Sample],
     /// The service's current desired count.
@@ -76,10 +76,10 @@ pub struct Situation<'a> {
 struct Point {
     at: Timestamp,
     /// The upper estimate of the metric, as a fraction of its target value.
-    part: f64,
+    target_ratio: f64,
     /// The number of tasks that would bring the metric to its target. Under constant load, this number does not change
     /// as tasks start and stop.
-    needed: Span,
+    needed: ValueRange,
 }
 
 /// Rounds a needed task count up to a whole number, ignoring floating-point error.
@@ -90,7 +90,7 @@ pub(super) fn count(needed: f64) -> u32 {
 
 /// Combines the scaling decisions of all policies, each paired with its `only_out` flag. Any one policy can scale the
 /// service out. Scaling in needs the agreement of every policy that allows scale-in.
-pub fn agree(votes: &[(Vote, bool)], desired: u32, bounds: Bounds) -> Outcome {
+pub fn combine_votes(votes: &[(Vote, bool)], desired: u32, bounds: Bounds) -> Outcome {
     let outs = votes.iter().enumerate().filter_map(|(at, (vote, _))| match vote {
         Vote::Out(count) => Some((*count, at)),
         Vote::In(_) | Vote::Stay | Vote::Unknown => None,
@@ -113,18 +113,19 @@ pub fn agree(votes: &[(Vote, bool)], desired: u32, bounds: Bounds) -> Outcome {
     }
 }
 
-// === impl Tracking ===
+// === impl TargetTracking ===
 
-impl Tracking {
+impl TargetTracking {
     /// Evaluates the policy. Returns its scaling decision, and the metric's recent average for display.
-    pub fn judge(&self, situation: &Situation<'_>) -> (Vote, f64) {
-        let points: Vec<Point> = situation.samples.iter().filter_map(|sample| self.point(sample)).collect();
-        let newest = points.last().filter(|newest| situation.now.since(newest.at) <= FRESH);
+    pub fn evaluate(&self, policy_inputs: &PolicyInputs<'_>) -> (Vote, f64) {
+        let points: Vec<Point> =
+            policy_inputs.samples.iter().filter_map(|sample| self.point(sample)).collect();
+        let newest = points.last().filter(|newest| policy_inputs.now.since(newest.at) <= MAX_SAMPLE_AGE);
         let Some(newest) = newest else { return (Vote::Unknown, 0.0) };
-        let value = self.target * mean(since(&points, newest, RISE), |point| point.part);
-        let vote = match excess(&points, newest, situation.desired) {
-            Some(needed) => self.rise(needed, situation),
-            None => self.fall(&points, newest, situation),
+        let value = self.target * mean(since(&points, newest, RISE), |point| point.target_ratio);
+        let vote = match excess(&points, newest, policy_inputs.desired) {
+            Some(needed) => self.vote_scale_out(needed, policy_inputs),
+            None => self.vote_scale_in(&points, newest, policy_inputs),
         };
         (vote, value)
     }
@@ -133,17 +134,18 @@ impl Tracking {
         let span = sample.of(&self.metric)?;
         // Count at least one task, so that a service with no tasks still scales out when it receives requests.
         let needed = |value: f64| f64::from(sample.ready.max(1)) * value / self.target;
-        let needed = Span { least: needed(span.least), most: needed(span.most) };
-        Some(Point { at: sample.at, part: span.most / self.target, needed })
+        let needed = ValueRange { min: needed(span.min), max: needed(span.max) };
+        Some(Point { at: sample.at, target_ratio: span.max / self.target, needed })
     }
 
     /// Returns a decision to scale out towards `needed` tasks, unless a recent scale-out prevents it.
-    pub(super) fn rise(&self, needed: f64, situation: &Situation<'_>) -> Vote {
-        let most = situation.desired.saturating_mul(2).max(situation.desired.saturating_add(LEAP));
+    pub(super) fn vote_scale_out(&self, needed: f64, policy_inputs: &PolicyInputs<'_>) -> Vote {
+        let most =
+            policy_inputs.desired.saturating_mul(2).max(policy_inputs.desired.saturating_add(SCALE_OUT_STEP));
         let count = count(needed);
-        let last = situation.last_out.map(|last| (situation.now.since(last.at), last.to));
+        let last = policy_inputs.last_out.map(|last| (policy_inputs.now.since(last.at), last.to));
         match last {
-            Some((ago, _)) if ago < LEAP_PERIOD => Vote::Stay,
+            Some((ago, _)) if ago < SCALE_OUT_INTERVAL => Vote::Stay,
             // During the cooldown, scale out only if the needed count exceeds the count that the previous scale-out
             // set.
             Some((ago, to)) if ago < self.out_cooldown && count <= to => Vote::Stay,
@@ -152,29 +154,35 @@ impl Tracking {
     }
 
     /// Returns whether the scale-in cooldown is still running.
-    pub(super) fn is_held(&self, situation: &Situation<'_>) -> bool {
-        situation.last_in.is_some_and(|last| situation.now.since(last.at) < self.in_cooldown)
+    pub(super) fn is_in_scale_in_cooldown(&self, policy_inputs: &PolicyInputs<'_>) -> bool {
+        policy_inputs.last_in.is_some_and(|last| policy_inputs.now.since(last.at) < self.in_cooldown)
     }
 
     /// Returns a decision to scale in if fewer tasks than the desired count would have been enough throughout the
     /// sample window.
-    fn fall(&self, points: &[Point], newest: &Point, situation: &Situation<'_>) -> Vote {
-        let is_whole = points.first().is_some_and(|first| newest.at.since(first.at) + FRESH >= WINDOW);
+    fn vote_scale_in(&self, points: &[Point], newest: &Point, policy_inputs: &PolicyInputs<'_>) -> Vote {
+        let is_whole =
+            points.first().is_some_and(|first| newest.at.since(first.at) + MAX_SAMPLE_AGE >= WINDOW);
         if !is_whole {
             return Vote::Unknown;
         }
         let lately = |at: usize| since(&points[..=at], &points[at], RISE);
-        let needed = (0..points.len()).map(|at| mean(lately(at), |point| point.needed.most));
+        let needed = (0..points.len()).map(|at| mean(lately(at), |point| point.needed.max));
         let needed = needed.fold(0.0, f64::max);
-        let is_low = mean(lately(points.len() - 1), |point| point.part) < DEAD_BAND;
+        let is_low = mean(lately(points.len() - 1), |point| point.target_ratio) < DEAD_BAND;
         let fewest = match self.metric {
             // Never scale to zero: without tasks, CPU and memory metrics could not show that the load has returned.
             Metric::Cpu | Metric::Memory => 1,
             Metric::Requests { .. } | Metric::Custom { .. } => 0,
         };
         let count = count(needed).max(fewest);
-        let is_enough = needed < DEAD_BAND * f64::from(situation.desired) && count < situation.desired;
-        if is_low && is_enough && !self.is_held(situation) { Vote::In(count) } else { Vote::Stay }
+        let is_enough =
+            needed < DEAD_BAND * f64::from(policy_inputs.desired) && count < policy_inputs.desired;
+        if is_low && is_enough && !self.is_in_scale_in_cooldown(policy_inputs) {
+            Vote::In(count)
+        } else {
+            Vote::Stay
+        }
     }
 }
 
@@ -186,13 +194,13 @@ fn excess(points: &[Point], newest: &Point, desired: u32) -> Option<f64> {
         part.first().is_some_and(|first| newest.at.since(first.at) + PERIOD >= time)
     };
     let sharp = since(points, newest, RISE);
-    let is_sharp = sharp.iter().all(|point| point.needed.least > CLEARLY * desired);
+    let is_sharp = sharp.iter().all(|point| point.needed.min > FAST_RISE_RATIO * desired);
     if has_all(sharp, RISE) && is_sharp {
-        return Some(mean(sharp, |point| point.needed.least));
+        return Some(mean(sharp, |point| point.needed.min));
     }
     let slow = since(points, newest, SLOW_RISE);
-    let needed = mean(slow, |point| point.needed.least);
-    (has_all(slow, SLOW_RISE) && needed > SLIGHTLY * desired).then_some(needed)
+    let needed = mean(slow, |point| point.needed.min);
+    (has_all(slow, SLOW_RISE) && needed > SLOW_RISE_RATIO * desired).then_some(needed)
 }
 
 /// Returns the points within `time` before `newest`, including `newest` itself.

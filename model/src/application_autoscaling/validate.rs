@@ -56,7 +56,7 @@ pub fn register(
             role_arn: request.role_arn.clone().unwrap_or_else(|| known.role_arn.clone()),
             suspended: suspended(request.suspended_state.as_ref(), known.suspended),
             tags: known.tags.clone().into_iter().chain(tags).collect(),
-            ..next_of(known)
+            ..next_generation(known)
         },
         None => Target {
             id: format!("{:032x}", admission.ids.number()),
@@ -125,9 +125,10 @@ pub fn describe(
     request: &pb::DescribeScalableTargetsRequest,
     view: &State,
 ) -> Result<Page<pb::ScalableTarget>, ApiError> {
-    let asked = &request.resource_ids;
-    let found = here(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view)?;
-    let found = found.filter(|target| asked.is_empty() || asked.contains(&target.resource_id()));
+    let requested = &request.resource_ids;
+    let found =
+        matching_targets(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view)?;
+    let found = found.filter(|target| requested.is_empty() || requested.contains(&target.resource_id()));
     let shown = found.map(|target| pb::ScalableTarget {
         resource_id: Some(target.resource_id()),
         service_namespace: Some(NAMESPACE.to_owned()),
@@ -143,7 +144,7 @@ pub fn describe(
         }),
         scalable_target_arn: Some(target.arn(view.scope())),
     });
-    cut(shown, (request.next_token.as_deref(), request.max_results), |one| one.resource_id().to_owned())
+    paginate(shown, (request.next_token.as_deref(), request.max_results), |one| one.resource_id().to_owned())
 }
 
 /// Returns a page of activities for DescribeScalingActivities, newest first.
@@ -157,9 +158,9 @@ pub fn activities(
     let nothing = is_other(request.service_namespace.as_deref(), NAMESPACE)
         || is_other(request.scalable_dimension.as_deref(), DIMENSION);
     let tables = view.autoscaling();
-    let asked = |key: &&ServiceKey| request.resource_id.as_ref().is_none_or(|id| *id == resource_id(key));
+    let requested = |key: &&ServiceKey| request.resource_id.as_ref().is_none_or(|id| *id == resource_id(key));
     let of_service = |key| tables.activities(key).map(move |activity| (key, activity));
-    let found = tables.scaled().filter(|_| !nothing).filter(asked).flat_map(of_service);
+    let found = tables.scaled_services().filter(|_| !nothing).filter(requested).flat_map(of_service);
     let all = request.include_not_scaled_activities();
     let found = found.filter(|(_, activity)| all || activity.obstacle.is_none());
     let bounds =
@@ -167,7 +168,7 @@ pub fn activities(
     // The id breaks ties between activities with the same timestamp.
     let key =
         |(_, activity): &(&ServiceKey, &Activity)| format!("{:020}{}", activity.at.unix_ms(), activity.id);
-    let page = bounds.cut(found, Order::Descending, key);
+    let page = bounds.paginate(found, Order::Descending, key);
     let items = page.items.into_iter().map(|(service, activity)| render(service, activity)).collect();
     Ok(Page { items, next_token: page.next_token })
 }
@@ -211,7 +212,7 @@ pub fn change_tags(
         let text = format!("A scalable target can have at most {} tags.", tag::TAGS_PER_RESOURCE);
         ApiError::new(Exception::TooManyTagsOfResource, text)
     })?;
-    Ok(((), put(Target { tags, ..next_of(known) })))
+    Ok(((), put(Target { tags, ..next_generation(known) })))
 }
 
 /// Returns the tags of a scalable target, for ListTagsForResource.
@@ -256,7 +257,7 @@ fn find<'a>(reference: Reference<'_>, view: &'a State) -> Result<&'a Target, Api
 
 /// Returns all scalable targets. Returns none if the request filters on a namespace or dimension that ECS services do
 /// not use.
-fn here<'a>(
+fn matching_targets<'a>(
     namespace: Option<&str>,
     dimension: Option<&str>,
     view: &'a State,
@@ -281,7 +282,7 @@ fn check_namespace(given: Option<&str>) -> Result<(), ApiError> {
 }
 
 /// Returns a copy of the scalable target with its generation incremented.
-fn next_of(known: &Target) -> Target {
+fn next_generation(known: &Target) -> Target {
     Target { generation: known.generation + 1, ..known.clone() }
 }
 
@@ -293,12 +294,16 @@ fn command(change: Change) -> Command {
     Command::Autoscaling(Box::new(change))
 }
 
-fn cut<T>(
+fn paginate<T>(
     items: impl IntoIterator<Item = T>,
     (next_token, max_results): (Option<&str>, Option<i32>),
     key: impl Fn(&T) -> String,
 ) -> Result<Page<T>, ApiError> {
-    Ok(page::parse(next_token, max_results, PAGE).map_err(as_validation)?.cut(items, Order::Ascending, key))
+    Ok(page::parse(next_token, max_results, PAGE).map_err(as_validation)?.paginate(
+        items,
+        Order::Ascending,
+        key,
+    ))
 }
 
 /// Converts an invalid-parameter error from shared code into this service's `ValidationException`.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::application_autoscaling::Tables;
-use crate::application_autoscaling::sample::{Load, Sample, Use};
+use crate::application_autoscaling::sample::{Load, Sample, TaskUsage};
 use crate::core::id::TaskId;
 use crate::core::time::Timestamp;
 use crate::ecs::service::Service;
@@ -32,7 +32,7 @@ impl Sample {
     pub fn take(
         view: &State,
         service: &Service,
-        uses: impl Fn(TaskId) -> Option<Use>,
+        uses: impl Fn(TaskId) -> Option<TaskUsage>,
         requests: BTreeMap<Arc<str>, f64>,
         now: Timestamp,
     ) -> Self {
@@ -57,7 +57,7 @@ impl Load {
                 self.reserved += f64::from(reserved);
                 self.used += used;
             }
-            None => self.unheard += f64::from(reserved),
+            None => self.unreported += f64::from(reserved),
         }
     }
 }

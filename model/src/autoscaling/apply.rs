@@ -6,7 +6,7 @@ use super::activity::{Activity, ActivityStatus};
 use super::driver::Driver;
 use super::limits::{ACTIVITIES, REFRESHES};
 use super::machine::{Cause, Machine, Phase, Retirement};
-use super::refresh::{Ended, Outcome, Refresh};
+use super::refresh::{Outcome, Refresh, RefreshResult};
 use super::{Command, Group, Launch, Retire, SetDesired, Status};
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;
@@ -26,7 +26,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         Command::RemoveGroup(name) => remove(context, name),
         Command::SetDesired(set) => set_desired(context, set),
         Command::Launch(launch) => add(context, launch),
-        Command::Retire(retire) => mark(context, retire),
+        Command::Retire(retire) => mark_retiring(context, retire),
         Command::Protect { group, machines, is_protected } => {
             for id in machines {
                 if let Some(machine) = context.state.asg.machines.get_mut(&(group.clone(), id.clone())) {
@@ -118,12 +118,12 @@ fn add(context: &mut Context<'_>, launch: &Launch) -> Reply {
         [machine] => format!("machine {}", machine.id),
         machines => format!("{} machines", machines.len()),
     };
-    note(context, &group.name, &format!("launches {machines}. {}", launch.cause));
+    record_event(context, &group.name, &format!("launches {machines}. {}", launch.cause));
     store(context, Group { desired: launch.desired.min(group.max).max(group.min), ..group });
     APPLIED
 }
 
-fn mark(context: &mut Context<'_>, retire: &Retire) -> Reply {
+fn mark_retiring(context: &mut Context<'_>, retire: &Retire) -> Reply {
     let group = find(context, &retire.group, Some(retire.generation))?;
     for id in &retire.machines {
         let known = context.state.asg.machines.get(&(group.name.clone(), id.clone()));
@@ -132,7 +132,7 @@ fn mark(context: &mut Context<'_>, retire: &Retire) -> Reply {
         let machine = Machine { retirement: Some(retirement), ..Machine::clone(machine) };
         end_activity(context, &machine, ActivityStatus::Cancelled, None);
         begin_activity(context, &machine, false, &retire.reason);
-        note(context, &group.name, &format!("removes machine {id}. {}", retire.reason));
+        record_event(context, &group.name, &format!("removes machine {id}. {}", retire.reason));
         put_machine(context, machine);
     }
     let status = status(context, &group.name);
@@ -152,7 +152,7 @@ fn start_refresh(context: &mut Context<'_>, name: &str, refresh: &Refresh) -> Re
     }
     let mut refresh = refresh.clone();
     refresh.machines.sort_unstable();
-    note(context, name, &format!("starts instance refresh {}.", refresh.id));
+    record_event(context, name, &format!("starts instance refresh {}.", refresh.id));
     let all = context.state.asg.refreshes.entry(name.to_owned()).or_default();
     all.push_back(refresh);
     if all.len() > REFRESHES {
@@ -183,7 +183,7 @@ fn end_refresh(
     }
     status(context, name).cause = "An instance refresh has ended.".to_owned();
     let remaining = u32::try_from(left.len()).unwrap_or(u32::MAX);
-    let ended = Ended { outcome, reason: reason.map(str::to_owned), remaining, at: context.now };
+    let ended = RefreshResult { outcome, reason: reason.map(str::to_owned), remaining, at: context.now };
     if let Some(last) = context.state.asg.refreshes.get_mut(name).and_then(|all| all.back_mut()) {
         last.ended = Some(ended);
     }
@@ -192,7 +192,11 @@ fn end_refresh(
         Outcome::Failed => "has failed",
         Outcome::Cancelled => "has cancelled",
     };
-    note(context, name, format!("{verb} instance refresh {id}. {}", reason.unwrap_or_default()).trim_end());
+    record_event(
+        context,
+        name,
+        format!("{verb} instance refresh {id}. {}", reason.unwrap_or_default()).trim_end(),
+    );
     store(context, group);
     APPLIED
 }
@@ -208,7 +212,7 @@ fn put_driver(context: &mut Context<'_>, driver: &Driver) -> Reply {
     let orphans = orphans.map(|token| format!("machine {token} is an orphan: no group knows it"));
     for text in problem.chain(orphans) {
         let message = format!("machine driver {}: {text}", driver.name);
-        context.note(&ClusterName::new("default"), None, KIND, driver.name.clone(), message);
+        context.record_event(&ClusterName::new("default"), None, KIND, driver.name.clone(), message);
     }
     context.changed(Change::Group(String::new()));
     APPLIED
@@ -241,10 +245,10 @@ fn put_machine(context: &mut Context<'_>, machine: Machine) {
 }
 
 /// Adds an event to the history of the group's cluster.
-fn note(context: &mut Context<'_>, group: &str, text: &str) {
+fn record_event(context: &mut Context<'_>, group: &str, text: &str) {
     let cluster = context.state.asg.status(group).and_then(|status| status.cluster.clone());
     let cluster = cluster.unwrap_or_else(|| ClusterName::new("default"));
-    context.note(&cluster, None, KIND, group.to_owned(), format!("group {group} {text}"));
+    context.record_event(&cluster, None, KIND, group.to_owned(), format!("group {group} {text}"));
 }
 
 fn begin_activity(context: &mut Context<'_>, machine: &Machine, is_launch: bool, cause: &str) {

@@ -161,7 +161,7 @@ pub enum Step {
 
 impl Command {
     /// Returns whether the command is installation-wide, and so is rejected outside the home region.
-    pub(crate) fn is_of_deployment(&self) -> bool {
+    pub(crate) fn is_installation_wide(&self) -> bool {
         matches!(self, Self::PutDriver(_) | Self::RemoveDriver(_))
     }
 }

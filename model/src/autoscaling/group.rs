@@ -44,7 +44,7 @@ pub struct Group {
     /// The `MaxInstanceLifetime`, in seconds. 0 means no limit.
     pub max_lifetime_s: u32,
     /// The `TerminationPolicies`, which choose the machines to remove on scale-in.
-    pub termination: Vec<Termination>,
+    pub termination: Vec<TerminationPolicy>,
     /// The suspended scaling processes, by their AWS names, such as `Launch`.
     pub suspended: BTreeSet<String>,
     pub tags: BTreeMap<String, GroupTag>,
@@ -77,7 +77,7 @@ pub struct GroupTag {
 /// A termination policy, which selects the machine in a zone to remove first on scale-in. Without a policy, outdated
 /// machines are removed first, then the machine with the fewest tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Termination {
+pub enum TerminationPolicy {
     /// Removes the oldest machine (`OldestInstance`).
     Oldest,
     /// Removes the newest machine (`NewestInstance`).
@@ -146,7 +146,7 @@ impl Group {
 
 impl Backoff {
     /// Returns whether the backoff is still in effect at `now`.
-    pub fn lasts_at(&self, now: Timestamp) -> bool {
+    pub fn is_active_at(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now < until)
     }
 }

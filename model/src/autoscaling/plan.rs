@@ -21,16 +21,16 @@ use crate::state::{Installation, State};
 
 mod consolidate;
 mod fleet;
-mod grow;
 pub mod inventory;
-mod life;
+mod lifecycle;
 mod pack;
 mod replace;
+mod scale_in;
+mod scale_out;
 pub mod scaling;
-mod shrink;
 
 /// The maximum number of reasons in each list of an [`Explanation`].
-const REASONS: usize = 20;
+const MAX_REASONS: usize = 20;
 
 /// An explanation of why an Auto Scaling group has its current size.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -51,9 +51,9 @@ pub struct Explanation {
 /// the drivers and the hosts.
 pub fn plan(view: &State, whole: &Installation, name: &str, now: Timestamp, ids: &mut Ids) -> Plan {
     let Some(group) = view.asg().group(name) else { return Plan::default() };
-    let mut round = Round::new(view, &whole.asg().drivers, group, now, Ids::from_seed(ids.number()));
+    let mut round = Planner::new(view, &whole.asg().drivers, group, now, Ids::from_seed(ids.number()));
     round.advance_machines(whole.hosts());
-    if round.plan.is_quiet() {
+    if round.plan.has_no_commands() {
         round.resize();
     }
     if round.plan.commands.len() > COMMANDS_PER_PLAN {
@@ -64,10 +64,10 @@ pub fn plan(view: &State, whole: &Installation, name: &str, now: Timestamp, ids:
 
 /// Runs the planner only to explain the group's size, and discards its commands.
 pub fn explain(view: &State, drivers: &Drivers, group: &Group, now: Timestamp) -> Explanation {
-    let mut round = Round::new(view, drivers, group, now, Ids::from_seed(0));
+    let mut round = Planner::new(view, drivers, group, now, Ids::from_seed(0));
     round.resize();
     let active = count(round.active().count());
-    let mut why = round.why;
+    let mut why = round.explanation;
     why.reservation = match (active, why.needed) {
         (0, 0) => 100.0,
         // AWS reports a `CapacityProviderReservation` of 200 when an empty group needs machines. Report the same, so
@@ -79,7 +79,7 @@ pub fn explain(view: &State, drivers: &Drivers, group: &Group, now: Timestamp) -
 }
 
 /// The working state of one run of the planner for a group.
-struct Round<'a> {
+struct Planner<'a> {
     view: &'a State,
     drivers: &'a Drivers,
     group: &'a Group,
@@ -95,16 +95,16 @@ struct Round<'a> {
     now: Timestamp,
     ids: Ids,
     plan: Plan,
-    why: Explanation,
+    explanation: Explanation,
 }
 
 fn count(items: usize) -> u32 {
     u32::try_from(items).unwrap_or(u32::MAX)
 }
 
-// === impl Round ===
+// === impl Planner ===
 
-impl<'a> Round<'a> {
+impl<'a> Planner<'a> {
     fn new(view: &'a State, drivers: &'a Drivers, group: &'a Group, now: Timestamp, ids: Ids) -> Self {
         static NEW: std::sync::LazyLock<Status> = std::sync::LazyLock::new(Status::default);
         Self {
@@ -120,7 +120,7 @@ impl<'a> Round<'a> {
             now,
             ids,
             plan: Plan::default(),
-            why: Explanation::default(),
+            explanation: Explanation::default(),
         }
     }
 
@@ -131,12 +131,12 @@ impl<'a> Round<'a> {
         let view = self.view;
         let has_tasks = |machine: &&Machine| view::tasks(view, machine).next().is_some();
         self.busy = self.active().filter(has_tasks).map(|machine| machine.id.as_str()).collect();
-        self.why.needed = count(self.busy.len());
+        self.explanation.needed = count(self.busy.len());
         let mut fleet = Fleet::new(self);
         self.replace_unhealthy();
-        self.grow(&mut fleet);
+        self.scale_out(&mut fleet);
         self.replace_outdated(&fleet);
-        self.shrink(fleet.as_ref().ok().and_then(Fleet::template));
+        self.scale_in(fleet.as_ref().ok().and_then(Fleet::template));
         let cluster = fleet.ok().map(|fleet| fleet.cluster).or_else(|| self.status.cluster.clone());
         self.record(cluster);
     }
@@ -144,7 +144,7 @@ impl<'a> Round<'a> {
     fn record(&mut self, cluster: Option<ClusterName>) {
         // Record no candidate for consolidation if this planner run changes the group, because such a run does not
         // search for one.
-        let candidate = if self.plan.is_quiet() { self.candidate.take() } else { None };
+        let candidate = if self.plan.has_no_commands() { self.candidate.take() } else { None };
         if (&cluster, &candidate) != (&self.status.cluster, &self.status.candidate) {
             self.plan
                 .commands
@@ -157,7 +157,7 @@ impl<'a> Round<'a> {
     }
 
     /// Returns whether the time `at` has been reached. If not, schedules the planner to wake at that time.
-    fn has_come(&mut self, at: Timestamp) -> bool {
+    fn is_due_or_wake(&mut self, at: Timestamp) -> bool {
         if at > self.now {
             self.plan.wake_at(at);
         }
@@ -167,7 +167,7 @@ impl<'a> Round<'a> {
     /// Adds a command that changes the group, unless this planner run already has a command. A dropped command is
     /// planned again in the next run.
     fn change(&mut self, command: Command) {
-        if self.plan.is_quiet() {
+        if self.plan.has_no_commands() {
             self.plan.commands.push(command.into());
         }
     }
@@ -191,7 +191,7 @@ impl<'a> Round<'a> {
     }
 
     fn waiting(&self) -> String {
-        match self.why.waiting_tasks {
+        match self.explanation.waiting_tasks {
             0 => "No task is waiting for capacity.".to_owned(),
             1 => "1 task is waiting for capacity.".to_owned(),
             tasks => format!("{tasks} tasks are waiting for capacity."),
@@ -199,14 +199,14 @@ impl<'a> Round<'a> {
     }
 
     fn not_larger(&mut self, reason: String) {
-        if self.why.not_larger.len() < REASONS {
-            self.why.not_larger.push(reason);
+        if self.explanation.not_larger.len() < MAX_REASONS {
+            self.explanation.not_larger.push(reason);
         }
     }
 
     fn not_smaller(&mut self, reason: String) {
-        if self.why.not_smaller.len() < REASONS {
-            self.why.not_smaller.push(reason);
+        if self.explanation.not_smaller.len() < MAX_REASONS {
+            self.explanation.not_smaller.push(reason);
         }
     }
 }

@@ -28,12 +28,12 @@ pub struct Refresh {
     /// The remaining API fields of the refresh, stored so that responses can return them.
     pub spec: Wire<pb::InstanceRefresh>,
     /// How and when the refresh ended, or `None` while it is in progress.
-    pub ended: Option<Ended>,
+    pub ended: Option<RefreshResult>,
 }
 
 /// The final result of an instance refresh.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ended {
+pub struct RefreshResult {
     pub outcome: Outcome,
     /// Why the refresh failed, if it did.
     pub reason: Option<String>,

@@ -10,10 +10,10 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Group, SetDesired};
-use crate::application_autoscaling::step::Steps;
-use crate::application_autoscaling::{Activity, Tracking};
+use crate::application_autoscaling::step::StepScaling;
+use crate::application_autoscaling::{Activity, TargetTracking};
 use crate::core::arn::Scope;
-use crate::core::schedule::{Mistake, Schedule};
+use crate::core::schedule::{ParseScheduleError, Schedule};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
@@ -70,11 +70,11 @@ pub struct Policy {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Rule {
     /// A `TargetTrackingScaling` policy.
-    Track(Tracking),
+    Track(TargetTracking),
     /// A `StepScaling` policy.
-    Step(Steps),
+    Step(StepScaling),
     /// A `SimpleScaling` policy, represented as one step without bounds.
-    Simple(Steps),
+    Simple(StepScaling),
 }
 
 /// A scheduled action. It is removed after its last run.
@@ -139,7 +139,11 @@ impl Tables {
     }
 
     /// Finds a scaling policy by ARN, and returns its group's name, its own name and the policy.
-    pub fn policy_at<'a>(&'a self, arn: &'a str, scope: &Scope) -> Option<(&'a str, &'a str, &'a Policy)> {
+    pub fn policy_by_arn<'a>(
+        &'a self,
+        arn: &'a str,
+        scope: &Scope,
+    ) -> Option<(&'a str, &'a str, &'a Policy)> {
         let (group, name) = split_policy_arn(arn)?;
         let policy = self.of(group)?.policies.get(name)?;
         (policy.arn(group, name, scope) == arn).then_some((group, name, policy))
@@ -207,7 +211,7 @@ impl Action {
     }
 
     /// Parses the action's `Recurrence`, a five-field crontab expression. Returns `None` for a one-off action.
-    pub fn schedule(&self) -> Result<Option<Schedule>, Mistake> {
+    pub fn schedule(&self) -> Result<Option<Schedule>, ParseScheduleError> {
         let (recurrence, zone) = (self.spec.recurrence(), self.spec.time_zone());
         if recurrence.is_empty() {
             return Schedule::parse_mute("cron(* * * * *)", zone).map(|_| None);
@@ -216,7 +220,7 @@ impl Action {
     }
 
     /// Returns the action's first recurrence after `time`, or `None` if there is none up to its `EndTime`.
-    pub fn after(&self, schedule: &Schedule, time: Timestamp) -> Option<Timestamp> {
+    pub fn next_after(&self, schedule: &Schedule, time: Timestamp) -> Option<Timestamp> {
         let end = self.spec.end_time.as_ref().map(Timestamp::from_message);
         schedule.next(time, time).filter(|next| end.is_none_or(|end| *next <= end))
     }

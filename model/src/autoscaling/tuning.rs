@@ -23,7 +23,7 @@ pub const UNHEALTHY_TAG: &str = "berth:unhealthy-seconds";
 
 /// The maximum duration that any tag of an Auto Scaling group can set. It matches the 48 hours for which AWS lets a
 /// terminating instance drain.
-const LONGEST_S: u64 = 48 * 3600;
+const MAX_DURATION_S: u64 = 48 * 3600;
 
 /// The Berth-specific settings of an Auto Scaling group, parsed from its `berth:` tags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,8 +67,12 @@ impl Tuning {
         let mut tuning = Self::default();
         for (key, value) in tags.into_iter().filter(|(key, _)| key.starts_with("berth:")) {
             let seconds = |least: u64| match value.parse() {
-                Ok(seconds) if (least..=LONGEST_S).contains(&seconds) => Ok(Duration::from_secs(seconds)),
-                Ok(_) | Err(_) => Err(format!("The tag {key} must be a number from {least} to {LONGEST_S}.")),
+                Ok(seconds) if (least..=MAX_DURATION_S).contains(&seconds) => {
+                    Ok(Duration::from_secs(seconds))
+                }
+                Ok(_) | Err(_) => {
+                    Err(format!("The tag {key} must be a number from {least} to {MAX_DURATION_S}."))
+                }
             };
             match key {
                 DRIVER_TAG => {}

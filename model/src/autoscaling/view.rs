@@ -59,9 +59,9 @@ pub fn settings(view: &State, group: &Group) -> Settings {
         target_percent: 100,
         min_step: 1,
         max_step: u32::MAX,
-        protects: false,
-        drains: true,
-        idle: None,
+        protects_instances: false,
+        drains_instances: true,
+        scale_in_after: None,
     });
     settings.is_scaling |= group.tuning.backs_fargate;
     settings
@@ -75,7 +75,8 @@ pub fn is_managed(view: &State, group: &Group) -> bool {
 /// Returns whether a machine is protected from scale-in. With managed termination protection, a machine is protected
 /// exactly while it has tasks.
 pub fn is_protected(view: &State, machine: &Machine) -> bool {
-    let is_managed = view.asg().group(&machine.group).is_some_and(|group| settings(view, group).protects);
+    let is_managed =
+        view.asg().group(&machine.group).is_some_and(|group| settings(view, group).protects_instances);
     if is_managed { tasks(view, machine).next().is_some() } else { machine.is_protected }
 }
 

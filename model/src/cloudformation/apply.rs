@@ -8,8 +8,8 @@ use imbl::{OrdMap, Vector};
 use super::limits::{CHANGE_SETS, DELETED_STACKS, EVENTS, EVENTS_PER_RESOURCE, STACKS, STORED_BYTES};
 use super::view::{export_conflicts, exports_of, invalid};
 use super::{
-    Begin, ChangeSet, Command, Definition, Edit, Event, Operation, Origin, Phase, Resource, Retired, Source,
-    Stack, Status, Tables, Verb,
+    Begin, ChangeSet, Command, Definition, Edit, Event, Operation, Origin, Phase, Resource, RetireReason,
+    Source, Stack, Status, Tables, Verb,
 };
 use crate::apply::{APPLIED, Context, gone};
 use crate::command::{Rejection, Reply};
@@ -17,7 +17,7 @@ use crate::core::error::{ApiError, Exception, StackError};
 use crate::core::time::Timestamp;
 
 /// The copy of a stack to which a command's edits are applied.
-struct Draft<'a> {
+struct StackEditor<'a> {
     stack: Stack,
     tables: &'a Tables,
     now: Timestamp,
@@ -25,9 +25,9 @@ struct Draft<'a> {
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     // Clients ignore stack events that are older than their request, so event times must not go backwards.
-    let now = context.now.max(context.shared.newest);
+    let now = context.now.max(context.shared.last_command_at);
     let tables = &context.state.stacks;
-    let mut draft = Draft { stack: original(command, tables, now)?, tables, now };
+    let mut draft = StackEditor { stack: original(command, tables, now)?, tables, now };
     for edit in &command.edits {
         draft.edit(edit)?;
     }
@@ -38,7 +38,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     let tables = &mut context.state.stacks;
     if stack.status == Status::DeleteComplete {
         tables.stacks.remove(&stack.name);
-        tables.deleted.push_back(Arc::new(emptied(stack)));
+        tables.deleted.push_back(Arc::new(strip_deleted(stack)));
         if tables.deleted.len() > DELETED_STACKS {
             tables.deleted.pop_front();
         }
@@ -103,7 +103,7 @@ fn exceeded(message: String) -> Rejection {
 }
 
 /// Reduces a deleted stack to the parts that are retained for describing it.
-fn emptied(stack: Stack) -> Stack {
+fn strip_deleted(stack: Stack) -> Stack {
     let events = stack.events.skip(stack.events.len().saturating_sub(EVENTS));
     let (definition, stable, sealed_key) = (None, None, Vec::new());
     Stack {
@@ -117,9 +117,9 @@ fn emptied(stack: Stack) -> Stack {
     }
 }
 
-// === impl Draft ===
+// === impl StackEditor ===
 
-impl Draft<'_> {
+impl StackEditor<'_> {
     fn edit(&mut self, edit: &Edit) -> Result<(), Rejection> {
         match edit {
             Edit::Begin(begin) => self.begin(begin)?,
@@ -171,7 +171,7 @@ impl Draft<'_> {
         let definition = match &begin.source {
             Source::Unchanged => None,
             Source::Given(definition) => {
-                self.check_room(definition)?;
+                self.check_quota(definition)?;
                 Some(Arc::clone(definition))
             }
             Source::ChangeSet(id) => {
@@ -208,7 +208,7 @@ impl Draft<'_> {
         }
     }
 
-    fn check_room(&self, definition: &Definition) -> Result<(), Rejection> {
+    fn check_quota(&self, definition: &Definition) -> Result<(), Rejection> {
         let others = self.tables.stacks().filter(|other| other.id != self.stack.id);
         let used = others.map(|stack| stack.stored_bytes()).sum::<usize>() + self.stack.stored_bytes();
         if used + definition.stored_bytes() > STORED_BYTES {
@@ -235,7 +235,7 @@ impl Draft<'_> {
                 })?,
             );
         }
-        self.check_room(&set.definition)?;
+        self.check_quota(&set.definition)?;
         self.stack.change_sets.insert(set.name.clone(), Arc::clone(set));
         Ok(())
     }
@@ -257,14 +257,15 @@ impl Draft<'_> {
 
     fn commit(&mut self, keep: &BTreeSet<&String>) {
         self.stack.stable = None;
-        for resource in self.stack.retired.clone().values().filter(|it| it.retired == Some(Retired::Previous))
+        for resource in
+            self.stack.retired.clone().values().filter(|it| it.retired == Some(RetireReason::Previous))
         {
-            let replaced = Resource { retired: Some(Retired::Replaced), ..Resource::clone(resource) };
+            let replaced = Resource { retired: Some(RetireReason::Replaced), ..Resource::clone(resource) };
             self.stack.retired.insert(resource.token.clone(), Arc::new(replaced));
         }
         for (logical_id, resource) in &self.stack.resources.clone() {
             if !keep.contains(logical_id) {
-                self.retire(logical_id, Retired::Removed);
+                self.retire(logical_id, RetireReason::Removed);
             } else if !resource.is_committed {
                 let committed = Resource { is_committed: true, ..Resource::clone(resource) };
                 self.stack.resources.insert(logical_id.clone(), Arc::new(committed));
@@ -272,7 +273,7 @@ impl Draft<'_> {
         }
     }
 
-    fn retire(&mut self, logical_id: &str, why: Retired) {
+    fn retire(&mut self, logical_id: &str, why: RetireReason) {
         if let Some(resource) = self.stack.resources.remove(logical_id) {
             let retired = Resource { retired: Some(why), ..Arc::unwrap_or_clone(resource) };
             self.stack.retired.insert(retired.token.clone(), Arc::new(retired));

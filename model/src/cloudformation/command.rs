@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::resource::{Resource, Retired};
+use super::resource::{Resource, RetireReason};
 use super::stack::{ChangeSet, Definition, Event, OnFailure, Operation, Output, Phase, Status};
 use crate::core::id::Generation;
 
@@ -60,7 +60,7 @@ pub enum Edit {
     /// Adds or replaces a resource, either among the stack's current resources or among those waiting for cleanup.
     Put(Arc<Resource>),
     /// Queues the resource with this logical id for cleanup.
-    Retire(String, Retired),
+    Retire(String, RetireReason),
     /// Removes the resource with this token from the resources that are waiting for cleanup.
     Forget(String),
     /// Adds an event.

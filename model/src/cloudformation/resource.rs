@@ -17,7 +17,7 @@ pub struct Resource {
     /// the resource.
     pub token: String,
     /// The physical resource; `None` until it has been created.
-    pub physical: Option<Physical>,
+    pub physical: Option<PhysicalResource>,
     /// The properties, as JSON, that the resource's last create, update or delete step used. Dynamic references are not
     /// resolved.
     pub properties: Sealed,
@@ -43,12 +43,12 @@ pub struct Resource {
     /// The step that is currently being performed on the resource, if any.
     pub step: Option<Step>,
     /// Why the resource is waiting for cleanup; `None` while it is the current resource for its logical id.
-    pub retired: Option<Retired>,
+    pub retired: Option<RetireReason>,
 }
 
 /// The id and attributes of a resource that has been created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Physical {
+pub struct PhysicalResource {
     /// The resource's CloudFormation physical id.
     pub id: String,
     /// The resource's attributes, as a JSON object.
@@ -68,7 +68,7 @@ pub enum Policy {
 
 /// The reason why a resource is waiting for cleanup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Retired {
+pub enum RetireReason {
     /// The resource was replaced, but a rollback would still restore it.
     Previous,
     /// The resource was replaced, and the replacement is final.

@@ -242,7 +242,7 @@ pub enum Replacement {
 
 impl Stack {
     /// Returns the associated data (AAD) for encrypting the data key and the encrypted texts of the stack `name`.
-    pub fn seal_of(name: &str) -> String {
+    pub fn associated_data(name: &str) -> String {
         format!("stack:{name}")
     }
 

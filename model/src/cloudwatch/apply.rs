@@ -6,11 +6,11 @@ use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;
 use crate::cloudwatch::evaluate::AlarmState;
 use crate::cloudwatch::limits::{ALARM_HISTORY, NOTIFICATION_AGE_SECONDS};
-use crate::cloudwatch::{Alarm, Command, Deed, HistoryItem, Notification, Transition};
+use crate::cloudwatch::{ActionOutcome, Alarm, Command, HistoryItem, Notification, Transition};
 use crate::command::{Rejection, Reply};
 use crate::core::time::Timestamp;
 use crate::ecs::service::ServiceStatus;
-use crate::events::inbox::{Fact, Kind};
+use crate::events::inbox::{EventPayload, Kind};
 use crate::events::outbox::{Delivery, Origin};
 use crate::events::target::{Destination, Retry, Target};
 
@@ -30,10 +30,11 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             APPLIED
         }
         Command::SetStates(transitions) => {
-            let changed = transitions.iter().filter(|transition| set(context, transition)).count();
+            let changed =
+                transitions.iter().filter(|transition| apply_transition(context, transition)).count();
             if changed == 0 { UNCHANGED } else { APPLIED }
         }
-        Command::NoteAction(deed) => note(context, deed),
+        Command::NoteAction(deed) => record_outcome(context, deed),
         Command::Notify(notification) => notify(context, notification),
         Command::PutMute(rule) => {
             context.state.cloudwatch.mutes.insert(rule.name.clone(), Arc::new((**rule).clone()));
@@ -79,7 +80,7 @@ fn put(context: &mut Context<'_>, alarm: &Alarm) -> Reply {
 }
 
 /// Applies a state transition. Returns whether the alarm changed.
-fn set(context: &mut Context<'_>, transition: &Transition) -> bool {
+fn apply_transition(context: &mut Context<'_>, transition: &Transition) -> bool {
     let known = context.state.cloudwatch.alarms.get(&transition.alarm);
     let known = known.filter(|known| known.generation == transition.generation).cloned();
     let Some(known) = known.filter(|known| known.standing != transition.standing) else { return false };
@@ -95,8 +96,8 @@ fn set(context: &mut Context<'_>, transition: &Transition) -> bool {
     if before != now {
         let summary = format!("Alarm updated from {} to {}", before.as_str(), now.as_str());
         record(context, &next, "StateUpdate", summary, Some(before));
-        wake(context, &next.name);
-        context.state.events.emit(Kind::Alarm, context.revision, context.now, || Fact::Alarm {
+        wake_services(context, &next.name);
+        context.state.events.emit(Kind::Alarm, context.revision, context.now, || EventPayload::Alarm {
             name: next.name.clone(),
             description: next.spec.alarm_description().to_owned(),
             previous: before.as_str().to_owned(),
@@ -110,11 +111,11 @@ fn set(context: &mut Context<'_>, transition: &Transition) -> bool {
 }
 
 /// Records the outcome of an action, unless the alarm has left the state that triggered the action.
-fn note(context: &mut Context<'_>, deed: &Deed) -> Reply {
-    if !close_action(context, &deed.alarm, deed.since, &deed.action)? {
+fn record_outcome(context: &mut Context<'_>, action_outcome: &ActionOutcome) -> Reply {
+    if !close_action(context, &action_outcome.alarm, action_outcome.since, &action_outcome.action)? {
         return UNCHANGED;
     }
-    record_action(context, &deed.alarm, &deed.action, &deed.failure);
+    record_action(context, &action_outcome.alarm, &action_outcome.action, &action_outcome.failure);
     APPLIED
 }
 
@@ -129,11 +130,11 @@ fn notify(context: &mut Context<'_>, notification: &Notification) -> Reply {
     let (origin, outbox) =
         (Origin::Alarm { name: alarm.clone(), url: url.clone() }, &mut context.state.events.outbox);
     // Drop pending deliveries: a retry for an earlier alarm state must not arrive after this notification.
-    outbox.forget(&origin);
+    outbox.remove_origin(&origin);
     let enqueued = outbox.enqueue(&origin, delivery, context.now);
     // Delivery results go to the alarm's history. The outbox (the queue of outgoing deliveries) retains no status for
     // them, so nothing has to be cleaned up when the alarm changes.
-    outbox.forget_status(&origin);
+    outbox.remove_status(&origin);
     if let Err(problem) = enqueued {
         record_action(context, alarm, url, &problem.message);
     }
@@ -169,7 +170,7 @@ pub(crate) fn record_action(context: &mut Context<'_>, name: &str, action: &str,
 
 /// Finds the active services whose deployments monitor this alarm, and marks them as changed so that they are
 /// reconciled.
-fn wake(context: &mut Context<'_>, alarm: &str) {
+fn wake_services(context: &mut Context<'_>, alarm: &str) {
     let services = context.state.services().filter(|service| {
         let configuration = service.spec.deployment_configuration.as_ref();
         let alarms = configuration.and_then(|configuration| configuration.alarms.as_ref());

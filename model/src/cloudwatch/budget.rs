@@ -18,7 +18,7 @@ pub struct Budget {
 #[error(
     "The queries exceed the limit of {0} computed data points. Use a shorter time range, a longer period or fewer metrics."
 )]
-pub struct Exceeded(usize);
+pub struct BudgetExceeded(usize);
 
 // === impl Budget ===
 
@@ -29,14 +29,14 @@ impl Budget {
     }
 
     /// Deducts this many data points from the evaluation budget.
-    pub fn charge(&self, points: usize) -> Result<(), Exceeded> {
+    pub fn charge(&self, points: usize) -> Result<(), BudgetExceeded> {
         self.left.set(self.left.get().and_then(|left| left.checked_sub(points)));
-        self.left.get().map(drop).ok_or(Exceeded(self.limit))
+        self.left.get().map(drop).ok_or(BudgetExceeded(self.limit))
     }
 
     /// Checks that the budget has `points` data points left, without deducting them. A failure exhausts the budget, as
     /// in [`Self::charge`].
-    pub fn require(&self, points: usize) -> Result<(), Exceeded> {
+    pub fn require(&self, points: usize) -> Result<(), BudgetExceeded> {
         self.left.set(self.left.get().filter(|left| *left >= points));
         self.charge(0)
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::evaluate::AlarmState;
 use super::rule::Rule;
-use super::{Alarm, Subject, Tables, order};
+use super::{Alarm, AlarmInput, Tables, toposort};
 use crate::core::arn::Scope;
 
 // === impl Tables ===
@@ -34,11 +34,11 @@ impl Tables {
             self.alarms().filter_map(|alarm| Some((alarm.name.as_str(), rule(alarm, scope)?))).collect();
         let graph: Vec<_> = rules.iter().map(|(name, rule)| (*name, rule.alarms())).collect();
         let mut states: BTreeMap<&str, AlarmState> = BTreeMap::new();
-        for index in order::sort(&graph) {
+        for index in toposort::sort(&graph) {
             let (name, rule) = &rules[index];
             let state =
                 |name: &str| states.get(name).copied().or_else(|| Some(self.alarm(name)?.standing.state));
-            let state = if rule.holds(&state) { AlarmState::Alarm } else { AlarmState::Ok };
+            let state = if rule.evaluate(&state) { AlarmState::Alarm } else { AlarmState::Ok };
             states.insert(*name, state);
         }
         states
@@ -47,7 +47,7 @@ impl Tables {
 
 fn rule(alarm: &Alarm, scope: &Scope) -> Option<Rule> {
     match &alarm.subject {
-        Subject::Alarms(text) => Rule::parse(text, scope).ok(),
-        Subject::Figures(_) => None,
+        AlarmInput::Alarms(text) => Rule::parse(text, scope).ok(),
+        AlarmInput::Figures(_) => None,
     }
 }

@@ -17,7 +17,7 @@ pub enum AlarmState {
 
 /// The treatment of periods without a data point (`TreatMissingData`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Missing {
+pub enum TreatMissingData {
     /// Older data points are used in place of missing ones. If there are none, the alarm's state is
     /// `INSUFFICIENT_DATA`.
     #[default]
@@ -45,7 +45,7 @@ pub enum Comparison {
 
 /// The "M out of N" condition of an alarm: M of the last N data points must breach the threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Need {
+pub struct DatapointsToAlarm {
     /// The number of data points that must breach the threshold (`DatapointsToAlarm`).
     pub breaching: u32,
     /// The number of data points that are evaluated (`EvaluationPeriods`).
@@ -55,14 +55,19 @@ pub struct Need {
 /// The number of periods that are read in addition to an alarm's evaluation periods, because data points may arrive
 /// late. Source: CloudWatch user guide, "Configuring how alarms treat missing data", whose examples read five periods
 /// to evaluate three.
-pub const MORE: u32 = 2;
+pub const EXTRA_PERIODS: u32 = 2;
 
-// === impl Need ===
+// === impl DatapointsToAlarm ===
 
-impl Need {
+impl DatapointsToAlarm {
     /// Returns the alarm's new state, where `now` is its current state. `breaches` has an entry for each period, newest
     /// first: whether its data point breaches the threshold, or `None` if the data point is missing.
-    pub fn judge(self, breaches: &[Option<bool>], missing: Missing, now: AlarmState) -> AlarmState {
+    pub fn evaluate(
+        self,
+        breaches: &[Option<bool>],
+        treat_missing_data: TreatMissingData,
+        now: AlarmState,
+    ) -> AlarmState {
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let real: Vec<bool> = breaches.iter().filter_map(|breach| *breach).collect();
         let breaching = |of: &[bool]| count(of.iter().filter(|breach| **breach).count());
@@ -72,12 +77,12 @@ impl Need {
             return alarm_if(breaching(&real[..wanted]) >= self.breaching);
         }
         let (found, gaps) = (breaching(&real), self.of - count(real.len()));
-        match missing {
-            Missing::Breaching => return alarm_if(found + gaps >= self.breaching),
-            Missing::NotBreaching => return alarm_if(found >= self.breaching),
-            Missing::Missing if real.is_empty() => return AlarmState::InsufficientData,
-            Missing::Ignore if real.is_empty() => return now,
-            Missing::Missing | Missing::Ignore => {}
+        match treat_missing_data {
+            TreatMissingData::Breaching => return alarm_if(found + gaps >= self.breaching),
+            TreatMissingData::NotBreaching => return alarm_if(found >= self.breaching),
+            TreatMissingData::Missing if real.is_empty() => return AlarmState::InsufficientData,
+            TreatMissingData::Ignore if real.is_empty() => return now,
+            TreatMissingData::Missing | TreatMissingData::Ignore => {}
         }
         if found >= self.breaching || real.contains(&false) {
             return alarm_if(found >= self.breaching);
@@ -86,7 +91,7 @@ impl Need {
         // breaching data point is old enough, the missing data points after it count as breaching.
         let oldest = breaches.iter().rposition(|breach| *breach == Some(true)).map(count);
         let is_old = oldest.is_some_and(|ago| ago >= self.breaching.saturating_sub(1));
-        if missing == Missing::Missing && is_old { AlarmState::Alarm } else { now }
+        if treat_missing_data == TreatMissingData::Missing && is_old { AlarmState::Alarm } else { now }
     }
 }
 
@@ -94,7 +99,7 @@ impl Need {
 
 impl Comparison {
     /// Returns whether `value` breaches `threshold`.
-    pub fn holds(self, value: f64, threshold: f64) -> bool {
+    pub fn is_breached(self, value: f64, threshold: f64) -> bool {
         match self {
             Self::AtLeast => value >= threshold,
             Self::Above => value > threshold,
@@ -115,7 +120,7 @@ impl Comparison {
     }
 
     /// Returns the wording for state reasons, as in `was greater than the threshold`.
-    pub const fn words(self) -> &'static str {
+    pub const fn description(self) -> &'static str {
         match self {
             Self::AtLeast => "greater than or equal to",
             Self::Above => "greater than",
@@ -127,7 +132,7 @@ impl Comparison {
 
 // === impl Missing ===
 
-impl Missing {
+impl TreatMissingData {
     /// Parses a `TreatMissingData` value of the API.
     pub fn parse(text: &str) -> Option<Self> {
         Some(match text {
@@ -194,8 +199,14 @@ mod tests {
         for (of, breaching, points, expected) in rows {
             let breach = |point: char| (point != '-').then_some(point == 'X');
             let breaches: Vec<Option<bool>> = points.chars().rev().map(breach).collect();
-            let kinds = [Missing::Missing, Missing::Ignore, Missing::Breaching, Missing::NotBreaching];
-            let judged = kinds.map(|missing| Need { breaching, of }.judge(&breaches, missing, KEEP));
+            let kinds = [
+                TreatMissingData::Missing,
+                TreatMissingData::Ignore,
+                TreatMissingData::Breaching,
+                TreatMissingData::NotBreaching,
+            ];
+            let judged =
+                kinds.map(|missing| DatapointsToAlarm { breaching, of }.evaluate(&breaches, missing, KEEP));
             assert_eq!(judged, expected, "{breaching} of {of}: {points}");
         }
     }
@@ -203,6 +214,6 @@ mod tests {
     #[test]
     fn only_inclusive_comparisons_breach_at_the_threshold() {
         let at = [Comparison::AtLeast, Comparison::Above, Comparison::Below, Comparison::AtMost];
-        assert_eq!(at.map(|comparison| comparison.holds(5.0, 5.0)), [true, false, false, true]);
+        assert_eq!(at.map(|comparison| comparison.is_breached(5.0, 5.0)), [true, false, false, true]);
     }
 }

@@ -11,7 +11,7 @@ const MICROS: f64 = 1e6;
 
 /// A histogram: the number of samples in each [`latency`] bucket.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Spread(pub BTreeMap<usize, f64>);
+pub struct Histogram(pub BTreeMap<usize, f64>);
 
 /// Returns the lower and upper bound of a bucket, in seconds.
 #[expect(clippy::cast_precision_loss, reason = "minutes in microseconds")]
@@ -19,9 +19,9 @@ fn bounds(bucket: usize) -> (f64, f64) {
     (latency::begin(bucket) as f64 / MICROS, latency::begin(bucket + 1) as f64 / MICROS)
 }
 
-// === impl Spread ===
+// === impl Histogram ===
 
-impl Spread {
+impl Histogram {
     /// Adds the samples of `other` to this histogram.
     pub fn add(&mut self, other: &Self) {
         for (bucket, count) in &other.0 {
@@ -58,9 +58,9 @@ mod tests {
 
     #[test]
     fn percentiles_are_accurate_to_ten_percent() {
-        let mut spread = Spread::default();
+        let mut spread = Histogram::default();
         for millis in 1..=1_000 {
-            spread.add(&Spread(BTreeMap::from([(latency::bucket(millis * 1_000), 1.0)])));
+            spread.add(&Histogram(BTreeMap::from([(latency::bucket(millis * 1_000), 1.0)])));
         }
         for (percent, expected) in [(50.0, 0.5), (90.0, 0.9), (99.0, 0.99), (99.9, 0.999), (100.0, 1.0)] {
             let found = spread.percentile(percent).unwrap();
@@ -69,6 +69,6 @@ mod tests {
         let stats = spread.stats(500.5);
         assert_eq!((stats.count, stats.sum), (1_000.0, 500.5));
         assert!(stats.min <= 0.001 && stats.max >= 1.0, "{stats:?}");
-        assert_eq!(Spread::default().percentile(99.0), None);
+        assert_eq!(Histogram::default().percentile(99.0), None);
     }
 }

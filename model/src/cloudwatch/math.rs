@@ -8,13 +8,13 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::budget::{Budget, Exceeded};
+use super::budget::{Budget, BudgetExceeded};
 use crate::core::time::Timestamp;
 
 mod functions;
 mod parse;
 
-pub use parse::{Expression, NoExpression};
+pub use parse::{Expression, ParseExpressionError};
 
 /// The cost of an empty series, in data points, against the limit on an evaluation's work.
 const SERIES_COST: usize = 32;
@@ -30,14 +30,14 @@ pub enum Value {
     /// A string, which is only valid as a function argument.
     Text(String),
     /// A single time series.
-    Series(Named),
+    Series(LabelledSeries),
     /// An array of time series.
-    List(Vec<Named>),
+    List(Vec<LabelledSeries>),
 }
 
 /// A time series with its label.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Named {
+pub struct LabelledSeries {
     /// The label that is shown to users.
     pub label: String,
     /// The data points.
@@ -45,12 +45,12 @@ pub struct Named {
 }
 
 /// A callback that finds metrics, given a search expression, a statistic and a period.
-pub type Find<'a> = dyn Fn(&str, &str, Duration) -> Result<Vec<Named>, String> + 'a;
+pub type SearchFn<'a> = dyn Fn(&str, &str, Duration) -> Result<Vec<LabelledSeries>, String> + 'a;
 
 /// The context in which an expression is evaluated.
 pub struct Scope<'a> {
     /// The results of the queries that have been evaluated, by query id.
-    pub known: &'a BTreeMap<String, Value>,
+    pub results: &'a BTreeMap<String, Value>,
     /// The ids of the queries that are plain metrics, in request order.
     pub metrics: &'a [String],
     /// The start (inclusive) and end (exclusive) of the time range.
@@ -58,7 +58,7 @@ pub struct Scope<'a> {
     /// The interval between data points.
     pub period: Duration,
     /// The implementation of `SEARCH`, which takes a search expression, a statistic and a period.
-    pub search: &'a Find<'a>,
+    pub search: &'a SearchFn<'a>,
     /// Limits the number of data points that the evaluation computes.
     pub budget: &'a Budget,
     /// Set by a function whose result at one timestamp depends on other timestamps. The time range must then be
@@ -69,17 +69,17 @@ pub struct Scope<'a> {
 /// An error in the evaluation of an expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Mistake(pub String);
+pub struct EvaluationError(pub String);
 
-impl From<Exceeded> for Mistake {
-    fn from(exceeded: Exceeded) -> Self {
-        Self(exceeded.to_string())
+impl From<BudgetExceeded> for EvaluationError {
+    fn from(budget_exceeded: BudgetExceeded) -> Self {
+        Self(budget_exceeded.to_string())
     }
 }
 
-// === impl Named ===
+// === impl LabelledSeries ===
 
-impl Named {
+impl LabelledSeries {
     /// Returns the size of the series in data points, as charged to a [`Budget`].
     pub(super) fn cost(&self) -> usize {
         SERIES_COST + self.label.len() + self.series.len()
@@ -90,7 +90,7 @@ impl Named {
 
 impl Value {
     /// Returns the time series in this value. A scalar or a string has none.
-    pub(super) fn series(&self) -> &[Named] {
+    pub(super) fn series(&self) -> &[LabelledSeries] {
         match self {
             Self::Series(series) => std::slice::from_ref(series),
             Self::List(list) => list,
@@ -99,7 +99,7 @@ impl Value {
     }
 
     fn cost(&self) -> usize {
-        1 + self.series().iter().map(Named::cost).sum::<usize>()
+        1 + self.series().iter().map(LabelledSeries::cost).sum::<usize>()
     }
 }
 
@@ -107,22 +107,22 @@ impl Value {
 
 impl Expression {
     /// Evaluates the expression, and deducts the size of the result from the budget of data points.
-    pub fn value(&self, scope: &Scope<'_>) -> Result<Value, Mistake> {
+    pub fn value(&self, scope: &Scope<'_>) -> Result<Value, EvaluationError> {
         scope.budget.require(1)?;
         let value = self.compute(scope)?;
         scope.budget.charge(value.cost())?;
         Ok(value)
     }
 
-    fn compute(&self, scope: &Scope<'_>) -> Result<Value, Mistake> {
+    fn compute(&self, scope: &Scope<'_>) -> Result<Value, EvaluationError> {
         match self {
             Self::Number(number) => Ok(Value::Number(*number)),
             Self::Text(text) => Ok(Value::Text(text.clone())),
             Self::Name(name) => scope
-                .known
+                .results
                 .get(name)
                 .cloned()
-                .ok_or_else(|| Mistake(format!("There is no query with the id {name}."))),
+                .ok_or_else(|| EvaluationError(format!("There is no query with the id {name}."))),
             Self::List(items) => {
                 let items = items.iter().map(|item| item.value(scope).map(series_of));
                 Ok(Value::List(items.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect()))
@@ -148,7 +148,7 @@ impl Expression {
     }
 }
 
-fn series_of(value: Value) -> Vec<Named> {
+fn series_of(value: Value) -> Vec<LabelledSeries> {
     match value {
         Value::Series(series) => vec![series],
         Value::List(list) => list,
@@ -157,16 +157,20 @@ fn series_of(value: Value) -> Vec<Named> {
 }
 
 /// Applies a binary operation to two values, data point by data point.
-fn combine(one: &Value, other: &Value, operate: &dyn Fn(f64, f64) -> Option<f64>) -> Result<Value, Mistake> {
-    let each = |series: &Named, compute: &dyn Fn(f64) -> Option<f64>| Named {
+fn combine(
+    one: &Value,
+    other: &Value,
+    operate: &dyn Fn(f64, f64) -> Option<f64>,
+) -> Result<Value, EvaluationError> {
+    let each = |series: &LabelledSeries, compute: &dyn Fn(f64) -> Option<f64>| LabelledSeries {
         label: series.label.clone(),
         series: series.series.iter().filter_map(|(at, value)| Some((*at, compute(*value)?))).collect(),
     };
-    let both = |one: &Named, other: &Named| {
+    let both = |one: &LabelledSeries, other: &LabelledSeries| {
         let times = one.series.keys().chain(other.series.keys());
-        let at = |series: &Named, at| series.series.get(at).copied().unwrap_or(0.0);
+        let at = |series: &LabelledSeries, at| series.series.get(at).copied().unwrap_or(0.0);
         let series = times.filter_map(|time| Some((*time, operate(at(one, time), at(other, time))?)));
-        Named { label: one.label.clone(), series: series.collect() }
+        LabelledSeries { label: one.label.clone(), series: series.collect() }
     };
     Ok(match (one, other) {
         (Value::Number(one), Value::Number(other)) => Value::Number(operate(*one, *other).unwrap_or(0.0)),
@@ -190,10 +194,12 @@ fn combine(one: &Value, other: &Value, operate: &dyn Fn(f64, f64) -> Option<f64>
             Value::List(list.iter().map(|other| both(one, other)).collect())
         }
         (Value::List(_), Value::List(_)) => {
-            return Err(Mistake("An operator cannot be applied to two arrays of time series.".to_owned()));
+            return Err(EvaluationError(
+                "An operator cannot be applied to two arrays of time series.".to_owned(),
+            ));
         }
         (Value::Text(_), _) | (_, Value::Text(_)) => {
-            return Err(Mistake("A string cannot be used as an operand.".to_owned()));
+            return Err(EvaluationError("A string cannot be used as an operand.".to_owned()));
         }
     })
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use berth_proto::cloudwatch::v1 as pb;
 use serde::{Deserialize, Serialize};
 
-use super::histogram::Spread;
+use super::histogram::Histogram;
 use crate::core::time::Timestamp;
 
 /// The resolution at which metrics are stored.
@@ -47,7 +47,7 @@ pub struct Point {
 }
 
 /// The retention period of metrics. Source: CloudWatch user guide, "Metrics retention", for one-minute data points.
-pub const KEPT: Duration = Duration::from_secs(15 * 24 * 3_600);
+pub const METRIC_RETENTION: Duration = Duration::from_secs(15 * 24 * 3_600);
 
 /// A statistic, which reduces the samples of a period to one value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +67,7 @@ pub enum Statistic {
     "{0:?} is not a supported statistic: use SampleCount, Average, Sum, Minimum, Maximum or a percentile \
      such as p99.9. Trimmed means are not supported."
 )]
-pub struct NoStatistic(String);
+pub struct ParseStatisticError(String);
 
 /// Read access to stored metric data.
 pub trait Source {
@@ -81,7 +81,12 @@ pub trait Source {
     }
 
     /// Returns the histogram of each minute, for metrics that store histograms.
-    fn spread(&self, _metric: &Metric, _from: Timestamp, _until: Timestamp) -> Vec<(Timestamp, Spread)> {
+    fn histograms(
+        &self,
+        _metric: &Metric,
+        _from: Timestamp,
+        _until: Timestamp,
+    ) -> Vec<(Timestamp, Histogram)> {
         Vec::new()
     }
 
@@ -132,7 +137,7 @@ impl Stats {
 
     /// Merges the statistics of two sets of samples.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn merge(self, other: Self) -> Self {
         if self.count == 0.0 {
             return other;
         }
@@ -193,11 +198,11 @@ impl std::fmt::Display for Statistic {
 }
 
 impl FromStr for Statistic {
-    type Err = NoStatistic;
+    type Err = ParseStatisticError;
 
-    fn from_str(text: &str) -> Result<Self, NoStatistic> {
+    fn from_str(text: &str) -> Result<Self, ParseStatisticError> {
         let plain = Self::PLAIN.iter().find(|(name, _)| *name == text).map(|(_, known)| *known);
-        plain.or_else(|| percentile(text)).ok_or_else(|| NoStatistic(text.to_owned()))
+        plain.or_else(|| percentile(text)).ok_or_else(|| ParseStatisticError(text.to_owned()))
     }
 }
 
@@ -226,7 +231,7 @@ pub fn fold(points: &[Point], period: Duration, anchor: Timestamp) -> Vec<Point>
     for point in points {
         let at = floor(point.at, period, anchor);
         match folded.last_mut().filter(|last| last.at == at) {
-            Some(last) => last.stats = last.stats.and(point.stats),
+            Some(last) => last.stats = last.stats.merge(point.stats),
             None => folded.push(Point { at, stats: point.stats }),
         }
     }

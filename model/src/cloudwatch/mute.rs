@@ -52,14 +52,14 @@ impl MuteRule {
     }
 
     /// Returns whether the rule has a one-time schedule, `at(...)`.
-    pub fn is_once(&self) -> bool {
+    pub fn is_one_time(&self) -> bool {
         self.expression.trim_start().starts_with("at")
     }
 
     /// Returns the rule's status at `now`.
     pub fn status(&self, now: Timestamp) -> MuteStatus {
         let schedule = Schedule::parse_mute(&self.expression, &self.timezone);
-        let (Ok(schedule), Some(length)) = (schedule, length(&self.duration)) else {
+        let (Ok(schedule), Some(length)) = (schedule, parse_duration(&self.duration)) else {
             return MuteStatus::Expired;
         };
         if self.end.is_some_and(|end| now >= end) {
@@ -110,7 +110,7 @@ impl Tables {
 
 /// Parses a non-zero duration of days, hours and minutes, such as `P2DT12H`. Source: the subset of ISO 8601 that
 /// CloudWatch accepts.
-pub fn length(text: &str) -> Option<Duration> {
+pub fn parse_duration(text: &str) -> Option<Duration> {
     let text = text.strip_prefix('P')?;
     let (days, time) = text.split_once('T').map_or((text, None), |(days, time)| (days, Some(time)));
     let mut minutes = 0_u64;
@@ -155,7 +155,11 @@ mod tests {
             ("PT99999999999999999999M", None),
         ];
         for (text, minutes) in rows {
-            assert_eq!(length(text), minutes.map(|minutes| Duration::from_secs(minutes * 60)), "{text}");
+            assert_eq!(
+                parse_duration(text),
+                minutes.map(|minutes| Duration::from_secs(minutes * 60)),
+                "{text}"
+            );
         }
     }
 

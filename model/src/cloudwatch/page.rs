@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::budget::Budget;
 use super::math::Series;
 use super::metric::{RESOLUTION, Source};
-use super::query::{self, Answers, Query, Range};
+use super::query::{self, Query, QueryResults, Range};
 use crate::core::time::Timestamp;
 
 /// The factor by which a time window shrinks when its evaluation computes too many data points. Thirty days become one
@@ -40,7 +40,7 @@ pub struct Cursor {
 }
 
 /// The parameters that all pages of a request share.
-pub struct Pages<'a> {
+pub struct Paginator<'a> {
     pub queries: &'a [Query],
     /// The stored metrics.
     pub source: &'a dyn Source,
@@ -60,7 +60,7 @@ pub struct Page<'a> {
     /// This page's portion of each returned time series, in the order of the queries.
     pub parts: Vec<Part<'a>>,
     /// The ids of queries whose search found too many metrics.
-    pub cut: BTreeSet<&'a str>,
+    pub truncated: BTreeSet<&'a str>,
     /// The start of the next page; `None` on the last page.
     pub next: Option<Cursor>,
 }
@@ -77,18 +77,18 @@ pub struct Part<'a> {
     pub is_complete: bool,
 }
 
-// === impl Pages ===
+// === impl Paginator ===
 
-impl<'a> Pages<'a> {
+impl<'a> Paginator<'a> {
     /// Returns the page that starts at `cursor`, or the first page if it is `None`.
     pub fn page(&self, cursor: Option<Cursor>) -> Result<Page<'a>, String> {
         let start = cursor.map_or_else(|| self.first(), |cursor| cursor.at);
-        let (answers, beyond) = self.evaluate(start, cursor.and_then(|cursor| cursor.window))?;
+        let (responses, beyond) = self.evaluate(start, cursor.and_then(|cursor| cursor.window))?;
         let position = |cursor: Cursor| (self.rank(cursor.at), cursor.series);
         let (first, end) = (cursor.map(position), beyond.map(position));
         let (mut parts, mut left) = (Vec::new(), Vec::new());
-        for (query, result) in answers.all.into_iter().filter(|(query, _)| query.is_returned) {
-            for mut named in result.map_err(|mistake| format!("{mistake} (query {})", query.id))? {
+        for (query, result) in responses.all.into_iter().filter(|(query, _)| query.is_returned) {
+            for mut named in result.map_err(|error| format!("{error} (query {})", query.id))? {
                 named.series.retain(|at, _| {
                     let here = (self.rank(*at), parts.len());
                     first.is_none_or(|first| here >= first) && end.is_none_or(|end| here < end)
@@ -104,14 +104,14 @@ impl<'a> Pages<'a> {
         }
         // A small result is evaluated in full for every page, so that pagination does not end with empty pages.
         let is_large = beyond.is_some() || left.iter().map(Series::len).sum::<usize>() > self.budget / 16;
-        let is_split = is_large && !answers.needs_whole_range;
+        let is_split = is_large && !responses.needs_whole_range;
         let next = self.merge(&mut left, &mut parts).map(|(at, series)| {
             // The next time window is twice as long as the time that this page covers, which is likely to fill the next
             // page.
             let covered = at.since(start).max(start.since(at)).max(RESOLUTION);
             Cursor { at, series, window: is_split.then(|| covered.saturating_mul(2)) }
         });
-        Ok(Page { parts, cut: answers.cut, next: next.or(beyond) })
+        Ok(Page { parts, truncated: responses.truncated, next: next.or(beyond) })
     }
 
     /// Evaluates as much of the time range from `start` as the budget of data points allows. Also returns a cursor to
@@ -120,22 +120,22 @@ impl<'a> Pages<'a> {
         &self,
         start: Timestamp,
         mut window: Option<Duration>,
-    ) -> Result<(Answers<'a>, Option<Cursor>), String> {
+    ) -> Result<(QueryResults<'a>, Option<Cursor>), String> {
         let whole = self.range;
         let mut failure = "The NextToken belongs to a different request.".to_owned();
         loop {
             let (from, end, beyond) = self.bounds(start, window);
             let budget = Budget::new(self.budget);
-            let answers = query::answer(self.queries, self.source, Range { from, ..whole }, end, &budget);
+            let responses = query::evaluate(self.queries, self.source, Range { from, ..whole }, end, &budget);
             let Err(exceeded) = budget.charge(0) else {
-                if answers.needs_whole_range && window.is_some() {
+                if responses.needs_whole_range && window.is_some() {
                     return Err(failure);
                 }
                 let window = window.map(|window| window.saturating_mul(2));
-                return Ok((answers, beyond.map(|at| Cursor { at, series: 0, window })));
+                return Ok((responses, beyond.map(|at| Cursor { at, series: 0, window })));
             };
             failure = exceeded.to_string();
-            if answers.needs_whole_range || end.since(from) <= RESOLUTION {
+            if responses.needs_whole_range || end.since(from) <= RESOLUTION {
                 return Err(failure);
             }
             let one_page = RESOLUTION.saturating_mul(u32::try_from(self.size).unwrap_or(u32::MAX));

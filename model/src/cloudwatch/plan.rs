@@ -9,10 +9,13 @@ use std::time::Duration;
 use crate::application_autoscaling::{
     Activity, Cause, Command as Scale, Policy, Rule as Kind, Scaling, Target,
 };
-use crate::cloudwatch::evaluate::{AlarmState, MORE};
+use crate::cloudwatch::evaluate::{AlarmState, EXTRA_PERIODS};
 use crate::cloudwatch::metric::{Source, Statistic, floor};
 use crate::cloudwatch::query::{self, Range};
-use crate::cloudwatch::{Alarm, Command as Change, Deed, Figures, Standing, Subject, Transition, Watch};
+use crate::cloudwatch::{
+    ActionOutcome, Alarm, AlarmInput, AlarmStatus, Command as Change, MetricCondition, MetricInput,
+    Transition,
+};
 use crate::command::Command;
 use crate::core::arn::uuid;
 use crate::core::http_url;
@@ -27,9 +30,9 @@ mod topic;
 /// The interval at which alarms are evaluated. Source: CloudWatch user guide, "Alarm evaluation".
 const MINUTE: Duration = Duration::from_secs(60);
 /// The time between the end of a minute and the moment when that minute's data points are available.
-const LATE: Duration = Duration::from_secs(10);
+const DATA_DELAY: Duration = Duration::from_secs(10);
 /// The maximum number of data points that are reported with an alarm's state.
-const RECENT: usize = 10;
+const MAX_RECENT_POINTS: usize = 10;
 /// The maximum number of alarm state transitions in a command. A transition can quote an alarm rule of 10 KiB, and a
 /// command has to fit into a Raft log entry.
 const TRANSITIONS_PER_COMMAND: usize = 25;
@@ -39,27 +42,29 @@ const NOT_EVALUATED: &str = "The alarm is not evaluated.";
 const REASON_LENGTH: usize = 1_023;
 
 /// The failure message for an action whose ARN is neither an existing scaling policy nor an SNS topic.
-const NOBODY: &str = "the scaling policy does not exist, and other ARNs are not supported as actions; use an SNS topic or a URL";
+const UNSUPPORTED_ACTION: &str = "the scaling policy does not exist, and other ARNs are not supported as actions; use an SNS topic or a URL";
 
 /// Plans the state transitions and the actions of a region's alarms.
 pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) -> Plan {
     let mut plan = Plan::default();
-    let until = end(now);
-    plan.wake_at(until.plus(MINUTE + LATE));
+    let until = evaluation_end(now);
+    plan.wake_at(until.plus(MINUTE + DATA_DELAY));
     let figures = view.cloudwatch().alarms().filter_map(|alarm| match &alarm.subject {
-        Subject::Figures(watch) => {
+        AlarmInput::Figures(watch) => {
             // One reconcile run evaluates all alarms of a region, so catch a panic here to protect the other alarms.
-            catch_unwind(AssertUnwindSafe(|| judge(alarm, watch, source, until, now)))
+            catch_unwind(AssertUnwindSafe(|| evaluate_metric_alarm(alarm, watch, source, until, now)))
                 .unwrap_or_else(|_| not_evaluated(alarm, "Internal error: see the leader's log.", now))
         }
-        Subject::Alarms(_) => None,
+        AlarmInput::Alarms(_) => None,
     });
     let mut transitions: Vec<Transition> = figures.collect();
     if transitions.is_empty() {
         // Composite alarms are evaluated from stored alarm states, so they wait until no metric alarm has a pending
         // transition.
         let states = view.cloudwatch().composite_states(view.scope());
-        let combined = |alarm: &Alarm| combine(view, alarm, states.get(alarm.name.as_str()).copied(), now);
+        let combined = |alarm: &Alarm| {
+            evaluate_composite_alarm(view, alarm, states.get(alarm.name.as_str()).copied(), now)
+        };
         transitions = view.cloudwatch().alarms().filter_map(combined).collect();
     }
     if !transitions.is_empty() {
@@ -87,7 +92,7 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
                 continue;
             }
             // Policies of Auto Scaling groups have their own planner, which reads the alarm itself.
-            if view.asg().scaling.policy_at(action, view.scope()).is_some() {
+            if view.asg().scaling.policy_by_arn(action, view.scope()).is_some() {
                 continue;
             }
             let failure = match muted_by {
@@ -100,11 +105,15 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
                     plan.commands.extend(topic::notify(alarm, action, view, now, ids));
                     continue;
                 }
-                None => NOBODY.to_owned(),
+                None => UNSUPPORTED_ACTION.to_owned(),
             };
             let since = standing.since.filter(|_| !standing.done.contains(action));
-            let deed =
-                since.map(|since| Deed { alarm: alarm.name.clone(), since, action: action.clone(), failure });
+            let deed = since.map(|since| ActionOutcome {
+                alarm: alarm.name.clone(),
+                since,
+                action: action.clone(),
+                failure,
+            });
             plan.commands.extend(deed.map(|deed| Command::Cloudwatch(Box::new(Change::NoteAction(deed)))));
         }
     }
@@ -113,58 +122,63 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
 
 /// Returns the end of the last minute whose data points are available. All evaluations within a minute get the same
 /// result.
-fn end(now: Timestamp) -> Timestamp {
-    floor(now.minus(LATE), MINUTE, Timestamp::default())
+fn evaluation_end(now: Timestamp) -> Timestamp {
+    floor(now.minus(DATA_DELAY), MINUTE, Timestamp::default())
 }
 
 /// Evaluates an alarm that is not stored, such as the synthetic alarm of a target tracking policy.
-pub(crate) fn look(alarm: &Alarm, source: &dyn Source, now: Timestamp) -> Option<Standing> {
-    let Subject::Figures(watch) = &alarm.subject else { return None };
-    judge(alarm, watch, source, end(now), now).map(|transition| transition.standing)
+pub(crate) fn evaluate_unstored(alarm: &Alarm, source: &dyn Source, now: Timestamp) -> Option<AlarmStatus> {
+    let AlarmInput::Figures(watch) = &alarm.subject else { return None };
+    evaluate_metric_alarm(alarm, watch, source, evaluation_end(now), now)
+        .map(|transition| transition.standing)
 }
 
 /// Evaluates a metric alarm. Returns a transition if its state changes, or if this is its first evaluation.
-fn judge(
+fn evaluate_metric_alarm(
     alarm: &Alarm,
-    watch: &Watch,
+    metric_condition: &MetricCondition,
     source: &dyn Source,
     until: Timestamp,
     now: Timestamp,
 ) -> Option<Transition> {
-    let count = watch.need.of + MORE;
-    let from = until.minus(watch.period.saturating_mul(count));
+    let count = metric_condition.need.of + EXTRA_PERIODS;
+    let from = until.minus(metric_condition.period.saturating_mul(count));
     let range = Range { from, until, anchor: until };
-    if alarm.spec.evaluate_low_sample_count_percentile() == "ignore" && has_few_samples(watch, source, range)
+    if alarm.spec.evaluate_low_sample_count_percentile() == "ignore"
+        && has_few_samples(metric_condition, source, range)
     {
         return None;
     }
-    let series = match &watch.of {
-        Figures::Metric { metric, statistic, unit } => {
-            query::series(metric, (*statistic, unit), watch.period, source, range)
+    let series = match &metric_condition.of {
+        MetricInput::Metric { metric, statistic, unit } => {
+            query::series(metric, (*statistic, unit), metric_condition.period, source, range)
         }
-        Figures::Math(queries) => match query::stored(queries, source, range) {
+        MetricInput::Math(queries) => match query::evaluate_stored(queries, source, range) {
             Ok(series) => series,
             Err(cause) => return not_evaluated(alarm, &cause, now),
         },
     };
-    let newest = |ago: u32| series.get(&until.minus(watch.period.saturating_mul(ago + 1))).copied();
+    let newest =
+        |ago: u32| series.get(&until.minus(metric_condition.period.saturating_mul(ago + 1))).copied();
     let figures: Vec<Option<f64>> = (0..count).map(newest).collect();
     let breaches: Vec<Option<bool>> = figures
         .iter()
-        .map(|figure| figure.map(|figure| watch.comparison.holds(figure, watch.threshold)))
+        .map(|figure| {
+            figure.map(|figure| metric_condition.comparison.is_breached(figure, metric_condition.threshold))
+        })
         .collect();
-    let state = watch.need.judge(&breaches, watch.missing, alarm.standing.state);
+    let state = metric_condition.need.evaluate(&breaches, metric_condition.missing, alarm.standing.state);
     // The first evaluation is recorded even if the state remains `INSUFFICIENT_DATA`.
     let was_evaluated = alarm.standing.since.is_some() && !alarm.standing.reason.starts_with(NOT_EVALUATED);
     if state == alarm.standing.state && was_evaluated {
         return None;
     }
-    let mut recent: Vec<f64> = figures.into_iter().flatten().take(RECENT).collect();
+    let mut recent: Vec<f64> = figures.into_iter().flatten().take(MAX_RECENT_POINTS).collect();
     recent.reverse();
-    let standing = Standing {
+    let standing = AlarmStatus {
         state,
-        reason: reason(watch, state, &recent),
-        evidence: evidence(alarm, watch, &recent, now),
+        reason: reason(metric_condition, state, &recent),
+        evidence: state_reason_data(alarm, metric_condition, &recent, now),
         since: Some(now),
         recent,
         done: Vec::new(),
@@ -174,12 +188,13 @@ fn judge(
 
 /// Returns whether the newest period has too few samples for the alarm's percentile to be significant. Source:
 /// CloudWatch user guide, "Percentile-based alarms and low data samples".
-fn has_few_samples(watch: &Watch, source: &dyn Source, range: Range) -> bool {
-    let Figures::Metric { metric, statistic, unit } = &watch.of else { return false };
+fn has_few_samples(metric_condition: &MetricCondition, source: &dyn Source, range: Range) -> bool {
+    let MetricInput::Metric { metric, statistic, unit } = &metric_condition.of else { return false };
     let Some(percent) = statistic.percent().filter(|percent| *percent > 0.0 && *percent < 100.0) else {
         return false;
     };
-    let counts = query::series(metric, (Statistic::SampleCount, unit), watch.period, source, range);
+    let counts =
+        query::series(metric, (Statistic::SampleCount, unit), metric_condition.period, source, range);
     counts.last_key_value().is_some_and(|(_, count)| *count < 1_000.0 / percent.min(100.0 - percent))
 }
 
@@ -192,22 +207,22 @@ fn not_evaluated(alarm: &Alarm, cause: &str, now: Timestamp) -> Option<Transitio
         return None;
     }
     let standing =
-        Standing { state, reason, evidence: "{}".to_owned(), since: Some(now), ..Standing::default() };
+        AlarmStatus { state, reason, evidence: "{}".to_owned(), since: Some(now), ..AlarmStatus::default() };
     Some(Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing })
 }
 
 /// Returns the state reason in AWS's wording, which tools parse. Source: CloudWatch user guide, "Alarm events and
 /// EventBridge".
-fn reason(watch: &Watch, state: AlarmState, recent: &[f64]) -> String {
+fn reason(metric_condition: &MetricCondition, state: AlarmState, recent: &[f64]) -> String {
     if recent.is_empty() {
-        let count = watch.need.of;
+        let count = metric_condition.need.of;
         return format!("Insufficient Data: {count} datapoints were unknown.");
     }
     let shown: Vec<String> = recent.iter().map(ToString::to_string).collect();
-    let (count, words) = (recent.len(), watch.comparison.words());
+    let (count, words) = (recent.len(), metric_condition.comparison.description());
     let was = if state == AlarmState::Alarm { "was" } else { "was not" };
     let (from, to) = if state == AlarmState::Alarm { ("OK", "ALARM") } else { ("ALARM", "OK") };
-    let (needed, threshold) = (watch.need.breaching, watch.threshold);
+    let (needed, threshold) = (metric_condition.need.breaching, metric_condition.threshold);
     let plural = if needed == 1 { "datapoint" } else { "datapoints" };
     format!(
         "Threshold Crossed: {count} out of the last {count} datapoints [{}] {was} {words} the threshold ({threshold:?}) \
@@ -216,22 +231,32 @@ fn reason(watch: &Watch, state: AlarmState, recent: &[f64]) -> String {
     )
 }
 
-fn evidence(alarm: &Alarm, watch: &Watch, recent: &[f64], now: Timestamp) -> String {
+fn state_reason_data(
+    alarm: &Alarm,
+    metric_condition: &MetricCondition,
+    recent: &[f64],
+    now: Timestamp,
+) -> String {
     let evidence = serde_json::json!({
         "version": "1.0",
         "queryDate": now.to_message().to_string(),
         "statistic": alarm.spec.statistic,
-        "period": watch.period.as_secs(),
+        "period": metric_condition.period.as_secs(),
         "recentDatapoints": recent,
-        "threshold": watch.threshold,
+        "threshold": metric_condition.threshold,
     });
     evidence.to_string()
 }
 
 /// Returns a transition if `state`, the result of a composite alarm's rule, differs from the alarm's current state.
 /// `state` is `None` if the rule depends on a cycle.
-fn combine(view: &State, alarm: &Alarm, state: Option<AlarmState>, now: Timestamp) -> Option<Transition> {
-    let Subject::Alarms(rule) = &alarm.subject else { return None };
+fn evaluate_composite_alarm(
+    view: &State,
+    alarm: &Alarm,
+    state: Option<AlarmState>,
+    now: Timestamp,
+) -> Option<Transition> {
+    let AlarmInput::Alarms(rule) = &alarm.subject else { return None };
     let Some(state) = state else {
         return not_evaluated(alarm, "Its rule depends on a cycle of composite alarms.", now);
     };
@@ -240,7 +265,7 @@ fn combine(view: &State, alarm: &Alarm, state: Option<AlarmState>, now: Timestam
     }
     let reason = format!("{} transitioned to {}: {}", alarm.arn(view.scope()), state.as_str(), rule);
     let (evidence, since) = ("{}".to_owned(), Some(now));
-    let standing = Standing { state, reason, evidence, since, ..Standing::default() };
+    let standing = AlarmStatus { state, reason, evidence, since, ..AlarmStatus::default() };
     Some(Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing })
 }
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 use berth_proto::cloudwatch::v1 as pb;
 
 use super::budget::Budget;
-use super::histogram::Spread;
-use super::math::{Expression, Mistake, Named, Scope, Series, Value};
-use super::metric::{KEPT, Metric, Point, RESOLUTION, Source, Statistic, floor, fold};
-use super::search::{MOST, Search};
+use super::histogram::Histogram;
+use super::math::{EvaluationError, Expression, LabelledSeries, Scope, Series, Value};
+use super::metric::{METRIC_RETENTION, Metric, Point, RESOLUTION, Source, Statistic, floor, fold};
+use super::search::{MAX_SEARCH_RESULTS, Search};
 use crate::cloudwatch::limits::{METRIC_QUERIES, POINTS_PER_EVALUATION};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
@@ -35,11 +35,11 @@ pub struct Query {
     pub label: String,
     /// Whether the result is returned to the caller (`ReturnData`).
     pub is_returned: bool,
-    what: What,
+    kind: QueryKind,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum What {
+enum QueryKind {
     Metric { metric: Metric, statistic: Statistic, unit: String, period: Duration },
     Expression { expression: Expression, text: String, period: Option<Duration> },
 }
@@ -74,9 +74,9 @@ pub fn parse(queries: &[pb::MetricDataQuery]) -> Result<Vec<Query>, String> {
         if parsed.iter().any(|other| other.id == id) {
             return Err(format!("Two queries have the Id {id}."));
         }
-        let what = match (&query.metric_stat, query.expression()) {
+        let kind = match (&query.metric_stat, query.expression()) {
             (Some(stat), "") => metric(stat)?,
-            (None, text) if !text.is_empty() => What::Expression {
+            (None, text) if !text.is_empty() => QueryKind::Expression {
                 expression: Expression::parse(text).map_err(|error| format!("{error} (query {id})"))?,
                 text: text.to_owned(),
                 period: query.period.map(period).transpose()?,
@@ -84,7 +84,7 @@ pub fn parse(queries: &[pb::MetricDataQuery]) -> Result<Vec<Query>, String> {
             _ => return Err(format!("The query {id} must have either a MetricStat or an Expression.")),
         };
         let (id, label) = (id.to_owned(), query.label().to_owned());
-        parsed.push(Query { id, label, is_returned: query.return_data.unwrap_or(true), what });
+        parsed.push(Query { id, label, is_returned: query.return_data.unwrap_or(true), kind });
     }
     label_statistics(&mut parsed);
     Ok(parsed)
@@ -92,29 +92,32 @@ pub fn parse(queries: &[pb::MetricDataQuery]) -> Result<Vec<Query>, String> {
 
 /// If a request uses several statistics, adds the statistic to the default label of each metric, as in `orders Sum`.
 fn label_statistics(queries: &mut [Query]) {
-    let mut statistics = queries.iter().filter_map(|query| match &query.what {
-        What::Metric { statistic, .. } => Some(*statistic),
-        What::Expression { .. } => None,
+    let mut statistics = queries.iter().filter_map(|query| match &query.kind {
+        QueryKind::Metric { statistic, .. } => Some(*statistic),
+        QueryKind::Expression { .. } => None,
     });
     let first = statistics.next();
     if statistics.all(|other| Some(other) == first) {
         return;
     }
     for query in queries.iter_mut().filter(|query| query.label.is_empty()) {
-        if let What::Metric { metric, statistic, .. } = &query.what {
+        if let QueryKind::Metric { metric, statistic, .. } = &query.kind {
             query.label = format!("{} {statistic}", metric.name);
         }
     }
 }
 
-fn metric(stat: &pb::MetricStat) -> Result<What, String> {
+fn metric(stat: &pb::MetricStat) -> Result<QueryKind, String> {
     let given = stat.metric.clone().unwrap_or_default();
     if given.namespace().is_empty() || given.metric_name().is_empty() {
         return Err("A MetricStat requires a Metric with a Namespace and a MetricName.".to_owned());
     }
-    Ok(What::Metric {
+    Ok(QueryKind::Metric {
         metric: Metric::of(given.namespace(), given.metric_name(), &given.dimensions),
-        statistic: stat.stat().parse().map_err(|error: super::metric::NoStatistic| error.to_string())?,
+        statistic: stat
+            .stat()
+            .parse()
+            .map_err(|error: super::metric::ParseStatisticError| error.to_string())?,
         unit: stat.unit().to_owned(),
         period: period(stat.period())?,
     })
@@ -131,11 +134,11 @@ pub fn period(seconds: i32) -> Result<Duration, String> {
 }
 
 /// The results of evaluating a list of queries.
-pub struct Answers<'a> {
+pub struct QueryResults<'a> {
     /// The result of each query, in request order. An error in one query does not fail unrelated queries.
-    pub all: Vec<(&'a Query, Result<Vec<Named>, Mistake>)>,
+    pub all: Vec<(&'a Query, Result<Vec<LabelledSeries>, EvaluationError>)>,
     /// The ids of the queries whose search matched too many metrics and was truncated.
-    pub cut: BTreeSet<&'a str>,
+    pub truncated: BTreeSet<&'a str>,
     /// Whether evaluating only a part of the time range would give different values.
     pub needs_whole_range: bool,
 }
@@ -152,67 +155,70 @@ struct Evaluation<'a> {
     period: Duration,
     needs_whole_range: Cell<bool>,
     /// Whether a metric search matched too many metrics, so that its result was truncated.
-    is_cut: Cell<bool>,
+    is_truncated: Cell<bool>,
 }
 
 /// Evaluates the stored queries of an alarm or a scaling policy, and returns the series of the query that has
 /// `ReturnData` set.
-pub fn stored(
+pub fn evaluate_stored(
     queries: &[Wire<pb::MetricDataQuery>],
     source: &dyn Source,
     range: Range,
 ) -> Result<Series, String> {
     let queries = parse(&queries.iter().map(Wire::to_owned_message).collect::<Vec<_>>())?;
-    let answers = answer(&queries, source, range, range.until, &Budget::new(POINTS_PER_EVALUATION));
-    let returned = answers.all.into_iter().find(|(query, _)| query.is_returned);
+    let responses = evaluate(&queries, source, range, range.until, &Budget::new(POINTS_PER_EVALUATION));
+    let returned = responses.all.into_iter().find(|(query, _)| query.is_returned);
     let (query, result) = returned.ok_or("No query has ReturnData set to true.")?;
-    let list = result.map_err(|mistake| format!("{mistake} (query {})", query.id))?;
+    let list = result.map_err(|error| format!("{error} (query {})", query.id))?;
     Ok(list.into_iter().next().unwrap_or_default().series)
 }
 
 /// Evaluates each query once, for the periods of `range` that begin before `end`.
-pub fn answer<'a>(
+pub fn evaluate<'a>(
     queries: &'a [Query],
     source: &dyn Source,
     range: Range,
     end: Timestamp,
     budget: &Budget,
-) -> Answers<'a> {
-    let metrics = queries.iter().filter_map(|query| match &query.what {
-        What::Metric { period, .. } => Some((query.id.clone(), *period)),
-        What::Expression { .. } => None,
+) -> QueryResults<'a> {
+    let metrics = queries.iter().filter_map(|query| match &query.kind {
+        QueryKind::Metric { period, .. } => Some((query.id.clone(), *period)),
+        QueryKind::Expression { .. } => None,
     });
     let (metrics, periods): (Vec<String>, Vec<Duration>) = metrics.unzip();
     let period = periods.into_iter().max().unwrap_or(PERIOD);
-    let (needs_whole_range, is_cut) = (Cell::new(false), Cell::new(false));
-    let evaluation = Evaluation { source, range, end, budget, metrics, period, needs_whole_range, is_cut };
-    let (mut known, mut cut) = (BTreeMap::new(), BTreeSet::new());
-    let mut mistakes: BTreeMap<&str, Mistake> = BTreeMap::new();
+    let (needs_whole_range, is_truncated) = (Cell::new(false), Cell::new(false));
+    let evaluation =
+        Evaluation { source, range, end, budget, metrics, period, needs_whole_range, is_truncated };
+    let (mut known, mut truncated) = (BTreeMap::new(), BTreeSet::new());
+    let mut errors: BTreeMap<&str, EvaluationError> = BTreeMap::new();
     for query in ordered(queries) {
         match evaluation.value(query, &known) {
             Ok(value) => drop(known.insert(query.id.clone(), value)),
-            Err(mistake) => {
-                let cause = query.references().into_iter().find_map(|id| mistakes.get(id)).cloned();
-                mistakes.insert(&query.id, cause.unwrap_or(mistake));
+            Err(error) => {
+                let cause = query.references().into_iter().find_map(|id| errors.get(id)).cloned();
+                errors.insert(&query.id, cause.unwrap_or(error));
             }
         }
-        if evaluation.is_cut.take() {
-            cut.insert(query.id.as_str());
+        if evaluation.is_truncated.take() {
+            truncated.insert(query.id.as_str());
         }
     }
-    let result = |query: &'a Query| match (known.remove(&query.id), mistakes.remove(query.id.as_str())) {
+    let result = |query: &'a Query| match (known.remove(&query.id), errors.remove(query.id.as_str())) {
         (Some(Value::Series(named)), _) => (query, Ok(vec![named])),
         (Some(Value::List(list)), _) => (query, Ok(list)),
         (Some(Value::Number(_) | Value::Text(_)), _) => (
             query,
-            Err(Mistake("The result is a scalar, not a time series: convert it with TIME_SERIES.".into())),
+            Err(EvaluationError(
+                "The result is a scalar, not a time series: convert it with TIME_SERIES.".into(),
+            )),
         ),
-        (None, Some(mistake)) => (query, Err(mistake)),
-        (None, None) => (query, Err(Mistake("The expression has a circular reference.".into()))),
+        (None, Some(error)) => (query, Err(error)),
+        (None, None) => (query, Err(EvaluationError("The expression has a circular reference.".into()))),
     };
-    Answers {
+    QueryResults {
         all: queries.iter().map(result).collect(),
-        cut,
+        truncated,
         needs_whole_range: evaluation.needs_whole_range.get(),
     }
 }
@@ -221,9 +227,9 @@ pub fn answer<'a>(
 /// Expressions that depend on a cycle are omitted.
 fn ordered(queries: &[Query]) -> Vec<&Query> {
     let (mut order, expressions): (Vec<&Query>, Vec<&Query>) =
-        queries.iter().partition(|query| matches!(query.what, What::Metric { .. }));
+        queries.iter().partition(|query| matches!(query.kind, QueryKind::Metric { .. }));
     let graph: Vec<_> = expressions.iter().map(|query| (query.id.as_str(), query.references())).collect();
-    order.extend(super::order::sort(&graph).into_iter().map(|index| expressions[index]));
+    order.extend(super::toposort::sort(&graph).into_iter().map(|index| expressions[index]));
     order
 }
 
@@ -231,10 +237,10 @@ fn ordered(queries: &[Query]) -> Vec<&Query> {
 /// A generated query label is not used as a prefix.
 fn labelled(value: Value, label: &str, is_made_up: bool) -> Value {
     match value {
-        Value::Series(named) => Value::Series(Named { label: label.to_owned(), ..named }),
+        Value::Series(named) => Value::Series(LabelledSeries { label: label.to_owned(), ..named }),
         Value::List(list) if !is_made_up => Value::List(
             list.into_iter()
-                .map(|named| Named { label: format!("{label} {}", named.label), ..named })
+                .map(|named| LabelledSeries { label: format!("{label} {}", named.label), ..named })
                 .collect(),
         ),
         other @ (Value::Number(_) | Value::Text(_) | Value::List(_)) => other,
@@ -254,8 +260,8 @@ pub fn series(
     let Some(percent) = statistic.percent() else {
         return points.iter().map(|point| (point.at, point.stats.get(statistic))).collect();
     };
-    let mut spreads: BTreeMap<Timestamp, Spread> = BTreeMap::new();
-    for (at, spread) in source.spread(metric, from, range.until) {
+    let mut spreads: BTreeMap<Timestamp, Histogram> = BTreeMap::new();
+    for (at, spread) in source.histograms(metric, from, range.until) {
         spreads.entry(floor(at, period, range.anchor)).or_default().add(&spread);
     }
     let figure = |point: &Point| match spreads.get(&point.at) {
@@ -270,9 +276,9 @@ pub fn series(
 
 impl Query {
     fn references(&self) -> Vec<&str> {
-        match &self.what {
-            What::Metric { .. } => Vec::new(),
-            What::Expression { expression, .. } => expression.names(),
+        match &self.kind {
+            QueryKind::Metric { .. } => Vec::new(),
+            QueryKind::Expression { expression, .. } => expression.names(),
         }
     }
 }
@@ -280,23 +286,23 @@ impl Query {
 // === impl Evaluation ===
 
 impl Evaluation<'_> {
-    fn value(&self, query: &Query, known: &BTreeMap<String, Value>) -> Result<Value, Mistake> {
-        match &query.what {
-            What::Metric { metric, statistic, unit, period } => {
+    fn value(&self, query: &Query, results: &BTreeMap<String, Value>) -> Result<Value, EvaluationError> {
+        match &query.kind {
+            QueryKind::Metric { metric, statistic, unit, period } => {
                 let label = if query.label.is_empty() { metric.name.clone() } else { query.label.clone() };
-                let named = Named { label, series: self.read(metric, (*statistic, unit), *period)? };
+                let named = LabelledSeries { label, series: self.read(metric, (*statistic, unit), *period)? };
                 self.budget.charge(named.cost())?;
                 Ok(Value::Series(named))
             }
-            What::Expression { expression, text, period } => {
+            QueryKind::Expression { expression, text, period } => {
                 let period = period.unwrap_or(self.period);
                 let value = expression.value(&Scope {
-                    known,
+                    results,
                     metrics: &self.metrics,
                     range: (floor(self.range.from, period, self.range.anchor), self.end),
                     period,
                     search: &|text, statistic, period| {
-                        self.search(text, statistic, period).map_err(|mistake| mistake.0)
+                        self.search(text, statistic, period).map_err(|error| error.0)
                     },
                     budget: self.budget,
                     needs_whole_range: &self.needs_whole_range,
@@ -308,20 +314,25 @@ impl Evaluation<'_> {
         }
     }
 
-    fn search(&self, text: &str, statistic: &str, period: Duration) -> Result<Vec<Named>, Mistake> {
-        let search = Search::parse(text).map_err(|error| Mistake(error.to_string()))?;
-        let statistic = statistic.parse::<Statistic>().map_err(|error| Mistake(error.to_string()))?;
+    fn search(
+        &self,
+        text: &str,
+        statistic: &str,
+        period: Duration,
+    ) -> Result<Vec<LabelledSeries>, EvaluationError> {
+        let search = Search::parse(text).map_err(|error| EvaluationError(error.to_string()))?;
+        let statistic = statistic.parse::<Statistic>().map_err(|error| EvaluationError(error.to_string()))?;
         let candidates = self.source.metrics(search.namespace());
         self.budget.charge(candidates.len().saturating_mul(1 + text.len() / SEARCH_BYTES_PER_POINT))?;
         let (mut found, mut cost) = (Vec::new(), 0);
         for metric in candidates.iter().filter(|metric| search.matches(metric)) {
-            if found.len() == MOST {
-                self.is_cut.set(true);
+            if found.len() == MAX_SEARCH_RESULTS {
+                self.is_truncated.set(true);
                 break;
             }
             let values = metric.dimensions.values().map(String::as_str);
             let label = std::iter::once(metric.name.as_str()).chain(values).collect::<Vec<_>>().join(" ");
-            let named = Named { label, series: self.read(metric, (statistic, ""), period)? };
+            let named = LabelledSeries { label, series: self.read(metric, (statistic, ""), period)? };
             cost += named.cost();
             self.budget.require(cost)?;
             found.push(named);
@@ -331,10 +342,15 @@ impl Evaluation<'_> {
 
     /// Reads a metric up to the end of the last period that starts before `self.end`, so that the value of that period
     /// is complete.
-    fn read(&self, metric: &Metric, what: (Statistic, &str), period: Duration) -> Result<Series, Mistake> {
+    fn read(
+        &self,
+        metric: &Metric,
+        what: (Statistic, &str),
+        period: Duration,
+    ) -> Result<Series, EvaluationError> {
         let last = floor(self.end.minus(Duration::from_millis(1)), period, self.range.anchor);
         let range = Range { until: last.plus(period).max(self.end).min(self.range.until), ..self.range };
-        let read = range.until.since(floor(range.from, period, range.anchor)).min(KEPT);
+        let read = range.until.since(floor(range.from, period, range.anchor)).min(METRIC_RETENTION);
         self.budget
             .charge(usize::try_from(read.as_secs() / READ_PER_POINT.as_secs()).unwrap_or(usize::MAX))?;
         Ok(series(metric, what, period, self.source, range))

@@ -1,17 +1,17 @@
 //! The rules of composite alarms, such as `ALARM("errors") AND NOT ALARM("deploying")`.
 
 use super::evaluate::AlarmState;
-use super::name_in;
+use super::parse_alarm_name;
 use crate::core::arn::Scope;
 
 /// The maximum nesting depth of a rule.
-const DEPTH: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// A boolean expression over the states of other alarms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rule {
     /// The constant `TRUE` or `FALSE`.
-    Is(bool),
+    Constant(bool),
     /// True if the named alarm is in this state.
     State(AlarmState, String),
     /// The negation of a rule.
@@ -28,7 +28,7 @@ pub enum Rule {
     "AlarmRule is not valid at {0:?}: use ALARM(\"name\"), OK(\"name\"), INSUFFICIENT_DATA(\"name\"), TRUE, \
      FALSE, AND, OR, NOT and parentheses, with alarms in this account and region"
 )]
-pub struct NoRule(String);
+pub struct ParseRuleError(String);
 
 struct Parser<'a> {
     rest: &'a str,
@@ -40,27 +40,27 @@ struct Parser<'a> {
 
 impl Rule {
     /// Parses a rule. Alarm ARNs in the rule must belong to the account and region of `scope`.
-    pub fn parse(text: &str, scope: &Scope) -> Result<Self, NoRule> {
+    pub fn parse(text: &str, scope: &Scope) -> Result<Self, ParseRuleError> {
         let mut parser = Parser { rest: text, depth: 0, scope };
-        let rule = parser.either()?;
-        if parser.rest.trim().is_empty() { Ok(rule) } else { parser.wrong() }
+        let rule = parser.parse_or()?;
+        if parser.rest.trim().is_empty() { Ok(rule) } else { parser.syntax_error() }
     }
 
     /// Evaluates the rule. `state` returns the state of an alarm, given its name.
-    pub fn holds(&self, state: &impl Fn(&str) -> Option<AlarmState>) -> bool {
+    pub fn evaluate(&self, state: &impl Fn(&str) -> Option<AlarmState>) -> bool {
         match self {
-            Self::Is(truth) => *truth,
+            Self::Constant(truth) => *truth,
             Self::State(wanted, alarm) => state(alarm) == Some(*wanted),
-            Self::Not(rule) => !rule.holds(state),
-            Self::And(rules) => rules.iter().all(|rule| rule.holds(state)),
-            Self::Or(rules) => rules.iter().any(|rule| rule.holds(state)),
+            Self::Not(rule) => !rule.evaluate(state),
+            Self::And(rules) => rules.iter().all(|rule| rule.evaluate(state)),
+            Self::Or(rules) => rules.iter().any(|rule| rule.evaluate(state)),
         }
     }
 
     /// Returns the names of all alarms that the rule refers to.
     pub fn alarms(&self) -> Vec<&str> {
         match self {
-            Self::Is(_) => Vec::new(),
+            Self::Constant(_) => Vec::new(),
             Self::State(_, alarm) => vec![alarm],
             Self::Not(rule) => rule.alarms(),
             Self::And(rules) | Self::Or(rules) => rules.iter().flat_map(Self::alarms).collect(),
@@ -71,8 +71,8 @@ impl Rule {
 // === impl Parser ===
 
 impl Parser<'_> {
-    fn wrong<T>(&self) -> Result<T, NoRule> {
-        Err(NoRule(self.rest.trim().chars().take(40).collect()))
+    fn syntax_error<T>(&self) -> Result<T, ParseRuleError> {
+        Err(ParseRuleError(self.rest.trim().chars().take(40).collect()))
     }
 
     /// Consumes the keyword or symbol `word` if it comes next, and returns whether it did.
@@ -87,43 +87,43 @@ impl Parser<'_> {
         true
     }
 
-    fn either(&mut self) -> Result<Rule, NoRule> {
-        let mut rules = vec![self.both()?];
+    fn parse_or(&mut self) -> Result<Rule, ParseRuleError> {
+        let mut rules = vec![self.parse_and()?];
         while self.take("OR") {
-            rules.push(self.both()?);
+            rules.push(self.parse_and()?);
         }
         Ok(Rule::Or(rules))
     }
 
-    fn both(&mut self) -> Result<Rule, NoRule> {
-        let mut rules = vec![self.one()?];
+    fn parse_and(&mut self) -> Result<Rule, ParseRuleError> {
+        let mut rules = vec![self.parse_nested()?];
         while self.take("AND") {
-            rules.push(self.one()?);
+            rules.push(self.parse_nested()?);
         }
         Ok(Rule::And(rules))
     }
 
-    fn one(&mut self) -> Result<Rule, NoRule> {
+    fn parse_nested(&mut self) -> Result<Rule, ParseRuleError> {
         self.depth += 1;
-        if self.depth > DEPTH {
-            return self.wrong();
+        if self.depth > MAX_DEPTH {
+            return self.syntax_error();
         }
-        let rule = self.part();
+        let rule = self.parse_operand();
         self.depth -= 1;
         rule
     }
 
-    fn part(&mut self) -> Result<Rule, NoRule> {
+    fn parse_operand(&mut self) -> Result<Rule, ParseRuleError> {
         if self.take("NOT") {
-            return Ok(Rule::Not(Box::new(self.one()?)));
+            return Ok(Rule::Not(Box::new(self.parse_nested()?)));
         }
         if self.take("(") {
-            let rule = self.either()?;
-            return if self.take(")") { Ok(rule) } else { self.wrong() };
+            let rule = self.parse_or()?;
+            return if self.take(")") { Ok(rule) } else { self.syntax_error() };
         }
         for (word, truth) in [("TRUE", true), ("FALSE", false)] {
             if self.take(word) {
-                return Ok(Rule::Is(truth));
+                return Ok(Rule::Constant(truth));
             }
         }
         for state in [AlarmState::Alarm, AlarmState::Ok, AlarmState::InsufficientData] {
@@ -131,25 +131,25 @@ impl Parser<'_> {
                 return Ok(Rule::State(state, self.name()?));
             }
         }
-        self.wrong()
+        self.syntax_error()
     }
 
     /// Parses `("name")`, with optional quotes. An alarm ARN is converted to the alarm's name.
-    fn name(&mut self) -> Result<String, NoRule> {
+    fn name(&mut self) -> Result<String, ParseRuleError> {
         if !self.take("(") {
-            return self.wrong();
+            return self.syntax_error();
         }
         let rest = self.rest.trim_start();
         let (name, after) = match rest.strip_prefix('"') {
             Some(quoted) => quoted.split_once('"').unwrap_or_default(),
             None => rest.find(')').map(|end| rest.split_at(end)).unwrap_or_default(),
         };
-        let Some(name) = name_in(name.trim(), self.scope).filter(|name| !name.is_empty()) else {
-            return self.wrong();
+        let Some(name) = parse_alarm_name(name.trim(), self.scope).filter(|name| !name.is_empty()) else {
+            return self.syntax_error();
         };
         let short = name.to_owned();
         self.rest = after;
-        if self.take(")") { Ok(short) } else { self.wrong() }
+        if self.take(")") { Ok(short) } else { self.syntax_error() }
     }
 }
 
@@ -174,7 +174,7 @@ mod tests {
             ("INSUFFICIENT_DATA(none)", false),
         ];
         for (text, expected) in rows {
-            assert_eq!(Rule::parse(text, &scope).unwrap().holds(&state), expected, "{text}");
+            assert_eq!(Rule::parse(text, &scope).unwrap().evaluate(&state), expected, "{text}");
         }
         assert_eq!(Rule::parse("ALARM(a) OR NOT OK(b)", &scope).unwrap().alarms(), ["a", "b"]);
     }

@@ -5,7 +5,7 @@ use super::metric::Metric;
 
 /// The maximum number of metrics that a search returns; further matches are omitted. Source: CloudWatch user guide,
 /// "Search expression syntax".
-pub const MOST: usize = 500;
+pub const MAX_SEARCH_RESULTS: usize = 500;
 
 /// A parsed search expression: the conditions that a metric must meet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,9 +18,9 @@ pub struct Search {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Term {
-    is_not: bool,
+    is_negated: bool,
     /// The property to match: `Namespace`, `MetricName` or a dimension name. `None` matches any property.
-    of: Option<String>,
+    property: Option<String>,
     /// The alternatives, of which at least one must match.
     texts: Vec<Text>,
 }
@@ -38,14 +38,14 @@ struct Text {
     "The search expression {0:?} is not valid: use {{Namespace,Dimension}}, NAME=\"VALUE\", NAME=(\"A\" OR \
      \"B\"), NOT and search terms."
 )]
-pub struct NoSearch(String);
+pub struct ParseSearchError(String);
 
 // === impl Search ===
 
 impl Search {
     /// Parses a search expression.
-    pub fn parse(text: &str) -> Result<Self, NoSearch> {
-        let wrong = || NoSearch(text.to_owned());
+    pub fn parse(text: &str) -> Result<Self, ParseSearchError> {
+        let wrong = || ParseSearchError(text.to_owned());
         let (mut search, mut rest) = (Self::default(), text.trim());
         if let Some(schema) = rest.strip_prefix('{') {
             let (schema, after) = schema.split_once('}').ok_or_else(wrong)?;
@@ -82,7 +82,7 @@ impl Search {
         };
         self.namespace.as_ref().is_none_or(|namespace| *namespace == metric.namespace)
             && self.dimensions.as_ref().is_none_or(has_all)
-            && self.terms.iter().all(|term| term.matches(metric) != term.is_not)
+            && self.terms.iter().all(|term| term.matches(metric) != term.is_negated)
     }
 }
 
@@ -92,15 +92,15 @@ fn word<'a>(rest: &'a str, word: &str) -> Option<&'a str> {
     after.starts_with(char::is_whitespace).then(|| after.trim_start())
 }
 
-fn term(rest: &str, is_not: bool) -> Option<(Term, &str)> {
+fn term(rest: &str, is_negated: bool) -> Option<(Term, &str)> {
     let (first, after) = text(rest)?;
     let Some(after) = after.strip_prefix('=') else {
-        return Some((Term { is_not, of: None, texts: vec![first] }, after.trim_start()));
+        return Some((Term { is_negated, property: None, texts: vec![first] }, after.trim_start()));
     };
-    let of = Some(first.text);
+    let property = Some(first.text);
     let Some(mut inside) = after.strip_prefix('(') else {
         let (value, after) = text(after)?;
-        return Some((Term { is_not, of, texts: vec![value] }, after.trim_start()));
+        return Some((Term { is_negated, property, texts: vec![value] }, after.trim_start()));
     };
     let mut texts = Vec::new();
     loop {
@@ -108,7 +108,7 @@ fn term(rest: &str, is_not: bool) -> Option<(Term, &str)> {
         texts.push(value);
         let after = after.trim_start();
         if let Some(after) = after.strip_prefix(')') {
-            return Some((Term { is_not, of, texts }, after.trim_start()));
+            return Some((Term { is_negated, property, texts }, after.trim_start()));
         }
         inside = word(after, "OR")?;
     }
@@ -130,7 +130,7 @@ fn text(rest: &str) -> Option<(Text, &str)> {
 impl Term {
     fn matches(&self, metric: &Metric) -> bool {
         let mut places: Vec<&str> = Vec::new();
-        match self.of.as_deref() {
+        match self.property.as_deref() {
             Some("Namespace") => places.push(&metric.namespace),
             Some("MetricName") => places.push(&metric.name),
             Some(dimension) => places.extend(metric.dimensions.get(dimension).map(String::as_str)),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::evaluate::AlarmState;
-use super::{Alarm, Tables, name_in};
+use super::{Alarm, Tables, parse_alarm_name};
 use crate::core::arn::Scope;
 use crate::core::time::Timestamp;
 
@@ -56,7 +56,7 @@ impl Tables {
         now: Timestamp,
     ) -> Option<(Cause, Option<Timestamp>)> {
         let suppressor = alarm.suppressor.as_ref()?;
-        let other = self.alarm(name_in(&suppressor.alarm, scope)?)?;
+        let other = self.alarm(parse_alarm_name(&suppressor.alarm, scope)?)?;
         if other.standing.state == AlarmState::Alarm {
             return Some((Cause::Alarm, None));
         }

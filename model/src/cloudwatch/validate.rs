@@ -90,13 +90,13 @@ fn tags(given: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
     of_pairs(given.iter().map(|tag| (tag.key(), tag.value()))).map_err(|error| invalid(error.message))
 }
 
-fn cut<T>(
+fn paginate<T>(
     items: impl IntoIterator<Item = T>,
     (next_token, most): (Option<&str>, Option<i32>),
     order: Order,
     key: impl Fn(&T) -> String,
 ) -> Result<Page<T>, ApiError> {
-    Ok(bounds(next_token, most, PAGE)?.cut(items, order, key))
+    Ok(bounds(next_token, most, PAGE)?.paginate(items, order, key))
 }
 
 fn bounds(next_token: Option<&str>, most: Option<i32>, default: usize) -> Result<page::Bounds, ApiError> {
@@ -112,6 +112,6 @@ fn missing(what: &str) -> ApiError {
     ApiError::new(Exception::MissingRequiredParameter, format!("The parameter {what} is required."))
 }
 
-fn combination(text: impl Into<String>) -> ApiError {
+fn invalid_combination(text: impl Into<String>) -> ApiError {
     ApiError::new(Exception::InvalidParameterCombination, text)
 }

@@ -28,7 +28,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             tables.configs.insert(config.deployment_config_name().to_owned(), config.clone());
         }
         Command::DeleteConfig(name) => {
-            if tables.user_of(name).is_some() {
+            if tables.group_using_config(name).is_some() {
                 return Err(Rejection::Stale { seen: 0, current: 1 });
             }
             tables.configs.remove(name).ok_or_else(|| gone("deployment configuration", name))?;

@@ -14,7 +14,7 @@ use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
 use crate::core::wire::Wire;
 use crate::ecs::view::name;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, unsupported};
+use crate::validate::{Accepted, Admission, MaybeAccepted, unsupported};
 
 mod appspec;
 pub mod config;
@@ -35,7 +35,7 @@ fn error(exception: Exception, text: impl Into<String>) -> ApiError {
     ApiError::new(exception, text)
 }
 
-fn plain<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiError> {
+fn check_name<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiError> {
     if text.is_empty() || text.chars().count() > NAME_LENGTH || text.chars().any(char::is_control) {
         return Err(ApiError::invalid(format!("{what} must have 1 to {NAME_LENGTH} characters: {text:?}.")));
     }
@@ -85,7 +85,7 @@ pub fn create(
     view: &State,
     admission: &mut Admission,
 ) -> Accepted<String> {
-    let name = plain("applicationName", request.application_name())?;
+    let name = check_name("applicationName", request.application_name())?;
     check_platform(request.compute_platform())?;
     if view.codedeploy().application(name).is_some() {
         return Err(error(Exception::ApplicationExists, format!("Application already exists: {name}")));
@@ -105,7 +105,7 @@ pub fn create(
 }
 
 /// Renders an application for GetApplication.
-pub fn shown(application: &Application) -> pb::ApplicationInfo {
+pub fn render_application(application: &Application) -> pb::ApplicationInfo {
     pb::ApplicationInfo {
         application_id: Some(application.id.clone()),
         application_name: Some(application.name.clone()),
@@ -116,12 +116,12 @@ pub fn shown(application: &Application) -> pb::ApplicationInfo {
 }
 
 /// Validates UpdateApplication, which can only rename the application.
-pub fn rename(request: &pb::UpdateApplicationRequest, view: &State) -> Decided<()> {
+pub fn rename(request: &pb::UpdateApplicationRequest, view: &State) -> MaybeAccepted<()> {
     let known = application(request.application_name(), view)?;
     let Some(to) = request.new_application_name.as_deref().filter(|to| *to != known.name) else {
         return Ok(((), None));
     };
-    if view.codedeploy().application(plain("newApplicationName", to)?).is_some() {
+    if view.codedeploy().application(check_name("newApplicationName", to)?).is_some() {
         return Err(error(Exception::ApplicationExists, format!("Application already exists: {to}")));
     }
     let mut renamed = Application { name: to.to_owned(), generation: 0, ..known.clone() };
@@ -147,8 +147,8 @@ pub fn rename(request: &pb::UpdateApplicationRequest, view: &State) -> Decided<(
 
 /// Validates DeleteApplication, which also deletes the deployment groups. Deleting an application that does not exist
 /// succeeds.
-pub fn delete(request: &pb::DeleteApplicationRequest, view: &State) -> Decided<()> {
-    let name = plain("applicationName", request.application_name())?.to_owned();
+pub fn delete(request: &pb::DeleteApplicationRequest, view: &State) -> MaybeAccepted<()> {
+    let name = check_name("applicationName", request.application_name())?.to_owned();
     let known = view.codedeploy().application(&name);
     Ok(((), known.map(|_| Command::CodeDeploy(Box::new(Change::DeleteApplication(name))))))
 }
@@ -160,7 +160,7 @@ pub fn create_group(
     admission: &mut Admission,
 ) -> Accepted<String> {
     let application = application(request.application_name(), view)?;
-    let name = plain("deploymentGroupName", request.deployment_group_name())?;
+    let name = check_name("deploymentGroupName", request.deployment_group_name())?;
     if application.groups.contains_key(name) {
         let text = format!("Deployment group name already exists for application: {name}");
         return Err(error(Exception::DeploymentGroupExists, text));
@@ -170,7 +170,7 @@ pub fn create_group(
         (&request.auto_scaling_groups, "autoScalingGroups"),
         (&request.trigger_configurations, "triggerConfigurations"),
     ];
-    if let Some((_, what)) = of_instances.into_iter().find(|(given, _)| !is_nothing(given.as_ref())) {
+    if let Some((_, what)) = of_instances.into_iter().find(|(given, _)| !is_empty_value(given.as_ref())) {
         return Err(unsupported(&format!("{what} of a deployment group")));
     }
     let id = uuid(admission.ids.number());
@@ -190,13 +190,13 @@ pub fn create_group(
         outdated_instances_strategy: request.outdated_instances_strategy.clone(),
         ..pb::DeploymentGroupInfo::default()
     };
-    let group = Group { spec: Wire::new(checked(spec, view)?), tags: tags(&request.tags)? };
+    let group = Group { spec: Wire::new(validate_group(spec, view)?), tags: tags(&request.tags)? };
     let mut next = application.clone();
     next.groups.insert(name.to_owned(), group);
     Ok((id, put(next)))
 }
 
-fn is_nothing(value: Option<&prost_types::Value>) -> bool {
+fn is_empty_value(value: Option<&prost_types::Value>) -> bool {
     use prost_types::value::Kind;
     match value.and_then(|value| value.kind.as_ref()) {
         None | Some(Kind::NullValue(_)) => true,
@@ -207,8 +207,11 @@ fn is_nothing(value: Option<&prost_types::Value>) -> bool {
 
 /// Validates a deployment group and fills in its defaults. Both blue/green wait times are always set, because clients
 /// read them even if a deployment does not wait.
-fn checked(mut spec: pb::DeploymentGroupInfo, view: &State) -> Result<pb::DeploymentGroupInfo, ApiError> {
-    spec.deployment_config_name.get_or_insert_with(|| config::AT_ONCE.to_owned());
+fn validate_group(
+    mut spec: pb::DeploymentGroupInfo,
+    view: &State,
+) -> Result<pb::DeploymentGroupInfo, ApiError> {
+    spec.deployment_config_name.get_or_insert_with(|| config::DEFAULT_CONFIG.to_owned());
     config::find(spec.deployment_config_name(), view)?;
     let style = spec.deployment_style.get_or_insert_with(|| pb::DeploymentStyle {
         deployment_type: Some("BLUE_GREEN".to_owned()),
@@ -246,7 +249,7 @@ fn checked(mut spec: pb::DeploymentGroupInfo, view: &State) -> Result<pb::Deploy
         ));
     };
     crate::ecs::validate::service::find(Some(service.cluster_name()), Some(service.service_name()), view)?;
-    deployment::pair(&spec, view)?;
+    deployment::target_group_pair(&spec, view)?;
     Ok(spec)
 }
 
@@ -266,7 +269,7 @@ pub fn update_group(request: &pb::UpdateDeploymentGroupRequest, view: &State) ->
     let times =
         request.blue_green_deployment_configuration.clone().or(before.blue_green_deployment_configuration);
     let spec = pb::DeploymentGroupInfo {
-        deployment_group_name: Some(plain("newDeploymentGroupName", &to)?.to_owned()),
+        deployment_group_name: Some(check_name("newDeploymentGroupName", &to)?.to_owned()),
         deployment_config_name: request.deployment_config_name.clone().or(before.deployment_config_name),
         service_role_arn: request.service_role_arn.clone().or(before.service_role_arn),
         alarm_configuration: request.alarm_configuration.clone().or(before.alarm_configuration),
@@ -289,12 +292,12 @@ pub fn update_group(request: &pb::UpdateDeploymentGroupRequest, view: &State) ->
     };
     let (mut next, tags) = (known.clone(), group.tags.clone());
     next.groups.remove(name);
-    next.groups.insert(to, Group { spec: Wire::new(checked(spec, view)?), tags });
+    next.groups.insert(to, Group { spec: Wire::new(validate_group(spec, view)?), tags });
     Ok(((), put(next)))
 }
 
 /// Validates DeleteDeploymentGroup. Deleting a group that does not exist succeeds.
-pub fn delete_group(request: &pb::DeleteDeploymentGroupRequest, view: &State) -> Decided<()> {
+pub fn delete_group(request: &pb::DeleteDeploymentGroupRequest, view: &State) -> MaybeAccepted<()> {
     let mut next = application(request.application_name(), view)?.clone();
     let removed = next.groups.remove(request.deployment_group_name());
     Ok(((), removed.map(|_| put(next))))

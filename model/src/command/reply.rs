@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::error::ApiError;
 use crate::core::id::{Generation, InstanceId, TaskId};
-use crate::ecs::placement::refusal::Reason;
+use crate::ecs::placement::rejection::Reason;
 use crate::ecs::resource::Shortage;
 
 /// The result of applying a command.
@@ -20,13 +20,13 @@ pub enum Outcome {
     /// Tasks were started, except for any that did not fit on their instance any more.
     Started {
         /// The tasks that were not started, with the reasons.
-        refused: Vec<RefusedTask>,
+        refused: Vec<RejectedTask>,
     },
 }
 
 /// A task that did not fit on its chosen instance any more when the command was applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RefusedTask {
+pub struct RejectedTask {
     pub task: TaskId,
     /// The instance that had been chosen for the task.
     pub instance: InstanceId,

@@ -97,7 +97,7 @@ impl Scope {
     }
 
     /// Returns the ARN of the installation's CA, in the format of AWS Private CA.
-    pub fn authority(&self) -> String {
+    pub fn certificate_authority(&self) -> String {
         let (partition, region, account) = (&self.partition, &self.region, &self.account);
         format!("arn:{partition}:acm-pca:{region}:{account}:certificate-authority/berth")
     }
@@ -162,10 +162,10 @@ impl Scope {
 
     /// Checks that `reference` is a plain name, or an ARN of this region and account. An ARN of another region or
     /// account never refers to a local resource, even if one has the same name.
-    pub fn check(&self, reference: &str) -> Result<(), Elsewhere> {
+    pub fn check(&self, reference: &str) -> Result<(), ForeignArn> {
         match parts_of(reference) {
-            Some((region, _)) if region != self.region => Err(Elsewhere::Region),
-            Some((_, account)) if account != self.account => Err(Elsewhere::Account),
+            Some((region, _)) if region != self.region => Err(ForeignArn::Region),
+            Some((_, account)) if account != self.account => Err(ForeignArn::Account),
             _ => Ok(()),
         }
     }
@@ -194,7 +194,7 @@ pub fn uuid(number: u128) -> String {
 ///
 /// `resource_part("service", "arn:aws:ecs:r:a:service/c/web")` is `Ok("c/web")`. An ARN of another resource type is an
 /// error.
-pub fn resource_part<'a>(kind: &str, text: &'a str) -> Result<&'a str, NotThisKind> {
+pub fn resource_part<'a>(kind: &str, text: &'a str) -> Result<&'a str, WrongResourceType> {
     if !text.starts_with("arn:") {
         return Ok(text);
     }
@@ -202,7 +202,7 @@ pub fn resource_part<'a>(kind: &str, text: &'a str) -> Result<&'a str, NotThisKi
         .nth(5)
         .and_then(|resource| resource.strip_prefix(kind))
         .and_then(|rest| rest.strip_prefix('/'))
-        .ok_or(NotThisKind)
+        .ok_or(WrongResourceType)
 }
 
 /// Returns the region of an ARN, or `None` for a short name.
@@ -218,7 +218,7 @@ fn parts_of(text: &str) -> Option<(&str, &str)> {
 
 /// The error for an ARN of another region or account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Elsewhere {
+pub enum ForeignArn {
     #[error("Invalid Region in ARN")]
     Region,
     #[error("Invalid Account in ARN")]
@@ -227,7 +227,7 @@ pub enum Elsewhere {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the ARN is for a different resource type")]
-pub struct NotThisKind;
+pub struct WrongResourceType;
 
 /// Computes the 128-bit FNV-1a hash, which is not cryptographic. It derives ids from container names, for example.
 pub fn fnv128(bytes: &[u8]) -> u128 {
@@ -251,8 +251,8 @@ mod tests {
             ("service", "web", Ok("web")),
             ("service", "arn:aws:ecs:us-east-1:000000000000:service/c/web", Ok("c/web")),
             ("task-definition", "arn:aws:ecs:us-east-1:000000000000:task-definition/web:3", Ok("web:3")),
-            ("cluster", "arn:aws:ecs:us-east-1:000000000000:service/c/web", Err(NotThisKind)),
-            ("cluster", "arn:aws:ecs", Err(NotThisKind)),
+            ("cluster", "arn:aws:ecs:us-east-1:000000000000:service/c/web", Err(WrongResourceType)),
+            ("cluster", "arn:aws:ecs", Err(WrongResourceType)),
         ];
         for (kind, text, expected) in rows {
             assert_eq!(resource_part(kind, text), expected, "{kind} {text}");
@@ -264,10 +264,10 @@ mod tests {
         let rows = [
             ("web", Ok(())),
             ("arn:aws:ecs:us-east-1:000000000000:service/c/web", Ok(())),
-            ("arn:aws:ecs:eu-west-1:000000000000:service/c/web", Err(Elsewhere::Region)),
-            ("arn:aws:ecs:us-east-1:999988887777:service/c/web", Err(Elsewhere::Account)),
-            ("arn:aws:ecs:us-east-1::service/c/web", Err(Elsewhere::Account)),
-            ("arn:aws:ecs", Err(Elsewhere::Region)),
+            ("arn:aws:ecs:eu-west-1:000000000000:service/c/web", Err(ForeignArn::Region)),
+            ("arn:aws:ecs:us-east-1:999988887777:service/c/web", Err(ForeignArn::Account)),
+            ("arn:aws:ecs:us-east-1::service/c/web", Err(ForeignArn::Account)),
+            ("arn:aws:ecs", Err(ForeignArn::Region)),
         ];
         for (text, expected) in rows {
             assert_eq!(Scope::default().check(text), expected, "{text}");

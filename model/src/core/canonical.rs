@@ -19,7 +19,7 @@ pub(crate) fn digest(value: &impl Serialize) -> u128 {
 }
 
 type Error = std::fmt::Error;
-type Done = Result<(), Error>;
+type HashResult = Result<(), Error>;
 
 /// A type marker that is hashed before each item, so that different values produce different bytes.
 #[derive(Clone, Copy)]
@@ -61,7 +61,7 @@ impl Hasher {
         }
     }
 
-    fn field(&mut self, name: &'static str, value: &(impl Serialize + ?Sized)) -> Done {
+    fn field(&mut self, name: &'static str, value: &(impl Serialize + ?Sized)) -> HashResult {
         self.fields.push(name);
         value.serialize(&mut *self)?;
         self.fields.pop();
@@ -72,7 +72,7 @@ impl Hasher {
         Ok(())
     }
 
-    fn element(&mut self, value: &(impl Serialize + ?Sized)) -> Done {
+    fn element(&mut self, value: &(impl Serialize + ?Sized)) -> HashResult {
         self.add(Tag::Element, &[]);
         value.serialize(&mut *self)?;
         self.add(Tag::EndOfElement, &[]);
@@ -96,7 +96,7 @@ fn mix(hash: u128, tag: Tag, bytes: &[u8]) -> u128 {
 /// All integer types are hashed in the same way, so that a field can be widened without changing digests.
 macro_rules! integers {
     ($($method:ident: $type:ty),+) => {
-        $(fn $method(self, value: $type) -> Done {
+        $(fn $method(self, value: $type) -> HashResult {
             let value = i128::from(value);
             self.scalar(value != 0, Tag::Integer, &value.to_le_bytes()[..9]);
             Ok(())
@@ -118,62 +118,62 @@ impl Serializer for &mut Hasher {
     integers!(serialize_bool: bool, serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64);
     integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
 
-    fn serialize_i128(self, value: i128) -> Done {
+    fn serialize_i128(self, value: i128) -> HashResult {
         self.serialize_u128(value.cast_unsigned())
     }
 
-    fn serialize_u128(self, value: u128) -> Done {
+    fn serialize_u128(self, value: u128) -> HashResult {
         self.scalar(value != 0, Tag::Integer, &value.to_le_bytes());
         Ok(())
     }
 
-    fn serialize_f32(self, value: f32) -> Done {
+    fn serialize_f32(self, value: f32) -> HashResult {
         self.serialize_f64(value.into())
     }
 
-    fn serialize_f64(self, value: f64) -> Done {
+    fn serialize_f64(self, value: f64) -> HashResult {
         // The bits of a computed NaN depend on the processor.
         let bits = if value.is_nan() { u64::MAX } else { value.to_bits() };
         self.scalar(bits != 0, Tag::Float, &bits.to_le_bytes());
         Ok(())
     }
 
-    fn serialize_char(self, value: char) -> Done {
+    fn serialize_char(self, value: char) -> HashResult {
         self.serialize_u32(value.into())
     }
 
-    fn serialize_str(self, value: &str) -> Done {
+    fn serialize_str(self, value: &str) -> HashResult {
         self.serialize_bytes(value.as_bytes())
     }
 
-    fn serialize_bytes(self, value: &[u8]) -> Done {
+    fn serialize_bytes(self, value: &[u8]) -> HashResult {
         self.scalar(!value.is_empty(), Tag::Bytes, value);
         Ok(())
     }
 
-    fn serialize_none(self) -> Done {
+    fn serialize_none(self) -> HashResult {
         Ok(())
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Done {
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> HashResult {
         self.add(Tag::Some, &[]);
         value.serialize(self)
     }
 
-    fn serialize_unit(self) -> Done {
+    fn serialize_unit(self) -> HashResult {
         Ok(())
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Done {
+    fn serialize_unit_struct(self, _: &'static str) -> HashResult {
         Ok(())
     }
 
-    fn serialize_unit_variant(self, _: &'static str, _: u32, name: &'static str) -> Done {
+    fn serialize_unit_variant(self, _: &'static str, _: u32, name: &'static str) -> HashResult {
         self.variant(name);
         Ok(())
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Done {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> HashResult {
         value.serialize(self)
     }
 
@@ -183,7 +183,7 @@ impl Serializer for &mut Hasher {
         _: u32,
         name: &'static str,
         value: &T,
-    ) -> Done {
+    ) -> HashResult {
         value.serialize(self.variant(name))
     }
 
@@ -239,11 +239,11 @@ macro_rules! parts {
             type Ok = ();
             type Error = Error;
 
-            $(fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Done {
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> HashResult {
                 self.$with($($name,)? value)
             })+
 
-            fn end(self) -> Done {
+            fn end(self) -> HashResult {
                 Ok(())
             }
         }

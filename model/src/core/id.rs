@@ -164,7 +164,7 @@ hex_id! {
 
 impl InstanceId {
     /// The placeholder instance of a task that is waiting to be placed, or was never placed.
-    pub const NOWHERE: Self = Self(0);
+    pub const UNPLACED: Self = Self(0);
 }
 
 /// MessagePack has no 128-bit integers: ids are stored as 16 big-endian bytes.

@@ -34,7 +34,7 @@ pub const SECURITY_GROUPS: usize = 2_500;
 
 // Manual section: CloudWatch Logs.
 /// The maximum size of the log events in one response; the rest follow on the next page. Source: CloudWatch Logs API.
-pub const LOG_BYTES_PER_ANSWER: usize = 1 << 20;
+pub const LOG_BYTES_PER_RESPONSE: usize = 1 << 20;
 
 // Manual section: Installation.
 /// The maximum number of non-empty regions besides the installation's home region; further regions are rejected.

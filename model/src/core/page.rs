@@ -52,9 +52,9 @@ pub fn parse_up_to(
 ) -> Result<Bounds, ApiError> {
     let limit = match max_results {
         None => default,
-        Some(asked) if (1..=most).contains(&asked) => usize::try_from(asked).unwrap_or(default),
-        Some(asked) => {
-            let message = format!("maxResults must be between 1 and {most}, is {asked}.");
+        Some(requested) if (1..=most).contains(&requested) => usize::try_from(requested).unwrap_or(default),
+        Some(requested) => {
+            let message = format!("maxResults must be between 1 and {most}, is {requested}.");
             return Err(ApiError::invalid(message));
         }
     };
@@ -93,20 +93,21 @@ impl Bounds {
     }
 
     /// Extracts the page from a complete list, which this function sorts by `key`. Keys must be unique.
-    pub fn cut<T>(
+    pub fn paginate<T>(
         self,
         items: impl IntoIterator<Item = T>,
         order: Order,
         key: impl Fn(&T) -> String,
     ) -> Page<T> {
         let mut items: Vec<Option<T>> = items.into_iter().map(Some).collect();
-        let Page { items: places, next_token } = self.places(&mut items.iter().flatten().map(key), order);
+        let Page { items: places, next_token } =
+            self.page_indexes(&mut items.iter().flatten().map(key), order);
         Page { items: places.into_iter().filter_map(|place| items[place].take()).collect(), next_token }
     }
 
     /// Returns the indexes in `keys` of the page's entries. It is not generic, so that the sorting code is compiled
     /// once for all lists.
-    fn places(self, keys: &mut dyn Iterator<Item = String>, order: Order) -> Page<usize> {
+    fn page_indexes(self, keys: &mut dyn Iterator<Item = String>, order: Order) -> Page<usize> {
         let compare = |a: &str, b: &str| match order {
             Order::Ascending => a.cmp(b),
             Order::Descending => b.cmp(a),
@@ -147,7 +148,7 @@ mod tests {
             loop {
                 let bounds =
                     parse(token.as_deref(), Some(2), 100).expect("the pagination parameters are valid");
-                let page = bounds.cut(words.clone(), order, String::clone);
+                let page = bounds.paginate(words.clone(), order, String::clone);
                 seen.extend(page.items);
                 token = page.next_token;
                 if token.is_none() {
@@ -160,13 +161,13 @@ mod tests {
 
     #[test]
     fn a_token_stays_valid_after_its_entry_is_deleted() {
-        let first = parse(None, Some(2), 100).expect("the pagination parameters are valid").cut(
+        let first = parse(None, Some(2), 100).expect("the pagination parameters are valid").paginate(
             ["a", "b", "c", "d"],
             Order::Ascending,
             |word| (*word).to_owned(),
         );
         let next = parse(first.next_token.as_deref(), None, 100).expect("the first page's token is valid");
-        let page = next.cut(["a", "c", "d"], Order::Ascending, |word| (*word).to_owned());
+        let page = next.paginate(["a", "c", "d"], Order::Ascending, |word| (*word).to_owned());
         assert_eq!(page, Page { items: vec!["c", "d"], next_token: None });
     }
 

@@ -8,7 +8,7 @@ enum QuestionMark {
 }
 
 /// Returns whether `text` matches `pattern`. The work is bounded by [`cost`].
-pub fn is_like(text: &str, pattern: &str) -> bool {
+pub fn matches_wildcard(text: &str, pattern: &str) -> bool {
     matches(text, pattern.split('*'), QuestionMark::AnyCharacter)
 }
 
@@ -18,7 +18,7 @@ pub fn matches_parts<'a>(text: &str, parts: impl DoubleEndedIterator<Item = &'a 
     matches(text, parts, QuestionMark::Itself)
 }
 
-/// Returns an upper bound on the steps that [`is_like`] takes with this pattern: a fixed number per call, and a number
+/// Returns an upper bound on the steps that [`matches_wildcard`] takes with this pattern: a fixed number per call, and a number
 /// per byte of text.
 pub fn cost(pattern: &str) -> (usize, usize) {
     let searched = pattern.split_once('*').and_then(|(_, rest)| rest.rsplit_once('*'));
@@ -86,7 +86,7 @@ mod tests {
         #[test]
         fn matching_agrees_with_a_naive_implementation(text in "[aé*]{0,6}", pattern in "[aé*?]{0,6}") {
             let chars = |text: &str| text.chars().collect::<Vec<_>>();
-            proptest::prop_assert_eq!(is_like(&text, &pattern), by_definition(&chars(&text), &chars(&pattern)));
+            proptest::prop_assert_eq!(matches_wildcard(&text, &pattern), by_definition(&chars(&text), &chars(&pattern)));
         }
     }
 
@@ -122,7 +122,7 @@ mod tests {
             ("a", "", false),
         ];
         for (text, pattern, expected) in rows {
-            assert_eq!(is_like(text, pattern), expected, "{text} {pattern}");
+            assert_eq!(matches_wildcard(text, pattern), expected, "{text} {pattern}");
         }
     }
 }

@@ -14,7 +14,7 @@ pub struct PortRange {
 /// The error for a string that is not a valid port range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it must be two ports from 1 to 65535 separated by a hyphen, the lower first.")]
-pub struct NotARange;
+pub struct ParsePortRangeError;
 
 // === impl PortRange ===
 
@@ -32,7 +32,7 @@ impl PortRange {
     }
 
     /// Returns the number of ports in the range, not counting the first.
-    pub fn further(self) -> u16 {
+    pub fn extra_ports(self) -> u16 {
         self.last - self.first
     }
 
@@ -48,13 +48,13 @@ impl PortRange {
 }
 
 impl FromStr for PortRange {
-    type Err = NotARange;
+    type Err = ParsePortRangeError;
 
-    fn from_str(text: &str) -> Result<Self, NotARange> {
-        let (first, last) = text.split_once('-').ok_or(NotARange)?;
-        let port = |text: &str| text.parse::<u16>().map_err(|_| NotARange);
+    fn from_str(text: &str) -> Result<Self, ParsePortRangeError> {
+        let (first, last) = text.split_once('-').ok_or(ParsePortRangeError)?;
+        let port = |text: &str| text.parse::<u16>().map_err(|_| ParsePortRangeError);
         let (first, last) = (port(first)?, port(last)?);
-        last.checked_sub(first).and_then(|further| Self::new(first, further)).ok_or(NotARange)
+        last.checked_sub(first).and_then(|further| Self::new(first, further)).ok_or(ParsePortRangeError)
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
             assert_eq!(text.parse::<PortRange>().map(|range| range.to_string()).as_deref(), Ok(text));
         }
         for text in ["", "8000", "8000-8000", "8010-8000", "0-1", "65535-65536", "a-b", "1-2-3"] {
-            assert_eq!(text.parse::<PortRange>(), Err(NotARange), "{text}");
+            assert_eq!(text.parse::<PortRange>(), Err(ParsePortRangeError), "{text}");
         }
         assert_eq!(PortRange::new(65_535, 1), None);
     }

@@ -17,12 +17,12 @@ mod dialect;
 /// A parsed schedule expression with its time zone.
 #[derive(Clone, Debug)]
 pub struct Schedule {
-    times: Times,
+    recurrence: Recurrence,
     zone: Tz,
 }
 
 #[derive(Clone, Debug)]
-enum Times {
+enum Recurrence {
     Cron(Box<Cron>),
     Rate(Duration),
     At(NaiveDateTime),
@@ -30,7 +30,7 @@ enum Times {
 
 /// An error in a schedule expression or its time zone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Mistake {
+pub enum ParseScheduleError {
     /// The expression is not `cron(...)`, `rate(...)` or `at(...)`.
     #[error(
         "{0:?} is not a valid schedule: use cron(minutes hours day-of-month month day-of-week year), \
@@ -71,61 +71,61 @@ pub enum Mistake {
 
 impl Schedule {
     /// Parses a schedule expression. An empty `zone` means UTC.
-    pub fn parse(text: &str, zone: &str) -> Result<Self, Mistake> {
+    pub fn parse(text: &str, zone: &str) -> Result<Self, ParseScheduleError> {
         let known = if zone.is_empty() { Ok(Tz::UTC) } else { zone.parse() };
-        let zone = known.map_err(|_| Mistake::Zone(zone.to_owned()))?;
+        let zone = known.map_err(|_| ParseScheduleError::Zone(zone.to_owned()))?;
         let inside = |kind: &str| text.trim().strip_prefix(kind)?.strip_prefix('(')?.strip_suffix(')');
-        let times = if let Some(fields) = inside("cron") {
+        let recurrence = if let Some(fields) = inside("cron") {
             cron(fields)?
         } else if let Some(rate) = inside("rate") {
-            Times::Rate(period(rate).ok_or_else(|| Mistake::Rate(rate.to_owned()))?)
+            Recurrence::Rate(period(rate).ok_or_else(|| ParseScheduleError::Rate(rate.to_owned()))?)
         } else if let Some(time) = inside("at") {
             let parsed = NaiveDateTime::parse_from_str(time, "%Y-%m-%dT%H:%M:%S");
-            Times::At(parsed.map_err(|_| Mistake::At(time.to_owned()))?)
+            Recurrence::At(parsed.map_err(|_| ParseScheduleError::At(time.to_owned()))?)
         } else {
-            return Err(Mistake::Kind(text.to_owned()));
+            return Err(ParseScheduleError::Kind(text.to_owned()));
         };
-        Ok(Self { times, zone })
+        Ok(Self { recurrence, zone })
     }
 
     /// Parses the schedule of an alarm mute rule, in which `cron(...)` has the five fields of `crontab`, and `at(...)`
     /// has no seconds.
-    pub fn parse_mute(text: &str, zone: &str) -> Result<Self, Mistake> {
+    pub fn parse_mute(text: &str, zone: &str) -> Result<Self, ParseScheduleError> {
         let known = if zone.is_empty() { Ok(Tz::UTC) } else { zone.parse() };
-        let zone = known.map_err(|_| Mistake::Zone(zone.to_owned()))?;
+        let zone = known.map_err(|_| ParseScheduleError::Zone(zone.to_owned()))?;
         let inside = |kind: &str| text.trim().strip_prefix(kind)?.strip_prefix('(')?.strip_suffix(')');
-        let times = if let Some(fields) = inside("cron") {
-            let wrong = |cause: String| Mistake::Crontab { text: fields.to_owned(), cause };
+        let recurrence = if let Some(fields) = inside("cron") {
+            let wrong = |cause: String| ParseScheduleError::Crontab { text: fields.to_owned(), cause };
             let parser = CronParser::builder()
                 .seconds(Seconds::Disallowed)
                 .year(Year::Disallowed)
                 .fixed_time_rule(FixedTimeRule::NoWildcard)
                 .build();
-            Times::Cron(Box::new(dialect::parse(&parser, fields).map_err(wrong)?))
+            Recurrence::Cron(Box::new(dialect::parse(&parser, fields).map_err(wrong)?))
         } else if let Some(time) = inside("at") {
             let parsed = NaiveDateTime::parse_from_str(time, "%Y-%m-%dT%H:%M");
-            Times::At(parsed.map_err(|_| Mistake::At(time.to_owned()))?)
+            Recurrence::At(parsed.map_err(|_| ParseScheduleError::At(time.to_owned()))?)
         } else {
-            return Err(Mistake::Mute(text.to_owned()));
+            return Err(ParseScheduleError::Mute(text.to_owned()));
         };
-        Ok(Self { times, zone })
+        Ok(Self { recurrence, zone })
     }
 
     /// Returns the first occurrence after `after`, or `None` if there are no more. A rate counts from `origin`.
     pub fn next(&self, after: Timestamp, origin: Timestamp) -> Option<Timestamp> {
-        match &self.times {
-            Times::Cron(cron) => {
+        match &self.recurrence {
+            Recurrence::Cron(cron) => {
                 let after =
                     DateTime::<Utc>::from_timestamp_millis(after.unix_ms())?.with_timezone(&self.zone);
                 let next = cron.find_next_occurrence(&after, false).ok()?;
                 Some(Timestamp::from_unix_ms(next.timestamp_millis()))
             }
-            Times::Rate(period) => {
+            Recurrence::Rate(period) => {
                 let passed = after.since(origin).as_millis() / period.as_millis().max(1);
                 let periods = u32::try_from(passed).ok()?.checked_add(1)?;
                 Some(origin.plus(period.checked_mul(periods)?))
             }
-            Times::At(time) => {
+            Recurrence::At(time) => {
                 // A local time that a daylight saving change skips is moved one hour later.
                 let local = self.zone.from_local_datetime(time).earliest();
                 let local = local.or_else(|| {
@@ -140,8 +140,8 @@ impl Schedule {
 }
 
 /// Parses a cron expression with six fields, or with seven fields that start with the seconds.
-fn cron(fields: &str) -> Result<Times, Mistake> {
-    let wrong = |cause: String| Mistake::Cron { text: fields.to_owned(), cause };
+fn cron(fields: &str) -> Result<Recurrence, ParseScheduleError> {
+    let wrong = |cause: String| ParseScheduleError::Cron { text: fields.to_owned(), cause };
     let text = match fields.split_whitespace().count() {
         6 => format!("0 {fields}"),
         7 => fields.to_owned(),
@@ -154,7 +154,7 @@ fn cron(fields: &str) -> Result<Times, Mistake> {
         .sloppy_ranges(true)
         .fixed_time_rule(FixedTimeRule::NoWildcard)
         .build();
-    dialect::parse(&parser, &text).map(|cron| Times::Cron(Box::new(cron))).map_err(wrong)
+    dialect::parse(&parser, &text).map(|cron| Recurrence::Cron(Box::new(cron))).map_err(wrong)
 }
 
 /// Parses a rate such as `5 minutes`. The unit must be singular for 1, and plural otherwise.
@@ -234,8 +234,8 @@ mod tests {
             ("rate(1 minute)", "Berlin", "is not a valid time zone"),
         ];
         for (text, zone, expected) in rows {
-            let mistake = Schedule::parse(text, zone).unwrap_err().to_string();
-            assert!(mistake.contains(expected), "{text}: {mistake}");
+            let error = Schedule::parse(text, zone).unwrap_err().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 

@@ -10,7 +10,7 @@ use crate::core::limits::REGIONS;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::ContainerInstance;
 use crate::state::Installation;
-use crate::state::shared::Shared;
+use crate::state::shared::SharedValues;
 
 /// Applies a command in the region that it names, or in the home region if it names none.
 pub(super) fn apply(state: &mut Installation, revision: Revision, envelope: &Envelope) -> Applied {
@@ -22,28 +22,33 @@ pub(super) fn apply(state: &mut Installation, revision: Revision, envelope: &Env
         };
     };
     let InRegion { region, command } = there;
-    if command.is_of_deployment() {
+    if command.is_installation_wide() {
         return rejected(Rejection::Malformed(format!("region {region} has no part in this command")));
     }
-    if state.is_called(region) {
+    if state.is_region_named(region) {
         let command = (**command).clone();
         return apply(state, revision, &Envelope { command, ..envelope.clone() });
     }
     match check_instance(state, Some(there), command) {
-        Ok(()) => apply_there(state, revision, now, there),
+        Ok(()) => apply_in_other_region(state, revision, now, there),
         Err(rejection) => rejected(rejection),
     }
 }
 
-fn apply_there(state: &mut Installation, revision: Revision, now: Timestamp, there: &InRegion) -> Applied {
+fn apply_in_other_region(
+    state: &mut Installation,
+    revision: Revision,
+    now: Timestamp,
+    there: &InRegion,
+) -> Applied {
     let InRegion { region, command } = there;
-    let shared = Shared::of(state, Some(region));
+    let shared = SharedValues::of(state, Some(region));
     let is_full = state.regions.len() >= REGIONS;
     let applied = match state.regions.get_mut(region) {
         Some(known) => {
             let known = Arc::make_mut(known);
             let before = known.revision;
-            let applied = known.apply_here(revision, now, shared, command);
+            let applied = known.apply_in_region(revision, now, shared, command);
             if applied.reply.is_err() {
                 known.revision = before;
             }
@@ -55,7 +60,7 @@ fn apply_there(state: &mut Installation, revision: Revision, now: Timestamp, the
         }
         None => {
             let mut made = state.empty_region(region);
-            let applied = made.apply_here(revision, now, shared, command);
+            let applied = made.apply_in_region(revision, now, shared, command);
             if applied.reply.is_ok() {
                 state.regions.insert(region.clone(), Arc::new(made));
             }

@@ -9,7 +9,7 @@ use self::arbitrary::command;
 use crate::command::Command;
 use crate::core::id::ClusterName;
 use crate::ecs::cluster::Cluster;
-use crate::fixture::{self, Dice, Machine};
+use crate::fixture::{self, Machine, SeededRng};
 use crate::state::Installation;
 use crate::state::invariant::check;
 
@@ -26,8 +26,11 @@ fn the_newest_time_does_not_go_back_with_the_clock() {
     let (start, later) = (machine.now, machine.now.plus(Duration::from_secs(3_600)));
     for (now, name) in [(later, "a"), (start, "b")] {
         machine.now = now;
-        machine.must(Command::CreateCluster(Cluster { name: ClusterName::new(name), ..fixture::cluster() }));
-        assert_eq!(machine.state.newest(), later);
+        machine.must_apply(Command::CreateCluster(Cluster {
+            name: ClusterName::new(name),
+            ..fixture::cluster()
+        }));
+        assert_eq!(machine.state.last_command_at(), later);
     }
 }
 
@@ -45,7 +48,7 @@ proptest! {
         let mut machine = Machine::new();
         machine.log = Some(Vec::new());
         for seed in seeds {
-            let mut dice = Dice::new(seed);
+            let mut dice = SeededRng::new(seed);
             machine.now = machine.now.plus(Duration::from_millis(dice.below(20_000)));
             let before = machine.state.clone();
             let command = command(&machine.state, machine.now, &mut dice);

@@ -15,7 +15,7 @@ pub const CREATED: &str = "2026-01-01T00:00:00.000Z";
 pub const CREATED_MS: i64 = 1_767_225_600_000;
 
 /// The prefix of the AMI ids of machine drivers' images. It differs from AWS's current ids, which start with `ami-0`.
-const OWN: &str = "ami-be27be";
+const DRIVER_IMAGE_PREFIX: &str = "ami-be27be";
 const ECS: &str = "/aws/service/ecs/optimized-ami";
 const BOTTLEROCKET: &str = "/aws/service/bottlerocket";
 
@@ -42,7 +42,7 @@ const VARIANTS: [(&str, &str); 16] = [
 
 /// A stand-in for one of AWS's ECS-optimised images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Optimized {
+pub struct OptimizedImage {
     path: &'static str,
     /// The image name, in AWS's format so that the usual name filters match.
     pub name: &'static str,
@@ -50,12 +50,12 @@ pub struct Optimized {
 
 /// Returns the AMI id of a machine driver's image.
 pub fn id(driver: &str, image: &str) -> String {
-    format!("{OWN}{:.11}", digits(&format!("{driver}/{image}")))
+    format!("{DRIVER_IMAGE_PREFIX}{:.11}", digits(&format!("{driver}/{image}")))
 }
 
 /// Returns whether an AMI id has the format that [`id`] generates.
-pub fn is_own(id: &str) -> bool {
-    id.starts_with(OWN)
+pub fn is_driver_image(id: &str) -> bool {
+    id.starts_with(DRIVER_IMAGE_PREFIX)
 }
 
 /// Whether a text has the form of an AMI id.
@@ -65,8 +65,8 @@ pub fn is_id(text: &str) -> bool {
 }
 
 /// Returns the stand-ins for all of AWS's ECS-optimised images.
-pub fn optimized() -> impl Iterator<Item = Optimized> {
-    VARIANTS.into_iter().map(|(path, name)| Optimized { path, name })
+pub fn optimized() -> impl Iterator<Item = OptimizedImage> {
+    VARIANTS.into_iter().map(|(path, name)| OptimizedImage { path, name })
 }
 
 /// Returns the name of AWS's public Systems Manager parameter that a name or an ARN refers to, whether or not the
@@ -79,7 +79,7 @@ pub fn public_name(reference: &str) -> Option<&str> {
 /// Returns the names and values of the public Systems Manager parameters for the recommended release of every
 /// ECS-optimised image.
 pub fn parameters() -> impl Iterator<Item = (String, String)> {
-    optimized().flat_map(Optimized::parameters)
+    optimized().flat_map(OptimizedImage::parameters)
 }
 
 /// Returns the value of a public AMI parameter. A parameter for a specific release has the same value as that for the
@@ -95,9 +95,9 @@ pub fn parameter(name: &str) -> Option<String> {
     parameters().find(|(name, _)| *name == wanted).map(|(_, value)| value)
 }
 
-// === impl Optimized ===
+// === impl OptimizedImage ===
 
-impl Optimized {
+impl OptimizedImage {
     /// Returns the image's AMI id.
     pub fn id(self) -> String {
         format!("ami-0ec5{:.13}", digits(self.path))
@@ -157,10 +157,10 @@ mod tests {
     #[test]
     fn ids_are_well_formed_and_distinct() {
         let own = (0..1_000).map(|number| id("kvm", &format!("debian-{number}")));
-        let ids: BTreeSet<String> = own.chain(optimized().map(Optimized::id)).collect();
+        let ids: BTreeSet<String> = own.chain(optimized().map(OptimizedImage::id)).collect();
         assert_eq!(ids.len(), 1_000 + VARIANTS.len());
         assert!(ids.iter().all(|id| is_id(id) && id.len() == 21));
-        assert_eq!(ids.iter().filter(|id| is_own(id)).count(), 1_000);
+        assert_eq!(ids.iter().filter(|id| is_driver_image(id)).count(), 1_000);
     }
 
     #[test]

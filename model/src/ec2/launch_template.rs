@@ -36,7 +36,7 @@ pub struct LaunchTemplate {
     /// The ARN of the principal that created the template.
     pub created_by: String,
     /// The client token and hash of the request that created the template, if it had a token.
-    pub receipt: Option<Receipt>,
+    pub receipt: Option<IdempotencyRecord>,
     /// The tags of the template itself, not of the machines that it launches.
     pub tags: BTreeMap<String, String>,
     /// Incremented on every change.
@@ -64,7 +64,7 @@ pub struct Version {
     /// The ARN of the principal that created the version.
     pub created_by: String,
     /// The client token and hash of the request that created the version, if it had a token.
-    pub receipt: Option<Receipt>,
+    pub receipt: Option<IdempotencyRecord>,
     /// The template data, as the caller gave it.
     pub data: Wire<pb::LaunchTemplateData>,
     /// The `ImageId`. If that names a Systems Manager parameter, the AMI id that the parameter held when the version
@@ -76,7 +76,7 @@ pub struct Version {
 
 /// An idempotency record, used to recognise a request that is retried with the same client token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receipt {
+pub struct IdempotencyRecord {
     /// The request's `ClientToken`.
     pub token: String,
     /// A hash of the request.

@@ -47,7 +47,7 @@ pub struct ParseBlockError {
 
 /// An instance's settings in the task network: its host address, address block and tunnel key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct InstanceNetwork {
     /// The address at which other hosts reach this instance's host.
     pub address: Ipv4Addr,
     /// The block that the instance's tasks get their addresses from.
@@ -59,7 +59,7 @@ pub struct Place {
 
 /// The subnets and security groups requested for an `awsvpc` task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Membership {
+pub struct AwsvpcConfig {
     /// The subnet ids, as given in the request.
     pub subnets: Vec<String>,
     /// Ids or names of security groups.
@@ -80,9 +80,9 @@ pub struct Addressing {
     pub encrypted: bool,
 }
 
-// === impl Membership ===
+// === impl AwsvpcConfig ===
 
-impl Membership {
+impl AwsvpcConfig {
     /// Returns the subnets and security groups of a network configuration, or `None` if it has no
     /// `awsvpcConfiguration`.
     pub fn of(configuration: Option<&pb::NetworkConfiguration>) -> Option<Self> {
@@ -95,7 +95,7 @@ impl Membership {
 
 impl Block {
     /// Returns the block with this prefix length that contains `address`.
-    pub const fn around(address: Ipv4Addr, prefix: u8) -> Self {
+    pub const fn containing(address: Ipv4Addr, prefix: u8) -> Self {
         let prefix = if prefix > 32 { 32 } else { prefix };
         let first = address.to_bits() & mask(prefix);
         Self { first: Ipv4Addr::from_bits(first), prefix }
@@ -127,13 +127,13 @@ impl Block {
     }
 
     /// Returns whether this block contains all of `other`.
-    pub const fn holds(self, other: Self) -> bool {
+    pub const fn contains_block(self, other: Self) -> bool {
         other.prefix >= self.prefix && self.contains(other.first)
     }
 
     /// Returns whether the two blocks have an address in common.
     pub const fn overlaps(self, other: Self) -> bool {
-        self.holds(other) || other.holds(self)
+        self.contains_block(other) || other.contains_block(self)
     }
 
     /// Returns all addresses of the block, in order.
@@ -166,7 +166,7 @@ impl FromStr for Block {
     fn from_str(text: &str) -> Result<Self, ParseBlockError> {
         match cidr::parse(text) {
             Some(IpNet::V4(block)) if block.addr() == block.network() => {
-                Ok(Self::around(block.addr(), block.prefix_len()))
+                Ok(Self::containing(block.addr(), block.prefix_len()))
             }
             _ => Err(ParseBlockError { text: text.to_owned() }),
         }
@@ -187,8 +187,8 @@ impl Addressing {
 
     /// Returns whether tasks on the instance with these network settings can reach tasks on other instances. If traffic
     /// is encrypted, the instance needs a public key.
-    pub const fn connects(&self, place: &Place) -> bool {
-        !self.encrypted || place.public_key.is_some()
+    pub const fn can_reach_other_hosts(&self, instance_network: &InstanceNetwork) -> bool {
+        !self.encrypted || instance_network.public_key.is_some()
     }
 
     /// Returns the number of blocks in the range.
@@ -198,7 +198,7 @@ impl Addressing {
 
     /// Returns the first block that overlaps none of `taken`. The search starts at an offset derived from the instance
     /// id, and wraps around.
-    pub(super) fn first_beside(&self, instance: InstanceId, taken: &[Block]) -> Option<Block> {
+    pub(super) fn first_free_block(&self, instance: InstanceId, taken: &[Block]) -> Option<Block> {
         let same: BTreeSet<Block> = taken.iter().copied().collect();
         let odd: Vec<Block> =
             taken.iter().copied().filter(|block| block.prefix != self.block_prefix).collect();
@@ -213,7 +213,7 @@ impl Addressing {
     }
 
     /// Returns an error message if the range and block prefix are invalid, or `None` if they are valid.
-    pub fn mistake(&self) -> Option<String> {
+    pub fn validation_error(&self) -> Option<String> {
         let (range, block) = (self.range, self.block_prefix);
         (block < range.prefix || block > 30 || range.prefix == 0).then(|| {
             format!(
@@ -225,14 +225,14 @@ impl Addressing {
 }
 
 /// Returns the MAC address for an IP address. It is derived from the IP address, so no lookup is needed.
-pub const fn hardware_address(address: Ipv4Addr) -> [u8; 6] {
+pub const fn mac_address_for(address: Ipv4Addr) -> [u8; 6] {
     let [a, b, c, d] = address.octets();
     // The first byte marks the MAC address as locally administered.
     [0x0a, 0x58, a, b, c, d]
 }
 
 /// Formats a MAC address as colon-separated hexadecimal bytes.
-pub fn hardware_text(address: [u8; 6]) -> String {
+pub fn format_mac_address(address: [u8; 6]) -> String {
     address.map(|byte| format!("{byte:02x}")).join(":")
 }
 

@@ -113,13 +113,13 @@ pub struct Ipv6Block {
 
 impl SecurityGroup {
     /// Returns the default VPC's default security group as it is before its first change. It allows all traffic.
-    pub fn unchanged_default() -> Self {
+    pub fn initial_default() -> Self {
         Self {
             id: super::subnet::id("sg", DEFAULT_GROUP),
             name: DEFAULT_GROUP.to_owned(),
             description: "default VPC security group".to_owned(),
-            ingress: vec![Rule::everything()],
-            egress: vec![Rule::everything()],
+            ingress: vec![Rule::allow_all()],
+            egress: vec![Rule::allow_all()],
             ..Self::default()
         }
     }
@@ -178,13 +178,13 @@ impl SecurityGroup {
 
     /// Returns whether the group has tags or IPv6 rules. Both require feature level 2, because Berth's first releases
     /// did not support them.
-    pub fn is_new(&self) -> bool {
+    pub fn needs_level_2(&self) -> bool {
         let mut rules = self.ingress.iter().chain(&self.egress);
         !self.tags.is_empty() || rules.any(|rule| matches!(rule.peer, Peer::Ipv6(_)))
     }
 
     /// Returns the ids of the security groups that this group's rules refer to.
-    pub fn named_groups(&self) -> impl Iterator<Item = &str> {
+    pub fn referenced_groups(&self) -> impl Iterator<Item = &str> {
         self.ingress.iter().chain(&self.egress).filter_map(|rule| match &rule.peer {
             Peer::Group(id) => Some(id.as_str()),
             Peer::Addresses(_) | Peer::Ipv6(_) | Peer::PrefixList(_) => None,
@@ -196,8 +196,8 @@ impl SecurityGroup {
 
 impl Rule {
     /// Returns a rule that allows all IPv4 traffic.
-    pub fn everything() -> Self {
-        let peer = Peer::Addresses(Block::around(core::net::Ipv4Addr::UNSPECIFIED, 0));
+    pub fn allow_all() -> Self {
+        let peer = Peer::Addresses(Block::containing(core::net::Ipv4Addr::UNSPECIFIED, 0));
         Self::new(Protocol::Any, None, peer)
     }
 
@@ -220,7 +220,7 @@ impl Rule {
     }
 
     /// Returns whether both rules allow the same traffic, ignoring descriptions, ids and tags.
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub fn allows_same_traffic(&self, other: &Self) -> bool {
         (self.protocol, self.ports, self.icmp, &self.peer)
             == (other.protocol, other.ports, other.icmp, &other.peer)
     }

@@ -6,7 +6,7 @@
 
 /// The fixed digits that follow the type prefix in the ids that [`id`] generates, and that hardly any AWS id has in
 /// that position. They are followed by a name, encoded in hexadecimal.
-const MARK: &str = "be27be";
+const ID_MARKER: &str = "be27be";
 
 /// The id prefix of subnets that users create. The whole id has 17 digits, as on AWS.
 const CREATED: &str = "subnet-0be27be";
@@ -37,17 +37,17 @@ pub fn spare_letter(id: &str) -> Option<char> {
 
 /// Returns whether the id has the format of the default VPC's built-in resources.
 pub fn is_default(id: &str) -> bool {
-    id.split_once('-').is_some_and(|(_, digits)| digits.starts_with(MARK) && digits.len() % 2 == 0)
+    id.split_once('-').is_some_and(|(_, digits)| digits.starts_with(ID_MARKER) && digits.len() % 2 == 0)
 }
 
 /// Builds a deterministic resource id from a type prefix, such as `subnet` or `sg`, and a name.
 pub fn id(kind: &str, name: &str) -> String {
-    format!("{kind}-{MARK}{}", hex::encode(name))
+    format!("{kind}-{ID_MARKER}{}", hex::encode(name))
 }
 
 /// Returns the zone name encoded in a default subnet's id, or `None` for any other id.
 pub(crate) fn zone(id: &str) -> Option<String> {
-    let digits = id.strip_prefix("subnet-")?.strip_prefix(MARK)?;
+    let digits = id.strip_prefix("subnet-")?.strip_prefix(ID_MARKER)?;
     // Unlike `hex::decode`, this accepts a pair such as `+a`. Controllers of all versions must read an id alike.
     let bytes = digits.as_bytes().chunks(2).map(|pair| {
         let pair = core::str::from_utf8(pair).ok().filter(|pair| pair.len() == 2)?;

@@ -1,7 +1,7 @@
 //! Reads `ECS_CLUSTER` and `ECS_INSTANCE_ATTRIBUTES` from user data, without running it.
 //!
 //! A value that cannot be determined is an error, so that machines never join a cluster by a guess. Errors never quote the
-//! user data, which may hold secrets. Work is bounded by [`DEPTH`] and [`EXPANDED_USER_DATA_BYTES`].
+//! user data, which may hold secrets. Work is bounded by [`MAX_DEPTH`] and [`EXPANDED_USER_DATA_BYTES`].
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -22,13 +22,13 @@ use shell::{Shell, UNKNOWN};
 const CLUSTER: &str = "ECS_CLUSTER";
 const ATTRIBUTES: &str = "ECS_INSTANCE_ATTRIBUTES";
 /// The maximum nesting depth of archives, MIME parts and scripts within scripts.
-const DEPTH: u8 = 5;
+const MAX_DEPTH: u8 = 5;
 /// The precedence rank of a value found in a shell variable. If a setting occurs several times, the lowest rank wins. A
 /// value in a script's output has the script's nesting depth as its rank.
-const VARIABLE: u8 = DEPTH + 1;
+const VARIABLE_RANK: u8 = MAX_DEPTH + 1;
 /// The lowest-priority rank, for a setting that the user data mentions in an unsupported form, such as a `sed`
 /// expression. Every other occurrence of the setting takes precedence.
-const MENTION: u8 = DEPTH + 2;
+const MENTION_RANK: u8 = MAX_DEPTH + 2;
 
 /// The ECS settings in user data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ pub enum Error {
     #[error("The user data is not valid {0}.")]
     Format(&'static str),
     #[error(
-        "The user data is nested more than {DEPTH} deep, or expands to more than {EXPANDED_USER_DATA_BYTES} bytes."
+        "The user data is nested more than {MAX_DEPTH} deep, or expands to more than {EXPANDED_USER_DATA_BYTES} bytes."
     )]
     TooLarge,
 }
@@ -104,7 +104,7 @@ impl Reader {
     }
 
     fn document(&mut self, bytes: &[u8], depth: u8) -> Result<(), Error> {
-        if depth > DEPTH {
+        if depth > MAX_DEPTH {
             return Err(Error::TooLarge);
         }
         if let Some(plain) = self.gunzip(bytes)? {
@@ -177,7 +177,7 @@ impl Reader {
         let output = Shell::read(script, &mut self.budget).ok_or(Error::TooLarge)?;
         for name in [CLUSTER, ATTRIBUTES] {
             let assigned = output.variables.get(name).filter(|value| !value.is_empty());
-            self.found.extend(assigned.map(|value| (name, VARIABLE, value.clone())));
+            self.found.extend(assigned.map(|value| (name, VARIABLE_RANK, value.clone())));
         }
         output.texts.iter().try_for_each(|text| self.text(text, depth))
     }
@@ -196,13 +196,13 @@ impl Reader {
                 }
                 if is_script || !matches!(before, "" | "export " | "--env=") {
                     is_mentioned = true;
-                    self.found.push((name, MENTION, UNKNOWN.to_string()));
+                    self.found.push((name, MENTION_RANK, UNKNOWN.to_string()));
                 } else if !unquoted(value).is_empty() {
                     self.found.push((name, depth, unquoted(value).to_owned()));
                 }
             }
         }
-        if is_mentioned && depth < DEPTH { self.script(text, depth + 1) } else { Ok(()) }
+        if is_mentioned && depth < MAX_DEPTH { self.script(text, depth + 1) } else { Ok(()) }
     }
 }
 

@@ -56,7 +56,7 @@ fn new_group(
         id: id(&request.group_id, view, admission)?,
         name: name.to_owned(),
         description: checked_text("description", &request.description)?.to_owned(),
-        egress: vec![Rule::everything()],
+        egress: vec![Rule::allow_all()],
         vpc_id,
         ..SecurityGroup::default()
     })
@@ -64,7 +64,7 @@ fn new_group(
 
 /// Validates the admin API's `ChangeSecurityGroup`, and returns the group's id.
 pub fn change(request: &pb::ChangeSecurityGroupRequest, view: &State) -> Accepted<String> {
-    let mut group = known(&request.group, view)?.clone();
+    let mut group = find_group(&request.group, view)?.clone();
     revoke(&mut group.ingress, &request.revoke_ingress, view)?;
     revoke(&mut group.egress, &request.revoke_egress, view)?;
     let ingress = request.authorize_ingress.iter().map(|given| (Direction::Ingress, given));
@@ -77,7 +77,7 @@ pub fn change(request: &pb::ChangeSecurityGroupRequest, view: &State) -> Accepte
 
 /// Validates the admin API's `DeleteSecurityGroup`.
 pub fn delete(request: &pb::DeleteSecurityGroupRequest, view: &State) -> Accepted<()> {
-    let group = known(&request.group, view)?;
+    let group = find_group(&request.group, view)?;
     permission::check_deletable(group)?;
     permission::check_unused(group, view)
         .map_err(|error| ApiError { exception: Exception::ResourceInUse, ..error })?;
@@ -92,10 +92,10 @@ pub fn describe<'a>(
     if request.groups.is_empty() {
         return Ok(view.security_groups().collect());
     }
-    request.groups.iter().map(|reference| known(reference, view)).collect()
+    request.groups.iter().map(|reference| find_group(reference, view)).collect()
 }
 
-fn known<'a>(reference: &str, view: &'a State) -> Result<&'a SecurityGroup, ApiError> {
+fn find_group<'a>(reference: &str, view: &'a State) -> Result<&'a SecurityGroup, ApiError> {
     view.security_group(reference).ok_or_else(|| {
         let text = format!("The security group '{reference}' does not exist");
         ApiError::new(Exception::ResourceNotFound, text)
@@ -135,7 +135,7 @@ fn checked_text<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiError> {
 
 fn add_rule(group: &mut SecurityGroup, direction: Direction, mut rule: Rule) -> Result<(), ApiError> {
     let rules = group.rules_mut(direction);
-    if rules.iter().any(|known| known.is_same(&rule)) {
+    if rules.iter().any(|known| known.allows_same_traffic(&rule)) {
         let text = format!("the specified rule \"{rule}\" already exists");
         return Err(ApiError::new(Exception::ResourceExists, text));
     }
@@ -157,7 +157,7 @@ fn add_rule(group: &mut SecurityGroup, direction: Direction, mut rule: Rule) -> 
 fn revoke(rules: &mut Vec<Rule>, given: &[agent::SecurityGroupRule], view: &State) -> Result<(), ApiError> {
     for message in given {
         let rule = rule(message, view)?;
-        let at = rules.iter().position(|known| known.is_same(&rule)).ok_or_else(|| {
+        let at = rules.iter().position(|known| known.allows_same_traffic(&rule)).ok_or_else(|| {
             let text = format!("The specified rule \"{rule}\" does not exist in this security group.");
             ApiError::new(Exception::ResourceNotFound, text)
         })?;
@@ -173,7 +173,7 @@ fn rule(message: &agent::SecurityGroupRule, view: &State) -> Result<Rule, ApiErr
     let peer = match (message.cidr.as_str(), message.group_id.as_str()) {
         ("", "") => return Err(ApiError::invalid("A rule needs a CIDR block or a security group.")),
         (cidr, "") => permission::addresses(cidr)?,
-        ("", group) => Peer::Group(known(group, view)?.id.clone()),
+        ("", group) => Peer::Group(find_group(group, view)?.id.clone()),
         _ => return Err(ApiError::invalid("A rule can have a CIDR block or a security group, not both.")),
     };
     let description = checked_text("rule", &message.description)?.to_owned();

@@ -38,7 +38,7 @@ impl State {
     /// stored yet.
     pub fn group_or_default(&self, id_or_name: &str) -> Option<Cow<'_, SecurityGroup>> {
         self.security_group(id_or_name).map(Cow::Borrowed).or_else(|| {
-            let default = SecurityGroup::unchanged_default();
+            let default = SecurityGroup::initial_default();
             let is_meant = default.id == id_or_name || default.name == id_or_name;
             (is_meant && self.security_group(&default.name).is_none()).then_some(Cow::Owned(default))
         })
@@ -57,13 +57,13 @@ impl Addressing {
     pub fn choose(&self, state: &Installation, instance: InstanceId) -> Option<Block> {
         let known = state.region_of_instance(instance).and_then(|state| state.instance(instance));
         let own = known.and_then(|known| known.network).map(|place| place.block);
-        if let Some(own) = own.filter(|own| self.range.holds(*own)) {
+        if let Some(own) = own.filter(|own| self.range.contains_block(*own)) {
             return Some(own);
         }
         let others = |(id, block)| (id != instance).then_some(block);
-        let remembered: Vec<Block> = state.blocks_remembered().filter_map(others).collect();
+        let remembered: Vec<Block> = state.all_recorded_blocks().filter_map(others).collect();
         let used: Vec<Block> = state.blocks_in_use().filter_map(others).collect();
-        self.first_beside(instance, &remembered).or_else(|| self.first_beside(instance, &used))
+        self.first_free_block(instance, &remembered).or_else(|| self.first_free_block(instance, &used))
     }
 }
 
@@ -80,7 +80,7 @@ impl Installation {
 
     /// Returns the address block of every instance in the state, in any region, including deregistered instances that
     /// are not purged yet.
-    fn blocks_remembered(&self) -> impl Iterator<Item = (InstanceId, Block)> {
+    fn all_recorded_blocks(&self) -> impl Iterator<Item = (InstanceId, Block)> {
         let instances = self.every_region().flat_map(State::instances);
         instances.filter_map(|instance| Some((instance.id, instance.network?.block)))
     }

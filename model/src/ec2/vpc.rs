@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::network::Block;
 use super::security_group::Ipv6Block;
-use super::zone::Letters;
+use super::zone::ZoneLetters;
 use crate::core::id::Generation;
 use crate::core::time::Timestamp;
 
@@ -33,8 +33,8 @@ pub struct Tables {
     pub(crate) resources: OrdMap<String, Arc<Resource>>,
     /// The zone letters (the `a` of `us-east-1a`). They are first stored when the first VPC resource is created, and
     /// are then updated whenever a host registers in a new zone.
-    #[serde(default, skip_serializing_if = "Letters::is_empty")]
-    pub(crate) letters: Letters,
+    #[serde(default, skip_serializing_if = "ZoneLetters::is_empty")]
+    pub(crate) letters: ZoneLetters,
 }
 
 /// Stores and deletes VPC resources atomically.
@@ -135,14 +135,14 @@ pub struct RouteTable {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     /// The destination CIDR block.
-    pub destination: Range,
+    pub destination: IpRange,
     /// The id of an internet gateway or a NAT gateway.
     pub gateway: String,
 }
 
 /// An IPv4 or IPv6 CIDR block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Range {
+pub enum IpRange {
     V4(Cidr),
     /// An IPv6 block. Tasks have no IPv6 addresses.
     V6(Ipv6Block),
@@ -227,7 +227,7 @@ impl Tables {
 
     /// Returns the stored mapping from availability zone letters (the `a` of `us-east-1a`) to the zone names that hosts
     /// use.
-    pub fn letters(&self) -> &Letters {
+    pub fn letters(&self) -> &ZoneLetters {
         &self.letters
     }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// The mapping from zone letters (the `a` of `us-east-1a`) to the zone names that hosts use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Letters(BTreeMap<char, String>);
+pub struct ZoneLetters(BTreeMap<char, String>);
 
 /// Returns the trailing letter of a zone name such as `us-east-1a`, or `None` if the name is not of that form for this
 /// region.
@@ -34,9 +34,9 @@ pub fn id(letter: char, region: &str) -> String {
     format!("{short}-az{}", position(letter) + 1)
 }
 
-// === impl Letters ===
+// === impl ZoneLetters ===
 
-impl Letters {
+impl ZoneLetters {
     /// Returns whether no availability zone has been assigned a letter (the `a` of `us-east-1a`) yet.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_zone_never_loses_its_letter() {
-        let mut letters = Letters::default();
+        let mut letters = ZoneLetters::default();
         letters.assign(&["rack5", "us-east-1b"].map(String::from), "us-east-1");
         letters.assign(&["rack1", "rack5", "us-east-1a"].map(String::from), "us-east-1");
         assert_eq!(Vec::from_iter(letters.iter()), [('a', "rack5"), ('b', "us-east-1b"), ('c', "rack1")]);

@@ -17,7 +17,7 @@ use crate::core::digest::Digest;
 use crate::core::error::{ApiError, EcrError};
 use crate::core::tag;
 use crate::core::time::Timestamp;
-use crate::events::inbox::{Fact, Kind};
+use crate::events::inbox::{EventPayload, Kind};
 use crate::state::State;
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
@@ -185,7 +185,7 @@ fn put_image(context: &mut Context<'_>, put: &PutImage) -> Result<(), ApiError> 
     }
     edit(context, &put.repository, |repository, _| add(repository))?;
     if !put.is_cached {
-        context.state.events.emit(Kind::Image, context.revision, now, || Fact::Image {
+        context.state.events.emit(Kind::Image, context.revision, now, || EventPayload::Image {
             repository: put.repository.clone(),
             digest: put.digest.to_string(),
             tag: put.tag.clone(),
@@ -212,7 +212,7 @@ fn delete_images(repository: &mut Repository, deletions: &[Deletion], region: &S
         }
     }
     for digest in view::unlisted(repository, doomed) {
-        if usage.needs(&digest) { repository.hide(&digest) } else { repository.remove(&digest, now) }
+        if usage.needs(&digest) { repository.mark_deleted(&digest) } else { repository.remove(&digest, now) }
     }
 }
 

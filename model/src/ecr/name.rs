@@ -17,7 +17,7 @@ pub enum Reference {
 
 /// An image in the built-in registry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Local {
+pub struct LocalImage {
     /// The repository name.
     pub repository: String,
     /// The image's tag or digest.
@@ -53,7 +53,7 @@ pub fn digest(text: &str) -> Result<Digest, ApiError> {
 }
 
 /// Splits `HOST/REPOSITORY[:TAG][@DIGEST]`. As in Docker, the digest overrides the tag, and the default tag is `latest`.
-pub fn split_image(image: &str) -> Option<(&str, Local)> {
+pub fn split_image(image: &str) -> Option<(&str, LocalImage)> {
     let (host, path) = image.split_once('/')?;
     let (name, digest) = path.split_once('@').map_or((path, None), |(name, digest)| (name, Some(digest)));
     let (repository, tag) = name.split_once(':').unwrap_or((name, "latest"));
@@ -63,7 +63,7 @@ pub fn split_image(image: &str) -> Option<(&str, Local)> {
         Some(digest) => Reference::Digest(digest.parse().ok()?),
         None => Reference::Tag(tag.to_owned()),
     };
-    Some((host, Local { repository: repository.to_owned(), reference }))
+    Some((host, LocalImage { repository: repository.to_owned(), reference }))
 }
 
 fn is_component(component: &str) -> bool {

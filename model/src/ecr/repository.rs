@@ -11,7 +11,7 @@ use super::manifest::Manifest;
 use super::{PutImage, Reference};
 use crate::core::digest::Digest;
 use crate::core::error::{ApiError, EcrError, Exception};
-use crate::core::pattern::is_like;
+use crate::core::pattern::matches_wildcard;
 use crate::core::time::Timestamp;
 use crate::iam::policy::Document;
 
@@ -37,7 +37,7 @@ pub struct Repository {
     /// The images, by manifest digest.
     pub images: OrdMap<Digest, Arc<Image>>,
     /// The image tags, by name.
-    pub tags: OrdMap<String, Tagged>,
+    pub tags: OrdMap<String, TagTarget>,
     /// The layer and configuration blobs, by digest.
     pub layers: OrdMap<Digest, Layer>,
     /// The number of entries (manifests, layers, child images and annotations) of all images, which counts towards the
@@ -69,7 +69,7 @@ pub struct Image {
 
 /// The target of an image tag.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tagged {
+pub struct TagTarget {
     /// The digest of the image's manifest.
     pub digest: Digest,
     /// The time when the upstream registry last confirmed this cached tag. `None` for a pushed tag.
@@ -155,7 +155,7 @@ impl Repository {
         let Some(tag) = &put.tag else { return Ok(()) };
         match self.tags.get(tag) {
             Some(tagged) if tagged.digest == put.digest => Ok(()),
-            Some(_) if self.mutability.is_fixed(tag) => Err(ApiError::new(
+            Some(_) if self.mutability.is_tag_immutable(tag) => Err(ApiError::new(
                 EcrError::ImageTagAlreadyExists.into(),
                 format!(
                     "The image tag '{tag}' already exists in the '{}' repository and cannot be overwritten because \
@@ -206,7 +206,7 @@ impl Repository {
         let Some(tag) = &put.tag else { return };
         self.untag(tag);
         let checked_at = put.is_cached.then_some(now);
-        self.tags.insert(tag.clone(), Tagged { digest: put.digest.clone(), checked_at });
+        self.tags.insert(tag.clone(), TagTarget { digest: put.digest.clone(), checked_at });
         if let Some(image) = self.images.get_mut(&put.digest) {
             let tags = &mut Arc::make_mut(image).tags;
             tags.insert(tags.partition_point(|other| other < tag), tag.clone());
@@ -220,7 +220,7 @@ impl Repository {
     }
 
     /// Removes the tags of an image and marks it as deleted.
-    pub(super) fn hide(&mut self, digest: &Digest) {
+    pub(super) fn mark_deleted(&mut self, digest: &Digest) {
         let Some(image) = self.images.get_mut(digest).map(Arc::make_mut) else { return };
         image.is_deleted = true;
         for tag in std::mem::take(&mut image.tags) {
@@ -230,7 +230,7 @@ impl Repository {
 
     /// Removes an image. Its layers stay for the grace period, because a push in progress may rely on them.
     pub(super) fn remove(&mut self, digest: &Digest, now: Timestamp) {
-        self.hide(digest);
+        self.mark_deleted(digest);
         let Some(image) = self.images.remove(digest) else { return };
         self.image_entries -= image.entries();
         for digest in image.manifest.layers.keys() {
@@ -279,8 +279,8 @@ impl Image {
 // === impl Mutability ===
 
 impl Mutability {
-    fn is_fixed(&self, tag: &str) -> bool {
-        self.is_immutable != self.exclusions.iter().any(|pattern| is_like(tag, pattern))
+    fn is_tag_immutable(&self, tag: &str) -> bool {
+        self.is_immutable != self.exclusions.iter().any(|pattern| matches_wildcard(tag, pattern))
     }
 }
 

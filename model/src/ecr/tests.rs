@@ -31,7 +31,7 @@ fn digest(number: u8) -> Digest {
 
 fn machine() -> Machine {
     let mut machine = Machine::new();
-    machine.must(Command::CreateRepository(Box::new(Repository::new(WEB, machine.now))).into());
+    machine.must_apply(Command::CreateRepository(Box::new(Repository::new(WEB, machine.now))).into());
     machine
 }
 
@@ -40,7 +40,7 @@ fn web(machine: &Machine) -> &Repository {
 }
 
 fn upload(machine: &mut Machine, layer: u8) {
-    machine.must(Command::AddLayer { repository: WEB.into(), digest: digest(layer), size: 1 }.into());
+    machine.must_apply(Command::AddLayer { repository: WEB.into(), digest: digest(layer), size: 1 }.into());
 }
 
 fn image(number: u8, tag: Option<&str>, layers: &[u8], children: &[u8]) -> PutImage {
@@ -80,11 +80,11 @@ fn push(machine: &mut Machine, number: u8, tag: Option<&str>) {
 
 fn delete(machine: &mut Machine, number: u8) {
     let deletions = vec![Deletion { digest: digest(number), tag: None, keeps_image: false }];
-    machine.must(Command::DeleteImages { repository: WEB.into(), deletions }.into());
+    machine.must_apply(Command::DeleteImages { repository: WEB.into(), deletions }.into());
 }
 
 fn set(machine: &mut Machine, setting: Setting) {
-    machine.must(Command::Configure { repository: WEB.into(), setting }.into());
+    machine.must_apply(Command::Configure { repository: WEB.into(), setting }.into());
 }
 
 fn policy(selections: &[Value]) -> String {
@@ -105,7 +105,7 @@ fn collect(machine: &mut Machine) -> Vec<u8> {
     for _ in 0..6 {
         machine.now = machine.now.plus(GRACE);
         for command in planned(machine) {
-            machine.must(command.into());
+            machine.must_apply(command.into());
         }
     }
     let blobs = referenced(&machine.state);
@@ -228,8 +228,8 @@ fn a_rollback_keeps_the_image_of_an_earlier_revision() {
     set(&mut machine, Setting::Lifecycle(Some(policy(&[keep(1)]))));
     assert_eq!(collect(&mut machine), [1, 3, 101, 103]);
     let usage = view::Usage::of(web(&machine), &machine.state);
-    assert!(usage.users(&digest(1)).eq([&view::User::Rollback(key.clone())]));
-    assert!(usage.users(&digest(3)).eq([&view::User::Service(key)]));
+    assert!(usage.users(&digest(1)).eq([&view::ImageUser::Rollback(key.clone())]));
+    assert!(usage.users(&digest(3)).eq([&view::ImageUser::Service(key)]));
 }
 
 #[test]
@@ -251,10 +251,10 @@ fn a_stale_collection_plan_removes_nothing() {
         ..Default::default()
     };
     let ((), touch) = validate::layer::touch(&check, &machine.state, machine.now, GRACE).unwrap();
-    machine.must(touch.unwrap());
+    machine.must_apply(touch.unwrap());
     let before = referenced(&machine.state);
     for command in overtaken {
-        machine.must(command.into());
+        machine.must_apply(command.into());
     }
     assert_eq!(referenced(&machine.state), before);
 }
@@ -281,7 +281,7 @@ fn incomplete_images_and_moves_of_immutable_tags_are_rejected() {
 #[test]
 fn only_names_of_this_registry_resolve() {
     let mut machine = machine();
-    machine.must(Command::AddHost("127.0.0.1:7402".into()).into());
+    machine.must_apply(Command::AddHost("127.0.0.1:7402".into()).into());
     let (prefix, upstream_prefix, now) = ("hub".to_owned(), "library".to_owned(), machine.now);
     let url = "registry.example".to_owned();
     let rule = CacheRule {
@@ -293,7 +293,7 @@ fn only_names_of_this_registry_resolve() {
         created_at: now,
         updated_at: now,
     };
-    machine.must(Command::CreateCacheRule(rule).into());
+    machine.must_apply(Command::CreateCacheRule(rule).into());
     let own = view::aws_host(&machine.state);
     let resolves = |image: &str| view::resolve(image, &machine.state).is_some();
     assert!(

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::lifecycle::Policy;
 use super::name::{check_repository, split_image};
-use super::{CacheRule, Image, Layer, Local, Repository, Tables};
+use super::{CacheRule, Image, Layer, LocalImage, Repository, Tables};
 use crate::core::digest::Digest;
 use crate::core::error::{ApiError, EcrError};
 use crate::core::time::Timestamp;
@@ -12,7 +12,7 @@ use crate::state::State;
 
 mod usage;
 
-pub use usage::{Usage, User};
+pub use usage::{ImageUser, Usage};
 
 // === impl State ===
 
@@ -80,7 +80,7 @@ pub fn aws_host(region: &State) -> String {
 
 /// Resolves an image name to an image in the built-in registry. Returns `None` for any other name, which is pulled from
 /// the registry that it names.
-pub fn resolve(image: &str, region: &State) -> Option<Local> {
+pub fn resolve(image: &str, region: &State) -> Option<LocalImage> {
     let tables = &region.ecr;
     if tables.is_empty() {
         return None;

@@ -6,7 +6,7 @@ use berth_proto::ecs::v1 as pb;
 
 /// The allowed values and the default of an account setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rules {
+pub struct SettingRules {
     /// The allowed values.
     pub allowed: &'static [&'static str],
     /// The value if the setting has not been set.
@@ -18,7 +18,7 @@ pub struct Rules {
 const SWITCH: [&str; 2] = ["enabled", "disabled"];
 
 /// Returns the allowed values and the default of a setting, or `None` for `Unspecified`.
-pub const fn rules(setting: pb::SettingName) -> Option<Rules> {
+pub const fn rules(setting: pb::SettingName) -> Option<SettingRules> {
     let (allowed, default): (&'static [&'static str], _) = match setting {
         pb::SettingName::Unspecified => return None,
         // Only the long ARN format is supported.
@@ -34,5 +34,5 @@ pub const fn rules(setting: pb::SettingName) -> Option<Rules> {
         pb::SettingName::FargateTaskRetirementWaitPeriod => (&["0", "7", "14"], "7"),
         pb::SettingName::DefaultLogDriverMode => (&["blocking", "non-blocking"], "non-blocking"),
     };
-    Some(Rules { allowed, default, is_managed: matches!(setting, pb::SettingName::GuardDutyActivate) })
+    Some(SettingRules { allowed, default, is_managed: matches!(setting, pb::SettingName::GuardDutyActivate) })
 }

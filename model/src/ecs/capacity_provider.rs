@@ -11,9 +11,9 @@ use crate::core::wire::Wire;
 use crate::ecs::placement::{Constraint, PlacementRules};
 use crate::ecs::task::{Queueing, Task};
 
-mod division;
+mod distribution;
 
-pub(crate) use division::Division;
+pub(crate) use distribution::Distribution;
 
 /// The built-in capacity providers, which every account has.
 pub const BUILT_IN: [&str; 2] = ["FARGATE", SPOT];
@@ -25,7 +25,7 @@ pub const SPOT: &str = "FARGATE_SPOT";
 pub const ATTRIBUTE: &str = "berth.capacity-provider";
 
 /// How long a task waits for capacity. Source: "Deep Dive on Amazon ECS Cluster Auto Scaling", which says 10 to 30 minutes.
-pub const WAIT: Duration = Duration::from_secs(30 * 60);
+pub const CAPACITY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 const CONSTRAINT_PREFIX: &str = "attribute:berth.capacity-provider == '";
 
@@ -76,7 +76,7 @@ pub fn required_by(rules: &PlacementRules) -> Option<&str> {
 
 /// Returns the queue settings for a task that starts waiting for capacity at `now`.
 pub(crate) fn queueing(now: Timestamp) -> Queueing {
-    Queueing { priority: 0, deadline: Some(now.plus(WAIT)), claimed_at: None }
+    Queueing { priority: 0, deadline: Some(now.plus(CAPACITY_TIMEOUT)), claimed_at: None }
 }
 
 // === impl CapacityProvider ===

@@ -35,7 +35,7 @@ pub enum ClusterStatus {
 
 impl Cluster {
     /// Returns whether Fargate tasks may run only on hosts that sandbox them from the host's kernel.
-    pub fn demands_sandboxes(&self) -> bool {
+    pub fn requires_sandbox(&self) -> bool {
         let isolation = pb::ClusterSettingName::Isolation;
         self.spec.settings.iter().any(|one| one.name() == isolation && one.value() == SANDBOX)
     }

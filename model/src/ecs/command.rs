@@ -6,14 +6,14 @@ use crate::core::id::{ClusterName, Generation, InstanceId, ServiceKey, TaskDefin
 use crate::core::tag::Tag;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::InstanceStatus;
-use crate::ecs::placement::refusal::Refused;
+use crate::ecs::placement::rejection::PlacementFailure;
 use crate::ecs::task::{Observed, StopCode, Task};
 
 mod queue;
 mod rollout;
 mod service;
 
-pub use queue::{PlaceTasks, Placing, QueueTasks};
+pub use queue::{PlaceTasks, QueueTasks, QueuedPlacement};
 pub use rollout::{
     ChangeTaskSets, ContinueServiceDeployment, RecordHook, RollBackService, RolloutStep,
     StopServiceDeployment, TaskSetChange,
@@ -73,12 +73,12 @@ pub struct TaskProtection {
 
 /// Records the result of the latest attempt to place a service's tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordRefusal {
+pub struct RecordPlacementFailure {
     pub key: ServiceKey,
     /// The service generation that the planner read.
     pub generation: Generation,
     /// The reasons why tasks could not be placed, or `None` if placement succeeded.
-    pub refused: Option<Refused>,
+    pub refused: Option<PlacementFailure>,
 }
 
 /// Tasks to start.

@@ -53,7 +53,7 @@ pub struct ContainerInstance {
     pub drain: Option<Drain>,
     /// The instance's settings in the task network. `None` if it cannot give tasks their own IP addresses.
     #[serde(default)]
-    pub network: Option<network::Place>,
+    pub network: Option<network::InstanceNetwork>,
     /// The address at which other hosts reach this host, if its agent reports one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Ipv4Addr>,

@@ -145,14 +145,14 @@ impl Gateway {
     }
 
     /// Returns the configuration of the gateway's Application Load Balancer.
-    pub fn balancing(&self) -> pb::DescribeGatewayAlbConfiguration {
+    pub fn alb_configuration(&self) -> pb::DescribeGatewayAlbConfiguration {
         let configuration = self.spec.configuration.as_ref();
         configuration.and_then(|configuration| configuration.host_shared_alb.clone()).unwrap_or_default()
     }
 
     /// Returns whether clients connect to the gateway over HTTPS.
     pub fn is_secure(&self) -> bool {
-        self.balancing().protocol() == pb::GatewayAlbProtocol::Https
+        self.alb_configuration().protocol() == pb::GatewayAlbProtocol::Https
     }
 }
 
@@ -184,13 +184,13 @@ impl Route {
     }
 
     /// Returns whether one of these load balancer entries uses this route's target group.
-    pub fn is_among(&self, balancers: &[pb::LoadBalancer]) -> bool {
+    pub fn is_used_by(&self, balancers: &[pb::LoadBalancer]) -> bool {
         balancers.iter().any(|one| one.target_group_arn() == self.balancer.target_group_arn())
     }
 
     /// Returns whether the service is active and its current configuration still uses this route.
-    pub fn is_wanted(&self, service: &Service) -> bool {
-        service.status == ServiceStatus::Active && self.is_among(&service.spec.load_balancers)
+    pub fn is_in_use(&self, service: &Service) -> bool {
+        service.status == ServiceStatus::Active && self.is_used_by(&service.spec.load_balancers)
     }
 }
 

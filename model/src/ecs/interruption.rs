@@ -18,7 +18,7 @@ use crate::ecs::task::Task;
 /// suffix if the interruption began because the instance's daily hours for Spot tasks ended. Only Berth writes this
 /// attribute.
 pub const INTERRUPTED: &str = "berth.interrupted";
-/// The attribute that holds the daily [`Hours`] during which an instance accepts Spot tasks.
+/// The attribute that holds the daily [`SpotHours`] during which an instance accepts Spot tasks.
 pub const HOURS: &str = "berth.spot-hours";
 /// How long a Spot task may keep running after an interruption begins. Source: ECS developer guide, "Fargate Spot
 /// termination notices".
@@ -42,18 +42,18 @@ pub struct Interruption {
 
 /// A daily time window in UTC with minute precision, such as `20:00-06:00`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hours {
+pub struct SpotHours {
     from: i64,
     until: i64,
 }
 
-/// An error in parsing [`Hours`].
+/// An error in parsing [`SpotHours`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the hours must be two different times of day in UTC, such as 20:00-06:00")]
-pub struct NoHours;
+pub struct ParseHoursError;
 
 /// Returns whether a task must leave its instance: it is a Spot task and the instance is interrupted.
-pub fn concerns(task: &Task, instance: &ContainerInstance) -> bool {
+pub fn is_task_interrupted(task: &Task, instance: &ContainerInstance) -> bool {
     instance.custom_attributes.has(INTERRUPTED) && is_interruptible(task)
 }
 
@@ -64,7 +64,7 @@ pub fn is_interruptible(task: &Task) -> bool {
 
 /// Returns the daily hours during which an instance accepts Spot tasks, or `None` if the attribute is missing or
 /// malformed.
-pub fn hours(instance: &ContainerInstance) -> Option<Hours> {
+pub fn hours(instance: &ContainerInstance) -> Option<SpotHours> {
     instance.attribute(HOURS)?.parse().ok()
 }
 
@@ -90,11 +90,11 @@ impl Interruption {
     }
 }
 
-// === impl Hours ===
+// === impl SpotHours ===
 
-impl Hours {
+impl SpotHours {
     /// Returns whether `now` is within these hours.
-    pub fn are_now(self, now: Timestamp) -> bool {
+    pub fn contains(self, now: Timestamp) -> bool {
         let minute = now.unix_ms().div_euclid(MINUTE_MS);
         (minute - self.from).rem_euclid(DAY) < (self.until - self.from).rem_euclid(DAY)
     }
@@ -107,14 +107,14 @@ impl Hours {
     }
 }
 
-impl FromStr for Hours {
-    type Err = NoHours;
+impl FromStr for SpotHours {
+    type Err = ParseHoursError;
 
-    fn from_str(text: &str) -> Result<Self, NoHours> {
-        let (from, until) = text.split_once('-').ok_or(NoHours)?;
+    fn from_str(text: &str) -> Result<Self, ParseHoursError> {
+        let (from, until) = text.split_once('-').ok_or(ParseHoursError)?;
         match (minute(from), minute(until)) {
             (Some(from), Some(until)) if from != until => Ok(Self { from, until }),
-            _ => Err(NoHours),
+            _ => Err(ParseHoursError),
         }
     }
 }
@@ -143,14 +143,14 @@ mod tests {
         for text in
             ["", "20:00", "20:00-", "20:00-20:00", "24:00-06:00", "8:00-9:00", "20:00-06:60", "+8:00-09:00"]
         {
-            assert_eq!(text.parse::<Hours>(), Err(NoHours), "{text}");
+            assert_eq!(text.parse::<SpotHours>(), Err(ParseHoursError), "{text}");
         }
-        assert_eq!("20:00-06:30".parse(), Ok(Hours { from: 1200, until: 390 }));
+        assert_eq!("20:00-06:30".parse(), Ok(SpotHours { from: 1200, until: 390 }));
     }
 
     #[test]
     fn hours_begin_and_end_every_day() {
-        let night: Hours = "20:00-06:00".parse().unwrap();
+        let night: SpotHours = "20:00-06:00".parse().unwrap();
         let rows = [
             (at(5, 59), true, at(6, 0)),
             (at(6, 0), false, at(20, 0)),
@@ -158,9 +158,9 @@ mod tests {
             (at(20, 0), true, at(24 + 6, 0)),
         ];
         for (now, are_now, next) in rows {
-            assert_eq!((night.are_now(now), night.next_change(now)), (are_now, next), "{now:?}");
+            assert_eq!((night.contains(now), night.next_change(now)), (are_now, next), "{now:?}");
         }
-        assert!("06:00-20:00".parse::<Hours>().unwrap().are_now(at(12, 0)));
+        assert!("06:00-20:00".parse::<SpotHours>().unwrap().contains(at(12, 0)));
     }
 
     #[test]

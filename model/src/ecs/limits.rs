@@ -43,7 +43,7 @@ pub const STRATEGIES: usize = 5;
 
 // Not in the manual.
 /// The maximum number of distinct reasons stored for tasks that could not be placed; the least frequent are dropped.
-pub const REFUSAL_GROUPS: usize = 20;
+pub const REJECTION_GROUPS: usize = 20;
 
 // Not in the manual.
 /// The maximum number of distinct reasons for excluded instances in a task's placement decision; the least frequent are

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 mod decision;
 pub(crate) mod parse;
-pub mod refusal;
+pub mod rejection;
 
-pub use decision::{Decision, How};
+pub use decision::{Decision, DecisionMethod};
 
 /// The placement rules of a service or task. Constraints are mandatory, and strategies are best effort.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

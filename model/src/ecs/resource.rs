@@ -220,7 +220,7 @@ impl Requirements {
     }
 
     /// Returns whether no resources at all are required.
-    pub fn is_nothing(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.cpu_units == 0
             && self.memory_mib == 0
             && self.gpus == 0

@@ -10,7 +10,7 @@ use crate::core::id::{DeploymentId, Generation, ServiceKey, TaskDefinitionKey};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::ecs::placement::PlacementRules;
-use crate::ecs::placement::refusal::Refused;
+use crate::ecs::placement::rejection::PlacementFailure;
 
 pub mod event;
 pub(crate) mod revert;
@@ -29,7 +29,7 @@ pub const STABLE_RUN: Duration = Duration::from_secs(60);
 
 /// Two crashes this far apart do not count as the same crash loop, even if no task ran for `STABLE_RUN` in between.
 /// This time is longer than any reasonable crash backoff.
-pub const CRASH_MEMORY: Duration = Duration::from_secs(1800);
+pub const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(1800);
 
 /// An ECS service, which keeps a desired number of tasks of one task definition running.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ pub struct Service {
     pub events: Vector<ServiceEvent>,
     /// Why the last placement attempt failed. `None` once all tasks are placed or none is waiting.
     #[serde(default)]
-    pub refused: Option<Refused>,
+    pub refused: Option<PlacementFailure>,
     /// Whether the service has been reported as being in a steady state. Cleared by any change that gives the planner
     /// work.
     pub steady: bool,
@@ -124,12 +124,12 @@ pub struct Deployment {
     pub last_crash_at: Option<Timestamp>,
     /// The deployment's failures, and the resulting halt or backoff.
     #[serde(default)]
-    pub trouble: Trouble,
+    pub trouble: FailureState,
 }
 
 /// A deployment's failures, and the resulting halt or backoff.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trouble {
+pub struct FailureState {
     /// Whether the deployment was abandoned: it starts no more tasks, and no tasks are stopped for it.
     #[serde(default)]
     pub halted: bool,
@@ -199,7 +199,7 @@ impl Deployment {
             failed_tasks: 0,
             crashes: 0,
             last_crash_at: None,
-            trouble: Trouble::default(),
+            trouble: FailureState::default(),
         }
     }
 
@@ -210,7 +210,7 @@ impl Deployment {
         }
         self.updated_at = now;
         let last = self.last_crash_at;
-        let is_isolated = last.is_none_or(|last| now.since(last) >= CRASH_MEMORY);
+        let is_isolated = last.is_none_or(|last| now.since(last) >= CRASH_LOOP_WINDOW);
         if is_isolated || ran.is_some_and(|ran| ran >= STABLE_RUN) {
             self.crashes = 1;
             self.last_crash_at = Some(now);
@@ -273,7 +273,7 @@ impl Service {
     }
 
     /// Returns whether the service uses the CodeDeploy deployment controller.
-    pub fn is_of_codedeploy(&self) -> bool {
+    pub fn uses_codedeploy(&self) -> bool {
         let controller = self.spec.deployment_controller.as_ref();
         controller.is_some_and(|controller| controller.r#type() == pb::DeploymentControllerType::CodeDeploy)
     }

@@ -16,10 +16,10 @@ use crate::core::id::{
 use crate::core::tag::Tag;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
-use crate::ec2::network::Membership;
+use crate::ec2::network::AwsvpcConfig;
 use crate::ecs::resource::Requirements;
 use crate::ecs::task_definition::Facts;
-use crate::elbv2::Standing;
+use crate::elbv2::TaskTargetStatus;
 
 mod scheduling;
 mod status;
@@ -33,7 +33,7 @@ pub use scheduling::{Queueing, Scheduling};
 pub struct Task {
     pub id: TaskId,
     pub cluster: ClusterName,
-    /// The container instance that runs the task, or [`InstanceId::NOWHERE`] while the task waits for placement.
+    /// The container instance that runs the task, or [`InstanceId::UNPLACED`] while the task waits for placement.
     pub instance: InstanceId,
     pub definition: TaskDefinitionKey,
     pub owner: Owner,
@@ -75,10 +75,10 @@ pub struct Task {
     pub unhealthy_at: Option<Timestamp>,
     /// The requested subnets and security groups, if the task has its own IP address.
     #[serde(default)]
-    pub network: Option<Arc<Membership>>,
+    pub network: Option<Arc<AwsvpcConfig>>,
     /// The task's target health in its service's load balancers. `None` until the proxies have reported on the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub standing: Option<Standing>,
+    pub standing: Option<TaskTargetStatus>,
 }
 
 /// The owner of a task: a service, a direct API call or a deployment hook.
@@ -256,8 +256,8 @@ impl Task {
 
     /// Returns whether the task should stop, but must keep running until load balancers and service discovery have
     /// stopped sending it traffic.
-    pub fn is_held(&self) -> bool {
-        let is_known = matches!(self.standing, Some(Standing::Healthy | Standing::Unhealthy));
+    pub fn is_draining_traffic(&self) -> bool {
+        let is_known = matches!(self.standing, Some(TaskTargetStatus::Healthy | TaskTargetStatus::Unhealthy));
         // An exclusive task is one that must exit before its replacement starts. Draining its traffic would only
         // prolong the outage.
         let drains = is_known && !self.scheduling.is_exclusive();
@@ -265,8 +265,8 @@ impl Task {
     }
 
     /// Returns the desired status to send to the agent. It stays RUNNING while the task's traffic drains.
-    pub fn told(&self) -> DesiredStatus {
-        if self.is_held() { DesiredStatus::Running } else { self.desired }
+    pub fn desired_for_agent(&self) -> DesiredStatus {
+        if self.is_draining_traffic() { DesiredStatus::Running } else { self.desired }
     }
 
     /// Returns whether the task should run but has not reached RUNNING yet.
@@ -276,7 +276,7 @@ impl Task {
 
     /// Returns whether the task has been assigned to an instance, even if it has since stopped.
     pub fn is_placed(&self) -> bool {
-        self.instance != InstanceId::NOWHERE
+        self.instance != InstanceId::UNPLACED
     }
 
     /// Returns whether the task is waiting in the queue for placement.

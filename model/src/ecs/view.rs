@@ -26,9 +26,9 @@ impl State {
 
     /// Returns the load balancers in `all` that the user configured on the service, leaving out those that a gateway
     /// created for it.
-    pub fn own_balancers(&self, key: &ServiceKey, all: &[pb::LoadBalancer]) -> Vec<pb::LoadBalancer> {
+    pub fn user_balancers(&self, key: &ServiceKey, all: &[pb::LoadBalancer]) -> Vec<pb::LoadBalancer> {
         let is_made = |one: &pb::LoadBalancer| {
-            self.gateways.routes_of(key).any(|route| route.is_among(std::slice::from_ref(one)))
+            self.gateways.routes_of(key).any(|route| route.is_used_by(std::slice::from_ref(one)))
         };
         all.iter().filter(|one| !is_made(one)).cloned().collect()
     }

@@ -28,13 +28,13 @@ pub enum Audience {
     /// Any client (an internet-facing load balancer).
     All,
     /// Clients on the private network (an internal load balancer).
-    Inside,
+    Internal,
     /// The load balancer serves only processes on its own machine, through a loopback address.
-    Machine,
+    Loopback,
 }
 
 /// The shared address space, which carriers and overlay networks use privately. Source: RFC 6598.
-const SHARED: Block = Block::around(Ipv4Addr::new(100, 64, 0, 0), 10);
+const SHARED: Block = Block::containing(Ipv4Addr::new(100, 64, 0, 0), 10);
 
 // === impl Pool ===
 
@@ -65,8 +65,8 @@ impl Audience {
     /// Returns whether `address` is in a range that these clients use to reach services.
     fn may_reach(self, address: Ipv4Addr) -> bool {
         match self {
-            Self::Machine => address.is_loopback(),
-            Self::Inside => address.is_private() || SHARED.contains(address),
+            Self::Loopback => address.is_loopback(),
+            Self::Internal => address.is_private() || SHARED.contains(address),
             Self::All => !address.is_loopback(),
         }
     }
@@ -111,11 +111,11 @@ mod tests {
             }
             address.map(|address| address.to_string()).unwrap_or_default()
         };
-        assert_eq!(take(Audience::Inside), "10.0.0.254");
-        assert_eq!(take(Audience::Inside), "", "the last of a network is often taken");
+        assert_eq!(take(Audience::Internal), "10.0.0.254");
+        assert_eq!(take(Audience::Internal), "", "the last of a network is often taken");
         assert_eq!(take(Audience::All), "203.0.113.7");
         assert_eq!(take(Audience::All), "");
-        assert_eq!([take(Audience::Machine), take(Audience::Machine)], ["127.1.0.1", "127.1.0.2"]);
+        assert_eq!([take(Audience::Loopback), take(Audience::Loopback)], ["127.1.0.1", "127.1.0.2"]);
         assert_eq!(tables.addresses().count(), 2, "each machine has the others itself");
         tables.holders.insert(Ipv4Addr::new(10, 0, 0, 254), Holder::default());
         let stored = rmp_serde::to_vec_named(&tables).expect("the tables serialise");

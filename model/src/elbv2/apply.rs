@@ -9,8 +9,11 @@ use crate::change::Change;
 use crate::command::{Rejection, Reply};
 use crate::ecs::task::{DesiredStatus, Health, Task};
 use crate::elbv2::address::Holder;
-use crate::elbv2::health::{GroupHealth, HealthNote};
-use crate::elbv2::{Command, Listener, LoadBalancer, Standing, StandingNote, TargetGroup, in_use, shares};
+use crate::elbv2::health::{GroupHealth, HealthUpdate};
+use crate::elbv2::{
+    Command, Listener, LoadBalancer, TargetGroup, TaskTargetStatus, TaskTargetStatusUpdate, group_weights,
+    in_use,
+};
 
 /// The feature level from which `apply` rejects a port that another load balancer uses. Older controllers let two
 /// concurrent requests take the same port.
@@ -28,19 +31,19 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         Command::DeleteBalancer(name) => {
             let gone = context.state.elb.balancers.remove(name).ok_or_else(|| gone("load balancer", name))?;
             gone.address.and_then(|address| context.state.elb.holders.remove(&address));
-            note_members(context, &gone.spec.security_groups);
+            notify_membership(context, &gone.spec.security_groups);
             APPLIED
         }
         Command::CreateGroup(group) => create_group(context, group),
         Command::DeleteGroup(name) => delete_group(context, name),
         Command::PutGroup(group) => put_group(context, group),
-        Command::HoldAddresses(moves) => hold(context, moves),
-        Command::NoteHealth(notes) => note_health(context, notes),
+        Command::HoldAddresses(moves) => assign_virtual_ips(context, moves),
+        Command::NoteHealth(notes) => record_health(context, notes),
     }
 }
 
 /// Assigns virtual IPs to proxies, ignoring addresses that no load balancer uses any more.
-fn hold(context: &mut Context<'_>, moves: &[(Ipv4Addr, Holder)]) -> Reply {
+fn assign_virtual_ips(context: &mut Context<'_>, moves: &[(Ipv4Addr, Holder)]) -> Reply {
     let tables = &mut context.state.elb;
     let wanted: BTreeSet<Ipv4Addr> = tables.addresses().collect();
     let mut any = false;
@@ -52,7 +55,7 @@ fn hold(context: &mut Context<'_>, moves: &[(Ipv4Addr, Holder)]) -> Reply {
 
 /// Records which proxies check each target group, and their health check results. Ignores groups that were deleted in
 /// the meantime.
-fn note_health(context: &mut Context<'_>, notes: &[HealthNote]) -> Reply {
+fn record_health(context: &mut Context<'_>, notes: &[HealthUpdate]) -> Reply {
     let tables = &mut context.state.elb;
     let mut any = false;
     for note in notes {
@@ -111,7 +114,7 @@ fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
     wake_services(context, before.as_deref(), balancer);
     let before = before.map(|before| before.spec.security_groups.clone()).unwrap_or_default();
     if before != balancer.spec.security_groups {
-        note_members(context, &[before, balancer.spec.security_groups.clone()].concat());
+        notify_membership(context, &[before, balancer.spec.security_groups.clone()].concat());
     }
     APPLIED
 }
@@ -120,7 +123,7 @@ fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
 /// tasks may be in its other (alternate) target group.
 fn wake_services(context: &mut Context<'_>, before: Option<&LoadBalancer>, after: &LoadBalancer) {
     fn with_traffic(balancer: &LoadBalancer) -> BTreeSet<&str> {
-        let all = balancer.listeners.iter().flat_map(Listener::actions).flat_map(shares);
+        let all = balancer.listeners.iter().flat_map(Listener::actions).flat_map(group_weights);
         all.filter(|(_, weight)| *weight > 0).map(|(group, _)| group).collect()
     }
     let added = &with_traffic(after) - &before.map(with_traffic).unwrap_or_default();
@@ -132,7 +135,7 @@ fn wake_services(context: &mut Context<'_>, before: Option<&LoadBalancer>, after
 }
 
 /// Notifies the watchers of these security groups that their membership changed.
-fn note_members(context: &mut Context<'_>, groups: &[String]) {
+fn notify_membership(context: &mut Context<'_>, groups: &[String]) {
     for group in groups {
         context.changed(Change::SecurityGroup(group.clone()));
     }
@@ -160,7 +163,7 @@ fn put_group(context: &mut Context<'_>, group: &TargetGroup) -> Reply {
 fn delete_group(context: &mut Context<'_>, name: &str) -> Reply {
     let tables = &context.state.elb;
     let arn = tables.groups.get(name).ok_or_else(|| gone("target group", name))?.arn(&context.state.scope);
-    if tables.users(&arn).next().is_some() {
+    if tables.balancers_using(&arn).next().is_some() {
         return Err(in_use(&arn).into());
     }
     context.state.elb.groups.remove(name);
@@ -168,25 +171,26 @@ fn delete_group(context: &mut Context<'_>, name: &str) -> Reply {
     APPLIED
 }
 
-pub(crate) fn note(context: &mut Context<'_>, notes: &[StandingNote]) -> Reply {
+pub(crate) fn record_target_statuses(context: &mut Context<'_>, notes: &[TaskTargetStatusUpdate]) -> Reply {
     let mut any = false;
     for note in notes {
         let known = context.state.tasks.get_mut(&note.task);
         // Ignore an update that does not match the task's desired status. A health verdict from before the stop request
         // may arrive late, and must not overwrite the record that the task is now allowed to stop.
-        let is_late =
-            |task: &Task| (note.standing == Standing::Released) != (task.desired == DesiredStatus::Stopped);
+        let is_late = |task: &Task| {
+            (note.standing == TaskTargetStatus::Released) != (task.desired == DesiredStatus::Stopped)
+        };
         let is_news = |task: &Task| !task.is_stopped() && task.standing != Some(note.standing);
         let Some(task) = known.filter(|task| is_news(task) && !is_late(task)) else { continue };
         let task = Arc::make_mut(task);
         task.standing = Some(note.standing);
-        if note.standing == Standing::Healthy && task.observed.health != Health::Unhealthy {
+        if note.standing == TaskTargetStatus::Healthy && task.observed.health != Health::Unhealthy {
             task.unhealthy_at = None;
         }
         task.version += 1;
         let task = task.clone();
         any = true;
-        if note.standing == Standing::Released {
+        if note.standing == TaskTargetStatus::Released {
             context.manifest_changed(task.instance);
         }
         if let Some(key) = task.service()

@@ -25,9 +25,9 @@ pub enum Kind {
     /// A TCP or TLS target group.
     NetworkGroup,
     /// A UDP listener.
-    DatagramListener,
+    UdpListener,
     /// A UDP or TCP_UDP target group.
-    DatagramGroup,
+    UdpGroup,
 }
 
 /// The attributes of one resource, with defaults for those that were not set.
@@ -38,11 +38,11 @@ pub struct Attributes<'a> {
 }
 
 /// The definition of an attribute: its key, its default, and its allowed values.
-struct Attribute(&'static str, &'static str, Allowed);
+struct Attribute(&'static str, &'static str, AllowedValues);
 
-enum Allowed {
+enum AllowedValues {
     /// The attribute may have only its default value.
-    Nothing,
+    DefaultOnly,
     Flag,
     OneOf(&'static [&'static str]),
     /// A number in this inclusive range, or the default.
@@ -52,10 +52,10 @@ enum Allowed {
     /// Printable text of at most this many characters.
     Text(usize),
 }
-use Allowed::{Flag, Nothing, Number, NumberOrOff, OneOf, Text};
+use AllowedValues::{DefaultOnly, Flag, Number, NumberOrOff, OneOf, Text};
 
 /// The attribute that protects a load balancer from deletion.
-pub const PROTECTED: &str = "deletion_protection.enabled";
+pub const DELETION_PROTECTION: &str = "deletion_protection.enabled";
 /// The attribute that enables access logs.
 pub const ACCESS_LOGS: &str = "access_logs.s3.enabled";
 /// The attribute that names the log group for access logs. On AWS it names an S3 bucket.
@@ -71,7 +71,7 @@ pub const HTTP2: &str = "routing.http2.enabled";
 /// The attribute that drops request headers with invalid names.
 pub const DROP_INVALID: &str = "routing.http.drop_invalid_header_fields.enabled";
 /// The attribute that forwards the `Host` header to targets unchanged.
-pub const KEEP_HOST: &str = "routing.http.preserve_host_header.enabled";
+pub const PRESERVE_HOST: &str = "routing.http.preserve_host_header.enabled";
 /// The attribute that adds the client's port to `X-Forwarded-For`.
 pub const CLIENT_PORT: &str = "routing.http.xff_client_port.enabled";
 /// The attribute that selects whether `X-Forwarded-For` is appended to, preserved or removed.
@@ -98,10 +98,10 @@ pub const SLOW_START: &str = "slow_start.duration_seconds";
 /// The attribute that selects the algorithm for choosing a target.
 pub const ALGORITHM: &str = "load_balancing.algorithm.type";
 /// The attribute that sets the minimum number of healthy targets. Below it, unhealthy targets also receive requests.
-pub const LEAST_HEALTHY: &str = "target_group_health.unhealthy_state_routing.minimum_healthy_targets.count";
+pub const MIN_HEALTHY: &str = "target_group_health.unhealthy_state_routing.minimum_healthy_targets.count";
 /// The attribute that sets the minimum percentage of healthy targets. Below it, unhealthy targets also receive
 /// requests.
-pub const LEAST_HEALTHY_PERCENT: &str =
+pub const MIN_HEALTHY_PERCENT: &str =
     "target_group_health.unhealthy_state_routing.minimum_healthy_targets.percentage";
 
 /// The attribute that sets how long a forwarded TCP connection may be idle.
@@ -114,26 +114,26 @@ const HEADER: (&str, &str) = ("routing.http.response.", ".header_value");
 
 /// The attributes of an Application Load Balancer. Source: ELB API, `LoadBalancerAttribute.Key`.
 const BALANCER: &[Attribute] = &[
-    Attribute(PROTECTED, "false", Flag),
-    Attribute("load_balancing.cross_zone.enabled", "true", Nothing),
+    Attribute(DELETION_PROTECTION, "false", Flag),
+    Attribute("load_balancing.cross_zone.enabled", "true", DefaultOnly),
     Attribute(ACCESS_LOGS, "false", Flag),
-    Attribute(ACCESS_LOG_GROUP, "", Text(LOG_NAME)),
-    Attribute(ACCESS_LOG_PREFIX, "", Text(LOG_NAME)),
+    Attribute(ACCESS_LOG_GROUP, "", Text(MAX_LOG_NAME_LENGTH)),
+    Attribute(ACCESS_LOG_PREFIX, "", Text(MAX_LOG_NAME_LENGTH)),
     Attribute("ipv6.deny_all_igw_traffic", "false", Flag),
     Attribute("zonal_shift.config.enabled", "false", Flag),
     Attribute(IDLE_TIMEOUT, "60", Number(1, 4_000)),
     Attribute(CLIENT_KEEP_ALIVE, "3600", Number(60, 604_800)),
-    Attribute("connection_logs.s3.enabled", "false", Nothing),
-    Attribute("connection_logs.s3.bucket", "", Text(LOG_NAME)),
-    Attribute("connection_logs.s3.prefix", "", Text(LOG_NAME)),
-    Attribute("health_check_logs.s3.enabled", "false", Nothing),
-    Attribute("health_check_logs.s3.bucket", "", Text(LOG_NAME)),
-    Attribute("health_check_logs.s3.prefix", "", Text(LOG_NAME)),
+    Attribute("connection_logs.s3.enabled", "false", DefaultOnly),
+    Attribute("connection_logs.s3.bucket", "", Text(MAX_LOG_NAME_LENGTH)),
+    Attribute("connection_logs.s3.prefix", "", Text(MAX_LOG_NAME_LENGTH)),
+    Attribute("health_check_logs.s3.enabled", "false", DefaultOnly),
+    Attribute("health_check_logs.s3.bucket", "", Text(MAX_LOG_NAME_LENGTH)),
+    Attribute("health_check_logs.s3.prefix", "", Text(MAX_LOG_NAME_LENGTH)),
     Attribute(HTTP2, "true", Flag),
     Attribute(DROP_INVALID, "false", Flag),
-    Attribute(KEEP_HOST, "false", Flag),
+    Attribute(PRESERVE_HOST, "false", Flag),
     Attribute(CLIENT_PORT, "false", Flag),
-    Attribute("routing.http.x_amzn_tls_version_and_cipher_suite.enabled", "false", Nothing),
+    Attribute("routing.http.x_amzn_tls_version_and_cipher_suite.enabled", "false", DefaultOnly),
     Attribute(FORWARDED_FOR, "append", OneOf(&["append", "preserve", "remove"])),
     Attribute(DESYNC, "defensive", OneOf(&["defensive", "monitor"])),
     Attribute("waf.fail_open.enabled", "false", Flag),
@@ -142,25 +142,73 @@ const BALANCER: &[Attribute] = &[
 /// The attributes of an HTTP or HTTPS listener. Source: ELB API, `ListenerAttribute.Key`.
 const LISTENER: &[Attribute] = &[
     Attribute(SERVER, "true", Flag),
-    Attribute("routing.http.response.strict_transport_security.header_value", "", Text(VALUE)),
-    Attribute("routing.http.response.access_control_allow_origin.header_value", "", Text(VALUE)),
-    Attribute("routing.http.response.access_control_allow_methods.header_value", "", Text(VALUE)),
-    Attribute("routing.http.response.access_control_allow_headers.header_value", "", Text(VALUE)),
-    Attribute("routing.http.response.access_control_allow_credentials.header_value", "", Text(VALUE)),
-    Attribute("routing.http.response.access_control_expose_headers.header_value", "", Text(VALUE)),
-    Attribute("routing.http.response.access_control_max_age.header_value", "", Text(VALUE)),
-    Attribute("routing.http.response.content_security_policy.header_value", "", Text(VALUE)),
-    Attribute("routing.http.response.x_content_type_options.header_value", "", Text(VALUE)),
-    Attribute("routing.http.response.x_frame_options.header_value", "", Text(VALUE)),
+    Attribute(
+        "routing.http.response.strict_transport_security.header_value",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute(
+        "routing.http.response.access_control_allow_origin.header_value",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute(
+        "routing.http.response.access_control_allow_methods.header_value",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute(
+        "routing.http.response.access_control_allow_headers.header_value",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute(
+        "routing.http.response.access_control_allow_credentials.header_value",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute(
+        "routing.http.response.access_control_expose_headers.header_value",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute("routing.http.response.access_control_max_age.header_value", "", Text(MAX_HEADER_VALUE_LENGTH)),
+    Attribute(
+        "routing.http.response.content_security_policy.header_value",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute("routing.http.response.x_content_type_options.header_value", "", Text(MAX_HEADER_VALUE_LENGTH)),
+    Attribute("routing.http.response.x_frame_options.header_value", "", Text(MAX_HEADER_VALUE_LENGTH)),
     // These attributes rename request headers that Berth never adds, so they have no effect.
-    Attribute("routing.http.request.x_amzn_mtls_clientcert.header_name", "", Text(VALUE)),
-    Attribute("routing.http.request.x_amzn_mtls_clientcert_issuer.header_name", "", Text(VALUE)),
-    Attribute("routing.http.request.x_amzn_mtls_clientcert_leaf.header_name", "", Text(VALUE)),
-    Attribute("routing.http.request.x_amzn_mtls_clientcert_serial_number.header_name", "", Text(VALUE)),
-    Attribute("routing.http.request.x_amzn_mtls_clientcert_subject.header_name", "", Text(VALUE)),
-    Attribute("routing.http.request.x_amzn_mtls_clientcert_validity.header_name", "", Text(VALUE)),
-    Attribute("routing.http.request.x_amzn_tls_cipher_suite.header_name", "", Text(VALUE)),
-    Attribute("routing.http.request.x_amzn_tls_version.header_name", "", Text(VALUE)),
+    Attribute("routing.http.request.x_amzn_mtls_clientcert.header_name", "", Text(MAX_HEADER_VALUE_LENGTH)),
+    Attribute(
+        "routing.http.request.x_amzn_mtls_clientcert_issuer.header_name",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute(
+        "routing.http.request.x_amzn_mtls_clientcert_leaf.header_name",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute(
+        "routing.http.request.x_amzn_mtls_clientcert_serial_number.header_name",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute(
+        "routing.http.request.x_amzn_mtls_clientcert_subject.header_name",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute(
+        "routing.http.request.x_amzn_mtls_clientcert_validity.header_name",
+        "",
+        Text(MAX_HEADER_VALUE_LENGTH),
+    ),
+    Attribute("routing.http.request.x_amzn_tls_cipher_suite.header_name", "", Text(MAX_HEADER_VALUE_LENGTH)),
+    Attribute("routing.http.request.x_amzn_tls_version.header_name", "", Text(MAX_HEADER_VALUE_LENGTH)),
 ];
 
 /// The attributes of an HTTP or HTTPS target group. Source: ELB API, `TargetGroupAttribute.Key`.
@@ -170,26 +218,26 @@ const GROUP: &[Attribute] = &[
     Attribute(STICKY_TYPE, "lb_cookie", OneOf(&["lb_cookie", "app_cookie"])),
     Attribute(STICKY_S, "86400", Number(1, 604_800)),
     Attribute(STICKY_APP_S, "86400", Number(1, 604_800)),
-    Attribute(STICKY_COOKIE, "", Text(COOKIE)),
+    Attribute(STICKY_COOKIE, "", Text(MAX_COOKIE_NAME_LENGTH)),
     Attribute(SLOW_START, "0", Number(30, 900)),
-    Attribute("lambda.multi_value_headers.enabled", "false", Nothing),
+    Attribute("lambda.multi_value_headers.enabled", "false", DefaultOnly),
     Attribute(ALGORITHM, "round_robin", OneOf(&["round_robin", "least_outstanding_requests", RANDOM])),
     Attribute("load_balancing.algorithm.anomaly_mitigation", "off", OneOf(&["on", "off"])),
     Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Flag),
     Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", NumberOrOff(1, 1_000)),
     Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Number(1, 100)),
-    Attribute(LEAST_HEALTHY, "1", Number(1, 1_000)),
-    Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
+    Attribute(MIN_HEALTHY, "1", Number(1, 1_000)),
+    Attribute(MIN_HEALTHY_PERCENT, "off", Number(1, 100)),
 ];
 
 /// The attributes of a Network Load Balancer. Source: ELB API, `LoadBalancerAttribute.Key`.
 const NETWORK_BALANCER: &[Attribute] = &[
-    Attribute(PROTECTED, "false", Flag),
+    Attribute(DELETION_PROTECTION, "false", Flag),
     // Connections are balanced across all zones, regardless of this attribute.
     Attribute("load_balancing.cross_zone.enabled", "true", Flag),
-    Attribute("access_logs.s3.enabled", "false", Nothing),
-    Attribute("access_logs.s3.bucket", "", Text(LOG_NAME)),
-    Attribute("access_logs.s3.prefix", "", Text(LOG_NAME)),
+    Attribute("access_logs.s3.enabled", "false", DefaultOnly),
+    Attribute("access_logs.s3.bucket", "", Text(MAX_LOG_NAME_LENGTH)),
+    Attribute("access_logs.s3.prefix", "", Text(MAX_LOG_NAME_LENGTH)),
     Attribute("ipv6.deny_all_igw_traffic", "false", Flag),
     Attribute("zonal_shift.config.enabled", "false", Flag),
     Attribute("dns_record.client_routing_policy", "any_availability_zone", OneOf(ROUTING_POLICIES)),
@@ -204,7 +252,7 @@ const NETWORK_GROUP: &[Attribute] = &[
     Attribute(DEREGISTRATION_DELAY, "300", Number(0, 3_600)),
     Attribute("deregistration_delay.connection_termination.enabled", "false", Flag),
     Attribute(STICKY, "false", Flag),
-    Attribute(STICKY_TYPE, "source_ip", Nothing),
+    Attribute(STICKY_TYPE, "source_ip", DefaultOnly),
     // Targets always see the proxy's address. They learn the client's address only through the PROXY protocol, if it is
     // enabled.
     Attribute("preserve_client_ip.enabled", "false", Flag),
@@ -214,36 +262,36 @@ const NETWORK_GROUP: &[Attribute] = &[
     Attribute("target_health_state.unhealthy.draining_interval_seconds", "0", Number(0, 360_000)),
     Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", NumberOrOff(1, 1_000)),
     Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Number(1, 100)),
-    Attribute(LEAST_HEALTHY, "1", Number(1, 1_000)),
-    Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
+    Attribute(MIN_HEALTHY, "1", Number(1, 1_000)),
+    Attribute(MIN_HEALTHY_PERCENT, "off", Number(1, 100)),
 ];
 
 /// The attributes of a UDP or TCP_UDP target group. They match [`NETWORK_GROUP`], except that the PROXY protocol cannot
 /// be enabled: forwarded datagrams have no header that could carry the client's address.
-const DATAGRAM_GROUP: &[Attribute] = &[
+const UDP_GROUP: &[Attribute] = &[
     Attribute(DEREGISTRATION_DELAY, "300", Number(0, 3_600)),
     Attribute("deregistration_delay.connection_termination.enabled", "false", Flag),
     Attribute(STICKY, "false", Flag),
-    Attribute(STICKY_TYPE, "source_ip", Nothing),
+    Attribute(STICKY_TYPE, "source_ip", DefaultOnly),
     Attribute("preserve_client_ip.enabled", "false", Flag),
-    Attribute(PROXY_PROTOCOL, "false", Nothing),
+    Attribute(PROXY_PROTOCOL, "false", DefaultOnly),
     Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Flag),
     Attribute("target_health_state.unhealthy.connection_termination.enabled", "false", Flag),
     Attribute("target_health_state.unhealthy.draining_interval_seconds", "0", Number(0, 360_000)),
     Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", NumberOrOff(1, 1_000)),
     Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Number(1, 100)),
-    Attribute(LEAST_HEALTHY, "1", Number(1, 1_000)),
-    Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
+    Attribute(MIN_HEALTHY, "1", Number(1, 1_000)),
+    Attribute(MIN_HEALTHY_PERCENT, "off", Number(1, 100)),
 ];
 
 /// The maximum length of a header value.
-const VALUE: usize = 1_024;
+const MAX_HEADER_VALUE_LENGTH: usize = 1_024;
 /// The maximum length of a log group name or a log stream prefix.
-const LOG_NAME: usize = 256;
+const MAX_LOG_NAME_LENGTH: usize = 256;
 /// The maximum length of a cookie name.
-const COOKIE: usize = 64;
+const MAX_COOKIE_NAME_LENGTH: usize = 64;
 /// The name prefix that is reserved for the load balancer's own cookies.
-const OWN_COOKIES: &str = "AWSALB";
+const RESERVED_COOKIE_PREFIX: &str = "AWSALB";
 const RANDOM: &str = "weighted_random";
 const ROUTING_POLICIES: &[&str] =
     &["any_availability_zone", "availability_zone_affinity", "partial_availability_zone_affinity"];
@@ -260,8 +308,8 @@ impl Kind {
             Self::NetworkListener => NETWORK_LISTENER,
             Self::NetworkGroup => NETWORK_GROUP,
             // UDP listeners have no attributes. Source: ELB user guide, "Listener attributes".
-            Self::DatagramListener => &[],
-            Self::DatagramGroup => DATAGRAM_GROUP,
+            Self::UdpListener => &[],
+            Self::UdpGroup => UDP_GROUP,
         }
     }
 
@@ -269,8 +317,8 @@ impl Kind {
     const fn name(self) -> &'static str {
         match self {
             Self::Balancer | Self::NetworkBalancer => "Load balancer",
-            Self::Listener | Self::NetworkListener | Self::DatagramListener => "Listener",
-            Self::Group | Self::NetworkGroup | Self::DatagramGroup => "Target group",
+            Self::Listener | Self::NetworkListener | Self::UdpListener => "Listener",
+            Self::Group | Self::NetworkGroup | Self::UdpGroup => "Target group",
         }
     }
 
@@ -311,13 +359,13 @@ impl Kind {
     }
 }
 
-// === impl Allowed ===
+// === impl AllowedValues ===
 
-impl Allowed {
+impl AllowedValues {
     /// Checks that `value` is allowed. The error describes the values that are allowed besides the default.
     fn check(&self, value: &str) -> Result<(), String> {
         let (is_allowed, expected) = match self {
-            Nothing => (false, "; other values are not supported yet".to_owned()),
+            DefaultOnly => (false, "; other values are not supported yet".to_owned()),
             Flag => (
                 ["true", "false"].contains(&value),
                 ", or another boolean ('true' and 'false' are valid)".to_owned(),
@@ -354,7 +402,7 @@ fn check_group(group: Attributes<'_>) -> Result<(), ApiError> {
         return refuse("Stickiness of type app_cookie needs stickiness.app_cookie.cookie_name");
     }
     let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
-    if cookie.starts_with(OWN_COOKIES) || !cookie.bytes().all(is_token) {
+    if cookie.starts_with(RESERVED_COOKIE_PREFIX) || !cookie.bytes().all(is_token) {
         return refuse("The cookie name must be a valid HTTP cookie name and must not begin with AWSALB");
     }
     Ok(())
@@ -369,7 +417,7 @@ impl<'a> Attributes<'a> {
     }
 
     /// Returns all attributes, including defaults, as the API returns them.
-    pub fn shown(self) -> Vec<pb::Attribute> {
+    pub fn to_api(self) -> Vec<pb::Attribute> {
         let one = |Attribute(key, ..): &Attribute| pb::Attribute {
             key: Some((*key).to_owned()),
             value: Some(self.text(key).to_owned()),
@@ -414,14 +462,15 @@ mod tests {
             value: Some((*value).to_owned()),
         };
         let given: Vec<pb::Attribute> = given.iter().map(one).collect();
-        kind.set(&BTreeMap::new(), &given).map_err(|refusal| refusal.message)
+        kind.set(&BTreeMap::new(), &given).map_err(|rejection| rejection.message)
     }
 
     #[test]
     fn set_attributes_are_returned_together_with_defaults() {
-        let given = set(Kind::Balancer, &[(IDLE_TIMEOUT, "4000"), (PROTECTED, "false")]).expect("allowed");
+        let given =
+            set(Kind::Balancer, &[(IDLE_TIMEOUT, "4000"), (DELETION_PROTECTION, "false")]).expect("allowed");
         assert_eq!(given.len(), 1, "what is as it was by itself is not kept");
-        let shown = Attributes::of(Kind::Balancer, &given).shown();
+        let shown = Attributes::of(Kind::Balancer, &given).to_api();
         let value = |key: &str| shown.iter().find(|one| one.key() == key).map(|one| one.value().to_owned());
         assert_eq!(value(IDLE_TIMEOUT).as_deref(), Some("4000"));
         assert_eq!(value(CLIENT_KEEP_ALIVE).as_deref(), Some("3600"));
@@ -436,17 +485,17 @@ mod tests {
             (Kind::Balancer, &[("connection_logs.s3.enabled", "true")], "not supported yet"),
             (Kind::Balancer, &[(IDLE_TIMEOUT, "0")], "a number from 1 to 4000"),
             (Kind::Balancer, &[(IDLE_TIMEOUT, "+7")], "a number from 1 to 4000"),
-            (Kind::Balancer, &[(KEEP_HOST, "yes")], "'true' and 'false'"),
+            (Kind::Balancer, &[(PRESERVE_HOST, "yes")], "'true' and 'false'"),
             (Kind::Listener, &[("routing.http.response.x_frame_options.header_value", "a\nb")], "printable"),
             (Kind::Group, &[(SLOW_START, "30"), (ALGORITHM, RANDOM)], "Slow start"),
             (Kind::Group, &[(STICKY, "true"), (STICKY_TYPE, "app_cookie")], "cookie_name"),
             (Kind::Group, &[(STICKY_COOKIE, "AWSALBTG")], "AWSALB"),
         ];
         for (kind, given, expected) in rows {
-            let refusal = set(kind, given).expect_err(expected);
-            assert!(refusal.contains(expected), "{refusal}");
+            let rejection = set(kind, given).expect_err(expected);
+            assert!(rejection.contains(expected), "{rejection}");
         }
-        assert!(set(Kind::Group, &[(SLOW_START, "0"), (LEAST_HEALTHY_PERCENT, "off")]).is_ok());
+        assert!(set(Kind::Group, &[(SLOW_START, "0"), (MIN_HEALTHY_PERCENT, "off")]).is_ok());
     }
 
     #[test]

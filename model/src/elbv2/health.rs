@@ -36,7 +36,7 @@ pub struct Verdict {
 
 /// A change to the health of one target group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HealthNote {
+pub struct HealthUpdate {
     /// The name of the target group.
     pub group: String,
     /// The id of the target group, which distinguishes it from a deleted group with the same name.

@@ -79,7 +79,7 @@ pub fn alpn(policy: &str) -> Option<&'static [&'static str]> {
 }
 
 /// Returns all TLS policies, as DescribeSSLPolicies lists them.
-pub fn shown() -> Vec<pb::SslPolicy> {
+pub fn describe_all() -> Vec<pb::SslPolicy> {
     let one = |(name, _): &(&str, Versions)| {
         let (tls12, tls13) = versions(name);
         let ciphers = CIPHERS_13.iter().filter(|_| tls13).chain(CIPHERS_12.iter().filter(|_| tls12));

@@ -15,14 +15,14 @@ use crate::ec2::validate::vpc::usage;
 use crate::ec2::view::subnet::zone_name;
 use crate::ec2::view::zone::Zones;
 use crate::elbv2::address::{Audience, Pool};
-use crate::elbv2::attribute::{ACCESS_LOG_GROUP, ACCESS_LOGS, PROTECTED};
+use crate::elbv2::attribute::{ACCESS_LOG_GROUP, ACCESS_LOGS, DELETION_PROTECTION};
 use crate::elbv2::limits::{
     BALANCERS, GROUPS_PER_ACTION, GROUPS_PER_BALANCER, LISTENERS_PER_BALANCER, TARGET_GROUPS,
     TARGETS_PER_GROUP, VALUES_PER_RULE, WILDCARDS_PER_RULE,
 };
 use crate::elbv2::{self, LoadBalancer, Settings};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed, unsupported};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted, unsupported};
 
 pub mod action;
 pub mod classic;
@@ -37,7 +37,7 @@ pub mod target_group;
 /// The maximum length of a load balancer or target group name. Source: ELB API, `CreateLoadBalancer.Name`.
 const NAME_LENGTH: usize = 32;
 /// The maximum and default page size. Source: ELB API, `PageSize`.
-const MOST_PER_PAGE: i32 = 400;
+const MAX_PAGE_SIZE: i32 = 400;
 /// The maximum number of host addresses of a load balancer. Each address costs every proxy one socket per listener.
 const HOST_ADDRESSES: usize = 16;
 
@@ -46,7 +46,7 @@ pub fn create_balancer(
     request: &pb::CreateLoadBalancerRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let name = checked_name("load balancer", request.name())?;
     check_choice("load balancer type", request.r#type(), &["application", "network"], &["gateway"])?;
     check_choice("scheme", request.scheme(), &["internet-facing", "internal"], &[])?;
@@ -97,7 +97,7 @@ pub fn create_balancer(
 /// Allocates a virtual IP for a new load balancer. Returns `None` if the operator has configured no addresses for its
 /// scheme.
 fn address(scheme: &str, pool: &Pool, view: &State) -> Result<Option<Ipv4Addr>, ApiError> {
-    let audience = if scheme == "internal" { Audience::Inside } else { Audience::All };
+    let audience = if scheme == "internal" { Audience::Internal } else { Audience::All };
     if !pool.has(audience) {
         return Ok(None);
     }
@@ -195,7 +195,7 @@ fn with_addresses(
 pub fn balancers<'a>(
     request: &pb::DescribeLoadBalancersRequest,
     view: &'a State,
-) -> Listed<&'a LoadBalancer> {
+) -> ListResult<&'a LoadBalancer> {
     let all = || view.elb().balancers().filter(|balancer| balancer.classic.is_none());
     let by_arn = request.load_balancer_arns.iter().map(|arn| balancer(arn, view));
     let by_name = request.names.iter().map(|name| {
@@ -218,10 +218,10 @@ fn balancer<'a>(arn: &str, view: &'a State) -> Result<&'a LoadBalancer, ApiError
 }
 
 /// Validates DeleteLoadBalancer. Deleting a load balancer that does not exist succeeds.
-pub fn delete_balancer(request: &pb::DeleteLoadBalancerRequest, view: &State) -> Decided<()> {
+pub fn delete_balancer(request: &pb::DeleteLoadBalancerRequest, view: &State) -> MaybeAccepted<()> {
     let arn = request.load_balancer_arn();
     let Ok(balancer) = balancer(arn, view) else { return Ok(((), None)) };
-    if balancer.attributes().flag(PROTECTED) {
+    if balancer.attributes().flag(DELETION_PROTECTION) {
         let text = format!("Load balancer '{arn}' cannot be deleted because deletion protection is enabled");
         return Err(ApiError::new(Exception::OperationNotPermitted, text));
     }
@@ -234,7 +234,7 @@ pub fn balancer_attributes(
     view: &State,
 ) -> Result<Vec<pb::Attribute>, ApiError> {
     let balancer = balancer(request.load_balancer_arn(), view)?;
-    Ok(balancer.attributes().shown())
+    Ok(balancer.attributes().to_api())
 }
 
 /// Validates ModifyLoadBalancerAttributes, and returns all of the load balancer's attributes after the change.
@@ -243,9 +243,9 @@ pub fn modify_balancer_attributes(
     view: &State,
     admission: &mut Admission,
 ) -> Accepted<Vec<pb::Attribute>> {
-    let mut next = next(balancer(request.load_balancer_arn(), view)?);
+    let mut next = next_generation(balancer(request.load_balancer_arn(), view)?);
     next.settings.attributes = next.kind().set(&next.settings.attributes, &request.attributes)?;
-    let (shown, log_group) = (next.attributes().shown(), access_log_group(&next, view, admission)?);
+    let (shown, log_group) = (next.attributes().to_api(), access_log_group(&next, view, admission)?);
     let command = match log_group {
         Some(create) => Command::Together(vec![create, put(next)]),
         None => put(next),
@@ -304,7 +304,7 @@ fn replace_subnets(
     if spec.vpc_id != balancer.spec.vpc_id {
         return Err(ApiError::invalid("A load balancer cannot move to subnets of another VPC"));
     }
-    Ok((zones, put(LoadBalancer { spec: Wire::new(spec), ..next(balancer) })))
+    Ok((zones, put(LoadBalancer { spec: Wire::new(spec), ..next_generation(balancer) })))
 }
 
 /// Validates SetSecurityGroups, and returns the ids of the load balancer's new security groups.
@@ -327,7 +327,7 @@ fn replace_security_groups(
 ) -> Accepted<Vec<String>> {
     let groups = security_groups(&request.security_groups, view)?;
     let spec = pb::LoadBalancer { security_groups: groups.clone(), ..balancer.spec.to_owned_message() };
-    Ok((groups, put(LoadBalancer { spec: Wire::new(in_vpc(spec, view)?), ..next(balancer) })))
+    Ok((groups, put(LoadBalancer { spec: Wire::new(in_vpc(spec, view)?), ..next_generation(balancer) })))
 }
 
 /// Validates SetIpAddressType. Only `ipv4` is supported, so the request changes nothing.
@@ -345,7 +345,7 @@ pub fn capacity_reservation(
 }
 
 /// Returns the result of DescribeAccountLimits.
-pub fn limits(request: &pb::DescribeAccountLimitsRequest) -> Listed<pb::Limit> {
+pub fn limits(request: &pb::DescribeAccountLimitsRequest) -> ListResult<pb::Limit> {
     let limits = [
         ("application-load-balancers", BALANCERS),
         ("network-load-balancers", BALANCERS),
@@ -360,8 +360,8 @@ pub fn limits(request: &pb::DescribeAccountLimitsRequest) -> Listed<pb::Limit> {
     ];
     let limit =
         |(name, most): (&str, usize)| pb::Limit { name: Some(name.to_owned()), max: Some(most.to_string()) };
-    let asked = (request.marker.as_deref(), request.page_size);
-    paged(limits.map(limit).to_vec(), asked, |limit| limit.name().to_owned())
+    let requested = (request.marker.as_deref(), request.page_size);
+    paged(limits.map(limit).to_vec(), requested, |limit| limit.name().to_owned())
 }
 
 /// Returns the page of `items` that a request's `Marker` and `PageSize` select.
@@ -370,15 +370,15 @@ fn paged<T>(
     (marker, size): (Option<&str>, Option<i32>),
     key: impl Fn(&T) -> String,
 ) -> Result<Page<T>, ApiError> {
-    let size = size.unwrap_or(MOST_PER_PAGE);
-    let allowed = usize::try_from(size).ok().filter(|_| (1..=MOST_PER_PAGE).contains(&size));
+    let size = size.unwrap_or(MAX_PAGE_SIZE);
+    let allowed = usize::try_from(size).ok().filter(|_| (1..=MAX_PAGE_SIZE).contains(&size));
     let allowed = allowed.ok_or_else(|| {
-        ApiError::invalid(format!("PageSize must be between 1 and {MOST_PER_PAGE}, is {size}"))
+        ApiError::invalid(format!("PageSize must be between 1 and {MAX_PAGE_SIZE}, is {size}"))
     })?;
-    Ok(page::parse(marker, None, allowed)?.cut(items, Order::Ascending, key))
+    Ok(page::parse(marker, None, allowed)?.paginate(items, Order::Ascending, key))
 }
 
-fn next(balancer: &LoadBalancer) -> LoadBalancer {
+fn next_generation(balancer: &LoadBalancer) -> LoadBalancer {
     LoadBalancer { generation: balancer.generation + 1, ..balancer.clone() }
 }
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::inbox::{Custom, Fact};
+use super::inbox::{CustomEvent, EventPayload};
 use super::limits::{BUSES, CONNECTIONS, RULES, TARGETS};
-use super::{Bus, Command, DEFAULT_BUS, Rule, RuleKey, RuleSpec, RuleTarget, Tagged, view};
+use super::{Bus, Command, DEFAULT_BUS, Rule, RuleKey, RuleSpec, RuleTarget, TaggedResource, view};
 use crate::apply::{APPLIED, Context, UNCHANGED};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
@@ -61,7 +61,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         }
         Command::PutEvents(events) => put_events(context, events),
         Command::Route { events, through } => delivery::route(context, events, *through),
-        Command::Settle(attempts) => delivery::settle(context, attempts),
+        Command::Settle(attempts) => delivery::record_attempts(context, attempts),
     }
 }
 
@@ -75,8 +75,14 @@ fn exceeded(message: String) -> Rejection {
 
 /// Adds a line about a rule to the cluster history. Rules belong to no ECS cluster, so the line appears under the
 /// default cluster.
-fn note(context: &mut Context<'_>, key: &RuleKey, text: &str) {
-    context.note(&ClusterName::new("default"), None, "rule", key.to_string(), format!("rule {key} {text}"));
+fn record_history(context: &mut Context<'_>, key: &RuleKey, text: &str) {
+    context.record_event(
+        &ClusterName::new("default"),
+        None,
+        "rule",
+        key.to_string(),
+        format!("rule {key} {text}"),
+    );
 }
 
 fn check_next(generation: Generation, known: Option<Generation>, count: usize) -> Result<(), Rejection> {
@@ -127,7 +133,7 @@ fn edit_bus(
 
 fn retag(
     context: &mut Context<'_>,
-    resource: &Tagged,
+    resource: &TaggedResource,
     put: &BTreeMap<String, String>,
     remove: &[String],
 ) -> Reply {
@@ -138,8 +144,10 @@ fn retag(
         })
     };
     match resource {
-        Tagged::Bus(name) => edit_bus(context, name, |bus| update(&bus.tags).map(|tags| bus.tags = tags)),
-        Tagged::Rule(key) => {
+        TaggedResource::Bus(name) => {
+            edit_bus(context, name, |bus| update(&bus.tags).map(|tags| bus.tags = tags))
+        }
+        TaggedResource::Rule(key) => {
             let known = view::rule(key, context.state)?;
             let rule = Rule { tags: update(&known.tags)?, ..known.clone() };
             store(context, rule)
@@ -174,10 +182,10 @@ fn put_rule(
         let targets: Vec<String> = known.targets.values().map(summary).collect();
         let text = format!(
             "was replaced. It was {}, with the targets [{}]",
-            brief(&was.join(" and ")),
+            truncate_line(&was.join(" and ")),
             targets.join("; ")
         );
-        note(context, key, &text);
+        record_history(context, key, &text);
     }
     let restarts = old.schedule != spec.schedule || (spec.is_enabled && !old.is_enabled);
     let scheduled_since = if restarts { context.now } else { known.scheduled_since };
@@ -211,7 +219,7 @@ fn put_targets(context: &mut Context<'_>, key: &RuleKey, targets: &BTreeMap<Stri
         return Err(exceeded(format!("A rule can have at most {TARGETS} targets.")));
     }
     for (id, text) in replaced {
-        note(context, key, &text);
+        record_history(context, key, &text);
         // Reset the rate limit on history entries, so that a user who repairs a target sees its next failure at once.
         context.state.events.outbox.status_mut(&key.origin(&id)).noted_at = None;
     }
@@ -222,12 +230,12 @@ fn remove_targets(context: &mut Context<'_>, key: &RuleKey, ids: &[String]) -> R
     let mut rule = view::rule(key, context.state)?.clone();
     for id in ids {
         let Some(old) = rule.targets.remove(id) else { continue };
-        let pending = delivery::forget(context, &key.origin(id));
+        let pending = delivery::purge_target(context, &key.origin(id));
         let text = format!(
             "had its target {id} removed, with {pending} pending deliveries. It was {}",
             summary(&old)
         );
-        note(context, key, &text);
+        record_history(context, key, &text);
     }
     store(context, rule)
 }
@@ -244,7 +252,7 @@ fn store(context: &mut Context<'_>, rule: Rule) -> Reply {
     APPLIED
 }
 
-fn put_events(context: &mut Context<'_>, events: &[Custom]) -> Reply {
+fn put_events(context: &mut Context<'_>, events: &[CustomEvent]) -> Reply {
     let inbox = &mut context.state.events.inbox;
     if !inbox.has_room(events) {
         return Err(ApiError::new(
@@ -254,24 +262,24 @@ fn put_events(context: &mut Context<'_>, events: &[Custom]) -> Reply {
         .into());
     }
     for event in events {
-        inbox.push(context.revision, context.now, Fact::Custom(event.clone()));
+        inbox.push(context.revision, context.now, EventPayload::Custom(event.clone()));
     }
     APPLIED
 }
 
 /// Describes a rule's target for the history, without its input, which may contain secrets.
 fn summary(target: &RuleTarget) -> String {
-    let mut text = brief(target.spec.arn());
+    let mut text = truncate_line(target.spec.arn());
     if let Some(ecs) = &target.spec.ecs_parameters {
-        text += &format!(" with task definition {}", brief(ecs.task_definition_arn()));
+        text += &format!(" with task definition {}", truncate_line(ecs.task_definition_arn()));
     }
     if let Some(role) = &target.target.role_arn {
-        text += &format!(" as {}", brief(role));
+        text += &format!(" as {}", truncate_line(role));
     }
     text
 }
 
 /// Shortens `text` to one line of at most 256 characters.
-fn brief(text: &str) -> String {
+fn truncate_line(text: &str) -> String {
     text.split_ascii_whitespace().collect::<Vec<_>>().join(" ").chars().take(256).collect()
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use berth_proto::events::v1 as pb;
 use serde::{Deserialize, Serialize};
 
-use super::inbox::{Custom, Position};
+use super::inbox::{CustomEvent, Position};
 use super::outbox::{Attempt, Origin, Slot};
 use super::{ApiDestination, Bus, Connection, RuleKey, RuleSpec, RuleTarget};
 use crate::core::wire::Wire;
@@ -31,7 +31,7 @@ pub enum Command {
     /// Removes targets from a rule, together with their pending deliveries.
     RemoveTargets { key: RuleKey, ids: Vec<String> },
     /// Removes and sets tags of a bus or a rule.
-    Tag { resource: Tagged, put: BTreeMap<String, String>, remove: Vec<String> },
+    Tag { resource: TaggedResource, put: BTreeMap<String, String>, remove: Vec<String> },
     /// Stores the next generation of a connection.
     PutConnection(Box<Connection>),
     /// Deletes the connection with this name.
@@ -41,17 +41,17 @@ pub enum Command {
     /// Deletes the API destination with this name.
     DeleteDestination(String),
     /// Adds custom events to the queue of events that wait to be matched against rules.
-    PutEvents(Vec<Custom>),
+    PutEvents(Vec<CustomEvent>),
     /// Enqueues the deliveries of the matched `events`, and removes all events up to and including `through` from the
     /// inbox.
-    Route { events: Vec<Routed>, through: Position },
+    Route { events: Vec<RoutedEvent>, through: Position },
     /// Records the results of delivery attempts.
-    Settle(Vec<Settled>),
+    Settle(Vec<AttemptResult>),
 }
 
 /// An EventBridge resource that can have tags.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Tagged {
+pub enum TaggedResource {
     /// The event bus with this name.
     Bus(String),
     /// The rule with this bus and name.
@@ -60,7 +60,7 @@ pub enum Tagged {
 
 /// A queued event, and the rules of its event bus that matched it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Routed {
+pub struct RoutedEvent {
     /// The event's position in the inbox. If the inbox has no event there, it was already routed.
     pub position: Position,
     /// The event's JSON. `None` for a custom event, whose JSON is already in the inbox.
@@ -73,7 +73,7 @@ pub struct Routed {
 
 /// The result of one delivery attempt, and the delivery that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settled {
+pub struct AttemptResult {
     /// The sender, such as a rule's target or a schedule, whose outbox queue holds the delivery.
     pub origin: Origin,
     /// The delivery's position in its queue when the attempt began.

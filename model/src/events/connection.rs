@@ -53,7 +53,7 @@ pub struct ApiDestination {
 
 impl Connection {
     /// Returns the associated data (AAD) for encrypting the parameters of the named connection.
-    pub fn seal_of(name: &str) -> String {
+    pub fn associated_data(name: &str) -> String {
         format!("connection:{name}")
     }
 

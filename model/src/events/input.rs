@@ -33,7 +33,7 @@ pub enum Input {
 
 /// The values of the variables that EventBridge predefines for input transformers.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Predefined<'a> {
+pub struct PredefinedVariables<'a> {
     /// The value of `aws.events.rule-arn`.
     pub rule_arn: &'a str,
     /// The value of `aws.events.rule-name`.
@@ -68,7 +68,7 @@ impl Input {
                     return Err(format!("The variable {name:?} may have only letters, digits, _ and -"));
                 }
                 paths.values().try_for_each(|path| steps(path).map(drop))?;
-                let sample = self.render("{}", Predefined::default())?;
+                let sample = self.render("{}", PredefinedVariables::default())?;
                 let values = serde_json::Deserializer::from_str(&sample).into_iter::<IgnoredAny>();
                 match values.collect::<Result<Vec<_>, _>>() {
                     Ok(values) if !values.is_empty() => Ok(()),
@@ -80,7 +80,11 @@ impl Input {
 
     /// Builds the target's input from an event. A path that the event lacks yields `null`, or an empty text within a
     /// string.
-    pub fn render<'a>(&'a self, event: &'a str, predefined: Predefined<'_>) -> Result<Cow<'a, str>, String> {
+    pub fn render<'a>(
+        &'a self,
+        event: &'a str,
+        predefined_variables: PredefinedVariables<'_>,
+    ) -> Result<Cow<'a, str>, String> {
         let parsed = || {
             serde_json::from_str::<Value>(event).map_err(|error| format!("The event is not JSON: {error}"))
         };
@@ -95,7 +99,7 @@ impl Input {
                     None if is_name(name) => {
                         Err(format!("InputTemplate contains the unknown variable <{name}>"))
                     }
-                    None => Ok(predefined.get(name, &event)),
+                    None => Ok(predefined_variables.get(name, &event)),
                 })
                 .map(Cow::Owned)
             }
@@ -103,9 +107,9 @@ impl Input {
     }
 }
 
-// === impl Predefined ===
+// === impl PredefinedVariables ===
 
-impl Predefined<'_> {
+impl PredefinedVariables<'_> {
     fn get(&self, name: &str, event: &Value) -> Option<Value> {
         Some(match name {
             "aws.events.rule-arn" => self.rule_arn.into(),
@@ -241,7 +245,7 @@ mod tests {
         for (input, expected) in rows {
             assert_eq!(input.check(), Ok(()));
             assert_eq!(
-                input.render(event, Predefined { rule_name: "r", ..Default::default() }).unwrap(),
+                input.render(event, PredefinedVariables { rule_name: "r", ..Default::default() }).unwrap(),
                 expected
             );
         }
@@ -256,14 +260,14 @@ mod tests {
             assert!(input.check().is_err(), "{input:?}");
         }
         let event = json!({"detail": {"a": "x".repeat(200_000)}}).to_string();
-        assert!(template(&"<a>".repeat(2000)).render(&event, Predefined::default()).is_err());
+        assert!(template(&"<a>".repeat(2000)).render(&event, PredefinedVariables::default()).is_err());
     }
 
     proptest! {
         #[test]
         fn no_event_value_changes_the_structure_of_a_template(value in r#"["\\<>a,{}\n é]{0,12}"#) {
             let (input, event) = (template(r#"{"bare":<a>,"quoted":"(<a>)"}"#), json!({"detail": {"a": value}}).to_string());
-            let made: Value = serde_json::from_str(&input.render(&event, Predefined::default()).unwrap()).unwrap();
+            let made: Value = serde_json::from_str(&input.render(&event, PredefinedVariables::default()).unwrap()).unwrap();
             prop_assert_eq!(made, json!({"bare": value, "quoted": format!("({value})")}));
         }
     }

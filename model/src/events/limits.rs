@@ -60,7 +60,7 @@ pub const AGE_SECONDS: std::ops::RangeInclusive<u32> = 60..=86_400;
 /// The longest wait between two delivery attempts.
 ///
 /// With this cap, the default number of retries takes about as long as the default maximum event age.
-pub const LONGEST_BACKOFF: Duration = Duration::from_secs(480);
+pub const MAX_BACKOFF: Duration = Duration::from_secs(480);
 
 /// The maximum length of a chain of tasks in which each task is started by an event from the previous task. A delivery
 /// that would exceed this length is dropped with `LoopDetected`.

@@ -26,7 +26,7 @@ pub struct Outbox {
     bytes: usize,
 }
 
-/// The sender of a delivery, such as a schedule. Code that deletes a sender calls [`Outbox::forget`].
+/// The sender of a delivery, such as a schedule. Code that deletes a sender calls [`Outbox::remove_origin`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Origin {
     /// One target of an EventBridge rule. `target` is the target's id.
@@ -75,14 +75,14 @@ pub enum Attempt {
     /// The target accepted the delivery. Holds the ARNs of any tasks that it started.
     Delivered(Vec<String>),
     /// The attempt failed, and the delivery will be retried at the given time.
-    Retry(Problem, Timestamp),
+    Retry(DeliveryError, Timestamp),
     /// The attempt failed, and the delivery will not be retried.
-    Failed(Problem),
+    Failed(DeliveryError),
 }
 
 /// The reason why a delivery attempt failed, or was not made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Problem {
+pub struct DeliveryError {
     /// An AWS error code, or one of Berth's such as `OutboxFull`.
     pub code: String,
     /// A human-readable description of the problem.
@@ -101,7 +101,7 @@ pub struct Status {
     /// The time of the last successful delivery.
     pub delivered_at: Option<Timestamp>,
     /// The time and reason of the last failed attempt or dropped delivery.
-    pub last_problem: Option<(Timestamp, Problem)>,
+    pub last_problem: Option<(Timestamp, DeliveryError)>,
     /// Whether no delivery has succeeded since `last_problem`.
     pub is_failing: bool,
     /// The time at which a delivery problem was last added to the history, for rate limiting.
@@ -146,13 +146,18 @@ impl Outbox {
 
     /// Adds a delivery that is due at `due_at`. If the outbox is full, counts the delivery as dropped and returns an
     /// error.
-    pub fn enqueue(&mut self, origin: &Origin, delivery: Delivery, due_at: Timestamp) -> Result<(), Problem> {
+    pub fn enqueue(
+        &mut self,
+        origin: &Origin,
+        delivery: Delivery,
+        due_at: Timestamp,
+    ) -> Result<(), DeliveryError> {
         let queued = self.queues.get(origin).map_or(0, |queue| queue.bytes);
         if self.bytes + delivery.bytes() + queued * OUTBOX_RESERVE > OUTBOX_BYTES {
             let pending = self.pending(origin);
             let message =
                 format!("An event was dropped: the outbox is full, and {pending} wait for this target.");
-            let problem = Problem::new("OutboxFull", &message);
+            let problem = DeliveryError::new("OutboxFull", &message);
             self.count_drop(origin, &problem, delivery.created_at);
             return Err(problem);
         }
@@ -164,8 +169,8 @@ impl Outbox {
     }
 
     /// Removes the status and the pending deliveries of one sender, such as a schedule. Returns the removed deliveries.
-    pub fn forget(&mut self, origin: &Origin) -> Vec<Arc<Delivery>> {
-        self.forget_status(origin);
+    pub fn remove_origin(&mut self, origin: &Origin) -> Vec<Arc<Delivery>> {
+        self.remove_status(origin);
         let Some(queue) = self.queues.remove(origin) else { return Vec::new() };
         self.bytes -= queue.bytes;
         queue.pending.values().cloned().collect()
@@ -173,13 +178,13 @@ impl Outbox {
 
     /// Removes the delivery status of a sender, such as a rule's target or a schedule. Its pending deliveries are still
     /// attempted.
-    pub fn forget_status(&mut self, origin: &Origin) {
+    pub fn remove_status(&mut self, origin: &Origin) {
         self.statuses.remove(origin);
     }
 
     /// Records the result of one attempt at a delivery, and returns that delivery. Returns `None` and changes nothing
     /// if the result was already recorded.
-    pub(super) fn settle(
+    pub(super) fn record_attempt(
         &mut self,
         origin: &Origin,
         (slot, token): (Slot, &str),
@@ -198,10 +203,10 @@ impl Outbox {
         Some(delivery)
     }
 
-    pub(super) fn count_drop(&mut self, origin: &Origin, problem: &Problem, now: Timestamp) {
+    pub(super) fn count_drop(&mut self, origin: &Origin, delivery_error: &DeliveryError, now: Timestamp) {
         let status = self.status_mut(origin);
         status.dropped += 1;
-        status.fail(problem, now);
+        status.fail(delivery_error, now);
     }
 
     pub(super) fn status_mut(&mut self, origin: &Origin) -> &mut Status {
@@ -276,9 +281,9 @@ impl Delivery {
     }
 }
 
-// === impl Problem ===
+// === impl DeliveryError ===
 
-impl Problem {
+impl DeliveryError {
     /// Creates a problem, truncating the code and the message to the maximum stored length.
     pub fn new(code: &str, message: &str) -> Self {
         let cut = |text: &str| text.chars().take(ERROR_CHARACTERS).collect();
@@ -304,8 +309,8 @@ impl Status {
         }
     }
 
-    fn fail(&mut self, problem: &Problem, now: Timestamp) {
-        self.last_problem = Some((now, problem.clone()));
+    fn fail(&mut self, delivery_error: &DeliveryError, now: Timestamp) {
+        self.last_problem = Some((now, delivery_error.clone()));
         self.is_failing = true;
     }
 }

@@ -27,7 +27,7 @@ pub struct Pattern(Object);
 /// The error for a text that is not a valid event pattern.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Mistake(String);
+pub struct PatternError(String);
 
 #[derive(Clone, Debug, Default)]
 struct Object {
@@ -49,14 +49,14 @@ struct Budget(usize);
 
 impl Pattern {
     /// Parses an event pattern from JSON.
-    pub fn parse(text: &str) -> Result<Self, Mistake> {
+    pub fn parse(text: &str) -> Result<Self, PatternError> {
         if text.chars().count() > PATTERN_CHARACTERS {
-            return Err(Mistake(format!("A pattern can have at most {PATTERN_CHARACTERS} characters")));
+            return Err(PatternError(format!("A pattern can have at most {PATTERN_CHARACTERS} characters")));
         }
         let value: Value =
-            serde_json::from_str(text).map_err(|error| Mistake(format!("Invalid JSON: {error}")))?;
+            serde_json::from_str(text).map_err(|error| PatternError(format!("Invalid JSON: {error}")))?;
         let fields =
-            value.as_object().ok_or_else(|| Mistake("A pattern must be a JSON object".to_owned()))?;
+            value.as_object().ok_or_else(|| PatternError("A pattern must be a JSON object".to_owned()))?;
         Object::parse(fields, 1).map(Self)
     }
 
@@ -79,18 +79,18 @@ impl Pattern {
 // === impl Object ===
 
 impl Object {
-    fn parse(fields: &Map<String, Value>, depth: usize) -> Result<Self, Mistake> {
+    fn parse(fields: &Map<String, Value>, depth: usize) -> Result<Self, PatternError> {
         if fields.is_empty() {
-            return Err(Mistake("Empty objects are not allowed".to_owned()));
+            return Err(PatternError("Empty objects are not allowed".to_owned()));
         }
         let mut object = Self::default();
         for (key, value) in fields {
             let depth = depth + key.matches('.').count();
             if depth > PATTERN_DEPTH {
-                return Err(Mistake(format!("A pattern can have at most {PATTERN_DEPTH} levels")));
+                return Err(PatternError(format!("A pattern can have at most {PATTERN_DEPTH} levels")));
             }
             if key == "$or" {
-                let wrong = || Mistake("$or must be an array of at least two patterns".to_owned());
+                let wrong = || PatternError("$or must be an array of at least two patterns".to_owned());
                 let branches = value.as_array().filter(|branches| branches.len() >= 2).ok_or_else(wrong)?;
                 let parse = |branch: &Value| Self::parse(branch.as_object().ok_or_else(wrong)?, depth + 1);
                 object.any_of = branches.iter().map(parse).collect::<Result<_, _>>()?;
@@ -137,17 +137,18 @@ impl Object {
 // === impl Field ===
 
 impl Field {
-    fn parse(key: &str, value: &Value, depth: usize) -> Result<Self, Mistake> {
+    fn parse(key: &str, value: &Value, depth: usize) -> Result<Self, PatternError> {
         if let Some(fields) = value.as_object() {
             return Object::parse(fields, depth + 1).map(Self::Object);
         }
-        let values =
-            value.as_array().ok_or_else(|| Mistake(format!("\"{key}\" must be an object or an array")))?;
+        let values = value
+            .as_array()
+            .ok_or_else(|| PatternError(format!("\"{key}\" must be an object or an array")))?;
         if values.is_empty() {
-            return Err(Mistake(format!("\"{key}\": empty arrays are not allowed")));
+            return Err(PatternError(format!("\"{key}\": empty arrays are not allowed")));
         }
         let matchers = values.iter().map(Matcher::parse).collect::<Result<_, _>>();
-        matchers.map(Self::Values).map_err(|reason| Mistake(format!("\"{key}\": {reason}")))
+        matchers.map(Self::Values).map_err(|reason| PatternError(format!("\"{key}\": {reason}")))
     }
 
     fn matches(&self, node: Option<&Node<'_>>, budget: &mut Budget) -> Option<bool> {

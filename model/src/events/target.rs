@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::input::Input;
-use super::limits::{AGE_SECONDS, LONGEST_BACKOFF, RETRIES};
+use super::limits::{AGE_SECONDS, MAX_BACKOFF, RETRIES};
 use crate::core::backoff::exponential;
 use crate::core::error::{ApiError, Exception};
 
@@ -176,9 +176,9 @@ impl Retry {
     }
 
     /// Returns the wait after this many failed attempts: one second at first, doubled each time up to
-    /// [`LONGEST_BACKOFF`].
+    /// [`MAX_BACKOFF`].
     pub fn backoff(attempts: u32) -> Duration {
-        exponential(Duration::from_secs(1), LONGEST_BACKOFF, attempts.saturating_sub(1))
+        exponential(Duration::from_secs(1), MAX_BACKOFF, attempts.saturating_sub(1))
     }
 }
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use berth_proto::events::v1 as pb;
 use serde_json::{Value, json};
 
-use super::inbox::{Custom, Fact, started_by};
+use super::inbox::{CustomEvent, EventPayload, started_by};
 use super::limits::{CHAIN_TASKS, INBOX_BYTES, LOOP_DELIVERIES, OUTBOX_BYTES};
-use super::outbox::{Attempt, Delivery, Origin, Outbox, Problem};
+use super::outbox::{Attempt, Delivery, DeliveryError, Origin, Outbox};
 use super::pattern::Pattern;
 use super::target::{Destination, Retry, Target};
-use super::{Command, DEFAULT_BUS, Routed, RuleKey, RuleSpec, RuleTarget, Settled, Tables, view};
+use super::{AttemptResult, Command, DEFAULT_BUS, RoutedEvent, RuleKey, RuleSpec, RuleTarget, Tables, view};
 use crate::command;
 use crate::core::id::InstanceId;
 use crate::core::wire::Wire;
@@ -31,7 +31,7 @@ fn target(destination: Destination) -> command::Command {
 }
 
 /// Returns a state machine with a cluster, one container instance, and the rule `r` with the target `t`.
-fn listening(pattern: &Value, destination: Destination) -> Machine {
+fn machine_with_rule(pattern: &Value, destination: Destination) -> Machine {
     let mut machine = Machine::new();
     machine.register(fixture::instance(1, "a", 1 << 20, 1 << 20));
     machine.define(&fixture::definition("web", 1, 1, 1));
@@ -43,8 +43,8 @@ fn listening(pattern: &Value, destination: Destination) -> Machine {
         description: None,
         role_arn: None,
     };
-    machine.must(Command::PutRule { key: key(), spec, tags: Default::default() }.into());
-    machine.must(target(destination));
+    machine.must_apply(Command::PutRule { key: key(), spec, tags: Default::default() }.into());
+    machine.must_apply(target(destination));
     machine
 }
 
@@ -61,10 +61,10 @@ fn task(machine: &mut Machine, number: u128, started_by: Option<String>) -> crat
 }
 
 fn names(machine: &Machine) -> Vec<String> {
-    let name = |fact: &Fact| match fact {
-        Fact::Task(task) => task.shown_status().as_str().to_owned(),
-        Fact::Instance { name, .. } | Fact::Action { name, .. } => name.clone(),
-        Fact::Deployment { rollout, .. } => format!("{rollout:?}"),
+    let name = |fact: &EventPayload| match fact {
+        EventPayload::Task(task) => task.shown_status().as_str().to_owned(),
+        EventPayload::Instance { name, .. } | EventPayload::Action { name, .. } => name.clone(),
+        EventPayload::Deployment { rollout, .. } => format!("{rollout:?}"),
         other => panic!("{other:?}"),
     };
     machine.state.events.inbox.entries().values().map(|entry| name(&entry.fact)).collect()
@@ -74,7 +74,7 @@ fn names(machine: &Machine) -> Vec<String> {
 /// EventBridge rule.
 fn route(machine: &Machine) -> command::Command {
     let entries = machine.state.events.inbox.entries();
-    let routed = |position: &_| Routed {
+    let routed = |position: &_| RoutedEvent {
         position: *position,
         text: Some("{}".into()),
         rules: vec!["r".into()],
@@ -89,7 +89,7 @@ fn status(machine: &Machine) -> pb::DeliveryStatus {
 }
 
 fn custom(bytes: usize, is_forwarded: bool) -> command::Command {
-    Command::PutEvents(vec![Custom {
+    Command::PutEvents(vec![CustomEvent {
         bus: DEFAULT_BUS.into(),
         text: "x".repeat(bytes).into(),
         is_forwarded,
@@ -103,7 +103,7 @@ fn each_change_of_a_task_is_recorded_once_and_only_if_a_rule_could_match() {
     for (source, expected) in
         [("aws.ecs", &["PENDING", "RUNNING", "STOPPED"][..]), ("aws.ecr", &[]), ("shop", &[])]
     {
-        let mut machine = listening(&json!({"source": [source]}), topic());
+        let mut machine = machine_with_rule(&json!({"source": [source]}), topic());
         let id = task(&mut machine, 1, None);
         machine.run(id);
         machine.run(id);
@@ -114,19 +114,19 @@ fn each_change_of_a_task_is_recorded_once_and_only_if_a_rule_could_match() {
 
 #[test]
 fn a_lost_host_differs_from_a_stopped_agent() {
-    let mut machine = listening(&json!({"source": ["aws.ecs"]}), topic());
+    let mut machine = machine_with_rule(&json!({"source": ["aws.ecs"]}), topic());
     let id = InstanceId::new(1);
-    machine.must(command::Command::EndAgent(id));
+    machine.must_apply(command::Command::EndAgent(id));
     for connected in [false, false, true] {
-        machine.must(command::Command::SetInstanceConnected { id, connected });
+        machine.must_apply(command::Command::SetInstanceConnected { id, connected });
     }
-    machine.must(command::Command::DeregisterInstance { id, force: false });
+    machine.must_apply(command::Command::DeregisterInstance { id, force: false });
     assert_eq!(names(&machine), ["AGENT_STOPPED", "LOST", "RECONNECTED", "DEREGISTERED"]);
 }
 
 #[test]
 fn deployments_and_service_actions_are_recorded() {
-    let mut machine = listening(&json!({"source": ["aws.ecs"]}), topic());
+    let mut machine = machine_with_rule(&json!({"source": ["aws.ecs"]}), topic());
     let service = fixture::service("web", 1, &fixture::definition("web", 1, 1, 1).key);
     machine.create(&service);
     let advance = AdvanceService {
@@ -148,7 +148,7 @@ fn deployments_and_service_actions_are_recorded() {
     };
     let advance = command::Command::AdvanceService(advance);
     assert_eq!((advance.level(), advance.clone().at_level(17).level()), (18, 0));
-    machine.must(advance);
+    machine.must_apply(advance);
     assert_eq!(
         names(&machine),
         ["InProgress", "Failed", "SERVICE_STEADY_STATE", "SERVICE_TASK_START_IMPAIRED"]
@@ -157,36 +157,36 @@ fn deployments_and_service_actions_are_recorded() {
 
 #[test]
 fn repeated_commands_are_idempotent_and_removal_leaves_no_state() {
-    let mut machine = listening(&json!({"source": ["aws.ecs"]}), topic());
+    let mut machine = machine_with_rule(&json!({"source": ["aws.ecs"]}), topic());
     task(&mut machine, 1, None);
     let (routing, origin) = (route(&machine), key().origin("t"));
     task(&mut machine, 2, None);
-    machine.must(routing.clone());
-    machine.must(routing);
+    machine.must_apply(routing.clone());
+    machine.must_apply(routing);
     assert_eq!((status(&machine).pending(), names(&machine).len()), (1, 1));
 
     let (slot, delivery) = machine.state.events.outbox.queues()[&origin].pending.get_min().unwrap().clone();
-    let attempt = Attempt::Retry(Problem::new("HTTP503", "busy"), START.plus(Retry::backoff(1)));
-    let settle = Command::Settle(vec![Settled {
+    let attempt = Attempt::Retry(DeliveryError::new("HTTP503", "busy"), START.plus(Retry::backoff(1)));
+    let settle = Command::Settle(vec![AttemptResult {
         origin: origin.clone(),
         slot,
         token: delivery.token.clone(),
         attempt,
     }]);
-    machine.must(settle.clone().into());
+    machine.must_apply(settle.clone().into());
     machine.now = START.plus(std::time::Duration::from_secs(1));
     let before = machine.state.events.clone();
     let stored = rmp_serde::to_vec_named(&before).unwrap();
     assert_eq!(rmp_serde::from_slice::<Tables>(&stored).unwrap(), before);
-    machine.must(settle.into());
+    machine.must_apply(settle.into());
     assert_eq!(machine.state.events, before);
     assert_eq!((status(&machine).last_error_code(), status(&machine).is_failing()), ("HTTP503", true));
 
-    machine.must(target(Destination::Topic("second".into())));
+    machine.must_apply(target(Destination::Topic("second".into())));
     assert!(machine.apply(Command::DeleteRule(key()).into()).is_err());
-    machine.must(Command::RemoveTargets { key: key(), ids: vec!["t".into()] }.into());
-    machine.must(Command::DeleteRule(key()).into());
-    machine.must(route(&machine));
+    machine.must_apply(Command::RemoveTargets { key: key(), ids: vec!["t".into()] }.into());
+    machine.must_apply(Command::DeleteRule(key()).into());
+    machine.must_apply(route(&machine));
     assert_eq!(machine.state.events, Tables::default());
     let history = machine.state.history().filter(|it| it.kind == "rule").map(|it| it.message.as_str());
     let expected = [
@@ -200,28 +200,28 @@ fn repeated_commands_are_idempotent_and_removal_leaves_no_state() {
 #[test]
 fn loops_between_rules_and_tasks_or_buses_end() {
     let run = Destination::Task { cluster: String::new(), parameters: String::new() };
-    let mut machine = listening(&json!({"source": ["aws.ecs"]}), run);
+    let mut machine = machine_with_rule(&json!({"source": ["aws.ecs"]}), run);
     task(&mut machine, 1, Some(started_by("other", CHAIN_TASKS - 1)));
-    machine.must(route(&machine));
+    machine.must_apply(route(&machine));
     assert_eq!((status(&machine).dropped(), status(&machine).last_error_code()), (1, "LoopDetected"));
     for number in 0..=LOOP_DELIVERIES {
         task(&mut machine, u128::from(number) + 10, Some(started_by("r", 0)));
     }
     task(&mut machine, 2, Some(started_by("other", 0)));
-    machine.must(route(&machine));
+    machine.must_apply(route(&machine));
     assert_eq!((status(&machine).dropped(), status(&machine).pending()), (2, i64::from(LOOP_DELIVERIES) + 1));
     assert!(machine.state.events.outbox.queues()[&key().origin("t")].pending.values().all(|it| it.hops == 1));
 
-    let mut machine = listening(&json!({"source": ["shop"]}), Destination::Bus(String::new()));
-    machine.must(custom(1, false));
-    machine.must(custom(1, true));
-    machine.must(route(&machine));
+    let mut machine = machine_with_rule(&json!({"source": ["shop"]}), Destination::Bus(String::new()));
+    machine.must_apply(custom(1, false));
+    machine.must_apply(custom(1, true));
+    machine.must_apply(route(&machine));
     assert_eq!((status(&machine).pending(), status(&machine).dropped()), (1, 1));
 }
 
 #[test]
 fn custom_events_are_throttled_without_displacing_berths_own() {
-    let mut machine = listening(&json!({"source": ["aws.ecs"]}), topic());
+    let mut machine = machine_with_rule(&json!({"source": ["aws.ecs"]}), topic());
     let accepted = (0..100).take_while(|_| machine.apply(custom(INBOX_BYTES / 8, false)).is_ok()).count();
     task(&mut machine, 1, None);
     assert_eq!((accepted, machine.state.events.inbox.entries().len()), (7, 8));
@@ -258,9 +258,9 @@ fn a_key_rotation_reaches_the_credentials_of_connections() {
         created_at: START,
         updated_at: START,
     };
-    machine.must(Command::PutConnection(Box::new(connection)).into());
+    machine.must_apply(Command::PutConnection(Box::new(connection)).into());
     let record = host::view::sealed_values(&machine.state, &machine.state).next().unwrap().record;
-    let resealed = host::Resealed { record, old_prefix: b"old".to_vec(), sealed: b"new".to_vec() };
-    machine.must(command::Command::Host(Box::new(host::Command::Reseal(vec![resealed]))));
+    let resealed = host::ResealedValue { record, old_prefix: b"old".to_vec(), sealed: b"new".to_vec() };
+    machine.must_apply(command::Command::Host(Box::new(host::Command::Reseal(vec![resealed]))));
     assert_eq!(machine.state.events.connections["c"].sealed, b"new");
 }

@@ -50,10 +50,10 @@ fn page_of<T>(
     key: impl Fn(&T) -> String,
 ) -> Result<Page<T>, ApiError> {
     let bounds = page::parse(next_token, limit, page::DEFAULT_RESULTS).map_err(as_validation)?;
-    Ok(bounds.cut(items, Order::Ascending, key))
+    Ok(bounds.paginate(items, Order::Ascending, key))
 }
 
 /// Returns `text`, or `None` if it is empty. An absent field is also read as an empty string.
-fn given(text: &str) -> Option<String> {
+fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }

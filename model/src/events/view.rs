@@ -8,7 +8,7 @@ use imbl::OrdMap;
 
 use super::event::{arn, split_arn};
 use super::pattern::{Index, Pattern};
-use super::{ApiDestination, Connection, DEFAULT_BUS, Rule, RuleKey, Tables, Tagged};
+use super::{ApiDestination, Connection, DEFAULT_BUS, Rule, RuleKey, Tables, TaggedResource};
 use crate::core::error::{ApiError, Exception};
 use crate::state::State;
 
@@ -54,14 +54,18 @@ pub(super) fn missing(what: impl std::fmt::Display) -> ApiError {
 }
 
 /// Returns the part of an ARN after `kind`, such as `rule/`, or `None` if it is not such an ARN in this region.
-fn local<'a>(kind: &str, text: &'a str, view: &State) -> Option<&'a str> {
+fn local_resource<'a>(kind: &str, text: &'a str, view: &State) -> Option<&'a str> {
     let (service, resource) = split_arn(text)?;
     resource.strip_prefix(kind).filter(|_| service == "events" && view.scope().check(text).is_ok())
 }
 
 /// Resolves a bus name or ARN to a bus name. An empty reference means the default bus. The bus need not exist.
 pub fn bus_name<'a>(reference: &'a str, view: &State) -> &'a str {
-    if reference.is_empty() { DEFAULT_BUS } else { local("event-bus/", reference, view).unwrap_or(reference) }
+    if reference.is_empty() {
+        DEFAULT_BUS
+    } else {
+        local_resource("event-bus/", reference, view).unwrap_or(reference)
+    }
 }
 
 /// Resolves a bus name or ARN to a bus name, or returns an error if the bus does not exist.
@@ -90,13 +94,14 @@ pub fn rule<'a>(key: &RuleKey, view: &'a State) -> Result<&'a Rule, ApiError> {
 }
 
 /// Returns the bus or rule that an ARN names. The resource need not exist.
-pub fn tagged(arn: &str, view: &State) -> Result<Tagged, ApiError> {
-    if let Some(name) = local("event-bus/", arn, view) {
-        return Ok(Tagged::Bus(name.to_owned()));
+pub fn tagged_resource(arn: &str, view: &State) -> Result<TaggedResource, ApiError> {
+    if let Some(name) = local_resource("event-bus/", arn, view) {
+        return Ok(TaggedResource::Bus(name.to_owned()));
     }
-    let rest = local("rule/", arn, view).ok_or_else(|| missing(format_args!("A bus or rule {arn}")))?;
+    let rest =
+        local_resource("rule/", arn, view).ok_or_else(|| missing(format_args!("A bus or rule {arn}")))?;
     let (bus, name) = rest.rsplit_once('/').unwrap_or((DEFAULT_BUS, rest));
-    Ok(Tagged::Rule(RuleKey::new(bus, name)))
+    Ok(TaggedResource::Rule(RuleKey::new(bus, name)))
 }
 
 /// Looks up a connection by name or ARN.
@@ -114,7 +119,7 @@ pub fn destination<'a>(reference: &str, view: &'a State) -> Result<&'a ApiDestin
 }
 
 fn name_and_id<'a>(kind: &str, reference: &'a str, view: &State) -> (&'a str, Option<&'a str>) {
-    let rest = local(kind, reference, view).unwrap_or(reference);
+    let rest = local_resource(kind, reference, view).unwrap_or(reference);
     rest.split_once('/').map_or((rest, None), |(name, id)| (name, Some(id)))
 }
 

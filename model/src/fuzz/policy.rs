@@ -1,12 +1,12 @@
 //! Fuzz target: invariants that must hold for any text given as an IAM policy.
 
-use crate::iam::policy::{Attached, Caller, Context, Document, Kind, Policies, Request, evaluate};
+use crate::iam::policy::{AttachedPolicy, Caller, Context, Document, Kind, Policies, Request, evaluate};
 
 /// Parses and evaluates a text as each kind of policy, and returns whether it is valid as any.
 pub fn policy(text: &str) -> bool {
     let document = Document::stored(text);
     assert_eq!(document.text(), text);
-    let attached = Attached { name: "policy", document: &document };
+    let attached = AttachedPolicy { name: "policy", document: &document };
     let mut context = Context::default();
     for key in document.context_keys().step_by(2) {
         context.set(key, "10.0.0.1");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use berth_proto::cloudwatch::v1 as pb;
 
 use crate::cloudwatch::metric::{Metric, Point, Source, Stats};
-use crate::cloudwatch::page::{Cursor, Pages, Scan};
+use crate::cloudwatch::page::{Cursor, Paginator, Scan};
 use crate::cloudwatch::query::{self, Query, Range};
 use crate::core::time::Timestamp;
 
@@ -21,7 +21,8 @@ type Points = BTreeMap<usize, Vec<(Timestamp, u64)>>;
 pub fn queries(text: &str) -> bool {
     let Ok(queries) = parse(text) else { return false };
     let whole = pages(&queries, 10);
-    if let (Ok(expected), Ok(paged)) = (collect(&whole), collect(&Pages { size: 7, budget: 2_000, ..whole }))
+    if let (Ok(expected), Ok(paged)) =
+        (collect(&whole), collect(&Paginator { size: 7, budget: 2_000, ..whole }))
     {
         assert_eq!(paged, expected, "{text:?}");
     }
@@ -51,18 +52,18 @@ fn parse(text: &str) -> Result<Vec<Query>, String> {
 }
 
 /// Builds a request for one large page, with a time range that begins in the middle of a period.
-fn pages(queries: &[Query], minutes: u64) -> Pages<'_> {
+fn pages(queries: &[Query], minutes: u64) -> Paginator<'_> {
     let from = Timestamp::from_unix_ms(450_000);
     let range =
         Range { from, until: from.plus(Duration::from_secs(minutes * 60)), anchor: Timestamp::default() };
-    Pages { queries, source: &Samples, range, scan: Scan::Descending, size: usize::MAX, budget: 200_000 }
+    Paginator { queries, source: &Samples, range, scan: Scan::Descending, size: usize::MAX, budget: 200_000 }
 }
 
-fn collect(pages: &Pages<'_>) -> Result<Points, String> {
+fn collect(paginator: &Paginator<'_>) -> Result<Points, String> {
     let (mut all, mut cursor) = (Points::new(), None);
     loop {
-        let page = pages.page(cursor)?;
-        assert!(page.parts.iter().map(|part| part.points.len()).sum::<usize>() <= pages.size);
+        let page = paginator.page(cursor)?;
+        assert!(page.parts.iter().map(|part| part.points.len()).sum::<usize>() <= paginator.size);
         for (index, part) in page.parts.iter().enumerate() {
             assert!(part.is_complete || page.next.is_some());
             all.entry(index)
@@ -94,7 +95,7 @@ impl Source for Samples {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::Dice;
+    use crate::fixture::SeededRng;
 
     fn evaluate(text: &str, minutes: u64) -> Result<Points, String> {
         collect(&pages(&parse(text)?, minutes))
@@ -102,7 +103,7 @@ mod tests {
 
     #[test]
     fn pages_add_up_to_the_whole_result() {
-        let mut dice = Dice::new(1);
+        let mut dice = SeededRng::new(1);
         // An evaluation budget of 700 is small enough that the time range has to be split.
         let rows = [
             ("[m1, m2]", 700),
@@ -115,12 +116,12 @@ mod tests {
         for (text, budget) in rows {
             let queries = parse(text).unwrap();
             for scan in [Scan::Ascending, Scan::Descending].repeat(3) {
-                let whole = Pages { scan, ..pages(&queries, 300 + dice.below(60)) };
+                let whole = Paginator { scan, ..pages(&queries, 300 + dice.below(60)) };
                 let expected = collect(&whole).unwrap();
                 assert!(expected[&0].len() > 250, "{text}");
                 let size = usize::try_from(10 + dice.below(200)).unwrap();
                 assert_eq!(
-                    collect(&Pages { size, budget, ..whole }).unwrap(),
+                    collect(&Paginator { size, budget, ..whole }).unwrap(),
                     expected,
                     "{text} {scan:?} {size}"
                 );

@@ -8,7 +8,7 @@ use crate::command::Reply;
 use crate::core::id::InstanceId;
 use crate::host::limits::{REVOKED_RETENTION, TOKEN_RETENTION};
 use crate::host::view::{active, check_binding, check_name_is_free, check_usable};
-use crate::host::{Command, Component, Host, JoinToken, PublicKey, Resealed, SealedIn};
+use crate::host::{Command, Component, Host, JoinToken, PublicKey, ResealedValue, SealedRecord};
 use crate::iam::access_key::AccessKey;
 use crate::state::{Installation, State};
 
@@ -125,67 +125,70 @@ fn activate(context: &mut Context<'_, Installation>, generation: u32, keys: &[Ac
 
 /// Replaces a ciphertext in an installation-wide record. The record's generation and timestamps stay unchanged, because
 /// the plaintext is the same.
-fn reseal(state: &mut Installation, value: &Resealed) {
+fn reseal(state: &mut Installation, value: &ResealedValue) {
     let replace = |sealed: &mut Vec<u8>| replace(sealed, value);
     match &value.record {
-        SealedIn::AccessKey(id) => {
+        SealedRecord::AccessKey(id) => {
             state.keys.get_mut(id).into_iter().for_each(|key| replace(&mut key.sealed_secret));
         }
-        SealedIn::PrivateCa => state.private_ca.iter_mut().for_each(|ca| replace(&mut ca.sealed_key)),
-        SealedIn::Object(bucket, key) => {
+        SealedRecord::PrivateCa => state.private_ca.iter_mut().for_each(|ca| replace(&mut ca.sealed_key)),
+        SealedRecord::Object(bucket, key) => {
             let object = state.s3.bucket_mut(bucket).and_then(|bucket| bucket.objects.get_mut(key));
             object.into_iter().for_each(|object| replace(&mut Arc::make_mut(object).sealed_key));
         }
-        SealedIn::Upload(bucket, id) => {
+        SealedRecord::Upload(bucket, id) => {
             let upload = state.s3.bucket_mut(bucket).and_then(|bucket| bucket.uploads.get_mut(id));
             upload.into_iter().for_each(|upload| replace(&mut Arc::make_mut(upload).sealed_key));
         }
-        SealedIn::Secret(_)
-        | SealedIn::Parameter(_)
-        | SealedIn::Certificate(_)
-        | SealedIn::Stack(_)
-        | SealedIn::Subscription(_)
-        | SealedIn::Connection(_) => reseal_in_region(state, value),
+        SealedRecord::Secret(_)
+        | SealedRecord::Parameter(_)
+        | SealedRecord::Certificate(_)
+        | SealedRecord::Stack(_)
+        | SealedRecord::Subscription(_)
+        | SealedRecord::Connection(_) => reseal_in_region(state, value),
     }
 }
 
 /// Replaces a stored ciphertext with its re-encrypted version, in a record that belongs to a region. `reseal` handles
 /// installation-wide records.
-fn reseal_in_region(state: &mut State, value: &Resealed) {
+fn reseal_in_region(state: &mut State, value: &ResealedValue) {
     let replace = |sealed: &mut Vec<u8>| replace(sealed, value);
     match &value.record {
-        SealedIn::Secret(name) => {
+        SealedRecord::Secret(name) => {
             let versions =
                 state.secrets.get_mut(name).into_iter().flat_map(|it| &mut Arc::make_mut(it).versions);
             versions.for_each(|version| replace(&mut version.sealed_value));
         }
-        SealedIn::Parameter(name) => {
+        SealedRecord::Parameter(name) => {
             let versions =
                 state.parameters.get_mut(name).into_iter().flat_map(|it| &mut Arc::make_mut(it).versions);
             versions.for_each(|version| replace(&mut Arc::make_mut(version).sealed_value));
         }
-        SealedIn::Certificate(id) => {
+        SealedRecord::Certificate(id) => {
             let Some(certificate) = state.certificates.get_mut(id).map(Arc::make_mut) else { return };
             replace(&mut certificate.sealed_key);
             certificate.request.iter_mut().for_each(|request| replace(&mut request.sealed_account));
         }
-        SealedIn::Stack(name) => {
+        SealedRecord::Stack(name) => {
             let stack = state.stacks.stacks.get_mut(name);
             stack.into_iter().for_each(|stack| replace(&mut Arc::make_mut(stack).sealed_key));
         }
-        SealedIn::Subscription(arn) => {
+        SealedRecord::Subscription(arn) => {
             let subscription = state.sns.subscriptions.get_mut(arn);
             subscription.into_iter().for_each(|it| replace(&mut Arc::make_mut(it).sealed));
         }
-        SealedIn::Connection(name) => {
+        SealedRecord::Connection(name) => {
             let connection = state.events.connections.get_mut(name);
             connection.into_iter().for_each(|connection| replace(&mut Arc::make_mut(connection).sealed));
         }
-        SealedIn::AccessKey(_) | SealedIn::PrivateCa | SealedIn::Object(..) | SealedIn::Upload(..) => {}
+        SealedRecord::AccessKey(_)
+        | SealedRecord::PrivateCa
+        | SealedRecord::Object(..)
+        | SealedRecord::Upload(..) => {}
     }
 }
 
-fn replace(sealed: &mut Vec<u8>, value: &Resealed) {
+fn replace(sealed: &mut Vec<u8>, value: &ResealedValue) {
     if !value.old_prefix.is_empty() && sealed.starts_with(&value.old_prefix) {
         sealed.clone_from(&value.sealed);
     }

@@ -13,7 +13,7 @@ use crate::host::limits::{DEFAULT_TOKEN_TTL, HOSTS, PUBLIC_KEY_BYTES, TEXT_BYTES
 use crate::host::view::{active, check_binding, check_name_is_free, check_usable, denied, named};
 use crate::host::{self, Component, Host, JoinToken, PublicKey};
 use crate::state::Installation;
-use crate::validate::{Accepted, Decided};
+use crate::validate::{Accepted, MaybeAccepted};
 
 /// The stored form of a join token: its id and hash.
 #[derive(Clone, Debug)]
@@ -165,7 +165,7 @@ pub fn renew(
 }
 
 /// Validates a `RevokeHost` request. `reference` is a host id, an instance id or a host name. Returns the host's id.
-pub fn revoke(reference: &str, view: &Installation) -> Decided<String> {
+pub fn revoke(reference: &str, view: &Installation) -> MaybeAccepted<String> {
     let hosts = view.hosts();
     let by_id = hosts.host(reference).or_else(|| hosts.owner(reference.parse().ok()?)).map(AsRef::as_ref);
     let revoked = || hosts.all().find(|host| host.name == reference).map(AsRef::as_ref);

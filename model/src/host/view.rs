@@ -6,7 +6,7 @@ use crate::core::error::{ApiError, Exception};
 use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use crate::host::{Host, JoinToken, SealedIn, Tables};
+use crate::host::{Host, JoinToken, SealedRecord, Tables};
 use crate::s3;
 use crate::secretsmanager::Secret;
 use crate::ssm::parameter::Parameter;
@@ -16,7 +16,7 @@ use crate::state::{Installation, State};
 #[derive(Debug)]
 pub struct SealedValue<'a> {
     /// The stored record that holds the encrypted value.
-    pub record: SealedIn,
+    pub record: SealedRecord,
     /// The associated data (AAD) that the value was encrypted with.
     pub subject: String,
     /// The ciphertext.
@@ -120,57 +120,66 @@ pub fn sealed_values<'a>(
     installation: &'a Installation,
     region: &'a State,
 ) -> impl Iterator<Item = SealedValue<'a>> {
-    let shared = region.region().is_none().then(|| of_installation(installation));
-    shared.into_iter().flatten().chain(of_region(region)).filter(|value| !value.sealed.is_empty())
+    let shared = region.region().is_none().then(|| installation_sealed_values(installation));
+    shared
+        .into_iter()
+        .flatten()
+        .chain(regional_sealed_values(region))
+        .filter(|value| !value.sealed.is_empty())
 }
 
-fn of_installation(view: &Installation) -> impl Iterator<Item = SealedValue<'_>> {
+fn installation_sealed_values(view: &Installation) -> impl Iterator<Item = SealedValue<'_>> {
     let keys = view.keys.values().map(|key| SealedValue {
-        record: SealedIn::AccessKey(key.id.clone()),
+        record: SealedRecord::AccessKey(key.id.clone()),
         subject: key.id.clone(),
         sealed: &key.sealed_secret,
     });
     keys.chain(data_keys(view)).chain(view.private_ca.iter().map(|ca| SealedValue {
-        record: SealedIn::PrivateCa,
-        subject: acm::CA_SEAL.to_owned(),
+        record: SealedRecord::PrivateCa,
+        subject: acm::CA_SEAL_CONTEXT.to_owned(),
         sealed: &ca.sealed_key,
     }))
 }
 
-fn of_region(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
+fn regional_sealed_values(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
     let secrets = view.secrets.values().flat_map(|secret| {
         secret.versions.iter().map(|version| SealedValue {
-            record: SealedIn::Secret(secret.name.clone()),
-            subject: Secret::seal_of(&secret.name),
+            record: SealedRecord::Secret(secret.name.clone()),
+            subject: Secret::associated_data(&secret.name),
             sealed: &version.sealed_value,
         })
     });
     let parameters = view.parameters.values().flat_map(|parameter| {
         parameter.versions.iter().map(|version| SealedValue {
-            record: SealedIn::Parameter(parameter.name.clone()),
-            subject: Parameter::seal_of(&parameter.name),
+            record: SealedRecord::Parameter(parameter.name.clone()),
+            subject: Parameter::associated_data(&parameter.name),
             sealed: &version.sealed_value,
         })
     });
     let stacks = view.stacks.stacks().map(|stack| SealedValue {
-        record: SealedIn::Stack(stack.name.clone()),
-        subject: crate::cloudformation::Stack::seal_of(&stack.name),
+        record: SealedRecord::Stack(stack.name.clone()),
+        subject: crate::cloudformation::Stack::associated_data(&stack.name),
         sealed: &stack.sealed_key,
     });
     let certificates = view.certificates.values().flat_map(|certificate| {
-        let account = certificate.request.iter().map(|it| (acm::ACCOUNT_SEAL.to_owned(), &it.sealed_account));
-        account.chain([(acm::seal_of(&certificate.id), &certificate.sealed_key)]).map(|(subject, sealed)| {
-            SealedValue { record: SealedIn::Certificate(certificate.id.clone()), subject, sealed }
-        })
+        let account =
+            certificate.request.iter().map(|it| (acm::ACCOUNT_SEAL_CONTEXT.to_owned(), &it.sealed_account));
+        account.chain([(acm::seal_context(&certificate.id), &certificate.sealed_key)]).map(
+            |(subject, sealed)| SealedValue {
+                record: SealedRecord::Certificate(certificate.id.clone()),
+                subject,
+                sealed,
+            },
+        )
     });
     let connections = view.events.connections.values().map(|connection| SealedValue {
-        record: SealedIn::Connection(connection.name.clone()),
-        subject: crate::events::Connection::seal_of(&connection.name),
+        record: SealedRecord::Connection(connection.name.clone()),
+        subject: crate::events::Connection::associated_data(&connection.name),
         sealed: &connection.sealed,
     });
     let all = connections.chain(secrets).chain(parameters).chain(certificates).chain(stacks);
     all.chain(view.sns.subscriptions.values().map(|subscription| SealedValue {
-        record: SealedIn::Subscription(subscription.arn.clone()),
+        record: SealedRecord::Subscription(subscription.arn.clone()),
         subject: subscription.arn.clone(),
         sealed: &subscription.sealed,
     }))
@@ -180,13 +189,13 @@ fn of_region(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
 fn data_keys(view: &Installation) -> impl Iterator<Item = SealedValue<'_>> {
     view.s3.buckets().flat_map(|(name, bucket)| {
         let objects = bucket.objects.iter().map(move |(key, object)| SealedValue {
-            record: SealedIn::Object(name.to_owned(), key.clone()),
-            subject: s3::seal_of(name, key),
+            record: SealedRecord::Object(name.to_owned(), key.clone()),
+            subject: s3::associated_data(name, key),
             sealed: &object.sealed_key,
         });
         objects.chain(bucket.uploads.iter().map(move |(id, upload)| SealedValue {
-            record: SealedIn::Upload(name.to_owned(), id.clone()),
-            subject: s3::seal_of(name, &upload.request.key),
+            record: SealedRecord::Upload(name.to_owned(), id.clone()),
+            subject: s3::associated_data(name, &upload.request.key),
             sealed: &upload.sealed_key,
         }))
     })

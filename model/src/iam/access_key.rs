@@ -7,7 +7,7 @@ use crate::core::time::Timestamp;
 /// An access key id and secret that identify a principal. The secret is encrypted before the command is proposed, so
 /// the state never holds it in plaintext.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Stored", into = "Stored")]
+#[serde(from = "StoredKey", into = "StoredKey")]
 pub struct AccessKey {
     /// The access key id, which the caller sends with each request.
     pub id: String,
@@ -59,7 +59,7 @@ pub enum Role {
 /// would treat a key with either field as a permanent administrator key. Such a key is therefore stored with
 /// [`Role::User`], even if it has no user, because those versions cannot decode that role.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredKey {
     id: String,
     sealed_secret: Vec<u8>,
     role: Role,
@@ -76,7 +76,7 @@ struct Stored {
 
 #[derive(Serialize, Deserialize)]
 struct Limits {
-    /// The key's actual role. It is needed because `Stored::role` is always `User` for a key that has a user or an
+    /// The key's actual role. It is needed because `StoredKey::role` is always `User` for a key that has a user or an
     /// expiry time.
     role: Role,
     user: Option<String>,
@@ -97,7 +97,7 @@ impl AccessKey {
     }
 }
 
-impl From<AccessKey> for Stored {
+impl From<AccessKey> for StoredKey {
     fn from(key: AccessKey) -> Self {
         let is_limited = key.is_limited();
         let AccessKey {
@@ -117,10 +117,10 @@ impl From<AccessKey> for Stored {
     }
 }
 
-impl From<Stored> for AccessKey {
-    fn from(stored: Stored) -> Self {
-        let Stored { id, sealed_secret, role, created_at, status, last_used_at, description, limits } =
-            stored;
+impl From<StoredKey> for AccessKey {
+    fn from(stored_key: StoredKey) -> Self {
+        let StoredKey { id, sealed_secret, role, created_at, status, last_used_at, description, limits } =
+            stored_key;
         let Limits { role, user, expires_at } =
             limits.unwrap_or(Limits { role, user: None, expires_at: None });
         Self { id, sealed_secret, role, created_at, status, last_used_at, description, user, expires_at }

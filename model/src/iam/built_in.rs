@@ -65,7 +65,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::iam::policy::{Attached, Caller, Context, Kind, Policies, Request, evaluate};
+    use crate::iam::policy::{AttachedPolicy, Caller, Context, Kind, Policies, Request, evaluate};
 
     #[test]
     fn every_policy_parses_and_has_its_own_id() {
@@ -84,7 +84,7 @@ mod tests {
         {
             let request = Request { caller, action, resource: "*", context: &Context::default() };
             let allows = |policy: &&ManagedPolicy| {
-                let identity = vec![Attached { name: "", document: policy.document().unwrap() }];
+                let identity = vec![AttachedPolicy { name: "", document: policy.document().unwrap() }];
                 evaluate(&request, &Policies { identity, ..Policies::default() }).is_allowed()
             };
             let names: Vec<&str> = all().filter(allows).map(|policy| policy.header.name.as_str()).collect();

@@ -23,7 +23,7 @@ mod statement;
 
 pub use context::Context;
 pub use decision::{Decision, Layer, Match};
-pub use evaluate::{Attached, Policies, Request, evaluate};
+pub use evaluate::{AttachedPolicy, Policies, Request, evaluate};
 pub use principal::Caller;
 
 /// The kind of a policy, which determines the elements that its statements must have.
@@ -42,7 +42,7 @@ pub enum Kind {
 
 /// A policy's original text and its parsed form. Clones share both.
 #[derive(Clone)]
-pub struct Document(Arc<Parsed>);
+pub struct Document(Arc<ParsedPolicy>);
 
 /// A position in a policy document. Both numbers start at 1, and columns count characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,12 +62,12 @@ pub struct ParseError {
     pub message: String,
 }
 
-struct Parsed {
+struct ParsedPolicy {
     text: Box<str>,
     statements: Result<Vec<Statement>, ParseError>,
     /// For each [`Kind`], the error that makes the statements invalid as that kind of policy, if any. Stored text does
     /// not record its kind.
-    misuse: [Option<ParseError>; 4],
+    kind_errors: [Option<ParseError>; 4],
 }
 
 // === impl Document ===
@@ -83,12 +83,12 @@ impl Document {
     /// Loads a stored document, which an older Berth version may have validated less strictly. Parse errors are
     /// retained in the document instead of being returned.
     pub fn stored(text: &str) -> Self {
-        let statements = parse::statements(text).map_err(|mistake| mistake.locate(text));
-        let misuse = [Kind::Identity, Kind::Trust, Kind::Resource, Kind::Repository].map(|kind| {
-            let mistake = statements.iter().flatten().find_map(|statement| statement.misuse(kind));
-            mistake.map(|mistake| mistake.locate(text))
+        let statements = parse::statements(text).map_err(|error| error.locate(text));
+        let kind_errors = [Kind::Identity, Kind::Trust, Kind::Resource, Kind::Repository].map(|kind| {
+            let error = statements.iter().flatten().find_map(|statement| statement.kind_error(kind));
+            error.map(|error| error.locate(text))
         });
-        Self(Arc::new(Parsed { text: text.into(), statements, misuse }))
+        Self(Arc::new(ParsedPolicy { text: text.into(), statements, kind_errors }))
     }
 
     /// Returns the policy text exactly as it was submitted.
@@ -113,7 +113,7 @@ impl Document {
     }
 
     fn statements(&self, kind: Kind) -> Result<&[Statement], &ParseError> {
-        match &self.0.misuse[kind as usize] {
+        match &self.0.kind_errors[kind as usize] {
             Some(error) => Err(error),
             None => self.0.statements.as_deref(),
         }

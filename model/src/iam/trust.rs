@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::iam::policy::{Attached, Caller, Context, Document, Policies, Request, evaluate};
+use crate::iam::policy::{AttachedPolicy, Caller, Context, Document, Policies, Request, evaluate};
 
 /// The action that a trust policy must allow.
 pub const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
@@ -13,27 +13,27 @@ const STANDARD_CLAIMS: [&str; 5] = ["amr", "aud", "azp", "iss", "sub"];
 
 /// A web identity: the holder of a verified OIDC token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Visitor<'a> {
+pub struct WebIdentity<'a> {
     /// The ARN of the identity provider.
     pub provider: &'a str,
     /// The provider's URL without the scheme, which is the prefix of the condition keys.
-    pub place: &'a str,
+    pub issuer: &'a str,
     /// The claims of the token, by name.
     pub claims: BTreeMap<String, Vec<String>>,
 }
 
 /// Whether a trust policy allows a web identity to assume the role. `context` has the request's condition keys, such as
 /// the time.
-pub fn admits(document: &Document, visitor: &Visitor<'_>, context: Context) -> bool {
-    let caller = Caller::Federated { provider_arn: visitor.provider };
-    let request = Request { caller, action: ACTION, resource: "*", context: &visitor.context(context) };
-    let policies = Policies { trust: Some(Attached { name: "", document }), ..Policies::default() };
+pub fn allows(document: &Document, web_identity: &WebIdentity<'_>, context: Context) -> bool {
+    let caller = Caller::Federated { provider_arn: web_identity.provider };
+    let request = Request { caller, action: ACTION, resource: "*", context: &web_identity.context(context) };
+    let policies = Policies { trust: Some(AttachedPolicy { name: "", document }), ..Policies::default() };
     evaluate(&request, &policies).is_allowed()
 }
 
-// === impl Visitor ===
+// === impl WebIdentity ===
 
-impl Visitor<'_> {
+impl WebIdentity<'_> {
     /// Adds the token's claims to a request's condition keys. If claim names differ only in case, the lower-case name
     /// wins.
     pub fn context(&self, mut context: Context) -> Context {
@@ -41,7 +41,7 @@ impl Visitor<'_> {
             let lower = name.to_lowercase();
             let is_taken = STANDARD_CLAIMS.contains(&lower.as_str()) || self.claims.contains_key(&lower);
             if *name == lower || !is_taken {
-                context.set_all(&format!("{}:{name}", self.place), values.iter().cloned());
+                context.set_all(&format!("{}:{name}", self.issuer), values.iter().cloned());
             }
         }
         context
@@ -70,10 +70,10 @@ mod tests {
             [("sub", vec!["repo:shop/web:ref:refs/heads/main"]), ("aud", vec!["sts.amazonaws.com", "b"])];
         let claims =
             claims.map(|(name, all)| (name.to_owned(), all.into_iter().map(str::to_owned).collect()));
-        let visitor = Visitor { provider: PROVIDER, place: PLACE, claims: claims.into() };
+        let visitor = WebIdentity { provider: PROVIDER, issuer: PLACE, claims: claims.into() };
         let mut context = Context::default();
         context.set("aws:CurrentTime", "2026-01-01T00:00:00Z");
-        admits(&Document::stored(&document), &visitor, context)
+        allows(&Document::stored(&document), &visitor, context)
     }
 
     #[test]
@@ -133,7 +133,7 @@ mod tests {
     fn a_custom_claim_cannot_replace_a_standard_claim() {
         let claims = [("SUB", "admin"), ("Aud", "x"), ("Team", "a"), ("team", "b")];
         let claims = claims.map(|(name, value)| (name.to_owned(), vec![value.to_owned()])).into();
-        let context = Visitor { provider: PROVIDER, place: "p", claims }.context(Context::default());
+        let context = WebIdentity { provider: PROVIDER, issuer: "p", claims }.context(Context::default());
         assert!(context.get("p:sub").is_empty() && context.get("p:aud").is_empty());
         assert_eq!(context.get("p:team"), ["b"]);
     }

@@ -32,8 +32,8 @@ const LONG_NAME_LENGTH: usize = 128;
 const DESCRIPTION_LENGTH: usize = 1_000;
 const PATH_LENGTH: usize = 512;
 /// The default and the highest `MaxItems`. Source: IAM API, `ListRoles`.
-const PAGE: i32 = 100;
-const LONGEST_PAGE: i32 = 1_000;
+const DEFAULT_PAGE_SIZE: i32 = 100;
+const MAX_PAGE_SIZE: i32 = 1_000;
 /// The valid range of `MaxSessionDuration`, in seconds. Source: IAM API, `CreateRole`.
 const SESSION_S: std::ops::RangeInclusive<i32> = 3_600..=43_200;
 
@@ -78,7 +78,7 @@ pub fn update_role(request: &pb::UpdateRoleRequest, view: &Installation) -> Acce
     if let Some(seconds) = session_s(request.max_session_duration)? {
         role.max_session_s = seconds;
     }
-    Ok(next(role))
+    Ok(put_next(role))
 }
 
 /// Validates an `UpdateRoleDescription` request.
@@ -88,14 +88,14 @@ pub fn update_description(
 ) -> Accepted<String> {
     let mut role = role(request.role_name.as_deref(), view)?.clone();
     role.description = description(request.description())?;
-    Ok((role.name.clone(), next(role).1))
+    Ok((role.name.clone(), put_next(role).1))
 }
 
 /// Validates an `UpdateAssumeRolePolicy` request.
 pub fn update_trust(request: &pb::UpdateAssumeRolePolicyRequest, view: &Installation) -> Accepted<()> {
     let mut role = role(request.role_name.as_deref(), view)?.clone();
     role.trust = document(request.policy_document(), Kind::Trust, TRUST_SIZE)?;
-    Ok(next(role))
+    Ok(put_next(role))
 }
 
 /// Validates a `DeleteRole` request.
@@ -123,7 +123,7 @@ pub fn page<T, K: AsRef<str>>(
 }
 
 fn page_length(max_items: Option<i32>) -> usize {
-    usize::try_from(max_items.unwrap_or(PAGE).clamp(1, LONGEST_PAGE)).unwrap_or(1)
+    usize::try_from(max_items.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE)).unwrap_or(1)
 }
 
 fn command(command: iam::command::Command) -> Command {
@@ -192,7 +192,7 @@ fn conflict(text: &str) -> ApiError {
     ApiError::new(Exception::DeleteConflict, text)
 }
 
-fn next(role: Role) -> ((), Command) {
+fn put_next(role: Role) -> ((), Command) {
     ((), Command::PutRole(Box::new(Role { generation: role.generation + 1, ..role })))
 }
 

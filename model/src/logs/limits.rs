@@ -21,7 +21,7 @@ pub const LOG_EVENT_OVERHEAD: usize = 26;
 
 /// The maximum number of events in one `GetLogEvents` or `FilterLogEvents` response; the rest come in later pages.
 /// Source: CloudWatch Logs API.
-pub const LOG_EVENTS_PER_ANSWER: usize = 10_000;
+pub const LOG_EVENTS_PER_RESPONSE: usize = 10_000;
 
 /// The maximum length of a filter pattern, in characters; a longer pattern is rejected. Source: CloudWatch Logs API.
 pub const FILTER_PATTERN_LENGTH: usize = 1_024;

@@ -14,7 +14,7 @@ const DIMENSIONS: usize = 3;
 /// Limits of a dimension value's length and of a sample's magnitude. Source: CloudWatch API, `Dimension.Value` and
 /// `MetricDatum.Value`.
 const DIMENSION_BYTES: usize = 1_024;
-const HIGHEST: f64 = 1e108;
+const MAX_MAGNITUDE: f64 = 1e108;
 
 /// A compiled metric filter.
 #[derive(Clone, Debug)]
@@ -23,13 +23,13 @@ pub struct Filter {
     /// The metric that the filter publishes to, without dimensions.
     metric: Metric,
     unit: String,
-    value: Amount,
+    value: MetricValue,
     default: Option<f64>,
     dimensions: Vec<(String, Selector)>,
 }
 
 #[derive(Clone, Debug)]
-enum Amount {
+enum MetricValue {
     Constant(f64),
     Field(Selector),
 }
@@ -49,8 +49,8 @@ impl Filter {
             })
         };
         let value = match number(given.metric_value()) {
-            Some(constant) => Amount::Constant(constant),
-            None => Amount::Field(selector("Unless it is a number, metricValue", given.metric_value())?),
+            Some(constant) => MetricValue::Constant(constant),
+            None => MetricValue::Field(selector("Unless it is a number, metricValue", given.metric_value())?),
         };
         if given.default_value.is_some_and(|value| !is_in_range(value)) {
             return Err("defaultValue is out of range.".to_owned());
@@ -92,8 +92,8 @@ impl Filter {
             return Some((BTreeMap::new(), self.default?));
         };
         let value = match &self.value {
-            Amount::Constant(value) => *value,
-            Amount::Field(selector) => number(&fields.get(selector)?)?,
+            MetricValue::Constant(value) => *value,
+            MetricValue::Field(selector) => number(&fields.get(selector)?)?,
         };
         let dimensions = self
             .dimensions
@@ -108,7 +108,7 @@ fn number(text: &str) -> Option<f64> {
 }
 
 fn is_in_range(value: f64) -> bool {
-    value.abs() <= HIGHEST
+    value.abs() <= MAX_MAGNITUDE
 }
 
 fn dimension(fields: &Fields, selector: &Selector) -> Option<String> {

@@ -38,10 +38,10 @@ enum Kind {
 
 /// Names a value in the messages that a pattern matches: `$.user.id` in JSON, or the column `$status`.
 #[derive(Clone, Debug)]
-pub struct Selector(Selected);
+pub struct Selector(SelectorKind);
 
 #[derive(Clone, Debug)]
-enum Selected {
+enum SelectorKind {
     Json(Vec<json::Step>),
     Column(String),
 }
@@ -56,9 +56,9 @@ pub struct Fields {
 
 /// A syntax error in a filter pattern.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("Invalid filter pattern: {problem} at character {at}.")]
-pub struct Invalid {
-    pub problem: String,
+#[error("Invalid filter pattern: {message} at character {at}.")]
+pub struct PatternError {
+    pub message: String,
     /// The character position of the error, starting at 1.
     pub at: usize,
 }
@@ -67,10 +67,10 @@ pub struct Invalid {
 
 impl Pattern {
     /// Parses a filter pattern. The empty pattern matches every message.
-    pub fn parse(text: &str) -> Result<Self, Invalid> {
+    pub fn parse(text: &str) -> Result<Self, PatternError> {
         if text.chars().count() > FILTER_PATTERN_LENGTH {
-            let problem = format!("more than {FILTER_PATTERN_LENGTH} characters");
-            return Err(Invalid { problem, at: FILTER_PATTERN_LENGTH });
+            let message = format!("more than {FILTER_PATTERN_LENGTH} characters");
+            return Err(PatternError { message, at: FILTER_PATTERN_LENGTH });
         }
         let mut scanner = Scanner::new(text);
         let kind = if scanner.eat("{") {
@@ -122,9 +122,11 @@ impl Pattern {
             Kind::Json(_) => {
                 let mut scanner = Scanner::new(name);
                 let steps = json::steps(&mut scanner).ok().filter(|steps| !steps.is_empty())?;
-                scanner.finish().is_ok().then_some(Selector(Selected::Json(steps)))
+                scanner.finish().is_ok().then_some(Selector(SelectorKind::Json(steps)))
             }
-            Kind::Columns(columns) => columns.has(name).then(|| Selector(Selected::Column(text.to_owned()))),
+            Kind::Columns(columns) => {
+                columns.has(name).then(|| Selector(SelectorKind::Column(text.to_owned())))
+            }
         }
     }
 }
@@ -135,8 +137,8 @@ impl Fields {
     /// Returns the selected field as text, or `None` if it is absent, null, an array or an object.
     pub fn get(&self, selector: &Selector) -> Option<String> {
         match &selector.0 {
-            Selected::Column(name) => self.columns.get(name).cloned(),
-            Selected::Json(steps) => {
+            SelectorKind::Column(name) => self.columns.get(name).cloned(),
+            SelectorKind::Json(steps) => {
                 let mut found = Vec::new();
                 json::find(&self.document, steps, &mut found);
                 match found.first()? {

@@ -13,7 +13,7 @@ use crate::core::tag::{self, TAGS_PER_RESOURCE};
 use crate::logs::limits::LOG_GROUPS;
 use crate::logs::{LogGroup, RETENTION_DAYS};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Listed};
+use crate::validate::{Accepted, Admission, ListResult};
 
 pub mod event;
 pub mod metric_filter;
@@ -24,7 +24,7 @@ pub mod tail;
 const NAME_LENGTH: usize = 512;
 /// The default and maximum page size. Source: CloudWatch Logs API, `DescribeLogGroups.limit` and
 /// `DescribeLogStreams.limit`.
-const DESCRIBED: i32 = 50;
+const DESCRIBE_PAGE_SIZE: i32 = 50;
 
 /// Looks up a log group by name or ARN. Exactly one of `name` and `identifier` must be given.
 pub fn find<'a>(
@@ -41,7 +41,7 @@ pub fn find<'a>(
     };
     let own = name_of(named, view)?;
     check_name("logGroupName", own)?;
-    view.log_group(own).ok_or_else(no_group)
+    view.log_group(own).ok_or_else(group_not_found)
 }
 
 /// Returns the log group name in an ARN of this region and account, or `text` itself if it is not an ARN.
@@ -49,13 +49,13 @@ pub fn name_of<'a>(text: &'a str, view: &State) -> Result<&'a str, ApiError> {
     if !text.starts_with("arn:") {
         return Ok(text);
     }
-    let (_, rest) = text.split_once(":log-group:").ok_or_else(no_group)?;
-    view.scope().check(text).map_err(|_| no_group())?;
+    let (_, rest) = text.split_once(":log-group:").ok_or_else(group_not_found)?;
+    view.scope().check(text).map_err(|_| group_not_found())?;
     Ok(rest.strip_suffix(":*").unwrap_or(rest))
 }
 
 /// Returns the error for a log group that does not exist.
-pub fn no_group() -> ApiError {
+pub fn group_not_found() -> ApiError {
     ApiError::new(Exception::ResourceNotFound, "The specified log group does not exist.")
 }
 
@@ -110,7 +110,7 @@ pub fn delete(request: &pb::DeleteLogGroupRequest, view: &State) -> Accepted<()>
 }
 
 /// Returns a page of log groups for a `DescribeLogGroups` request.
-pub fn describe(request: &pb::DescribeLogGroupsRequest, view: &State) -> Listed<Arc<LogGroup>> {
+pub fn describe(request: &pb::DescribeLogGroupsRequest, view: &State) -> ListResult<Arc<LogGroup>> {
     let bounds = page_of(request.next_token.as_deref(), request.limit)?;
     if request.log_group_name_prefix.is_some() && request.log_group_name_pattern.is_some() {
         let text = "LogGroup name prefix and LogGroup name pattern are mutually exclusive parameters.";
@@ -126,7 +126,7 @@ pub fn describe(request: &pb::DescribeLogGroupsRequest, view: &State) -> Listed<
             && request.log_group_class.as_ref().is_none_or(|class| *class == group.class)
     };
     let found = view.log_groups().filter(is_wanted).cloned();
-    Ok(bounds.cut(found, Order::Ascending, |group| group.name.clone()))
+    Ok(bounds.paginate(found, Order::Ascending, |group| group.name.clone()))
 }
 
 /// Validates a `PutRetentionPolicy` request.
@@ -166,7 +166,7 @@ pub fn change_resource_tags(
     remove: &[String],
     view: &State,
 ) -> Accepted<()> {
-    change_tags(tagged(arn, view)?, add, remove)
+    change_tags(find_by_arn(arn, view)?, add, remove)
 }
 
 /// Adds and removes tags of a log group. Also serves `TagLogGroup` and `UntagLogGroup`, which identify the group by
@@ -182,14 +182,14 @@ pub fn change_tags(group: &LogGroup, add: &BTreeMap<String, String>, remove: &[S
 
 /// Returns the tags for `ListTagsForResource`.
 pub fn tags_of(arn: &str, view: &State) -> Result<BTreeMap<String, String>, ApiError> {
-    tagged(arn, view).map(|group| group.tags.clone())
+    find_by_arn(arn, view).map(|group| group.tags.clone())
 }
 
-fn tagged<'a>(arn: &str, view: &'a State) -> Result<&'a Arc<LogGroup>, ApiError> {
+fn find_by_arn<'a>(arn: &str, view: &'a State) -> Result<&'a Arc<LogGroup>, ApiError> {
     if arn::region_of(arn).is_none() {
         return Err(ApiError::invalid(format!("resourceArn is not an ARN: {arn}")));
     }
-    view.log_group(name_of(arn, view)?).ok_or_else(no_group)
+    view.log_group(name_of(arn, view)?).ok_or_else(group_not_found)
 }
 
 fn changed(group: &LogGroup, change: impl FnOnce(&mut LogGroup)) -> Command {
@@ -205,10 +205,12 @@ fn check_tags(tags: &BTreeMap<String, String>) -> Result<(), ApiError> {
 }
 
 fn page_of(next_token: Option<&str>, limit: Option<i32>) -> Result<page::Bounds, ApiError> {
-    if let Some(limit) = limit.filter(|limit| !(1..=DESCRIBED).contains(limit)) {
-        return Err(ApiError::invalid(format!("limit must be between 1 and {DESCRIBED}, is {limit}.")));
+    if let Some(limit) = limit.filter(|limit| !(1..=DESCRIBE_PAGE_SIZE).contains(limit)) {
+        return Err(ApiError::invalid(format!(
+            "limit must be between 1 and {DESCRIBE_PAGE_SIZE}, is {limit}."
+        )));
     }
-    page::parse(next_token, Some(limit.unwrap_or(DESCRIBED)), page::DEFAULT_RESULTS)
+    page::parse(next_token, Some(limit.unwrap_or(DESCRIBE_PAGE_SIZE)), page::DEFAULT_RESULTS)
 }
 
 fn check_name(member: &str, name: &str) -> Result<(), ApiError> {

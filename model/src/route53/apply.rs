@@ -6,6 +6,6 @@ use crate::route53::Command;
 use crate::state::Installation;
 
 pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) -> Reply {
-    context.state.route53 = context.state.route53.after(command)?;
+    context.state.route53 = context.state.route53.applied(command)?;
     APPLIED
 }

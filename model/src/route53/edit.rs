@@ -16,7 +16,7 @@ use crate::core::wire::Wire;
 
 impl Tables {
     /// Returns a copy of the tables with the command applied.
-    pub(crate) fn after(&self, command: &Command) -> Result<Self, ApiError> {
+    pub(crate) fn applied(&self, command: &Command) -> Result<Self, ApiError> {
         let mut next = self.clone();
         match command {
             Command::Create(zone) => next.create(zone)?,
@@ -47,7 +47,7 @@ impl Tables {
         for (kind, ttl_s, values) in [("NS", 172_800, servers), ("SOA", 900, vec![soa])] {
             let values = values.into_iter().map(|value| pb::ResourceRecord { value: Some(value) });
             let set = Wire::new(pb::ResourceRecordSet {
-                name: Some(record::shown(&zone.name)),
+                name: Some(record::api_name(&zone.name)),
                 r#type: Some(kind.to_owned()),
                 ttl: Some(ttl_s),
                 resource_records: values.collect(),

@@ -26,14 +26,14 @@ pub const TYPES: [(&str, u16); 11] = [
 const ASTERISK: &str = "\\052";
 
 /// Returns the DNS type number of a supported record type, such as 1 for `A`.
-pub fn number(kind: &str) -> Option<u16> {
+pub fn type_number(kind: &str) -> Option<u16> {
     TYPES.iter().find(|(name, _)| *name == kind).map(|(_, number)| *number)
 }
 
 /// Normalises a domain name to lower case, without a trailing dot and with an unescaped asterisk. Returns `None` if the
 /// name is not valid.
 pub fn name(text: &str) -> Option<String> {
-    let name = plain(text);
+    let name = normalize(text);
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_*/".contains(&byte))
@@ -42,18 +42,18 @@ pub fn name(text: &str) -> Option<String> {
 }
 
 /// Normalises a domain name as `name` does, but without validating it.
-pub fn plain(text: &str) -> String {
+pub fn normalize(text: &str) -> String {
     text.strip_suffix('.').unwrap_or(text).replace(ASTERISK, "*").to_ascii_lowercase()
 }
 
 /// Formats a domain name as the API returns it: with a trailing dot and an escaped asterisk.
-pub fn shown(name: &str) -> String {
+pub fn api_name(name: &str) -> String {
     format!("{}.", name.replace('*', ASTERISK))
 }
 
 /// Reverses the labels of a domain name: `www.example.com` becomes `com.example.www.`.
 pub fn reversed(name: &str) -> String {
-    plain(name).rsplit('.').flat_map(|label| [label, "."]).collect()
+    normalize(name).rsplit('.').flat_map(|label| [label, "."]).collect()
 }
 
 /// Returns the key under which a record set is stored.
@@ -79,7 +79,7 @@ pub fn is_same(one: &pb::ResourceRecordSet, other: &pb::ResourceRecordSet) -> bo
 }
 
 /// Encodes a record's value in DNS wire format. Returns `None` if the value is not valid for the type.
-pub fn data(kind: &str, value: &str) -> Option<Vec<u8>> {
+pub fn encode_rdata(kind: &str, value: &str) -> Option<Vec<u8>> {
     let words: Vec<&str> = value.split_ascii_whitespace().collect();
     let short = |word: &str| word.parse().ok().map(|number: u16| number.to_be_bytes().to_vec());
     let long = |word: &&str| word.parse().ok().map(|number: u32| number.to_be_bytes().to_vec());
@@ -96,19 +96,19 @@ pub fn data(kind: &str, value: &str) -> Option<Vec<u8>> {
             .chain(numbers.iter().map(long))
             .collect::<Option<_>>()?,
         ("TXT" | "SPF", [_, ..]) => {
-            strings(value)?.into_iter().map(|text| counted(&text)).collect::<Option<_>>()?
+            strings(value)?.into_iter().map(|text| length_prefixed(&text)).collect::<Option<_>>()?
         }
         ("CAA", [flags, tag, quoted, ..]) if quoted.starts_with('"') => {
             let [text] = <[Vec<u8>; 1]>::try_from(strings(&value[value.find('"')?..])?).ok()?;
             let tag = Some(tag.as_bytes()).filter(|tag| tag.iter().all(u8::is_ascii_alphanumeric))?;
-            vec![vec![flags.parse::<u8>().ok()?], counted(tag)?, text]
+            vec![vec![flags.parse::<u8>().ok()?], length_prefixed(tag)?, text]
         }
         _ => return None,
     };
     Some(parts.concat())
 }
 
-fn counted(bytes: &[u8]) -> Option<Vec<u8>> {
+fn length_prefixed(bytes: &[u8]) -> Option<Vec<u8>> {
     Some([&[u8::try_from(bytes.len()).ok()?], bytes].concat())
 }
 
@@ -117,7 +117,7 @@ fn labels(text: &str) -> Option<Vec<u8>> {
         return Some(vec![0]);
     }
     let labels: Option<Vec<_>> =
-        name(text)?.split('.').chain([""]).map(|it| counted(it.as_bytes())).collect();
+        name(text)?.split('.').chain([""]).map(|it| length_prefixed(it.as_bytes())).collect();
     Some(labels?.concat())
 }
 
@@ -164,7 +164,7 @@ mod tests {
             ("CAA", r#"0 issue "ca; x""#, b"\0\x05issueca; x"),
         ];
         for (kind, value, expected) in rows {
-            assert_eq!(data(kind, value).as_deref(), Some(expected), "{value}");
+            assert_eq!(encode_rdata(kind, value).as_deref(), Some(expected), "{value}");
         }
         let long = format!("\"{}\"", "x".repeat(256));
         for (kind, value) in [
@@ -176,7 +176,7 @@ mod tests {
             ("CNAME", "a..b"),
             ("DS", "1"),
         ] {
-            assert_eq!(data(kind, value), None, "{value}");
+            assert_eq!(encode_rdata(kind, value), None, "{value}");
         }
     }
 
@@ -184,16 +184,16 @@ mod tests {
         #[test]
         fn any_bytes_round_trip_as_an_escaped_string(bytes in proptest::collection::vec(any::<u8>(), 0..255)) {
             let escaped: Vec<String> = bytes.iter().map(|byte| format!("\\{byte:03o}")).collect();
-            prop_assert_eq!(data("TXT", &format!("\"{}\"", escaped.concat())), counted(&bytes));
+            prop_assert_eq!(encode_rdata("TXT", &format!("\"{}\"", escaped.concat())), length_prefixed(&bytes));
         }
 
         #[test]
         fn any_text_is_encoded_or_rejected(text in "[0-9a \"\\\\.*é]{0,24}") {
             for (kind, _) in TYPES {
-                prop_assert!(data(kind, &text).is_none_or(|data| !data.is_empty()));
+                prop_assert!(encode_rdata(kind, &text).is_none_or(|data| !data.is_empty()));
             }
             if let Some(valid) = name(&text) {
-                prop_assert_eq!(name(&shown(&valid)), Some(valid));
+                prop_assert_eq!(name(&api_name(&valid)), Some(valid));
             }
         }
     }

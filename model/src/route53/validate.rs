@@ -12,15 +12,15 @@ use crate::ec2::{subnet, vpc};
 use crate::route53::limits::{BATCH_CHARACTERS, CHANGES_PER_BATCH, VALUES_PER_SET};
 use crate::route53::{self, Action, Edit, RecordSet, Vpc, Zone, record};
 use crate::state::Installation;
-use crate::validate::{Accepted, Admission, given};
+use crate::validate::{Accepted, Admission, required_text};
 
 pub mod read;
 #[cfg(test)]
 mod tests;
 
 /// The highest TTL and weight of a record set. Source: Route 53 API, `ResourceRecordSet`.
-const LONGEST_TTL_S: i64 = 2_147_483_647;
-const HEAVIEST: i64 = 255;
+const MAX_TTL_S: i64 = 2_147_483_647;
+const MAX_WEIGHT: i64 = 255;
 
 /// Validates a `CreateHostedZone` request.
 pub fn create(
@@ -45,7 +45,7 @@ pub fn create(
     let zone = Zone {
         id: format!("Z{:020X}", admission.ids.number() >> 48),
         name,
-        caller_reference: given("CallerReference", request.caller_reference.as_deref())?.to_owned(),
+        caller_reference: required_text("CallerReference", request.caller_reference.as_deref())?.to_owned(),
         comment: config.comment,
         vpcs: vpc.into_iter().collect(),
         tags: BTreeMap::new(),
@@ -112,7 +112,7 @@ pub fn change_records(
 }
 
 fn accept(id: String, command: route53::Command, view: &Installation) -> Accepted<String> {
-    view.route53().after(&command)?;
+    view.route53().applied(&command)?;
     Ok((id, Command::Route53(Box::new(command))))
 }
 
@@ -143,8 +143,8 @@ fn record_set(mut set: pb::ResourceRecordSet, zone: &Zone) -> Result<RecordSet, 
     if !zone.contains(&name) {
         return Err(format!("the name is not permitted in zone {}", zone.name));
     }
-    set.name = Some(record::shown(&name));
-    if record::number(set.r#type()).is_none() {
+    set.name = Some(record::api_name(&name));
+    if record::type_number(set.r#type()).is_none() {
         return Err(format!("the type must be one of {}", record::TYPES.map(|(kind, _)| kind).join(", ")));
     }
     set.multi_value_answer = set.multi_value_answer.filter(|is_set| *is_set);
@@ -156,7 +156,8 @@ fn record_set(mut set: pb::ResourceRecordSet, zone: &Zone) -> Result<RecordSet, 
     }
     if let Some(alias) = &mut set.alias_target {
         let target = record::name(alias.dns_name()).filter(|target| *target != name);
-        alias.dns_name = Some(record::shown(&target.ok_or("the alias target must be another valid name")?));
+        alias.dns_name =
+            Some(record::api_name(&target.ok_or("the alias target must be another valid name")?));
         let zone_id = route53::short_id(alias.hosted_zone_id()).to_owned();
         if zone_id.is_empty() || !zone_id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
             return Err("the alias target needs a valid HostedZoneId".to_owned());
@@ -185,8 +186,8 @@ fn check_routing(set: &pb::ResourceRecordSet) -> Result<(), String> {
     {
         return Err("a valid SetIdentifier goes with exactly one of Weight and MultiValueAnswer".to_owned());
     }
-    if !(0..=HEAVIEST).contains(&set.weight()) {
-        return Err(format!("Weight must be between 0 and {HEAVIEST}"));
+    if !(0..=MAX_WEIGHT).contains(&set.weight()) {
+        return Err(format!("Weight must be between 0 and {MAX_WEIGHT}"));
     }
     let is_pointer = set.alias_target.is_some() || set.r#type() == "CNAME";
     if set.multi_value_answer() && is_pointer {
@@ -199,16 +200,17 @@ fn check_routing(set: &pb::ResourceRecordSet) -> Result<(), String> {
 }
 
 fn check_values(set: &pb::ResourceRecordSet) -> Result<(), String> {
-    if !set.ttl.is_some_and(|ttl_s| (0..=LONGEST_TTL_S).contains(&ttl_s)) {
-        return Err(format!("it needs an AliasTarget, or a TTL between 0 and {LONGEST_TTL_S}"));
+    if !set.ttl.is_some_and(|ttl_s| (0..=MAX_TTL_S).contains(&ttl_s)) {
+        return Err(format!("it needs an AliasTarget, or a TTL between 0 and {MAX_TTL_S}"));
     }
     let most = if ["CNAME", "SOA"].contains(&set.r#type()) { 1 } else { VALUES_PER_SET };
     let values: BTreeSet<&str> = set.resource_records.iter().map(pb::ResourceRecord::value).collect();
     if !(1..=most).contains(&values.len()) || values.len() != set.resource_records.len() {
         return Err(format!("it needs 1 to {most} values without duplicates"));
     }
-    let is_wrong =
-        |value: &&str| value.contains(char::is_control) || record::data(set.r#type(), value).is_none();
+    let is_wrong = |value: &&str| {
+        value.contains(char::is_control) || record::encode_rdata(set.r#type(), value).is_none()
+    };
     values.into_iter().find(is_wrong).map_or(Ok(()), |value| {
         let is_text = ["TXT", "SPF"].contains(&set.r#type());
         let hint = if is_text { "; use quoted strings of at most 255 bytes each" } else { "" };

@@ -28,23 +28,23 @@ impl Tables {
 
     /// Adds the changes since `told` to the update for an agent in `region`. `told` is the version of the tables that
     /// the agent was last sent.
-    pub fn add_news(&self, told: &Self, region: &str, news: &mut wire::Names) {
-        if !self.zones.ptr_eq(&told.zones) && self.zones != told.zones {
-            let zones = self.zones().filter_map(|zone| visible(zone, region)).collect();
+    pub fn add_changes(&self, reported: &Self, region: &str, news: &mut wire::Names) {
+        if !self.zones.ptr_eq(&reported.zones) && self.zones != reported.zones {
+            let zones = self.zones().filter_map(|zone| visible_zone(zone, region)).collect();
             news.hosted = Some(wire::HostedZones { zones });
         }
-        for item in told.records.diff(&self.records) {
+        for item in reported.records.diff(&self.records) {
             match item {
                 DiffItem::Add(key, set) | DiffItem::Update { new: (key, set), .. } => {
-                    news.records.push(served(key, set));
+                    news.records.push(wire_record(key, set));
                 }
-                DiffItem::Remove(key, set) => news.gone_records.push(identity(key, set)),
+                DiffItem::Remove(key, set) => news.gone_records.push(record_identity(key, set)),
             }
         }
     }
 }
 
-fn visible(zone: &Zone, region: &str) -> Option<wire::HostedZone> {
+fn visible_zone(zone: &Zone, region: &str) -> Option<wire::HostedZone> {
     let default = subnet::id("vpc", region);
     let here = zone.vpcs.iter().filter(|vpc| vpc.region == region);
     let vpc_ids: Vec<String> =
@@ -56,17 +56,17 @@ fn visible(zone: &Zone, region: &str) -> Option<wire::HostedZone> {
     })
 }
 
-fn identity(key: &Key, set: &RecordSet) -> wire::HostedRecord {
+fn record_identity(key: &Key, set: &RecordSet) -> wire::HostedRecord {
     wire::HostedRecord {
         zone_id: key.0.clone(),
-        name: record::plain(set.name()),
-        kind: record::number(set.r#type()).unwrap_or_default().into(),
+        name: record::normalize(set.name()),
+        kind: record::type_number(set.r#type()).unwrap_or_default().into(),
         set_identifier: set.set_identifier().to_owned(),
         ..wire::HostedRecord::default()
     }
 }
 
-fn served(key: &Key, set: &RecordSet) -> wire::HostedRecord {
+fn wire_record(key: &Key, set: &RecordSet) -> wire::HostedRecord {
     let values = || set.resource_records.iter().map(|one| one.value());
     let alias = set.alias_target.as_ref().map(|alias| alias.dns_name());
     // CDK and the AWS console put this prefix before the name of a load balancer.
@@ -74,10 +74,10 @@ fn served(key: &Key, set: &RecordSet) -> wire::HostedRecord {
     let target = alias.or_else(|| values().next().filter(|_| set.r#type() == "CNAME"));
     wire::HostedRecord {
         ttl_s: u32::try_from(set.ttl()).unwrap_or_default(),
-        values: values().filter_map(|value| record::data(set.r#type(), value)).collect(),
-        target: target.map(|name| record::plain(name.trim())).unwrap_or_default(),
+        values: values().filter_map(|value| record::encode_rdata(set.r#type(), value)).collect(),
+        target: target.map(|name| record::normalize(name.trim())).unwrap_or_default(),
         is_alias: alias.is_some(),
         weight: set.weight.and_then(|weight| u32::try_from(weight).ok()),
-        ..identity(key, set)
+        ..record_identity(key, set)
     }
 }

@@ -63,7 +63,7 @@ impl Tables {
                 let upload = write.object.upload_id.as_ref().map(|id| bucket.upload(id)).transpose()?;
                 let replaced = bucket.objects.get(&write.key).map_or(0, |old| object_bytes(&write.key, old));
                 let freed = replaced + upload.map_or(0, upload_bytes);
-                self.check_room(object_bytes(&write.key, &write.object).saturating_sub(freed))
+                self.check_index_limit(object_bytes(&write.key, &write.object).saturating_sub(freed))
             }
             Action::DeleteObjects { keys, if_match } => {
                 let bucket = found?;
@@ -71,18 +71,18 @@ impl Tables {
             }
             Action::TagObject { key, tags } => {
                 let old = pair_bytes(&found?.object(key)?.attributes.tags);
-                self.check_room(pair_bytes(tags).saturating_sub(old))
+                self.check_index_limit(pair_bytes(tags).saturating_sub(old))
             }
             Action::CreateUpload { upload, .. } => {
                 if found?.uploads.len() >= UPLOADS {
                     let text = format!("A bucket can have at most {UPLOADS} multipart uploads in progress.");
                     return Err(ApiError::new(Exception::LimitExceeded, text));
                 }
-                self.check_room(upload_bytes(upload))
+                self.check_index_limit(upload_bytes(upload))
             }
             Action::PutPart { id, number, part } => {
                 found?.upload(id)?.check_part(*number, part.part.size)?;
-                self.check_room(PART_ENTRY_BYTES)
+                self.check_index_limit(PART_ENTRY_BYTES)
             }
             Action::ExpireObjects(_) | Action::AbortUploads(_) => found.map(drop),
         }
@@ -100,7 +100,7 @@ impl Tables {
         Ok(())
     }
 
-    pub(super) fn check_room(&self, more: usize) -> Result<(), ApiError> {
+    pub(super) fn check_index_limit(&self, more: usize) -> Result<(), ApiError> {
         let used: usize = self.buckets.values().map(|bucket| bucket.index_bytes).sum();
         if more > 0 && used + more > INDEX_BYTES {
             let text = format!(

@@ -34,12 +34,12 @@ pub const RULE_ID_BYTES: usize = 255;
 pub const KEYS_PER_CALL: usize = 1_000;
 // Not in the manual.
 /// The maximum number of expired objects that one command deletes.
-pub const EXPIRED_AT_ONCE: usize = 200;
+pub const EXPIRATIONS_PER_COMMAND: usize = 200;
 /// The maximum number of multipart uploads in progress per bucket.
 pub const UPLOADS: usize = 1_000;
 /// The highest part number. Source: S3.
 pub const PART_NUMBER: u32 = 10_000;
 /// The minimum size of every part of an upload except the last. Source: S3.
-pub const SMALLEST_PART_BYTES: u64 = 5 << 20;
+pub const MIN_PART_BYTES: u64 = 5 << 20;
 /// How long an unfinished multipart upload is retained, unless a lifecycle rule sets a different period.
-pub const UPLOAD_LIFE: Duration = Duration::from_secs(24 * 3_600);
+pub const UPLOAD_RETENTION: Duration = Duration::from_secs(24 * 3_600);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use berth_proto::s3::v1 as pb;
 
-use super::limits::{EXPIRED_AT_ONCE, UPLOAD_LIFE};
+use super::limits::{EXPIRATIONS_PER_COMMAND, UPLOAD_RETENTION};
 use super::{Action, Bucket, Command, Upload};
 use crate::core::time::Timestamp;
 use crate::ecs::limits::COMMANDS_PER_PLAN;
@@ -27,7 +27,8 @@ fn abandoned(bucket: &Bucket, now: Timestamp) -> Option<Action> {
     let is_due = |upload: &Upload| {
         let days =
             rules(bucket, &upload.request.key).filter_map(|rule| rule.abort_incomplete_upload_days).min();
-        now >= days.map_or_else(|| upload.created_at.plus(UPLOAD_LIFE), |days| due(upload.created_at, days))
+        now >= days
+            .map_or_else(|| upload.created_at.plus(UPLOAD_RETENTION), |days| due(upload.created_at, days))
     };
     let ids = bucket.uploads.iter().filter(|(_, upload)| is_due(upload)).map(|(id, _)| id.clone());
     let ids: Vec<_> = ids.collect();
@@ -41,8 +42,10 @@ fn expired(bucket: &Bucket, now: Timestamp) -> Option<Action> {
             .filter_map(|rule| rule.expiration_days)
             .any(|days| now >= due(object.modified_at, days))
     });
-    let keys: Vec<_> =
-        objects.take(EXPIRED_AT_ONCE).map(|(key, object)| (key.clone(), object.modified_at)).collect();
+    let keys: Vec<_> = objects
+        .take(EXPIRATIONS_PER_COMMAND)
+        .map(|(key, object)| (key.clone(), object.modified_at))
+        .collect();
     (!keys.is_empty()).then_some(Action::ExpireObjects(keys))
 }
 

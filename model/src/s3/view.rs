@@ -5,7 +5,7 @@ use crate::state::Installation;
 
 /// An S3 object that was looked up by ARN, with its bucket.
 #[derive(Clone, Copy, Debug)]
-pub struct Located<'a> {
+pub struct ObjectRef<'a> {
     pub bucket_name: &'a str,
     pub key: &'a str,
     pub bucket: &'a Bucket,
@@ -27,8 +27,8 @@ pub fn arn(path: &str, deployment: &Installation) -> String {
 }
 
 /// Looks up an object by its ARN, `arn:PARTITION:s3:::BUCKET/KEY`.
-pub fn locate<'a>(arn: &'a str, deployment: &'a Installation) -> Option<Located<'a>> {
+pub fn locate<'a>(arn: &'a str, deployment: &'a Installation) -> Option<ObjectRef<'a>> {
     let (bucket_name, key) = arn.splitn(6, ':').nth(5)?.split_once('/')?;
     let bucket = deployment.s3.bucket(bucket_name).ok()?;
-    Some(Located { bucket_name, key, bucket, object: bucket.object(key).ok()? })
+    Some(ObjectRef { bucket_name, key, bucket, object: bucket.object(key).ok()? })
 }

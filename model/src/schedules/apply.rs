@@ -5,12 +5,12 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::run::{History, Run, RunPolicy, Status};
-use super::{Advance, Attempt, Command, DEFAULT_GROUP, JobKey, Schedule};
+use super::{Attempt, Command, DEFAULT_GROUP, HistoryUpdate, JobKey, Schedule};
 use crate::apply::{APPLIED, Context, gone};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
 use crate::core::id::Generation;
-use crate::events::inbox::{Fact, Kind};
+use crate::events::inbox::{EventPayload, Kind};
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     let tables = &mut context.state.schedules;
@@ -79,22 +79,25 @@ fn put(context: &mut Context<'_>, schedule: &Schedule) -> Result<(), Rejection> 
 
 fn delete(context: &mut Context<'_>, schedule: &Schedule) {
     context.state.schedules.schedules.remove(&(schedule.group.clone(), schedule.name.clone()));
-    context.state.events.outbox.forget(&schedule.origin());
+    context.state.events.outbox.remove_origin(&schedule.origin());
     touch(context, &schedule.key());
 }
 
-fn advance_runs(context: &mut Context<'_>, advance: &Advance) -> Result<(), Rejection> {
-    let (job, now) = (&advance.job, context.now);
-    check(advance.generation, context.state.schedules.history(job).map_or(0, |history| history.generation))?;
+fn advance_runs(context: &mut Context<'_>, history_update: &HistoryUpdate) -> Result<(), Rejection> {
+    let (job, now) = (&history_update.job, context.now);
+    check(
+        history_update.generation,
+        context.state.schedules.history(job).map_or(0, |history| history.generation),
+    )?;
     let history = touch(context, job);
-    history.fired_through = advance.fired_through;
-    if !advance.is_deleted && history.deleted_at.is_some() {
+    history.fired_through = history_update.fired_through;
+    if !history_update.is_deleted && history.deleted_at.is_some() {
         history.policy = RunPolicy::default();
     }
-    history.deleted_at = history.deleted_at.or(Some(now)).filter(|_| advance.is_deleted);
+    history.deleted_at = history.deleted_at.or(Some(now)).filter(|_| history_update.is_deleted);
     let mut failures = Vec::new();
-    for run in &advance.runs {
-        if run.status.is_failure() && !advance.is_deleted {
+    for run in &history_update.runs {
+        if run.status.is_failure() && !history_update.is_deleted {
             let mut ended = history
                 .runs
                 .values()
@@ -105,18 +108,18 @@ fn advance_runs(context: &mut Context<'_>, advance: &Advance) -> Result<(), Reje
         history.put(run.clone());
     }
     for (run, is_repeated) in failures {
-        announce(context, job, run, is_repeated);
+        report_run(context, job, run, is_repeated);
     }
-    for (origin, delivery) in &advance.deliveries {
+    for (origin, delivery) in &history_update.deliveries {
         if let Err(problem) = context.state.events.outbox.enqueue(origin, delivery.clone(), now) {
             let attempt = Attempt::Failed { code: problem.code, message: problem.message };
-            context.state.schedules.settle(origin, &delivery.token, attempt, now);
+            context.state.schedules.record_attempt(origin, &delivery.token, attempt, now);
         }
     }
     Ok(())
 }
 
-fn announce(context: &mut Context<'_>, job: &JobKey, run: &Run, is_repeated: bool) {
+fn report_run(context: &mut Context<'_>, job: &JobKey, run: &Run, is_repeated: bool) {
     let resources = vec![job.arn(context.state.scope())];
     context.state.events.emit(Kind::Notice, context.revision, context.now, || {
         let detail = json!({
@@ -129,6 +132,10 @@ fn announce(context: &mut Context<'_>, job: &JobKey, run: &Run, is_repeated: boo
             "exitCode": run.exit_code,
             "taskArns": run.tasks,
         });
-        Fact::Notice { detail_type: "Scheduled Run Failed".to_owned(), resources, detail: detail.to_string() }
+        EventPayload::Notice {
+            detail_type: "Scheduled Run Failed".to_owned(),
+            resources,
+            detail: detail.to_string(),
+        }
     });
 }

@@ -11,7 +11,7 @@ use super::limits::{
 };
 use super::run::{History, Overlap, Run, Status};
 use super::view::{self, Job, Source};
-use super::{Advance, Command as Change, JobKey};
+use super::{Command as Change, HistoryUpdate, JobKey};
 use crate::command::Command;
 use crate::core::arn::fnv128;
 use crate::core::time::Timestamp;
@@ -55,7 +55,7 @@ pub fn plan(view: &State, key: &JobKey, now: Timestamp) -> Plan {
     let mut round = Round { view, history, now, fired_through, runs, deliveries: Vec::new(), plan };
     let has_more = job.as_ref().is_some_and(|job| !job.is_enabled || round.fire(job));
     for run in round.runs.values_mut().filter(|run| run.attempts > 0) {
-        invoke::note_dropped(run, job.as_ref(), view);
+        invoke::fail_if_dropped(run, job.as_ref(), view);
         follow::follow(run, history.policy, view, now, &mut round.plan);
     }
     round.start_due(job.as_ref());
@@ -65,7 +65,7 @@ pub fn plan(view: &State, key: &JobKey, now: Timestamp) -> Plan {
     let is_deleted = job.is_none();
     if !runs.is_empty() || is_deleted != history.deleted_at.is_some() {
         let (job, generation) = (key.clone(), history.generation);
-        let advance = Advance { job, generation, fired_through, is_deleted, runs, deliveries };
+        let advance = HistoryUpdate { job, generation, fired_through, is_deleted, runs, deliveries };
         // Record the runs before stopping their tasks, so that a new leader knows why the tasks were stopped.
         plan.commands.insert(0, Command::Schedules(Box::new(Change::Advance(advance))));
     } else if !has_more && history.active().next().is_none() {
@@ -108,8 +108,8 @@ impl Round<'_> {
     fn fire(&mut self, job: &Job<'_>) -> bool {
         let mut times = match job.timing.times(self.fired_through) {
             Ok(times) => times.peekable(),
-            Err(mistake) => {
-                self.plan.notes.push(mistake.to_string());
+            Err(error) => {
+                self.plan.notes.push(error.to_string());
                 return true;
             }
         };
@@ -122,7 +122,7 @@ impl Round<'_> {
             // already have started that run.
             let is_before_restore = self.view.restored_at().is_some_and(|restored_at| time <= restored_at);
             if now.since(time) > limit || is_before_restore {
-                self.miss(time, if time <= job.timing.since { PAST } else { MISSED });
+                self.record_missed(time, if time <= job.timing.since { PAST } else { MISSED });
             } else {
                 self.add(job, time);
             }
@@ -136,7 +136,7 @@ impl Round<'_> {
     }
 
     /// Records a missed fire time. Consecutive missed fire times share one entry in the history.
-    fn miss(&mut self, time: Timestamp, cause: &str) {
+    fn record_missed(&mut self, time: Timestamp, cause: &str) {
         let id = self.next_id();
         let previous =
             self.runs.get(&(id - 1)).or_else(|| self.history.runs.get(&(id - 1)).map(AsRef::as_ref));

@@ -159,11 +159,13 @@ impl History {
 
     /// Records the result of an attempt of the delivery with this token. Returns whether a run was waiting for that
     /// delivery.
-    pub(crate) fn settle(&mut self, token: &str, attempt: Attempt, now: Timestamp) -> bool {
+    pub(crate) fn record_attempt(&mut self, token: &str, attempt: Attempt, now: Timestamp) -> bool {
         let found = self.active().find(|run| run.pending.iter().any(|pending| pending == token));
         let Some(mut run) = found.cloned() else { return false };
         match attempt {
-            Attempt::Retrying { message, .. } => run.reason = shortened(&format!("Retrying: {message}")),
+            Attempt::Retrying { message, .. } => {
+                run.reason = truncate_reason(&format!("Retrying: {message}"))
+            }
             Attempt::Delivered { task_arns } => {
                 run.pending.retain(|pending| pending != token);
                 run.tasks.extend(task_arns);
@@ -171,7 +173,7 @@ impl History {
             }
             Attempt::Failed { code, message } => {
                 run.pending.retain(|pending| pending != token);
-                run.verdict.get_or_insert_with(|| (Status::of_failure(&code), shortened(&message)));
+                run.verdict.get_or_insert_with(|| (Status::of_failure(&code), truncate_reason(&message)));
             }
         }
         self.generation += 1;
@@ -208,7 +210,7 @@ impl Run {
 
     pub(crate) fn end(&mut self, status: Status, reason: &str, now: Timestamp) {
         (self.status, self.reason, self.ended_at, self.verdict) =
-            (status, shortened(reason), Some(now), None);
+            (status, truncate_reason(reason), Some(now), None);
     }
 }
 
@@ -268,6 +270,6 @@ impl Status {
     }
 }
 
-pub(crate) fn shortened(reason: &str) -> String {
+pub(crate) fn truncate_reason(reason: &str) -> String {
     reason.chars().take(REASON_LENGTH).collect()
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::schedule::{Mistake, Schedule};
+use crate::core::schedule::{ParseScheduleError, Schedule};
 use crate::core::time::Timestamp;
 
 const INSTANT: Duration = Duration::from_millis(1);
@@ -30,7 +30,10 @@ pub struct Timing {
 
 impl Timing {
     /// Returns the fire times after `after`, or all fire times if `after` is `None`.
-    pub fn times(&self, after: Option<Timestamp>) -> Result<impl Iterator<Item = Timestamp>, Mistake> {
+    pub fn times(
+        &self,
+        after: Option<Timestamp>,
+    ) -> Result<impl Iterator<Item = Timestamp>, ParseScheduleError> {
         let schedule = Schedule::parse(&self.expression, &self.zone)?;
         let first = self.next(&schedule, after);
         Ok(std::iter::successors(first, move |time| self.next(&schedule, Some(*time))))

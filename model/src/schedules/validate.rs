@@ -14,7 +14,7 @@ use crate::core::page::{self, DEFAULT_RESULTS, Order};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided};
+use crate::validate::{Accepted, Admission, MaybeAccepted};
 
 pub mod group;
 pub mod job;
@@ -40,13 +40,13 @@ pub fn create(
     request: &pb::CreateScheduleRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let (group, name) = (group_name(request.group_name()), request.name());
     let arn = JobKey::Schedule(group.to_owned(), name.to_owned()).arn(view.scope());
     if let Some(known) = view.schedules.schedule(group, name) {
         let is_retry =
             !request.client_token().is_empty() && request.client_token() == known.spec.client_token();
-        return if is_retry { Ok((arn, None)) } else { Err(exists(name)) };
+        return if is_retry { Ok((arn, None)) } else { Err(already_exists(name)) };
     }
     target::require_role(request.target.as_ref())?;
     let schedule = build(request.clone(), None, FirstRun::Now, view, admission.now)?;
@@ -117,7 +117,7 @@ pub fn list(request: &pb::ListSchedulesRequest, view: &State) -> Result<pb::List
             && fits(request.state(), it.spec.state())
             && it.name.starts_with(request.name_prefix())
     });
-    let page = bounds.cut(matching, Order::Ascending, |it| format!("{}/{}", it.group, it.name));
+    let page = bounds.paginate(matching, Order::Ascending, |it| format!("{}/{}", it.group, it.name));
     let summary = |it: &Arc<Schedule>| pb::ScheduleSummary {
         arn: Some(it.key().arn(view.scope())),
         name: Some(it.name.clone()),
@@ -235,7 +235,7 @@ fn timing(
         origin: start.unwrap_or(soon),
         since: now,
     };
-    let next = timing.times(None).map_err(|mistake| invalid(format!("Invalid schedule: {mistake}.")))?.next();
+    let next = timing.times(None).map_err(|error| invalid(format!("Invalid schedule: {error}.")))?.next();
     // The AWS API accepts a one-time schedule in the past.
     let next = next.filter(|next| first_run == FirstRun::Now || now.since(*next) <= ALWAYS_RUNS_WITHIN);
     if start.zip(timing.end).is_some_and(|(start, end)| end <= start) {
@@ -273,7 +273,7 @@ fn one_of(field: &str, value: &str, allowed: &[&str]) -> Result<(), ApiError> {
     Err(invalid(format!("{field} must be one of {}.", names.join(", "))))
 }
 
-fn exists(name: &str) -> ApiError {
+fn already_exists(name: &str) -> ApiError {
     ApiError::new(Exception::Conflict, format!("Schedule {name} already exists."))
 }
 

@@ -23,7 +23,7 @@ pub mod explain;
 
 /// The result of validating a request that drains, interrupts or describes instances.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Drained {
+pub struct DrainResult {
     /// The instances that were found, in the order of the request.
     pub ids: Vec<InstanceId>,
     /// One failure for each instance that is missing or inactive.
@@ -37,7 +37,7 @@ pub fn drain(
     request: &scheduler::DrainInstancesRequest,
     view: &State,
     admission: &mut Admission,
-) -> Result<Drained, ApiError> {
+) -> Result<DrainResult, ApiError> {
     let cluster = &cluster(&request.cluster, view)?;
     check_names("Container instances", &request.container_instances, NAMES_PER_DESCRIBE)?;
     let (ids, failures) = find(&request.container_instances, cluster, view)?;
@@ -56,7 +56,7 @@ pub fn drain(
         command = Command::Together(std::iter::once(command).chain(moves).collect());
     }
     let command = (!ids.is_empty()).then_some(command);
-    Ok(Drained { ids, failures, command })
+    Ok(DrainResult { ids, failures, command })
 }
 
 /// Validates an `InterruptInstances` request.
@@ -64,7 +64,7 @@ pub fn interrupt(
     request: &scheduler::InterruptInstancesRequest,
     view: &State,
     admission: &Admission,
-) -> Result<Drained, ApiError> {
+) -> Result<DrainResult, ApiError> {
     let cluster = &cluster(&request.cluster, view)?;
     check_names("Container instances", &request.container_instances, NAMES_PER_DESCRIBE)?;
     let (ids, failures) = find(&request.container_instances, cluster, view)?;
@@ -83,14 +83,14 @@ pub fn interrupt(
             begun.map(|id| (*id, Interruption { since: begin(id), by_hours: false }.attributes())).collect();
         (!begun.is_empty()).then_some(Command::PutAttributes(begun))
     };
-    Ok(Drained { ids, failures, command })
+    Ok(DrainResult { ids, failures, command })
 }
 
 /// Returns the instances for a `DescribeDrains` request: those it names, or else all draining instances of the cluster.
 pub fn describe_drains(
     request: &scheduler::DescribeDrainsRequest,
     view: &State,
-) -> Result<Drained, ApiError> {
+) -> Result<DrainResult, ApiError> {
     let cluster = &cluster(&request.cluster, view)?;
     let (ids, failures) = if request.container_instances.is_empty() {
         let instances = view.instances_in(cluster);
@@ -100,7 +100,7 @@ pub fn describe_drains(
         check_names("Container instances", &request.container_instances, NAMES_PER_DESCRIBE)?;
         find(&request.container_instances, cluster, view)?
     };
-    Ok(Drained { ids, failures, command: None })
+    Ok(DrainResult { ids, failures, command: None })
 }
 
 /// Validates a `Rebalance` request. Returns the cluster and the service, which is `None` for all services of the

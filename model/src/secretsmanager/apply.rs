@@ -84,7 +84,7 @@ pub(crate) fn set_policy(context: &mut Context<'_>, change: &SetSecretPolicy) ->
 }
 
 /// Permanently deletes secrets whose recovery window has ended. Skips a secret that was restored in the meantime.
-pub(crate) fn forget(context: &mut Context<'_>, names: &[String]) {
+pub(crate) fn purge(context: &mut Context<'_>, names: &[String]) {
     for name in names {
         let deleted = context.state.secrets.get(name).and_then(|secret| secret.delete_at);
         if deleted.is_some_and(|at| at <= context.now) {

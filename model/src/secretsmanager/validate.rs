@@ -14,7 +14,7 @@ use crate::secretsmanager::command::{ChangeSecret, Deletion};
 use crate::secretsmanager::limits::{SECRET_BYTES, SECRETS};
 use crate::secretsmanager::{CURRENT, Secret, SecretVersion};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted};
 
 mod filter;
 pub mod password;
@@ -38,14 +38,14 @@ const STAGES: usize = 20;
 const BATCH: usize = 20;
 
 /// A request's secret value, encrypted for storage.
-pub struct Sealed<'a> {
+pub struct SealedValue<'a> {
     /// The ciphertext. `None` if the request has no value.
     pub value: Option<&'a [u8]>,
     /// Whether the value is binary data, encoded as Base64.
     pub is_binary: bool,
     /// Returns whether a stored version holds the same value as the request. The handler supplies this function,
     /// because the comparison needs the encryption key.
-    pub is_in: &'a dyn Fn(&SecretVersion) -> bool,
+    pub matches_version: &'a dyn Fn(&SecretVersion) -> bool,
 }
 
 /// Returns the ARN of a secret.
@@ -79,7 +79,7 @@ pub fn name(reference: &str, view: &State) -> Result<String, ApiError> {
 }
 
 /// Looks up a secret, and returns an error if it is scheduled for deletion.
-fn usable<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Secret>, ApiError> {
+fn find_usable<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Secret>, ApiError> {
     let secret = find(reference, view)?;
     if secret.delete_at.is_none() {
         return Ok(secret);
@@ -91,10 +91,10 @@ fn usable<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Secret>, ApiEr
 /// Validates a `CreateSecret` request. Returns the secret's name and the id of its first version, if any.
 pub fn create(
     request: &pb::CreateSecretRequest,
-    sealed: &Sealed<'_>,
+    sealed_value: &SealedValue<'_>,
     view: &State,
     admission: &mut Admission,
-) -> Decided<(String, Option<String>)> {
+) -> MaybeAccepted<(String, Option<String>)> {
     let name = request.name();
     check_name(name)?;
     if !request.add_replica_regions.is_empty() {
@@ -110,7 +110,7 @@ pub fn create(
             let text = "You can't create this secret because a secret with this name is already scheduled for deletion.";
             return Err(ApiError::new(Exception::InvalidRequest, text));
         }
-        if let Ok(Some(id)) = repeated(known, token, sealed, view) {
+        if let Ok(Some(id)) = retried_version(known, token, sealed_value, view) {
             return Ok(((name.to_owned(), Some(id)), None));
         }
         let text = format!("The operation failed because the secret {name} already exists.");
@@ -120,7 +120,7 @@ pub fn create(
         let text = format!("The limit of {SECRETS} secrets is reached.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
-    let version = version(sealed, token, &[], admission);
+    let version = version(sealed_value, token, &[], admission);
     let id = version.as_ref().map(|version| version.id.clone());
     let change = ChangeSecret {
         name: name.to_owned(),
@@ -138,20 +138,20 @@ pub fn create(
 /// Validates a `PutSecretValue` request. Returns the secret's name and the version id.
 pub fn put(
     request: &pb::PutSecretValueRequest,
-    sealed: &Sealed<'_>,
+    sealed_value: &SealedValue<'_>,
     view: &State,
     admission: &mut Admission,
-) -> Decided<(String, String)> {
-    let secret = usable(request.secret_id(), view)?;
+) -> MaybeAccepted<(String, String)> {
+    let secret = find_usable(request.secret_id(), view)?;
     check_value(request.secret_string.as_deref(), request.secret_binary.as_deref())?;
-    if sealed.value.is_none() {
+    if sealed_value.value.is_none() {
         return Err(ApiError::invalid("You must provide either SecretString or SecretBinary."));
     }
     if request.version_stages.len() > STAGES {
         return Err(ApiError::invalid(format!("A version can have at most {STAGES} staging labels.")));
     }
     let token = request.client_request_token.as_deref();
-    if let Some(id) = repeated(secret, token, sealed, view)? {
+    if let Some(id) = retried_version(secret, token, sealed_value, view)? {
         return Ok(((secret.name.clone(), id), None));
     }
     let (mut stages, mut seen) = (request.version_stages.clone(), std::collections::BTreeSet::new());
@@ -160,31 +160,31 @@ pub fn put(
         // The first version always gets `AWSCURRENT`, in addition to the requested labels.
         stages.push(CURRENT.to_owned());
     }
-    let version = version(sealed, token, &stages, admission);
+    let version = version(sealed_value, token, &stages, admission);
     let id = version.as_ref().map(|version| version.id.clone()).unwrap_or_default();
-    let change = ChangeSecret { version, ..unchanged(secret) };
+    let change = ChangeSecret { version, ..empty_change(secret) };
     Ok(((secret.name.clone(), id), Some(Command::ChangeSecret(Box::new(change)))))
 }
 
 /// Validates an `UpdateSecret` request. Returns the secret's name and, if the request has a value, the version id.
 pub fn update(
     request: &pb::UpdateSecretRequest,
-    sealed: &Sealed<'_>,
+    sealed_value: &SealedValue<'_>,
     view: &State,
     admission: &mut Admission,
 ) -> Accepted<(String, Option<String>)> {
-    let secret = usable(request.secret_id(), view)?;
+    let secret = find_usable(request.secret_id(), view)?;
     check_type(request.r#type())?;
     check_value(request.secret_string.as_deref(), request.secret_binary.as_deref())?;
     let token = request.client_request_token.as_deref();
-    let known = repeated(secret, token, sealed, view)?;
-    let version = if known.is_some() { None } else { version(sealed, token, &[], admission) };
+    let known = retried_version(secret, token, sealed_value, view)?;
+    let version = if known.is_some() { None } else { version(sealed_value, token, &[], admission) };
     let id = known.or_else(|| version.as_ref().map(|version| version.id.clone()));
     let change = ChangeSecret {
         description: request.description.clone(),
         key_id: request.kms_key_id.clone(),
         version,
-        ..unchanged(secret)
+        ..empty_change(secret)
     };
     Ok(((secret.name.clone(), id), Command::ChangeSecret(Box::new(change))))
 }
@@ -196,7 +196,7 @@ pub fn delete(
     request: &pb::DeleteSecretRequest,
     view: &State,
     admission: &Admission,
-) -> Decided<(String, String, Timestamp)> {
+) -> MaybeAccepted<(String, String, Timestamp)> {
     if request.force_delete_without_recovery() && request.recovery_window_in_days.is_some() {
         let text = "You can't use ForceDeleteWithoutRecovery in conjunction with RecoveryWindowInDays.";
         return Err(ApiError::invalid(text));
@@ -221,7 +221,7 @@ pub fn delete(
         }
         found => found?,
     };
-    let change = ChangeSecret { deletion: Some(Deletion::At(at)), ..unchanged(secret) };
+    let change = ChangeSecret { deletion: Some(Deletion::At(at)), ..empty_change(secret) };
     let subject = (arn(secret, view.scope()), secret.name.clone(), at);
     Ok((subject, Some(Command::ChangeSecret(Box::new(change)))))
 }
@@ -229,7 +229,7 @@ pub fn delete(
 /// Validates a `RestoreSecret` request.
 pub fn restore(request: &pb::RestoreSecretRequest, view: &State) -> Accepted<String> {
     let secret = find(request.secret_id(), view)?;
-    let change = ChangeSecret { deletion: Some(Deletion::Never), ..unchanged(secret) };
+    let change = ChangeSecret { deletion: Some(Deletion::Never), ..empty_change(secret) };
     Ok((secret.name.clone(), Command::ChangeSecret(Box::new(change))))
 }
 
@@ -238,7 +238,7 @@ pub fn value<'a>(
     request: &pb::GetSecretValueRequest,
     view: &'a State,
 ) -> Result<(&'a Arc<Secret>, &'a SecretVersion), ApiError> {
-    let secret = usable(request.secret_id(), view)?;
+    let secret = find_usable(request.secret_id(), view)?;
     let id = request.version_id.as_deref().filter(|id| !id.is_empty());
     let stage = request.version_stage.as_deref().filter(|stage| !stage.is_empty());
     let version = secret.version(id, stage).ok_or_else(|| {
@@ -253,13 +253,13 @@ pub fn value<'a>(
 }
 
 /// Returns the secrets for a `BatchGetSecretValue` request: the ids that it lists, or the names that match its filters.
-pub fn batch(request: &pb::BatchGetSecretValueRequest, view: &State) -> Listed<String> {
+pub fn batch(request: &pb::BatchGetSecretValueRequest, view: &State) -> ListResult<String> {
     let (named, filters) = (&request.secret_id_list, &request.filters);
     if named.is_empty() == filters.is_empty() {
         return Err(ApiError::invalid("You must include Filters or SecretIdList, but not both."));
     }
     let most = i32::try_from(BATCH).unwrap_or(i32::MAX);
-    if named.len() > BATCH || request.max_results.is_some_and(|asked| asked > most) {
+    if named.len() > BATCH || request.max_results.is_some_and(|requested| requested > most) {
         return Err(ApiError::invalid(format!("At most {BATCH} secrets can be retrieved at once.")));
     }
     if !named.is_empty() {
@@ -277,16 +277,16 @@ pub fn batch(request: &pb::BatchGetSecretValueRequest, view: &State) -> Listed<S
 }
 
 /// Returns a page of secrets for a `ListSecrets` request.
-pub fn list(request: &pb::ListSecretsRequest, view: &State) -> Listed<Arc<Secret>> {
+pub fn list(request: &pb::ListSecretsRequest, view: &State) -> ListResult<Arc<Secret>> {
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
     filter::check(&request.filters)?;
     let is_shown = |secret: &&Arc<Secret>| {
         let is_there = request.include_planned_deletion() || secret.delete_at.is_none();
-        is_there && filter::pass(&request.filters, secret)
+        is_there && filter::matches_all(&request.filters, secret)
     };
     let found = view.secrets().filter(is_shown).cloned();
     let (order, by) = order(request)?;
-    Ok(bounds.cut(found, order, |secret| by(secret)))
+    Ok(bounds.paginate(found, order, |secret| by(secret)))
 }
 
 /// A function that returns a secret's sort key.
@@ -303,8 +303,8 @@ fn order(request: &pb::ListSecretsRequest) -> Result<(Order, SortKey), ApiError>
     };
     let by: SortKey = match request.sort_by() {
         "name" => |secret| secret.name.clone(),
-        "" | "created-date" => |secret| dated(secret.created_at, secret),
-        "last-changed-date" => |secret| dated(secret.changed_at, secret),
+        "" | "created-date" => |secret| time_sort_key(secret.created_at, secret),
+        "last-changed-date" => |secret| time_sort_key(secret.changed_at, secret),
         other => {
             let text = format!("SortBy must be created-date, last-changed-date or name, is {other}.");
             return Err(ApiError::invalid(text));
@@ -314,21 +314,21 @@ fn order(request: &pb::ListSecretsRequest) -> Result<(Order, SortKey), ApiError>
 }
 
 /// Returns a sort key that orders secrets by the time `at`, and then by name.
-fn dated(at: Timestamp, secret: &Secret) -> String {
+fn time_sort_key(at: Timestamp, secret: &Secret) -> String {
     format!("{:020} {}", at.unix_ms(), secret.name)
 }
 
 /// Detects a retried request, and returns the id of the version that the first attempt created. That id equals the
 /// request's client token. Returns an error if that version has a different value.
-fn repeated(
+fn retried_version(
     secret: &Secret,
     token: Option<&str>,
-    sealed: &Sealed<'_>,
+    sealed_value: &SealedValue<'_>,
     view: &State,
 ) -> Result<Option<String>, ApiError> {
-    let known = sealed.value.and(token).and_then(|token| secret.version(Some(token), None));
+    let known = sealed_value.value.and(token).and_then(|token| secret.version(Some(token), None));
     let Some(known) = known else { return Ok(None) };
-    if (sealed.is_in)(known) {
+    if (sealed_value.matches_version)(known) {
         return Ok(Some(known.id.clone()));
     }
     let text = format!(
@@ -340,7 +340,7 @@ fn repeated(
 }
 
 /// Returns an empty `ChangeSecret` for a secret, as a base for the fields that a request changes.
-fn unchanged(secret: &Secret) -> ChangeSecret {
+fn empty_change(secret: &Secret) -> ChangeSecret {
     ChangeSecret {
         name: secret.name.clone(),
         seen: secret.generation,
@@ -354,7 +354,7 @@ fn unchanged(secret: &Secret) -> ChangeSecret {
 }
 
 fn version(
-    sealed: &Sealed<'_>,
+    sealed: &SealedValue<'_>,
     token: Option<&str>,
     stages: &[String],
     admission: &mut Admission,

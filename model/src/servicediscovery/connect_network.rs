@@ -6,7 +6,7 @@ use crate::ec2::network::Block;
 
 /// The range of Service Connect virtual IPs. It is link-local, like the address of the task endpoint, and otherwise
 /// unused.
-pub const RANGE: Block = Block::around(Ipv4Addr::new(169, 254, 176, 0), 20);
+pub const RANGE: Block = Block::containing(Ipv4Addr::new(169, 254, 176, 0), 20);
 
 /// The address at which tasks reach their host's proxy, for listeners that are not bound to a specific address. It is
 /// the first address of `RANGE`, so it is never assigned to a Service Connect port.

@@ -67,7 +67,7 @@ pub fn merge_networks(known: &mut Vec<wire::AliasNetwork>, update: &wire::Names)
 
 /// Returns the key of the table entry that would hold `address` in the address set `id`.
 pub fn set_key(id: &str, address: Ipv4Addr) -> String {
-    format!("{id} {}", Block::around(address, SET_PREFIX).first())
+    format!("{id} {}", Block::containing(address, SET_PREFIX).first())
 }
 
 pub(super) fn record_key(record: &wire::HostedRecord) -> String {

@@ -13,9 +13,11 @@ use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
 use crate::core::time::Timestamp;
 use crate::ec2::subnet;
 use crate::servicediscovery::limits::NAMESPACES;
-use crate::servicediscovery::{self, Change, Kind, Name, Namespace, Operation, namespace_in_use, next_of};
+use crate::servicediscovery::{
+    self, Change, CloudMapService, Kind, Namespace, Operation, namespace_in_use, next_generation,
+};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided};
+use crate::validate::{Accepted, Admission, MaybeAccepted};
 
 pub mod describe;
 mod filter;
@@ -28,9 +30,9 @@ use filter::Filter;
 const SOA_TTL_S: u32 = 15;
 /// The maximum length of a description, and the page size of lists. Source: Cloud Map API.
 const DESCRIPTION_LENGTH: usize = 1_024;
-const PAGE: usize = 100;
+const PAGE_SIZE: usize = 100;
 /// How long clients can query an operation after it was performed.
-const OPERATION_MEMORY: std::time::Duration = std::time::Duration::from_secs(24 * 3_600);
+const OPERATION_RETENTION: std::time::Duration = std::time::Duration::from_secs(24 * 3_600);
 
 /// The fields of a request that creates a namespace of any type.
 #[derive(Clone, Debug)]
@@ -60,7 +62,7 @@ pub struct NamespaceUpdate<'a> {
 
 /// Validates a `CreateHttpNamespace`, `CreatePrivateDnsNamespace` or `CreatePublicDnsNamespace` request. Returns the
 /// operation id.
-pub fn create(new: &NewNamespace<'_>, view: &State, admission: &mut Admission) -> Decided<String> {
+pub fn create(new: &NewNamespace<'_>, view: &State, admission: &mut Admission) -> MaybeAccepted<String> {
     check_name(new.name, new.kind)?;
     check_description(new.description)?;
     let tables = view.discovery();
@@ -80,12 +82,12 @@ pub fn create(new: &NewNamespace<'_>, view: &State, admission: &mut Admission) -
     if tables.namespaces().count() >= NAMESPACES {
         return Err(too_many("namespaces", NAMESPACES));
     }
-    let (_, operation, command) = make(new, admission)?;
+    let (_, operation, command) = build(new, admission)?;
     Ok((operation, Some(command)))
 }
 
 /// Builds an HTTP namespace, which has no DNS records, and the command that creates it.
-pub(crate) fn make_http(
+pub(crate) fn build_http(
     name: &str,
     view: &State,
     admission: &mut Admission,
@@ -94,16 +96,19 @@ pub(crate) fn make_http(
         NewNamespace { kind: Kind::Http, name, request_id: "", description: "", tags: &[], properties: None };
     // The caller is another AWS service, which reports `InvalidParameterException` instead of Cloud Map's
     // `InvalidInput`.
-    let told = |error: ApiError| ApiError::invalid(error.message);
-    check_name(name, Kind::Http).map_err(told)?;
+    let reported = |error: ApiError| ApiError::invalid(error.message);
+    check_name(name, Kind::Http).map_err(reported)?;
     if view.discovery().namespaces().count() >= NAMESPACES {
         return Err(too_many("namespaces", NAMESPACES));
     }
-    make(&new, admission).map(|(namespace, _, command)| (namespace, command)).map_err(told)
+    build(&new, admission).map(|(namespace, _, command)| (namespace, command)).map_err(reported)
 }
 
 /// Builds a new namespace, and returns it with the operation id and the command that creates it.
-fn make(new: &NewNamespace<'_>, admission: &mut Admission) -> Result<(Namespace, String, Command), ApiError> {
+fn build(
+    new: &NewNamespace<'_>,
+    admission: &mut Admission,
+) -> Result<(Namespace, String, Command), ApiError> {
     let namespace = Namespace {
         id: id("ns", &mut admission.ids),
         name: new.name.to_owned(),
@@ -147,7 +152,7 @@ pub fn delete(
     admission: &mut Admission,
 ) -> Accepted<String> {
     let known = find(request.id(), view)?;
-    if view.discovery().names_in(&known.id).next().is_some() {
+    if view.discovery().services_in(&known.id).next().is_some() {
         return Err(namespace_in_use());
     }
     let done = operation("DELETE_NAMESPACE", [("NAMESPACE", known.id.clone())], admission);
@@ -168,7 +173,7 @@ pub fn get(request: &pb::GetNamespaceRequest, view: &State) -> Result<pb::Namesp
         service_count: summary.service_count,
         properties: summary.properties,
         create_date: summary.create_date,
-        creator_request_id: some(&found.request_id),
+        creator_request_id: non_empty(&found.request_id),
     })
 }
 
@@ -192,7 +197,7 @@ pub fn list(
         })
     };
     let found = view.discovery().namespaces().filter(matches).map(|namespace| summary(namespace, view));
-    cut(found, (request.next_token.as_deref(), request.max_results), |one| one.id().to_owned())
+    paginate(found, (request.next_token.as_deref(), request.max_results), |one| one.id().to_owned())
 }
 
 /// Returns the operation for a `GetOperation` request.
@@ -201,7 +206,7 @@ pub fn get_operation(
     view: &State,
     now: Timestamp,
 ) -> Result<pb::Operation, ApiError> {
-    let mut known = view.discovery().operations().filter(|done| now.since(done.at) < OPERATION_MEMORY);
+    let mut known = view.discovery().operations().filter(|done| now.since(done.at) < OPERATION_RETENTION);
     let found = known.find(|done| done.id == request.operation_id()).ok_or_else(|| {
         let text = format!("No operation with ID {} was found.", request.operation_id());
         ApiError::new(Exception::OperationNotFound, text)
@@ -244,11 +249,11 @@ pub fn list_operations(
             _ => filter.matches("SUCCESS") || filter.matches("SUCCEED"),
         })
     };
-    let known = view.discovery().operations().filter(|done| now.since(done.at) < OPERATION_MEMORY);
+    let known = view.discovery().operations().filter(|done| now.since(done.at) < OPERATION_RETENTION);
     let found = known
         .filter(matches)
         .map(|done| pb::OperationSummary { id: Some(done.id.clone()), status: Some("SUCCESS".to_owned()) });
-    cut(found, (request.next_token.as_deref(), request.max_results), |one| one.id().to_owned())
+    paginate(found, (request.next_token.as_deref(), request.max_results), |one| one.id().to_owned())
 }
 
 /// Validates a `TagResource` or `UntagResource` request.
@@ -260,39 +265,41 @@ pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) 
             ApiError::new(Exception::TooManyTagsOfResource, text)
         })
     };
-    let change = match tagged(arn, view)? {
-        Tagged::Namespace(known) => Change::PutNamespace(Box::new(Namespace {
+    let change = match tagged_resource(arn, view)? {
+        TaggedResource::Namespace(known) => Change::PutNamespace(Box::new(Namespace {
             tags: changed(&known.tags)?,
             generation: known.generation + 1,
             ..known.clone()
         })),
-        Tagged::Name(known) => {
-            Change::PutName(Box::new(Name { tags: changed(&known.tags)?, ..next_of(known) }))
-        }
+        TaggedResource::Service(known) => Change::PutName(Box::new(CloudMapService {
+            tags: changed(&known.tags)?,
+            ..next_generation(known)
+        })),
     };
     Ok(((), command(change, None)))
 }
 
 /// Returns the tags of a namespace or service for a `ListTagsForResource` request.
 pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
-    let tags = match tagged(arn, view)? {
-        Tagged::Namespace(known) => &known.tags,
-        Tagged::Name(known) => &known.tags,
+    let tags = match tagged_resource(arn, view)? {
+        TaggedResource::Namespace(known) => &known.tags,
+        TaggedResource::Service(known) => &known.tags,
     };
     let tag =
         |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };
     Ok(tags.iter().map(tag).collect())
 }
 
-enum Tagged<'a> {
+enum TaggedResource<'a> {
     Namespace(&'a Namespace),
-    Name(&'a Name),
+    Service(&'a CloudMapService),
 }
 
-fn tagged<'a>(arn: &str, view: &'a State) -> Result<Tagged<'a>, ApiError> {
+fn tagged_resource<'a>(arn: &str, view: &'a State) -> Result<TaggedResource<'a>, ApiError> {
     let (tables, scope) = (view.discovery(), view.scope());
-    let namespace = tables.namespaces().find(|namespace| namespace.arn(scope) == arn).map(Tagged::Namespace);
-    namespace.or_else(|| tables.registry(arn, scope).map(Tagged::Name)).ok_or_else(|| {
+    let namespace =
+        tables.namespaces().find(|namespace| namespace.arn(scope) == arn).map(TaggedResource::Namespace);
+    namespace.or_else(|| tables.registry(arn, scope).map(TaggedResource::Service)).ok_or_else(|| {
         ApiError::new(Exception::ResourceNotFound, format!("The resource {arn} can't be found."))
     })
 }
@@ -365,7 +372,7 @@ fn ttl(of: &str, given: i64) -> Result<u32, ApiError> {
 }
 
 fn summary(namespace: &Namespace, view: &State) -> pb::NamespaceSummary {
-    let names = view.discovery().names_in(&namespace.id).count();
+    let names = view.discovery().services_in(&namespace.id).count();
     let dns_properties = namespace.kind.has_records().then(|| pb::DnsProperties {
         // No Route 53 zone exists for a namespace, but clients expect a zone id, so derive one.
         hosted_zone_id: Some(namespace.id.replace("ns-", "Z").to_uppercase()),
@@ -377,7 +384,7 @@ fn summary(namespace: &Namespace, view: &State) -> pb::NamespaceSummary {
         resource_owner: Some(view.scope().account.clone()),
         name: Some(namespace.name.clone()),
         r#type: Some(namespace.kind.as_str().to_owned()),
-        description: some(&namespace.description),
+        description: non_empty(&namespace.description),
         service_count: i32::try_from(names).ok(),
         properties: Some(pb::NamespaceProperties {
             // The Terraform provider reads `DnsProperties` for every namespace type, and crashes if it is absent.
@@ -400,17 +407,17 @@ fn operation<const N: usize>(
     admission: &mut Admission,
 ) -> Operation {
     let targets = targets.into_iter().map(|(kind, id)| (kind.to_owned(), id));
-    let id = format!("{}-{}", letters(&mut admission.ids, 26), letters(&mut admission.ids, 8));
+    let id = format!("{}-{}", random_letters(&mut admission.ids, 26), random_letters(&mut admission.ids, 8));
     Operation { id, kind: kind.to_owned(), at: admission.now, targets: targets.collect() }
 }
 
 /// Generates a random id such as `ns-` followed by 16 letters and digits. Ids must never be reused, because clients
 /// store them.
 pub(crate) fn id(kind: &str, ids: &mut Ids) -> String {
-    format!("{kind}-{}", letters(ids, 16))
+    format!("{kind}-{}", random_letters(ids, 16))
 }
 
-fn letters(ids: &mut Ids, count: usize) -> String {
+fn random_letters(ids: &mut Ids, count: usize) -> String {
     const ALL: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
     let mut number = ids.number();
     let mut next = || {
@@ -430,19 +437,23 @@ fn id_of<'a>(kind: &str, reference: &'a str) -> Result<&'a str, ApiError> {
 }
 
 fn tags(given: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
-    as_input(of_pairs(given.iter().map(|tag| (tag.key(), tag.value()))))
+    as_invalid_input(of_pairs(given.iter().map(|tag| (tag.key(), tag.value()))))
 }
 
-fn cut<T>(
+fn paginate<T>(
     items: impl IntoIterator<Item = T>,
     (next_token, max_results): (Option<&str>, Option<i32>),
     key: impl Fn(&T) -> String,
 ) -> Result<Page<T>, ApiError> {
-    Ok(as_input(page::parse(next_token, max_results, PAGE))?.cut(items, Order::Ascending, key))
+    Ok(as_invalid_input(page::parse(next_token, max_results, PAGE_SIZE))?.paginate(
+        items,
+        Order::Ascending,
+        key,
+    ))
 }
 
 /// Converts an error from shared validation code to Cloud Map's `InvalidInput`.
-fn as_input<T>(checked: Result<T, ApiError>) -> Result<T, ApiError> {
+fn as_invalid_input<T>(checked: Result<T, ApiError>) -> Result<T, ApiError> {
     checked.map_err(|error| invalid(error.message))
 }
 
@@ -456,7 +467,7 @@ fn too_many(what: &str, limit: usize) -> ApiError {
 }
 
 /// Returns `None` for an empty string, so that the field is omitted from the response.
-fn some(text: &str) -> Option<String> {
+fn non_empty(text: &str) -> Option<String> {
     Some(text.to_owned()).filter(|text| !text.is_empty())
 }
 

@@ -1,7 +1,7 @@
 //! Read-only queries on the state of Cloud Map.
 
 use crate::core::id::ServiceKey;
-use crate::servicediscovery::{Name, Tables};
+use crate::servicediscovery::{CloudMapService, Tables};
 use crate::state::State;
 
 pub(crate) mod admission;
@@ -9,9 +9,9 @@ pub mod alias;
 pub mod connect;
 pub mod dns;
 mod egress;
-pub mod follower;
 pub mod instances;
 pub mod table;
+pub mod tracker;
 
 // === impl State ===
 
@@ -22,7 +22,10 @@ impl State {
     }
 
     /// Returns the Cloud Map services that an ECS service owns, sorted by id.
-    pub fn names_of_service<'a>(&'a self, key: &ServiceKey) -> impl Iterator<Item = &'a Name> + use<'a> {
+    pub fn owned_cloud_map_services<'a>(
+        &'a self,
+        key: &ServiceKey,
+    ) -> impl Iterator<Item = &'a CloudMapService> + use<'a> {
         let ids = self.index.names_by_owner.get(key);
         ids.into_iter().flatten().filter_map(|id| self.discovery.name(id))
     }

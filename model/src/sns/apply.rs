@@ -55,5 +55,5 @@ fn check_next(generation: Generation, current: Option<Generation>) -> Result<(),
 
 fn unsubscribe(state: &mut State, arn: &str) {
     state.sns.subscriptions.remove(arn);
-    state.events.outbox.forget(&Origin::Subscription(arn.to_owned()));
+    state.events.outbox.remove_origin(&Origin::Subscription(arn.to_owned()));
 }

@@ -29,7 +29,7 @@ fn sentence(message: &Message) -> String {
     let text = message.text_for(Protocol::Chat);
     match serde_json::from_str::<Value>(text) {
         Ok(Value::String(text)) => text,
-        Ok(event) if event["detail-type"].is_string() => of_event(&event),
+        Ok(event) if event["detail-type"].is_string() => event_sentence(&event),
         Ok(alarm) if alarm["NewStateValue"].is_string() => {
             let [name, state, reason] =
                 ["AlarmName", "NewStateValue", "NewStateReason"].map(|key| string(&alarm[key]));
@@ -41,7 +41,7 @@ fn sentence(message: &Message) -> String {
     .to_owned()
 }
 
-fn of_event(event: &Value) -> String {
+fn event_sentence(event: &Value) -> String {
     let (detail, kind) = (&event["detail"], string(&event["detail-type"]));
     let (resource, cluster) = (name(&event["resources"][0]), name(&detail["clusterArn"]));
     let (reason, host) = (string(&detail["reason"]), string(&detail["ec2InstanceId"]));

@@ -14,7 +14,7 @@ use crate::core::page::{self, Bounds, DEFAULT_RESULTS, Order};
 use crate::core::tag::{self, TAGS_PER_RESOURCE};
 use crate::iam::policy::{Document, Kind};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided};
+use crate::validate::{Accepted, Admission, MaybeAccepted};
 
 mod publish;
 pub mod subscription;
@@ -27,7 +27,7 @@ const NO_FIFO: &str = "FIFO topics are not supported.";
 
 /// Validates `CreateTopic` and returns the topic's ARN. Succeeds without a change if the topic exists with the same
 /// settings.
-pub fn create(request: &pb::CreateTopicRequest, view: &State, _: &mut Admission) -> Decided<String> {
+pub fn create(request: &pb::CreateTopicRequest, view: &State, _: &mut Admission) -> MaybeAccepted<String> {
     let name = request.name();
     if name.ends_with(".fifo") {
         return Err(invalid(NO_FIFO));
@@ -68,7 +68,7 @@ pub fn create(request: &pb::CreateTopicRequest, view: &State, _: &mut Admission)
 }
 
 /// Validates `DeleteTopic`. As on AWS, deleting a topic that does not exist succeeds.
-pub fn delete(request: &pb::DeleteTopicRequest, view: &State, _: &mut Admission) -> Decided<()> {
+pub fn delete(request: &pb::DeleteTopicRequest, view: &State, _: &mut Admission) -> MaybeAccepted<()> {
     check_arn(request.topic_arn())?;
     let topic = view.sns.topic(request.topic_arn(), view.scope());
     Ok(((), topic.map(|topic| command(Change::DeleteTopic(topic.name.clone())))))
@@ -76,8 +76,8 @@ pub fn delete(request: &pb::DeleteTopicRequest, view: &State, _: &mut Admission)
 
 /// Returns the response to `ListTopics`.
 pub fn list(request: &pb::ListTopicsRequest, view: &State) -> Result<pb::ListTopicsResponse, ApiError> {
-    let page =
-        bounds(request.next_token())?.cut(view.sns.topics.keys(), Order::Ascending, |name| (*name).clone());
+    let page = bounds(request.next_token())?
+        .paginate(view.sns.topics.keys(), Order::Ascending, |name| (*name).clone());
     let topics =
         page.items.into_iter().map(|name| pb::Topic { topic_arn: Some(topic_arn(view.scope(), name)) });
     Ok(pb::ListTopicsResponse { topics: topics.collect(), next_token: page.next_token })
@@ -118,7 +118,7 @@ pub fn set_attribute(
 
 /// Validates `TagResource` and `UntagResource`.
 pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
-    let topic = tagged(arn, view)?;
+    let topic = find_tagged(arn, view)?;
     let text = format!("A topic can have at most {TAGS_PER_RESOURCE} tags.");
     let too_many = |_| ApiError::new(SnsError::TagLimitExceeded.into(), text);
     let tags = tag::update(&topic.tags, pairs(put)?, remove, too_many)?;
@@ -127,7 +127,7 @@ pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) 
 
 /// Returns the tags for `ListTagsForResource`.
 pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
-    let tags = tagged(arn, view)?.tags.clone().into_iter();
+    let tags = find_tagged(arn, view)?.tags.clone().into_iter();
     Ok(tags.map(|(key, value)| pb::Tag { key: Some(key), value: Some(value) }).collect())
 }
 
@@ -241,7 +241,7 @@ fn find<'a>(arn: &str, view: &'a State) -> Result<&'a Topic, ApiError> {
     super::view::topic(arn, view).map_err(|message| ApiError::new(SnsError::NotFound.into(), message))
 }
 
-fn tagged<'a>(arn: &str, view: &'a State) -> Result<&'a Topic, ApiError> {
+fn find_tagged<'a>(arn: &str, view: &'a State) -> Result<&'a Topic, ApiError> {
     super::view::topic(arn, view).map_err(|message| ApiError::new(SnsError::ResourceNotFound.into(), message))
 }
 

@@ -6,7 +6,7 @@ use super::message::Message;
 use super::{Command as Change, Subscription, Tables, Topic};
 use crate::command::Command;
 use crate::events::pattern::{Fields, Pattern};
-use crate::iam::policy::{self, Attached, Caller, Context, Policies, Request};
+use crate::iam::policy::{self, AttachedPolicy, Caller, Context, Policies, Request};
 use crate::state::State;
 
 /// The service principal that CloudWatch alarms use when they publish to a topic.
@@ -37,8 +37,10 @@ pub fn check_service(topic: &Topic, service: &str, source_arn: &str, view: &Stat
         resource: &arn,
         context: &context,
     };
-    let policies =
-        Policies { resource: Some(Attached { name: &arn, document: &topic.policy }), ..Policies::default() };
+    let policies = Policies {
+        resource: Some(AttachedPolicy { name: &arn, document: &topic.policy }),
+        ..Policies::default()
+    };
     if policy::evaluate(&request, &policies).is_allowed() {
         return Ok(());
     }

@@ -96,7 +96,7 @@ impl Parameter {
     }
 
     /// Returns the encryption context that binds an encrypted value to the parameter `name`.
-    pub fn seal_of(name: &str) -> String {
+    pub fn associated_data(name: &str) -> String {
         format!("parameter:{name}")
     }
 

@@ -7,7 +7,7 @@ use crate::core::time::Timestamp;
 
 /// A resource that was deleted or has stopped, but that the API can still describe.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Ended {
+pub enum EndedResource {
     Cluster(ClusterName),
     Service(ServiceKey),
     Instance(InstanceId),

@@ -9,7 +9,7 @@ use crate::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
 use crate::ec2::security_group::SecurityGroup;
 use crate::ecs::service::Service;
 use crate::ecs::task::Task;
-use crate::servicediscovery::Name;
+use crate::servicediscovery::CloudMapService;
 
 /// The secondary indexes of one region, such as task ids by cluster, by service and by container instance.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -38,7 +38,7 @@ pub(crate) struct Index {
 // === impl Index ===
 
 impl Index {
-    pub(super) fn note_service(&mut self, service: &Service) {
+    pub(super) fn update_service(&mut self, service: &Service) {
         if service.is_daemon() {
             self.daemons.insert(service.key.clone());
         } else {
@@ -54,15 +54,15 @@ impl Index {
         remove_from(&mut self.groups_by_name, &group.name, &group.id);
     }
 
-    pub(crate) fn add_name(&mut self, name: &Name) {
-        if let Some(owner) = &name.owner {
-            self.names_by_owner.entry(owner.clone()).or_default().insert(name.id.clone());
+    pub(crate) fn add_name(&mut self, cloud_map_service: &CloudMapService) {
+        if let Some(owner) = &cloud_map_service.owner {
+            self.names_by_owner.entry(owner.clone()).or_default().insert(cloud_map_service.id.clone());
         }
     }
 
-    pub(crate) fn remove_name(&mut self, name: &Name) {
-        if let Some(owner) = &name.owner {
-            remove_from(&mut self.names_by_owner, owner, &name.id);
+    pub(crate) fn remove_name(&mut self, cloud_map_service: &CloudMapService) {
+        if let Some(owner) = &cloud_map_service.owner {
+            remove_from(&mut self.names_by_owner, owner, &cloud_map_service.id);
         }
     }
 

@@ -71,7 +71,7 @@ pub struct Installation {
 
 impl Installation {
     /// Returns when the newest command that changed the state was issued, by the issuer's clock.
-    pub fn newest(&self) -> Timestamp {
+    pub fn last_command_at(&self) -> Timestamp {
         self.newest
     }
 

@@ -15,7 +15,7 @@ use crate::ecs::task::{Owner, Task};
 
 impl State {
     /// Interns a task's names and settings: replaces them with references to equal values already in the state.
-    pub(super) fn share(&self, task: &mut Task) {
+    pub(super) fn intern_task(&self, task: &mut Task) {
         if let Some((name, _)) = self.clusters.get_key_value(&task.cluster) {
             task.cluster = name.clone();
         }
@@ -27,21 +27,21 @@ impl State {
         {
             *name = key.name.clone();
         }
-        if let Some(known) = self.akin(task) {
-            task.take_over(known);
+        if let Some(known) = self.sibling_task(task) {
+            task.share_equal_fields(known);
         }
     }
 
     /// Interns the names and settings of a task that is already in the task table.
-    pub(super) fn share_again(&mut self, id: TaskId) {
+    pub(super) fn intern_stored_task(&mut self, id: TaskId) {
         let Some(known) = self.tasks.get(&id) else { return };
         let mut task = (**known).clone();
-        self.share(&mut task);
+        self.intern_task(&mut task);
         self.tasks.insert(id, Arc::new(task));
     }
 
     /// Returns another task of the same service or task group, with which `task` may be able to share values.
-    fn akin(&self, task: &Task) -> Option<&Task> {
+    fn sibling_task(&self, task: &Task) -> Option<&Task> {
         let ids = match task.service() {
             Some(service) => self.index.tasks_by_service.get(&service),
             None => self.index.standalone_by_group.get(&(task.cluster.clone(), Arc::clone(&task.group))),
@@ -57,12 +57,12 @@ impl State {
 
 impl Task {
     /// Shares the allocations of `other` for the fields that are equal in both tasks.
-    fn take_over(&mut self, other: &Self) {
-        refer(&mut self.group, &other.group);
-        refer_if_any(&mut self.started_by, other.started_by.as_ref());
-        refer_if_any(&mut self.traceparent, other.traceparent.as_ref());
-        refer_if_any(&mut self.images, other.images.as_ref());
-        refer_if_any(&mut self.scheduling.rules, other.scheduling.rules.as_ref());
+    fn share_equal_fields(&mut self, other: &Self) {
+        share_if_equal(&mut self.group, &other.group);
+        share_option_if_equal(&mut self.started_by, other.started_by.as_ref());
+        share_option_if_equal(&mut self.traceparent, other.traceparent.as_ref());
+        share_option_if_equal(&mut self.images, other.images.as_ref());
+        share_option_if_equal(&mut self.scheduling.rules, other.scheduling.rules.as_ref());
         if self.spec == other.spec {
             self.spec.clone_from(&other.spec);
         }
@@ -72,13 +72,13 @@ impl Task {
     }
 }
 
-fn refer_if_any<T: PartialEq + ?Sized>(own: &mut Option<Arc<T>>, other: Option<&Arc<T>>) {
+fn share_option_if_equal<T: PartialEq + ?Sized>(own: &mut Option<Arc<T>>, other: Option<&Arc<T>>) {
     if let (Some(own), Some(other)) = (own, other) {
-        refer(own, other);
+        share_if_equal(own, other);
     }
 }
 
-fn refer<T: PartialEq + ?Sized>(own: &mut Arc<T>, other: &Arc<T>) {
+fn share_if_equal<T: PartialEq + ?Sized>(own: &mut Arc<T>, other: &Arc<T>) {
     if own == other {
         *own = Arc::clone(other);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Ended, Installation, State};
+use super::{EndedResource, Installation, State};
 use crate::core::id::InstanceId;
 use crate::ecs::cluster::ClusterStatus;
 use crate::ecs::container_instance::InstanceStatus;
@@ -94,24 +94,25 @@ fn check_index(state: &State, violations: &mut Vec<Violation>) {
 }
 
 #[derive(Default)]
-struct Sum {
-    held: Requirements,
+struct InstanceTotals {
+    reserved: Requirements,
     running: u32,
     pending: u32,
 }
 
 fn check_instances(state: &State, violations: &mut Vec<Violation>) {
-    let mut sums: BTreeMap<InstanceId, Sum> = BTreeMap::new();
+    let mut sums: BTreeMap<InstanceId, InstanceTotals> = BTreeMap::new();
     for task in state.tasks.values() {
         let sum = sums.entry(task.instance).or_default();
-        sum.held.add(&task.held);
+        sum.reserved.add(&task.held);
         sum.running += u32::from(task.observed.last_status == TaskStatus::Running);
         sum.pending += u32::from(task.observed.last_status < TaskStatus::Running);
     }
     for instance in state.instances.values() {
         let sum = sums.remove(&instance.id).unwrap_or_default();
-        if instance.held != sum.held {
-            violations.push(format!("{} holds {:?}, its tasks {:?}", instance.id, instance.held, sum.held));
+        if instance.held != sum.reserved {
+            violations
+                .push(format!("{} holds {:?}, its tasks {:?}", instance.id, instance.held, sum.reserved));
         }
         if (instance.running_count, instance.pending_count) != (sum.running, sum.pending) {
             violations.push(format!(
@@ -133,7 +134,7 @@ fn check_tasks(state: &State, violations: &mut Vec<Violation>) {
 
 fn check_task(state: &State, task: &Task, violations: &mut Vec<Violation>) {
     let id = task.id;
-    if task.is_stopped() && !task.held.is_nothing() {
+    if task.is_stopped() && !task.held.is_empty() {
         violations.push(format!("{id} is stopped and holds {:?}", task.held));
     }
     if task.is_stopped() && task.observed.stopped_at.is_none() {
@@ -146,7 +147,7 @@ fn check_task(state: &State, task: &Task, violations: &mut Vec<Violation>) {
         violations.push(format!("{id} runs {}, which is gone", task.definition));
     }
     if task.is_queued() {
-        if task.scheduling.queue.is_none() || !task.held.is_nothing() {
+        if task.scheduling.queue.is_none() || !task.held.is_empty() {
             violations
                 .push(format!("{id} waits for a place that nobody asked for, or holds {:?}", task.held));
         }
@@ -179,7 +180,7 @@ fn check_services(state: &State, violations: &mut Vec<Violation>) {
 
 fn check_records(service: &Service, violations: &mut Vec<Violation>) {
     let records = &service.records;
-    let under_way = records.deployments.iter().filter(|record| !record.status.is_over()).count();
+    let under_way = records.deployments.iter().filter(|record| !record.status.is_terminal()).count();
     if under_way > usize::from(records.current().is_some()) {
         violations.push(format!("{} has {under_way} service deployments under way", service.key));
     }
@@ -191,8 +192,8 @@ fn check_records(service: &Service, violations: &mut Vec<Violation>) {
             violations
                 .push(format!("{} of {} refers to revision {id}, which is gone", record.id, service.key));
         }
-        let open = record.hooks.iter().filter(|run| !run.status.is_over()).count();
-        if record.status.is_over() && open > 0 {
+        let open = record.hooks.iter().filter(|run| !run.status.is_terminal()).count();
+        if record.status.is_terminal() && open > 0 {
             violations.push(format!("{} of {} is over with {open} hooks open", record.id, service.key));
         }
     }
@@ -201,16 +202,17 @@ fn check_records(service: &Service, violations: &mut Vec<Violation>) {
 /// Checks that `ended_at` lists exactly the stopped tasks and INACTIVE resources. The reaper, which deletes them later,
 /// looks only in that table.
 fn check_ended(state: &State, violations: &mut Vec<Violation>) {
-    let tasks = state.tasks.values().filter(|task| task.is_stopped()).map(|task| Ended::Task(task.id));
+    let tasks =
+        state.tasks.values().filter(|task| task.is_stopped()).map(|task| EndedResource::Task(task.id));
     let services = state.services.values().filter(|service| service.status == ServiceStatus::Inactive);
     let instances = state.instances.values().filter(|instance| instance.status == InstanceStatus::Inactive);
     let clusters = state.clusters.values().filter(|cluster| cluster.status == ClusterStatus::Inactive);
-    let over: BTreeSet<Ended> = tasks
-        .chain(services.map(|service| Ended::Service(service.key.clone())))
-        .chain(instances.map(|instance| Ended::Instance(instance.id)))
-        .chain(clusters.map(|cluster| Ended::Cluster(cluster.name.clone())))
+    let over: BTreeSet<EndedResource> = tasks
+        .chain(services.map(|service| EndedResource::Service(service.key.clone())))
+        .chain(instances.map(|instance| EndedResource::Instance(instance.id)))
+        .chain(clusters.map(|cluster| EndedResource::Cluster(cluster.name.clone())))
         .collect();
-    let noted: BTreeSet<Ended> = state.ended_at.keys().cloned().collect();
+    let noted: BTreeSet<EndedResource> = state.ended_at.keys().cloned().collect();
     for what in over.symmetric_difference(&noted) {
         violations.push(format!("{what:?} is over or noted to be so, not both"));
     }

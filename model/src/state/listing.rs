@@ -34,7 +34,7 @@ impl State {
             TaskSet::Service(service) => self.index.tasks_by_service.get(service),
             TaskSet::Instance(instance) => self.index.tasks_by_instance.get(&instance),
         };
-        from(ids, after).filter_map(|id| self.tasks.get(id))
+        ids_after(ids, after).filter_map(|id| self.tasks.get(id))
     }
 
     /// Returns the container instances of a cluster in id order, starting after `after`.
@@ -43,12 +43,12 @@ impl State {
         cluster: &ClusterName,
         after: Option<InstanceId>,
     ) -> impl Iterator<Item = &Arc<ContainerInstance>> {
-        from(self.index.instances_by_cluster.get(cluster), after).filter_map(|id| self.instances.get(id))
+        ids_after(self.index.instances_by_cluster.get(cluster), after).filter_map(|id| self.instances.get(id))
     }
 
     /// Returns clusters in name order, starting after `after`.
     pub fn clusters_after(&self, after: Option<ClusterName>) -> impl Iterator<Item = &Cluster> {
-        self.clusters.range((beyond(after), Bound::Unbounded)).map(|(_, cluster)| cluster)
+        self.clusters.range((exclusive_bound(after), Bound::Unbounded)).map(|(_, cluster)| cluster)
     }
 
     /// Returns the services of a cluster in name order, starting after `after`.
@@ -71,7 +71,9 @@ impl State {
         &self,
         after: Option<TaskDefinitionKey>,
     ) -> impl Iterator<Item = &Arc<TaskDefinition>> {
-        self.task_definitions.range((beyond(after), Bound::Unbounded)).map(|(_, definition)| definition)
+        self.task_definitions
+            .range((exclusive_bound(after), Bound::Unbounded))
+            .map(|(_, definition)| definition)
     }
 
     /// Returns task definitions in descending order of family and revision, starting before `before`.
@@ -79,21 +81,21 @@ impl State {
         &self,
         before: Option<TaskDefinitionKey>,
     ) -> impl Iterator<Item = &Arc<TaskDefinition>> {
-        let range = (Bound::Unbounded, beyond(before));
+        let range = (Bound::Unbounded, exclusive_bound(before));
         self.task_definitions.range(range).rev().map(|(_, definition)| definition)
     }
 
     /// Returns task definition families in name order, starting after `after`.
     pub fn families_after(&self, after: Option<Family>) -> impl Iterator<Item = &Family> {
-        self.families.range((beyond(after), Bound::Unbounded)).map(|(family, _)| family)
+        self.families.range((exclusive_bound(after), Bound::Unbounded)).map(|(family, _)| family)
     }
 }
 
-fn from<K: Ord + Clone>(ids: Option<&OrdSet<K>>, after: Option<K>) -> impl Iterator<Item = &K> {
-    let bound = beyond(after);
+fn ids_after<K: Ord + Clone>(ids: Option<&OrdSet<K>>, after: Option<K>) -> impl Iterator<Item = &K> {
+    let bound = exclusive_bound(after);
     ids.map(|ids| ids.range((bound, Bound::Unbounded))).into_iter().flatten()
 }
 
-fn beyond<K>(key: Option<K>) -> Bound<K> {
+fn exclusive_bound<K>(key: Option<K>) -> Bound<K> {
     key.map_or(Bound::Unbounded, Bound::Excluded)
 }

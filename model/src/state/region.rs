@@ -16,7 +16,7 @@ impl Installation {
     /// Returns the state of a region. `None` selects the home region, as does its name. A region without resources
     /// yields an empty state.
     pub fn in_region(&self, region: Option<&Region>) -> RegionView {
-        match region.filter(|region| !self.is_called(region)) {
+        match region.filter(|region| !self.is_region_named(region)) {
             None => Arc::clone(&self.home),
             Some(region) => {
                 self.regions.get(region).cloned().unwrap_or_else(|| Arc::new(self.empty_region(region)))
@@ -26,9 +26,9 @@ impl Installation {
 
     /// Returns the region that holds a referenced resource. If `reference` is an ARN that names a region, that is the
     /// result. Otherwise the result is `home`.
-    pub fn where_is(&self, reference: &str, home: &RegionView) -> RegionView {
+    pub fn region_of_reference(&self, reference: &str, home: &RegionView) -> RegionView {
         match region_of(reference)
-            .filter(|region| !region.is_empty() && !home.is_called(&Region::new(region)))
+            .filter(|region| !region.is_empty() && !home.is_region_named(&Region::new(region)))
         {
             None => Arc::clone(home),
             Some(region) => self.in_region(Some(&Region::new(region))),
@@ -65,7 +65,7 @@ impl State {
     }
 
     /// Returns whether `region` is the name of this state's region.
-    pub(crate) fn is_called(&self, region: &Region) -> bool {
+    pub(crate) fn is_region_named(&self, region: &Region) -> bool {
         self.scope.region == region.as_str()
     }
 

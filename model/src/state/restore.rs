@@ -21,7 +21,7 @@ impl Installation {
     /// Advances a restored state to `revision`, which must be later than any revision that a client or agent may have
     /// seen. Also sets every manifest generation to `revision`, because an agent ignores manifests older than its
     /// current manifest.
-    pub fn go_on_at(&mut self, revision: Revision, now: Timestamp) {
+    pub fn resume_at(&mut self, revision: Revision, now: Timestamp) {
         self.change_regions(|region| {
             region.restored_at = Some(now);
             region.revision = revision;

@@ -4,21 +4,21 @@ use super::Installation;
 use crate::core::id::Region;
 use crate::core::time::Timestamp;
 
-/// The feature level from which commands in every region can read the installation-wide values in [`Shared`].
+/// The feature level from which commands in every region can read the installation-wide values in [`SharedValues`].
 pub(crate) const SHARED_LEVEL: u32 = 18;
 
 /// The installation-wide values that a command in a region may read.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Shared {
+pub(crate) struct SharedValues {
     /// The installation's feature level, which determines the commands that may be written to the Raft log.
     pub(crate) level: u32,
     /// The timestamp of the newest command that precedes the command being applied.
-    pub(crate) newest: Timestamp,
+    pub(crate) last_command_at: Timestamp,
 }
 
-// === impl Shared ===
+// === impl SharedValues ===
 
-impl Shared {
+impl SharedValues {
     /// Returns the values that commands in `region` see. `None` means the home region.
     pub(crate) fn of(installation: &Installation, region: Option<&Region>) -> Self {
         // Below the feature level `SHARED_LEVEL`, commands outside the home region saw a zero level and a zero
@@ -26,6 +26,6 @@ impl Shared {
         if region.is_some() && installation.level < SHARED_LEVEL {
             return Self::default();
         }
-        Self { level: installation.level, newest: installation.newest }
+        Self { level: installation.level, last_command_at: installation.newest }
     }
 }

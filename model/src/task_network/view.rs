@@ -16,7 +16,7 @@ use self::groups::Groups;
 use self::vpcs::Vpcs;
 use crate::change::Change;
 use crate::core::id::{InstanceId, Region, Revision};
-use crate::ec2::network::{Addressing, Place};
+use crate::ec2::network::{Addressing, InstanceNetwork};
 use crate::ecs::container_instance::InstanceStatus;
 use crate::state::{Installation, State};
 
@@ -33,18 +33,18 @@ pub struct Fleet {
     /// The state revision up to which all changes are included.
     revision: Revision,
     addressing: Addressing,
-    places: OrdMap<InstanceId, Place>,
+    places: OrdMap<InstanceId, InstanceNetwork>,
     /// The checksum of `places`.
-    places_sum: u64,
+    places_checksum: u64,
     regions: BTreeMap<Option<Region>, Groups>,
     vpcs: BTreeMap<Option<Region>, Vpcs>,
 }
 
 /// A network update for an agent.
 #[derive(Clone, Debug, PartialEq)]
-pub enum News {
+pub enum NetworkUpdate {
     /// The agent's complete network configuration.
-    Whole(pb::FleetNetwork),
+    Full(pb::FleetNetwork),
     /// The changes since the last update sent to the agent.
     Delta(pb::FleetNetworkDelta),
 }
@@ -58,7 +58,7 @@ impl Fleet {
             revision: 0,
             addressing,
             places: OrdMap::new(),
-            places_sum: 0,
+            places_checksum: 0,
             regions: BTreeMap::new(),
             vpcs: BTreeMap::new(),
         }
@@ -69,36 +69,37 @@ impl Fleet {
         let mut fleet = Self { revision: state.revision(), ..Self::new(addressing) };
         for region in state.every_region() {
             for instance in region.instances() {
-                fleet.follow_instance(region, instance.id);
+                fleet.update_instance(region, instance.id);
             }
-            fleet.follow_groups(region);
-            fleet.follow_vpcs(region);
+            fleet.update_groups(region);
+            fleet.update_vpcs(region);
         }
         fleet
     }
 
     /// Applies the `changes` that `revision` made to a region. `region` is the region's state at that revision or
     /// later. Returns whether the task network was affected.
-    pub fn follow(&mut self, region: &State, revision: Revision, changes: &[Change]) -> bool {
+    pub fn apply_changes(&mut self, region: &State, revision: Revision, changes: &[Change]) -> bool {
         let key = region.region().cloned();
-        let mut is_touched = self.follow_groups(region) | self.follow_vpcs(region);
+        let mut is_touched = self.update_groups(region) | self.update_vpcs(region);
         for change in changes {
             is_touched |= match change {
                 Change::Instance { id, .. } => {
                     let groups = self.regions.get_mut(&key);
-                    let is_member = groups.is_some_and(|groups| groups.follow_host(region, *id));
-                    let is_moved = self.follow_instance(region, *id);
+                    let is_member = groups.is_some_and(|groups| groups.update_host(region, *id));
+                    let is_moved = self.update_instance(region, *id);
                     if let Some(vpcs) = self.vpcs.get_mut(&key).filter(|_| is_moved) {
-                        vpcs.follow_all(region, region.tasks_on(*id));
+                        vpcs.update_tasks(region, region.tasks_on(*id));
                     }
                     is_moved || is_member
                 }
                 Change::Task { id, .. } => {
-                    let is_in_vpc = self.vpcs.get_mut(&key).is_some_and(|vpcs| vpcs.follow(region, *id));
-                    self.regions.get_mut(&key).is_some_and(|groups| groups.follow(region, *id)) || is_in_vpc
+                    let is_in_vpc = self.vpcs.get_mut(&key).is_some_and(|vpcs| vpcs.update_task(region, *id));
+                    self.regions.get_mut(&key).is_some_and(|groups| groups.update_task(region, *id))
+                        || is_in_vpc
                 }
                 Change::Service(service) => {
-                    self.vpcs.get_mut(&key).is_some_and(|vpcs| vpcs.follow_service(region, service))
+                    self.vpcs.get_mut(&key).is_some_and(|vpcs| vpcs.update_service(region, service))
                 }
                 Change::SecurityGroup(_)
                 | Change::Vpc
@@ -119,7 +120,7 @@ impl Fleet {
     }
 
     /// Recomputes the view from scratch for all regions of `state`. Returns whether it changed.
-    pub fn renew(&mut self, state: &Installation) -> bool {
+    pub fn rebuild(&mut self, state: &Installation) -> bool {
         let fleet = Self::of(state, self.addressing);
         let is_other = !fleet.is_same(self);
         *self = fleet;
@@ -132,7 +133,7 @@ impl Fleet {
             && self.vpcs == other.vpcs
     }
 
-    fn follow_instance(&mut self, region: &State, id: InstanceId) -> bool {
+    fn update_instance(&mut self, region: &State, id: InstanceId) -> bool {
         // Include lost instances: a host may be cut off only from the controllers, and its tasks should stay reachable
         // for as long as possible.
         let there = region.instance(id).filter(|instance| instance.status != InstanceStatus::Inactive);
@@ -145,19 +146,19 @@ impl Fleet {
             None => self.places.remove(&id),
         };
         let [before, now] = [before, place].map(|place| place.as_ref().map_or(0, resume::hash_of_place));
-        self.places_sum = self.places_sum.wrapping_sub(before).wrapping_add(now);
+        self.places_checksum = self.places_checksum.wrapping_sub(before).wrapping_add(now);
         true
     }
 
     /// Updates a region's security groups, whose rules or names may have changed. Returns whether any group changed.
     /// Takes constant time if none did.
-    fn follow_groups(&mut self, region: &State) -> bool {
+    fn update_groups(&mut self, region: &State) -> bool {
         let key = region.region().cloned();
         if region.security_groups.is_empty() {
             return self.regions.remove(&key).is_some();
         }
         if let Some(groups) = self.regions.get_mut(&key) {
-            return groups.follow_rules(region);
+            return groups.update_rules(region);
         }
         self.regions.insert(key, Groups::of(region));
         true
@@ -165,13 +166,13 @@ impl Fleet {
 
     /// Updates the VPC data after changes to a region's subnets and load balancers. Returns whether anything changed.
     /// Takes constant time if nothing did.
-    fn follow_vpcs(&mut self, region: &State) -> bool {
+    fn update_vpcs(&mut self, region: &State) -> bool {
         let key = region.region().cloned();
         if !region.vpcs().has_resources() {
             return self.vpcs.remove(&key).is_some();
         }
         if let Some(vpcs) = self.vpcs.get_mut(&key) {
-            return vpcs.follow_resources(region);
+            return vpcs.update_resources(region);
         }
         self.vpcs.insert(key, Vpcs::of(region));
         true
@@ -179,9 +180,9 @@ impl Fleet {
 
     /// Returns the complete network configuration for the agent of `instance`, or `None` if the instance has no address
     /// block for tasks.
-    pub fn whole(&self, region: Option<&Region>, instance: InstanceId) -> Option<pb::FleetNetwork> {
+    pub fn snapshot(&self, region: Option<&Region>, instance: InstanceId) -> Option<pb::FleetNetwork> {
         let own = self.places.get(&instance)?;
-        let groups = self.groups(region).map(|groups| groups.whole(instance));
+        let groups = self.groups(region).map(|groups| groups.snapshot(instance));
         let mut network = pb::FleetNetwork {
             generation: self.revision,
             range: self.addressing.range.to_string(),
@@ -193,55 +194,64 @@ impl Fleet {
             ..pb::FleetNetwork::default()
         };
         if let Some(vpcs) = self.vpcs.get(&region.cloned()) {
-            vpcs.add_whole(instance, &mut network);
+            vpcs.add_snapshot(instance, &mut network);
         }
         Some(network)
     }
 
     /// Returns the network update for the agent of `instance`, which last received the configuration `told`. Returns
     /// `None` if nothing changed for that agent.
-    pub fn news(&self, told: &Self, region: Option<&Region>, instance: InstanceId) -> Option<News> {
+    pub fn update_since(
+        &self,
+        reported: &Self,
+        region: Option<&Region>,
+        instance: InstanceId,
+    ) -> Option<NetworkUpdate> {
         let own = self.places.get(&instance)?;
-        if (told.places.get(&instance), told.addressing) != (Some(own), self.addressing) {
-            return self.whole(region, instance).map(News::Whole);
+        if (reported.places.get(&instance), reported.addressing) != (Some(own), self.addressing) {
+            return self.snapshot(region, instance).map(NetworkUpdate::Full);
         }
         let mut delta = pb::FleetNetworkDelta::default();
-        if self.addressing.connects(own) {
-            self.add_peers(told, &mut delta);
+        if self.addressing.can_reach_other_hosts(own) {
+            self.add_peers(reported, &mut delta);
         }
         let none = Groups::default();
-        let (before, now) = (told.groups(region).unwrap_or(&none), self.groups(region).unwrap_or(&none));
-        now.add_news(before, instance, &mut delta);
+        let (before, now) = (reported.groups(region).unwrap_or(&none), self.groups(region).unwrap_or(&none));
+        now.add_changes(before, instance, &mut delta);
         let (key, none) = (region.cloned(), Vpcs::default());
-        let (before, now) = (told.vpcs.get(&key).unwrap_or(&none), self.vpcs.get(&key).unwrap_or(&none));
-        now.add_news(before, instance, &mut delta);
+        let (before, now) = (reported.vpcs.get(&key).unwrap_or(&none), self.vpcs.get(&key).unwrap_or(&none));
+        now.add_changes(before, instance, &mut delta);
         let is_same = delta == pb::FleetNetworkDelta::default();
-        (!is_same).then_some(News::Delta(pb::FleetNetworkDelta { generation: self.revision, ..delta }))
+        (!is_same)
+            .then_some(NetworkUpdate::Delta(pb::FleetNetworkDelta { generation: self.revision, ..delta }))
     }
 
     fn groups(&self, region: Option<&Region>) -> Option<&Groups> {
         self.regions.get(&region.cloned())
     }
 
-    fn peers_of(&self, instance: InstanceId, own: &Place) -> Vec<pb::NetworkPeer> {
+    fn peers_of(&self, instance: InstanceId, own: &InstanceNetwork) -> Vec<pb::NetworkPeer> {
         // On an encrypted network, an agent that does not support encryption cannot reach other hosts, so it gets no
         // peers.
-        let others = self.places.iter().filter(|(id, _)| **id != instance && self.addressing.connects(own));
+        let others = self
+            .places
+            .iter()
+            .filter(|(id, _)| **id != instance && self.addressing.can_reach_other_hosts(own));
         others.filter_map(|(_, place)| self.peer(place)).collect()
     }
 
     /// Returns the peer entry that other agents receive for an instance, or `None` if they cannot reach it.
-    fn peer(&self, place: &Place) -> Option<pb::NetworkPeer> {
-        let key = place.public_key.filter(|_| self.addressing.encrypted);
-        self.addressing.connects(place).then(|| pb::NetworkPeer {
-            block: place.block.to_string(),
-            address: place.address.to_string(),
+    fn peer(&self, instance_network: &InstanceNetwork) -> Option<pb::NetworkPeer> {
+        let key = instance_network.public_key.filter(|_| self.addressing.encrypted);
+        self.addressing.can_reach_other_hosts(instance_network).then(|| pb::NetworkPeer {
+            block: instance_network.block.to_string(),
+            address: instance_network.address.to_string(),
             public_key: key.map(|key| key.to_string()).unwrap_or_default(),
         })
     }
 
-    fn add_peers(&self, told: &Self, delta: &mut pb::FleetNetworkDelta) {
-        for item in told.places.diff(&self.places) {
+    fn add_peers(&self, reported: &Self, delta: &mut pb::FleetNetworkDelta) {
+        for item in reported.places.diff(&self.places) {
             let (before, after) = match item {
                 DiffItem::Add(_, place) => (None, self.peer(place)),
                 DiffItem::Update { old, new } => (self.peer(old.1), self.peer(new.1)),
@@ -256,7 +266,7 @@ impl Fleet {
 }
 
 /// Formats addresses as strings, sorted and without duplicates.
-fn written(addresses: impl IntoIterator<Item = Ipv4Addr>) -> Vec<String> {
+fn address_strings(addresses: impl IntoIterator<Item = Ipv4Addr>) -> Vec<String> {
     let all: BTreeSet<Ipv4Addr> = addresses.into_iter().collect();
     all.iter().map(ToString::to_string).collect()
 }

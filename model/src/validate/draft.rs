@@ -1,19 +1,19 @@
 //! Compound requests. Each step is validated on a draft state that includes the earlier steps, and all steps are
 //! committed as one log entry.
 
-use super::{Accepted, Admission, Decided};
+use super::{Accepted, Admission, MaybeAccepted};
 use crate::command::{Command, Rejection};
 use crate::core::error::{ApiError, Exception};
 use crate::core::time::Timestamp;
 use crate::state::State;
-use crate::state::shared::Shared;
+use crate::state::shared::SharedValues;
 
 /// The commands of a compound request so far, and the state that results from applying them.
 pub(crate) struct Draft {
     view: State,
     commands: Vec<Command>,
     now: Timestamp,
-    shared: Shared,
+    shared: SharedValues,
 }
 
 // === impl Draft ===
@@ -21,7 +21,7 @@ pub(crate) struct Draft {
 impl Draft {
     /// Creates a scratch copy of the state `view`, with no commands applied to it yet.
     pub(crate) fn new(view: &State, admission: &Admission) -> Self {
-        let shared = Shared::of(&admission.installation, view.region());
+        let shared = SharedValues::of(&admission.installation, view.region());
         Self { view: view.clone(), commands: Vec::new(), now: admission.now, shared }
     }
 
@@ -35,7 +35,7 @@ impl Draft {
         &mut self,
         request: &Q,
         admission: &mut Admission,
-        validate: impl FnOnce(&Q, &State, &mut Admission) -> Decided<T>,
+        validate: impl FnOnce(&Q, &State, &mut Admission) -> MaybeAccepted<T>,
     ) -> Result<T, ApiError> {
         let (subject, command) = validate(request, &self.view, admission)?;
         command.map_or(Ok(()), |command| self.add(command))?;
@@ -60,7 +60,7 @@ impl Draft {
             return commands.into_iter().try_for_each(|command| self.add(command));
         }
         let revision = self.view.revision() + 1;
-        let applied = self.view.apply_here(revision, self.now, self.shared, &command);
+        let applied = self.view.apply_in_region(revision, self.now, self.shared, &command);
         self.commands.push(command);
         match applied.reply {
             Ok(_) => Ok(()),

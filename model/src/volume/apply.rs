@@ -53,7 +53,7 @@ pub(crate) fn attach(context: &mut Context<'_>, task: &mut Task) {
         volume.source = claim.source.clone();
         if volume.host.is_none() {
             (volume.host, volume.epoch) = (Some(task.instance), context.revision);
-            announce(context, &volume, &format!("is bound to container instance {}", task.instance));
+            report_change(context, &volume, &format!("is bound to container instance {}", task.instance));
         }
         volume.services.extend(service.iter().map(|service| service.key.name.clone()));
         task.scheduling.volumes.push(Attachment { claim, epoch: volume.epoch, must_exist: volume.has_data });
@@ -62,7 +62,7 @@ pub(crate) fn attach(context: &mut Context<'_>, task: &mut Task) {
 }
 
 /// Marks a task's volumes as holding data once any of its containers has started.
-pub(crate) fn note_use(context: &mut Context<'_>, task: &Task) {
+pub(crate) fn mark_as_used(context: &mut Context<'_>, task: &Task) {
     let has_started = task.observed.started_at.is_some()
         || task.observed.containers.iter().any(|it| it.exit_code.is_some());
     for attachment in task.scheduling.volumes.iter().filter(|_| has_started) {
@@ -85,7 +85,7 @@ fn check(context: &Context<'_>, volume: &Volume, action: &Action) -> Result<(), 
             let phase = operation.phase;
             let is_next = match step {
                 Step::Heartbeat(_) => true,
-                Step::Copy => view::is_quiet(context.state, volume),
+                Step::Copy => view::is_ready_to_copy(context.state, volume),
                 Step::Verify(_) => matches!(phase, Phase::Copying | Phase::Verified),
                 Step::Rebind => phase >= Phase::Verified,
                 Step::Finish(_) => {
@@ -111,7 +111,9 @@ fn check(context: &Context<'_>, volume: &Volume, action: &Action) -> Result<(), 
         // The volume's host changed after the request was validated. This rejection makes the handler validate it
         // again.
         (Action::Begin { from, .. }, None) if *from != volume.host => Err(gone("volume", name)),
-        (Action::Begin { kind: Kind::Delete, .. }, None) if !view::is_quiet(context.state, volume) => {
+        (Action::Begin { kind: Kind::Delete, .. }, None)
+            if !view::is_ready_to_copy(context.state, volume) =>
+        {
             Err(gone("volume", name))
         }
         (Action::Forget, None) if volume.host.is_some() => Err(gone("volume", name)),
@@ -134,7 +136,7 @@ fn begin(context: &mut Context<'_>, mut volume: Volume, id: u64, kind: Kind, to:
         message: String::new(),
         updated_at: context.now,
     });
-    announce(context, &volume, &format!("{} started", kind.as_str()));
+    report_change(context, &volume, &format!("{} started", kind.as_str()));
     put(context, volume);
 }
 
@@ -153,16 +155,16 @@ fn advance(context: &mut Context<'_>, mut volume: Volume, step: &Step) {
             operation.phase = Phase::CleaningUp;
             (volume.host, volume.is_host_chosen) = (Some(operation.to), true);
             volume.has_data |= !operation.checksum.is_empty();
-            announce(context, &volume, &format!("is bound to container instance {}", operation.to));
+            report_change(context, &volume, &format!("is bound to container instance {}", operation.to));
         }
         Step::Finish(_) if operation.kind == Kind::Delete => return remove(context, &volume),
         Step::Finish(warning) => {
             (operation.phase, operation.message) = (Phase::Succeeded, warning.clone());
-            announce(context, &volume, format!("{kind} succeeded. {warning}").trim_end());
+            report_change(context, &volume, format!("{kind} succeeded. {warning}").trim_end());
         }
         Step::Fail(reason) => {
             (operation.phase, operation.message) = (Phase::Failed, reason.clone());
-            announce(context, &volume, &format!("{kind} failed: {reason}"));
+            report_change(context, &volume, &format!("{kind} failed: {reason}"));
         }
     }
     if operation.phase >= Phase::Succeeded {
@@ -177,7 +179,7 @@ fn release(context: &mut Context<'_>, volume: Volume, host: Option<InstanceId>) 
     stop_users(context, &volume, format!("Volume {} was released.", volume.name));
     let volume = Volume { host, epoch: context.revision, has_data: false, is_host_chosen: true, ..volume };
     let to = host.map(|host| format!(" to container instance {host}")).unwrap_or_default();
-    announce(context, &volume, &format!("was released{to}"));
+    report_change(context, &volume, &format!("was released{to}"));
     put(context, volume);
 }
 
@@ -185,7 +187,11 @@ fn adopt(context: &mut Context<'_>, volume: Volume, host: InstanceId, source: &S
     stop_users(context, &volume, format!("A newer copy of volume {} was found.", volume.name));
     let volume =
         Volume { host: Some(host), source: source.clone(), epoch, has_data: true, operation: None, ..volume };
-    announce(context, &volume, &format!("is bound to container instance {host}, which has the newest copy"));
+    report_change(
+        context,
+        &volume,
+        &format!("is bound to container instance {host}, which has the newest copy"),
+    );
     put(context, volume);
 }
 
@@ -215,13 +221,13 @@ fn put(context: &mut Context<'_>, volume: Volume) {
 }
 
 fn remove(context: &mut Context<'_>, volume: &Volume) {
-    announce(context, volume, "was deleted");
+    report_change(context, volume, "was deleted");
     context.state.volumes.remove(&(volume.cluster.clone(), volume.name.clone()));
 }
 
 /// Records a history event for the volume, and wakes the planners that may be waiting for it.
-fn announce(context: &mut Context<'_>, volume: &Volume, what: &str) {
-    context.note(
+fn report_change(context: &mut Context<'_>, volume: &Volume, what: &str) {
+    context.record_event(
         &volume.cluster,
         None,
         "volume",

@@ -42,7 +42,7 @@ pub fn users<'a>(view: &'a State, volume: &'a Volume) -> impl Iterator<Item = (&
 
 /// Returns whether the volume's tasks have stopped, so that the volume operation may start copying. Tasks on a lost
 /// host count as stopped only for a restore to another instance.
-pub fn is_quiet(view: &State, volume: &Volume) -> bool {
+pub fn is_ready_to_copy(view: &State, volume: &Volume) -> bool {
     let abandons_host =
         volume.active_operation().is_some_and(|it| it.kind == Kind::Restore && it.from != Some(it.to));
     users(view, volume).all(|(task, _)| abandons_host && !view.is_reachable(task))

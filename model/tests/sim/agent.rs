@@ -14,41 +14,41 @@ use berth_model::ecs::task::{
 };
 use berth_model::state::State;
 
-use crate::fixture::Dice;
+use crate::fixture::SeededRng;
 
 /// The simulated behaviour of the tasks of a task definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
-    Fine,
+pub(crate) enum Behaviour {
+    Healthy,
     SlowStart,
     FailsToStart,
     Crashes,
     NeverHealthy,
     /// Runs briefly and exits with this code.
-    Ends(i32),
+    Exits(i32),
 }
 
 /// A simulated host, with its agent and its tasks.
 pub(crate) struct Agent {
     pub(crate) offer: ContainerInstance,
     /// The host is partitioned from the controllers until this time.
-    pub(crate) cut_until: Timestamp,
+    pub(crate) partitioned_until: Timestamp,
     /// The host is powered off until this time.
     pub(crate) off_until: Timestamp,
-    pub(crate) tasks: BTreeMap<TaskId, Local>,
+    pub(crate) tasks: BTreeMap<TaskId, LocalTask>,
     /// The next dynamic host port that the simulated container runtime assigns.
     next_port: u16,
 }
 
 /// The agent's local state of a task.
-pub(crate) struct Local {
+pub(crate) struct LocalTask {
     pub(crate) observed: Observed,
-    fate: Fate,
+    behaviour: Behaviour,
     is_checked: bool,
     /// When the task next changes status spontaneously, if it will.
     next_at: Option<Timestamp>,
     /// Whether the task has a change that has not been reported yet.
-    is_news: bool,
+    is_unreported: bool,
 }
 
 // === impl Agent ===
@@ -56,7 +56,7 @@ pub(crate) struct Local {
 impl Agent {
     pub(crate) fn new(offer: ContainerInstance) -> Self {
         let never = Timestamp::from_unix_ms(0);
-        Self { offer, cut_until: never, off_until: never, tasks: BTreeMap::new(), next_port: 32_768 }
+        Self { offer, partitioned_until: never, off_until: never, tasks: BTreeMap::new(), next_port: 32_768 }
     }
 
     pub(crate) fn id(&self) -> InstanceId {
@@ -67,8 +67,8 @@ impl Agent {
         self.off_until <= now
     }
 
-    pub(crate) fn is_heard(&self, now: Timestamp) -> bool {
-        self.is_on(now) && self.cut_until <= now
+    pub(crate) fn is_connected(&self, now: Timestamp) -> bool {
+        self.is_on(now) && self.partitioned_until <= now
     }
 
     /// Powers the host off until `until`, which stops all its containers.
@@ -85,29 +85,29 @@ impl Agent {
         &mut self,
         state: &State,
         now: Timestamp,
-        fates: &BTreeMap<TaskDefinitionKey, Fate>,
-        dice: &mut Dice,
+        fates: &BTreeMap<TaskDefinitionKey, Behaviour>,
+        seeded_rng: &mut SeededRng,
     ) {
         for task in state.tasks_on(self.offer.id).filter(|task| task.is_on_manifest()) {
             let should_run = task.desired == DesiredStatus::Running;
             let local = self.tasks.entry(task.id).or_insert_with(|| {
                 let facts = state.task_definition(&task.definition).map(|definition| &definition.facts);
-                Local {
+                LocalTask {
                     observed: Observed::default(),
-                    fate: match task.awaited_by() {
-                        Some(_) => Fate::Ends(i32::from(dice.percent(20))),
-                        None => fates.get(&task.definition).copied().unwrap_or(Fate::Fine),
+                    behaviour: match task.awaited_by() {
+                        Some(_) => Behaviour::Exits(i32::from(seeded_rng.percent(20))),
+                        None => fates.get(&task.definition).copied().unwrap_or(Behaviour::Healthy),
                     },
                     is_checked: facts.is_some_and(|facts| facts.has_health_check()),
-                    next_at: Some(now.plus(Duration::from_millis(200 + dice.below(2500)))),
-                    is_news: false,
+                    next_at: Some(now.plus(Duration::from_millis(200 + seeded_rng.below(2500)))),
+                    is_unreported: false,
                 }
             });
             match local.observed.last_status {
                 TaskStatus::Stopped | TaskStatus::Stopping => {}
                 TaskStatus::Running if !should_run => {
                     local.change(|observed| observed.last_status = TaskStatus::Stopping);
-                    local.next_at = Some(now.plus(Duration::from_millis(dice.below(4000))));
+                    local.next_at = Some(now.plus(Duration::from_millis(seeded_rng.below(4000))));
                 }
                 _ if !should_run => local.stop(now),
                 _ => {}
@@ -120,7 +120,7 @@ impl Agent {
     }
 
     /// Advances each task whose next status change is due. Does nothing while the host is off.
-    pub(crate) fn live(&mut self, now: Timestamp, dice: &mut Dice) {
+    pub(crate) fn advance_tasks(&mut self, now: Timestamp, seeded_rng: &mut SeededRng) {
         if !self.is_on(now) {
             return;
         }
@@ -128,29 +128,29 @@ impl Agent {
             if local.next_at.is_some_and(|at| at <= now) {
                 let port = self.next_port;
                 self.next_port = 32_768 + (self.next_port - 32_767) % 64;
-                local.move_on(now, port, dice);
+                local.advance(now, port, seeded_rng);
             }
         }
     }
 
     /// Returns reports for the tasks that changed since the last call.
     pub(crate) fn reports(&mut self) -> Vec<TaskReport> {
-        let news = self.tasks.iter_mut().filter(|(_, local)| local.is_news);
+        let news = self.tasks.iter_mut().filter(|(_, local)| local.is_unreported);
         let reports = news.map(|(task, local)| {
-            local.is_news = false;
+            local.is_unreported = false;
             TaskReport { task: *task, observed: local.observed.clone() }
         });
         reports.collect()
     }
 }
 
-// === impl Local ===
+// === impl LocalTask ===
 
-impl Local {
+impl LocalTask {
     fn change(&mut self, change: impl FnOnce(&mut Observed)) {
         change(&mut self.observed);
         self.observed.report_version += 1;
-        self.is_news = true;
+        self.is_unreported = true;
         self.next_at = None;
     }
 
@@ -165,14 +165,14 @@ impl Local {
         });
     }
 
-    fn move_on(&mut self, now: Timestamp, port: u16, dice: &mut Dice) {
+    fn advance(&mut self, now: Timestamp, port: u16, seeded_rng: &mut SeededRng) {
         let after = |ms: u64| Some(now.plus(Duration::from_millis(ms)));
-        match (self.observed.last_status, self.fate) {
-            (TaskStatus::Pending, Fate::SlowStart) => {
+        match (self.observed.last_status, self.behaviour) {
+            (TaskStatus::Pending, Behaviour::SlowStart) => {
                 self.change(|observed| observed.last_status = TaskStatus::Activating);
-                self.next_at = after(5_000 + dice.below(15_000));
+                self.next_at = after(5_000 + seeded_rng.below(15_000));
             }
-            (TaskStatus::Pending, Fate::FailsToStart) => {
+            (TaskStatus::Pending, Behaviour::FailsToStart) => {
                 let reason = "CannotPullContainerError: no such image".into();
                 let stop = Stop { code: StopCode::TaskFailedToStart, reason, at: now };
                 self.change(|observed| observed.stop = Some(stop));
@@ -185,13 +185,13 @@ impl Local {
                     observed.containers = vec![container(port)];
                 });
                 self.next_at = match fate {
-                    Fate::Crashes => after(500 + dice.below(8000)),
-                    Fate::Ends(_) => after(200 + dice.below(2000)),
-                    _ if self.is_checked => after(1000 + dice.below(2000)),
+                    Behaviour::Crashes => after(500 + seeded_rng.below(8000)),
+                    Behaviour::Exits(_) => after(200 + seeded_rng.below(2000)),
+                    _ if self.is_checked => after(1000 + seeded_rng.below(2000)),
                     _ => None,
                 };
             }
-            (TaskStatus::Running, Fate::Ends(code)) => {
+            (TaskStatus::Running, Behaviour::Exits(code)) => {
                 let reason = "Essential container in task exited".into();
                 let stop = Stop { code: StopCode::EssentialContainerExited, reason, at: now };
                 self.change(|observed| {
@@ -200,10 +200,10 @@ impl Local {
                 });
                 self.stop(now);
             }
-            (TaskStatus::Running, Fate::NeverHealthy) if self.is_checked => {
+            (TaskStatus::Running, Behaviour::NeverHealthy) if self.is_checked => {
                 self.change(|observed| observed.health = Health::Unhealthy);
             }
-            (TaskStatus::Running, Fate::Fine | Fate::SlowStart) if self.is_checked => {
+            (TaskStatus::Running, Behaviour::Healthy | Behaviour::SlowStart) if self.is_checked => {
                 self.change(|observed| observed.health = Health::Healthy);
             }
             (TaskStatus::Running | TaskStatus::Stopping, _) => self.stop(now),

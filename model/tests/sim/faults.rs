@@ -14,20 +14,20 @@ use berth_model::ecs::command::{
 };
 use berth_model::ecs::container_instance::InstanceStatus;
 use berth_model::ecs::placement::{Constraint, PackField, PlacementRules, SpreadField, Strategy};
-use berth_model::ecs::plan::placement::{Counted, Placer, Request};
+use berth_model::ecs::plan::placement::{CountScope, Placer, Request};
 use berth_model::ecs::service::rollout::{NewRecord, Stage, StopKind};
 use berth_model::ecs::service::settings::{
     CircuitBreaker, DeploymentSettings, EarlySuccess, Hook, HookAction, HookTarget, Threshold,
 };
-use berth_model::ecs::service::shifting::{Shifting, Steps};
+use berth_model::ecs::service::shifting::{ShiftStrategy, Steps};
 use berth_model::ecs::service::{DeploymentBounds, Service};
 use berth_model::ecs::task::{StopCode, Task};
 use berth_model::ecs::task_definition::TaskDefinition;
 use berth_proto::ecs::v1 as pb;
 
-use crate::agent::{Agent, Fate};
+use crate::agent::{Agent, Behaviour};
+use crate::capacity_providers::PROVIDERS;
 use crate::fixture::{self, CLUSTER, definition, instance};
-use crate::provided::PROVIDERS;
 use crate::world::World;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
@@ -39,11 +39,11 @@ const DAEMON: &str = "logs";
 
 impl World {
     /// Creates the initial hosts and services of the simulation.
-    pub(crate) fn begin(&mut self) {
+    pub(crate) fn populate(&mut self) {
         if self.has_providers {
             self.create_providers();
         }
-        for number in 0..5 + self.dice.below(6) {
+        for number in 0..5 + self.rng.below(6) {
             self.add_host(u128::from(number + 1));
         }
         for name in NAMES {
@@ -53,38 +53,38 @@ impl World {
     }
 
     fn create_daemon(&mut self) {
-        let definition = self.define(DAEMON, Fate::Fine);
+        let definition = self.define(DAEMON, Behaviour::Healthy);
         let bounds = DeploymentBounds { minimum_healthy_percent: 0, maximum_percent: 100 };
         let spec = Wire::new(pb::Service {
             scheduling_strategy: Some(pb::SchedulingStrategy::Daemon.into()),
             ..pb::Service::default()
         });
         let mut service = fixture::service(DAEMON, 0, &definition.key);
-        service.deployments[0] = fixture::deployment(self.dice.below(u64::MAX), &definition.key);
+        service.deployments[0] = fixture::deployment(self.rng.below(u64::MAX), &definition.key);
         service.deployments[0].created_at = self.now;
-        self.must(Command::CreateService(Box::new(Service { bounds, spec, ..service })));
+        self.must_apply(Command::CreateService(Box::new(Service { bounds, spec, ..service })));
     }
 
     fn add_host(&mut self, number: u128) {
-        let zone = *self.dice.pick(&ZONES);
+        let zone = *self.rng.pick(&ZONES);
         let mut offer = instance(number, zone, 4000, 4000);
         if self.has_providers {
             offer.attributes.put(ATTRIBUTE, Some(PROVIDERS[usize::from(number % 2 == 1)]));
         }
         let agent = Agent::new(offer);
-        self.must(Command::RegisterInstance(Box::new(agent.offer.clone())));
+        self.must_apply(Command::RegisterInstance(Box::new(agent.offer.clone())));
         self.agents.insert(agent.id(), agent);
     }
 
     fn create_service(&mut self, name: &str) {
-        let definition = self.define(name, Fate::Fine);
+        let definition = self.define(name, Behaviour::Healthy);
         let bounds = self.any_bounds();
-        let mut service = fixture::service(name, self.dice.small(8), &definition.key);
-        service.deployments[0] = fixture::deployment(self.dice.below(u64::MAX), &definition.key);
+        let mut service = fixture::service(name, self.rng.small(8), &definition.key);
+        service.deployments[0] = fixture::deployment(self.rng.below(u64::MAX), &definition.key);
         service.deployments[0].created_at = self.now;
         let placement = self.any_rules();
         let rebalanced = *self
-            .dice
+            .rng
             .pick(&[pb::AvailabilityZoneRebalancing::Enabled, pb::AvailabilityZoneRebalancing::Disabled]);
         let spec = Wire::new(pb::Service {
             availability_zone_rebalancing: Some(rebalanced.into()),
@@ -94,37 +94,37 @@ impl World {
         let settings = self.any_settings(name);
         let mut service = Service { bounds, placement, settings, spec, ..service };
         service.begin_record(&self.new_record(), self.now);
-        self.must(Command::CreateService(Box::new(service)));
+        self.must_apply(Command::CreateService(Box::new(service)));
     }
 
-    fn define(&mut self, family: &str, fate: Fate) -> TaskDefinition {
-        self.define_larger(family, fate, 1)
+    fn define(&mut self, family: &str, behaviour: Behaviour) -> TaskDefinition {
+        self.define_larger(family, behaviour, 1)
     }
 
     /// Registers a task definition with `scale` times the usual CPU and memory.
-    pub(crate) fn define_larger(&mut self, family: &str, fate: Fate, scale: u32) -> TaskDefinition {
+    pub(crate) fn define_larger(&mut self, family: &str, behaviour: Behaviour, scale: u32) -> TaskDefinition {
         let revision = self.state.last_revision(&family.into()) + 1;
-        let (cpu, memory) = (scale * (100 + self.dice.small(150)), scale * (100 + self.dice.small(150)));
+        let (cpu, memory) = (scale * (100 + self.rng.small(150)), scale * (100 + self.rng.small(150)));
         let mut definition = definition(family, revision, cpu, memory);
         let container = &mut definition.facts.containers[0];
-        container.health_check = fate == Fate::NeverHealthy || self.dice.percent(30);
+        container.health_check = behaviour == Behaviour::NeverHealthy || self.rng.percent(30);
         if family == WITH_PORT {
             container.tcp_ports = [80].into_iter().collect();
         }
-        self.must(Command::RegisterTaskDefinition(Box::new(definition.clone())));
-        self.fates.insert(definition.key.clone(), fate);
+        self.must_apply(Command::RegisterTaskDefinition(Box::new(definition.clone())));
+        self.behaviours.insert(definition.key.clone(), behaviour);
         definition
     }
 
     fn any_bounds(&mut self) -> DeploymentBounds {
         DeploymentBounds {
-            minimum_healthy_percent: *self.dice.pick(&[0, 50, 100]),
-            maximum_percent: *self.dice.pick(&[100, 150, 200]),
+            minimum_healthy_percent: *self.rng.pick(&[0, 50, 100]),
+            maximum_percent: *self.rng.pick(&[100, 150, 200]),
         }
     }
 
     fn new_record(&mut self) -> NewRecord {
-        NewRecord { id: self.dice.ids().service_deployment(), images: Default::default() }
+        NewRecord { id: self.rng.ids().service_deployment(), images: Default::default() }
     }
 
     /// Returns random deployment settings, with or without a circuit breaker and hooks. The service with a static port
@@ -132,18 +132,18 @@ impl World {
     fn any_settings(&mut self, name: &str) -> DeploymentSettings {
         let thresholds =
             [Threshold::BoundedPercent(50), Threshold::Count(2), Threshold::UnboundedPercent(100)];
-        let breaker = self.dice.percent(60).then(|| CircuitBreaker {
-            rollback: self.dice.percent(70),
-            reset_on_healthy_task: self.dice.percent(70),
-            threshold: *self.dice.pick(&thresholds),
+        let breaker = self.rng.percent(60).then(|| CircuitBreaker {
+            rollback: self.rng.percent(70),
+            reset_on_healthy_task: self.rng.percent(70),
+            threshold: *self.rng.pick(&thresholds),
         });
-        let early = EarlySuccess { healthy_percent: 100, after_cleanup: self.dice.percent(50) };
-        let early_success = self.dice.percent(20).then_some(early);
-        let hooks = if self.dice.percent(30) { vec![self.any_hook()] } else { Vec::new() };
-        let pause = Duration::from_secs(self.dice.below(15));
+        let early = EarlySuccess { healthy_percent: 100, after_cleanup: self.rng.percent(50) };
+        let early_success = self.rng.percent(20).then_some(early);
+        let hooks = if self.rng.percent(30) { vec![self.any_hook()] } else { Vec::new() };
+        let pause = Duration::from_secs(self.rng.below(15));
         let steps = [Steps::AtOnce, Steps::Canary { share: 100, pause }, Steps::Linear { share: 400, pause }];
-        let shifting = Shifting { steps: *self.dice.pick(&steps), bake: pause };
-        let shifting = (self.dice.percent(25) && name != WITH_PORT).then_some(shifting);
+        let shifting = ShiftStrategy { steps: *self.rng.pick(&steps), bake: pause };
+        let shifting = (self.rng.percent(25) && name != WITH_PORT).then_some(shifting);
         DeploymentSettings { breaker, early_success, hooks, alarms: None, shifting, at_most_one: false }
     }
 
@@ -151,22 +151,22 @@ impl World {
         let targets = [HookTarget::Pause, HookTarget::Task { definition: None, overrides: None }];
         Hook {
             target_arn: String::new(),
-            target: self.dice.pick(&targets).clone(),
-            stages: vec![*self.dice.pick(&[Stage::PreScaleUp, Stage::PostScaleUp])],
+            target: self.rng.pick(&targets).clone(),
+            stages: vec![*self.rng.pick(&[Stage::PreScaleUp, Stage::PostScaleUp])],
             timeout: Duration::from_secs(15),
-            on_timeout: *self.dice.pick(&[HookAction::Continue, HookAction::RollBack]),
+            on_timeout: *self.rng.pick(&[HookAction::Continue, HookAction::RollBack]),
             details: None,
         }
     }
 
     /// Stops the current deployment of a random service, or rolls the service back to an earlier revision.
-    fn interfere(&mut self) {
+    fn stop_or_roll_back(&mut self) {
         let Some(key) = self.any_service() else { return };
         let Some(service) = self.state.service(&key).cloned() else { return };
         if let Some(record) = service.records.current() {
-            let kind = *self.dice.pick(&[StopKind::Abort, StopKind::RollBack]);
+            let kind = *self.rng.pick(&[StopKind::Abort, StopKind::RollBack]);
             let stop = StopServiceDeployment { key, id: record.id, kind };
-            self.must(Command::StopServiceDeployment(stop));
+            self.must_apply(Command::StopServiceDeployment(stop));
             return;
         }
         let revisions: Vec<_> = service.records.revisions.keys().copied().collect();
@@ -174,11 +174,11 @@ impl World {
             let back = RollBackService {
                 key,
                 generation: service.generation,
-                revision: *self.dice.pick(&revisions),
-                deployment: self.dice.ids().deployment(),
+                revision: *self.rng.pick(&revisions),
+                deployment: self.rng.ids().deployment(),
                 record: self.new_record(),
             };
-            self.must(Command::RollBackService(Box::new(back)));
+            self.must_apply(Command::RollBackService(Box::new(back)));
         }
     }
 
@@ -190,39 +190,39 @@ impl World {
     }
 
     fn any_rules(&mut self) -> PlacementRules {
-        let strategy = match self.dice.below(5) {
+        let strategy = match self.rng.below(5) {
             0 => vec![Strategy::Binpack(PackField::Memory)],
             1 => vec![Strategy::Random],
             2 => vec![Strategy::Spread(SpreadField::Instance), Strategy::Binpack(PackField::Cpu)],
             _ => Vec::new(),
         };
-        let constraints = if self.dice.percent(10) { vec![Constraint::DistinctInstance] } else { Vec::new() };
+        let constraints = if self.rng.percent(10) { vec![Constraint::DistinctInstance] } else { Vec::new() };
         PlacementRules { constraints, strategy }
     }
 
     pub(crate) fn later(&mut self, least_s: u64, most_s: u64) -> Timestamp {
-        let span = least_s * 1000 + self.dice.below((most_s - least_s) * 1000);
+        let span = least_s * 1000 + self.rng.below((most_s - least_s) * 1000);
         self.now.plus(Duration::from_millis(span))
     }
 
     fn any_host(&mut self) -> Option<InstanceId> {
         let ids: Vec<InstanceId> = self.agents.keys().copied().collect();
-        (!ids.is_empty()).then(|| *self.dice.pick(&ids))
+        (!ids.is_empty()).then(|| *self.rng.pick(&ids))
     }
 
     fn any_service(&mut self) -> Option<ServiceKey> {
         let mut keys = self.active_services();
         keys.retain(|key| key.name.as_str() != DAEMON);
-        (!keys.is_empty()).then(|| self.dice.pick(&keys).clone())
+        (!keys.is_empty()).then(|| self.rng.pick(&keys).clone())
     }
 
     /// Randomly injects a fault or a user action, or does nothing.
-    pub(crate) fn misfortune(&mut self) {
-        match self.dice.below(100) {
-            0..=2 => self.cut_host(),
+    pub(crate) fn inject_random_event(&mut self) {
+        match self.rng.below(100) {
+            0..=2 => self.partition_host(),
             3..=4 => self.power_off_host(),
-            5 => self.cut_zone(),
-            6 => self.deaf_until = self.later(3, 25),
+            5 => self.partition_zone(),
+            6 => self.all_partitioned_until = self.later(3, 25),
             7 => self.replace_host(),
             8..=9 => self.drain_or_activate(),
             10..=14 => self.scale(),
@@ -233,7 +233,7 @@ impl World {
             23..=24 => self.run_tasks(),
             25 => self.change_settings(),
             28..=30 => self.queue_tasks(),
-            26 => self.interfere(),
+            26 => self.stop_or_roll_back(),
             27 => {
                 self.deploy_anything();
                 self.deploy_anything();
@@ -242,10 +242,10 @@ impl World {
         }
     }
 
-    fn cut_host(&mut self) {
+    fn partition_host(&mut self) {
         let until = self.later(1, 40);
         if let Some(agent) = self.any_host().and_then(|id| self.agents.get_mut(&id)) {
-            agent.cut_until = until;
+            agent.partitioned_until = until;
         }
     }
 
@@ -256,11 +256,11 @@ impl World {
         }
     }
 
-    fn cut_zone(&mut self) {
-        let zone = *self.dice.pick(&ZONES);
+    fn partition_zone(&mut self) {
+        let zone = *self.rng.pick(&ZONES);
         let until = self.later(5, 40);
         for agent in self.agents.values_mut().filter(|agent| agent.offer.zone() == zone) {
-            agent.cut_until = until;
+            agent.partitioned_until = until;
         }
     }
 
@@ -268,18 +268,22 @@ impl World {
     fn replace_host(&mut self) {
         let Some(id) = self.any_host() else { return };
         self.agents.remove(&id);
-        self.must(Command::DeregisterInstance { id, force: true });
-        let number = self.dice.ids().number();
+        self.must_apply(Command::DeregisterInstance { id, force: true });
+        let number = self.rng.ids().number();
         self.add_host(number);
     }
 
     fn drain_or_activate(&mut self) {
-        let status = *self.dice.pick(&[InstanceStatus::Active, InstanceStatus::Draining]);
+        let status = *self.rng.pick(&[InstanceStatus::Active, InstanceStatus::Draining]);
         if let Some(id) = self.any_host() {
-            let deadline = self.dice.percent(40).then(|| self.later(1, 30));
-            let stop_standalone = self.dice.percent(50);
+            let deadline = self.rng.percent(40).then(|| self.later(1, 30));
+            let stop_standalone = self.rng.percent(50);
             let set = SetInstanceStatus::new(vec![id], status);
-            self.must(Command::SetInstanceStatus(SetInstanceStatus { deadline, stop_standalone, ..set }));
+            self.must_apply(Command::SetInstanceStatus(SetInstanceStatus {
+                deadline,
+                stop_standalone,
+                ..set
+            }));
         }
     }
 
@@ -296,27 +300,33 @@ impl World {
             settings: None,
         };
         change(&mut update);
-        self.must(Command::UpdateService(Box::new(update)));
+        self.must_apply(Command::UpdateService(Box::new(update)));
     }
 
     fn scale(&mut self) {
-        let desired = *self.dice.pick(&[0, 1, 2, 5, 10, 40]);
+        let desired = *self.rng.pick(&[0, 1, 2, 5, 10, 40]);
         if let Some(key) = self.any_service() {
             self.update(key, |update| update.desired_count = Some(desired));
         }
     }
 
     fn deploy_anything(&mut self) {
-        let fates = [Fate::Fine, Fate::SlowStart, Fate::FailsToStart, Fate::Crashes, Fate::NeverHealthy];
-        let fate = *self.dice.pick(&fates);
+        let fates = [
+            Behaviour::Healthy,
+            Behaviour::SlowStart,
+            Behaviour::FailsToStart,
+            Behaviour::Crashes,
+            Behaviour::NeverHealthy,
+        ];
+        let fate = *self.rng.pick(&fates);
         if let Some(key) = self.any_service() {
             self.deploy(key, fate);
         }
     }
 
-    fn deploy(&mut self, key: ServiceKey, fate: Fate) {
-        let definition = self.define(key.name.as_str(), fate);
-        let id = self.dice.ids().deployment();
+    fn deploy(&mut self, key: ServiceKey, behaviour: Behaviour) {
+        let definition = self.define(key.name.as_str(), behaviour);
+        let id = self.rng.ids().deployment();
         let record = Some(self.new_record());
         let deployment = NewDeployment { id, task_definition: definition.key, record };
         let service = self.state.service(&key).filter(|service| self.has_providers && !service.is_daemon());
@@ -334,10 +344,10 @@ impl World {
     }
 
     fn delete_or_create(&mut self) {
-        let name = *self.dice.pick(&NAMES);
+        let name = *self.rng.pick(&NAMES);
         let key = fixture::service_key(name);
         if self.active_services().contains(&key) {
-            self.must(Command::DeleteService(key));
+            self.must_apply(Command::DeleteService(key));
         } else if self.state.service(&key).is_none_or(|service| service.primary().is_none()) {
             self.create_service(name);
         }
@@ -346,46 +356,46 @@ impl World {
     fn stop_some_task(&mut self) {
         let ids: Vec<TaskId> = self.state.tasks().map(|task| task.id).collect();
         if !ids.is_empty() {
-            let tasks = vec![*self.dice.pick(&ids)];
-            self.stop_by_hand(tasks);
+            let tasks = vec![*self.rng.pick(&ids)];
+            self.stop_as_user(tasks);
         }
     }
 
-    fn stop_by_hand(&mut self, tasks: Vec<TaskId>) {
+    fn stop_as_user(&mut self, tasks: Vec<TaskId>) {
         let (code, reason) = (StopCode::UserInitiated, "Task stopped by user".to_owned());
-        self.must(Command::StopTasks(StopTasks { service: None, tasks, code, reason }));
+        self.must_apply(Command::StopTasks(StopTasks { service: None, tasks, code, reason }));
     }
 
     /// Starts up to three standalone tasks.
     fn run_tasks(&mut self) {
-        let definition = self.define("batch", Fate::Fine);
+        let definition = self.define("batch", Behaviour::Healthy);
         let (rules, cluster, group) = (self.any_rules(), CLUSTER.into(), "family:batch");
-        let seed = self.dice.below(u64::MAX);
+        let seed = self.rng.below(u64::MAX);
         let mut placer = Placer::new(&Request {
             view: &self.state,
             cluster: &cluster,
             is_fargate: false,
             rules: &rules,
             facts: &definition.facts,
-            counted: Counted::Group(group),
+            counted: CountScope::Group(group),
             zone: None,
             seed,
         });
         let places: Vec<InstanceId> =
             (0..3).filter_map(|_| placer.place(&definition.facts.requirements()).ok()).collect();
         let tasks = places.into_iter().map(|on| {
-            let id = self.dice.ids().number();
+            let id = self.rng.ids().number();
             Task { created_at: self.now, ..fixture::task(id, on.number(), &definition, group) }
         });
         let tasks = tasks.collect();
-        self.must(Command::StartTasks(StartTasks { service: None, tasks }));
+        self.must_apply(Command::StartTasks(StartTasks { service: None, tasks }));
     }
 
     /// Repairs all faults, and gives every service a desired state that it can reach.
     pub(crate) fn end_faults(&mut self) {
-        self.deaf_until = self.now;
+        self.all_partitioned_until = self.now;
         for agent in self.agents.values_mut() {
-            agent.cut_until = self.now;
+            agent.partitioned_until = self.now;
             agent.off_until = self.now;
         }
         let ids: BTreeSet<InstanceId> = self.agents.keys().copied().collect();
@@ -393,24 +403,24 @@ impl World {
             self.state.instance(*id).is_some_and(|known| known.status != InstanceStatus::Inactive)
         });
         let set = SetInstanceStatus::new(ids.collect(), InstanceStatus::Active);
-        self.must(Command::SetInstanceStatus(set));
+        self.must_apply(Command::SetInstanceStatus(set));
         let standalone: Vec<TaskId> =
             self.state.standalone_tasks(&CLUSTER.into()).map(|task| task.id).collect();
-        self.stop_by_hand(standalone);
-        self.queue_patient_tasks();
+        self.stop_as_user(standalone);
+        self.queue_tasks_without_deadline();
         if self.has_providers {
             (1000..1006).for_each(|number| self.add_host(number));
         }
         for key in self.active_services() {
             if key.name.as_str() == DAEMON {
-                self.deploy(key, Fate::Fine);
+                self.deploy(key, Behaviour::Healthy);
                 continue;
             }
-            let desired = 1 + self.dice.small(3);
+            let desired = 1 + self.rng.small(3);
             // Use only these percentages. With others, a deployment of a service with one task might be unable to
             // either start or stop a task.
             let (minimum_healthy_percent, maximum_percent) =
-                *self.dice.pick(&[(0, 100), (50, 200), (100, 200)]);
+                *self.rng.pick(&[(0, 100), (50, 200), (100, 200)]);
             let bounds = DeploymentBounds { minimum_healthy_percent, maximum_percent };
             self.update(key.clone(), |update| {
                 update.desired_count = Some(desired);
@@ -419,7 +429,7 @@ impl World {
                 // state.
                 update.settings = Some(DeploymentSettings::default());
             });
-            self.deploy(key, Fate::Fine);
+            self.deploy(key, Behaviour::Healthy);
         }
     }
 }

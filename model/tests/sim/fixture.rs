@@ -157,7 +157,7 @@ pub(crate) fn service_task(
     Task { owner, ..task(number, on, definition, &group) }
 }
 
-pub(crate) fn seen(version: u64, last_status: TaskStatus, at: Timestamp) -> Observed {
+pub(crate) fn observation(version: u64, last_status: TaskStatus, at: Timestamp) -> Observed {
     Observed {
         report_version: version,
         last_status,
@@ -183,7 +183,7 @@ impl Machine {
     /// Creates a state that contains only the default cluster.
     pub(crate) fn new() -> Self {
         let mut machine = Self { state: Installation::default(), revision: 0, now: START, log: None };
-        machine.must(Command::CreateCluster(cluster()));
+        machine.must_apply(Command::CreateCluster(cluster()));
         machine
     }
 
@@ -198,7 +198,7 @@ impl Machine {
     }
 
     /// Applies a command, and panics if it is rejected.
-    pub(crate) fn must(&mut self, command: Command) -> Outcome {
+    pub(crate) fn must_apply(&mut self, command: Command) -> Outcome {
         let text = format!("{command:?}");
         match self.apply(command) {
             Ok(outcome) => outcome,
@@ -207,15 +207,15 @@ impl Machine {
     }
 
     pub(crate) fn register(&mut self, instance: ContainerInstance) {
-        self.must(Command::RegisterInstance(Box::new(instance)));
+        self.must_apply(Command::RegisterInstance(Box::new(instance)));
     }
 
     pub(crate) fn define(&mut self, definition: &TaskDefinition) {
-        self.must(Command::RegisterTaskDefinition(Box::new(definition.clone())));
+        self.must_apply(Command::RegisterTaskDefinition(Box::new(definition.clone())));
     }
 
     pub(crate) fn create(&mut self, service: &Service) {
-        self.must(Command::CreateService(Box::new(service.clone())));
+        self.must_apply(Command::CreateService(Box::new(service.clone())));
     }
 
     /// Starts tasks that all have the same owner. Service tasks are started at the service's current generation.
@@ -225,7 +225,7 @@ impl Machine {
             let generation = self.state.service(&key).map_or(0, |service| service.generation);
             (key, generation)
         });
-        let outcome = self.must(Command::StartTasks(StartTasks { service, tasks }));
+        let outcome = self.must_apply(Command::StartTasks(StartTasks { service, tasks }));
         assert_eq!(outcome, Outcome::Started { refused: Vec::new() });
     }
 
@@ -238,7 +238,7 @@ impl Machine {
         change(&mut observed);
         let instance = known.instance;
         let reports = vec![TaskReport { task, observed }];
-        self.must(Command::ReportTasks { instance, reports });
+        self.must_apply(Command::ReportTasks { instance, reports });
     }
 
     /// Reports a task as RUNNING, started at the current time.
@@ -262,11 +262,11 @@ impl Machine {
 
 /// A deterministic random number generator, created from a seed.
 #[derive(Clone)]
-pub(crate) struct Dice(Ids);
+pub(crate) struct SeededRng(Ids);
 
-// === impl Dice ===
+// === impl SeededRng ===
 
-impl Dice {
+impl SeededRng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(Ids::from_seed(u128::from(seed)))
     }

@@ -13,16 +13,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 mod agent;
-mod balanced;
-mod coded;
+mod capacity_providers;
+mod cloud_map;
+mod codedeploy_commands;
 mod faults;
 mod fixture;
-mod named;
+mod load_balancers;
 mod oracle;
-mod provided;
 mod queue;
 mod recorded;
-mod scaled;
+mod scaling_commands;
 mod world;
 
 use world::World;
@@ -30,20 +30,21 @@ use world::World;
 const DEFAULT_SEEDS: u64 = 200;
 
 fn seeds() -> Range<u64> {
-    let asked = std::env::var_os("BERTH_SEEDS").and_then(|text| text.into_string().ok()).unwrap_or_default();
-    match asked.split_once("..") {
+    let requested =
+        std::env::var_os("BERTH_SEEDS").and_then(|text| text.into_string().ok()).unwrap_or_default();
+    match requested.split_once("..") {
         Some((from, to)) => {
             from.parse().expect("BERTH_SEEDS is N or FROM..TO")
                 ..to.parse().expect("BERTH_SEEDS is N or FROM..TO")
         }
-        None if asked.is_empty() => 0..DEFAULT_SEEDS,
-        None => 0..asked.parse().expect("BERTH_SEEDS is N or FROM..TO"),
+        None if requested.is_empty() => 0..DEFAULT_SEEDS,
+        None => 0..requested.parse().expect("BERTH_SEEDS is N or FROM..TO"),
     }
 }
 
 fn run(seed: u64) {
     let mut world = World::new(seed);
-    world.suffer();
+    world.run_fault_phase();
     world.recover();
     oracle::check_recovered(&mut world);
 }
@@ -70,8 +71,8 @@ fn simulation_detects_dropped_planner_wake_ups() {
     let is_found = |seed| {
         let run = || {
             let mut world = World::new(seed);
-            world.forgets_wakes = true;
-            world.suffer();
+            world.drops_wakes = true;
+            world.run_fault_phase();
             world.recover();
             oracle::check_recovered(&mut world);
         };
@@ -84,7 +85,7 @@ fn simulation_detects_dropped_planner_wake_ups() {
 fn a_seed_gives_the_same_run_every_time() {
     let bytes = |seed| {
         let mut world = World::new(seed);
-        world.suffer();
+        world.run_fault_phase();
         world.state.encode_snapshot()
     };
     assert!(bytes(7) == bytes(7));

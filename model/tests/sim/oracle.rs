@@ -39,7 +39,7 @@ pub(crate) fn check_state(world: &mut World) {
 /// the maximum, and does not stop tasks on lost hosts.
 pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy: &Policy, plan: &Plan) {
     let Some(service) = state.service(key) else {
-        assert!(plan.is_quiet(), "{key} is gone: {plan:?}");
+        assert!(plan.has_no_commands(), "{key} is gone: {plan:?}");
         return;
     };
     if service.is_daemon() {
@@ -174,15 +174,15 @@ pub(crate) fn check_recovered(world: &mut World) {
             ServiceStatus::Draining => panic!("{key} is still DRAINING: {messages:?}"),
             ServiceStatus::Active => check_service(world, &service, &messages),
         }
-        let plan = ecs::plan::service::plan(&world.state, key, world.now, &world.policy, world.dice.ids());
+        let plan = ecs::plan::service::plan(&world.state, key, world.now, &world.policy, world.rng.ids());
         assert_eq!(plan, Plan::default(), "{key} wants something");
     }
     let cluster = fixture::CLUSTER.into();
     let waiting: Vec<&Task> = world.state.queued_in(&cluster).map(|task| &**task).collect();
     assert!(waiting.is_empty(), "nothing is in the way of what still waits: {waiting:?}");
-    let (now, ids) = (world.now, world.dice.ids());
+    let (now, ids) = (world.now, world.rng.ids());
     let moves = ecs::plan::rebalance::plan(&world.state, &cluster, now, &world.policy, ids);
-    assert!(moves.is_quiet(), "something is still to move: {moves:?}");
+    assert!(moves.has_no_commands(), "something is still to move: {moves:?}");
     for agent in world.agents.values() {
         for (id, local) in &agent.tasks {
             let known = world.state.task(*id);

@@ -7,7 +7,7 @@ use berth_model::ecs;
 use berth_model::ecs::command::QueueTasks;
 use berth_model::ecs::task::{Queueing, Task};
 
-use crate::agent::Fate;
+use crate::agent::Behaviour;
 use crate::fixture::{self, CLUSTER};
 use crate::oracle;
 use crate::world::World;
@@ -15,29 +15,29 @@ use crate::world::World;
 impl World {
     /// Queues a few tasks of random size, most of which exit by themselves.
     pub(crate) fn queue_tasks(&mut self) {
-        let fate = if self.dice.percent(80) { Fate::Ends(0) } else { Fate::Fine };
-        let deadline = self.dice.percent(40).then(|| self.later(5, 60));
+        let fate = if self.rng.percent(80) { Behaviour::Exits(0) } else { Behaviour::Healthy };
+        let deadline = self.rng.percent(40).then(|| self.later(5, 60));
         self.queue_any(fate, deadline);
     }
 
     /// Queues tasks that have no placement deadline and that exit by themselves.
-    pub(crate) fn queue_patient_tasks(&mut self) {
-        (0..3).for_each(|_| self.queue_any(Fate::Ends(0), None));
+    pub(crate) fn queue_tasks_without_deadline(&mut self) {
+        (0..3).for_each(|_| self.queue_any(Behaviour::Exits(0), None));
     }
 
-    fn queue_any(&mut self, fate: Fate, deadline: Option<Timestamp>) {
-        let scale = *self.dice.pick(&[1, 1, 1, 6]);
-        let definition = self.define_larger("batch", fate, scale);
-        let group = *self.dice.pick(&["family:batch", "night", "day"]);
-        let priority = i32::try_from(self.dice.below(3)).expect("the priority fits in i32");
-        let tasks = (0..1 + self.dice.below(4)).map(|_| {
-            let id = self.dice.ids().number();
+    fn queue_any(&mut self, behaviour: Behaviour, deadline: Option<Timestamp>) {
+        let scale = *self.rng.pick(&[1, 1, 1, 6]);
+        let definition = self.define_larger("batch", behaviour, scale);
+        let group = *self.rng.pick(&["family:batch", "night", "day"]);
+        let priority = i32::try_from(self.rng.below(3)).expect("the priority fits in i32");
+        let tasks = (0..1 + self.rng.below(4)).map(|_| {
+            let id = self.rng.ids().number();
             let mut task = Task { created_at: self.now, ..fixture::task(id, 0, &definition, group) };
             task.scheduling.queue = Some(Queueing { priority, deadline, claimed_at: None });
             task
         });
         let tasks = tasks.collect();
-        self.must(Command::QueueTasks(QueueTasks { cluster: CLUSTER.into(), tasks }));
+        self.must_apply(Command::QueueTasks(QueueTasks { cluster: CLUSTER.into(), tasks }));
     }
 
     /// Runs the queue planner if it is due. A state change or the planner's previous plan sets the due time.
@@ -48,17 +48,17 @@ impl World {
             }
             self.queue_at = None;
             let cluster = CLUSTER.into();
-            let plan = ecs::plan::queue::plan(&self.state, &cluster, self.now, self.dice.ids());
+            let plan = ecs::plan::queue::plan(&self.state, &cluster, self.now, self.rng.ids());
             oracle::check_queue(&self.state, &plan);
             if let Some(at) = plan.next_wake {
                 self.wake_queue(at);
             }
-            if !plan.is_quiet() {
+            if !plan.has_no_commands() {
                 self.wake_queue(self.now);
             }
             for command in plan.commands {
                 // The command is not rejected if an instance has become unavailable: the task just stays queued.
-                self.must(command);
+                self.must_apply(command);
             }
         }
     }

@@ -15,24 +15,24 @@ use berth_model::state::{Installation, invariant};
 
 use crate::fixture::{START, cluster};
 use crate::world::World;
-use crate::{balanced, coded, named, scaled};
+use crate::{cloud_map, codedeploy_commands, load_balancers, scaling_commands};
 
 /// A seed whose run produces nearly every kind of command within its first few hundred entries.
 const SEED: u64 = 3;
 const COMMANDS: usize = 400;
 
-fn folder() -> PathBuf {
+fn recordings_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sim/recorded")
 }
 
 fn record() -> Vec<u8> {
     let mut world = World::new(SEED);
-    world.suffer();
+    world.run_fault_phase();
     let first = std::iter::once(Command::CreateCluster(cluster()))
-        .chain(balanced::commands())
-        .chain(named::commands())
-        .chain(scaled::commands())
-        .chain(coded::commands());
+        .chain(load_balancers::commands())
+        .chain(cloud_map::commands())
+        .chain(scaling_commands::commands())
+        .chain(codedeploy_commands::commands());
     let first = first.map(|command| Envelope { command, issued_at: START, traceparent: None });
     let entries = first.chain(world.log.into_iter().take(COMMANDS));
     entries.flat_map(|entry| entry.encode()).collect()
@@ -55,11 +55,11 @@ fn read(bytes: &[u8]) -> (Vec<Envelope>, Vec<String>) {
 #[test]
 fn recorded_logs_of_older_builds_are_replayed() {
     if let Some(name) = std::env::var_os("BERTH_RECORD") {
-        let path = folder().join(name).with_extension("log");
-        std::fs::create_dir_all(folder()).unwrap();
+        let path = recordings_directory().join(name).with_extension("log");
+        std::fs::create_dir_all(recordings_directory()).unwrap();
         std::fs::write(path, record()).unwrap();
     }
-    let recordings = std::fs::read_dir(folder()).unwrap().map(|file| file.unwrap().path());
+    let recordings = std::fs::read_dir(recordings_directory()).unwrap().map(|file| file.unwrap().path());
     let mut count = 0;
     for path in recordings.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
         count += 1;

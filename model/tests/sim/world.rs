@@ -17,22 +17,22 @@ use berth_model::ecs::service::ServiceStatus;
 use berth_model::plan::{Plan, Policy};
 use berth_model::state::Installation;
 
-use crate::agent::{Agent, Fate};
-use crate::fixture::{CLUSTER, Dice, Machine, START};
+use crate::agent::{Agent, Behaviour};
+use crate::fixture::{CLUSTER, Machine, START, SeededRng};
 use crate::oracle;
 
 /// The amount by which the simulated clock advances in each step.
 const TICK: Duration = Duration::from_millis(500);
 
 /// The duration of the fault phase.
-const SUFFERING: Duration = Duration::from_secs(120);
+const FAULT_PHASE: Duration = Duration::from_secs(120);
 
 /// The time allowed for convergence after the faults stop. A deployment whose tasks crashed must first run stably for a
 /// minute.
 const RECOVERY: Duration = Duration::from_secs(240);
 
 pub(crate) struct World {
-    pub(crate) dice: Dice,
+    pub(crate) rng: SeededRng,
     pub(crate) state: Installation,
     pub(crate) revision: u64,
     /// The last state revision whose invariants the simulation checked.
@@ -41,9 +41,9 @@ pub(crate) struct World {
     pub(crate) policy: Policy,
     pub(crate) agents: BTreeMap<InstanceId, Agent>,
     /// The simulated behaviour of the tasks of each task definition.
-    pub(crate) fates: BTreeMap<TaskDefinitionKey, Fate>,
+    pub(crate) behaviours: BTreeMap<TaskDefinitionKey, Behaviour>,
     /// All agents are partitioned from the controllers until this time.
-    pub(crate) deaf_until: Timestamp,
+    pub(crate) all_partitioned_until: Timestamp,
     /// When each service's planner is next due to run.
     wakes: BTreeMap<ServiceKey, Timestamp>,
     /// For each service, the number of consecutive planner runs that produced commands.
@@ -54,7 +54,7 @@ pub(crate) struct World {
     pub(crate) log: Vec<Envelope>,
     /// Injects a bug, to test that the simulation detects it: the timed wake-ups that service planners request are
     /// dropped.
-    pub(crate) forgets_wakes: bool,
+    pub(crate) drops_wakes: bool,
     /// Whether hosts and services have capacity providers.
     pub(crate) has_providers: bool,
     rebalance_at: Timestamp,
@@ -66,47 +66,47 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
-        let mut dice = Dice::new(seed);
+        let mut rng = SeededRng::new(seed);
         let policy = Policy {
-            healthy_after: Duration::from_secs(1 + dice.below(5)),
-            instance_lost_after: Duration::from_secs(5 + dice.below(10)),
+            healthy_after: Duration::from_secs(1 + rng.below(5)),
+            instance_lost_after: Duration::from_secs(5 + rng.below(10)),
             // Deleting an expired resource wakes its service's planner, which can mask a missing wake-up. With the
             // longer of the two retention periods, nothing is deleted during the run.
-            retention: Duration::from_secs(*dice.pick(&[90, 3600])),
+            retention: Duration::from_secs(*rng.pick(&[90, 3600])),
             crash_backoff_cap: Duration::from_secs(20),
-            rebalance_after: Duration::from_secs(1 + dice.below(6)),
+            rebalance_after: Duration::from_secs(1 + rng.below(6)),
             ..Policy::default()
         };
         let machine = Machine::new();
         let mut world = Self {
-            dice,
+            rng,
             state: machine.state,
             revision: machine.revision,
             now: START,
             policy,
             agents: BTreeMap::new(),
-            fates: BTreeMap::new(),
-            deaf_until: START,
+            behaviours: BTreeMap::new(),
+            all_partitioned_until: START,
             wakes: BTreeMap::new(),
             busy: BTreeMap::new(),
             silent_since: BTreeMap::new(),
             reap_at: START,
             log: Vec::new(),
-            forgets_wakes: false,
+            drops_wakes: false,
             has_providers: seed % 4 == 2,
             checked: None,
             rebalance_at: START,
             queue_at: None,
         };
-        world.begin();
+        world.populate();
         world
     }
 
     /// Runs the fault phase: injects random faults and user actions while the clock advances.
-    pub(crate) fn suffer(&mut self) {
-        let end = self.now.plus(SUFFERING);
+    pub(crate) fn run_fault_phase(&mut self) {
+        let end = self.now.plus(FAULT_PHASE);
         while self.now < end {
-            self.misfortune();
+            self.inject_random_event();
             self.tick();
         }
     }
@@ -159,13 +159,13 @@ impl World {
 
     fn tick(&mut self) {
         self.now = self.now.plus(TICK);
-        self.live();
+        self.step_agents();
         self.plan_instances();
         self.plan_services();
         self.plan_queue();
         if self.reap_at <= self.now {
             let plan = ecs::plan::reaper::plan(&self.state, self.now, &self.policy);
-            plan.commands.into_iter().for_each(|command| self.must(command));
+            plan.commands.into_iter().for_each(|command| self.must_apply(command));
             self.reap_at = self.now.plus(Duration::from_secs(5));
         }
         self.rebalance();
@@ -182,7 +182,7 @@ impl World {
         }
         self.rebalance_at = self.now.plus(Duration::from_secs(3));
         let cluster = CLUSTER.into();
-        let plan = ecs::plan::rebalance::plan(&self.state, &cluster, self.now, &self.policy, self.dice.ids());
+        let plan = ecs::plan::rebalance::plan(&self.state, &cluster, self.now, &self.policy, self.rng.ids());
         oracle::check_moves(&self.state, &plan);
         for command in plan.commands {
             let _ = self.propose(command);
@@ -190,23 +190,24 @@ impl World {
     }
 
     /// Applies a command, and asserts that it is accepted.
-    pub(crate) fn must(&mut self, command: Command) {
+    pub(crate) fn must_apply(&mut self, command: Command) {
         let text = format!("{command:?}");
         let reply = self.propose(command);
         assert!(reply.is_ok(), "{reply:?}: {text}");
     }
 
-    pub(crate) fn is_heard(&self, id: InstanceId) -> bool {
-        self.deaf_until <= self.now && self.agents.get(&id).is_some_and(|agent| agent.is_heard(self.now))
+    pub(crate) fn is_connected(&self, id: InstanceId) -> bool {
+        self.all_partitioned_until <= self.now
+            && self.agents.get(&id).is_some_and(|agent| agent.is_connected(self.now))
     }
 
     /// Runs one step of every host. Connected agents also register, take their manifest and send their reports.
-    fn live(&mut self) {
+    fn step_agents(&mut self) {
         let ids: Vec<InstanceId> = self.agents.keys().copied().collect();
         for id in ids {
-            let is_heard = self.is_heard(id);
+            let is_heard = self.is_connected(id);
             let Some(agent) = self.agents.get_mut(&id) else { continue };
-            agent.live(self.now, &mut self.dice);
+            agent.advance_tasks(self.now, &mut self.rng);
             if !is_heard {
                 continue;
             }
@@ -219,10 +220,10 @@ impl World {
                 }
             }
             let Some(agent) = self.agents.get_mut(&id) else { continue };
-            agent.accept_manifest(&self.state, self.now, &self.fates, &mut self.dice);
+            agent.accept_manifest(&self.state, self.now, &self.behaviours, &mut self.rng);
             let reports = agent.reports();
             if !reports.is_empty() {
-                self.must(Command::ReportTasks { instance: id, reports });
+                self.must_apply(Command::ReportTasks { instance: id, reports });
             }
         }
     }
@@ -235,15 +236,15 @@ impl World {
             .map(|instance| instance.id)
             .collect();
         let silent: BTreeSet<InstanceId> =
-            connected.iter().copied().filter(|id| !self.is_heard(*id)).collect();
+            connected.iter().copied().filter(|id| !self.is_connected(*id)).collect();
         self.silent_since.retain(|id, _| silent.contains(id));
         for id in &silent {
             self.silent_since.entry(*id).or_insert(self.now);
         }
         let silences = self.silent_since.iter().map(|(id, since)| (*id, self.now.since(*since))).collect();
         let plan = ecs::plan::instance::plan(&self.state, &silences, self.now, &self.policy);
-        assert!(silent.len() < connected.len() || plan.is_quiet(), "all are silent: {plan:?}");
-        plan.commands.into_iter().for_each(|command| self.must(command));
+        assert!(silent.len() < connected.len() || plan.has_no_commands(), "all are silent: {plan:?}");
+        plan.commands.into_iter().for_each(|command| self.must_apply(command));
     }
 
     fn plan_services(&mut self) {
@@ -254,11 +255,11 @@ impl World {
             let mut plans = Vec::new();
             for key in due {
                 self.wakes.remove(&key);
-                let plan = ecs::plan::service::plan(&self.state, &key, now, &self.policy, self.dice.ids());
+                let plan = ecs::plan::service::plan(&self.state, &key, now, &self.policy, self.rng.ids());
                 oracle::check_plan(&self.state, &key, now, &self.policy, &plan);
                 oracle::check_queue(&self.state, &plan);
-                self.note_busy(&key, &plan);
-                if let Some(at) = plan.next_wake.filter(|_| !self.forgets_wakes) {
+                self.record_busy(&key, &plan);
+                if let Some(at) = plan.next_wake.filter(|_| !self.drops_wakes) {
                     self.wake(key.clone(), at);
                 }
                 plans.push(plan);
@@ -270,9 +271,9 @@ impl World {
         }
     }
 
-    fn note_busy(&mut self, key: &ServiceKey, plan: &Plan) {
+    fn record_busy(&mut self, key: &ServiceKey, plan: &Plan) {
         let rounds = self.busy.entry(key.clone()).or_default();
-        *rounds = if plan.is_quiet() { 0 } else { *rounds + 1 };
+        *rounds = if plan.has_no_commands() { 0 } else { *rounds + 1 };
         assert!(*rounds < 60, "{key} is never done: {plan:?}");
     }
 

@@ -14,11 +14,11 @@ const CHUNK_BYTES: u64 = 256 << 10;
 pub struct Blobs<R> {
     /// The remaining input. `None` after the last blob, and for a backup without images.
     input: Option<R>,
-    current: Option<Current>,
+    current: Option<CurrentBlob>,
     count: u64,
 }
 
-struct Current {
+struct CurrentBlob {
     hex: String,
     left: u64,
     hash: Context,
@@ -59,7 +59,7 @@ impl<R: BufRead> Blobs<R> {
             }
             _ => return Err(Error::Checksum),
         };
-        self.current = Some(Current { hex: hex.to_owned(), left: number, hash: Context::new(algorithm) });
+        self.current = Some(CurrentBlob { hex: hex.to_owned(), left: number, hash: Context::new(algorithm) });
         self.count += 1;
         Ok(Some(name.to_owned()))
     }

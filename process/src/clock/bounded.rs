@@ -1,7 +1,7 @@
 //! A wall clock that is checked against the monotonic clock.
 //!
 //! It follows the host's clock while the two agree. After a jump it continues on the monotonic clock, until the host's
-//! clock is corrected or the owner decides to [follow](Bounded::follow) the jump.
+//! clock is corrected or the owner decides to [follow](Bounded::accept_host_time) the jump.
 //!
 //! Even a jump that was followed may be wrong, and a deletion cannot be undone. So ages are measured with a second
 //! time, the *expiry time*, which ignores a long forward jump for several more hours.
@@ -28,7 +28,7 @@ pub const EXPIRY_HOLD: Duration = Duration::from_secs(6 * 3_600);
 
 /// A process's wall clock that ignores sudden jumps of the host's clock. Cheap to clone; clones share their state.
 #[derive(Clone, Debug)]
-pub struct Bounded(Arc<Shared>);
+pub struct BoundedClock(Arc<Shared>);
 
 /// A reading of the clock that is used to delete data by age. A process persists it, because the monotonic clock does
 /// not survive a restart.
@@ -72,7 +72,7 @@ struct Anchor {
 
 // === impl Bounded ===
 
-impl Bounded {
+impl BoundedClock {
     /// Creates a jump-protected clock that starts at the current time of `host`.
     pub fn new(host: Clock) -> Self {
         let state = Mutex::new(State { accepted: Anchor::now(host.unix_ms()), hold: None });
@@ -84,7 +84,7 @@ impl Bounded {
         &self.0.host
     }
 
-    /// Returns a clock that ignores jumps of the host's clock until [`Self::follow`] accepts them.
+    /// Returns a clock that ignores jumps of the host's clock until [`Self::accept_host_time`] accepts them.
     pub fn clock(&self) -> Clock {
         Clock(Source::Bounded(self.clone(), Reading::Now))
     }
@@ -102,7 +102,7 @@ impl Bounded {
     }
 
     /// Accepts the current time of the host's clock, including any jump.
-    pub fn follow(&self) {
+    pub fn accept_host_time(&self) {
         let mut state = self.0.state.lock();
         let (before, host) = self.read(&mut state);
         state.accepted = Anchor::now(host);
@@ -140,7 +140,7 @@ impl Bounded {
     /// Returns two times in Unix milliseconds: the time with sudden clock jumps filtered out, and the host's own time.
     fn read(&self, state: &mut State) -> (i64, i64) {
         let host = Anchor::now(self.0.host.unix_ms());
-        let expected = state.accepted.continued(host.at);
+        let expected = state.accepted.extrapolate(host.at);
         if host.unix_ms.abs_diff(expected) > STEP_MS.unsigned_abs() {
             return (expected, host.unix_ms);
         }
@@ -153,7 +153,7 @@ impl State {
     fn expiry(&self, time: i64) -> Expiry {
         let now = Instant::now();
         let held = self.hold.filter(|(_, until)| now < *until).map(|(from, until)| Expiry {
-            unix_ms: from.continued(now),
+            unix_ms: from.extrapolate(now),
             hold_ms: millis(until - now).unsigned_abs(),
         });
         // Data expiry temporarily ignores a forward jump of the host's clock. Stop ignoring it once the host's clock
@@ -168,7 +168,7 @@ impl Anchor {
         Self { unix_ms, at: Instant::now() }
     }
 
-    fn continued(self, until: Instant) -> i64 {
+    fn extrapolate(self, until: Instant) -> i64 {
         self.unix_ms.saturating_add(millis(until.saturating_duration_since(self.at)))
     }
 }
@@ -186,7 +186,7 @@ mod tests {
     async fn a_jump_is_ignored_and_a_small_step_is_followed() {
         for jump in [MONTH, -MONTH, STEP_MS + 1] {
             let (host, hand) = Clock::steppable(START);
-            let bounded = Bounded::new(host);
+            let bounded = BoundedClock::new(host);
             hand.step(jump);
             advance(Duration::from_secs(7)).await;
             assert_eq!((bounded.clock().unix_ms(), bounded.jump_ms()), (START + 7_000, Some(jump)));
@@ -199,9 +199,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn expiry_time_ignores_a_long_jump_until_the_hold_ends() {
         let (host, hand) = Clock::steppable(START);
-        let bounded = Bounded::new(host);
+        let bounded = BoundedClock::new(host);
         hand.step(MONTH);
-        bounded.follow();
+        bounded.accept_host_time();
         advance(EXPIRY_HOLD / 2).await;
         let half = millis(EXPIRY_HOLD / 2);
         assert_eq!(bounded.clock().unix_ms(), START + MONTH + half);
@@ -213,7 +213,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn restarts_with_a_wrong_clock_neither_end_nor_prolong_the_hold() {
         let restart = |unix_ms, stored| {
-            let bounded = Bounded::new(Clock::simulated(unix_ms));
+            let bounded = BoundedClock::new(Clock::simulated(unix_ms));
             bounded.resume(stored);
             bounded
         };

@@ -14,13 +14,13 @@ use tracing::warn;
 
 use super::{Clock, millis};
 
-/// A warning is logged if the host's clock is behind by more than this, at most once per `TELL_EVERY`.
-const WORTH_TELLING_MS: i64 = 5_000;
-const TELL_EVERY: Duration = Duration::from_secs(60);
+/// A warning is logged if the host's clock is behind by more than this, at most once per `WARN_INTERVAL`.
+const WARN_LAG_MS: i64 = 5_000;
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A wall clock that never goes backwards. Cheap to clone; clones return the same time.
 #[derive(Clone, Debug)]
-pub struct Steady {
+pub struct SteadyClock {
     clock: Clock,
     ahead: Arc<Mutex<Option<Ahead>>>,
 }
@@ -33,12 +33,12 @@ struct Ahead {
     since: Instant,
     /// The newest timestamp seen in the shared state so far, used to detect that the time was reset.
     newest: i64,
-    told: Option<Instant>,
+    warned_at: Option<Instant>,
 }
 
-// === impl Steady ===
+// === impl SteadyClock ===
 
-impl Steady {
+impl SteadyClock {
     /// Creates a steady clock that follows `clock` as long as it moves forward.
     pub fn new(clock: Clock) -> Self {
         Self { clock, ahead: Arc::default() }
@@ -57,15 +57,15 @@ impl Steady {
             return clock;
         }
         if newest > reached {
-            let told = ahead.and_then(|ahead| ahead.told);
-            *ahead = Some(Ahead { unix_ms: newest, since: now, newest, told });
+            let warned_at = ahead.and_then(|ahead| ahead.warned_at);
+            *ahead = Some(Ahead { unix_ms: newest, since: now, newest, warned_at });
         }
         let time = reached.max(newest);
         if let Some(ahead) = &mut *ahead
-            && time - clock > WORTH_TELLING_MS
-            && ahead.told.is_none_or(|told| now - told >= TELL_EVERY)
+            && time - clock > WARN_LAG_MS
+            && ahead.warned_at.is_none_or(|warned_at| now - warned_at >= WARN_INTERVAL)
         {
-            ahead.told = Some(now);
+            ahead.warned_at = Some(now);
             let behind_seconds = (time - clock) / 1_000;
             warn!(
                 behind_seconds,
@@ -84,7 +84,7 @@ mod tests {
     async fn time_runs_at_half_speed_until_a_lagging_clock_catches_up() {
         const START: i64 = 1_000_000;
         let (clock, hand) = Clock::manual(START);
-        let steady = Steady::new(clock);
+        let steady = SteadyClock::new(clock);
         assert_eq!(steady.unix_ms(|| 0), START);
         let pass = async |time: Duration| {
             hand.advance(time);
@@ -103,7 +103,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn time_goes_back_with_a_reset() {
-        let steady = Steady::new(Clock::simulated(1_000));
+        let steady = SteadyClock::new(Clock::simulated(1_000));
         assert_eq!(steady.unix_ms(|| 4_000), 4_000);
         assert_eq!(steady.unix_ms(|| 900), 1_000);
     }

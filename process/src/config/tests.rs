@@ -108,7 +108,7 @@ fn config_round_trips_through_toml() {
 fn every_error_is_reported_with_its_line_and_column() {
     let text =
         "listen = \"nowhere\"\nlost_after = \"0s\"\ncache = 64\n\n[session]\nlimit = -1\nretry = \"soon\"\n";
-    let mistakes = load_text::<Config>(text).unwrap_err();
+    let errors = load_text::<Config>(text).unwrap_err();
     let expected = [
         ("line 1, column 10: ", "invalid socket address"),
         ("line 2, column 14: ", "is zero"),
@@ -116,27 +116,27 @@ fn every_error_is_reported_with_its_line_and_column() {
         ("line 6, column 9: ", "-1"),
         ("line 7, column 9: ", "is not a duration"),
     ];
-    assert_eq!(mistakes.len(), expected.len(), "{mistakes:#?}");
-    for (mistake, (place, text)) in mistakes.iter().zip(expected) {
-        assert!(mistake.starts_with(place) && mistake.contains(text), "{mistake}");
+    assert_eq!(errors.len(), expected.len(), "{errors:#?}");
+    for (error, (place, text)) in errors.iter().zip(expected) {
+        assert!(error.starts_with(place) && error.contains(text), "{error}");
     }
 }
 
 #[test]
 fn error_in_an_array_is_reported_with_other_errors() {
     let text = "cache = \"1\"\n[[zones]]\nname = \"a\"\n[[zones]]\nname = 2\n[session]\nlimit = true\n";
-    let mistakes = load_text::<Config>(text).unwrap_err();
-    let told = |line: &str, what: &str| mistakes.iter().any(|m| m.starts_with(line) && m.contains(what));
-    assert!(told("line 1, ", "is not a size") && told("line 7, ", "boolean"), "{mistakes:#?}");
-    assert!(told("line 5, ", "expected a string") && !told("", "missing field"), "{mistakes:#?}");
+    let errors = load_text::<Config>(text).unwrap_err();
+    let reported = |line: &str, what: &str| errors.iter().any(|m| m.starts_with(line) && m.contains(what));
+    assert!(reported("line 1, ", "is not a size") && reported("line 7, ", "boolean"), "{errors:#?}");
+    assert!(reported("line 5, ", "expected a string") && !reported("", "missing field"), "{errors:#?}");
 }
 
 #[test]
 fn missing_field_in_an_array_is_reported_with_other_errors() {
     let text = "[[zones]]\n[[zones]]\nname = \"b\"\n[session]\nlimit = true\n";
-    let mistakes = load_text::<Config>(text).unwrap_err();
-    assert_eq!(mistakes.len(), 2, "{mistakes:#?}");
-    assert!(mistakes[0].contains("missing field `name`"), "{mistakes:#?}");
+    let errors = load_text::<Config>(text).unwrap_err();
+    assert_eq!(errors.len(), 2, "{errors:#?}");
+    assert!(errors[0].contains("missing field `name`"), "{errors:#?}");
 }
 
 #[test]
@@ -146,11 +146,11 @@ fn required_field_is_reported_missing_only_if_absent() {
         name: String,
         limit: u32,
     }
-    let told = |text: &str| load_text::<Strict>(text).unwrap_err();
+    let reported = |text: &str| load_text::<Strict>(text).unwrap_err();
     let wrong = "line 1, column 9: invalid type: boolean `true`, expected u32";
-    assert_eq!(told("limit = true\nname = \"a\"\n"), [wrong]);
-    assert_eq!(told("limit = 1\n"), ["line 1, column 1: missing field `name`"]);
-    assert_eq!(told("limit = true\n"), ["line 1, column 1: missing field `name`", wrong]);
+    assert_eq!(reported("limit = true\nname = \"a\"\n"), [wrong]);
+    assert_eq!(reported("limit = 1\n"), ["line 1, column 1: missing field `name`"]);
+    assert_eq!(reported("limit = true\n"), ["line 1, column 1: missing field `name`", wrong]);
     assert_eq!(
         load_text("limit = 1\nname = \"a\"\n"),
         Ok((Strict { name: "a".to_owned(), limit: 1 }, vec![]))
@@ -159,9 +159,9 @@ fn required_field_is_reported_missing_only_if_absent() {
 
 #[test]
 fn every_syntax_error_is_reported() {
-    let mistakes = load_text::<Config>("listen = \nlost_after = = 3\n").unwrap_err();
-    assert!(mistakes.len() >= 2, "{mistakes:#?}");
-    assert!(mistakes[0].starts_with("line 1, "), "{mistakes:#?}");
+    let errors = load_text::<Config>("listen = \nlost_after = = 3\n").unwrap_err();
+    assert!(errors.len() >= 2, "{errors:#?}");
+    assert!(errors[0].starts_with("line 1, "), "{errors:#?}");
 }
 
 #[test]

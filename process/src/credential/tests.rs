@@ -7,7 +7,7 @@ use tonic::Request;
 use tonic::service::Interceptor as _;
 
 use super::*;
-use crate::tls::Authority;
+use crate::tls::CertificateAuthority;
 use crate::token::{bearer, verify_host};
 
 struct Controller {
@@ -25,7 +25,7 @@ struct World {
 impl World {
     fn new() -> Self {
         let (directory, key) = (tempfile::tempdir().unwrap(), HostKey::generate(&Entropy::seeded(1)));
-        let ca_pem = Authority::generate("berth").unwrap().certificate_pem;
+        let ca_pem = CertificateAuthority::generate("berth").unwrap().certificate_pem;
         let controller = Controller {
             public_key: key.public_key(),
             is_due: false,
@@ -50,7 +50,7 @@ impl World {
         verify_host(token, &self.controller.lock().public_key, Clock::system().unix_ms()).is_ok()
     }
 
-    fn respond(&self, signer: Signer, new_public_key: Vec<u8>) -> Result<Refreshed, Status> {
+    fn respond(&self, signer: Signer, new_public_key: Vec<u8>) -> Result<RefreshResponse, Status> {
         if !self.accepts(signer) {
             return Err(Status::unauthenticated("wrong key"));
         }
@@ -62,7 +62,11 @@ impl World {
             }
         }
         let (ca_pem, ca_version) = controller.ca.clone();
-        Ok(Refreshed { ca_pem, ca_version, renew_in_ms: Some(if controller.is_due { 0 } else { 60_000 }) })
+        Ok(RefreshResponse {
+            ca_pem,
+            ca_version,
+            renew_in_ms: Some(if controller.is_due { 0 } else { 60_000 }),
+        })
     }
 
     async fn refresh(&self, credential: &mut Credential) -> Result<Duration, Status> {
@@ -117,7 +121,7 @@ async fn older_key_is_used_after_a_restore_but_an_unknown_key_fails() {
 async fn an_outdated_controller_does_not_bring_back_an_old_ca() {
     let world = World::new();
     let (mut credential, old) = (world.start(), world.controller.lock().ca.0.clone());
-    let new = Authority::generate("berth 1").unwrap().certificate_pem;
+    let new = CertificateAuthority::generate("berth 1").unwrap().certificate_pem;
     for ca in [(new.clone(), 2), (old + &new, 1)] {
         world.controller.lock().ca = ca;
         world.refresh(&mut credential).await.unwrap();

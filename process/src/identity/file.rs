@@ -64,7 +64,7 @@ struct Document<'a, T> {
 }
 
 pub(crate) fn read<T: DeserializeOwned>(kind: &'static str, path: &Path) -> Result<T, Error> {
-    let text = fs::read(path).map_err(failed("read", path))?;
+    let text = fs::read(path).map_err(io_error("read", path))?;
     let malformed = |source| Error::Malformed { path: path.to_owned(), kind, source };
     let header: Header = serde_json::from_slice(&text).map_err(malformed)?;
     if header.version > VERSION {
@@ -88,28 +88,28 @@ pub(crate) fn write<T: Serialize>(kind: &'static str, path: &Path, identity: &T)
 /// failure the file has either the old or the new content.
 pub(super) fn replace(path: &Path, text: &[u8]) -> Result<(), Error> {
     let beside = path.with_added_extension("tmp");
-    write_synced(&beside, text).map_err(failed("write", &beside))?;
-    fs::rename(&beside, path).map_err(failed("replace", path))?;
+    write_synced(&beside, text).map_err(io_error("write", &beside))?;
+    fs::rename(&beside, path).map_err(io_error("replace", path))?;
     let directory = parent(path);
-    File::open(directory).and_then(|opened| opened.sync_all()).map_err(failed("sync", directory))
+    File::open(directory).and_then(|opened| opened.sync_all()).map_err(io_error("sync", directory))
 }
 
 /// Creates `directory` if it is missing, and locks it against other writers until the returned file is dropped.
 pub(super) fn lock(directory: &Path) -> Result<File, Error> {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(OWNER_ONLY_DIRECTORY);
-    builder.create(directory).map_err(failed("create", directory))?;
-    let opened = File::open(directory).map_err(failed("open", directory))?;
-    opened.lock().map_err(failed("lock", directory))?;
+    builder.create(directory).map_err(io_error("create", directory))?;
+    let opened = File::open(directory).map_err(io_error("open", directory))?;
+    opened.lock().map_err(io_error("lock", directory))?;
     Ok(opened)
 }
 
 pub(crate) fn create_directory(directory: &Path) -> Result<(), Error> {
-    fs::create_dir_all(directory).map_err(failed("create", directory))
+    fs::create_dir_all(directory).map_err(io_error("create", directory))
 }
 
 pub(super) fn exists(path: &Path) -> Result<bool, Error> {
-    path.try_exists().map_err(failed("look for", path))
+    path.try_exists().map_err(io_error("look for", path))
 }
 
 fn write_synced(path: &Path, text: &[u8]) -> io::Result<()> {
@@ -127,7 +127,7 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
-fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error + use<> {
+fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error + use<> {
     let path = path.to_owned();
     move |source| Error::Io { operation, path, source }
 }

@@ -54,7 +54,7 @@ pub struct History {
 
 /// The next generation of keys during a rotation.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Next {
+pub struct NextGeneration {
     /// Whether `berth rotate start` succeeded. Controllers ignore this flag and follow the replicated state.
     pub is_started: bool,
     /// The identity that replaces the current one in the identity file when the key rotation finishes.
@@ -110,7 +110,10 @@ impl ClusterIdentity {
             next.history.retired_key_ids.push(old.access_key_id);
         }
         next.history.proxy_key = Some(proxy_key);
-        Ok(Self { next: Some(Box::new(Next { is_started: false, identity: next })), ..self.clone() })
+        Ok(Self {
+            next: Some(Box::new(NextGeneration { is_started: false, identity: next })),
+            ..self.clone()
+        })
     }
 
     /// Returns the next generation of keys, if one is prepared.

@@ -82,7 +82,7 @@ impl Connector {
             .connect_with_connector_lazy(service_fn(move |_authority: Uri| {
                 let connecting = dial(address.clone());
                 let address = address.clone();
-                async move { connecting.await.map(TokioIo::new).map_err(|error| describe(&address, &error)) }
+                async move { connecting.await.map(TokioIo::new).map_err(|error| connect_error(&address, &error)) }
             }))
     }
 }
@@ -104,6 +104,6 @@ async fn open(address: &str, tls: Option<&TlsConnector>) -> io::Result<BoxedIo> 
 }
 
 /// Adds the address to a connection error, because a caller that tries several addresses sees only the channel's error.
-pub(super) fn describe(address: &str, error: &io::Error) -> io::Error {
+pub(super) fn connect_error(address: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot connect to {address}: {error}"))
 }

@@ -61,10 +61,10 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long calls may continue after shutdown begins. Unary calls take milliseconds, so only streams are cut off, and
 /// their clients reconnect to another server.
-const GRACE: Duration = Duration::from_secs(2);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 /// The delay after a failed accept (for example, out of file descriptors). Retrying immediately would busy-loop.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The time limit for a client to send the headers of its next request. A slower client is disconnected.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -137,10 +137,10 @@ pub async fn serve_with(
             accepted = accept(&mut listen, &slots) => accepted,
         };
         match accepted {
-            Ok((io, peer, slot)) => Arc::clone(&server).take(io, peer, slot),
+            Ok((io, peer, slot)) => Arc::clone(&server).spawn_connection(io, peer, slot),
             Err(error) => {
                 warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -160,19 +160,19 @@ async fn accept(
 impl Server {
     /// Spawns the task that serves a connection. Neither generic nor async, so that the HTTP server code is compiled
     /// once in this crate, not in every calling crate.
-    fn take(self: Arc<Self>, io: BoxedIo, peer: SocketAddr, slot: OwnedSemaphorePermit) {
+    fn spawn_connection(self: Arc<Self>, io: BoxedIo, peer: SocketAddr, slot: OwnedSemaphorePermit) {
         self.shutdown.clone().spawn("connection", OnError::Log, async move {
-            self.connection(io, peer).await;
+            self.serve_connection(io, peer).await;
             drop(slot);
             Ok::<(), Error>(())
         });
     }
 
     /// Serves one connection. Errors are the peer's concern, so they are logged only at debug level.
-    async fn connection(&self, io: BoxedIo, peer: SocketAddr) {
+    async fn serve_connection(&self, io: BoxedIo, peer: SocketAddr) {
         match self.handshake(io).await {
             Ok(io) => {
-                if let Err(error) = self.calls(io, peer).await {
+                if let Err(error) = self.serve_requests(io, peer).await {
                     debug!(%peer, %error, "connection ended");
                 }
             }
@@ -194,7 +194,7 @@ impl Server {
         Ok(Box::new(stream))
     }
 
-    async fn calls(&self, io: BoxedIo, peer: SocketAddr) -> Result<(), hyper::Error> {
+    async fn serve_requests(&self, io: BoxedIo, peer: SocketAddr) -> Result<(), hyper::Error> {
         let addresses = TcpConnectInfo { local_addr: Some(self.local_addr), remote_addr: Some(peer) };
         let is_encrypted = self.tls.is_some();
         let service = self.routes.clone().map_request(move |mut request: Request<Incoming>| {
@@ -232,7 +232,7 @@ impl Server {
         }
         wind_down(connection.as_mut());
         // After the grace period the connection is dropped, which ends its streams.
-        tokio::time::timeout(GRACE, connection).await.unwrap_or(Ok(()))
+        tokio::time::timeout(SHUTDOWN_GRACE, connection).await.unwrap_or(Ok(()))
     }
 }
 

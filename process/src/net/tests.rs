@@ -13,9 +13,9 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::*;
 use crate::shutdown::{OnError, Shutdown};
-use crate::tls::{Authority, Certificate};
+use crate::tls::{Certificate, CertificateAuthority};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 type Client = HealthClient<tonic::transport::Channel>;
 
@@ -37,7 +37,7 @@ fn tcp() -> TcpListen {
 
 async fn check(client: &mut Client) -> Result<HealthCheckResponse, Status> {
     let call = client.check(HealthCheckRequest { service: String::new() });
-    tokio::time::timeout(PATIENCE, call).await.unwrap().map(tonic::Response::into_inner)
+    tokio::time::timeout(TIMEOUT, call).await.unwrap().map(tonic::Response::into_inner)
 }
 
 #[tokio::test]
@@ -46,62 +46,64 @@ async fn calls_go_over_plain_tcp() {
     let address = start(tcp(), None, &shutdown);
     let mut client = HealthClient::new(Connector::tcp(None).channel(&address));
     check(&mut client).await.unwrap();
-    shutdown.drain(PATIENCE).await.unwrap();
+    shutdown.drain(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
 async fn tls_calls_succeed_whatever_address_is_dialled() {
     let shutdown = Shutdown::new();
-    let authority = Authority::generate("berth test").unwrap();
+    let authority = CertificateAuthority::generate("berth test").unwrap();
     let certificate = authority.issue(&["controller.example.org".to_owned()]).unwrap();
     let address = start(tcp(), Some(certificate), &shutdown);
     let connector = Connector::tcp(Some(authority.certificate_pem));
     check(&mut HealthClient::new(connector.channel(&address))).await.unwrap();
-    shutdown.drain(PATIENCE).await.unwrap();
+    shutdown.drain(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_server_with_another_ca_is_not_trusted() {
     let shutdown = Shutdown::new();
-    let (ours, theirs) = (Authority::generate("ours").unwrap(), Authority::generate("theirs").unwrap());
+    let (ours, theirs) =
+        (CertificateAuthority::generate("ours").unwrap(), CertificateAuthority::generate("theirs").unwrap());
     let address = start(tcp(), Some(theirs.issue(&[]).unwrap()), &shutdown);
     let connector = Connector::tcp(Some(ours.certificate_pem));
     let status = check(&mut HealthClient::new(connector.channel(&address))).await.unwrap_err();
-    let told = crate::telemetry::chain(&status).to_string();
+    let reported = crate::telemetry::chain(&status).to_string();
     assert_eq!(status.code(), Code::Unavailable);
-    assert!(told.contains("certificate") && told.contains(&address), "{told}");
-    shutdown.drain(PATIENCE).await.unwrap();
+    assert!(reported.contains("certificate") && reported.contains(&address), "{reported}");
+    shutdown.drain(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
 async fn an_external_server_is_called_by_its_url() {
     let shutdown = Shutdown::new();
-    let authority = Authority::generate("others").unwrap();
+    let authority = CertificateAuthority::generate("others").unwrap();
     let certificate = authority.issue(&["127.0.0.1".to_owned()]).unwrap();
-    let web = Web::new(Some(&authority.certificate_pem)).unwrap();
+    let web = WebConnector::new(Some(&authority.certificate_pem)).unwrap();
     for (scheme, certificate) in [("http", None), ("https", Some(certificate))] {
         let address = start(tcp(), certificate, &shutdown);
         let url = format!("{scheme}://{address}").parse().unwrap();
         check(&mut HealthClient::new(web.channel(&url))).await.unwrap();
         if scheme == "https" {
-            let status =
-                check(&mut HealthClient::new(Web::new(None).unwrap().channel(&url))).await.unwrap_err();
-            let told = crate::telemetry::chain(&status).to_string();
-            assert!(told.contains("UnknownIssuer") && told.contains(&address), "{told}");
+            let status = check(&mut HealthClient::new(WebConnector::new(None).unwrap().channel(&url)))
+                .await
+                .unwrap_err();
+            let reported = crate::telemetry::chain(&status).to_string();
+            assert!(reported.contains("UnknownIssuer") && reported.contains(&address), "{reported}");
         }
     }
-    shutdown.drain(PATIENCE).await.unwrap();
+    shutdown.drain(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_plain_client_does_not_hold_up_a_tls_server() {
     let shutdown = Shutdown::new();
-    let authority = Authority::generate("berth test").unwrap();
+    let authority = CertificateAuthority::generate("berth test").unwrap();
     let address = start(tcp(), Some(authority.issue(&[]).unwrap()), &shutdown);
     let silent = tokio::net::TcpStream::connect(&address).await.unwrap();
     let connector = Connector::tcp(Some(authority.certificate_pem));
     check(&mut HealthClient::new(connector.channel(&address))).await.unwrap();
-    shutdown.drain(PATIENCE).await.unwrap();
+    shutdown.drain(TIMEOUT).await.unwrap();
     drop(silent);
 }
 
@@ -109,8 +111,8 @@ async fn a_plain_client_does_not_hold_up_a_tls_server() {
 async fn an_invalid_ca_is_reported_as_a_connection_error() {
     let connector = Connector::tcp(Some("not a certificate".to_owned()));
     let status = check(&mut HealthClient::new(connector.channel("127.0.0.1:1"))).await.unwrap_err();
-    let told = crate::telemetry::chain(&status).to_string();
-    assert!(told.contains("the cluster's authority is not valid PEM"), "{told}");
+    let reported = crate::telemetry::chain(&status).to_string();
+    assert!(reported.contains("the cluster's authority is not valid PEM"), "{reported}");
 }
 
 #[tokio::test]
@@ -119,12 +121,12 @@ async fn a_channel_connects_again_when_the_server_is_back() {
     let address = start(tcp(), None, &first);
     let mut client = HealthClient::new(Connector::tcp(None).channel(&address));
     check(&mut client).await.unwrap();
-    first.drain(PATIENCE).await.unwrap();
+    first.drain(TIMEOUT).await.unwrap();
     assert_eq!(check(&mut client).await.unwrap_err().code(), Code::Unavailable);
     let second = Shutdown::new();
     start(bind(address.parse().unwrap()).unwrap(), None, &second);
     check(&mut client).await.unwrap();
-    second.drain(PATIENCE).await.unwrap();
+    second.drain(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
@@ -134,8 +136,8 @@ async fn shutdown_ends_long_lived_streams() {
     let mut client = HealthClient::new(Connector::tcp(None).channel(&address));
     let mut stream = client.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
     assert!(stream.message().await.unwrap().is_some());
-    shutdown.drain(PATIENCE).await.unwrap();
-    let ended = tokio::time::timeout(PATIENCE, stream.message()).await.unwrap();
+    shutdown.drain(TIMEOUT).await.unwrap();
+    let ended = tokio::time::timeout(TIMEOUT, stream.message()).await.unwrap();
     assert!(!matches!(ended, Ok(Some(_))), "{ended:?}");
 }
 
@@ -169,11 +171,11 @@ async fn a_simulated_network_takes_the_place_of_tcp() {
     check(&mut HealthClient::new(connector.channel("controller-1:7400"))).await.unwrap();
     let lost = check(&mut HealthClient::new(connector.channel("controller-2:7400"))).await;
     assert_eq!(lost.unwrap_err().code(), Code::Unavailable);
-    shutdown.drain(PATIENCE).await.unwrap();
+    shutdown.drain(TIMEOUT).await.unwrap();
 }
 
 /// The peer's end of a pipe, which accepts bytes but never responds once `cut` is cancelled. Simulates a pulled cable.
-struct Mute(Pin<Box<tokio::io::DuplexStream>>);
+struct UnresponsivePeer(Pin<Box<tokio::io::DuplexStream>>);
 
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_vanished_is_noticed_by_pings() {
@@ -186,7 +188,7 @@ async fn a_peer_that_vanished_is_noticed_by_pings() {
     let (inner, far) = tokio::io::duplex(64 << 10);
     dialled.send(Box::new(far)).unwrap();
     let cable = shutdown.child();
-    let (cut, mut mute, mut inner) = (cable.token().clone(), Mute(Box::pin(mute)), inner);
+    let (cut, mut mute, mut inner) = (cable.token().clone(), UnresponsivePeer(Box::pin(mute)), inner);
     shutdown.spawn("cable", OnError::Log, async move {
         tokio::select! {
             biased;

@@ -12,17 +12,17 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use super::client::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, describe};
+use super::client::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, connect_error};
 use super::{BoxedIo, CONNECT_TIMEOUT};
 use crate::tls;
 
 /// A connector for external servers. Cheap to clone.
 #[derive(Clone)]
-pub struct Web(TlsConnector);
+pub struct WebConnector(TlsConnector);
 
-// === impl Web ===
+// === impl WebConnector ===
 
-impl Web {
+impl WebConnector {
     /// Creates a connector that trusts the system's CAs and the CAs in `extra_pem`.
     pub fn new(extra_pem: Option<&str>) -> Result<Self, tls::Error> {
         Ok(Self(TlsConnector::from(Arc::new(tls::web_config(extra_pem)?))))
@@ -35,7 +35,7 @@ impl Web {
 
     /// Connects without TLS.
     pub async fn open(&self, host: &str, port: u16) -> io::Result<BoxedIo> {
-        let stream = TcpStream::connect((bare(host), port)).await?;
+        let stream = TcpStream::connect((strip_brackets(host), port)).await?;
         stream.set_nodelay(true)?;
         Ok(Box::new(stream))
     }
@@ -73,11 +73,11 @@ impl Web {
             true => self.open_tls_for(tls::ALPN_H2, host, port).await,
             false => self.open(host, port).await,
         };
-        opened.map_err(|error| describe(&format!("{host}:{port}"), &error))
+        opened.map_err(|error| connect_error(&format!("{host}:{port}"), &error))
     }
 
     async fn open_tls_for(&self, protocol: &[u8], host: &str, port: u16) -> io::Result<BoxedIo> {
-        let name = ServerName::try_from(bare(host).to_owned());
+        let name = ServerName::try_from(strip_brackets(host).to_owned());
         let name = name.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let stream = self.open(host, port).await?;
         Ok(Box::new(self.0.with_alpn(vec![protocol.to_vec()]).connect(name, stream).await?))
@@ -85,11 +85,11 @@ impl Web {
 }
 
 /// Strips the brackets that enclose an IPv6 address in a URL.
-fn bare(host: &str) -> &str {
+fn strip_brackets(host: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-impl fmt::Debug for Web {
+impl fmt::Debug for WebConnector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Web")
     }

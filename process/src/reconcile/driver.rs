@@ -17,8 +17,10 @@ use tracing::{Instrument, debug, error, info, info_span, warn};
 
 use super::failures::{Failures, shorten};
 use super::queue::Queue;
-use super::status::{RESTLESS_LISTED, Rest, Restless};
-use super::{BACKOFF, Failure, Key, LONGEST_DELAY, Outcome, RESTLESS_PAUSE, Round, Row, Status, round};
+use super::status::{Convergence, ConvergenceTracker, MAX_UNCONVERGED_LISTED};
+use super::{
+    BACKOFF, Failure, Key, MAX_DELAY, Outcome, ReconcilerSpec, Round, Status, UNCONVERGED_DELAY, round,
+};
 use crate::shutdown::panic_text;
 
 /// The state shared by the reconcile driver and its handles. The queue is a set of resource keys, so wake-ups need no
@@ -32,10 +34,10 @@ pub(super) struct Shared<K> {
 
 /// The event loop that owns and drives all runs of one reconciler.
 pub(super) struct Driver<K: Key> {
-    row: Row<K>,
+    spec: ReconcilerSpec<K>,
     shared: Arc<Shared<K>>,
-    in_flight: FuturesUnordered<BoxFuture<'static, Ended<K>>>,
-    restless: Restless<K>,
+    in_flight: FuturesUnordered<BoxFuture<'static, RoundResult<K>>>,
+    convergence: ConvergenceTracker<K>,
     quarantined: Failures<K>,
     failing: Failures<K>,
     /// The resources whose wake-ups are being ignored, and until when. Each of them is also in the queue.
@@ -47,7 +49,7 @@ pub(super) struct Driver<K: Key> {
     status: watch::Sender<Status>,
 }
 
-struct Ended<K> {
+struct RoundResult<K> {
     key: K,
     /// The outcome of a reconcile run, or a description of its panic or hang.
     outcome: Result<Outcome, String>,
@@ -84,19 +86,19 @@ impl<K> Default for Shared<K> {
 // === impl Driver ===
 
 impl<K: Key> Driver<K> {
-    pub(super) fn new(row: Row<K>, shared: Arc<Shared<K>>) -> (Self, watch::Receiver<Status>) {
-        let (status, watch) = watch::channel(Status { name: row.name, ..Status::default() });
+    pub(super) fn new(spec: ReconcilerSpec<K>, shared: Arc<Shared<K>>) -> (Self, watch::Receiver<Status>) {
+        let (status, watch) = watch::channel(Status { name: spec.name, ..Status::default() });
         let driver = Self {
             shared,
             in_flight: FuturesUnordered::new(),
-            restless: Restless::new(row.restless_after),
+            convergence: ConvergenceTracker::new(spec.unconverged_after),
             quarantined: Failures::new(BACKOFF),
-            failing: Failures::new(row.backoff),
+            failing: Failures::new(spec.backoff),
             held: BTreeMap::new(),
             next_listing: Instant::now(),
             cannot_list: false,
             status,
-            row,
+            spec,
         };
         (driver, watch)
     }
@@ -135,19 +137,19 @@ impl<K: Key> Driver<K> {
         }
         self.shared.all.store(false, Ordering::SeqCst);
         self.wake_keys();
-        self.next_listing = Instant::now() + self.row.listing_pause;
+        self.next_listing = Instant::now() + self.spec.listing_interval;
         None
     }
 
     /// Creates the resync timer. Its first tick is immediate, so every resource is reconciled at startup.
     fn resync(&self) -> Interval {
-        let mut resync = interval(self.row.resync.max(Duration::from_millis(1)));
+        let mut resync = interval(self.spec.resync.max(Duration::from_millis(1)));
         resync.set_missed_tick_behavior(MissedTickBehavior::Delay);
         resync
     }
 
     fn wake_keys(&mut self) {
-        let (listed, now) = (catch_unwind(AssertUnwindSafe(&self.row.keys)), Instant::now());
+        let (listed, now) = (catch_unwind(AssertUnwindSafe(&self.spec.keys)), Instant::now());
         let could_list = !std::mem::replace(&mut self.cannot_list, listed.is_err());
         match listed {
             Ok(keys) => {
@@ -157,9 +159,9 @@ impl<K: Key> Driver<K> {
             Err(panic) => {
                 let message = format!("listing the keys panicked: {}", panic_text(&*panic));
                 if could_list {
-                    error!(reconciler = self.row.name, error = message, "a reconciler cannot list its keys");
+                    error!(reconciler = self.spec.name, error = message, "a reconciler cannot list its keys");
                 }
-                self.note_failure(String::new(), &message);
+                self.record_failure(String::new(), &message);
             }
         }
     }
@@ -167,11 +169,11 @@ impl<K: Key> Driver<K> {
     /// Returns when the next resource is due. Returns `None` at the concurrency limit, because no reconcile run can
     /// start until one ends.
     fn next_due(&self) -> Option<Instant> {
-        (self.in_flight.len() < self.row.concurrency).then(|| self.shared.queue.lock().next_due()).flatten()
+        (self.in_flight.len() < self.spec.concurrency).then(|| self.shared.queue.lock().next_due()).flatten()
     }
 
     fn start_due(&mut self) {
-        while self.in_flight.len() < self.row.concurrency {
+        while self.in_flight.len() < self.spec.concurrency {
             let started = Instant::now();
             let Some(key) = self.shared.queue.lock().start(started) else {
                 return;
@@ -182,27 +184,29 @@ impl<K: Key> Driver<K> {
             }
             self.held.remove(&key);
             // Start a new trace, because no request caused this reconcile run.
-            let span = info_span!(parent: None, "reconcile", reconciler = self.row.name, %key);
-            let acting = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| (self.row.act)(key.clone()))));
-            let timeout = self.row.timeout;
+            let span = info_span!(parent: None, "reconcile", reconciler = self.spec.name, %key);
+            let acting =
+                span.in_scope(|| catch_unwind(AssertUnwindSafe(|| (self.spec.reconcile)(key.clone()))));
+            let timeout = self.spec.timeout;
             let round = async move {
                 let outcome = match acting {
                     Ok(acting) => round::run(acting.instrument(span).boxed(), timeout).await,
                     Err(panic) => Err(panic_text(&*panic)),
                 };
-                Ended { key, outcome, duration: started.elapsed() }
+                RoundResult { key, outcome, duration: started.elapsed() }
             };
             self.in_flight.push(round.boxed());
         }
     }
 
-    fn finish(&mut self, ended: Ended<K>) {
-        let Ended { key, outcome, duration } = ended;
-        let outcome = self.contain(&key, outcome);
-        let rest = if outcome.has_failed { Rest::Ordinary } else { self.restless.observe(&key, &outcome) };
-        self.tell(&key, &outcome, rest);
+    fn finish(&mut self, round_result: RoundResult<K>) {
+        let RoundResult { key, outcome, duration } = round_result;
+        let outcome = self.track_failures(&key, outcome);
+        let rest =
+            if outcome.has_failed { Convergence::Ordinary } else { self.convergence.observe(&key, &outcome) };
+        self.log_round(&key, &outcome, rest);
         let now = Instant::now();
-        let after = |delay: Duration| now + delay.min(LONGEST_DELAY);
+        let after = |delay: Duration| now + delay.min(MAX_DELAY);
         let held = outcome.not_before.map(after);
         self.held.extend(held.map(|until| (key.clone(), until)));
         let next = held.or_else(|| next_wake(&outcome, rest).map(after));
@@ -217,18 +221,18 @@ impl<K: Key> Driver<K> {
             status.next_wake = next_due.map(|at| at.saturating_duration_since(now));
             let (reason, quiescent) = (outcome.reason, outcome.quiescent);
             status.last = Some(Round { key: shown, reason, quiescent, duration, ended: now });
-            if matches!(rest, Rest::Lost | Rest::Found) {
-                status.restless =
-                    self.restless.keys().take(RESTLESS_LISTED).map(ToString::to_string).collect();
-                status.restless_count = self.restless.keys().count();
+            if matches!(rest, Convergence::LimitReached | Convergence::Converged) {
+                status.unconverged =
+                    self.convergence.keys().take(MAX_UNCONVERGED_LISTED).map(ToString::to_string).collect();
+                status.unconverged_count = self.convergence.keys().count();
             }
         });
     }
 
     /// Records whether the resource is failing, or is quarantined after a panic or hang. For a failed reconcile run,
     /// sets the retry delay in the returned outcome.
-    fn contain(&mut self, key: &K, result: Result<Outcome, String>) -> Outcome {
-        let reconciler = self.row.name;
+    fn track_failures(&mut self, key: &K, result: Result<Outcome, String>) -> Outcome {
+        let reconciler = self.spec.name;
         let outcome = match result {
             Err(error) => {
                 if !self.quarantined.contains(key) {
@@ -241,13 +245,13 @@ impl<K: Key> Driver<K> {
                 if !self.failing.contains(key) {
                     info!(reconciler, %key, error = outcome.reason, "a round failed and will be retried");
                 }
-                self.release(key);
+                self.end_quarantine(key);
                 let backoff = self.failing.add(key, &outcome.reason);
                 let delay = outcome.next_wake.unwrap_or(backoff).max(outcome.not_before.unwrap_or_default());
                 outcome.not_before(delay)
             }
             Ok(outcome) => {
-                let has_recovered = self.release(key) | self.failing.remove(key);
+                let has_recovered = self.end_quarantine(key) | self.failing.remove(key);
                 if !has_recovered {
                     return outcome;
                 }
@@ -255,7 +259,7 @@ impl<K: Key> Driver<K> {
             }
         };
         if outcome.has_failed {
-            self.note_failure(key.to_string(), &outcome.reason);
+            self.record_failure(key.to_string(), &outcome.reason);
         }
         self.status.send_modify(|status| {
             (status.quarantined, status.quarantined_count) = self.quarantined.report();
@@ -265,31 +269,31 @@ impl<K: Key> Driver<K> {
     }
 
     /// Ends the quarantine that a panic or hang imposed on a resource. Returns whether the resource was quarantined.
-    fn release(&mut self, key: &K) -> bool {
+    fn end_quarantine(&mut self, key: &K) -> bool {
         let was_quarantined = self.quarantined.remove(key);
         if was_quarantined {
-            info!(reconciler = self.row.name, %key, "a key is no longer quarantined");
+            info!(reconciler = self.spec.name, %key, "a key is no longer quarantined");
         }
         was_quarantined
     }
 
-    fn note_failure(&self, key: String, message: &str) {
+    fn record_failure(&self, key: String, message: &str) {
         let failure = Failure { key, message: shorten(message), at: Instant::now() };
         self.status.send_modify(|status| status.last_failure = Some(failure));
     }
 
-    fn tell(&self, key: &K, outcome: &Outcome, rest: Rest) {
-        let (reconciler, reason) = (self.row.name, &outcome.reason);
-        match rest {
-            Rest::Lost => warn!(
+    fn log_round(&self, key: &K, outcome: &Outcome, convergence: Convergence) {
+        let (reconciler, reason) = (self.spec.name, &outcome.reason);
+        match convergence {
+            Convergence::LimitReached => warn!(
                 reconciler,
                 %key,
                 reason,
-                rounds = self.row.restless_after,
+                rounds = self.spec.unconverged_after,
                 "a key is not converging; rate-limiting its reconciliation"
             ),
-            Rest::Found => info!(reconciler, %key, reason, "a rate-limited key has converged"),
-            Rest::Ordinary | Rest::Restless => {
+            Convergence::Converged => info!(reconciler, %key, reason, "a rate-limited key has converged"),
+            Convergence::Ordinary | Convergence::Unconverged => {
                 debug!(reconciler, %key, reason, commands = outcome.commands, "round ended");
             }
         }
@@ -297,9 +301,13 @@ impl<K: Key> Driver<K> {
 }
 
 /// Returns the delay until the resource's next reconcile run, or `None` if the outcome requires no further run.
-fn next_wake(outcome: &Outcome, rest: Rest) -> Option<Duration> {
+fn next_wake(outcome: &Outcome, convergence: Convergence) -> Option<Duration> {
     if outcome.quiescent || outcome.next_wake.is_some() {
         return outcome.next_wake;
     }
-    Some(if matches!(rest, Rest::Lost | Rest::Restless) { RESTLESS_PAUSE } else { Duration::ZERO })
+    Some(if matches!(convergence, Convergence::LimitReached | Convergence::Unconverged) {
+        UNCONVERGED_DELAY
+    } else {
+        Duration::ZERO
+    })
 }

@@ -10,7 +10,7 @@ use crate::backoff::exponential;
 
 /// Limits on how many failing resources a status lists, and on the length of each error message. The length is limited
 /// because an error can quote its input.
-const LISTED: usize = 20;
+const MAX_LISTED: usize = 20;
 const MESSAGE_LENGTH: usize = 500;
 
 /// The resources that one reconciler is failing to reconcile.
@@ -57,10 +57,10 @@ impl<K: Key> Failures<K> {
         self.keys.contains_key(key)
     }
 
-    /// Returns the first `LISTED` failing resources with their error messages, and the total number of failing
+    /// Returns the first `MAX_LISTED` failing resources with their error messages, and the total number of failing
     /// resources.
     pub(super) fn report(&self) -> (BTreeMap<String, String>, usize) {
-        let listed = self.keys.iter().take(LISTED);
+        let listed = self.keys.iter().take(MAX_LISTED);
         (listed.map(|(key, entry)| (key.to_string(), entry.message.clone())).collect(), self.keys.len())
     }
 }

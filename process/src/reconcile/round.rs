@@ -26,18 +26,18 @@ struct Activity {
 }
 
 /// A guard for one call that is exempt from the reconcile timeout. Dropping it decrements the count of such calls.
-struct Wait;
+struct WaitGuard;
 
 /// Restarts the timeout of the calling reconcile run. Does nothing outside a reconcile run.
 pub fn progress() {
-    note(|_| {});
+    update_activity(|_| {});
 }
 
 /// Awaits `future` with the reconcile run's timeout suspended. Use it for waits that are bounded by other means, such
 /// as acquiring a semaphore.
 pub async fn without_timeout<T>(future: impl Future<Output = T>) -> T {
-    note(|activity| activity.waits += 1);
-    let _wait = Wait;
+    update_activity(|activity| activity.waits += 1);
+    let _wait = WaitGuard;
     future.await
 }
 
@@ -68,15 +68,15 @@ pub(super) async fn run(round: BoxFuture<'static, Outcome>, timeout: Duration) -
     }
 }
 
-// === impl Wait ===
+// === impl WaitGuard ===
 
-impl Drop for Wait {
+impl Drop for WaitGuard {
     fn drop(&mut self) {
-        note(|activity| activity.waits = activity.waits.saturating_sub(1));
+        update_activity(|activity| activity.waits = activity.waits.saturating_sub(1));
     }
 }
 
-fn note(change: impl FnOnce(&mut Activity)) {
+fn update_activity(change: impl FnOnce(&mut Activity)) {
     let _outside_a_round = ACTIVITY.try_with(|activity| {
         let mut activity = activity.lock();
         activity.progress_at = Instant::now();

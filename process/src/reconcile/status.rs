@@ -25,9 +25,9 @@ pub struct Status {
     /// The most recently completed reconcile run.
     pub last: Option<Round>,
     /// The first 20 resources that are not converging: too many consecutive reconcile runs have left work unfinished.
-    pub restless: Vec<String>,
+    pub unconverged: Vec<String>,
     /// The total number of resources that are not converging.
-    pub restless_count: usize,
+    pub unconverged_count: usize,
     /// The first 20 resources whose last reconcile run panicked or hung, each with a description.
     pub quarantined: BTreeMap<String, String>,
     /// The total number of quarantined resources: those whose last reconcile run panicked or hung.
@@ -65,46 +65,46 @@ pub struct Round {
 
 /// The maximum number of non-converging resources that a status lists. It is enough to show a pattern, and small
 /// because every reader copies the status.
-pub(super) const RESTLESS_LISTED: usize = 20;
+pub(super) const MAX_UNCONVERGED_LISTED: usize = 20;
 
 /// Counts, for each resource, the consecutive reconcile runs that left work unfinished. Counts of zero are not stored.
 #[derive(Debug)]
-pub(super) struct Restless<K> {
+pub(super) struct ConvergenceTracker<K> {
     after: u32,
     rounds: BTreeMap<K, u32>,
 }
 
 /// How a reconcile run changed the convergence state of its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rest {
+pub(super) enum Convergence {
     /// Nothing to report: the resource has converged, or has not yet had enough reconcile runs to be rate-limited.
     Ordinary,
     /// With this reconcile run, the resource reached the limit of consecutive runs that leave work unfinished.
-    Lost,
+    LimitReached,
     /// The resource was already rate-limited, and has still not converged.
-    Restless,
+    Unconverged,
     /// The resource was rate-limited and has now converged.
-    Found,
+    Converged,
 }
 
 // === impl Restless ===
 
-impl<K: Key> Restless<K> {
+impl<K: Key> ConvergenceTracker<K> {
     pub(super) fn new(after: u32) -> Self {
         Self { after, rounds: BTreeMap::new() }
     }
 
-    pub(super) fn observe(&mut self, key: &K, outcome: &Outcome) -> Rest {
+    pub(super) fn observe(&mut self, key: &K, outcome: &Outcome) -> Convergence {
         if outcome.quiescent {
             let rounds = self.rounds.remove(key).unwrap_or(0);
-            return if rounds >= self.after { Rest::Found } else { Rest::Ordinary };
+            return if rounds >= self.after { Convergence::Converged } else { Convergence::Ordinary };
         }
         let rounds = self.rounds.entry(key.clone()).or_default();
         *rounds = rounds.saturating_add(1);
         match (*rounds).cmp(&self.after) {
-            std::cmp::Ordering::Less => Rest::Ordinary,
-            std::cmp::Ordering::Equal => Rest::Lost,
-            std::cmp::Ordering::Greater => Rest::Restless,
+            std::cmp::Ordering::Less => Convergence::Ordinary,
+            std::cmp::Ordering::Equal => Convergence::LimitReached,
+            std::cmp::Ordering::Greater => Convergence::Unconverged,
         }
     }
 

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 /// scope.
 #[derive(Debug)]
 pub(super) struct Registry {
-    above: Option<Arc<Registry>>,
+    parent: Option<Arc<Registry>>,
     running: Mutex<BTreeMap<&'static str, usize>>,
     total: watch::Sender<usize>,
 }
@@ -18,7 +18,7 @@ pub(super) struct Registry {
 /// A guard that counts a task as running until it is dropped, which also happens if the runtime drops the unfinished
 /// task.
 #[derive(Debug)]
-pub(super) struct Registered {
+pub(super) struct TaskGuard {
     tasks: Arc<Registry>,
     name: &'static str,
 }
@@ -27,23 +27,23 @@ pub(super) struct Registered {
 
 impl Registry {
     pub(super) fn root() -> Self {
-        Self { above: None, running: Mutex::default(), total: watch::Sender::new(0) }
+        Self { parent: None, running: Mutex::default(), total: watch::Sender::new(0) }
     }
 
-    pub(super) fn below(above: &Arc<Self>) -> Self {
-        Self { above: Some(Arc::clone(above)), ..Self::root() }
+    pub(super) fn child_of(above: &Arc<Self>) -> Self {
+        Self { parent: Some(Arc::clone(above)), ..Self::root() }
     }
 
-    pub(super) fn register(self: &Arc<Self>, name: &'static str) -> Registered {
-        self.each_up(|scope| {
+    pub(super) fn register(self: &Arc<Self>, name: &'static str) -> TaskGuard {
+        self.for_self_and_ancestors(|scope| {
             *scope.running.lock().entry(name).or_default() += 1;
             scope.total.send_modify(|total| *total += 1);
         });
-        Registered { tasks: Arc::clone(self), name }
+        TaskGuard { tasks: Arc::clone(self), name }
     }
 
     /// Waits until no task is running. The count is read under the watch channel's lock, so no update is missed.
-    pub(super) async fn emptied(&self) {
+    pub(super) async fn wait_until_empty(&self) {
         let mut total = self.total.subscribe();
         total.wait_for(|total| *total == 0).await.expect("self owns the sender");
     }
@@ -56,15 +56,15 @@ impl Registry {
         self.running.lock().iter().map(name).collect()
     }
 
-    fn each_up(&self, mut change: impl FnMut(&Self)) {
+    fn for_self_and_ancestors(&self, mut change: impl FnMut(&Self)) {
         let mut scope = Some(self);
         while let Some(current) = scope {
             change(current);
-            scope = current.above.as_deref();
+            scope = current.parent.as_deref();
         }
     }
 
-    fn ended(&self, name: &'static str) {
+    fn deregister(&self, name: &'static str) {
         let mut running = self.running.lock();
         match running.get_mut(name) {
             Some(count) if *count > 1 => *count -= 1,
@@ -75,12 +75,12 @@ impl Registry {
     }
 }
 
-// === impl Registered ===
+// === impl TaskGuard ===
 
-impl Drop for Registered {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
-        self.tasks.each_up(|scope| {
-            scope.ended(self.name);
+        self.tasks.for_self_and_ancestors(|scope| {
+            scope.deregister(self.name);
             scope.total.send_modify(|total| *total -= 1);
         });
     }

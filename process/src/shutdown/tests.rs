@@ -3,7 +3,7 @@
 use super::*;
 use crate::telemetry::test::capture;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write the log")]
@@ -26,7 +26,7 @@ async fn drain_waits_for_tasks_that_end() {
     let shutdown = Shutdown::new();
     shutdown.spawn("one", OnError::Shutdown, until_cancelled(&shutdown));
     shutdown.child().spawn("two", OnError::Log, until_cancelled(&shutdown));
-    assert_eq!(shutdown.drain(PATIENCE).await, Ok(()));
+    assert_eq!(shutdown.drain(TIMEOUT).await, Ok(()));
     assert!(!shutdown.failed());
 }
 
@@ -36,7 +36,7 @@ async fn drain_names_the_tasks_that_did_not_end() {
     for name in ["stuck", "deaf", "stuck"] {
         shutdown.child().spawn(name, OnError::Log, std::future::pending::<Result<(), TaskError>>());
     }
-    let undrained = shutdown.drain(PATIENCE).await.unwrap_err();
+    let undrained = shutdown.drain(TIMEOUT).await.unwrap_err();
     assert_eq!(undrained.to_string(), "still running: deaf, stuck (2)");
 }
 
@@ -48,7 +48,7 @@ async fn an_error_in_a_critical_task_cancels_all_scopes() {
     one.spawn("raft", OnError::Shutdown, async { Err(Outer(Inner)) });
     other.token().cancelled().await;
     assert!(shutdown.token().is_cancelled() && shutdown.failed() && other.failed());
-    shutdown.drain(PATIENCE).await.unwrap();
+    shutdown.drain(TIMEOUT).await.unwrap();
     assert!(logged.contains("cannot write the log: disk full"), "{:?}", logged.lines());
 }
 
@@ -73,7 +73,7 @@ async fn the_failure_of_a_non_critical_task_is_only_logged() {
     let scope = shutdown.child();
     scope.spawn("connection", OnError::Log, async { Err(Outer(Inner)) });
     scope.spawn("connection", OnError::Log, async { panic_with::<Outer>("odd frame") });
-    tokio::time::timeout(PATIENCE, scope.tasks.emptied()).await.unwrap();
+    tokio::time::timeout(TIMEOUT, scope.tasks.wait_until_empty()).await.unwrap();
     assert!(!shutdown.token().is_cancelled() && !shutdown.failed());
     assert!(logged.contains("disk full") && logged.contains("odd frame"));
 }
@@ -86,7 +86,7 @@ async fn an_error_after_cancellation_is_not_a_failure() {
         token.cancelled().await;
         Err(Outer(Inner))
     });
-    shutdown.drain(PATIENCE).await.unwrap();
+    shutdown.drain(TIMEOUT).await.unwrap();
     assert!(!shutdown.failed());
 }
 
@@ -96,7 +96,7 @@ async fn a_child_scope_is_cancelled_independently_or_with_its_parent() {
     let (ended, running) = (shutdown.child(), shutdown.child());
     ended.trigger();
     assert!(!shutdown.token().is_cancelled() && !running.token().is_cancelled());
-    ended.drain(PATIENCE).await.unwrap();
+    ended.drain(TIMEOUT).await.unwrap();
     shutdown.trigger();
     assert!(running.token().is_cancelled());
 }
@@ -107,7 +107,7 @@ async fn draining_a_child_leaves_the_others_alone() {
     let (epoch, other) = (shutdown.child(), shutdown.child());
     epoch.child().spawn("planner", OnError::Shutdown, until_cancelled(&epoch));
     other.spawn("session", OnError::Log, until_cancelled(&other));
-    epoch.drain(PATIENCE).await.unwrap();
+    epoch.drain(TIMEOUT).await.unwrap();
     assert_eq!(shutdown.tasks.names(), ["session"]);
 }
 
@@ -121,7 +121,7 @@ async fn waiting_for_a_signal_returns_when_triggered() {
         done.send(()).map_err(|()| "nobody waits")
     });
     shutdown.trigger();
-    tokio::time::timeout(PATIENCE, ended).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, ended).await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -132,7 +132,7 @@ async fn sigterm_cancels_the_scope() {
     assert!(futures::poll!(&mut waiting).is_pending());
     let own = std::process::id().to_string();
     assert!(std::process::Command::new("kill").args(["-TERM", &own]).status().unwrap().success());
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap();
+    tokio::time::timeout(TIMEOUT, waiting).await.unwrap();
     assert!(shutdown.token().is_cancelled() && !shutdown.failed());
 }
 

@@ -14,30 +14,30 @@ const FILTER: &str = "debug,h2=warn,hyper=warn,hyper_util=warn,rustls=warn,tonic
 /// The lines that this thread has logged since [`capture`]. Dropping this value ends the capture.
 #[must_use = "dropping it ends the capture"]
 #[derive(Debug)]
-pub struct Captured {
-    written: Written,
+pub struct CapturedLogs {
+    written: LogBuffer,
     _default: DefaultGuard,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Written(Arc<Mutex<Vec<u8>>>);
+struct LogBuffer(Arc<Mutex<Vec<u8>>>);
 
 /// Captures what the current thread logs, and gives its spans a trace context. With tokio's default test
 /// runtime, which has one thread, that is everything the test's tasks log.
-pub fn capture() -> Captured {
-    let written = Written::default();
+pub fn capture() -> CapturedLogs {
+    let written = LogBuffer::default();
     let sink = written.clone();
     let log =
         tracing_subscriber::fmt::layer().without_time().with_ansi(false).with_writer(move || sink.clone());
     let subscriber = tracing_subscriber::registry()
-        .with(super::spans(&super::unexported()))
+        .with(super::spans(&super::provider_without_exporter()))
         .with(log.with_filter(super::filter(FILTER).expect("the filter is a valid constant")));
-    Captured { written, _default: tracing::subscriber::set_default(subscriber) }
+    CapturedLogs { written, _default: tracing::subscriber::set_default(subscriber) }
 }
 
-// === impl Captured ===
+// === impl CapturedLogs ===
 
-impl Captured {
+impl CapturedLogs {
     /// Returns all captured lines, each with its level, spans, target, message and fields.
     pub fn lines(&self) -> Vec<String> {
         let text = String::from_utf8_lossy(&self.written.0.lock()).into_owned();
@@ -58,9 +58,9 @@ impl Captured {
     }
 }
 
-// === impl Written ===
+// === impl LogBuffer ===
 
-impl io::Write for Written {
+impl io::Write for LogBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())

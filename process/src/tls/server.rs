@@ -25,12 +25,12 @@ pub struct ServerCertificate(Arc<RwLock<Arc<CertifiedKey>>>);
 impl ServerCertificate {
     /// Loads a certificate and its key. Fails if the key is not supported or belongs to another certificate.
     pub fn new(certificate: &Certificate) -> Result<Self, Error> {
-        Ok(Self(Arc::new(RwLock::new(certified(certificate)?))))
+        Ok(Self(Arc::new(RwLock::new(certified_key(certificate)?))))
     }
 
     /// Serves `certificate` to new connections. On error, the previous certificate stays in use.
     pub fn replace(&self, certificate: &Certificate) -> Result<(), Error> {
-        *self.0.write() = certified(certificate)?;
+        *self.0.write() = certified_key(certificate)?;
         Ok(())
     }
 
@@ -55,10 +55,10 @@ impl ResolvesServerCert for ServerCertificate {
     }
 }
 
-fn certified(certificate: &Certificate) -> Result<Arc<CertifiedKey>, Error> {
+fn certified_key(certificate: &Certificate) -> Result<Arc<CertifiedKey>, Error> {
     let chain = parse(CERTIFICATE, &certificate.certificate_pem)?;
     let key = PrivateKeyDer::from_pem_slice(certificate.key_pem.as_bytes())
         .map_err(|source| Error::Pem { what: KEY, source })?;
-    let certified = signing_key::certified(chain, &key);
+    let certified = signing_key::certified_key(chain, &key);
     certified.map(Arc::new).map_err(|source| Error::Rejected { what: CERTIFICATE, source })
 }

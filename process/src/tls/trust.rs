@@ -51,7 +51,7 @@ impl Trust {
 mod tests {
     use rustls::{ClientConnection, ServerConnection};
 
-    use super::super::{Authority, Certificate, SERVER_NAME, ServerCertificate};
+    use super::super::{Certificate, CertificateAuthority, SERVER_NAME, ServerCertificate};
     use super::*;
     use crate::net::Protocol;
 
@@ -77,14 +77,14 @@ mod tests {
         !client.is_handshaking()
     }
 
-    fn with_ca(mut certificate: Certificate, authority: &Authority) -> Certificate {
-        certificate.certificate_pem += &authority.certificate_pem;
+    fn with_ca(mut certificate: Certificate, certificate_authority: &CertificateAuthority) -> Certificate {
+        certificate.certificate_pem += &certificate_authority.certificate_pem;
         certificate
     }
 
     #[test]
     fn an_old_ca_verifies_its_successors_and_not_the_reverse() {
-        let first = Authority::generate("berth 0").unwrap();
+        let first = CertificateAuthority::generate("berth 0").unwrap();
         let mut newest = first.clone();
         for number in 1..=4 {
             newest = newest.successor(&format!("berth {number}")).unwrap();
@@ -98,7 +98,10 @@ mod tests {
 
     #[test]
     fn a_pin_accepts_only_controllers_of_its_ca() {
-        let (ours, theirs) = (Authority::generate("ours").unwrap(), Authority::generate("ours").unwrap());
+        let (ours, theirs) = (
+            CertificateAuthority::generate("ours").unwrap(),
+            CertificateAuthority::generate("ours").unwrap(),
+        );
         let trust = Trust::pinned(Pin::of(&ours.certificate_pem).unwrap()).unwrap();
         assert!(accepts(&trust, &with_ca(ours.issue(&[]).unwrap(), &ours)));
         assert!(!accepts(&trust, &with_ca(theirs.issue(&[]).unwrap(), &theirs)));

@@ -9,7 +9,7 @@ use ring::hmac;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use serde::{Deserialize, Serialize};
 
-use super::{Claims, Error, check_times, claims, refusal};
+use super::{Claims, Error, check_times, claims, from_jwt_error};
 use crate::entropy::Entropy;
 
 const HEADER: &str = r#"{"typ":"JWT","alg":"EdDSA"}"#;
@@ -26,7 +26,7 @@ pub fn verify_host(token: &str, public_key: &[u8], now_unix_ms: i64) -> Result<C
     let key = UnparsedPublicKey::new(&ED25519, public_key);
     key.verify(signed.as_bytes(), &signature).map_err(|_| Error::Signature)?;
     let decoded = jsonwebtoken::dangerous::insecure_decode::<Claims>(token);
-    check_times(decoded.map_err(|error| refusal(&error))?.claims, now_unix_ms)
+    check_times(decoded.map_err(|error| from_jwt_error(&error))?.claims, now_unix_ms)
 }
 
 // === impl HostKey ===

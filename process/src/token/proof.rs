@@ -61,11 +61,11 @@ impl fmt::Debug for Proof {
 
 /// The agent id derived from the secret that a request presents, or `None` if it presents no secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proven(Option<String>);
+pub struct ProvenId(Option<String>);
 
-// === impl Proven ===
+// === impl ProvenId ===
 
-impl Proven {
+impl ProvenId {
     /// Derives the calling agent's id from the secret that it presents in the request's metadata.
     #[must_use]
     pub fn of(metadata: &MetadataMap) -> Self {
@@ -96,10 +96,10 @@ mod tests {
         let entropy = Entropy::seeded(1);
         let (mine, theirs) = (Proof::new(&entropy), Proof::new(&entropy));
         let mut metadata = MetadataMap::new();
-        assert!(Proven::of(&metadata).check(&mine.id()).is_err());
+        assert!(ProvenId::of(&metadata).check(&mine.id()).is_err());
         metadata.insert(METADATA, mine.header());
-        assert!(Proven::of(&metadata).check(&mine.id()).is_ok());
-        let refused = Proven::of(&metadata).check(&theirs.id()).unwrap_err();
+        assert!(ProvenId::of(&metadata).check(&mine.id()).is_ok());
+        let refused = ProvenId::of(&metadata).check(&theirs.id()).unwrap_err();
         assert!(refused.message().contains(&theirs.id()));
         assert_eq!(mine.id().len(), 32);
         assert_eq!(Proof::from_text(mine.text().to_owned()).id(), mine.id());

@@ -16,7 +16,7 @@ use crate::clock::Clock;
 use crate::{region, telemetry};
 
 /// The lifetime of a token: longer than any call takes to start, and short enough that a stolen token soon expires.
-const LIFE: Duration = super::MAX_LIFETIME;
+const TOKEN_LIFETIME: Duration = super::MAX_LIFETIME;
 
 /// A tonic interceptor that adds a token and the current trace context to every request. A token is reused for half of
 /// its lifetime. Clones share the token.
@@ -26,7 +26,7 @@ pub struct Signer {
     region: Option<MetadataValue<Ascii>>,
     proof: Option<MetadataValue<Ascii>>,
     session: Option<MetadataValue<Ascii>>,
-    current: Arc<Mutex<Current>>,
+    current: Arc<Mutex<CurrentKey>>,
     /// The controller with which the credential should be refreshed.
     refresh: Arc<watch::Sender<Option<String>>>,
 }
@@ -40,13 +40,13 @@ pub enum Key {
     Host(HostKey),
 }
 
-struct Current {
+struct CurrentKey {
     access_key_id: String,
     key: Key,
-    signed: Option<Signed>,
+    signed: Option<CachedToken>,
 }
 
-struct Signed {
+struct CachedToken {
     header: MetadataValue<Ascii>,
     signed_unix_ms: i64,
 }
@@ -61,13 +61,13 @@ impl Signer {
 
     /// Creates a signer from an access key id and either a secret or a host key.
     pub fn with_key(access_key_id: String, key: Key, clock: Clock) -> Self {
-        let current = Arc::new(Mutex::new(Current { access_key_id, key, signed: None }));
+        let current = Arc::new(Mutex::new(CurrentKey { access_key_id, key, signed: None }));
         Self { clock, region: None, proof: None, session: None, current, refresh: Arc::default() }
     }
 
     /// Makes this signer and all its clones use another key.
     pub fn replace(&self, access_key_id: String, key: Key) {
-        *self.current.lock() = Current { access_key_id, key, signed: None };
+        *self.current.lock() = CurrentKey { access_key_id, key, signed: None };
     }
 
     /// Requests a refresh of this signer's [`Credential`](crate::credential::Credential) from `controller`. Call it
@@ -121,18 +121,18 @@ impl Signer {
             Some(signed) if signed.is_fresh(now_unix_ms) => signed.header.clone(),
             _ => {
                 let header = current.sign(now_unix_ms);
-                current.signed = Some(Signed { header: header.clone(), signed_unix_ms: now_unix_ms });
+                current.signed = Some(CachedToken { header: header.clone(), signed_unix_ms: now_unix_ms });
                 header
             }
         }
     }
 }
 
-impl Current {
+impl CurrentKey {
     fn sign(&self, now_unix_ms: i64) -> MetadataValue<Ascii> {
         let token = match &self.key {
-            Key::Secret(secret) => sign(&self.access_key_id, secret, now_unix_ms, LIFE),
-            Key::Host(key) => key.sign(&self.access_key_id, now_unix_ms, LIFE),
+            Key::Secret(secret) => sign(&self.access_key_id, secret, now_unix_ms, TOKEN_LIFETIME),
+            Key::Host(key) => key.sign(&self.access_key_id, now_unix_ms, TOKEN_LIFETIME),
         };
         let mut header: MetadataValue<Ascii> =
             format!("{SCHEME}{token}").parse().expect("a JWT contains only printable ASCII");
@@ -168,13 +168,13 @@ impl fmt::Debug for Signer {
     }
 }
 
-// === impl Signed ===
+// === impl CachedToken ===
 
-impl Signed {
+impl CachedToken {
     /// Returns whether the cached token can be reused. A token signed after `now_unix_ms` is not reused: the clock was
     /// set back, and the server might reject the token as not yet valid.
     fn is_fresh(&self, now_unix_ms: i64) -> bool {
-        let half_ms = i64::try_from(LIFE.as_millis() / 2).unwrap_or(i64::MAX);
+        let half_ms = i64::try_from(TOKEN_LIFETIME.as_millis() / 2).unwrap_or(i64::MAX);
         (0..half_ms).contains(&now_unix_ms.saturating_sub(self.signed_unix_ms))
     }
 }

@@ -83,9 +83,9 @@ impl<T: Transport, S> Client<T, S> {
         request: Request<Vec<u8>>,
         path: &'static str,
     ) -> Result<Response<A>, Status> {
-        let answer = self.ask(request, path).await?;
-        let message = read(answer.get_ref())?;
-        Ok(answer.map(|_| message))
+        let response = self.ask(request, path).await?;
+        let message = read(response.get_ref())?;
+        Ok(response.map(|_| message))
     }
 
     async fn ask(

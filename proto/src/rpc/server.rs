@@ -317,7 +317,7 @@ impl<A: Portable> Future for Written<'_, A> {
     type Output = Result<Response<Vec<u8>>, Status>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = std::task::ready!(self.0.as_mut().poll(context));
-        Poll::Ready(answer.map(|answer| answer.map(|message| message.written())))
+        let response = std::task::ready!(self.0.as_mut().poll(context));
+        Poll::Ready(response.map(|response| response.map(|message| message.written())))
     }
 }

@@ -20,7 +20,7 @@ const SLOTS: u64 = 16_384;
 pub(super) struct Members {
     pub(super) all: Arc<[Arc<Target>]>,
     /// The addresses of the targets in this proxy's availability zone.
-    near: BTreeSet<SocketAddr>,
+    same_zone: BTreeSet<SocketAddr>,
     by_cookie: HashMap<Box<[u8]>, Arc<Target>>,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Candidates {
     pub(super) members: Arc<Members>,
     pub(super) healthy: Vec<Arc<Target>>,
     /// The healthy targets in this proxy's availability zone.
-    pub(super) near: Vec<Arc<Target>>,
+    pub(super) same_zone: Vec<Arc<Target>>,
     /// The healthy targets that have finished slow start. Empty if slow start is disabled.
     pub(super) warm: Vec<Arc<Target>>,
     /// How many health changes the target group had seen when these lists of targets were built.
@@ -44,10 +44,10 @@ pub(super) struct Candidates {
 // === impl Members ===
 
 impl Members {
-    pub(super) fn new(all: Vec<Arc<Target>>, near: BTreeSet<SocketAddr>, is_sticky: bool) -> Self {
+    pub(super) fn new(all: Vec<Arc<Target>>, same_zone: BTreeSet<SocketAddr>, is_sticky: bool) -> Self {
         let sticky = all.iter().filter(|_| is_sticky);
         let by_cookie = sticky.map(|target| (target.cookie.as_bytes().into(), Arc::clone(target))).collect();
-        Self { all: all.into(), near, by_cookie }
+        Self { all: all.into(), same_zone, by_cookie }
     }
 
     pub(super) fn with_cookie(&self, cookie: &[u8]) -> Option<&Arc<Target>> {
@@ -70,8 +70,8 @@ impl Candidates {
             }
             let Some(since) = target.healthy_since() else { continue };
             made.healthy.push(Arc::clone(target));
-            if members.near.contains(&target.address) {
-                made.near.push(Arc::clone(target));
+            if members.same_zone.contains(&target.address) {
+                made.same_zone.push(Arc::clone(target));
             }
             if since + slow_start > now && !slow_start.is_zero() {
                 ends.push(since + slow_start);
@@ -89,7 +89,7 @@ impl Candidates {
     /// Returns the target for a client address. The address is hashed into a bucket, and rendezvous hashing assigns the
     /// bucket to a target. All proxies choose the same target, and the choice changes only when that target is removed
     /// or a new target wins the bucket. All targets are scanned only for a retry, and for a bucket's first client.
-    pub(super) fn of_client(&self, client: IpAddr, but: &[SocketAddr]) -> Option<&Arc<Target>> {
+    pub(super) fn for_client(&self, client: IpAddr, but: &[SocketAddr]) -> Option<&Arc<Target>> {
         let slot = mix(number(client)) % SLOTS;
         let winner = || {
             let left = self.healthy.iter().enumerate().filter(|(_, target)| !but.contains(&target.address));

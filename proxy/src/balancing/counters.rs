@@ -12,10 +12,10 @@ use prometheus_client::metrics::counter::Counter;
 
 /// The request counters of a target group.
 #[derive(Debug)]
-pub(crate) struct Tally {
+pub(crate) struct GroupCounters {
     requests: AtomicU64,
     /// Target responses by status class. Index 0 is 1xx.
-    answers: [AtomicU64; 5],
+    responses: [AtomicU64; 5],
     unreachable: AtomicU64,
     latencies: [AtomicU64; BUCKETS],
     latency_us: AtomicU64,
@@ -23,7 +23,7 @@ pub(crate) struct Tally {
 
 /// The number of error responses that the proxy generated for a load balancer, by HTTP status.
 #[derive(Debug, Default)]
-pub(crate) struct Faults(Mutex<BTreeMap<u32, u64>>);
+pub(crate) struct ErrorCounters(Mutex<BTreeMap<u32, u64>>);
 
 /// The metrics of a listener.
 #[derive(Debug, Default)]
@@ -49,13 +49,13 @@ impl ListenerCounters {
     }
 }
 
-// === impl Tally ===
+// === impl GroupCounters ===
 
-impl Default for Tally {
+impl Default for GroupCounters {
     fn default() -> Self {
         Self {
             requests: AtomicU64::new(0),
-            answers: [const { AtomicU64::new(0) }; 5],
+            responses: [const { AtomicU64::new(0) }; 5],
             unreachable: AtomicU64::new(0),
             latencies: [const { AtomicU64::new(0) }; BUCKETS],
             latency_us: AtomicU64::new(0),
@@ -63,9 +63,9 @@ impl Default for Tally {
     }
 }
 
-impl Tally {
+impl GroupCounters {
     /// Counts a request that is routed to the group.
-    pub(crate) fn asked(&self) {
+    pub(crate) fn count_request(&self) {
         self.requests.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -74,17 +74,19 @@ impl Tally {
     }
 
     /// Returns whether the counters still equal those in `report`.
-    pub(crate) fn is_at(&self, report: &wire::TargetGroupReport) -> bool {
+    pub(crate) fn is_unchanged_since(&self, report: &wire::TargetGroupReport) -> bool {
         let count = |counted: &AtomicU64| counted.load(Ordering::Relaxed);
         let totals = [&self.requests, &self.unreachable, &self.latency_us].map(count);
         totals == [report.requests, report.unreachable, report.latency_us]
-            && self.answers.iter().map(count).eq(report.answers.iter().copied())
+            && self.responses.iter().map(count).eq(report.answers.iter().copied())
     }
 
     /// Counts a target's response. `after` is the time from sending the request until the response headers arrived.
-    pub(crate) fn answered(&self, status: u16, after: Duration) {
-        if let Some(answers) = usize::from(status / 100).checked_sub(1).and_then(|at| self.answers.get(at)) {
-            answers.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn count_response(&self, status: u16, after: Duration) {
+        if let Some(responses) =
+            usize::from(status / 100).checked_sub(1).and_then(|at| self.responses.get(at))
+        {
+            responses.fetch_add(1, Ordering::Relaxed);
         }
         let micros = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
         self.latencies[latency::bucket(micros)].fetch_add(1, Ordering::Relaxed);
@@ -104,7 +106,7 @@ impl Tally {
         wire::TargetGroupReport {
             arn: arn.to_owned(),
             requests: count(&self.requests),
-            answers: self.answers.iter().map(count).collect(),
+            answers: self.responses.iter().map(count).collect(),
             unreachable: count(&self.unreachable),
             latencies,
             latency_us: count(&self.latency_us),
@@ -112,10 +114,10 @@ impl Tally {
     }
 }
 
-// === impl Faults ===
+// === impl ErrorCounters ===
 
-impl Faults {
-    pub(crate) fn note(&self, status: u16) {
+impl ErrorCounters {
+    pub(crate) fn count(&self, status: u16) {
         *self.0.lock().entry(status.into()).or_default() += 1;
     }
 
@@ -131,10 +133,10 @@ mod tests {
 
     #[test]
     fn responses_are_counted_by_status_class_and_latency() {
-        let tally = Tally::default();
+        let tally = GroupCounters::default();
         for (status, micros) in [(200, 1_000), (204, 3), (503, 5_000), (999, 0)] {
-            tally.asked();
-            tally.answered(status, Duration::from_micros(micros));
+            tally.count_request();
+            tally.count_response(status, Duration::from_micros(micros));
         }
         let report = tally.report("g");
         assert_eq!((report.requests, report.answers.as_slice()), (4, &[0, 2, 0, 0, 1][..]));

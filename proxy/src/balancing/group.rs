@@ -11,7 +11,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use wire::Algorithm;
 
 use crate::balancing::candidates::{Candidates, Members};
-use crate::balancing::counters::Tally;
+use crate::balancing::counters::GroupCounters;
 use crate::balancing::signal::Signal;
 use crate::balancing::target::Target;
 
@@ -23,29 +23,29 @@ pub(crate) struct Group {
     pub(crate) stickiness: Option<wire::Stickiness>,
     pub(crate) protocol: wire::Protocol,
     /// Whether connections to targets start with a PROXY protocol header that carries the client's address.
-    pub(crate) tells_client: bool,
+    pub(crate) sends_proxy_header: bool,
     algorithm: Algorithm,
     slow_start: Duration,
     /// The minimum count and the minimum percentage of healthy targets. If the group falls below either, all its
     /// targets receive requests (fail open).
-    least: (usize, usize),
+    min_healthy: (usize, usize),
     turn: AtomicUsize,
     /// The group's request and response counters.
-    pub(crate) tally: Arc<Tally>,
+    pub(crate) counters: Arc<GroupCounters>,
     /// The change notifier that the group shares with its targets.
     pub(crate) signal: Arc<Signal>,
     candidates: RwLock<Candidates>,
     /// The configuration message that the current targets were built from.
-    told: Mutex<Arc<wire::TargetGroup>>,
+    config: Mutex<Arc<wire::TargetGroup>>,
 }
 
 /// The limit of zone preference. A target in the proxy's own zone is preferred until it has this many more requests in
 /// flight than a target chosen from all zones.
-const FULL: usize = 16;
+const ZONE_SPILLOVER_REQUESTS: usize = 16;
 
 /// The largest group in which the least-outstanding-requests algorithm compares all targets. In larger groups it
 /// compares only two ("the power of two choices").
-const COMPARED: usize = 8;
+const FULL_SCAN_TARGETS: usize = 8;
 
 // === impl Group ===
 
@@ -63,15 +63,15 @@ impl Group {
             cookie,
             stickiness: told.stickiness.clone(),
             protocol: told.protocol(),
-            tells_client: told.tells_client,
+            sends_proxy_header: told.tells_client,
             algorithm: told.algorithm(),
             slow_start: Duration::from_secs(told.slow_start_s.into()),
-            least: (count(told.least_healthy).max(1), count(told.least_healthy_percent)),
+            min_healthy: (count(told.least_healthy).max(1), count(told.least_healthy_percent)),
             turn: AtomicUsize::new(before.map_or(0, |before| before.turn.load(Ordering::Relaxed))),
-            tally: before.map(|before| Arc::clone(&before.tally)).unwrap_or_default(),
+            counters: before.map(|before| Arc::clone(&before.counters)).unwrap_or_default(),
             signal,
             candidates: RwLock::default(),
-            told: Mutex::default(),
+            config: Mutex::default(),
         }
     }
 
@@ -79,20 +79,20 @@ impl Group {
         Arc::clone(&self.candidates.read().members.all)
     }
 
-    pub(crate) fn told(&self) -> Arc<wire::TargetGroup> {
-        Arc::clone(&self.told.lock())
+    pub(crate) fn config(&self) -> Arc<wire::TargetGroup> {
+        Arc::clone(&self.config.lock())
     }
 
     /// Returns whether `told` equals the group's current configuration.
-    pub(crate) fn is(&self, told: &Arc<wire::TargetGroup>) -> bool {
-        let own = self.told();
-        Arc::ptr_eq(&own, told) || own == *told
+    pub(crate) fn has_config(&self, reported: &Arc<wire::TargetGroup>) -> bool {
+        let own = self.config();
+        Arc::ptr_eq(&own, reported) || own == *reported
     }
 
     /// Returns whether the received group `told` has the same balancing settings as this one. If so, only the targets
     /// need updating ([`Self::set_targets`]).
-    pub(crate) fn has_settings_of(&self, told: &wire::TargetGroup) -> bool {
-        let own = self.told();
+    pub(crate) fn has_settings_of(&self, reported: &wire::TargetGroup) -> bool {
+        let own = self.config();
         let numbers = |it: &wire::TargetGroup| {
             (
                 it.protocol,
@@ -103,44 +103,49 @@ impl Group {
                 it.least_healthy_percent,
             )
         };
-        numbers(&own) == numbers(told) && own.stickiness == told.stickiness
+        numbers(&own) == numbers(reported) && own.stickiness == reported.stickiness
     }
 
     /// Replaces the targets. `zone` is this proxy's availability zone.
-    pub(crate) fn set_targets(&self, targets: Vec<Arc<Target>>, told: Arc<wire::TargetGroup>, zone: &str) {
-        let near = told.zones.iter().filter(|(_, of)| !zone.is_empty() && *of == zone);
+    pub(crate) fn set_targets(
+        &self,
+        targets: Vec<Arc<Target>>,
+        reported: Arc<wire::TargetGroup>,
+        zone: &str,
+    ) {
+        let near = reported.zones.iter().filter(|(_, of)| !zone.is_empty() && *of == zone);
         let near = near.filter_map(|(address, _)| address.parse().ok()).collect();
         let members = Arc::new(Members::new(targets, near, self.stickiness.is_some()));
         let candidates = Candidates::new(members, self.signal.version(), self.slow_start);
         *self.candidates.write() = candidates;
-        *self.told.lock() = told;
+        *self.config.lock() = reported;
     }
 
     /// Chooses the target for the next request, excluding the addresses in `but`. If too few targets are healthy, it
     /// chooses among all of them, because a target that only appears unhealthy can still serve some requests.
-    pub(crate) fn next(&self, but: &[SocketAddr], entropy: &Entropy) -> Option<Arc<Target>> {
+    pub(crate) fn next(&self, tried: &[SocketAddr], entropy: &Entropy) -> Option<Arc<Target>> {
         // A retry does not count as a new request.
-        if but.is_empty() {
-            self.tally.asked();
+        if tried.is_empty() {
+            self.counters.count_request();
         }
         let candidates = self.candidates();
         let (all, healthy) = (&candidates.members.all, &candidates.healthy);
-        let (least, percent) = self.least;
+        let (least, percent) = self.min_healthy;
         let is_enough = healthy.len() >= least && healthy.len() * 100 >= percent * all.len();
-        let draw = Draw { turn: self.turn.fetch_add(1, Ordering::Relaxed), but, entropy };
+        let draw = Selection { turn: self.turn.fetch_add(1, Ordering::Relaxed), tried, entropy };
         let preferred =
-            || draw.nearest(&candidates).or_else(|| self.choose(healthy, &candidates.warm, &draw));
+            || draw.prefer_same_zone(&candidates).or_else(|| self.choose(healthy, &candidates.warm, &draw));
         is_enough.then(preferred).flatten().or_else(|| self.choose(all, &[], &draw)).cloned()
     }
 
     /// Returns the target that a stickiness cookie identifies, if that target is healthy.
     pub(crate) fn with_cookie(&self, cookie: &[u8]) -> Option<Arc<Target>> {
-        self.candidates.read().members.with_cookie(cookie).filter(|target| target.is_well()).cloned()
+        self.candidates.read().members.with_cookie(cookie).filter(|target| target.is_healthy()).cloned()
     }
 
     /// Returns the target for a client address. The choice stays the same while that target is registered and healthy.
-    pub(crate) fn of_client(&self, client: IpAddr, but: &[SocketAddr]) -> Option<Arc<Target>> {
-        self.candidates().of_client(client, but).cloned()
+    pub(crate) fn for_client(&self, client: IpAddr, but: &[SocketAddr]) -> Option<Arc<Target>> {
+        self.candidates().for_client(client, but).cloned()
     }
 
     fn candidates(&self) -> RwLockReadGuard<'_, Candidates> {
@@ -161,24 +166,24 @@ impl Group {
         &self,
         targets: &'a [Arc<Target>],
         warm: &'a [Arc<Target>],
-        draw: &Draw<'_>,
+        selection: &Selection<'_>,
     ) -> Option<&'a Arc<Target>> {
         match self.algorithm {
-            Algorithm::LeastOutstandingRequests => draw.least_busy(targets),
-            Algorithm::Random => draw.random(targets),
+            Algorithm::LeastOutstandingRequests => selection.least_outstanding(targets),
+            Algorithm::Random => selection.random(targets),
             Algorithm::RoundRobin | Algorithm::Unspecified => {
-                let next = draw.at(targets, draw.turn)?;
-                if warm.is_empty() || self.takes(next, draw.entropy) {
+                let next = selection.at(targets, selection.turn)?;
+                if warm.is_empty() || self.accepts_turn(next, selection.entropy) {
                     return Some(next);
                 }
-                draw.random(warm).or(Some(next))
+                selection.random(warm).or(Some(next))
             }
         }
     }
 
     /// Decides whether a target accepts its round-robin turn. During slow start, the probability grows with the time
     /// that the target has been healthy.
-    fn takes(&self, target: &Target, entropy: &Entropy) -> bool {
+    fn accepts_turn(&self, target: &Target, entropy: &Entropy) -> bool {
         let healthy_for = target.healthy_since().map(|since| since.elapsed()).unwrap_or_default();
         let share = healthy_for.as_millis() * 1_000 / self.slow_start.as_millis().max(1);
         share >= 1_000 || u128::from(entropy.below(1_000)) < share
@@ -186,20 +191,20 @@ impl Group {
 }
 
 /// The inputs for choosing one target.
-struct Draw<'a> {
+struct Selection<'a> {
     turn: usize,
     /// The targets that this request has already tried.
-    but: &'a [SocketAddr],
+    tried: &'a [SocketAddr],
     entropy: &'a Entropy,
 }
 
-// === impl Draw ===
+// === impl Selection ===
 
-impl Draw<'_> {
+impl Selection<'_> {
     /// Returns the first untried target at or after `position`, wrapping around.
     fn at<'t>(&self, targets: &'t [Arc<Target>], position: usize) -> Option<&'t Arc<Target>> {
         let (before, after) = targets.split_at(position.checked_rem(targets.len())?);
-        after.iter().chain(before).find(|target| !self.but.contains(&target.address))
+        after.iter().chain(before).find(|target| !self.tried.contains(&target.address))
     }
 
     fn random<'t>(&self, targets: &'t [Arc<Target>]) -> Option<&'t Arc<Target>> {
@@ -207,22 +212,24 @@ impl Draw<'_> {
     }
 
     /// Returns a target with the fewest requests in flight. Ties are broken round-robin.
-    fn least_busy<'t>(&self, targets: &'t [Arc<Target>]) -> Option<&'t Arc<Target>> {
-        if targets.len() > COMPARED {
+    fn least_outstanding<'t>(&self, targets: &'t [Arc<Target>]) -> Option<&'t Arc<Target>> {
+        if targets.len() > FULL_SCAN_TARGETS {
             let two = [self.at(targets, self.turn)?, self.random(targets)?];
             return two.into_iter().min_by_key(|target| target.requests());
         }
-        let left = || targets.iter().filter(|target| !self.but.contains(&target.address));
+        let left = || targets.iter().filter(|target| !self.tried.contains(&target.address));
         let fewest = left().map(|target| target.requests()).min()?;
         let alike = || left().filter(|target| target.requests() <= fewest);
         alike().nth(self.turn % alike().count().max(1)).or_else(|| self.at(targets, self.turn))
     }
 
     /// Returns a target in this proxy's zone, unless it is much busier than the least busy target of any zone.
-    fn nearest<'t>(&self, candidates: &'t Candidates) -> Option<&'t Arc<Target>> {
-        let near = self.least_busy(&candidates.near)?;
-        let is_free = |other: &Arc<Target>| near.requests() <= other.requests() + FULL;
-        (near.requests() <= FULL || self.least_busy(&candidates.healthy).is_none_or(is_free)).then_some(near)
+    fn prefer_same_zone<'t>(&self, candidates: &'t Candidates) -> Option<&'t Arc<Target>> {
+        let near = self.least_outstanding(&candidates.same_zone)?;
+        let is_free = |other: &Arc<Target>| near.requests() <= other.requests() + ZONE_SPILLOVER_REQUESTS;
+        (near.requests() <= ZONE_SPILLOVER_REQUESTS
+            || self.least_outstanding(&candidates.healthy).is_none_or(is_free))
+        .then_some(near)
     }
 }
 

@@ -18,13 +18,13 @@ use crate::balancing::signal::Signal;
 const FAILURES: u32 = 5;
 const WINDOW: Duration = Duration::from_secs(30);
 /// How long a failing target gets no traffic the first time it is ejected. The time doubles with each ejection, up to
-/// `LONGEST_PAUSE`.
-const FIRST_PAUSE: Duration = Duration::from_secs(30);
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+/// `MAX_EJECTION_TIME`.
+const BASE_EJECTION_TIME: Duration = Duration::from_secs(30);
+const MAX_EJECTION_TIME: Duration = Duration::from_secs(300);
 
 /// The outlier detection state of one target.
 #[derive(Debug, Default)]
-pub(crate) struct Judge {
+pub(crate) struct OutlierDetector {
     record: Mutex<Record>,
     /// Whether the target has a recorded failure or ejection. While this is false, recording a success takes no lock.
     is_suspect: AtomicBool,
@@ -37,19 +37,19 @@ struct Record {
     first: Option<Instant>,
     /// The number of ejections since the backoff was reset, and the duration of the last one.
     ejections: u32,
-    pause: Duration,
-    out_until: Option<Instant>,
+    ejection_time: Duration,
+    ejected_until: Option<Instant>,
 }
 
-// === impl Judge ===
+// === impl OutlierDetector ===
 
-impl Judge {
+impl OutlierDetector {
     pub(crate) fn new(signal: Arc<Signal>) -> Self {
         Self { record: Mutex::default(), is_suspect: AtomicBool::new(false), signal }
     }
 
     /// Records a success or a failure of the target.
-    pub(crate) fn note(&self, is_good: bool) {
+    pub(crate) fn record_outcome(&self, is_good: bool) {
         if is_good && !self.is_suspect.load(Ordering::Relaxed) {
             return;
         }
@@ -57,10 +57,13 @@ impl Judge {
         if is_good {
             record.failures = 0;
             // Reset the ejection backoff once the target has been back in service for as long as it was ejected.
-            if record.out_until.is_some_and(|until| now.saturating_duration_since(until) >= record.pause) {
-                (record.ejections, record.out_until) = (0, None);
+            if record
+                .ejected_until
+                .is_some_and(|until| now.saturating_duration_since(until) >= record.ejection_time)
+            {
+                (record.ejections, record.ejected_until) = (0, None);
             }
-            self.is_suspect.store(record.out_until.is_some(), Ordering::Relaxed);
+            self.is_suspect.store(record.ejected_until.is_some(), Ordering::Relaxed);
             return;
         }
         self.is_suspect.store(true, Ordering::Relaxed);
@@ -70,16 +73,16 @@ impl Judge {
         record.failures += 1;
         if record.failures >= FAILURES {
             record.failures = 0;
-            record.pause = exponential(FIRST_PAUSE, LONGEST_PAUSE, record.ejections);
+            record.ejection_time = exponential(BASE_EJECTION_TIME, MAX_EJECTION_TIME, record.ejections);
             record.ejections = record.ejections.saturating_add(1);
-            record.out_until = Some(now + record.pause);
+            record.ejected_until = Some(now + record.ejection_time);
             self.signal.invalidate();
         }
     }
 
     /// Returns when the target's ejection ends, or `None` if it is not ejected.
-    pub(crate) fn out_until(&self) -> Option<Instant> {
-        self.record.lock().out_until.filter(|until| Instant::now() < *until)
+    pub(crate) fn ejected_until(&self) -> Option<Instant> {
+        self.record.lock().ejected_until.filter(|until| Instant::now() < *until)
     }
 }
 
@@ -89,40 +92,40 @@ mod tests {
 
     use super::*;
 
-    fn fail(judge: &Judge, times: u32) {
-        (0..times).for_each(|_| judge.note(false));
+    fn fail(outlier_detector: &OutlierDetector, times: u32) {
+        (0..times).for_each(|_| outlier_detector.record_outcome(false));
     }
 
     #[tokio::test(start_paused = true)]
     async fn consecutive_failures_eject_a_target_for_longer_each_time() {
-        let judge = Judge::default();
+        let judge = OutlierDetector::default();
         fail(&judge, 4);
-        judge.note(true);
+        judge.record_outcome(true);
         fail(&judge, 4);
-        assert!(judge.out_until().is_none(), "it answered in between");
+        assert!(judge.ejected_until().is_none(), "it answered in between");
         fail(&judge, 1);
         for seconds in [30, 60, 120, 240, 300, 300] {
-            assert!(judge.out_until().is_some());
+            assert!(judge.ejected_until().is_some());
             advance(Duration::from_secs(seconds - 1)).await;
-            assert!(judge.out_until().is_some(), "{seconds} s");
+            assert!(judge.ejected_until().is_some(), "{seconds} s");
             advance(Duration::from_secs(1)).await;
-            assert!(judge.out_until().is_none(), "{seconds} s");
+            assert!(judge.ejected_until().is_none(), "{seconds} s");
             fail(&judge, 5);
         }
-        advance(LONGEST_PAUSE * 2).await;
-        judge.note(true);
+        advance(MAX_EJECTION_TIME * 2).await;
+        judge.record_outcome(true);
         fail(&judge, 5);
-        advance(FIRST_PAUSE).await;
-        assert!(judge.out_until().is_none(), "it had been well for long");
+        advance(BASE_EJECTION_TIME).await;
+        assert!(judge.ejected_until().is_none(), "it had been well for long");
     }
 
     #[tokio::test(start_paused = true)]
     async fn failures_outside_the_window_do_not_eject_a_target() {
-        let judge = Judge::default();
+        let judge = OutlierDetector::default();
         for _ in 0..20 {
-            judge.note(false);
+            judge.record_outcome(false);
             advance(Duration::from_secs(10)).await;
         }
-        assert!(judge.out_until().is_none());
+        assert!(judge.ejected_until().is_none());
     }
 }

@@ -13,13 +13,13 @@ use tokio::time::{Instant, sleep};
 use crate::balancing::target::Target;
 use crate::http::upstream::{Connection, Sender};
 use crate::limits::{IDLE_CONNECTIONS, POOL_SWEEP};
-use crate::threads::{PLACES, place};
+use crate::threads::{POOL_SLOTS, pool_slot};
 
 /// The pooled connections to one target. An HTTP/1.1 connection is pooled only between requests, and an HTTP/2
 /// connection also while it carries requests.
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
-    by_thread: [Mutex<Vec<Entry>>; PLACES],
+    by_thread: [Mutex<Vec<Entry>>; POOL_SLOTS],
     filled: Notify,
 }
 
@@ -48,17 +48,17 @@ pub(crate) enum Reuse {
 impl Pool {
     /// Takes a pooled connection that has capacity for another request.
     fn take(&self, sender: Sender) -> Option<Connection> {
-        let (mut entries, now) = (self.by_thread[place()].lock(), Instant::now());
+        let (mut entries, now) = (self.by_thread[pool_slot()].lock(), Instant::now());
         let at = entries
             .iter_mut()
-            .rposition(|entry| entry.connection.has_room(sender) && entry.is_usable(now))?;
+            .rposition(|entry| entry.connection.has_capacity(sender) && entry.is_usable(now))?;
         Some(entries[at].connection.shared().unwrap_or_else(|| entries.remove(at).connection))
     }
 
     /// Adds a connection, or restarts its idle timeout.
     pub(crate) fn put(&self, mut connection: Connection, idle_timeout: Duration) {
-        let (mut entries, expires) = (self.by_thread[place()].lock(), Instant::now() + idle_timeout);
-        if matches!(connection, Connection::Many(..))
+        let (mut entries, expires) = (self.by_thread[pool_slot()].lock(), Instant::now() + idle_timeout);
+        if matches!(connection, Connection::Http2(..))
             && let Some(entry) = entries.iter_mut().find(|entry| entry.connection.is_same(&connection))
         {
             entry.expires = expires;
@@ -112,13 +112,13 @@ impl Target {
         }
         // The future that opens a connection is boxed, to keep request futures small: most requests find a connection
         // in the pool.
-        let is_judged = self.judge.is_some();
-        let kind = (self.check.protocol(), &self.way, is_judged);
+        let is_judged = self.passive_health.is_some();
+        let kind = (self.check.protocol(), &self.transport, is_judged);
         let made = Box::pin(Connection::open(self.address, kind, sender, connections)).await;
-        self.note_connection(made.is_ok());
+        self.record_connection(made.is_ok());
         let made = made?;
         if let Some(same) = made.shared() {
-            self.keep(same, idle_timeout);
+            self.return_to_pool(same, idle_timeout);
         }
         Ok((made, false))
     }

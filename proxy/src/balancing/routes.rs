@@ -10,14 +10,14 @@ use berth_proto::traffic::v1 as wire;
 use prost::Message as _;
 use wire::rule::Action as Told;
 
-use crate::balancing::counters::{Faults, ListenerCounters};
+use crate::balancing::counters::{ErrorCounters, ListenerCounters};
 use crate::balancing::group::Group;
 use crate::balancing::rule::{Action, Forward, Matcher, Rule, select};
-use crate::http::fault::Fault;
-use crate::http::jwt::{Guard, KeySet};
-use crate::http::pattern::Block;
+use crate::http::fault::ProxyError;
+use crate::http::jwt::{JwtValidator, KeySet};
+use crate::http::pattern::CidrBlock;
 use crate::limits;
-use crate::tls::server::Secure;
+use crate::tls::server::ListenerTls;
 
 /// A routing table, compiled for lookups.
 #[derive(Debug, Default)]
@@ -26,14 +26,14 @@ pub(crate) struct Routes {
     /// no listener on that port.
     listeners: BTreeMap<SocketAddrV4, Arc<Listener>>,
     /// The UDP listeners, by socket address.
-    datagrams: BTreeMap<SocketAddrV4, Arc<Listener>>,
+    udp_listeners: BTreeMap<SocketAddrV4, Arc<Listener>>,
     /// The virtual IPs. Each belongs to one load balancer.
-    owned: BTreeSet<Ipv4Addr>,
+    virtual_ips: BTreeSet<Ipv4Addr>,
     pub(crate) groups: BTreeMap<String, Arc<Group>>,
     /// The error counters, by load balancer ARN.
-    pub(crate) faults: BTreeMap<String, Arc<Faults>>,
+    pub(crate) error_counters: BTreeMap<String, Arc<ErrorCounters>>,
     /// The responses to ACME HTTP-01 challenges, by challenge token.
-    pub(crate) proofs: BTreeMap<String, String>,
+    pub(crate) acme_responses: BTreeMap<String, String>,
     /// The JWT key sets, by the URL that publishes them.
     key_sets: BTreeMap<String, Arc<KeySet>>,
     /// This proxy's availability zone.
@@ -55,8 +55,8 @@ pub(crate) struct Parts<'a> {
 
 /// The inputs that a listener was built from, stored so that an unchanged listener can be reused.
 #[derive(Debug, Default)]
-struct Origin {
-    told: Arc<wire::Listener>,
+struct ListenerInputs {
+    config: Arc<wire::Listener>,
     /// The target groups that the listener refers to. `None` marks a group that was not in the table.
     groups: BTreeMap<String, Option<Arc<Group>>>,
     /// The compiled matchers of the rules, keyed by their encoded conditions.
@@ -64,7 +64,7 @@ struct Origin {
 }
 
 /// A socket address to listen on, and whether the socket is UDP.
-pub(crate) type Place = (SocketAddrV4, bool);
+pub(crate) type ListenSocket = (SocketAddrV4, bool);
 
 /// A listener: which clients may connect to a port, and how their requests are routed.
 #[derive(Debug)]
@@ -72,33 +72,33 @@ pub(crate) struct Listener {
     rules: Vec<Rule>,
     pub(crate) http: wire::HttpSettings,
     /// The client networks that may connect. `None` allows all clients.
-    sources: Option<Vec<Block>>,
+    sources: Option<Vec<CidrBlock>>,
     /// The client networks that may not connect.
-    barred: Vec<Block>,
+    denied_sources: Vec<CidrBlock>,
     is_internal: bool,
     pub(crate) is_secure: bool,
     /// `None` for a plaintext listener, and for a TLS listener that has no usable certificate.
-    pub(crate) tls: Option<Arc<Secure>>,
+    pub(crate) tls: Option<Arc<ListenerTls>>,
     /// The idle timeout of a listener that forwards connections without parsing them. `None` for an HTTP listener.
     pub(crate) stream: Option<Duration>,
     /// The ARN of the load balancer whose access log records the requests. `None` disables access logging.
     pub(crate) access_log: Option<Arc<str>>,
     /// Counts the error responses that the proxy generated itself.
-    pub(crate) faults: Arc<Faults>,
+    pub(crate) error_counters: Arc<ErrorCounters>,
     /// Whether the listener accepts mTLS tunnels from other proxies.
-    pub(crate) is_passage: bool,
+    pub(crate) is_tunnel: bool,
     pub(crate) is_service_connect: bool,
     /// The ARN of the listener's load balancer. Empty for Service Connect.
     pub(crate) load_balancer: String,
     pub(crate) counters: Arc<ListenerCounters>,
-    origin: Origin,
+    inputs: ListenerInputs,
 }
 
 /// The shared address space, which carrier-grade NAT and overlay networks use internally. Source: RFC 6598.
-const SHARED: Block = Block::new(Ipv4Addr::new(100, 64, 0, 0), 10);
+const SHARED_ADDRESS_SPACE: CidrBlock = CidrBlock::new(Ipv4Addr::new(100, 64, 0, 0), 10);
 
 /// Returns the wildcard socket address for a port.
-const fn anywhere(port: u16) -> SocketAddrV4 {
+const fn wildcard_address(port: u16) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port)
 }
 
@@ -106,9 +106,10 @@ fn is_shared<T>(one: Option<&Arc<T>>, other: Option<&Arc<T>>) -> bool {
     one.map(Arc::as_ptr) == other.map(Arc::as_ptr)
 }
 
-fn place(told: &wire::Listener) -> Option<SocketAddrV4> {
-    let address = if told.address.is_empty() { Ipv4Addr::UNSPECIFIED } else { told.address.parse().ok()? };
-    Some(SocketAddrV4::new(address, u16::try_from(told.port).ok()?))
+fn listen_address(reported: &wire::Listener) -> Option<SocketAddrV4> {
+    let address =
+        if reported.address.is_empty() { Ipv4Addr::UNSPECIFIED } else { reported.address.parse().ok()? };
+    Some(SocketAddrV4::new(address, u16::try_from(reported.port).ok()?))
 }
 
 // === impl Parts ===
@@ -132,28 +133,29 @@ impl Routes {
     pub(crate) fn new(parts: &Parts<'_>, groups: BTreeMap<String, Arc<Group>>, before: &Self) -> Self {
         let table = parts.settings;
         let (zone, cookie_key) = (table.zone.clone(), table.cookie_key.clone());
-        let mut routes = Self { groups, proofs: table.proofs.clone(), zone, cookie_key, ..Self::default() };
+        let mut routes =
+            Self { groups, acme_responses: table.proofs.clone(), zone, cookie_key, ..Self::default() };
         for (url, text) in &table.key_sets {
-            let known = before.key_sets.get(url).filter(|known| known.is(text));
+            let known = before.key_sets.get(url).filter(|known| known.is_parsed_from(text));
             let keys = known.cloned().unwrap_or_else(|| Arc::new(KeySet::new(text)));
             routes.key_sets.insert(url.clone(), keys);
         }
-        for told in &parts.listeners {
-            let Some(at) = place(told) else { continue };
-            let listener = routes.listener(told, &parts.certificates, before);
-            let all = if told.is_datagram { &mut routes.datagrams } else { &mut routes.listeners };
+        for reported in &parts.listeners {
+            let Some(at) = listen_address(reported) else { continue };
+            let listener = routes.listener(reported, &parts.certificates, before);
+            let all = if reported.is_datagram { &mut routes.udp_listeners } else { &mut routes.listeners };
             all.insert(at, listener);
-            routes
-                .owned
-                .extend(Some(*at.ip()).filter(|address| !address.is_unspecified() && !told.is_host_address));
+            routes.virtual_ips.extend(
+                Some(*at.ip()).filter(|address| !address.is_unspecified() && !reported.is_host_address),
+            );
         }
-        routes.owned.extend(table.addresses.iter().filter_map(|text| text.parse::<Ipv4Addr>().ok()));
+        routes.virtual_ips.extend(table.addresses.iter().filter_map(|text| text.parse::<Ipv4Addr>().ok()));
         routes
     }
 
     /// Returns the response to an ACME HTTP-01 challenge, if `path` names a known token. Source: RFC 8555, section 8.3.
-    pub(crate) fn proof(&self, path: &str) -> Option<&str> {
-        self.proofs.get(path.strip_prefix("/.well-known/acme-challenge/")?).map(String::as_str)
+    pub(crate) fn acme_response(&self, path: &str) -> Option<&str> {
+        self.acme_responses.get(path.strip_prefix("/.well-known/acme-challenge/")?).map(String::as_str)
     }
 
     /// Returns the URLs of the JWT key sets that the controller should fetch again, and clears their stale flags.
@@ -172,8 +174,8 @@ impl Routes {
     }
 
     /// Returns the listener for a UDP datagram to the local address `at`.
-    pub(crate) fn find_datagram(&self, at: SocketAddrV4) -> Option<&Arc<Listener>> {
-        self.find_in(&self.datagrams, at)
+    pub(crate) fn find_udp(&self, at: SocketAddrV4) -> Option<&Arc<Listener>> {
+        self.find_in(&self.udp_listeners, at)
     }
 
     fn find_in<'a>(
@@ -181,16 +183,16 @@ impl Routes {
         all: &'a BTreeMap<SocketAddrV4, Arc<Listener>>,
         at: SocketAddrV4,
     ) -> Option<&'a Arc<Listener>> {
-        let common = || all.get(&anywhere(at.port())).filter(|_| !self.owned.contains(at.ip()));
+        let common = || all.get(&wildcard_address(at.port())).filter(|_| !self.virtual_ips.contains(at.ip()));
         all.get(&at).or_else(common)
     }
 
     /// Returns the sockets to bind. A wildcard socket also serves the listeners on specific addresses of the same port.
-    pub(crate) fn places(&self) -> BTreeSet<Place> {
+    pub(crate) fn listen_sockets(&self) -> BTreeSet<ListenSocket> {
         let mut places = BTreeSet::new();
-        for (all, is_datagram) in [(&self.listeners, false), (&self.datagrams, true)] {
+        for (all, is_datagram) in [(&self.listeners, false), (&self.udp_listeners, true)] {
             for at in all.keys() {
-                let common = anywhere(at.port());
+                let common = wildcard_address(at.port());
                 places.insert((if all.contains_key(&common) { common } else { *at }, is_datagram));
             }
         }
@@ -205,83 +207,92 @@ impl Routes {
         certificates: &[wire::Certificate],
         before: &Self,
     ) -> Arc<Listener> {
-        let all = if told.is_datagram { &before.datagrams } else { &before.listeners };
-        let previous = place(told).and_then(|at| all.get(&at));
+        let all = if told.is_datagram { &before.udp_listeners } else { &before.listeners };
+        let previous = listen_address(told).and_then(|at| all.get(&at));
         let previous = previous.filter(|previous| previous.load_balancer == told.load_balancer);
         let known = previous.and_then(|previous| previous.tls.as_ref());
         let speaks_http = told.stream_idle_timeout_s == 0;
-        let tls = told.tls.as_ref().and_then(|tls| Secure::new(tls, certificates, speaks_http, known));
-        let faults = if told.load_balancer.is_empty() {
+        let tls = told.tls.as_ref().and_then(|tls| ListenerTls::new(tls, certificates, speaks_http, known));
+        let error_counters = if told.load_balancer.is_empty() {
             Arc::default()
         } else {
-            let known = before.faults.get(&told.load_balancer).cloned().unwrap_or_default();
-            Arc::clone(self.faults.entry(told.load_balancer.clone()).or_insert(known))
+            let known = before.error_counters.get(&told.load_balancer).cloned().unwrap_or_default();
+            Arc::clone(self.error_counters.entry(told.load_balancer.clone()).or_insert(known))
         };
         let is_same = |previous: &&Arc<Listener>| {
             let mut key_sets = told.rules.iter().filter_map(|rule| Some(&rule.token.as_ref()?.key_set));
-            (Arc::ptr_eq(&previous.origin.told, told) || previous.origin.told == *told)
+            (Arc::ptr_eq(&previous.inputs.config, told) || previous.inputs.config == *told)
                 && is_shared(known, tls.as_ref())
-                && previous.origin.groups.iter().all(|(arn, it)| is_shared(it.as_ref(), self.groups.get(arn)))
+                && previous.inputs.groups.iter().all(|(arn, it)| is_shared(it.as_ref(), self.groups.get(arn)))
                 && key_sets.all(|url| is_shared(before.key_sets.get(url), self.key_sets.get(url)))
         };
         if let Some(same) = previous.filter(is_same) {
             return Arc::clone(same);
         }
-        let mut origin = Origin { told: Arc::clone(told), ..Origin::default() };
-        let old = previous.map(|previous| &previous.origin);
-        let mut rules: Vec<Rule> = told.rules.iter().map(|rule| self.rule(rule, &mut origin, old)).collect();
+        let mut inputs = ListenerInputs { config: Arc::clone(told), ..ListenerInputs::default() };
+        let old = previous.map(|previous| &previous.inputs);
+        let mut rules: Vec<Rule> = told.rules.iter().map(|rule| self.rule(rule, &mut inputs, old)).collect();
         if rules.is_empty() {
             // Controllers of older Berth versions send only weighted target groups, without listener rules.
-            let forward = Forward { shares: self.shares(&told.shares, &mut origin), sticky_s: 0 };
+            let forward = Forward { shares: self.shares(&told.shares, &mut inputs), sticky_s: 0 };
             let action = Action::Forward(forward);
-            rules.push(Rule { matcher: Arc::default(), action, priority: 0, guard: None });
+            rules.push(Rule { matcher: Arc::default(), action, priority: 0, jwt: None });
         }
-        let blocks = |all: &[String]| all.iter().filter_map(|text| Block::parse(text)).collect();
+        let blocks = |all: &[String]| all.iter().filter_map(|text| CidrBlock::parse(text)).collect();
         Arc::new(Listener {
             rules,
             http: told.http.clone().unwrap_or_default(),
             sources: told.is_restricted.then(|| blocks(&told.sources)),
-            barred: blocks(&told.barred),
+            denied_sources: blocks(&told.barred),
             is_internal: told.is_internal,
             is_secure: told.tls.is_some(),
             tls,
             stream: Some(Duration::from_secs(told.stream_idle_timeout_s.into())).filter(|it| !it.is_zero()),
             access_log: Some(told.access_log.as_str()).filter(|arn| !arn.is_empty()).map(Arc::from),
-            faults,
-            is_passage: told.is_passage,
+            error_counters,
+            is_tunnel: told.is_passage,
             is_service_connect: told.is_of_names,
             load_balancer: told.load_balancer.clone(),
             counters: previous.map(|previous| Arc::clone(&previous.counters)).unwrap_or_default(),
-            origin,
+            inputs,
         })
     }
 
-    fn rule(&self, told: &wire::Rule, origin: &mut Origin, old: Option<&Origin>) -> Rule {
-        let key = wire::Rule { action: None, priority: 0, token: None, ..told.clone() }.encode_to_vec();
-        let known = origin.matchers.get(&key).or_else(|| old?.matchers.get(&key)).cloned();
-        let matcher = known.unwrap_or_else(|| Arc::new(Matcher::new(told)));
-        origin.matchers.insert(key, Arc::clone(&matcher));
-        let action = match &told.action {
+    fn rule(
+        &self,
+        reported: &wire::Rule,
+        listener_inputs: &mut ListenerInputs,
+        old: Option<&ListenerInputs>,
+    ) -> Rule {
+        let key = wire::Rule { action: None, priority: 0, token: None, ..reported.clone() }.encode_to_vec();
+        let known = listener_inputs.matchers.get(&key).or_else(|| old?.matchers.get(&key)).cloned();
+        let matcher = known.unwrap_or_else(|| Arc::new(Matcher::new(reported)));
+        listener_inputs.matchers.insert(key, Arc::clone(&matcher));
+        let action = match &reported.action {
             Some(Told::Redirect(redirect)) => Action::Redirect(redirect.clone()),
-            Some(Told::Reply(reply)) => Action::Reply(reply.clone()),
+            Some(Told::Reply(reply)) => Action::FixedResponse(reply.clone()),
             Some(Told::Forward(forward)) => {
-                let shares = self.shares(&forward.shares, origin);
+                let shares = self.shares(&forward.shares, listener_inputs);
                 Action::Forward(Forward { shares, sticky_s: forward.sticky_s })
             }
             // An action that this proxy does not recognise forwards to no target group.
             None => Action::Forward(Forward::default()),
         };
-        let guard = told.token.as_ref().map(|token| Guard::new(token, &self.key_sets));
-        Rule { matcher, action, priority: told.priority, guard }
+        let jwt = reported.token.as_ref().map(|token| JwtValidator::new(token, &self.key_sets));
+        Rule { matcher, action, priority: reported.priority, jwt }
     }
 
-    fn shares(&self, told: &[wire::Share], origin: &mut Origin) -> Vec<(Arc<Group>, u64)> {
+    fn shares(
+        &self,
+        reported: &[wire::Share],
+        listener_inputs: &mut ListenerInputs,
+    ) -> Vec<(Arc<Group>, u64)> {
         let share = |share: &wire::Share| {
             let group = self.groups.get(&share.target_group).cloned();
-            origin.groups.insert(share.target_group.clone(), group.clone());
+            listener_inputs.groups.insert(share.target_group.clone(), group.clone());
             Some((group?, share.weight.into()))
         };
-        told.iter().filter_map(share).collect()
+        reported.iter().filter_map(share).collect()
     }
 }
 
@@ -289,7 +300,7 @@ impl Routes {
 
 impl Listener {
     /// Returns the first rule whose conditions all match the request.
-    pub(crate) fn rule(&self, head: &mut http::request::Parts, peer: IpAddr) -> Result<&Rule, Fault> {
+    pub(crate) fn rule(&self, head: &mut http::request::Parts, peer: IpAddr) -> Result<&Rule, ProxyError> {
         select(&self.rules, head, peer)
     }
 
@@ -299,15 +310,18 @@ impl Listener {
     }
 
     /// Returns whether a client at `peer` may connect to the local address `own`.
-    pub(crate) fn lets_in(&self, peer: SocketAddr, own: IpAddr) -> bool {
+    pub(crate) fn allows_client(&self, peer: SocketAddr, own: IpAddr) -> bool {
         let is_private = match own {
             IpAddr::V4(address) => {
-                address.is_private() || address.is_loopback() || address.is_link_local() || SHARED.has(own)
+                address.is_private()
+                    || address.is_loopback()
+                    || address.is_link_local()
+                    || SHARED_ADDRESS_SPACE.contains(own)
             }
             IpAddr::V6(_) => false,
         };
-        let is_in = |blocks: &Vec<Block>| blocks.iter().any(|block| block.has(peer.ip()));
-        let may = self.sources.as_ref().is_none_or(is_in) && !is_in(&self.barred);
+        let is_in = |blocks: &Vec<CidrBlock>| blocks.iter().any(|block| block.contains(peer.ip()));
+        let may = self.sources.as_ref().is_none_or(is_in) && !is_in(&self.denied_sources);
         (is_private || !self.is_internal) && may
     }
 
@@ -319,7 +333,7 @@ impl Listener {
     /// Returns how long a connection or a response may be idle.
     pub(crate) fn idle_timeout(&self) -> Duration {
         match self.http.idle_timeout_s {
-            0 => limits::IDLE,
+            0 => limits::IDLE_TIMEOUT,
             seconds => Duration::from_secs(seconds.into()),
         }
     }
@@ -333,31 +347,36 @@ mod tests {
     fn access_depends_on_the_client_and_the_local_address() {
         let peer = |text: &str| SocketAddr::new(text.parse().expect("the address is valid"), 1);
         let listener = |is_internal, sources: Option<&[&str]>| {
-            let told = wire::Listener {
+            let reported = wire::Listener {
                 port: 80,
                 is_internal,
                 is_restricted: sources.is_some(),
                 sources: sources.unwrap_or_default().iter().map(|one| (*one).to_owned()).collect(),
                 ..wire::Listener::default()
             };
-            Arc::into_inner(Routes::default().listener(&Arc::new(told), &[], &Routes::default()))
+            Arc::into_inner(Routes::default().listener(&Arc::new(reported), &[], &Routes::default()))
                 .expect("the new listener has no other references")
         };
         let (public, private): (IpAddr, IpAddr) = (
             "203.0.113.1".parse().expect("the address is valid"),
             "100.65.0.1".parse().expect("the address is valid"),
         );
-        assert!(listener(false, None).lets_in(peer("1.2.3.4"), public));
-        assert!(!listener(true, None).lets_in(peer("1.2.3.4"), public));
-        assert!(listener(true, None).lets_in(peer("1.2.3.4"), private));
+        assert!(listener(false, None).allows_client(peer("1.2.3.4"), public));
+        assert!(!listener(true, None).allows_client(peer("1.2.3.4"), public));
+        assert!(listener(true, None).allows_client(peer("1.2.3.4"), private));
         let restricted = listener(false, Some(&["10.0.0.0/8"]));
-        assert!(restricted.lets_in(peer("10.1.1.1"), public) && !restricted.lets_in(peer("1.2.3.4"), public));
-        assert!(!listener(false, Some(&[])).lets_in(peer("10.1.1.1"), public), "nobody may");
+        assert!(
+            restricted.allows_client(peer("10.1.1.1"), public)
+                && !restricted.allows_client(peer("1.2.3.4"), public)
+        );
+        assert!(!listener(false, Some(&[])).allows_client(peer("10.1.1.1"), public), "nobody may");
         let barred = Listener {
-            barred: vec![Block::parse("10.1.1.1/32").expect("the CIDR block is valid")],
+            denied_sources: vec![CidrBlock::parse("10.1.1.1/32").expect("the CIDR block is valid")],
             ..restricted
         };
-        assert!(barred.lets_in(peer("10.1.1.2"), public) && !barred.lets_in(peer("10.1.1.1"), public));
+        assert!(
+            barred.allows_client(peer("10.1.1.2"), public) && !barred.allows_client(peer("10.1.1.1"), public)
+        );
     }
 
     #[test]
@@ -377,7 +396,7 @@ mod tests {
         };
         assert_eq!([found("10.9.9.9:80"), found("10.0.0.1:80"), found("10.0.0.2:443")], [1, 2, 3]);
         assert_eq!([found("10.0.0.2:80"), found("10.0.0.1:443"), found("10.9.9.9:443")], [0, 0, 0]);
-        let places: Vec<String> = routes.places().iter().map(|(at, _)| at.to_string()).collect();
+        let places: Vec<String> = routes.listen_sockets().iter().map(|(at, _)| at.to_string()).collect();
         assert_eq!(places, ["0.0.0.0:80", "10.0.0.2:443"]);
     }
 
@@ -395,7 +414,7 @@ mod tests {
         table.listeners[0].is_internal = true;
         let second = Routes::new(&Parts::of(&table), BTreeMap::new(), &first);
         let matcher = |routes: &Routes| {
-            Arc::clone(&routes.find(anywhere(80)).expect("port 80 has a listener").rules[0].matcher)
+            Arc::clone(&routes.find(wildcard_address(80)).expect("port 80 has a listener").rules[0].matcher)
         };
         assert!(Arc::ptr_eq(&matcher(&first), &matcher(&second)));
     }

@@ -11,10 +11,10 @@ use regex::bytes::Regex;
 use wire::Part;
 
 use crate::balancing::group::Group;
-use crate::http::fault::Fault;
-use crate::http::jwt::Guard;
+use crate::http::fault::ProxyError;
+use crate::http::jwt::JwtValidator;
 use crate::http::path::{self, decode_unreserved};
-use crate::http::pattern::{Block, Case, Patterns, expression, replacement};
+use crate::http::pattern::{Case, CidrBlock, Patterns, expression, replacement};
 
 /// A compiled listener rule.
 #[derive(Debug)]
@@ -24,14 +24,14 @@ pub(crate) struct Rule {
     /// Identifies the rule in access logs.
     pub(crate) priority: u32,
     /// The JWT validation that a request must pass before the action runs.
-    pub(crate) guard: Option<Guard>,
+    pub(crate) jwt: Option<JwtValidator>,
 }
 
 /// The compiled conditions and rewrites of a rule. Compiling is expensive, so a matcher is reused across versions of
 /// the routing table.
 #[derive(Debug, Default)]
 pub(crate) struct Matcher {
-    tests: Vec<Test>,
+    conditions: Vec<Condition>,
     host: Vec<(Regex, String)>,
     url: Vec<(Regex, String)>,
 }
@@ -41,7 +41,7 @@ pub(crate) struct Matcher {
 pub(crate) enum Action {
     Forward(Forward),
     Redirect(wire::Redirect),
-    Reply(wire::Reply),
+    FixedResponse(wire::Reply),
 }
 
 /// A forward action: the weighted target groups, and how long a client sticks to its group.
@@ -53,12 +53,12 @@ pub(crate) struct Forward {
 
 /// A compiled rule condition.
 #[derive(Debug)]
-enum Test {
+enum Condition {
     Host(Patterns),
     Path(Patterns),
     Header(HeaderName, Patterns),
     Method(Vec<String>),
-    Source(Vec<Block>),
+    Source(Vec<CidrBlock>),
     Query(Vec<(Option<Patterns>, Patterns)>),
     /// A condition that this proxy does not support. It never matches.
     Unknown,
@@ -82,17 +82,19 @@ pub(crate) fn without_port(host: &[u8]) -> &[u8] {
 ///
 /// A target may interpret the path more loosely than the RFC does. If the path, read that way, matches a rule that
 /// blocks or authenticates requests, that rule is returned instead.
-pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> Result<&'a Rule, Fault> {
-    let first = |head: &Parts, path: &[u8]| rules.iter().position(|rule| rule.matcher.fits(head, path, peer));
+pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> Result<&'a Rule, ProxyError> {
+    let first =
+        |head: &Parts, path: &[u8]| rules.iter().position(|rule| rule.matcher.matches(head, path, peer));
     let given = head.uri.path().as_bytes();
-    let tests_path = |rule: &Rule| rule.matcher.tests.iter().any(|test| matches!(test, Test::Path(_)));
+    let tests_path =
+        |rule: &Rule| rule.matcher.conditions.iter().any(|test| matches!(test, Condition::Path(_)));
     if path::is_plain(given) || !rules.iter().any(tests_path) {
-        return first(head, given).map(|at| &rules[at]).ok_or(Fault::NoTarget);
+        return first(head, given).map(|at| &rules[at]).ok_or(ProxyError::NoTarget);
     }
-    let normal = path::normalise(given);
-    let strict = first(head, &normal.path).ok_or(Fault::NoTarget)?;
+    let normal = path::normalize(given);
+    let strict = first(head, &normal.path).ok_or(ProxyError::NoTarget)?;
     let mut chosen = &rules[strict];
-    for loose in path::loose_readings(&normal.path) {
+    for loose in path::lenient_forms(&normal.path) {
         // A looser interpretation of the path may select a later rule than the normalised path did, but only if it has
         // dot segments, which can escape the matched path. Otherwise the original match stands: `/projects/a%2Fb` may
         // legitimately match a rule only in its encoded form.
@@ -103,16 +105,16 @@ pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> R
         if !matches!(chosen.action, Action::Forward(_)) {
             break;
         }
-        match (&other.action, &other.guard, &chosen.guard) {
+        match (&other.action, &other.jwt, &chosen.jwt) {
             (Action::Forward(_), None, _) => {}
             (Action::Forward(_), Some(one), Some(other)) if one.is_same(other) => {}
-            (Action::Forward(_), Some(_), Some(_)) => return Err(Fault::AmbiguousPath),
+            (Action::Forward(_), Some(_), Some(_)) => return Err(ProxyError::AmbiguousPath),
             _ => chosen = other,
         }
     }
     // Replace the path only when necessary. Forwarding it as the client sent it keeps signed URLs valid.
     if normal.had_dot_segments || !chosen.matcher.url.is_empty() {
-        head.uri = with_path(&head.uri, normal.path).ok_or(Fault::AmbiguousPath)?;
+        head.uri = with_path(&head.uri, normal.path).ok_or(ProxyError::AmbiguousPath)?;
     }
     Ok(chosen)
 }
@@ -132,20 +134,20 @@ impl Matcher {
     pub(crate) fn new(rule: &wire::Rule) -> Self {
         let rewrites = |all: &[wire::Rewrite]| {
             let one = |rewrite: &wire::Rewrite| {
-                Some((expression(&rewrite.expression, Case::Counts)?, replacement(&rewrite.replacement)))
+                Some((expression(&rewrite.expression, Case::Sensitive)?, replacement(&rewrite.replacement)))
             };
             all.iter().filter_map(one).collect()
         };
         Self {
-            tests: rule.conditions.iter().map(Test::new).collect(),
+            conditions: rule.conditions.iter().map(Condition::new).collect(),
             host: rewrites(&rule.host_rewrites),
             url: rewrites(&rule.url_rewrites),
         }
     }
 
     /// Returns whether all conditions match a request.
-    pub(crate) fn fits(&self, head: &Parts, path: &[u8], peer: IpAddr) -> bool {
-        self.tests.iter().all(|test| test.holds(head, path, peer))
+    pub(crate) fn matches(&self, head: &Parts, path: &[u8], peer: IpAddr) -> bool {
+        self.conditions.iter().all(|test| test.matches(head, path, peer))
     }
 
     /// Applies the rule's host and URL rewrites to a request. Returns `None` if the result is not a valid request.
@@ -168,24 +170,24 @@ impl Matcher {
     }
 }
 
-// === impl Test ===
+// === impl Condition ===
 
-impl Test {
+impl Condition {
     fn new(given: &wire::Condition) -> Self {
         let patterns = |case| Patterns::new(&given.patterns, &given.expressions, case);
         match given.part() {
-            Part::Host => Self::Host(patterns(Case::Ignored)),
-            Part::Path => Self::Path(patterns(Case::Counts)),
+            Part::Host => Self::Host(patterns(Case::Insensitive)),
+            Part::Path => Self::Path(patterns(Case::Sensitive)),
             Part::Header => match given.name.parse() {
-                Ok(name) => Self::Header(name, patterns(Case::Ignored)),
+                Ok(name) => Self::Header(name, patterns(Case::Insensitive)),
                 Err(_) => Self::Unknown,
             },
             Part::Method => Self::Method(given.patterns.clone()),
             Part::Source => {
-                Self::Source(given.patterns.iter().filter_map(|text| Block::parse(text)).collect())
+                Self::Source(given.patterns.iter().filter_map(|text| CidrBlock::parse(text)).collect())
             }
             Part::Query => {
-                let escaped = |text: &str| Patterns::escaped(text, Case::Ignored);
+                let escaped = |text: &str| Patterns::escaped(text, Case::Insensitive);
                 let pair = |pair: &wire::Pair| (pair.key.as_deref().map(escaped), escaped(&pair.value));
                 Self::Query(given.pairs.iter().map(pair).collect())
             }
@@ -193,19 +195,19 @@ impl Test {
         }
     }
 
-    fn holds(&self, head: &Parts, path: &[u8], peer: IpAddr) -> bool {
+    fn matches(&self, head: &Parts, path: &[u8], peer: IpAddr) -> bool {
         match self {
             Self::Host(patterns) => {
                 let name = without_port(host(head));
                 // A name with a trailing dot is the same host.
-                patterns.fit(name) || name.strip_suffix(b".").is_some_and(|name| patterns.fit(name))
+                patterns.is_match(name) || name.strip_suffix(b".").is_some_and(|name| patterns.is_match(name))
             }
-            Self::Path(patterns) => patterns.fit(path),
+            Self::Path(patterns) => patterns.is_match(path),
             Self::Header(name, patterns) => {
-                head.headers.get_all(name).iter().any(|value| patterns.fit(value.as_bytes()))
+                head.headers.get_all(name).iter().any(|value| patterns.is_match(value.as_bytes()))
             }
             Self::Method(methods) => methods.iter().any(|method| method == head.method.as_str()),
-            Self::Source(blocks) => blocks.iter().any(|block| block.has(peer)),
+            Self::Source(blocks) => blocks.iter().any(|block| block.contains(peer)),
             Self::Query(pairs) => {
                 let query = head.uri.query().unwrap_or_default();
                 let decoded = decode_unreserved(query.as_bytes());
@@ -217,9 +219,9 @@ impl Test {
                 said.any(|said| {
                     let (key, value) = said.split_once('=').unwrap_or((said, ""));
                     pairs.iter().any(|(name, patterns)| match name {
-                        Some(name) => name.fit(key.as_bytes()) && patterns.fit(value.as_bytes()),
+                        Some(name) => name.is_match(key.as_bytes()) && patterns.is_match(value.as_bytes()),
                         // Without a key, the pattern may match either the value or the whole `key=value` parameter.
-                        None => patterns.fit(value.as_bytes()) || patterns.fit(said.as_bytes()),
+                        None => patterns.is_match(value.as_bytes()) || patterns.is_match(said.as_bytes()),
                     })
                 })
             }
@@ -276,7 +278,7 @@ mod tests {
         ];
         for (condition, expected) in rows {
             let rule = wire::Rule { conditions: vec![condition], ..wire::Rule::default() };
-            let fits = Matcher::new(&rule).fits(&head("/a/b?version=v1&foo=foo&flag"), b"/a/b", peer);
+            let fits = Matcher::new(&rule).matches(&head("/a/b?version=v1&foo=foo&flag"), b"/a/b", peer);
             assert_eq!(fits, expected, "{rule:?}");
         }
     }

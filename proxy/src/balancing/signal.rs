@@ -13,12 +13,12 @@ use tokio::sync::Notify;
 pub(crate) struct Signal {
     arn: String,
     version: AtomicU64,
-    news: Arc<News>,
+    changed_groups: Arc<ChangedGroups>,
 }
 
 /// The set of groups whose targets may have changed since the last report to the controller.
 #[derive(Debug, Default)]
-pub(crate) struct News {
+pub(crate) struct ChangedGroups {
     groups: Mutex<BTreeSet<String>>,
     notify: Notify,
 }
@@ -26,8 +26,8 @@ pub(crate) struct News {
 // === impl Signal ===
 
 impl Signal {
-    pub(crate) fn new(arn: &str, news: Arc<News>) -> Self {
-        Self { arn: arn.to_owned(), version: AtomicU64::new(0), news }
+    pub(crate) fn new(arn: &str, changed_groups: Arc<ChangedGroups>) -> Self {
+        Self { arn: arn.to_owned(), version: AtomicU64::new(0), changed_groups }
     }
 
     /// Returns how many times [`Self::invalidate`] has been called.
@@ -43,14 +43,14 @@ impl Signal {
 
     /// Marks the group as changed, so that the next report to the controller includes its changed targets.
     pub(crate) fn report(&self) {
-        self.news.groups.lock().insert(self.arn.clone());
-        self.news.notify.notify_one();
+        self.changed_groups.groups.lock().insert(self.arn.clone());
+        self.changed_groups.notify.notify_one();
     }
 }
 
-// === impl News ===
+// === impl ChangedGroups ===
 
-impl News {
+impl ChangedGroups {
     /// Waits until a group has been marked as changed since the last call.
     pub(crate) async fn wait(&self) {
         self.notify.notified().await;

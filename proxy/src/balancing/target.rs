@@ -11,11 +11,11 @@ use parking_lot::RwLock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::balancing::outlier::Judge;
+use crate::balancing::outlier::OutlierDetector;
 use crate::balancing::pool::Pool;
 use crate::balancing::signal::Signal;
 use crate::http::upstream::Connection;
-use crate::tls::upstream::Way;
+use crate::tls::upstream::TargetTransport;
 
 /// A target of a target group. It lives while it is in the routing table or has a request in flight.
 #[derive(Debug)]
@@ -23,16 +23,16 @@ pub(crate) struct Target {
     pub(crate) group: String,
     pub(crate) address: SocketAddr,
     pub(crate) check: HealthCheck,
-    pub(crate) way: Way,
+    pub(crate) transport: TargetTransport,
     /// The value of the stickiness cookie that routes a client back to this target.
     pub(crate) cookie: String,
     state: RwLock<State>,
     /// Outlier detection based on responses. Set only for targets without active health checks.
-    pub(crate) judge: Option<Judge>,
+    pub(crate) passive_health: Option<OutlierDetector>,
     /// Outlier detection based on failed connections. It applies while other proxies run the target's health checks.
-    outlier: Judge,
+    outlier: OutlierDetector,
     requests: AtomicUsize,
-    is_leaving: AtomicBool,
+    is_draining: AtomicBool,
     pub(crate) pool: Pool,
     /// Whether health checks start with a PROXY protocol header.
     pub(crate) expects_proxy_header: AtomicBool,
@@ -48,9 +48,9 @@ struct State {
     health: TargetHealth,
     detail: String,
     /// Whether a majority of the proxies that check the target find it healthy.
-    has_good_verdict: bool,
+    has_healthy_verdict: bool,
     /// Whether other proxies run the target's health checks.
-    is_followed: bool,
+    is_checked_elsewhere: bool,
     /// Cancels this proxy's health checks of the target. `None` if it runs none.
     checks: Option<CancellationToken>,
     healthy_since: Option<Instant>,
@@ -58,7 +58,7 @@ struct State {
 
 /// A guard that counts one request as in flight on a target until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Busy(Arc<Target>);
+pub(crate) struct InFlight(Arc<Target>);
 
 // === impl Target ===
 
@@ -66,32 +66,32 @@ impl Target {
     pub(crate) fn new(
         group: &str,
         address: SocketAddr,
-        (check, way): (HealthCheck, Way),
+        (check, transport): (HealthCheck, TargetTransport),
         cookie: String,
         scope: Shutdown,
         signal: Arc<Signal>,
     ) -> Self {
-        let judge = (check.interval_ms == 0).then(|| Judge::new(Arc::clone(&signal)));
-        let health = if judge.is_some() { TargetHealth::Healthy } else { TargetHealth::Initial };
+        let passive_health = (check.interval_ms == 0).then(|| OutlierDetector::new(Arc::clone(&signal)));
+        let health = if passive_health.is_some() { TargetHealth::Healthy } else { TargetHealth::Initial };
         let state = State {
             health,
             detail: String::new(),
-            has_good_verdict: false,
-            is_followed: false,
+            has_healthy_verdict: false,
+            is_checked_elsewhere: false,
             checks: None,
-            healthy_since: judge.is_some().then(Instant::now),
+            healthy_since: passive_health.is_some().then(Instant::now),
         };
         Self {
             group: group.to_owned(),
             address,
             check,
-            way,
+            transport,
             cookie,
             state: RwLock::new(state),
-            judge,
-            outlier: Judge::new(Arc::clone(&signal)),
+            passive_health,
+            outlier: OutlierDetector::new(Arc::clone(&signal)),
             requests: AtomicUsize::new(0),
-            is_leaving: AtomicBool::new(false),
+            is_draining: AtomicBool::new(false),
             pool: Pool::default(),
             expects_proxy_header: AtomicBool::new(false),
             scope,
@@ -99,7 +99,7 @@ impl Target {
         }
     }
 
-    pub(crate) fn is_well(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         self.healthy_since().is_some() && self.ejected_until().is_none()
     }
 
@@ -110,17 +110,20 @@ impl Target {
 
     /// Returns when the target's outlier ejection ends, or `None` if it is not ejected.
     pub(crate) fn ejected_until(&self) -> Option<Instant> {
-        self.judge.as_ref().or_else(|| self.state.read().is_followed.then_some(&self.outlier))?.out_until()
+        self.passive_health
+            .as_ref()
+            .or_else(|| self.state.read().is_checked_elsewhere.then_some(&self.outlier))?
+            .ejected_until()
     }
 
     /// Records whether the target accepted a new connection.
-    pub(crate) fn note_connection(&self, is_accepted: bool) {
-        match &self.judge {
+    pub(crate) fn record_connection(&self, is_accepted: bool) {
+        match &self.passive_health {
             // Outlier detection for this target is based on its responses, so an accepted connection must not reset its
             // failure count.
             Some(_) if is_accepted => {}
-            Some(judge) => judge.note(false),
-            None => self.outlier.note(is_accepted),
+            Some(judge) => judge.record_outcome(false),
+            None => self.outlier.record_outcome(is_accepted),
         }
     }
 
@@ -129,7 +132,7 @@ impl Target {
         let mut state = self.state.write();
         state.detail = detail;
         if std::mem::replace(&mut state.health, health) != health {
-            self.settle(&mut state);
+            self.update_eligibility(&mut state);
             self.signal.report();
         }
     }
@@ -137,29 +140,33 @@ impl Target {
     /// Records whether a majority of the proxies that check the target find it healthy.
     pub(crate) fn set_verdict(&self, is_healthy: bool) {
         let mut state = self.state.write();
-        state.has_good_verdict = is_healthy;
-        self.settle(&mut state);
+        state.has_healthy_verdict = is_healthy;
+        self.update_eligibility(&mut state);
     }
 
     /// Records whether this proxy runs the target's health checks. If the caller now has to start the checks, returns
     /// the token that cancels them.
     pub(crate) fn set_checked(&self, is_checked: bool) -> Option<CancellationToken> {
         let mut state = self.state.write();
-        if self.judge.is_some() || (state.checks.is_some(), state.is_followed) == (is_checked, !is_checked) {
+        if self.passive_health.is_some()
+            || (state.checks.is_some(), state.is_checked_elsewhere) == (is_checked, !is_checked)
+        {
             return None;
         }
         state.checks.take().inspect(CancellationToken::cancel);
         state.checks = is_checked.then(|| self.scope.token().child_token());
-        (state.health, state.detail, state.is_followed) = (TargetHealth::Initial, String::new(), !is_checked);
-        self.settle(&mut state);
+        (state.health, state.detail, state.is_checked_elsewhere) =
+            (TargetHealth::Initial, String::new(), !is_checked);
+        self.update_eligibility(&mut state);
         self.signal.invalidate();
         self.signal.report();
         state.checks.clone()
     }
 
-    fn settle(&self, state: &mut State) {
-        let follows = state.is_followed || state.health == TargetHealth::Initial;
-        let is_healthy = if follows { state.has_good_verdict } else { state.health == TargetHealth::Healthy };
+    fn update_eligibility(&self, state: &mut State) {
+        let follows = state.is_checked_elsewhere || state.health == TargetHealth::Initial;
+        let is_healthy =
+            if follows { state.has_healthy_verdict } else { state.health == TargetHealth::Healthy };
         if is_healthy != state.healthy_since.is_some() {
             state.healthy_since = is_healthy.then(Instant::now);
             self.signal.invalidate();
@@ -173,20 +180,20 @@ impl Target {
 
     pub(crate) fn report(&self) -> TargetReport {
         let state = self.state.read();
-        let health = if self.has_left() { TargetHealth::Draining } else { state.health };
+        let health = if self.is_draining() { TargetHealth::Draining } else { state.health };
         let (target_group, address) = (self.group.clone(), self.address.to_string());
         TargetReport { target_group, address, health: health.into(), detail: state.detail.clone() }
     }
 
     /// Starts draining the target: it receives no new requests.
-    pub(crate) fn leave(&self) {
-        self.is_leaving.store(true, Ordering::SeqCst);
+    pub(crate) fn start_draining(&self) {
+        self.is_draining.store(true, Ordering::SeqCst);
         self.scope.trigger();
         self.signal.report();
     }
 
-    pub(crate) fn has_left(&self) -> bool {
-        self.is_leaving.load(Ordering::SeqCst)
+    pub(crate) fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::SeqCst)
     }
 
     /// Returns the number of requests in flight.
@@ -196,14 +203,14 @@ impl Target {
 
     /// Counts a new request as in flight, or returns `None` if the target has started draining. Once a draining target
     /// is seen with no requests, no further request can start on it.
-    pub(crate) fn begin(self: &Arc<Self>) -> Option<Busy> {
+    pub(crate) fn begin_request(self: &Arc<Self>) -> Option<InFlight> {
         self.requests.fetch_add(1, Ordering::SeqCst);
-        let busy = Busy(Arc::clone(self));
-        (!self.has_left()).then_some(busy)
+        let busy = InFlight(Arc::clone(self));
+        (!self.is_draining()).then_some(busy)
     }
 
     /// Returns a connection to the pool after its response has been read completely.
-    pub(crate) fn keep(&self, connection: Connection, idle_timeout: Duration) {
+    pub(crate) fn return_to_pool(&self, connection: Connection, idle_timeout: Duration) {
         self.pool.put(connection, idle_timeout);
         // The shutdown scope is cancelled when the target starts draining or the proxy shuts down. The target's
         // connections must then close.
@@ -213,18 +220,18 @@ impl Target {
     }
 }
 
-// === impl Busy ===
+// === impl InFlight ===
 
-impl Busy {
+impl InFlight {
     pub(crate) fn target(&self) -> &Target {
         &self.0
     }
 }
 
-impl Drop for Busy {
+impl Drop for InFlight {
     fn drop(&mut self) {
         let was_last = self.0.requests.fetch_sub(1, Ordering::SeqCst) == 1;
-        if was_last && self.0.has_left() {
+        if was_last && self.0.is_draining() {
             self.0.signal.report();
         }
     }

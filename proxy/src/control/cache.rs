@@ -16,31 +16,31 @@ use ring::digest::{SHA256, digest};
 
 /// The routing table cache in the data directory.
 #[derive(Debug)]
-pub(crate) struct Kept {
-    folder: PathBuf,
+pub(crate) struct TableCache {
+    directory: PathBuf,
     /// How many more bytes may be appended before the file is rewritten.
-    room: usize,
+    remaining_bytes: usize,
 }
 
 /// The name of the file that holds the id of the last proxy process to use this directory.
-const LAST: &str = "id";
-const WHOLE: &str = "table";
-const UPDATES: &str = "routes";
+const PROXY_ID_FILE: &str = "id";
+const FULL_TABLE_FILE: &str = "table";
+const UPDATES_FILE: &str = "routes";
 
 /// The number of bytes that may always be appended to the cache file before it is rewritten, even if the file is small.
-const MIN_ROOM: usize = 1 << 20;
+const MIN_APPEND_BYTES: usize = 1 << 20;
 
-// === impl Kept ===
+// === impl TableCache ===
 
-impl Kept {
+impl TableCache {
     pub(crate) fn new(folder: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(folder)?;
-        Ok(Self { folder: folder.to_owned(), room: 0 })
+        Ok(Self { directory: folder.to_owned(), remaining_bytes: 0 })
     }
 
     /// Saves this proxy's id, and returns the id of the previous proxy process, or an empty string.
-    pub(crate) fn succeed(&self, id: &str) -> String {
-        let path = self.folder.join(LAST);
+    pub(crate) fn replace_proxy_id(&self, id: &str) -> String {
+        let path = self.directory.join(PROXY_ID_FILE);
         let before = std::fs::read_to_string(&path).unwrap_or_default();
         if let Err(error) = std::fs::write(&path, id) {
             tracing::warn!(%error, path = %path.display(), "cannot save the proxy ID");
@@ -53,12 +53,12 @@ impl Kept {
     pub(super) fn load(&self) -> Vec<Table> {
         // Prefer the file with the full routing table. If the file of incremental updates exists too, it is stale: an
         // older version of the proxy has run since it was written.
-        let path = self.folder.join(WHOLE);
+        let path = self.directory.join(FULL_TABLE_FILE);
         if let Ok(bytes) = std::fs::read(&path) {
             let warn = |error: &_| tracing::warn!(%error, path = %path.display(), "cannot read the cached configuration");
             return Table::read(&bytes).inspect_err(warn).into_iter().collect();
         }
-        let bytes = std::fs::read(self.folder.join(UPDATES)).unwrap_or_default();
+        let bytes = std::fs::read(self.directory.join(UPDATES_FILE)).unwrap_or_default();
         let mut rest = bytes.as_slice();
         let next = || {
             let record = CacheRecord::decode_length_delimited(&mut rest).ok()?;
@@ -71,9 +71,9 @@ impl Kept {
     /// Appends an update to the cache file. Returns false if the caller has to rewrite the whole cache with
     /// [`Self::store`] instead.
     pub(super) fn append(&mut self, update: &Table) -> bool {
-        let Some(room) = self.room.checked_sub(update.encoded_len() + 1) else { return false };
-        self.room = room;
-        let file = OpenOptions::new().append(true).open(self.folder.join(UPDATES));
+        let Some(room) = self.remaining_bytes.checked_sub(update.encoded_len() + 1) else { return false };
+        self.remaining_bytes = room;
+        let file = OpenOptions::new().append(true).open(self.directory.join(UPDATES_FILE));
         file.and_then(|mut file| file.write_all(&record(update))).is_ok()
     }
 
@@ -81,9 +81,12 @@ impl Kept {
     /// entries. A write error is only logged, and the table is still served.
     pub(super) fn store(&mut self, table: &Table) {
         let is_update = table.update.is_some();
-        let (name, other, bytes) =
-            if is_update { (UPDATES, WHOLE, record(table)) } else { (WHOLE, UPDATES, table.written()) };
-        let (path, beside) = (self.folder.join(name), self.folder.join("table.tmp"));
+        let (name, other, bytes) = if is_update {
+            (UPDATES_FILE, FULL_TABLE_FILE, record(table))
+        } else {
+            (FULL_TABLE_FILE, UPDATES_FILE, table.written())
+        };
+        let (path, beside) = (self.directory.join(name), self.directory.join("table.tmp"));
         let write = || {
             let mut options = OpenOptions::new();
             // The file contains the private keys of certificates.
@@ -91,7 +94,7 @@ impl Kept {
             file.set_permissions(Permissions::from_mode(0o600))?;
             file.write_all(&bytes)?;
             std::fs::rename(&beside, &path)?;
-            match std::fs::remove_file(self.folder.join(other)) {
+            match std::fs::remove_file(self.directory.join(other)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
                 _ => Ok(()),
             }
@@ -99,7 +102,8 @@ impl Kept {
         let written = write().inspect_err(
             |error| tracing::warn!(%error, path = %path.display(), "cannot cache the configuration"),
         );
-        self.room = if is_update && written.is_ok() { bytes.len().max(MIN_ROOM) } else { 0 };
+        self.remaining_bytes =
+            if is_update && written.is_ok() { bytes.len().max(MIN_APPEND_BYTES) } else { 0 };
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) async fn watch(traffic: &Traffic) {
     let (mut requests, mut alone) = (BTreeMap::new(), 0_u32);
     loop {
         sleep(PERIOD).await;
-        if traffic.is_told() {
+        if traffic.has_session() {
             if std::mem::take(&mut alone) > GRACE {
                 traffic.routes().groups.values().for_each(|group| traffic.check_unassigned(group, false));
             }
@@ -32,7 +32,7 @@ pub(crate) async fn watch(traffic: &Traffic) {
         }
         alone = alone.saturating_add(1);
         for (arn, group) in &traffic.routes().groups {
-            let now = group.tally.requests();
+            let now = group.counters.requests();
             if *requests.entry(arn.clone()).or_insert(now) != now && alone > GRACE {
                 traffic.check_unassigned(group, true);
             }

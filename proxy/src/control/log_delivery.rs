@@ -18,12 +18,12 @@ use crate::traffic::Traffic;
 /// The interval between deliveries of access log lines.
 const PERIOD: Duration = Duration::from_secs(1);
 /// The interval between deliveries during shutdown.
-const LAST: Duration = Duration::from_millis(100);
+const SHUTDOWN_PERIOD: Duration = Duration::from_millis(100);
 /// The timeout for a controller to store one batch of lines.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends access log lines to any controller that responds.
-pub(crate) struct Courier {
+pub(crate) struct AccessLogSender {
     pub(crate) controllers: Vec<String>,
     pub(crate) connector: Connector,
     pub(crate) signer: Signer,
@@ -33,35 +33,37 @@ pub(crate) struct Courier {
     pub(crate) traffic: Traffic,
 }
 
-// === impl Courier ===
+// === impl AccessLogSender ===
 
-impl Courier {
+impl AccessLogSender {
     /// Sends access log lines until shutdown, and then sends the lines of the requests that were still in flight.
     pub(crate) async fn run(self, token: CancellationToken) {
-        let (mut turn, mut told) = (0, None);
+        let (mut turn, mut reported) = (0, None);
         let mut end: Option<Instant> = None;
         loop {
             match end {
                 None if token.run_until_cancelled(sleep(PERIOD)).await.is_none() => {
-                    end = Some(Instant::now() + limits::DRAIN - LAST * 2);
+                    end = Some(Instant::now() + limits::DRAIN_TIMEOUT - SHUTDOWN_PERIOD * 2);
                 }
                 None => {}
-                Some(_) => sleep(LAST).await,
+                Some(_) => sleep(SHUTDOWN_PERIOD).await,
             }
             let sent = self.send(&self.controllers[turn % self.controllers.len()]).await;
-            let lost = self.traffic.access_logs().lost.load(Ordering::Relaxed);
-            if (sent.is_err() || lost > 0) && told.is_none_or(|at: Instant| at.elapsed() >= limits::BIND_TOLD)
+            let lost = self.traffic.access_logs().dropped.load(Ordering::Relaxed);
+            if (sent.is_err() || lost > 0)
+                && reported.is_none_or(|at: Instant| at.elapsed() >= limits::WARNING_INTERVAL)
             {
-                self.traffic.access_logs().lost.fetch_sub(lost, Ordering::Relaxed);
+                self.traffic.access_logs().dropped.fetch_sub(lost, Ordering::Relaxed);
                 let error = sent.as_ref().err().map(|status| status.message().to_owned());
                 warn!(error, lost, "cannot deliver access logs; buffering or dropping lines");
-                told = Some(Instant::now());
+                reported = Some(Instant::now());
             }
             if sent.is_err() {
                 turn += 1;
             }
             let is_over = |end: Instant| {
-                Instant::now() >= end || (self.traffic.is_quiet() && self.traffic.access_logs().is_empty())
+                Instant::now() >= end
+                    || (self.traffic.has_no_clients() && self.traffic.access_logs().is_empty())
             };
             if end.is_some_and(is_over) {
                 return;
@@ -83,7 +85,7 @@ impl Courier {
                 origin: self.origin,
                 lines: lines.clone(),
             };
-            let kept = timeout(PATIENCE, client.keep_access_log(request)).await;
+            let kept = timeout(SEND_TIMEOUT, client.keep_access_log(request)).await;
             match kept.unwrap_or_else(|_| Err(Status::deadline_exceeded("the controller did not respond"))) {
                 Ok(_) => {}
                 // The load balancer no longer has an access log, or the lines are invalid, so a retry would fail too.

@@ -10,7 +10,7 @@ use berth_proto::traffic::v1 as wire;
 use wire::EntryKind;
 
 use crate::balancing::routes::Parts;
-use crate::control::cache::Kept;
+use crate::control::cache::TableCache;
 use crate::traffic::Traffic;
 
 /// A callback for every target group that a simulated proxy receives.
@@ -25,7 +25,7 @@ pub(crate) struct Replica {
     entries: BTreeMap<u64, (u64, Option<Value>)>,
     /// The errors of entries that could not be decoded, by key. Those entries retain their previous values.
     errors: BTreeMap<u64, String>,
-    cache: Option<Kept>,
+    cache: Option<TableCache>,
     pub(super) observer: Option<Observer>,
     /// Whether to retain only the target groups that this proxy health-checks, so that a thousand simulated proxies fit
     /// into one process.
@@ -42,7 +42,7 @@ enum Value {
 
 impl Replica {
     /// Loads the cached routing table and starts serving it. Also returns whether the cache had a table.
-    pub(crate) fn open(cache: Kept, traffic: &Traffic) -> (Self, bool) {
+    pub(crate) fn open(cache: TableCache, traffic: &Traffic) -> (Self, bool) {
         let (mut replica, tables) = (Self::default(), cache.load());
         match tables.as_slice() {
             [] => {}
@@ -73,7 +73,7 @@ impl Replica {
     }
 
     /// Returns the heartbeat interval that the controller requested. 0 means no heartbeats.
-    pub(super) const fn beat_ms(&self) -> u32 {
+    pub(super) const fn heartbeat_ms(&self) -> u32 {
         self.settings.beat_ms
     }
 
@@ -206,7 +206,7 @@ impl Replica {
 /// After the controllers were restored from a backup, adds the targets that this proxy already serves to a received
 /// target group.
 fn carry_over(group: &mut wire::TargetGroup, handover: &wire::Handover, traffic: &Traffic) {
-    let served = traffic.routes().groups.get(&group.arn).map(|served| served.told());
+    let served = traffic.routes().groups.get(&group.arn).map(|served| served.config());
     let Some(old) = served.filter(|old| old.is_secure == group.is_secure && !old.targets.is_empty()) else {
         return;
     };

@@ -20,8 +20,8 @@ pub(super) struct Reporter {
 // === impl Reporter ===
 
 impl Reporter {
-    pub(super) fn whole(&mut self, traffic: &Traffic) -> wire::Report {
-        traffic.news().take();
+    pub(super) fn full(&mut self, traffic: &Traffic) -> wire::Report {
+        traffic.changed_groups().take();
         let report = wire::Report {
             targets: traffic.report(),
             target_groups: traffic.report_groups(),
@@ -42,7 +42,7 @@ impl Reporter {
     /// Builds a report of the targets that have changed since the previous report.
     pub(super) fn delta(&mut self, traffic: &Traffic) -> wire::Report {
         let mut targets = Vec::new();
-        for arn in traffic.news().take() {
+        for arn in traffic.changed_groups().take() {
             let mut now = BTreeMap::new();
             for target in traffic.report_group(&arn) {
                 now.entry(target.address.clone()).or_insert(target);
@@ -66,11 +66,11 @@ impl Reporter {
     pub(super) fn add_counters(&mut self, traffic: &Traffic, report: &mut wire::Report) {
         let routes = traffic.routes();
         self.groups.retain(|arn, _| routes.groups.contains_key(arn));
-        for (arn, group) in routes.groups.iter().filter(|(_, group)| group.tally.requests() > 0) {
-            if self.groups.get(arn).is_some_and(|before| group.tally.is_at(before)) {
+        for (arn, group) in routes.groups.iter().filter(|(_, group)| group.counters.requests() > 0) {
+            if self.groups.get(arn).is_some_and(|before| group.counters.is_unchanged_since(before)) {
                 continue;
             }
-            let now = group.tally.report(arn);
+            let now = group.counters.report(arn);
             let before = self.groups.insert(arn.clone(), now.clone());
             // The counters of a group that was removed from the table and added again restart at zero.
             let before = before.filter(|before| before.requests <= now.requests).unwrap_or_default();
@@ -83,7 +83,7 @@ impl Reporter {
                 arn: now.arn,
             });
         }
-        self.balancers.retain(|arn, _| routes.faults.contains_key(arn));
+        self.balancers.retain(|arn, _| routes.error_counters.contains_key(arn));
         for mut now in traffic.report_balancers().into_iter().filter(|now| !now.faults.is_empty()) {
             let before = self.balancers.insert(now.arn.clone(), now.clone()).unwrap_or_default();
             now.faults.retain(|status, count| {

@@ -27,7 +27,7 @@ use crate::control::fallback;
 pub(crate) use crate::control::replica::Observer;
 use crate::control::replica::Replica;
 use crate::control::reporter::Reporter;
-use crate::limits::{REPORT, TABLE_LEVEL};
+use crate::limits::{REPORT_INTERVAL, TABLE_LEVEL};
 use crate::millis;
 use crate::traffic::Traffic;
 use crate::virtual_ip::address;
@@ -36,10 +36,10 @@ use crate::virtual_ip::address;
 const OUTBOUND: usize = 8;
 
 /// The longest time until a restarting proxy serves again, including the time to drain requests.
-const BACK: Duration = Duration::from_secs(8);
+const RESTART_TIME: Duration = Duration::from_secs(8);
 
 /// How long the proxy waits at shutdown for its final report to be sent.
-const PARTING: Duration = Duration::from_millis(200);
+const FINAL_REPORT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The proxy's session with the controllers, and the state that outlives each connection.
 pub(crate) struct Session {
@@ -58,7 +58,7 @@ pub(crate) struct Session {
 
 /// The state of one connection to a controller.
 #[derive(Default)]
-struct Exchange {
+struct ConnectionState {
     reporter: Reporter,
     has_table: bool,
     /// Whether the controller sends incremental updates, which shows that it also understands delta reports.
@@ -71,13 +71,13 @@ struct Exchange {
 
 /// The reason for sending a report.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Occasion {
+enum ReportReason {
     /// A target may have changed. A report is sent only if some target really has.
-    News,
+    TargetChanged,
     Applied,
     /// The proxy's periodic report to the controller, which includes its traffic counters.
     Tick,
-    Beat,
+    Heartbeat,
 }
 
 // === impl Session ===
@@ -110,7 +110,7 @@ impl Session {
     }
 
     /// Makes a simulated proxy retain its whole table, as a real proxy does.
-    pub(crate) fn keeping_everything(mut self) -> Self {
+    pub(crate) fn with_full_table(mut self) -> Self {
         self.replica.is_sparse = false;
         self
     }
@@ -131,9 +131,9 @@ impl Session {
             Backoff::new(Duration::from_millis(100), Duration::from_secs(5), self.entropy.clone());
         let begin = usize::try_from(self.entropy.below(1 << 16)).unwrap_or(0);
         for controller in self.controllers.clone().iter().cycle().skip(begin) {
-            let mut exchange = Exchange::default();
-            let ended = self.hold(controller, &mut exchange, &token).await;
-            self.traffic.set_told(false);
+            let mut exchange = ConnectionState::default();
+            let ended = self.run_connection(controller, &mut exchange, &token).await;
+            self.traffic.set_has_session(false);
             if token.is_cancelled() {
                 return;
             }
@@ -149,59 +149,65 @@ impl Session {
     }
 
     /// Runs one session with `controller`, and returns the reason that it ended.
-    async fn hold(&mut self, controller: &str, exchange: &mut Exchange, token: &CancellationToken) -> Status {
+    async fn run_connection(
+        &mut self,
+        controller: &str,
+        connection_state: &mut ConnectionState,
+        token: &CancellationToken,
+    ) -> Status {
         // Updates are split into parts, but a message can still have any size: it may hold one large entry, or a full
         // table from a controller of an older Berth version.
         let mut client =
             ProxiesClient::with_interceptor(self.connector.channel(controller), self.signer.clone())
                 .max_decoding_message_size(usize::MAX);
         let (sender, reports) = mpsc::channel(OUTBOUND);
-        let mut first = Report { digests: self.replica.digests(), ..self.report(exchange, Occasion::Tick) };
+        let mut first =
+            Report { digests: self.replica.digests(), ..self.report(connection_state, ReportReason::Tick) };
         first.target_groups.retain(|group| group.requests > 0);
         if sender.try_send(first).is_err() {
             return Status::internal("cannot queue the first report");
         }
         let begun = token.run_until_cancelled(client.session(ReceiverStream::new(reports))).await;
         let mut tables = match begun {
-            Some(Ok(answer)) => answer.into_inner(),
+            Some(Ok(response)) => response.into_inner(),
             Some(Err(status)) => return status,
             None => return Status::cancelled("the proxy is shutting down"),
         };
-        let mut ticks = interval(REPORT);
+        let mut ticks = interval(REPORT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.reset();
         let (traffic, mut reported) = (self.traffic.clone(), Instant::now());
         loop {
-            let beat =
-                Some(millis(self.replica.beat_ms())).filter(|every| exchange.has_table && !every.is_zero());
+            let beat = Some(millis(self.replica.heartbeat_ms()))
+                .filter(|every| connection_state.has_table && !every.is_zero());
             // A burst of changes must not fill the queue. Changes that are held back go into a later report.
             let has_room = sender.capacity() > OUTBOUND / 2;
             let occasion = tokio::select! {
                 // Cancel-safe: a message that was not returned stays in the stream.
                 table = tables.message() => match table {
                     Ok(Some(table)) => {
-                        if !self.receive(table, exchange, controller) || !has_room {
+                        if !self.receive(table, connection_state, controller) || !has_room {
                             continue;
                         }
-                        Occasion::Applied
+                        ReportReason::Applied
                     }
                     Ok(None) => return Status::unavailable("the controller ended the session"),
                     Err(status) => return status,
                 },
                 // Cancel-safe: the changed groups stay listed until a report takes them.
-                () = traffic.news().wait(), if has_room && exchange.has_table => Occasion::News,
+                () = traffic.changed_groups().wait(), if has_room && connection_state.has_table => ReportReason::TargetChanged,
                 // Cancel-safe: a cancelled `tick` does not consume the tick.
-                _ = ticks.tick() => if exchange.has_table { Occasion::Tick } else { Occasion::Beat },
+                _ = ticks.tick() => if connection_state.has_table { ReportReason::Tick } else { ReportReason::Heartbeat },
                 // Cancel-safe: if another branch sends a report first, that report serves as the heartbeat.
-                () = sleep_until(reported + beat.unwrap_or(REPORT)), if beat.is_some() => Occasion::Beat,
+                () = sleep_until(reported + beat.unwrap_or(REPORT_INTERVAL)), if beat.is_some() => ReportReason::Heartbeat,
                 // Cancel-safe: the token stays cancelled.
                 () = token.cancelled() => {
-                    self.part(exchange, &sender, &mut tables).await;
+                    self.announce_restart(connection_state, &sender, &mut tables).await;
                     return Status::cancelled("the proxy is shutting down");
                 }
             };
-            let report = self.report(exchange, occasion);
-            if occasion == Occasion::News && report.is_delta && report.targets.is_empty() {
+            let report = self.report(connection_state, occasion);
+            if occasion == ReportReason::TargetChanged && report.is_delta && report.targets.is_empty() {
                 continue;
             }
             if sender.try_send(report).is_err() {
@@ -212,20 +218,20 @@ impl Session {
     }
 
     /// Applies a message from the controller. Returns whether it completed a table or an update.
-    fn receive(&mut self, table: Table, exchange: &mut Exchange, controller: &str) -> bool {
-        let Some(table) = assemble(&mut exchange.partial, table) else { return false };
-        if !std::mem::replace(&mut exchange.has_table, true) {
+    fn receive(&mut self, table: Table, connection_state: &mut ConnectionState, controller: &str) -> bool {
+        let Some(table) = assemble(&mut connection_state.partial, table) else { return false };
+        if !std::mem::replace(&mut connection_state.has_table, true) {
             self.signer.request_refresh(controller);
             info!(controller, "received the routing table from a controller");
         }
         let revision = table.update.as_ref().map(|update| update.revision);
         let had_error = self.replica.error().is_some();
-        self.traffic.set_told(true);
+        self.traffic.set_has_session(true);
         self.replica.apply(table, &self.traffic);
-        exchange.has_updates = revision.is_some();
+        connection_state.has_updates = revision.is_some();
         match self.replica.error() {
             None => {
-                exchange.revision = revision.unwrap_or_default();
+                connection_state.revision = revision.unwrap_or_default();
                 self.readiness.set_ready(true, "serving");
             }
             Some(error) if !had_error => {
@@ -240,12 +246,12 @@ impl Session {
         true
     }
 
-    fn report(&self, exchange: &mut Exchange, occasion: Occasion) -> Report {
-        if occasion == Occasion::Beat {
+    fn report(&self, connection_state: &mut ConnectionState, report_reason: ReportReason) -> Report {
+        if report_reason == ReportReason::Heartbeat {
             return Report { is_beat: true, ..Report::default() };
         }
-        let mut report = if exchange.has_updates {
-            exchange.reporter.delta(&self.traffic)
+        let mut report = if connection_state.has_updates {
+            connection_state.reporter.delta(&self.traffic)
         } else {
             Report {
                 proxy_id: self.proxy_id.clone(),
@@ -253,37 +259,40 @@ impl Session {
                 level: TABLE_LEVEL,
                 predecessor: self.predecessor.clone(),
                 can_hold: address::is_allowed(),
-                ..exchange.reporter.whole(&self.traffic)
+                ..connection_state.reporter.full(&self.traffic)
             }
         };
         let routes = self.traffic.routes();
-        if occasion == Occasion::Tick {
+        if report_reason == ReportReason::Tick {
             report.stale_key_sets = routes.take_stale_key_sets();
             if report.is_delta {
-                exchange.reporter.add_counters(&self.traffic, &mut report);
+                connection_state.reporter.add_counters(&self.traffic, &mut report);
             }
         }
         Report {
-            revision: exchange.revision,
+            revision: connection_state.revision,
             error: self.replica.error().unwrap_or_default().to_owned(),
-            proofs: routes.proofs.keys().cloned().collect(),
+            proofs: routes.acme_responses.keys().cloned().collect(),
             ..report
         }
     }
 
     /// At shutdown, reports to the controller when the proxy will serve again. Does nothing unless the listening
     /// sockets stay open across the restart, which makes clients wait for the new process.
-    async fn part(
+    async fn announce_restart(
         &self,
-        exchange: &mut Exchange,
+        connection_state: &mut ConnectionState,
         sender: &mpsc::Sender<Report>,
         tables: &mut Streaming<Table>,
     ) {
-        if self.traffic.sockets().are_kept() {
-            let back_within_ms = u32::try_from(BACK.as_millis()).unwrap_or(u32::MAX);
-            if sender.try_send(Report { back_within_ms, ..self.report(exchange, Occasion::Tick) }).is_ok() {
+        if self.traffic.sockets().are_stored() {
+            let back_within_ms = u32::try_from(RESTART_TIME.as_millis()).unwrap_or(u32::MAX);
+            if sender
+                .try_send(Report { back_within_ms, ..self.report(connection_state, ReportReason::Tick) })
+                .is_ok()
+            {
                 // Wait for the controller's next routing table message, so that the report has time to be sent.
-                let _ = timeout(PARTING, tables.message()).await;
+                let _ = timeout(FINAL_REPORT_TIMEOUT, tables.message()).await;
             }
         }
     }

@@ -24,12 +24,12 @@ use tokio::time::{sleep, timeout};
 use crate::balancing::rule::Matcher;
 use crate::http::escape::Escaper;
 use crate::http::relay::body::Decoder;
-use crate::http::relay::client::{After, Peer};
-use crate::http::relay::head::{self, Framing, Spelling};
-use crate::http::upstream::{self, Connection, Download, Sender};
+use crate::http::relay::client::{AfterResponse, Peer};
+use crate::http::relay::head::{self, Framing, HeaderCase};
+use crate::http::upstream::{self, Connection, Sender, UpstreamBody};
 use crate::server::connection;
 use crate::server::headers::{self, Origin};
-use crate::transport::timeout::{Pace, Upload, Watched};
+use crate::transport::timeout::{IdleTimeout, RequestBody, TrackedBody};
 
 /// An HTTP message as its receiver parses it.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ struct Message {
 
 /// A response that was read completely.
 #[derive(Debug, PartialEq, Eq)]
-struct Downloaded {
+struct FullResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
@@ -83,50 +83,51 @@ async fn compare(request: &[u8], parsed: head::Request, script: Script<'_>) {
     assert_eq!(message(&sent), message(&expected_sent), "{case:?}");
     // Skip the cases in which hyper differs: it may discard the start of a truncated response, joins Trailer headers,
     // and fails on two Content-Length headers for HEAD.
-    let is_repeated = |own: &Downloaded, name| own.headers.get_all(name).iter().count() > 1;
+    let is_repeated = |own: &FullResponse, name| own.headers.get_all(name).iter().count() > 1;
     let is_head = request.trim_ascii_start().starts_with(b"HEAD ");
     if own.is_some_and(|own| !(is_repeated(&own, TRAILER) || is_head && is_repeated(&own, CONTENT_LENGTH))) {
         assert_eq!((message(&received), after), (message(&expected_received), expected_after), "{case:?}");
     }
 }
 
-async fn download(sender: Sender, head: &Parts, script: Script<'_>) -> Option<Downloaded> {
+async fn download(sender: Sender, head: &Parts, script: Script<'_>) -> Option<FullResponse> {
     // The request is sent without its body, so remove Content-Length.
     let mut bare = head.clone();
     bare.headers.remove(CONTENT_LENGTH);
     let downloading = async |connection| {
-        let response = forward(connection, &bare, &Spelling::default(), Upload::Whole(Bytes::new())).await?;
+        let response =
+            forward(connection, &bare, &HeaderCase::default(), RequestBody::Buffered(Bytes::new())).await?;
         let (head, mut download) = response.into_parts();
         let collected = (&mut download).collect().await.ok()?;
         sleep(STEP).await;
         let is_reusable = download.release().is_some_and(|mut connection| !connection.is_closed());
         let (trailers, body) = (collected.trailers().cloned(), collected.to_bytes());
-        Some(Downloaded { status: head.status, headers: head.headers, body, trailers, is_reusable })
+        Some(FullResponse { status: head.status, headers: head.headers, body, trailers, is_reusable })
     };
     with_target(sender, script, downloading).await.1
 }
 
 /// Sends the request through the proxy's HTTP/1.1 fast path. Returns the bytes that the target and the client receive,
 /// and whether the client's connection stays open.
-async fn through_relay(request: head::Request, script: Script<'_>) -> (Vec<u8>, Vec<u8>, After) {
+async fn through_relay(request: head::Request, script: Script<'_>) -> (Vec<u8>, Vec<u8>, AfterResponse) {
     let (near, mut client) = duplex(BUFFER_BYTES);
     let relaying = async move |connection| {
-        let head::Request { head, spelling, body, is_last } = request;
-        let mut response = forward(connection, &head, &spelling, Upload::Whole(body)).await?;
+        let head::Request { head, header_case, body, is_last } = request;
+        let mut response = forward(connection, &head, &header_case, RequestBody::Buffered(body)).await?;
         if is_last {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        let Download::Direct(exchange) = response.body_mut() else { return None };
-        let spelling = std::mem::take(&mut exchange.spelling);
+        let UpstreamBody::Direct(exchange) = response.body_mut() else { return None };
+        let header_case = std::mem::take(&mut exchange.header_case);
         let mut peer = Peer { stream: Box::new(near), unread: Bytes::new() };
-        let after = peer.respond((response, spelling), &head.method, &Clock::system()).await;
+        let after = peer.respond((response, header_case), &head.method, &Clock::system()).await;
         after.ok().filter(|_| !is_last)
     };
     let (sent, after) = with_target(Sender::Relay, script, relaying).await;
-    (sent, drain(&mut client).await, after.unwrap_or(After::Close))
+    (sent, drain(&mut client).await, after.unwrap_or(AfterResponse::Close))
 }
 
-async fn through_hyper(request: &[u8], script: Script<'_>) -> (Vec<u8>, Vec<u8>, After) {
+async fn through_hyper(request: &[u8], script: Script<'_>) -> (Vec<u8>, Vec<u8>, AfterResponse) {
     let (near, mut client) = duplex(BUFFER_BYTES);
     client.write_all(request).await.expect("the request fits into the buffer");
     let serving = async move |connection| {
@@ -135,11 +136,13 @@ async fn through_hyper(request: &[u8], script: Script<'_>) -> (Vec<u8>, Vec<u8>,
             let connection = connection.lock().take().expect("hyper parses exactly one request");
             async move {
                 let (head, body) = request.into_parts();
-                forward(connection, &head, &Spelling::default(), Upload::Streamed(body)).await.ok_or("failed")
+                forward(connection, &head, &HeaderCase::default(), RequestBody::Streamed(body))
+                    .await
+                    .ok_or("failed")
             }
         });
         let serving = connection::http1_builder().serve_connection(TokioIo::new(near), service);
-        timeout(STEP * 100, serving).await.map_or(After::KeepAlive, |_| After::Close)
+        timeout(STEP * 100, serving).await.map_or(AfterResponse::KeepAlive, |_| AfterResponse::Close)
     };
     let (sent, after) = with_target(Sender::Hyper, script, serving).await;
     (sent, drain(&mut client).await, after)
@@ -148,15 +151,15 @@ async fn through_hyper(request: &[u8], script: Script<'_>) -> (Vec<u8>, Vec<u8>,
 async fn forward(
     connection: Connection,
     head: &Parts,
-    spelling: &Spelling,
-    body: Upload,
-) -> Option<Response<Download>> {
+    header_case: &HeaderCase,
+    body: RequestBody,
+) -> Option<Response<UpstreamBody>> {
     let at = "10.0.0.1:8080".parse().expect("the address is valid");
     let origin = Origin { at, peer: at.into(), is_secure: false };
     let to = (Protocol::Http1, Scheme::HTTP);
     let head = headers::to_target(head, origin, &HttpSettings::default(), &Matcher::default(), to).ok()?;
-    let body = Watched::new(body, Pace::new(STEP), None);
-    let mut response = connection.send((head, spelling), body).await.ok()?;
+    let body = TrackedBody::new(body, IdleTimeout::new(STEP), None);
+    let mut response = connection.send((head, header_case), body).await.ok()?;
     headers::to_client(response.headers_mut());
     Some(response)
 }
@@ -188,7 +191,7 @@ async fn with_target<T>(
             let _ = driver.with_upgrades().await;
             std::future::pending::<Infallible>().await
         });
-        match select(pin!(run(Connection::One(sender))), driver).await {
+        match select(pin!(run(Connection::Http1(sender))), driver).await {
             futures::future::Either::Left((result, _)) => result,
             futures::future::Either::Right((never, _)) => match never {},
         }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::balancing::target::Target;
 use crate::http::upstream::{http1_builder, http2_builder};
-use crate::limits::EAGER_CHECK;
+use crate::limits::INITIAL_CHECK_INTERVAL;
 use crate::millis;
 use crate::tls::upstream;
 use crate::transport::protocol::is_http2;
@@ -32,7 +32,7 @@ const USER_AGENT: &str = "ELB-HealthChecker/2.0";
 const NO_MESSAGE: &[u8] = &[0; 5];
 
 /// The maximum number of body bytes that are read to reach a gRPC response's trailers.
-const ANSWER_BYTES: usize = 64 << 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// The initial timing of a target's health checks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,7 +45,8 @@ pub(crate) struct Start {
 
 /// Checks a target until the future is dropped. A simulated proxy opens no connection, and every check passes.
 pub(crate) async fn watch(target: &Target, start: Start, is_simulated: bool) {
-    schedule(target, start, || async move { if is_simulated { Ok(()) } else { ask(target).await } }).await;
+    schedule(target, start, || async move { if is_simulated { Ok(()) } else { check_once(target).await } })
+        .await;
 }
 
 /// Runs the health checks of a target. A new target is checked more often than the group's interval, and its first
@@ -67,8 +68,8 @@ async fn schedule<F: Future<Output = Result<(), String>>>(
     loop {
         let is_new = is_starting && !start.is_established;
         let may_fail = is_new && registered.elapsed() < start_period;
-        let asked = timeout(millis(check.timeout_ms), probe()).await;
-        let seen = asked.unwrap_or_else(|_| Err("Request timed out".to_owned()));
+        let requested = timeout(millis(check.timeout_ms), probe()).await;
+        let seen = requested.unwrap_or_else(|_| Err("Request timed out".to_owned()));
         (good, bad) = if seen.is_ok() { (good.saturating_add(1), 0) } else { (0, bad.saturating_add(1)) };
         match seen {
             Ok(()) if is_starting || good >= check.healthy_threshold => {
@@ -82,7 +83,7 @@ async fn schedule<F: Future<Output = Result<(), String>>>(
             Ok(()) | Err(_) => {}
         }
         // Backs off, so that a target that never starts is not checked every second for ever.
-        let eager = EAGER_CHECK.max(registered.elapsed() / 20);
+        let eager = INITIAL_CHECK_INTERVAL.max(registered.elapsed() / 20);
         // Shorten the first regular health check interval by up to half, to stagger the checks of different targets.
         let mut regular = || interval.saturating_sub(std::mem::take(&mut phase) / 2);
         let pause = if is_starting && is_new { interval.min(eager) } else { regular() };
@@ -94,7 +95,7 @@ fn failed(error: impl Display) -> String {
     format!("Health checks failed: {error}")
 }
 
-async fn ask(target: &Target) -> Result<(), String> {
+async fn check_once(target: &Target) -> Result<(), String> {
     let (check, scope, mut address) = (&target.check, &target.scope, target.address);
     if let Ok(port @ 1..) = u16::try_from(check.port) {
         address.set_port(port);
@@ -107,7 +108,8 @@ async fn ask(target: &Target) -> Result<(), String> {
         return Ok(());
     }
     if check.is_secure {
-        let stream = Box::pin(upstream::secure(stream, address, check.protocol())).await.map_err(failed)?;
+        let stream =
+            Box::pin(upstream::connect_tls(stream, address, check.protocol())).await.map_err(failed)?;
         return Box::pin(query(stream, address, check, scope)).await;
     }
     Box::pin(query(stream, address, check, scope)).await
@@ -123,24 +125,25 @@ async fn query(
     if is_http2(check.protocol()) {
         let (mut sender, connection) = http2_builder(scope).handshake(stream).await.map_err(failed)?;
         let asking = async {
-            judge(sender.send_request(request(address, check)?).await.map_err(failed)?, check).await
+            check_status(sender.send_request(request(address, check)?).await.map_err(failed)?, check).await
         };
-        return with(connection, asking).await;
+        return drive_connection(connection, asking).await;
     }
     let (mut sender, connection) = http1_builder().handshake(stream).await.map_err(failed)?;
-    let asking =
-        async { judge(sender.send_request(request(address, check)?).await.map_err(failed)?, check).await };
-    with(connection, asking).await
+    let asking = async {
+        check_status(sender.send_request(request(address, check)?).await.map_err(failed)?, check).await
+    };
+    drive_connection(connection, asking).await
 }
 
 /// Polls `connection` until the response future `asking` completes. The connection may end before the response has been
 /// polled.
-async fn with<T>(connection: impl Future, asking: impl Future<Output = T>) -> T {
+async fn drive_connection<T>(connection: impl Future, asking: impl Future<Output = T>) -> T {
     tokio::pin!(asking);
     tokio::select! {
         biased;
         // Cancel-safe: the future is polled by reference, and the other branch resumes it.
-        answer = &mut asking => answer,
+        response = &mut asking => response,
         // Cancel-safe: the connection is not needed once the response has arrived.
         _ = connection => asking.await,
     }
@@ -161,11 +164,11 @@ fn request(address: SocketAddr, check: &HealthCheck) -> Result<Request<Full<Byte
     builder.header(header::USER_AGENT, USER_AGENT).body(Full::from(body)).map_err(failed)
 }
 
-async fn judge(answer: Response<Incoming>, check: &HealthCheck) -> Result<(), String> {
+async fn check_status(response: Response<Incoming>, check: &HealthCheck) -> Result<(), String> {
     let code = match check.protocol() {
-        Protocol::Grpc => grpc_status(answer).await?,
+        Protocol::Grpc => grpc_status(response).await?,
         Protocol::Http1 | Protocol::Http2 | Protocol::Tcp | Protocol::Unspecified => {
-            u32::from(answer.status().as_u16())
+            u32::from(response.status().as_u16())
         }
     };
     let is_expected = check.expected.iter().any(|codes| (codes.first..=codes.last).contains(&code));
@@ -174,12 +177,12 @@ async fn judge(answer: Response<Incoming>, check: &HealthCheck) -> Result<(), St
 
 /// Returns the gRPC status of a response. It is in the headers if the response has no message, and otherwise in the
 /// trailers.
-async fn grpc_status(answer: Response<Incoming>) -> Result<u32, String> {
+async fn grpc_status(response: Response<Incoming>) -> Result<u32, String> {
     let status = |headers: &HeaderMap| headers.get("grpc-status")?.to_str().ok()?.parse().ok();
-    if let Some(status) = status(answer.headers()) {
+    if let Some(status) = status(response.headers()) {
         return Ok(status);
     }
-    let read = Limited::new(answer.into_body(), ANSWER_BYTES).collect().await.map_err(failed)?;
+    let read = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.map_err(failed)?;
     read.trailers().and_then(status).ok_or_else(|| failed("the response has no grpc-status"))
 }
 
@@ -192,7 +195,7 @@ mod tests {
     use TargetHealth::{Healthy, Initial, Unhealthy};
 
     use super::*;
-    use crate::tls::upstream::Way;
+    use crate::tls::upstream::TargetTransport;
 
     /// Returns the health of a target after `seconds`. The target has the default check settings, and passes its checks
     /// during the seconds in `up`.
@@ -205,8 +208,14 @@ mod tests {
             ..HealthCheck::default()
         };
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        let target =
-            Target::new("g", address, (check, Way::Plain), String::new(), Shutdown::new(), Arc::default());
+        let target = Target::new(
+            "g",
+            address,
+            (check, TargetTransport::Plain),
+            String::new(),
+            Shutdown::new(),
+            Arc::default(),
+        );
         let began = Instant::now();
         let probe =
             || ready(if up.contains(&began.elapsed().as_secs()) { Ok(()) } else { Err(String::new()) });

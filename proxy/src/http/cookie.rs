@@ -26,7 +26,7 @@ pub(crate) fn text(key: &[u8], parts: &[&str]) -> String {
 
 /// Returns the values of the request's cookies called `name`, or `name` with the suffix `CORS`. Compares bytes, because
 /// other cookies in the same header need not be ASCII.
-pub(crate) fn sent<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
+pub(crate) fn request_values<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
     let all = headers.get_all(COOKIE).into_iter().map(HeaderValue::as_bytes);
     all.flat_map(|value| value.split(|byte| *byte == b';')).filter_map(move |pair| {
         let rest = pair.trim_ascii().strip_prefix(name.as_bytes())?;
@@ -61,9 +61,9 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.append(COOKIE, HeaderValue::from_static("a=b; AWSALBCORS=1; x"));
         headers.append(COOKIE, HeaderValue::from_static("AWSALB=2;AWSALBTG=3"));
-        assert_eq!(sent(&headers, TARGET).collect::<Vec<_>>(), [b"1", b"2"]);
-        assert_eq!(sent(&headers, GROUP).collect::<Vec<_>>(), [b"3"]);
-        assert_eq!(sent(&headers, "a").collect::<Vec<_>>(), [b"b"]);
+        assert_eq!(request_values(&headers, TARGET).collect::<Vec<_>>(), [b"1", b"2"]);
+        assert_eq!(request_values(&headers, GROUP).collect::<Vec<_>>(), [b"3"]);
+        assert_eq!(request_values(&headers, "a").collect::<Vec<_>>(), [b"b"]);
     }
 
     #[test]
@@ -78,7 +78,7 @@ mod tests {
         for text in ["city=Zürich; AWSALB=1".as_bytes(), b"city=Z\xfcrich; AWSALB=1"] {
             let value = HeaderValue::from_bytes(text).unwrap();
             let headers = HeaderMap::from_iter([(COOKIE, value.clone()), (SET_COOKIE, value)]);
-            assert_eq!(sent(&headers, TARGET).collect::<Vec<_>>(), [b"1"]);
+            assert_eq!(request_values(&headers, TARGET).collect::<Vec<_>>(), [b"1"]);
             assert!(is_set(&headers, "city") && !is_set(&headers, "cit"));
         }
     }

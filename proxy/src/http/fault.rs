@@ -5,9 +5,9 @@ use http::StatusCode;
 /// The reason that the proxy responds with an error itself. Source of the statuses: ELB user guide, "Troubleshoot your
 /// Application Load Balancers".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum ProxyError {
     /// The request has been through too many proxies.
-    TooFar,
+    TooManyHops,
     /// No target could be reached, or the target sent no valid response.
     BadGateway,
     /// No target is available for the request.
@@ -24,18 +24,18 @@ pub(crate) enum Fault {
     /// The request's protocol does not match the target group's protocol version.
     WrongProtocol,
     /// The request has no valid JWT with the required claims.
-    Unproven,
+    InvalidToken,
     /// The keys for validating JWTs are unavailable.
     NoKeys,
 }
 
-// === impl Fault ===
+// === impl ProxyError ===
 
-impl Fault {
+impl ProxyError {
     pub(crate) fn status(self) -> StatusCode {
         match self {
             // 463 and 464 are ELB's own status codes, and have no `StatusCode` constants.
-            Self::TooFar => StatusCode::from_u16(463).unwrap_or(StatusCode::BAD_REQUEST),
+            Self::TooManyHops => StatusCode::from_u16(463).unwrap_or(StatusCode::BAD_REQUEST),
             Self::WrongProtocol => StatusCode::from_u16(464).unwrap_or(StatusCode::BAD_REQUEST),
             Self::AmbiguousPath => StatusCode::BAD_REQUEST,
             Self::BadGateway => StatusCode::BAD_GATEWAY,
@@ -43,14 +43,14 @@ impl Fault {
             Self::Timeout => StatusCode::GATEWAY_TIMEOUT,
             Self::Trace => StatusCode::METHOD_NOT_ALLOWED,
             Self::Rewrite | Self::NoKeys => StatusCode::INTERNAL_SERVER_ERROR,
-            Self::Unproven => StatusCode::UNAUTHORIZED,
+            Self::InvalidToken => StatusCode::UNAUTHORIZED,
         }
     }
 
     /// Returns the `reason` label of this error in metrics.
     pub(crate) fn reason(self) -> &'static str {
         match self {
-            Self::TooFar => "too_many_hops",
+            Self::TooManyHops => "too_many_hops",
             Self::BadGateway => "bad_gateway",
             Self::NoTarget => "no_target",
             Self::Timeout => "timeout",
@@ -58,7 +58,7 @@ impl Fault {
             Self::Rewrite => "invalid_rewrite",
             Self::AmbiguousPath => "ambiguous_path",
             Self::WrongProtocol => "wrong_protocol",
-            Self::Unproven => "invalid_token",
+            Self::InvalidToken => "invalid_token",
             Self::NoKeys => "jwks_unavailable",
         }
     }

@@ -12,15 +12,15 @@ use http::header::AUTHORIZATION;
 use jsonwebtoken::Algorithm;
 use serde_json::Value;
 
-use crate::http::fault::Fault;
+use crate::http::fault::ProxyError;
 
 /// The allowed clock skew between the token's issuer and this proxy, in seconds.
 const LEEWAY_S: i64 = 60;
 
 /// The JWT validation of one rule.
 #[derive(Debug)]
-pub(crate) struct Guard {
-    told: wire::Token,
+pub(crate) struct JwtValidator {
+    config: wire::Token,
     /// The issuer's keys. `None` until a controller has fetched them.
     keys: Option<Arc<KeySet>>,
 }
@@ -43,7 +43,7 @@ impl KeySet {
     }
 
     /// Returns whether the key set was parsed from `text`.
-    pub(crate) fn is(&self, text: &str) -> bool {
+    pub(crate) fn is_parsed_from(&self, text: &str) -> bool {
         self.text == text
     }
 
@@ -54,39 +54,40 @@ impl KeySet {
     }
 }
 
-// === impl Guard ===
+// === impl JwtValidator ===
 
-impl Guard {
+impl JwtValidator {
     pub(crate) fn new(told: &wire::Token, all: &BTreeMap<String, Arc<KeySet>>) -> Self {
-        Self { told: told.clone(), keys: all.get(&told.key_set).cloned() }
+        Self { config: told.clone(), keys: all.get(&told.key_set).cloned() }
     }
 
     /// Returns whether both validators accept the same tokens.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self.told == other.told
+        self.config == other.config
     }
 
     /// Checks that a request has a bearer token that is valid at `now`, in Unix seconds.
-    pub(crate) fn check(&self, headers: &HeaderMap, now: i64) -> Result<(), Fault> {
+    pub(crate) fn check(&self, headers: &HeaderMap, now: i64) -> Result<(), ProxyError> {
         let said = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let (scheme, token) = said.split_once(' ').ok_or(Fault::Unproven)?;
-        let keys = self.keys.as_ref().ok_or(Fault::NoKeys)?;
+        let (scheme, token) = said.split_once(' ').ok_or(ProxyError::InvalidToken)?;
+        let keys = self.keys.as_ref().ok_or(ProxyError::NoKeys)?;
         let token = Token::parse(token.trim()).filter(|token| token.algorithm == Algorithm::RS256);
-        let token = token.filter(|_| scheme.eq_ignore_ascii_case("bearer")).ok_or(Fault::Unproven)?;
+        let token =
+            token.filter(|_| scheme.eq_ignore_ascii_case("bearer")).ok_or(ProxyError::InvalidToken)?;
         let Some(claims) = keys.keys.verify(&token) else {
             keys.is_stale.store(true, Ordering::Relaxed);
-            return Err(Fault::Unproven);
+            return Err(ProxyError::InvalidToken);
         };
         let time = |name: &str| claims.get(name).map(|value| seconds(value).unwrap_or(i64::MAX));
         let is_good = time("exp").is_some_and(|end| end != i64::MAX && end.saturating_add(LEEWAY_S) > now)
             && ["nbf", "iat"].into_iter().filter_map(time).all(|begin| begin <= now.saturating_add(LEEWAY_S))
-            && claims.get("iss").and_then(Value::as_str) == Some(&self.told.issuer)
-            && self.told.claims.iter().all(|claim| holds(claim, claims.get(&claim.name)));
-        if is_good { Ok(()) } else { Err(Fault::Unproven) }
+            && claims.get("iss").and_then(Value::as_str) == Some(&self.config.issuer)
+            && self.config.claims.iter().all(|claim| claim_matches(claim, claims.get(&claim.name)));
+        if is_good { Ok(()) } else { Err(ProxyError::InvalidToken) }
     }
 }
 
-fn holds(claim: &wire::Claim, said: Option<&Value>) -> bool {
+fn claim_matches(claim: &wire::Claim, said: Option<&Value>) -> bool {
     let has = |value: &String| match (claim.format(), said) {
         (wire::ClaimFormat::Text, Some(Value::String(text))) => text == value,
         (wire::ClaimFormat::Words, Some(Value::String(text))) => text.split(' ').any(|word| word == value),
@@ -122,19 +123,23 @@ mod tests {
             (Text, &[], json!("x"), false),
         ];
         for (format, values, said, expected) in rows {
-            assert_eq!(holds(&claim(format, values), Some(&said)), expected, "{format:?} {values:?} {said}");
+            assert_eq!(
+                claim_matches(&claim(format, values), Some(&said)),
+                expected,
+                "{format:?} {values:?} {said}"
+            );
         }
-        assert!(!holds(&claim(Text, &["x"]), None));
+        assert!(!claim_matches(&claim(Text, &["x"]), None));
     }
 
     #[test]
     fn requests_are_rejected_without_a_valid_token_or_keys() {
-        let guard = |keys| Guard { told: wire::Token::default(), keys };
+        let guard = |keys| JwtValidator { config: wire::Token::default(), keys };
         let mut headers = HeaderMap::new();
         let none = || Some(Arc::new(KeySet::new("no json")));
-        assert_eq!(guard(none()).check(&headers, 0), Err(Fault::Unproven));
+        assert_eq!(guard(none()).check(&headers, 0), Err(ProxyError::InvalidToken));
         headers.insert(AUTHORIZATION, http::HeaderValue::from_static("Bearer a.b.c"));
-        assert_eq!(guard(none()).check(&headers, 0), Err(Fault::Unproven));
-        assert_eq!(guard(None).check(&headers, 0), Err(Fault::NoKeys));
+        assert_eq!(guard(none()).check(&headers, 0), Err(ProxyError::InvalidToken));
+        assert_eq!(guard(None).check(&headers, 0), Err(ProxyError::NoKeys));
     }
 }

@@ -15,17 +15,17 @@ use crate::transport::socket::Stream;
 
 /// A client stream that tracks whether all writes have been flushed, and that can replay bytes which were already read.
 #[derive(Debug)]
-pub(crate) struct Known {
-    pub(crate) end: Stream,
+pub(crate) struct RewindableStream {
+    pub(crate) stream: Stream,
     pub(crate) unread: Bytes,
     /// The escaper that percent-encodes request targets in new input. It has already processed `unread`.
     pub(crate) escaper: Escaper,
     pub(crate) is_flushed: Arc<AtomicBool>,
 }
 
-// === impl Known ===
+// === impl RewindableStream ===
 
-impl AsyncRead for Known {
+impl AsyncRead for RewindableStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -33,7 +33,7 @@ impl AsyncRead for Known {
     ) -> Poll<io::Result<()>> {
         if self.unread.is_empty() {
             let before = buffer.filled().len();
-            ready!(Pin::new(&mut self.end).poll_read(context, buffer))?;
+            ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
             let Some(escaped) = self.escaper.feed(&buffer.filled()[before..]) else {
                 return Poll::Ready(Ok(()));
             };
@@ -47,14 +47,14 @@ impl AsyncRead for Known {
     }
 }
 
-impl AsyncWrite for Known {
+impl AsyncWrite for RewindableStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.is_flushed.store(false, Ordering::Relaxed);
-        Pin::new(&mut self.end).poll_write(context, bytes)
+        Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -63,15 +63,15 @@ impl AsyncWrite for Known {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.is_flushed.store(false, Ordering::Relaxed);
-        Pin::new(&mut self.end).poll_write_vectored(context, parts)
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.end.is_write_vectored()
+        self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let flushed = Pin::new(&mut self.end).poll_flush(context);
+        let flushed = Pin::new(&mut self.stream).poll_flush(context);
         if matches!(flushed, Poll::Ready(Ok(()))) {
             self.is_flushed.store(true, Ordering::Relaxed);
         }
@@ -79,6 +79,6 @@ impl AsyncWrite for Known {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.end).poll_shutdown(context)
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

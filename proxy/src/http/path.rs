@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use percent_encoding::percent_decode;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Normalised {
+pub(crate) struct NormalizedPath {
     pub(crate) path: Vec<u8>,
     pub(crate) had_dot_segments: bool,
 }
@@ -18,13 +18,13 @@ pub(crate) fn is_plain(path: &[u8]) -> bool {
 }
 
 /// Decodes unreserved characters and removes dot segments.
-pub(crate) fn normalise(path: &[u8]) -> Normalised {
+pub(crate) fn normalize(path: &[u8]) -> NormalizedPath {
     remove_dot_segments(&decode_unreserved(path))
 }
 
 /// Returns the path as servers that go beyond the RFC interpret it. nginx decodes everything and merges slashes,
 /// servlet containers also drop `;parameters`, and IIS and WHATWG parsers treat a backslash as a slash.
-pub(crate) fn loose_readings(path: &[u8]) -> [Normalised; 3] {
+pub(crate) fn lenient_forms(path: &[u8]) -> [NormalizedPath; 3] {
     let decode = |path: &[u8]| percent_decode(path).collect::<Vec<u8>>();
     let segments = path.split(|byte| *byte == b'/');
     let bare: Vec<&[u8]> =
@@ -57,7 +57,7 @@ pub(crate) fn decode_unreserved(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(decoded)
 }
 
-fn remove_dot_segments(path: &[u8]) -> Normalised {
+fn remove_dot_segments(path: &[u8]) -> NormalizedPath {
     let (mut segments, mut had_dot_segments) = (vec![&b""[..]], false);
     let mut rest = path.split(|byte| *byte == b'/').skip(1).peekable();
     while let Some(segment) = rest.next() {
@@ -73,7 +73,7 @@ fn remove_dot_segments(path: &[u8]) -> Normalised {
             segments.push(b"");
         }
     }
-    Normalised { path: segments.join(&b'/'), had_dot_segments }
+    NormalizedPath { path: segments.join(&b'/'), had_dot_segments }
 }
 
 #[cfg(test)]
@@ -93,7 +93,7 @@ mod tests {
             ("/%%32e%", "/%252e%25"),
         ];
         for (given, expected) in rows {
-            assert_eq!(normalise(given.as_bytes()).path, expected.as_bytes(), "{given}");
+            assert_eq!(normalize(given.as_bytes()).path, expected.as_bytes(), "{given}");
         }
     }
 }

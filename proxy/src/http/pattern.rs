@@ -16,13 +16,13 @@ pub(crate) struct Patterns(Vec<Regex>);
 /// Whether matching is case-sensitive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Case {
-    Counts,
-    Ignored,
+    Sensitive,
+    Insensitive,
 }
 
 /// An IPv4 CIDR block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Block(Ipv4Net);
+pub(crate) struct CidrBlock(Ipv4Net);
 
 // === impl Patterns ===
 
@@ -38,7 +38,7 @@ impl Patterns {
         Self(expression(&wildcards(pattern, Escape::Backslash), case).into_iter().collect())
     }
 
-    pub(crate) fn fit(&self, text: &[u8]) -> bool {
+    pub(crate) fn is_match(&self, text: &[u8]) -> bool {
         self.0.iter().any(|pattern| pattern.is_match(text))
     }
 }
@@ -73,7 +73,7 @@ fn wildcards(pattern: &str, escape: Escape) -> String {
 /// matches nothing.
 pub(crate) fn expression(text: &str, case: Case) -> Option<Regex> {
     let mut builder = RegexBuilder::new(text);
-    builder.case_insensitive(case == Case::Ignored).size_limit(EXPRESSION_BYTES);
+    builder.case_insensitive(case == Case::Insensitive).size_limit(EXPRESSION_BYTES);
     let built = builder.build();
     built
         .inspect_err(
@@ -99,9 +99,9 @@ pub(crate) fn replacement(text: &str) -> String {
     read
 }
 
-// === impl Block ===
+// === impl CidrBlock ===
 
-impl Block {
+impl CidrBlock {
     /// Creates the CIDR block `address/prefix`.
     pub(crate) const fn new(address: Ipv4Addr, prefix: u8) -> Self {
         Self(Ipv4Net::new_assert(address, prefix))
@@ -113,7 +113,7 @@ impl Block {
         Ipv4Net::new(address.parse().ok()?, prefix.parse().ok()?).ok().map(|block| Self(block.trunc()))
     }
 
-    pub(crate) fn has(self, address: IpAddr) -> bool {
+    pub(crate) fn contains(self, address: IpAddr) -> bool {
         matches!(address, IpAddr::V4(address) if self.0.contains(&address))
     }
 }
@@ -136,13 +136,13 @@ mod tests {
             ("/a", "/a\n", false),
         ];
         for (pattern, text, expected) in rows {
-            let patterns = Patterns::new(&[pattern.to_owned()], &[], Case::Counts);
-            assert_eq!(patterns.fit(text.as_bytes()), expected, "{pattern} {text}");
+            let patterns = Patterns::new(&[pattern.to_owned()], &[], Case::Sensitive);
+            assert_eq!(patterns.is_match(text.as_bytes()), expected, "{pattern} {text}");
         }
-        assert!(Patterns::new(&["WWW.*".to_owned()], &[], Case::Ignored).fit(b"www.shop"));
-        assert!(Patterns::new(&[], &["^/v[12]/".to_owned()], Case::Counts).fit(b"/v2/x"));
-        assert!(Patterns::escaped(r"a\*b*", Case::Ignored).fit(b"a*bc"));
-        assert!(!Patterns::escaped(r"a\*b", Case::Ignored).fit(b"axb"));
+        assert!(Patterns::new(&["WWW.*".to_owned()], &[], Case::Insensitive).is_match(b"www.shop"));
+        assert!(Patterns::new(&[], &["^/v[12]/".to_owned()], Case::Sensitive).is_match(b"/v2/x"));
+        assert!(Patterns::escaped(r"a\*b*", Case::Insensitive).is_match(b"a*bc"));
+        assert!(!Patterns::escaped(r"a\*b", Case::Insensitive).is_match(b"axb"));
     }
 
     #[test]
@@ -159,7 +159,8 @@ mod tests {
     #[test]
     fn a_cidr_block_contains_only_its_addresses() {
         let has = |block: &str, address: &str| {
-            Block::parse(block).is_some_and(|block| block.has(address.parse().expect("the address is valid")))
+            CidrBlock::parse(block)
+                .is_some_and(|block| block.contains(address.parse().expect("the address is valid")))
         };
         assert!(has("10.0.0.0/8", "10.255.0.1") && !has("10.0.0.0/8", "11.0.0.0"));
         assert!(has("0.0.0.0/0", "1.2.3.4") && has("1.2.3.4/32", "1.2.3.4") && !has("1.2.3.4/32", "1.2.3.5"));

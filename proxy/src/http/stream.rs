@@ -17,7 +17,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use hyper::rt::Executor;
 use parking_lot::Mutex;
 
-use crate::transport::timeout::Pace;
+use crate::transport::timeout::IdleTimeout;
 
 /// The HTTP/2 streams that the connection has accepted during its current poll. Clones share the list.
 #[derive(Clone, Default)]
@@ -28,12 +28,12 @@ pub(crate) struct Streams(Arc<Mutex<Vec<Part>>>);
 type Part = BoxFuture<'static, Option<io::Result<()>>>;
 
 tokio::task_local! {
-    static RESPONSE: Cell<Option<Pace>>;
+    static RESPONSE: Cell<Option<IdleTimeout>>;
 }
 
 /// Applies a response's timeouts to the current stream. Has no effect for HTTP/1 clients.
-pub(crate) fn limit(pace: &Pace) {
-    let _ = RESPONSE.try_with(|response| response.set(Some(pace.clone())));
+pub(crate) fn limit(idle_timeout: &IdleTimeout) {
+    let _ = RESPONSE.try_with(|response| response.set(Some(idle_timeout.clone())));
 }
 
 // === impl Streams ===

@@ -22,22 +22,22 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::http::relay::head::{Spelling, write_request};
+use crate::http::relay::head::{HeaderCase, write_request};
 use crate::http::relay::target::{self, Exchange};
 use crate::limits;
-use crate::tls::upstream::{self, Way};
+use crate::tls::upstream::{self, TargetTransport};
 use crate::transport::protocol::is_http2;
 use crate::transport::socket::{Socket, Stream};
-use crate::transport::timeout::Watched;
+use crate::transport::timeout::TrackedBody;
 
 #[derive(Debug)]
 pub(crate) enum Connection {
     /// An HTTP/1.1 connection that the relay drives. No task polls it while it is idle.
     Direct(Stream),
     /// An HTTP/1.1 connection that hyper drives.
-    One(http1::SendRequest<Watched>),
+    Http1(http1::SendRequest<TrackedBody>),
     /// An HTTP/2 connection, which carries many requests at once. Clones share the connection.
-    Many(http2::SendRequest<Watched>, StreamLimit),
+    Http2(http2::SendRequest<TrackedBody>, StreamLimit),
 }
 
 /// The implementation that sends a request to an HTTP/1.1 target.
@@ -50,7 +50,7 @@ pub(crate) enum Sender {
 
 /// The body of a target's response, with its connection.
 #[derive(Debug)]
-pub(crate) enum Download {
+pub(crate) enum UpstreamBody {
     Direct(Exchange),
     Hyper(Incoming, Option<Connection>),
 }
@@ -70,21 +70,22 @@ impl Connection {
     /// Opens a connection to a target: in plaintext, over TLS or through an mTLS tunnel.
     pub(crate) async fn open(
         address: SocketAddr,
-        (protocol, way, is_judged): (Protocol, &Way, bool),
+        (protocol, way, is_judged): (Protocol, &TargetTransport, bool),
         sender: Sender,
         connections: &Shutdown,
     ) -> io::Result<Self> {
-        let patience = if is_judged { limits::QUICK_CONNECT } else { limits::CONNECT };
-        if let Way::ByHost(passage, host) = way {
-            let stream = passage.enter(*host, address, patience).await?;
+        let patience = if is_judged { limits::QUICK_CONNECT_TIMEOUT } else { limits::CONNECT_TIMEOUT };
+        if let TargetTransport::Tunnel(tunnel, host) = way {
+            let stream = tunnel.connect(*host, address, patience).await?;
             return Self::begin(Box::new(stream), address, (protocol, sender), connections).await;
         }
         let stream = timeout(patience, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
-        let multiplexed = is_http2(protocol).then_some(limits::UNREACHABLE_HTTP2);
-        let stream = Socket::new(stream, if is_judged { Some(limits::UNREACHABLE) } else { multiplexed })?;
-        if matches!(way, Way::Secure) {
-            let stream = upstream::secure(stream, address, protocol).await?;
+        let multiplexed = is_http2(protocol).then_some(limits::HTTP2_UNREACHABLE_TIMEOUT);
+        let stream =
+            Socket::new(stream, if is_judged { Some(limits::UNREACHABLE_TIMEOUT) } else { multiplexed })?;
+        if matches!(way, TargetTransport::Tls) {
+            let stream = upstream::connect_tls(stream, address, protocol).await?;
             return Self::begin(Box::new(stream), address, (protocol, sender), connections).await;
         }
         Self::begin(Box::new(stream), address, (protocol, sender), connections).await
@@ -100,7 +101,7 @@ impl Connection {
             return Ok(Self::Direct(stream));
         }
         let stream = TokioIo::new(stream);
-        let told = move |result: Result<(), hyper::Error>| {
+        let reported = move |result: Result<(), hyper::Error>| {
             if let Err(error) = result {
                 tracing::debug!(%address, %error, "a connection to a target ended");
             }
@@ -113,57 +114,57 @@ impl Connection {
             let weak = Arc::downgrade(&connection);
             let limit = move || weak.upgrade().map_or(0, |open| open.lock().current_max_send_streams());
             let running = poll_fn(move |context| Pin::new(&mut *connection.lock()).poll(context));
-            connections.spawn("connection to a target", OnError::Log, async move { told(running.await) });
-            return Ok(Self::Many(sender, StreamLimit(Arc::new(limit))));
+            connections.spawn("connection to a target", OnError::Log, async move { reported(running.await) });
+            return Ok(Self::Http2(sender, StreamLimit(Arc::new(limit))));
         }
         let (sender, connection) = http1_builder().handshake(stream).await.map_err(io::Error::other)?;
         let connection = connection.with_upgrades();
-        connections.spawn("connection to a target", OnError::Log, async move { told(connection.await) });
-        Ok(Self::One(sender))
+        connections.spawn("connection to a target", OnError::Log, async move { reported(connection.await) });
+        Ok(Self::Http1(sender))
     }
 
     /// Returns another handle to an HTTP/2 connection, or `None` for HTTP/1.1.
     pub(crate) fn shared(&self) -> Option<Self> {
         match self {
-            Self::Direct(_) | Self::One(_) => None,
-            Self::Many(sender, limit) => Some(Self::Many(sender.clone(), limit.clone())),
+            Self::Direct(_) | Self::Http1(_) => None,
+            Self::Http2(sender, limit) => Some(Self::Http2(sender.clone(), limit.clone())),
         }
     }
 
     /// Returns the number of requests in flight on a pooled connection.
     pub(crate) fn streams(&self) -> usize {
         match self {
-            Self::Direct(_) | Self::One(_) => 0,
-            Self::Many(_, limit) => Arc::strong_count(&limit.0) - 1,
+            Self::Direct(_) | Self::Http1(_) => 0,
+            Self::Http2(_, limit) => Arc::strong_count(&limit.0) - 1,
         }
     }
 
     /// Returns whether a pooled connection can start another request from `sender` immediately.
-    pub(crate) fn has_room(&self, sender: Sender) -> bool {
+    pub(crate) fn has_capacity(&self, sender: Sender) -> bool {
         match self {
             Self::Direct(_) => sender == Sender::Relay,
-            Self::One(_) => sender == Sender::Hyper,
-            Self::Many(_, limit) => self.streams() < limit.0().min(limits::STREAMS as usize),
+            Self::Http1(_) => sender == Sender::Hyper,
+            Self::Http2(_, limit) => self.streams() < limit.0().min(limits::STREAMS as usize),
         }
     }
 
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        matches!((self, other), (Self::Many(_, one), Self::Many(_, other)) if Arc::ptr_eq(&one.0, &other.0))
+        matches!((self, other), (Self::Http2(_, one), Self::Http2(_, other)) if Arc::ptr_eq(&one.0, &other.0))
     }
 
     pub(crate) async fn is_ready(&mut self) -> bool {
         match self {
-            Self::Direct(stream) => target::is_silent(stream),
-            Self::One(sender) => sender.ready().await.is_ok(),
-            Self::Many(sender, _) => sender.ready().await.is_ok(),
+            Self::Direct(stream) => target::is_idle_and_open(stream),
+            Self::Http1(sender) => sender.ready().await.is_ok(),
+            Self::Http2(sender, _) => sender.ready().await.is_ok(),
         }
     }
 
     pub(crate) fn is_closed(&mut self) -> bool {
         match self {
-            Self::Direct(stream) => !target::is_silent(stream),
-            Self::One(sender) => sender.is_closed(),
-            Self::Many(sender, _) => sender.is_closed(),
+            Self::Direct(stream) => !target::is_idle_and_open(stream),
+            Self::Http1(sender) => sender.is_closed(),
+            Self::Http2(sender, _) => sender.is_closed(),
         }
     }
 
@@ -171,16 +172,16 @@ impl Connection {
     /// sent.
     pub(crate) async fn send(
         self,
-        (head, spelling): (Parts, &Spelling),
-        mut body: Watched,
-    ) -> Result<Response<Download>, Option<Watched>> {
+        (head, spelling): (Parts, &HeaderCase),
+        mut body: TrackedBody,
+    ) -> Result<Response<UpstreamBody>, Option<TrackedBody>> {
         let Self::Direct(stream) = self else {
             // Boxed, so that hyper's large future does not enlarge the futures of relayed requests.
             return Box::pin(self.send_by_hyper(Request::from_parts(head, body))).await;
         };
-        let request = write_request(&head, spelling, &body.take_whole());
+        let request = write_request(&head, spelling, &body.take_buffered());
         match target::send(stream, &head.method, request).await {
-            Ok(response) => Ok(response.map(Download::Direct)),
+            Ok(response) => Ok(response.map(UpstreamBody::Direct)),
             Err(error) => {
                 tracing::debug!(%error, "a connection to a target ended");
                 Err(None)
@@ -190,21 +191,21 @@ impl Connection {
 
     async fn send_by_hyper(
         mut self,
-        request: Request<Watched>,
-    ) -> Result<Response<Download>, Option<Watched>> {
+        request: Request<TrackedBody>,
+    ) -> Result<Response<UpstreamBody>, Option<TrackedBody>> {
         let sent = match &mut self {
             Self::Direct(_) => return Err(Some(request.into_body())),
-            Self::One(sender) => sender.try_send_request(request).await,
-            Self::Many(sender, _) => sender.try_send_request(request).await,
+            Self::Http1(sender) => sender.try_send_request(request).await,
+            Self::Http2(sender, _) => sender.try_send_request(request).await,
         };
         let response = sent.map_err(|mut error| error.take_message().map(Request::into_body))?;
-        Ok(response.map(|body| Download::Hyper(body, Some(self))))
+        Ok(response.map(|body| UpstreamBody::Hyper(body, Some(self))))
     }
 }
 
-// === impl Download ===
+// === impl UpstreamBody ===
 
-impl Download {
+impl UpstreamBody {
     /// Takes the connection for reuse. Call this after the body has ended.
     pub(crate) fn release(&mut self) -> Option<Connection> {
         match self {
@@ -214,7 +215,7 @@ impl Download {
     }
 }
 
-impl Body for Download {
+impl Body for UpstreamBody {
     type Data = Bytes;
     type Error = Box<dyn Error + Send + Sync>;
 

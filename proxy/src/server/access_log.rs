@@ -20,11 +20,11 @@ use crate::server::headers::{Origin, TRACE, is_grpc, upgrade};
 use crate::traffic::Traffic;
 
 /// The placeholder for a field without a value.
-const NOTHING: &str = "-";
+const EMPTY_FIELD: &str = "-";
 
 /// The access log fields that all requests of a connection share.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Visit {
+pub(crate) struct ConnectionInfo {
     id: u128,
     cipher: &'static str,
     protocol: &'static str,
@@ -37,12 +37,12 @@ pub(crate) struct Visit {
 pub(crate) struct Record {
     traffic: Traffic,
     balancer: Arc<str>,
-    visit: Arc<Visit>,
+    connection: Arc<ConnectionInfo>,
     began: (Instant, i64),
     client: SocketAddr,
     kind: &'static str,
     request: String,
-    agent: String,
+    user_agent: String,
     trace: String,
     received: Arc<AtomicU64>,
     sent: u64,
@@ -52,12 +52,12 @@ pub(crate) struct Record {
     target_status: Option<u16>,
     status: u16,
     /// When the request was forwarded, when the target responded, and when the proxy responded to the client.
-    moments: [Option<Instant>; 3],
+    timings: [Option<Instant>; 3],
 }
 
-// === impl Visit ===
+// === impl ConnectionInfo ===
 
-impl Visit {
+impl ConnectionInfo {
     /// Captures the log fields of a connection. `tls` is the TLS session and the certificate's ARN, or `None` for
     /// plaintext.
     pub(crate) fn new(traffic: &Traffic, tls: Option<(&ServerConnection, &str)>) -> Self {
@@ -66,11 +66,11 @@ impl Visit {
         let host = connection.server_name().unwrap_or_default().to_owned();
         Self {
             id,
-            cipher: connection.negotiated_cipher_suite().map_or(NOTHING, |suite| cipher(suite.suite())),
+            cipher: connection.negotiated_cipher_suite().map_or(EMPTY_FIELD, |suite| cipher(suite.suite())),
             protocol: match connection.protocol_version() {
                 Some(ProtocolVersion::TLSv1_2) => "TLSv1.2",
                 Some(ProtocolVersion::TLSv1_3) => "TLSv1.3",
-                _ => NOTHING,
+                _ => EMPTY_FIELD,
             },
             certificate: certificate.to_owned(),
             host,
@@ -90,7 +90,7 @@ fn cipher(suite: CipherSuite) -> &'static str {
         CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 => "ECDHE-RSA-AES128-GCM-SHA256",
         CipherSuite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384 => "ECDHE-RSA-AES256-GCM-SHA384",
         CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256 => "ECDHE-RSA-CHACHA20-POLY1305",
-        _ => NOTHING,
+        _ => EMPTY_FIELD,
     }
 }
 
@@ -101,7 +101,7 @@ impl Record {
     pub(crate) fn begin(
         traffic: &Traffic,
         balancer: &Arc<str>,
-        (origin, visit): (Origin, Arc<Visit>),
+        (origin, connection): (Origin, Arc<ConnectionInfo>),
         head: &Parts,
     ) -> Self {
         let host = String::from_utf8_lossy(without_port(host(head))).into_owned();
@@ -129,11 +129,11 @@ impl Record {
         let received = request.len() + head_bytes(&head.headers);
         Self {
             balancer: Arc::clone(balancer),
-            visit,
+            connection,
             began: (Instant::now(), traffic.clock().unix_ms()),
             client: origin.peer,
             kind,
-            agent: text(&head.headers, &USER_AGENT).into_owned(),
+            user_agent: text(&head.headers, &USER_AGENT).into_owned(),
             trace: String::new(),
             received: Arc::new(AtomicU64::new(u64::try_from(received).unwrap_or(0))),
             sent: 0,
@@ -142,7 +142,7 @@ impl Record {
             target: None,
             target_status: None,
             status: 0,
-            moments: [None; 3],
+            timings: [None; 3],
             request,
             traffic: traffic.clone(),
         }
@@ -154,32 +154,32 @@ impl Record {
     }
 
     /// Records the rule that matched the request, and the request's trace id.
-    pub(crate) fn ruled(&mut self, rule: &Rule, headers: &HeaderMap) {
+    pub(crate) fn set_rule(&mut self, rule: &Rule, headers: &HeaderMap) {
         self.trace = text(headers, &TRACE).into_owned();
         let action = match rule.action {
             Action::Forward(_) => "forward",
             Action::Redirect(_) => "redirect",
-            Action::Reply(_) => "fixed-response",
+            Action::FixedResponse(_) => "fixed-response",
         };
         self.rule = Some((rule.priority, action));
     }
 
     /// Records that the request is being forwarded to `target`.
-    pub(crate) fn forwarded(&mut self, target: &Arc<Target>) {
+    pub(crate) fn set_target(&mut self, target: &Arc<Target>) {
         self.target = Some(Arc::clone(target));
-        self.moments[0] = Some(Instant::now());
+        self.timings[0] = Some(Instant::now());
     }
 
     /// Records the status of the target's response.
-    pub(crate) fn heard(&mut self, status: u16) {
+    pub(crate) fn set_target_status(&mut self, status: u16) {
         self.target_status = Some(status);
-        self.moments[1] = Some(Instant::now());
+        self.timings[1] = Some(Instant::now());
     }
 
     /// Records the response to the client.
-    pub(crate) fn answered<B>(&mut self, response: &Response<B>) {
+    pub(crate) fn set_response<B>(&mut self, response: &Response<B>) {
         self.status = response.status().as_u16();
-        self.moments[2] = Some(Instant::now());
+        self.timings[2] = Some(Instant::now());
         if self.rule.is_some_and(|(_, action)| action == "redirect") {
             self.redirect = text(response.headers(), &LOCATION).into_owned();
         }
@@ -192,19 +192,20 @@ impl Record {
     }
 
     fn line(&self, now_ms: i64) -> String {
-        let [forwarded, heard, answered] = self.moments;
+        let [forwarded, heard, answered] = self.timings;
         let seconds = |from: Option<Instant>, to: Option<Instant>| match from.zip(to) {
             Some((from, to)) => format!("{:.3}", to.duration_since(from).as_secs_f64()),
             None => "-1".to_owned(),
         };
-        let status = self.target_status.map_or_else(|| NOTHING.to_owned(), |status| status.to_string());
-        let target = self.target.as_ref().map_or_else(|| NOTHING.to_owned(), |it| it.address.to_string());
-        let group = self.target.as_ref().map_or(NOTHING, |target| &target.group);
-        let (priority, action) = self
-            .rule
-            .map_or_else(|| ("-1".to_owned(), NOTHING), |(priority, action)| (priority.to_string(), action));
+        let status = self.target_status.map_or_else(|| EMPTY_FIELD.to_owned(), |status| status.to_string());
+        let target = self.target.as_ref().map_or_else(|| EMPTY_FIELD.to_owned(), |it| it.address.to_string());
+        let group = self.target.as_ref().map_or(EMPTY_FIELD, |target| &target.group);
+        let (priority, action) = self.rule.map_or_else(
+            || ("-1".to_owned(), EMPTY_FIELD),
+            |(priority, action)| (priority.to_string(), action),
+        );
         let balancer = self.balancer.split_once("loadbalancer/").map_or(&*self.balancer, |(_, name)| name);
-        let visit = &self.visit;
+        let visit = &self.connection;
         let mut line = format!("{} {} {balancer} {} {target}", self.kind, time(now_ms), self.client);
         let times =
             [seconds(Some(self.began.0), forwarded), seconds(forwarded, heard), seconds(heard, answered)];
@@ -212,10 +213,10 @@ impl Record {
         let own_status = if self.status == 0 { "460".to_owned() } else { self.status.to_string() };
         write!(line, " {} {own_status} {status} {received} {}", times.join(" "), self.sent)
             .expect("writing to a String cannot fail");
-        for quoted in [&self.request, &self.agent] {
+        for quoted in [&self.request, &self.user_agent] {
             line.push_str(&quote(quoted));
         }
-        write!(line, " {} {} {group}", or_nothing(visit.cipher), or_nothing(visit.protocol))
+        write!(line, " {} {} {group}", or_dash(visit.cipher), or_dash(visit.protocol))
             .expect("writing to a String cannot fail");
         for quoted in [&self.trace, &visit.host, &visit.certificate] {
             line.push_str(&quote(quoted));
@@ -236,14 +237,14 @@ impl Drop for Record {
     }
 }
 
-fn or_nothing(text: &str) -> &str {
-    if text.is_empty() { NOTHING } else { text }
+fn or_dash(text: &str) -> &str {
+    if text.is_empty() { EMPTY_FIELD } else { text }
 }
 
 /// Quotes a field, and escapes it so that a client cannot close the quotes or end the line.
 fn quote(text: &str) -> String {
     let mut quoted = " \"".to_owned();
-    for byte in or_nothing(text).bytes() {
+    for byte in or_dash(text).bytes() {
         match byte {
             b'"' | b'\\' | ..=0x1f | 0x7f.. => {
                 write!(quoted, "\\x{byte:02X}").expect("writing to a String cannot fail");
@@ -290,7 +291,7 @@ mod tests {
             Origin { at: "10.0.0.1:8080".parse().expect("the address is valid"), peer, is_secure: false };
         let arn = Arc::from("arn:aws:elasticloadbalancing:r:0:loadbalancer/app/shop/0123");
         let mut record = Record::begin(&traffic, &arn, (origin, Arc::default()), &head);
-        record.answered(&Response::builder().status(503).body(()).expect("the response is valid"));
+        record.set_response(&Response::builder().status(503).body(()).expect("the response is valid"));
         let line = record.line(1_700_000_000_001);
         let begins = "http 2023-11-14T22:13:20.001000Z app/shop/0123 192.0.2.7:5000 - -1 -1 -1 503 - ";
         assert!(line.starts_with(begins), "{line}");

@@ -29,37 +29,37 @@ use tracing::debug;
 
 use crate::balancing::counters::ListenerCounters;
 use crate::http::escape::Escaper;
-use crate::http::parking::Known;
-use crate::http::relay::client::{After, Peer};
-use crate::http::relay::head::Spelling;
+use crate::http::parking::RewindableStream;
+use crate::http::relay::client::{AfterResponse, Peer};
+use crate::http::relay::head::HeaderCase;
 use crate::http::stream::Streams;
 use crate::http::upstream::Sender;
 use crate::limits;
-use crate::server::access_log::Visit;
-use crate::server::forward::{self, Arrival};
+use crate::server::access_log::ConnectionInfo;
+use crate::server::forward::{self, ClientRequest};
 use crate::server::headers::{self, Origin};
-use crate::server::response::Answer;
+use crate::server::response::ResponseBody;
 use crate::server::{tcp, tunnel};
-use crate::tls::server::{HTTP2, Secure};
-use crate::traffic::{Seat, Traffic};
+use crate::tls::server::{HTTP2, ListenerTls};
+use crate::traffic::{ClientPermit, Traffic};
 use crate::transport::cork::Corked;
 use crate::transport::socket::Stream;
-use crate::transport::timeout::{Pace, Upload};
+use crate::transport::timeout::{IdleTimeout, RequestBody};
 
 /// The state that all requests of a client connection share.
 struct Client {
     traffic: Traffic,
     origin: Origin,
     /// The connection's access log fields. `None` if access logging is disabled.
-    visit: Option<Arc<Visit>>,
+    connection_info: Option<Arc<ConnectionInfo>>,
     began: Instant,
     /// The maximum age of the connection. `None` means unlimited.
     lifetime: Option<Duration>,
     idle_timeout: Duration,
     /// The number of requests in flight. `pace` tracks when the last request began or ended.
     requests: Arc<AtomicUsize>,
-    pace: Pace,
-    has_asked: AtomicBool,
+    activity: IdleTimeout,
+    has_sent_request: AtomicBool,
     /// Whether the last request is known to have been read completely. Always false for a request with a body.
     is_read: AtomicBool,
     is_flushed: Arc<AtomicBool>,
@@ -68,17 +68,17 @@ struct Client {
 
 /// A guard that counts a request as in flight until its response has been sent or the client has cancelled it.
 #[derive(Debug)]
-pub(crate) struct UnderWay(Arc<AtomicUsize>, Pace);
+pub(crate) struct ActiveRequest(Arc<AtomicUsize>, IdleTimeout);
 
 /// The future that serves a connection once its HTTP version is known.
-type Serving = BoxFuture<'static, io::Result<()>>;
+type ConnectionFuture = BoxFuture<'static, io::Result<()>>;
 
 /// Serves a client until either side closes the connection. Errors on the connection affect only that client, and are
 /// logged at debug level.
 pub(crate) async fn serve(
     traffic: Traffic,
     (at, peer): (SocketAddrV4, SocketAddr),
-    (stream, _seat): (std::net::TcpStream, Seat),
+    (stream, _seat): (std::net::TcpStream, ClientPermit),
     scope: Shutdown,
 ) -> Result<(), io::Error> {
     // Box the future of each connection phase, here and below, so that an idle connection does not reserve memory for
@@ -104,11 +104,11 @@ async fn open(
     (at, peer): (SocketAddrV4, SocketAddr),
     stream: std::net::TcpStream,
     scope: Shutdown,
-) -> io::Result<Option<Serving>> {
+) -> io::Result<Option<ConnectionFuture>> {
     let stream = TcpStream::from_std(stream)?;
     let Some(listener) = traffic.routes().find(at).cloned() else { return Ok(None) };
     listener.counters.accepted.inc();
-    if listener.is_passage {
+    if listener.is_tunnel {
         Box::pin(tunnel::serve(&traffic, stream, peer)).await;
         return Ok(None);
     }
@@ -122,21 +122,21 @@ async fn open(
     setsockopt(&stream, TcpUserTimeout, &stalled_ms.unsigned_abs())?;
     let lifetime = Duration::from_secs(listener.http.client_keep_alive_s.into());
     let client = Client {
-        visit: listener.access_log.as_ref().map(|_| Arc::new(Visit::new(&traffic, None))),
+        connection_info: listener.access_log.as_ref().map(|_| Arc::new(ConnectionInfo::new(&traffic, None))),
         traffic,
         origin: Origin { at, peer, is_secure: listener.is_secure },
         began: Instant::now(),
         lifetime: Some(lifetime).filter(|lifetime| !lifetime.is_zero()),
         idle_timeout: listener.idle_timeout(),
         requests: Arc::default(),
-        pace: Pace::new(listener.idle_timeout()),
-        has_asked: AtomicBool::new(false),
+        activity: IdleTimeout::new(listener.idle_timeout()),
+        has_sent_request: AtomicBool::new(false),
         is_read: AtomicBool::new(false),
         is_flushed: Arc::default(),
         scope,
     };
     Ok(match (&listener.tls, listener.is_secure) {
-        (None, false) if listener.is_service_connect => Box::pin(client.either_version(stream)).await,
+        (None, false) if listener.is_service_connect => Box::pin(client.detect_version(stream)).await,
         (None, false) => Some(client.into_http1(Box::new(stream))),
         (None, true) => {
             debug!(%peer, %at, "the listener has no usable certificate");
@@ -150,10 +150,13 @@ async fn open(
 
 impl Client {
     /// Responds to a request that hyper has read.
-    async fn answer(self: Arc<Self>, mut request: Request<Incoming>) -> Result<Response<Answer>, Infallible> {
-        let under_way = UnderWay::begin(&self.requests, &self.pace);
+    async fn respond(
+        self: Arc<Self>,
+        mut request: Request<Incoming>,
+    ) -> Result<Response<ResponseBody>, Infallible> {
+        let under_way = ActiveRequest::begin(&self.requests, &self.activity);
         let is_bare = request.body().is_end_stream();
-        self.has_asked.store(true, Ordering::Relaxed);
+        self.has_sent_request.store(true, Ordering::Relaxed);
         self.is_read.store(is_bare, Ordering::Relaxed);
         let is_http1 = request.version() < Version::HTTP_2;
         let upgrade = headers::upgrade(request.headers()).map(|_| hyper::upgrade::on(&mut request));
@@ -162,9 +165,15 @@ impl Client {
         let is_relayed = !is_http1 && is_bare && request.method() != Method::CONNECT;
         let sender = if is_relayed { Sender::Relay } else { Sender::Hyper };
         let (head, body) = request.into_parts();
-        let arrival =
-            Arrival { head, body: Upload::Streamed(body), spelling: Spelling::default(), sender, upgrade };
-        let mut response = forward::answer(&self.traffic, (self.origin, self.visit.clone()), arrival).await;
+        let arrival = ClientRequest {
+            head,
+            body: RequestBody::Streamed(body),
+            header_case: HeaderCase::default(),
+            sender,
+            upgrade,
+        };
+        let mut response =
+            forward::respond(&self.traffic, (self.origin, self.connection_info.clone()), arrival).await;
         if is_http1 && self.must_close() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -176,18 +185,19 @@ impl Client {
 
     /// Serves the client's next request on the HTTP/1.1 fast path. Returns `None` if hyper must serve the request
     /// instead.
-    async fn relay(&self, peer: &mut Peer) -> io::Result<Option<After>> {
+    async fn relay(&self, peer: &mut Peer) -> io::Result<Option<AfterResponse>> {
         let Some(request) = peer.request().await? else { return Ok(None) };
-        self.has_asked.store(true, Ordering::Relaxed);
+        self.has_sent_request.store(true, Ordering::Relaxed);
         let (method, is_last) = (request.head.method.clone(), request.is_last);
         let mut response = {
-            let (head, body, spelling) = (request.head, Upload::Whole(request.body), request.spelling);
-            let arrival = Arrival { head, body, spelling, sender: Sender::Relay, upgrade: None };
+            let (head, body, header_case) =
+                (request.head, RequestBody::Buffered(request.body), request.header_case);
+            let arrival = ClientRequest { head, body, header_case, sender: Sender::Relay, upgrade: None };
             let mut answering =
-                pin!(forward::answer(&self.traffic, (self.origin, self.visit.clone()), arrival));
+                pin!(forward::respond(&self.traffic, (self.origin, self.connection_info.clone()), arrival));
             poll_fn(|context| match answering.as_mut().poll(context) {
                 Poll::Ready(response) => Poll::Ready(Ok(response)),
-                Poll::Pending => peer.poll_gone(context).map(Err),
+                Poll::Pending => peer.poll_disconnect(context).map(Err),
             })
             .await?
         };
@@ -195,22 +205,22 @@ impl Client {
         if closes {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        let spelling = match response.body_mut() {
-            Either::Left(relayed) => relayed.take_spelling(),
-            Either::Right(_) => Spelling::default(),
+        let header_case = match response.body_mut() {
+            Either::Left(relayed) => relayed.take_header_case(),
+            Either::Right(_) => HeaderCase::default(),
         };
-        let after = peer.respond((response, spelling), &method, self.traffic.clock()).await?;
-        self.pace.note();
-        Ok(Some(if closes { After::Close } else { after }))
+        let after = peer.respond((response, header_case), &method, self.traffic.clock()).await?;
+        self.activity.record_activity();
+        Ok(Some(if closes { AfterResponse::Close } else { after }))
     }
 
     async fn over_tls(
         mut self,
-        secure: &Secure,
+        listener_tls: &ListenerTls,
         stream: TcpStream,
         counters: &ListenerCounters,
-    ) -> Option<Serving> {
-        let (stream, certificate) = match secure.accept(stream).await {
+    ) -> Option<ConnectionFuture> {
+        let (stream, certificate) = match listener_tls.accept(stream).await {
             Ok(accepted) => accepted,
             Err(error) => {
                 counters.tls_errors.inc();
@@ -219,8 +229,9 @@ impl Client {
             }
         };
         let agreed = stream.get_ref().1;
-        if self.visit.is_some() {
-            self.visit = Some(Arc::new(Visit::new(&self.traffic, Some((agreed, certificate)))));
+        if self.connection_info.is_some() {
+            self.connection_info =
+                Some(Arc::new(ConnectionInfo::new(&self.traffic, Some((agreed, certificate)))));
         }
         if agreed.alpn_protocol() == Some(HTTP2) {
             Some(Box::pin(Arc::new(self).http2(Box::new(stream))))
@@ -230,7 +241,7 @@ impl Client {
     }
 
     /// Detects the HTTP version from the first bytes, because Service Connect clients may use HTTP/2 without TLS.
-    async fn either_version(self, stream: TcpStream) -> Option<Serving> {
+    async fn detect_version(self, stream: TcpStream) -> Option<ConnectionFuture> {
         const PREFACE: &[u8] = b"PRI ";
         let detecting = async {
             let mut start = [0; PREFACE.len()];
@@ -258,8 +269,8 @@ impl Client {
             || self.scope.token().is_cancelled()
     }
 
-    fn into_http1(self, stream: Stream) -> Serving {
-        self.pace.note();
+    fn into_http1(self, stream: Stream) -> ConnectionFuture {
+        self.activity.record_activity();
         Box::pin(Arc::new(self).http1(stream))
     }
 
@@ -267,7 +278,7 @@ impl Client {
     async fn http1(self: Arc<Self>, stream: Stream) -> io::Result<()> {
         let mut peer = Peer { stream, unread: Bytes::new() };
         // The timer is reset only when it fires, not for every request.
-        let mut idle = pin!(sleep_until(self.pace.until()));
+        let mut idle = pin!(sleep_until(self.activity.deadline()));
         let (mut cancelled, mut is_ending) = (pin!(self.scope.token().cancelled()), false);
         loop {
             let next = poll_fn(|context| {
@@ -280,16 +291,16 @@ impl Client {
                 if !is_ending && cancelled.as_mut().poll(context).is_ready() {
                     is_ending = true;
                     // At shutdown, a client that has just connected gets time to send its first request.
-                    idle.as_mut().reset(Instant::now() + limits::FIRST_REQUEST);
+                    idle.as_mut().reset(Instant::now() + limits::FIRST_REQUEST_TIMEOUT);
                 }
-                if is_ending && self.has_asked.load(Ordering::Relaxed) {
+                if is_ending && self.has_sent_request.load(Ordering::Relaxed) {
                     return Poll::Ready(Ok(0));
                 }
                 while idle.as_mut().poll(context).is_ready() {
-                    if is_ending || self.pace.until() <= Instant::now() {
+                    if is_ending || self.activity.deadline() <= Instant::now() {
                         return Poll::Ready(Ok(0));
                     }
-                    idle.as_mut().reset(self.pace.until());
+                    idle.as_mut().reset(self.activity.deadline());
                 }
                 Poll::Pending
             });
@@ -297,12 +308,14 @@ impl Client {
                 break;
             }
             match Box::pin(self.relay(&mut peer)).await? {
-                Some(After::KeepAlive) => {}
-                Some(After::Close) => break,
-                None => match Box::pin(Arc::clone(&self).by_hyper(peer)).await.map_err(io::Error::other)? {
-                    Some(quiet) => peer = quiet,
-                    None => return Ok(()),
-                },
+                Some(AfterResponse::KeepAlive) => {}
+                Some(AfterResponse::Close) => break,
+                None => {
+                    match Box::pin(Arc::clone(&self).hand_to_hyper(peer)).await.map_err(io::Error::other)? {
+                        Some(quiet) => peer = quiet,
+                        None => return Ok(()),
+                    }
+                }
             }
         }
         peer.stream.shutdown().await
@@ -310,28 +323,38 @@ impl Client {
 
     /// Lets hyper serve the connection. Returns the connection once it is idle between requests, or `None` if it has
     /// ended.
-    async fn by_hyper(self: Arc<Self>, peer: Peer) -> Result<Option<Peer>, hyper::Error> {
+    async fn hand_to_hyper(self: Arc<Self>, peer: Peer) -> Result<Option<Peer>, hyper::Error> {
         let mut escaper = Escaper::default();
         let unread = escaper.feed(&peer.unread).map_or(peer.unread, Bytes::from);
-        let known = Known { end: peer.stream, unread, escaper, is_flushed: Arc::clone(&self.is_flushed) };
+        let known = RewindableStream {
+            stream: peer.stream,
+            unread,
+            escaper,
+            is_flushed: Arc::clone(&self.is_flushed),
+        };
         self.is_read.store(false, Ordering::Relaxed);
-        let Some(known) = Arc::clone(&self).converse(known, true).await? else { return Ok(None) };
+        let Some(known) = Arc::clone(&self).run_hyper(known, true).await? else { return Ok(None) };
         if known.unread.is_empty() {
-            return Ok(Some(Peer { stream: known.end, unread: Bytes::new() }));
+            return Ok(Some(Peer { stream: known.stream, unread: Bytes::new() }));
         }
         // A request has partly arrived. Let hyper keep serving the connection, so that its header timeout applies if
         // the client stalls.
-        self.converse(known, false).await.map(|_| None)
+        self.run_hyper(known, false).await.map(|_| None)
     }
 
     /// Serves requests with hyper until the connection ends. If `may_rest` is set, returns the stream once the
     /// connection is idle.
-    async fn converse(self: Arc<Self>, known: Known, may_rest: bool) -> Result<Option<Known>, hyper::Error> {
+    async fn run_hyper(
+        self: Arc<Self>,
+        rewindable_stream: RewindableStream,
+        may_rest: bool,
+    ) -> Result<Option<RewindableStream>, hyper::Error> {
         let client = self;
-        let service = service_fn(|request| Box::pin(Arc::clone(&client).answer(request)));
+        let service = service_fn(|request| Box::pin(Arc::clone(&client).respond(request)));
         let mut builder = http1_builder();
         builder.timer(TokioTimer::new()).header_read_timeout(client.idle_timeout);
-        let mut connection = builder.serve_connection(TokioIo::new(known), service).with_upgrades();
+        let mut connection =
+            builder.serve_connection(TokioIo::new(rewindable_stream), service).with_upgrades();
         tokio::select! {
             biased;
             // Cancel-safe: the connection is polled by reference, and is resumed below.
@@ -342,18 +365,18 @@ impl Client {
             () = client.until_quiet(), if may_rest => {
                 let parts = connection.into_parts();
                 return Ok(parts.map(|parts| {
-                    let known = parts.io.into_inner();
+                    let rewindable_stream = parts.io.into_inner();
                     // Copy the unread bytes, because a slice of them would keep hyper's whole buffer in memory.
-                    let unread = [&parts.read_buf[..], &known.unread[..]].concat().into();
-                    Known { unread, ..known }
+                    let unread = [&parts.read_buf[..], &rewindable_stream.unread[..]].concat().into();
+                    RewindableStream { unread, ..rewindable_stream }
                 }));
             }
         }
         let mut connection = pin!(connection);
         // A client that has just connected is about to send a request, and an immediate shutdown would leave it without
         // a response.
-        if !client.has_asked.load(Ordering::Relaxed)
-            && let Ok(ended) = timeout(limits::FIRST_REQUEST, connection.as_mut()).await
+        if !client.has_sent_request.load(Ordering::Relaxed)
+            && let Ok(ended) = timeout(limits::FIRST_REQUEST_TIMEOUT, connection.as_mut()).await
         {
             return ended.map(|()| None);
         }
@@ -365,11 +388,11 @@ impl Client {
     /// a while.
     async fn until_quiet(&self) {
         loop {
-            sleep(limits::QUIET).await;
-            let is_over = [&self.has_asked, &self.is_read, &*self.is_flushed];
+            sleep(limits::PARK_AFTER).await;
+            let is_over = [&self.has_sent_request, &self.is_read, &*self.is_flushed];
             if is_over.iter().all(|is_so| is_so.load(Ordering::Relaxed))
                 && self.requests.load(Ordering::Relaxed) == 0
-                && self.pace.silence() >= limits::QUIET
+                && self.activity.idle_time() >= limits::PARK_AFTER
             {
                 return;
             }
@@ -389,7 +412,7 @@ impl Client {
     async fn multiplex(self: Arc<Self>, stream: Corked, streams: Streams) -> Result<(), hyper::Error> {
         let client = self;
         let answering = Arc::clone(&client);
-        let service = service_fn(move |request| Box::pin(Arc::clone(&answering).answer(request)));
+        let service = service_fn(move |request| Box::pin(Arc::clone(&answering).respond(request)));
         let mut builder = http2::Builder::new(streams);
         builder
             .timer(TokioTimer::new())
@@ -406,7 +429,7 @@ impl Client {
             // Cancel-safe: the token stays cancelled.
             () = client.scope.token().cancelled() => {}
             // Cancel-safe: the deadline is fixed.
-            () = client.until_old() => {}
+            () = client.until_max_age() => {}
         }
         connection.as_mut().graceful_shutdown();
         connection.await
@@ -416,17 +439,17 @@ impl Client {
     /// timeout.
     async fn until_idle<T>(&self, mut connection: Pin<&mut impl Future<Output = T>>) -> Option<T> {
         loop {
-            if let Some(ended) = self.pace.unless_idle(connection.as_mut()).await {
+            if let Some(ended) = self.activity.unless_idle(connection.as_mut()).await {
                 return Some(ended);
             }
             if self.requests.load(Ordering::Relaxed) == 0 {
                 return None;
             }
-            self.pace.note();
+            self.activity.record_activity();
         }
     }
 
-    async fn until_old(&self) {
+    async fn until_max_age(&self) {
         match self.lifetime {
             Some(lifetime) => sleep_until(self.began + lifetime).await,
             None => std::future::pending().await,
@@ -434,19 +457,19 @@ impl Client {
     }
 }
 
-// === impl UnderWay ===
+// === impl ActiveRequest ===
 
-impl UnderWay {
-    fn begin(requests: &Arc<AtomicUsize>, pace: &Pace) -> Self {
+impl ActiveRequest {
+    fn begin(requests: &Arc<AtomicUsize>, idle_timeout: &IdleTimeout) -> Self {
         requests.fetch_add(1, Ordering::Relaxed);
-        pace.note();
-        Self(Arc::clone(requests), pace.clone())
+        idle_timeout.record_activity();
+        Self(Arc::clone(requests), idle_timeout.clone())
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for ActiveRequest {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
-        self.1.note();
+        self.1.record_activity();
     }
 }

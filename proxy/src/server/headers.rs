@@ -12,7 +12,7 @@ use http::uri::{Authority, Scheme};
 use http::{Uri, Version};
 
 use crate::balancing::rule::{Matcher, host, without_port};
-use crate::http::fault::Fault;
+use crate::http::fault::ProxyError;
 use crate::limits::HOPS;
 use crate::transport::protocol::is_http2;
 
@@ -91,13 +91,13 @@ pub(crate) fn to_target(
     settings: &HttpSettings,
     matcher: &Matcher,
     (protocol, scheme): (Protocol, Scheme),
-) -> Result<Parts, Fault> {
+) -> Result<Parts, ProxyError> {
     let mut parts = given.clone();
     let is_http2 = is_http2(protocol);
     let upgrade = upgrade(&parts.headers).filter(|_| !is_http2);
     let wants_trailers =
         list(&parts.headers, header::TE).any(|value| value.eq_ignore_ascii_case(b"trailers"));
-    strip(&mut parts.headers);
+    strip_hop_by_hop(&mut parts.headers);
     join_cookies(&mut parts.headers);
     if settings.drops_invalid_headers {
         drop_invalid(&mut parts.headers);
@@ -115,28 +115,28 @@ pub(crate) fn to_target(
         (host, Some(same)) if same == host => Ok(same.clone()),
         (host, _) => HeaderValue::from_bytes(host),
     };
-    parts.headers.insert(header::HOST, host.map_err(|_| Fault::Rewrite)?);
+    parts.headers.insert(header::HOST, host.map_err(|_| ProxyError::Rewrite)?);
     if parts.uri.authority().is_some() {
         let path = parts.uri.path_and_query().cloned();
         parts.uri = path.map_or_else(|| Uri::from_static("/"), Uri::from);
     }
     parts.version = Version::HTTP_11;
     if !settings.keeps_host {
-        name_port(&mut parts.headers, origin.port());
+        set_host_port(&mut parts.headers, origin.port());
     }
-    matcher.rewrite(&mut parts).ok_or(Fault::Rewrite)?;
+    matcher.rewrite(&mut parts).ok_or(ProxyError::Rewrite)?;
     match settings.forwarded_for() {
         ForwardedFor::Preserve => {}
         ForwardedFor::Remove => drop(parts.headers.remove(FORWARDED_FOR)),
         ForwardedFor::Append | ForwardedFor::Unspecified => {
-            let way = way(&parts.headers, origin.peer, settings.tells_client_port)?;
+            let way = append_forwarded_for(&parts.headers, origin.peer, settings.tells_client_port)?;
             parts.headers.insert(FORWARDED_FOR, way);
         }
     }
     parts.headers.insert(FORWARDED_PROTO, HeaderValue::from_static(origin.scheme()));
     parts.headers.insert(FORWARDED_PORT, origin.port().into());
     if is_http2 {
-        make_http2(&mut parts, scheme, wants_trailers).ok_or(Fault::Rewrite)?;
+        make_http2(&mut parts, scheme, wants_trailers).ok_or(ProxyError::Rewrite)?;
     }
     Ok(parts)
 }
@@ -205,12 +205,12 @@ pub(crate) fn to_client(headers: &mut HeaderMap) {
     if headers.contains_key(header::TRANSFER_ENCODING) {
         headers.remove(header::CONTENT_LENGTH);
     }
-    strip(headers);
+    strip_hop_by_hop(headers);
 }
 
 /// Applies the listener's settings to a response: removes the Server header if configured, and sets the fixed response
 /// headers.
-pub(crate) fn finish(headers: &mut HeaderMap, settings: &HttpSettings) {
+pub(crate) fn apply_response_settings(headers: &mut HeaderMap, settings: &HttpSettings) {
     if settings.hides_server {
         headers.remove(header::SERVER);
     }
@@ -221,7 +221,7 @@ pub(crate) fn finish(headers: &mut HeaderMap, settings: &HttpSettings) {
     }
 }
 
-fn strip(headers: &mut HeaderMap) {
+fn strip_hop_by_hop(headers: &mut HeaderMap) {
     if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
         return;
     }
@@ -250,7 +250,7 @@ fn drop_invalid(headers: &mut HeaderMap) {
 }
 
 /// Appends the listener's port to a Host header that has none. On ports 80 and 443, removes the port instead.
-fn name_port(headers: &mut HeaderMap, port: u16) {
+fn set_host_port(headers: &mut HeaderMap, port: u16) {
     let Some(host) = headers.get(header::HOST) else { return };
     let (given, bare) = (host.as_bytes(), without_port(host.as_bytes()));
     let named = match (IMPLIED_PORTS.contains(&port), given == bare) {
@@ -267,14 +267,18 @@ fn name_port(headers: &mut HeaderMap, port: u16) {
 
 /// Returns the X-Forwarded-For value with the client's address appended. Fails if the request has passed through too
 /// many proxies.
-fn way(headers: &HeaderMap, peer: SocketAddr, with_port: bool) -> Result<HeaderValue, Fault> {
+fn append_forwarded_for(
+    headers: &HeaderMap,
+    peer: SocketAddr,
+    with_port: bool,
+) -> Result<HeaderValue, ProxyError> {
     let mut way: Vec<u8> = Vec::with_capacity(32);
     for value in headers.get_all(FORWARDED_FOR) {
         way.extend_from_slice(value.as_bytes());
         way.extend_from_slice(b", ");
     }
     if way.iter().filter(|byte| **byte == b',').count() >= HOPS {
-        return Err(Fault::TooFar);
+        return Err(ProxyError::TooManyHops);
     }
     match peer.ip().to_canonical() {
         _ if with_port => way.extend_from_slice(peer.to_string().as_bytes()),
@@ -287,7 +291,7 @@ fn way(headers: &HeaderMap, peer: SocketAddr, with_port: bool) -> Result<HeaderV
             way.pop();
         }
     }
-    HeaderValue::from_bytes(&way).map_err(|_| Fault::TooFar)
+    HeaderValue::from_bytes(&way).map_err(|_| ProxyError::TooManyHops)
 }
 
 #[cfg(test)]
@@ -296,7 +300,7 @@ mod tests {
 
     use super::*;
 
-    fn sent_by(headers: &[(&str, &str)], uri: &str, settings: &HttpSettings) -> Result<Parts, Fault> {
+    fn sent_by(headers: &[(&str, &str)], uri: &str, settings: &HttpSettings) -> Result<Parts, ProxyError> {
         let mut request = Request::builder().uri(uri);
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -308,7 +312,7 @@ mod tests {
         to_target(&parts, origin, settings, &Matcher::default(), (Protocol::Http1, Scheme::HTTP))
     }
 
-    fn sent(headers: &[(&str, &str)], uri: &str) -> Result<Parts, Fault> {
+    fn sent(headers: &[(&str, &str)], uri: &str) -> Result<Parts, ProxyError> {
         sent_by(headers, uri, &HttpSettings::default())
     }
 
@@ -335,7 +339,7 @@ mod tests {
         assert_eq!(parts.headers[FORWARDED_FOR], "198.51.100.1, 192.0.2.7");
         assert_eq!(parts.headers[header::HOST], "shop.example:8080");
         let long = ["10.0.0.1"; HOPS].join(", ");
-        assert_eq!(sent(&[("x-forwarded-for", &long)], "/").unwrap_err(), Fault::TooFar);
+        assert_eq!(sent(&[("x-forwarded-for", &long)], "/").unwrap_err(), ProxyError::TooManyHops);
         let way = |mode: ForwardedFor, tells_client_port| {
             let settings =
                 HttpSettings { forwarded_for: mode.into(), tells_client_port, ..HttpSettings::default() };
@@ -369,7 +373,7 @@ mod tests {
         assert_eq!(host("shop", true), "shop");
         let named = |port| {
             let mut headers = HeaderMap::from_iter([(header::HOST, HeaderValue::from_static("shop:8080"))]);
-            name_port(&mut headers, port);
+            set_host_port(&mut headers, port);
             headers[header::HOST].clone()
         };
         assert_eq!(named(443), "shop");

@@ -14,7 +14,7 @@ use tracing::{debug, info, warn};
 
 use crate::limits;
 use crate::server::connection;
-use crate::traffic::{Seat, Traffic};
+use crate::traffic::{ClientPermit, Traffic};
 
 /// The maximum number of connections that wait to be accepted.
 const BACKLOG: u32 = 4_096;
@@ -23,25 +23,25 @@ const BACKLOG: u32 = 4_096;
 pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown) -> Result<(), Infallible> {
     let token = scope.token().clone();
     let serving = async {
-        let mut told: Option<Instant> = None;
-        let listener = take(&traffic, place).await;
+        let mut reported: Option<Instant> = None;
+        let listener = inherit_or_bind(&traffic, place).await;
         info!(%place, "listening");
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => match admit(&traffic, &stream, peer) {
                     Some((at, Some(seat))) => {
-                        if let Err(error) = hand_over(&traffic, (at, peer), (stream, seat), &scope) {
+                        if let Err(error) = dispatch(&traffic, (at, peer), (stream, seat), &scope) {
                             debug!(%peer, %error, "cannot set up a connection");
                         }
                     }
                     None => debug!(%place, %peer, "rejected a connection from a source that is not allowed"),
-                    Some((_, None)) if told.is_none_or(|at| at.elapsed() >= limits::BIND_TOLD) => {
+                    Some((_, None)) if reported.is_none_or(|at| at.elapsed() >= limits::WARNING_INTERVAL) => {
                         warn!(
                             %place,
                             clients = traffic.client_limit(),
                             "connection limit reached; rejecting new connections"
                         );
-                        told = Some(Instant::now());
+                        reported = Some(Instant::now());
                     }
                     Some((_, None)) => {}
                 },
@@ -57,7 +57,7 @@ pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown
 }
 
 /// Returns the listener inherited from systemd, or else binds a new one, waiting until the port is free.
-async fn take(traffic: &Traffic, place: SocketAddrV4) -> TcpListener {
+async fn inherit_or_bind(traffic: &Traffic, place: SocketAddrV4) -> TcpListener {
     let kept = traffic.sockets().take(place).and_then(|kept| {
         kept.set_nonblocking(true).ok()?;
         TcpListener::from_std(kept).ok()
@@ -65,27 +65,27 @@ async fn take(traffic: &Traffic, place: SocketAddrV4) -> TcpListener {
     if let Some(kept) = kept {
         return kept;
     }
-    let listener = patiently(place, || bind(place)).await;
-    traffic.sockets().keep(place, &listener);
+    let listener = retry_bind(place, || bind(place)).await;
+    traffic.sockets().store(place, &listener);
     listener
 }
 
 /// Retries a bind until it succeeds. The first retries are quick, because another socket of this process may be about
 /// to release the port.
-pub(crate) async fn patiently<T>(place: SocketAddrV4, attempt: impl Fn() -> io::Result<T>) -> T {
-    let (began, mut told) = (Instant::now(), None);
+pub(crate) async fn retry_bind<T>(place: SocketAddrV4, attempt: impl Fn() -> io::Result<T>) -> T {
+    let (began, mut reported) = (Instant::now(), None);
     loop {
         let error = match attempt() {
             Ok(made) => return made,
             Err(error) => error,
         };
         if began.elapsed() < limits::BIND_RETRY {
-            sleep(limits::BIND_AGAIN).await;
+            sleep(limits::BIND_FIRST_RETRY).await;
             continue;
         }
-        if told.is_none_or(|at: Instant| at.elapsed() >= limits::BIND_TOLD) {
+        if reported.is_none_or(|at: Instant| at.elapsed() >= limits::WARNING_INTERVAL) {
             warn!(%place, %error, "cannot bind a listener port; retrying");
-            told = Some(Instant::now());
+            reported = Some(Instant::now());
         }
         sleep(limits::BIND_RETRY).await;
     }
@@ -101,10 +101,10 @@ fn bind(place: SocketAddrV4) -> io::Result<TcpListener> {
 }
 
 /// Hands a client connection to the next serving thread, round robin.
-fn hand_over(
+fn dispatch(
     traffic: &Traffic,
     from: (SocketAddrV4, SocketAddr),
-    (stream, seat): (TcpStream, Seat),
+    (stream, seat): (TcpStream, ClientPermit),
     scope: &Shutdown,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
@@ -116,11 +116,15 @@ fn hand_over(
 
 /// Returns the address that the client connected to, and a connection permit unless the proxy is at its connection
 /// limit. Returns `None` if the client is not allowed on that listener.
-fn admit(traffic: &Traffic, stream: &TcpStream, peer: SocketAddr) -> Option<(SocketAddrV4, Option<Seat>)> {
+fn admit(
+    traffic: &Traffic,
+    stream: &TcpStream,
+    peer: SocketAddr,
+) -> Option<(SocketAddrV4, Option<ClientPermit>)> {
     let SocketAddr::V4(at) = stream.local_addr().ok()? else { return None };
     let routes = traffic.routes();
     let listener = routes.find(at)?;
-    let admitted = listener.lets_in(peer, (*at.ip()).into()).then(|| (at, traffic.seat()));
+    let admitted = listener.allows_client(peer, (*at.ip()).into()).then(|| (at, traffic.acquire_permit()));
     if !matches!(admitted, Some((_, Some(_)))) {
         listener.counters.rejected.inc();
     }

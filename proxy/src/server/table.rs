@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use berth_process::shutdown::OnError;
 use berth_proto::traffic::v1 as wire;
 
-use crate::balancing::routes::{Parts, Place};
+use crate::balancing::routes::{ListenSocket, Parts};
 use crate::server::{listener, udp};
 use crate::traffic::Traffic;
 
@@ -28,13 +28,13 @@ impl Traffic {
     }
 
     /// Starts listening on the `wanted` addresses, and closes all other listeners.
-    fn listen(&self, wanted: &BTreeSet<Place>) {
+    fn listen(&self, wanted: &BTreeSet<ListenSocket>) {
         self.sockets().retain(|at| wanted.contains(&(at, false)));
         let mut places = self.listeners().lock();
         for ((at, is_datagram), scope) in places.extract_if(.., |place, _| !wanted.contains(place)) {
             scope.trigger();
             if !is_datagram {
-                self.sockets().forget(at);
+                self.sockets().remove(at);
             }
         }
         for (at, is_datagram) in wanted {

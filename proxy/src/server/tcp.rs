@@ -23,26 +23,26 @@ use tracing::debug;
 
 use crate::balancing::routes::Listener;
 use crate::balancing::rule::Action;
-use crate::balancing::target::{Busy, Target};
+use crate::balancing::target::{InFlight, Target};
 use crate::limits;
 use crate::tls::server::HTTP2;
-use crate::tls::upstream::{self, Way};
+use crate::tls::upstream::{self, TargetTransport};
 use crate::traffic::Traffic;
-use crate::transport::keepalive::{Activity, Idle};
-use crate::transport::proxy_protocol::announcement;
-use crate::transport::socket::{End, Socket};
+use crate::transport::keepalive::{Activity, IdleTimer};
+use crate::transport::proxy_protocol::proxy_header;
+use crate::transport::socket::{HasSocket, Socket};
 use crate::transport::splice::Direction;
-use crate::transport::timeout::Pace;
+use crate::transport::timeout::IdleTimeout;
 
 /// A connection to a target, in the clear or over TLS.
-enum Outward {
+enum TargetStream {
     Plain(Socket),
-    Secure(Box<TlsStream<Socket>>),
+    Tls(Box<TlsStream<Socket>>),
 }
 
 /// One side of a user-space copy between two streams. It records activity, and leaves the socket accessible to the idle
 /// timeout.
-struct Side<'a, E>(&'a Mutex<E>, Pace);
+struct Side<'a, E>(&'a Mutex<E>, IdleTimeout);
 
 /// Relays a client connection to a target until both sides have closed, or the idle timeout expires.
 pub(crate) async fn serve(
@@ -58,10 +58,10 @@ pub(crate) async fn serve(
                 return Err(io::Error::other("the listener has no usable certificate"));
             }
             let (target, _busy) = connect(traffic, (at, peer), Protocol::Tcp).await?;
-            let idle = Idle::new(idle_timeout, activity);
+            let idle = IdleTimer::new(idle_timeout, activity);
             return match target {
-                Outward::Plain(target) => splice(Socket::new(client, None)?, target, idle).await,
-                Outward::Secure(target) => copy(client, *target, idle).await,
+                TargetStream::Plain(target) => splice(Socket::new(client, None)?, target, idle).await,
+                TargetStream::Tls(target) => copy(client, *target, idle).await,
             };
         };
         let (client, _) = secure.accept(client).await.inspect_err(|_| {
@@ -71,10 +71,10 @@ pub(crate) async fn serve(
         let is_http2 = client.get_ref().1.alpn_protocol() == Some(HTTP2);
         let protocol = if is_http2 { Protocol::Http2 } else { Protocol::Tcp };
         let (target, _busy) = connect(traffic, (at, peer), protocol).await?;
-        let idle = Idle::new(idle_timeout, activity);
+        let idle = IdleTimer::new(idle_timeout, activity);
         match target {
-            Outward::Plain(target) => copy(client, target, idle).await,
-            Outward::Secure(target) => copy(client, *target, idle).await,
+            TargetStream::Plain(target) => copy(client, target, idle).await,
+            TargetStream::Tls(target) => copy(client, *target, idle).await,
         }
     };
     if let Err(error) = passed.await {
@@ -83,13 +83,20 @@ pub(crate) async fn serve(
 }
 
 /// Copies bytes in both directions in user space. Used instead of splice(2) when either side uses TLS.
-pub(crate) async fn copy(client: impl End, target: impl End, mut idle: Idle) -> io::Result<()> {
+pub(crate) async fn copy(
+    client: impl HasSocket,
+    target: impl HasSocket,
+    mut idle_timer: IdleTimer,
+) -> io::Result<()> {
     let (client, target) = (Mutex::new(client), Mutex::new(target));
-    let (mut one, mut other) = (Side(&client, idle.pace.clone()), Side(&target, idle.pace.clone()));
+    let (mut one, mut other) =
+        (Side(&client, idle_timer.timeout.clone()), Side(&target, idle_timer.timeout.clone()));
     let mut copying = pin!(copy_bidirectional(&mut one, &mut other));
     poll_fn(|context| match copying.as_mut().poll(context) {
         Poll::Ready(result) => Poll::Ready(result.map(drop)),
-        Poll::Pending => idle.poll_expired(context, [client.lock().socket(), target.lock().socket()]).map(Ok),
+        Poll::Pending => {
+            idle_timer.poll_expired(context, [client.lock().socket(), target.lock().socket()]).map(Ok)
+        }
     })
     .await
 }
@@ -99,7 +106,7 @@ async fn connect(
     traffic: &Traffic,
     (at, peer): (SocketAddrV4, SocketAddr),
     protocol: Protocol,
-) -> io::Result<(Outward, Busy)> {
+) -> io::Result<(TargetStream, InFlight)> {
     let mut tried = Vec::new();
     for _ in 0..limits::ATTEMPTS {
         let routes = traffic.routes();
@@ -107,30 +114,34 @@ async fn connect(
         let chosen = listener.and_then(|listener| choose(listener, traffic.entropy(), peer.ip(), &tried));
         let Some((target, tells_client)) = chosen else { break };
         // The target was removed after the routing table was read, so choose again.
-        let Some(busy) = target.begin() else { continue };
-        let patience = if target.judge.is_some() { limits::QUICK_CONNECT } else { limits::CONNECT };
-        let connected = match &target.way {
-            Way::ByHost(passage, host) => passage
-                .enter(*host, target.address, patience)
+        let Some(busy) = target.begin_request() else { continue };
+        let patience = if target.passive_health.is_some() {
+            limits::QUICK_CONNECT_TIMEOUT
+        } else {
+            limits::CONNECT_TIMEOUT
+        };
+        let connected = match &target.transport {
+            TargetTransport::Tunnel(tunnel, host) => tunnel
+                .connect(*host, target.address, patience)
                 .await
-                .map(|stream| Outward::Secure(Box::new(stream))),
-            Way::Plain | Way::Secure => {
+                .map(|stream| TargetStream::Tls(Box::new(stream))),
+            TargetTransport::Plain | TargetTransport::Tls => {
                 let connected = timeout(patience, TcpStream::connect(target.address)).await;
-                let unreachable = target.judge.as_ref().map(|_| limits::UNREACHABLE);
+                let unreachable = target.passive_health.as_ref().map(|_| limits::UNREACHABLE_TIMEOUT);
                 let connected = connected.map_err(io::Error::from).flatten();
-                connected.and_then(|stream| Socket::new(stream, unreachable)).map(Outward::Plain)
+                connected.and_then(|stream| Socket::new(stream, unreachable)).map(TargetStream::Plain)
             }
         };
-        match &target.judge {
-            Some(judge) => judge.note(connected.is_ok()),
-            None => target.note_connection(connected.is_ok()),
+        match &target.passive_health {
+            Some(judge) => judge.record_outcome(connected.is_ok()),
+            None => target.record_connection(connected.is_ok()),
         }
         let mut stream = match connected {
-            Ok(Outward::Plain(stream)) => stream,
+            Ok(TargetStream::Plain(stream)) => stream,
             Ok(secure) => return Ok((secure, busy)),
             Err(_) => {
                 if let Some(group) = routes.groups.get(&target.group) {
-                    group.tally.unreachable();
+                    group.counters.unreachable();
                 }
                 tried.push(target.address);
                 continue;
@@ -138,13 +149,13 @@ async fn connect(
         };
         stream.stream.set_nodelay(true)?;
         if tells_client {
-            stream.write_all(&announcement(peer, at.into())).await?;
+            stream.write_all(&proxy_header(peer, at.into())).await?;
         }
-        if matches!(target.way, Way::Plain) {
-            return Ok((Outward::Plain(stream), busy));
+        if matches!(target.transport, TargetTransport::Plain) {
+            return Ok((TargetStream::Plain(stream), busy));
         }
-        match upstream::secure(stream, target.address, protocol).await {
-            Ok(stream) => return Ok((Outward::Secure(Box::new(stream)), busy)),
+        match upstream::connect_tls(stream, target.address, protocol).await {
+            Ok(stream) => return Ok((TargetStream::Tls(Box::new(stream)), busy)),
             Err(_) => tried.push(target.address),
         }
     }
@@ -161,12 +172,12 @@ pub(crate) fn choose(
 ) -> Option<(Arc<Target>, bool)> {
     let Action::Forward(forward) = &listener.default()?.action else { return None };
     let group = forward.group(&HeaderMap::new(), entropy)?;
-    let known = group.stickiness.as_ref().and_then(|_| group.of_client(client, tried));
+    let known = group.stickiness.as_ref().and_then(|_| group.for_client(client, tried));
     let target = known.or_else(|| group.next(tried, entropy))?;
-    Some((target, group.tells_client))
+    Some((target, group.sends_proxy_header))
 }
 
-async fn splice(mut client: Socket, mut target: Socket, mut idle: Idle) -> io::Result<()> {
+async fn splice(mut client: Socket, mut target: Socket, mut idle_timer: IdleTimer) -> io::Result<()> {
     let (mut there, mut back) = (Direction::default(), Direction::default());
     let mut is_reversed = false;
     poll_fn(|context| {
@@ -177,29 +188,29 @@ async fn splice(mut client: Socket, mut target: Socket, mut idle: Idle) -> io::R
         for is_back in [is_reversed, !is_reversed] {
             let (direction, from, to) =
                 if is_back { (&mut back, &target, &mut client) } else { (&mut there, &client, &mut target) };
-            is_finished &= direction.poll_copy(context, from, to, &idle.pace)?.is_ready();
+            is_finished &= direction.poll_copy(context, from, to, &idle_timer.timeout)?.is_ready();
         }
         if is_finished {
             return Poll::Ready(Ok(()));
         }
-        idle.poll_expired(context, [&client.stream, &target.stream]).map(Ok)
+        idle_timer.poll_expired(context, [&client.stream, &target.stream]).map(Ok)
     })
     .await
 }
 
 // === impl Side ===
 
-impl<E: End> AsyncRead for Side<'_, E> {
+impl<E: HasSocket> AsyncRead for Side<'_, E> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.lock()).poll_read(context, buffer).map_ok(|()| self.1.note())
+        Pin::new(&mut *self.0.lock()).poll_read(context, buffer).map_ok(|()| self.1.record_activity())
     }
 }
 
-impl<E: End> AsyncWrite for Side<'_, E> {
+impl<E: HasSocket> AsyncWrite for Side<'_, E> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut *self.0.lock()).poll_write(context, bytes)
     }

@@ -23,30 +23,30 @@ use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 use tracing::{debug, info};
 
-use crate::balancing::target::Busy;
+use crate::balancing::target::InFlight;
 use crate::limits;
-use crate::server::listener::patiently;
+use crate::server::listener::retry_bind;
 use crate::server::tcp;
 use crate::traffic::Traffic;
-use crate::traffic::flows::{Ends, Flow};
-use crate::transport::timeout::Pace;
+use crate::traffic::flows::{Endpoints, Flow};
+use crate::transport::timeout::IdleTimeout;
 
 /// The size of a receive buffer, which is larger than any UDP packet.
-const BYTES: usize = 1 << 16;
+const BUFFER_BYTES: usize = 1 << 16;
 
 /// Receives and forwards UDP packets on `place` until `scope` is cancelled.
 pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown) -> Result<(), Infallible> {
     let token = scope.token().clone();
     let serving = async {
-        let socket = patiently(place, || bind(place)).await;
+        let socket = retry_bind(place, || bind(place)).await;
         let (outside, port) = (Arc::new(socket), place.port());
         info!(%place, "listening for UDP");
-        let mut buffer = vec![0; BYTES];
+        let mut buffer = vec![0; BUFFER_BYTES];
         loop {
             let received = outside.async_io(Interest::READABLE, || receive(&outside, &mut buffer)).await;
             let passed = match received {
                 Ok((length, ends)) => {
-                    pass(&traffic, port, (&buffer[..length], ends), (&outside, &scope)).await
+                    forward_packet(&traffic, port, (&buffer[..length], ends), (&outside, &scope)).await
                 }
                 Err(error) => Err(error),
             };
@@ -70,15 +70,15 @@ fn bind(place: SocketAddrV4) -> io::Result<UdpSocket> {
 }
 
 /// Forwards a UDP packet to the client's target. Chooses another target if that one was removed or is unhealthy.
-async fn pass(
+async fn forward_packet(
     traffic: &Traffic,
     port: u16,
-    (datagram, ends): (&[u8], Ends),
+    (datagram, ends): (&[u8], Endpoints),
     (outside, scope): (&Arc<UdpSocket>, &Shutdown),
 ) -> io::Result<()> {
     let known = traffic.flows().find(port, ends);
     let flow = match known {
-        Some(known) if known.target().is_well() && !known.target().has_left() => known,
+        Some(known) if known.target().is_healthy() && !known.target().is_draining() => known,
         known => {
             let busy = choose(traffic, port, ends)
                 .ok_or_else(|| io::Error::other("no target is available or the source is not allowed"))?;
@@ -88,39 +88,40 @@ async fn pass(
             }
         }
     };
-    flow.pace.note();
+    flow.timeout.record_activity();
     flow.socket.send(datagram).await.map(drop)
 }
 
-fn choose(traffic: &Traffic, port: u16, (client, own): Ends) -> Option<Busy> {
+fn choose(traffic: &Traffic, port: u16, (client, own): Endpoints) -> Option<InFlight> {
     // Retry if the chosen target was removed after the routing table was read. The retry reads the updated table, which
     // no longer contains that target.
     (0..limits::ATTEMPTS).find_map(|_| {
         let routes = traffic.routes();
-        let listener = routes.find_datagram(SocketAddrV4::new(own, port))?;
-        if !listener.lets_in(client.into(), own.into()) {
+        let listener = routes.find_udp(SocketAddrV4::new(own, port))?;
+        if !listener.allows_client(client.into(), own.into()) {
             return None;
         }
         let (target, _) = tcp::choose(listener, traffic.entropy(), (*client.ip()).into(), &[])?;
-        target.begin()
+        target.begin_request()
     })
 }
 
 async fn open(
     traffic: &Traffic,
-    (port, ends): (u16, Ends),
-    busy: Busy,
+    (port, endpoints): (u16, Endpoints),
+    in_flight: InFlight,
     (outside, scope): (&Arc<UdpSocket>, &Shutdown),
 ) -> io::Result<Arc<Flow>> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
-    socket.connect(busy.target().address).await?;
-    let flow = Arc::new(Flow { ends, busy, socket, pace: Pace::new(limits::SILENT_FLOW) });
+    socket.connect(in_flight.target().address).await?;
+    let flow =
+        Arc::new(Flow { endpoints, in_flight, socket, timeout: IdleTimeout::new(limits::UDP_FLOW_IDLE) });
     let (end, ended) = oneshot::channel();
     traffic.flows().insert(port, &flow, end);
     let (own, outside, port_ends) = (Arc::clone(&flow), Arc::clone(outside), scope.token().clone());
     scope.spawn("UDP flow", OnError::Log, async move {
         let target_leaves = own.target().scope.token().clone();
-        let answering = own.pace.unless_idle(own.answer(&outside, &own.pace));
+        let answering = own.timeout.unless_idle(own.relay_replies(&outside, &own.timeout));
         let is_left = tokio::select! {
             // Check first whether the target was removed, so that its last replies are relayed even if the client
             // already has a new UDP flow.
@@ -135,8 +136,8 @@ async fn open(
         };
         if is_left {
             // Relay the replies to requests that the target has already received.
-            let last = Pace::new(limits::LAST_ANSWER);
-            last.unless_idle(own.answer(&outside, &last)).await;
+            let last = IdleTimeout::new(limits::UDP_DRAIN_IDLE);
+            last.unless_idle(own.relay_replies(&outside, &last)).await;
         }
         Ok::<(), Infallible>(())
     });
@@ -144,7 +145,7 @@ async fn open(
 }
 
 /// Receives the next UDP packet. Returns its length, its source address and its destination IP.
-fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Ends)> {
+fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Endpoints)> {
     let mut control = cmsg_space!(in_pktinfo);
     let mut parts = [IoSliceMut::new(buffer)];
     let message =
@@ -162,7 +163,7 @@ fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Ends)> {
     ))
 }
 
-fn send(socket: &UdpSocket, datagram: &[u8], (client, own): Ends) -> io::Result<()> {
+fn send(socket: &UdpSocket, datagram: &[u8], (client, own): Endpoints) -> io::Result<()> {
     let from = in_pktinfo {
         ipi_ifindex: 0,
         ipi_spec_dst: in_addr { s_addr: u32::from(own).to_be() },
@@ -178,18 +179,19 @@ fn send(socket: &UdpSocket, datagram: &[u8], (client, own): Ends) -> io::Result<
 
 impl Flow {
     /// Relays the target's replies to the client for as long as the future is polled.
-    async fn answer(&self, outside: &UdpSocket, pace: &Pace) {
+    async fn relay_replies(&self, outside: &UdpSocket, idle_timeout: &IdleTimeout) {
         loop {
             if self.socket.readable().await.is_err() {
                 return;
             }
-            let mut datagram = Vec::with_capacity(BYTES);
+            let mut datagram = Vec::with_capacity(BUFFER_BYTES);
             // A closed port on the target shows up as an error here. Ignore it: health checks judge the target.
             if self.socket.try_recv_buf(&mut datagram).is_err() {
                 continue;
             }
-            pace.note();
-            let sent = outside.async_io(Interest::WRITABLE, || send(outside, &datagram, self.ends)).await;
+            idle_timeout.record_activity();
+            let sent =
+                outside.async_io(Interest::WRITABLE, || send(outside, &datagram, self.endpoints)).await;
             if let Err(error) = sent {
                 debug!(%error, "dropped a UDP response");
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{PATIENCE, Server, start};
+use super::{Server, TEST_TIMEOUT, start};
 
 /// Starts a server that records all bytes it receives, and responds once the client pauses.
 fn listen() -> (Server, Arc<Mutex<Vec<String>>>) {
@@ -41,13 +41,13 @@ fn listen() -> (Server, Arc<Mutex<Vec<String>>>) {
 }
 
 /// Sends a request and returns the status of the first response.
-fn ask(port: u16, request: &str) -> u16 {
+fn response_status(port: u16, request: &str) -> u16 {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
-    stream.set_read_timeout(Some(PATIENCE)).expect("the read timeout is valid");
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("the read timeout is valid");
     stream.write_all(request.as_bytes()).expect("the request is sent");
-    let mut answer = [0; 12];
-    let read = stream.read_exact(&mut answer);
-    let status = std::str::from_utf8(&answer[9..]).ok().and_then(|text| text.parse().ok());
+    let mut response = [0; 12];
+    let read = stream.read_exact(&mut response);
+    let status = std::str::from_utf8(&response[9..]).ok().and_then(|text| text.parse().ok());
     // A connection that closes without a response also counts as a rejection.
     read.ok().and(status).unwrap_or(400)
 }
@@ -72,7 +72,7 @@ async fn ambiguous_request_framing_is_rejected_or_normalised() {
     ];
     for rest in refused {
         let (request, before) = (format!("{head}{rest}"), heard.lock().len());
-        let status = tokio::task::spawn_blocking(move || ask(port, &request))
+        let status = tokio::task::spawn_blocking(move || response_status(port, &request))
             .await
             .expect("the client does not panic");
         assert!((400..500).contains(&status), "{rest:?} is answered with {status}");
@@ -86,7 +86,7 @@ async fn ambiguous_request_framing_is_rejected_or_normalised() {
     ];
     for (rest, framing) in made_one {
         let request = format!("{head}{rest}");
-        let status = tokio::task::spawn_blocking(move || ask(port, &request))
+        let status = tokio::task::spawn_blocking(move || response_status(port, &request))
             .await
             .expect("the client does not panic");
         assert_eq!(status, 200, "{rest:?}");
@@ -94,5 +94,5 @@ async fn ambiguous_request_framing_is_rejected_or_normalised() {
         let framings = text.matches("content-length:").count() + text.matches("transfer-encoding:").count();
         assert!(framings == 1 && text.contains(framing), "{rest:?} becomes {text:?}");
     }
-    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
+    shutdown.drain(TEST_TIMEOUT).await.expect("the proxy shuts down in time");
 }

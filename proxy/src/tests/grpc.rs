@@ -13,7 +13,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use wire::{Protocol, TargetHealth};
 
-use super::{PATIENCE, until};
+use super::{TEST_TIMEOUT, until};
 use crate::threads::Threads;
 use crate::tls::server::tests::made;
 use crate::traffic::Traffic;
@@ -101,8 +101,8 @@ async fn grpc_statuses_and_streams_pass_through_the_proxy() {
     let mut client = HealthClient::new(channel);
     let ask = |service: &str| HealthCheckRequest { service: service.to_owned() };
 
-    let answer = client.check(ask("shop")).await.expect("the call succeeds").into_inner();
-    assert_eq!(answer.status(), ServingStatus::Serving);
+    let response = client.check(ask("shop")).await.expect("the call succeeds").into_inner();
+    assert_eq!(response.status(), ServingStatus::Serving);
     // A gRPC error is a response with trailers and no body.
     assert_eq!(client.check(ask("other")).await.expect_err("the service is unknown").code(), Code::NotFound);
     // An open stream survives a change of the routing table.
@@ -118,5 +118,5 @@ async fn grpc_statuses_and_streams_pass_through_the_proxy() {
     );
     drop(stream);
     drop(client);
-    shutdown.drain(PATIENCE).await.expect("all tasks stop before the deadline");
+    shutdown.drain(TEST_TIMEOUT).await.expect("all tasks stop before the deadline");
 }

@@ -19,12 +19,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use super::{GET, GROUP, Server, connect, send, start_with, unchecked, until};
-use crate::http::relay::head::Spelling;
+use crate::http::relay::head::HeaderCase;
 use crate::http::upstream::{Connection, Sender, Spawner};
-use crate::tls::server::Secure;
+use crate::tls::server::ListenerTls;
 use crate::tls::server::tests::made;
-use crate::tls::upstream::Way;
-use crate::transport::timeout::{Pace, Watched};
+use crate::tls::upstream::TargetTransport;
+use crate::transport::timeout::{IdleTimeout, TrackedBody};
 
 /// A TLS server that allows two HTTP/2 streams per connection. It never responds to `/wait`, sends 20 MB for `/large`,
 /// and otherwise echoes the URI.
@@ -36,7 +36,7 @@ fn server() -> Server {
             has_http2: true,
             ..wire::Tls::default()
         };
-        let secure = Secure::new(&settings, &[made("a", &["a.test"])], true, None).unwrap();
+        let secure = ListenerTls::new(&settings, &[made("a", &["a.test"])], true, None).unwrap();
         let service = service_fn(|request: Request<Incoming>| {
             requests.fetch_add(1, Ordering::SeqCst);
             async move {
@@ -99,7 +99,7 @@ async fn an_idle_call_causes_no_pings() {
     const HEADERS: u8 = 1;
     const PING: u8 = 6;
     let (listener, scope) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Shutdown::new());
-    let kind = (wire::Protocol::Grpc, &Way::Plain, false);
+    let kind = (wire::Protocol::Grpc, &TargetTransport::Plain, false);
     let connection =
         Connection::open(listener.local_addr().unwrap(), kind, Sender::Hyper, &scope).await.unwrap();
     let (mut target, _) = listener.accept().await.unwrap();
@@ -108,9 +108,9 @@ async fn an_idle_call_causes_no_pings() {
     tokio::time::pause();
     let hour = Duration::from_secs(3_600);
     let (head, body) =
-        Request::post("http://shop/").body(Watched::none(Pace::new(hour))).unwrap().into_parts();
+        Request::post("http://shop/").body(TrackedBody::empty(IdleTimeout::new(hour))).unwrap().into_parts();
     assert!(
-        timeout(hour, connection.send((head, &Spelling::default()), body)).await.is_err(),
+        timeout(hour, connection.send((head, &HeaderCase::default()), body)).await.is_err(),
         "the call is still open"
     );
     let mut bytes = Vec::new();

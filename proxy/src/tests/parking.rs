@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::net::TcpStream;
 
-use super::{GET, PATIENCE, POST, Server, ok, read, start};
-use crate::limits::QUIET;
+use super::{GET, POST, Server, TEST_TIMEOUT, ok, read, start};
+use crate::limits::PARK_AFTER;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_may_pause_at_any_point_of_a_request() {
@@ -21,16 +21,16 @@ async fn a_client_may_pause_at_any_point_of_a_request() {
         stream.write_all(&said.as_bytes()[GET.len()..cut]).expect("the write succeeds");
         stream
     });
-    tokio::task::spawn_blocking(|| std::thread::park_timeout(QUIET * 2))
+    tokio::task::spawn_blocking(|| std::thread::park_timeout(PARK_AFTER * 2))
         .await
         .expect("the sleep does not panic");
     for (stream, cut) in streams.iter_mut().zip(cuts) {
         for rest in [&said[cut..], POST, GET] {
             stream.write_all(rest.as_bytes()).expect("the write succeeds");
-            let answer = read(stream).expect("the proxy responds");
-            assert!(answer.ends_with(if rest == GET { "\r\n\r\n" } else { "buy!" }), "{cut}: {answer}");
+            let response = read(stream).expect("the proxy responds");
+            assert!(response.ends_with(if rest == GET { "\r\n\r\n" } else { "buy!" }), "{cut}: {response}");
         }
     }
     drop(streams);
-    shutdown.drain(PATIENCE).await.expect("all tasks stop before the deadline");
+    shutdown.drain(TEST_TIMEOUT).await.expect("all tasks stop before the deadline");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use berth_proto::traffic::v1 as wire;
 
-use super::{GET, PATIENCE, POST, Server, connect, ok, read, send, start, start_with, unchecked, until};
+use super::{GET, POST, Server, TEST_TIMEOUT, connect, ok, read, send, start, start_with, unchecked, until};
 
 fn with_timeouts(port: u16, server: &Server, idle_timeout_s: u32, request_timeout_s: u32) -> wire::Table {
     let mut table = unchecked(port, server);
@@ -69,7 +69,7 @@ async fn the_idle_timeout_closes_pooled_connections_and_stalled_downloads() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_request_timeout_applies_only_after_the_upload() {
     let server = Server::start(|_| {
-        park_timeout(PATIENCE);
+        park_timeout(TEST_TIMEOUT);
         None
     });
     let (_traffic, port, _shutdown) = start_with(|port| with_timeouts(port, &server, 300, 1)).await;

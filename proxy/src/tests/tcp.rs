@@ -9,7 +9,7 @@ use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::{KeepAlive, TcpKeepIdle, TcpKeepInterval};
 
 use super::{GET, Server, connect, ok, send, serve, start_with, table, unchecked};
-use crate::limits::UNREACHABLE;
+use crate::limits::UNREACHABLE_TIMEOUT;
 
 fn echo() -> Server {
     Server::raw(|stream, _| {
@@ -32,7 +32,7 @@ fn network(port: u16, server: &Server, idle_timeout_s: u32) -> wire::Table {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_connect_target_may_stop_reading() {
     let server = Server::raw(|mut stream, _| {
-        std::thread::park_timeout(UNREACHABLE + Duration::from_secs(2));
+        std::thread::park_timeout(UNREACHABLE_TIMEOUT + Duration::from_secs(2));
         let mut bytes = Vec::new();
         let _ = stream.read_to_end(&mut bytes).and_then(|_| stream.write_all(&bytes));
     });
@@ -64,7 +64,7 @@ async fn tcp_keepalives_restart_the_idle_timeout() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_connections_hold_no_pipes() {
-    berth_process::files::open_as_many_as_allowed();
+    berth_process::files::raise_open_file_limit();
     let server = echo();
     let (_traffic, port, _shutdown) = start_with(|port| network(port, &server, 60)).await;
     let clients: Vec<_> = (0..100).map(|_| connect(port)).collect();

@@ -3,17 +3,21 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
-use berth_process::tls::{Authority, Certificate, PROXY_NAME};
+use berth_process::tls::{Certificate, CertificateAuthority, PROXY_NAME};
 use berth_proto::traffic::v1 as wire;
 
-use super::{GET, Server, ask, ok, start_with, table};
-use crate::tls::tunnel::Passage;
+use super::{GET, Server, ok, send_all, start_with, table};
+use crate::tls::tunnel::Tunnel;
 
-fn proof(port: u16, authority: &Authority, own: Certificate) -> wire::Passage {
+fn tunnel_settings(
+    port: u16,
+    certificate_authority: &CertificateAuthority,
+    own: Certificate,
+) -> wire::Passage {
     wire::Passage {
         port: port.into(),
         name: PROXY_NAME.to_owned(),
-        authority_pem: authority.certificate_pem.clone(),
+        authority_pem: certificate_authority.certificate_pem.clone(),
         chain_pem: own.certificate_pem,
         private_key_pem: own.key_pem,
     }
@@ -22,7 +26,7 @@ fn proof(port: u16, authority: &Authority, own: Certificate) -> wire::Passage {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tunnel_admits_only_proxies_and_reaches_only_targets() {
     let (server, other) = (Server::start(|_| ok("mine")), Server::start(|_| ok("not yours")));
-    let authority = Authority::generate("a cluster").expect("the CA is generated");
+    let authority = CertificateAuthority::generate("a cluster").expect("the CA is generated");
     let free = || {
         TcpListener::bind("127.0.0.1:0")
             .and_then(|free| free.local_addr())
@@ -30,7 +34,11 @@ async fn the_tunnel_admits_only_proxies_and_reaches_only_targets() {
             .port()
     };
     let (entrance, passed_on) = (free(), free());
-    let own = proof(entrance, &authority, authority.issue_for_proxy().expect("the CA issues a certificate"));
+    let own = tunnel_settings(
+        entrance,
+        &authority,
+        authority.issue_for_proxy().expect("the CA issues a certificate"),
+    );
     let made = |port| {
         let mut table = table(port, &[&server]);
         let listener =
@@ -48,22 +56,23 @@ async fn the_tunnel_admits_only_proxies_and_reaches_only_targets() {
     };
     let (_traffic, port, _shutdown) = start_with(made).await;
     for port in [port, passed_on] {
-        assert!(ask(port, &[GET]).await[0].ends_with("mine"));
+        assert!(send_all(port, &[GET]).await[0].ends_with("mine"));
     }
 
     let enter = async |proof: &wire::Passage, target: SocketAddr| {
-        let passage = Passage::default();
-        passage.set(Some(proof));
-        passage.enter(Ipv4Addr::LOCALHOST, target, Duration::from_secs(1)).await.map(drop)
+        let tunnel = Tunnel::default();
+        tunnel.set(Some(proof));
+        tunnel.connect(Ipv4Addr::LOCALHOST, target, Duration::from_secs(1)).await.map(drop)
     };
     enter(&own, server.address).await.expect("a proxy is admitted");
     enter(&own, other.address).await.expect_err("an address that is not a target is rejected");
-    let controller = proof(entrance, &authority, authority.issue(&[]).expect("the CA issues a certificate"));
+    let controller =
+        tunnel_settings(entrance, &authority, authority.issue(&[]).expect("the CA issues a certificate"));
     enter(&controller, server.address).await.expect_err("a controller's certificate is rejected");
-    let foreign = Authority::generate("another cluster").expect("the CA is generated");
+    let foreign = CertificateAuthority::generate("another cluster").expect("the CA is generated");
     let stranger = wire::Passage {
         authority_pem: authority.certificate_pem.clone(),
-        ..proof(entrance, &foreign, foreign.issue_for_proxy().expect("the CA issues a certificate"))
+        ..tunnel_settings(entrance, &foreign, foreign.issue_for_proxy().expect("the CA issues a certificate"))
     };
     enter(&stranger, server.address).await.expect_err("a certificate from another CA is rejected");
     assert_eq!(other.count(), 0);

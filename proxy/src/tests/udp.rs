@@ -7,7 +7,7 @@ use berth_process::shutdown::Shutdown;
 use berth_proto::traffic::v1 as wire;
 use wire::{Protocol, TargetHealth};
 
-use super::{GROUP, PATIENCE, until};
+use super::{GROUP, TEST_TIMEOUT, until};
 use crate::threads::Threads;
 use crate::traffic::Traffic;
 use crate::transport::socket_store::Sockets;
@@ -56,14 +56,14 @@ fn table(port: u16, targets: &[SocketAddr]) -> wire::Table {
 }
 
 /// Creates a UDP socket that is connected to `asked`, and so receives packets only from that address.
-fn client(asked: SocketAddr) -> UdpSocket {
+fn client(requested: SocketAddr) -> UdpSocket {
     let client = UdpSocket::bind("127.0.0.1:0").expect("a loopback port is free");
-    client.connect(asked).expect("the socket connects");
-    client.set_read_timeout(Some(PATIENCE / 100)).expect("the timeout is not zero");
+    client.connect(requested).expect("the socket connects");
+    client.set_read_timeout(Some(TEST_TIMEOUT / 100)).expect("the timeout is not zero");
     client
 }
 
-fn ask(client: &UdpSocket) -> Option<String> {
+fn query_name(client: &UdpSocket) -> Option<String> {
     let mut buffer = [0; 100];
     client.send(b"who?").ok()?;
     let length = client.recv(&mut buffer).ok()?;
@@ -84,24 +84,30 @@ async fn udp_flows_stick_to_a_target_and_reply_from_the_requested_address() {
     until(are_well).await;
 
     // The host has several addresses, and the client drops replies from any address but this one.
-    let asked = SocketAddr::from(([127, 0, 0, 2], port));
+    let requested = SocketAddr::from(([127, 0, 0, 2], port));
     // Wait for the port to open: until then, all 100 attempts below would be rejected immediately.
-    until(|| ask(&client(asked)).is_some()).await;
+    until(|| query_name(&client(requested)).is_some()).await;
     let client_of = |name: &str| {
-        let find = || Some(client(asked)).filter(|client| ask(client).as_deref() == Some(name));
+        let find = || Some(client(requested)).filter(|client| query_name(client).as_deref() == Some(name));
         (0..100).find_map(|_| find()).expect("each target gets a client")
     };
     let (stays, moves) = (client_of("first"), client_of("second"));
     // From here on every request gets a response, however busy the machine is.
     for client in [&stays, &moves] {
-        client.set_read_timeout(Some(PATIENCE)).expect("the timeout is not zero");
+        client.set_read_timeout(Some(TEST_TIMEOUT)).expect("the timeout is not zero");
     }
     for _ in 0..10 {
-        assert_eq!((ask(&stays).as_deref(), ask(&moves).as_deref()), (Some("first"), Some("second")));
+        assert_eq!(
+            (query_name(&stays).as_deref(), query_name(&moves).as_deref()),
+            (Some("first"), Some("second"))
+        );
     }
     traffic.serve(&table(port, &[first]));
-    assert_eq!((ask(&stays).as_deref(), ask(&moves).as_deref()), (Some("first"), Some("first")));
+    assert_eq!(
+        (query_name(&stays).as_deref(), query_name(&moves).as_deref()),
+        (Some("first"), Some("first"))
+    );
     // The removed target has no flows left, so it disappears from the report.
     until(|| traffic.report().len() == 1).await;
-    shutdown.drain(PATIENCE).await.expect("all tasks stop before the deadline");
+    shutdown.drain(TEST_TIMEOUT).await.expect("all tasks stop before the deadline");
 }

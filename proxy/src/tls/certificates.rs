@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use berth_process::clock::Clock;
-use berth_process::signing_key::certified;
+use berth_process::signing_key::certified_key;
 use berth_proto::traffic::v1 as wire;
 use rustls::SignatureAlgorithm;
 use rustls::crypto::ring::DEFAULT_CIPHER_SUITES;
@@ -99,7 +99,7 @@ impl Certificate {
             arn: given.arn.clone(),
             key_bits: leaf.public_key().parsed().map_or(0, |key| key.key_size()),
             validity: leaf.validity().not_before.timestamp()..=leaf.validity().not_after.timestamp(),
-            certified: Arc::new(certified(chain.clone(), &key).ok()?),
+            certified: Arc::new(certified_key(chain.clone(), &key).ok()?),
         })
     }
 }

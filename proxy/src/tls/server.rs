@@ -14,7 +14,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::warn;
 
-use crate::limits::HANDSHAKE;
+use crate::limits::HANDSHAKE_TIMEOUT;
 use crate::tls::certificates::Certificates;
 
 /// The ALPN identifier of HTTP/2.
@@ -25,16 +25,16 @@ const HTTP10: &[u8] = b"http/1.0";
 /// The TLS state of a listener. It is expensive to build and holds resumable sessions, so it is reused across routing
 /// table updates.
 #[derive(Debug)]
-pub(crate) struct Secure {
-    told: (wire::Tls, Vec<wire::Certificate>),
-    speaks_http: bool,
+pub(crate) struct ListenerTls {
+    settings: (wire::Tls, Vec<wire::Certificate>),
+    is_http: bool,
     config: Arc<ServerConfig>,
     certificates: Arc<Certificates>,
 }
 
-// === impl Secure ===
+// === impl ListenerTls ===
 
-impl Secure {
+impl ListenerTls {
     /// Completes the handshake. Also returns the ARN of the certificate that was served.
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<(TlsStream<TcpStream>, &str)> {
         let handshake = async {
@@ -42,7 +42,7 @@ impl Secure {
             let arn = self.certificates.for_client(&started.client_hello()).arn.as_str();
             Ok((started.into_stream(Arc::clone(&self.config)).await?, arn))
         };
-        timeout(HANDSHAKE, Box::pin(handshake)).await?
+        timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake)).await?
     }
 
     /// Builds the TLS state from a listener's settings, or reuses `before` if they are unchanged. Returns `None` if no
@@ -50,13 +50,13 @@ impl Secure {
     pub(crate) fn new(
         told: &wire::Tls,
         all: &[wire::Certificate],
-        speaks_http: bool,
+        is_http: bool,
         before: Option<&Arc<Self>>,
     ) -> Option<Arc<Self>> {
         let named = told.certificates.iter().filter_map(|arn| all.iter().find(|one| one.arn == *arn));
         let certificates: Vec<wire::Certificate> = named.cloned().collect();
         let is_same = |before: &&Arc<Self>| {
-            before.speaks_http == speaks_http && before.told.0 == *told && before.told.1 == certificates
+            before.is_http == is_http && before.settings.0 == *told && before.settings.1 == certificates
         };
         if let Some(same) = before.filter(is_same) {
             return Some(Arc::clone(same));
@@ -75,7 +75,7 @@ impl Secure {
             .with_cert_resolver(Arc::clone(&resolver) as Arc<dyn ResolvesServerCert>);
         // Only HTTP listeners offer HTTP in ALPN. On other listeners, the offer would reject every client whose
         // protocol is not in the list.
-        if speaks_http {
+        if is_http {
             let spoken = [HTTP2, HTTP1, HTTP10].into_iter().skip(usize::from(!told.has_http2));
             config.alpn_protocols = spoken.map(<[u8]>::to_vec).collect();
         } else {
@@ -85,8 +85,8 @@ impl Secure {
             config.ticketer = ticketer;
         }
         Some(Arc::new(Self {
-            told: (told.clone(), certificates),
-            speaks_http,
+            settings: (told.clone(), certificates),
+            is_http,
             config: Arc::new(config),
             certificates: resolver,
         }))
@@ -115,22 +115,22 @@ pub(crate) mod tests {
     #[test]
     fn tls_state_is_reused_while_the_settings_are_unchanged() {
         let certificate = made("a", &["a.example"]);
-        let told = wire::Tls { certificates: vec!["a".into()], has_tls13: true, ..wire::Tls::default() };
-        let first = Secure::new(&told, std::slice::from_ref(&certificate), true, None)
+        let reported = wire::Tls { certificates: vec!["a".into()], has_tls13: true, ..wire::Tls::default() };
+        let first = ListenerTls::new(&reported, std::slice::from_ref(&certificate), true, None)
             .expect("the certificate is usable");
-        let other = Secure::new(&told, std::slice::from_ref(&certificate), false, Some(&first));
+        let other = ListenerTls::new(&reported, std::slice::from_ref(&certificate), false, Some(&first));
         assert!(
             other.expect("the certificate is usable").config.alpn_protocols.is_empty(),
             "any protocol may be spoken"
         );
-        let second =
-            Secure::new(&told, &[certificate], true, Some(&first)).expect("the certificate is usable");
+        let second = ListenerTls::new(&reported, &[certificate], true, Some(&first))
+            .expect("the certificate is usable");
         assert!(Arc::ptr_eq(&first, &second));
-        let other = Secure::new(&told, &[made("a", &["a.example"])], true, Some(&first))
+        let other = ListenerTls::new(&reported, &[made("a", &["a.example"])], true, Some(&first))
             .expect("the certificate is usable");
         assert!(!Arc::ptr_eq(&first, &other));
         assert!(
-            Secure::new(&told, &[], true, Some(&first)).is_none(),
+            ListenerTls::new(&reported, &[], true, Some(&first)).is_none(),
             "nothing is said in the clear instead"
         );
     }

@@ -29,11 +29,11 @@ use crate::transport::socket::Socket;
 /// This proxy's end of the mTLS tunnel, with the credentials from the latest routing table. Clones share the
 /// credentials.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Passage(Arc<RwLock<Option<Keys>>>);
+pub(crate) struct Tunnel(Arc<RwLock<Option<Keys>>>);
 
 #[derive(Clone, Debug)]
 struct Keys {
-    told: wire::Passage,
+    settings: wire::Passage,
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
 }
@@ -43,39 +43,41 @@ const NAME_BYTES: u64 = 32;
 
 // === impl Passage ===
 
-impl Passage {
+impl Tunnel {
     /// Updates the tunnel credentials from a routing table. Open connections are not affected.
-    pub(crate) fn set(&self, told: Option<&wire::Passage>) {
+    pub(crate) fn set(&self, reported: Option<&wire::Passage>) {
         let mut keys = self.0.write();
-        if keys.as_ref().map(|keys| &keys.told) == told {
+        if keys.as_ref().map(|keys| &keys.settings) == reported {
             return;
         }
-        *keys = told.and_then(|told| {
-            Keys::new(told).inspect_err(|error| warn!(%error, "cannot configure mTLS between proxies")).ok()
+        *keys = reported.and_then(|reported| {
+            Keys::new(reported)
+                .inspect_err(|error| warn!(%error, "cannot configure mTLS between proxies"))
+                .ok()
         });
     }
 
     /// Connects to `target` through an mTLS tunnel to the proxy on `host`.
-    pub(crate) async fn enter(
+    pub(crate) async fn connect(
         &self,
         host: Ipv4Addr,
         target: SocketAddr,
         patience: Duration,
     ) -> io::Result<TlsStream<Socket>> {
         let keys = self.0.read().clone().ok_or_else(|| io::Error::other("this proxy has no certificate"))?;
-        let port = u16::try_from(keys.told.port).map_err(io::Error::other)?;
+        let port = u16::try_from(keys.settings.port).map_err(io::Error::other)?;
         let stream = timeout(patience, TcpStream::connect((host, port))).await??;
         stream.set_nodelay(true)?;
-        let stream = Socket::new(stream, Some(limits::UNREACHABLE))?;
-        let name = ServerName::try_from(keys.told.name).map_err(io::Error::other)?;
-        let asked = async {
+        let stream = Socket::new(stream, Some(limits::UNREACHABLE_TIMEOUT))?;
+        let name = ServerName::try_from(keys.settings.name).map_err(io::Error::other)?;
+        let requested = async {
             let mut stream = TlsConnector::from(keys.client).connect(name, stream).await?;
             stream.write_all(format!("{target}\n").as_bytes()).await?;
             stream.flush().await?;
             stream.read_u8().await?;
             Ok(stream)
         };
-        timeout(limits::HANDSHAKE, asked).await?
+        timeout(limits::HANDSHAKE_TIMEOUT, requested).await?
     }
 
     /// Accepts a tunnel from another proxy. Returns it with the address of the target that the other proxy requests.
@@ -84,17 +86,17 @@ impl Passage {
         stream: TcpStream,
     ) -> io::Result<(server::TlsStream<Socket>, SocketAddr)> {
         let keys = self.0.read().clone().ok_or_else(|| io::Error::other("this proxy has no certificate"))?;
-        let stream = Socket::new(stream, Some(limits::UNREACHABLE))?;
+        let stream = Socket::new(stream, Some(limits::UNREACHABLE_TIMEOUT))?;
         let accepted = async {
             let mut stream = TlsAcceptor::from(keys.server).accept(stream).await?;
-            let target = named(&mut stream).await?;
+            let target = read_target_address(&mut stream).await?;
             Ok::<_, io::Error>((stream, target))
         };
-        timeout(limits::HANDSHAKE, accepted).await?
+        timeout(limits::HANDSHAKE_TIMEOUT, accepted).await?
     }
 }
 
-async fn named(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<SocketAddr> {
+async fn read_target_address(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<SocketAddr> {
     let mut line = String::new();
     let mut rest = stream.take(NAME_BYTES);
     // Read byte by byte, because the bytes after the newline belong to the target.
@@ -126,6 +128,6 @@ impl Keys {
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(members)
             .with_single_cert(chain, key()?)?;
-        Ok(Self { told: told.clone(), client: Arc::new(client), server: Arc::new(server) })
+        Ok(Self { settings: told.clone(), client: Arc::new(client), server: Arc::new(server) })
     }
 }

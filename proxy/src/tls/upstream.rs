@@ -14,32 +14,32 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::limits::HANDSHAKE;
+use crate::limits::HANDSHAKE_TIMEOUT;
 use crate::tls::server::HTTP2;
-use crate::tls::tunnel::Passage;
+use crate::tls::tunnel::Tunnel;
 use crate::transport::protocol::is_http2;
 
 /// How the proxy connects to a target.
 #[derive(Clone, Debug)]
-pub(crate) enum Way {
+pub(crate) enum TargetTransport {
     /// Directly, in plaintext.
     Plain,
     /// The proxy connects to the target directly, over TLS.
-    Secure,
+    Tls,
     /// The target is reached through an mTLS tunnel to the proxy on its host.
-    ByHost(Passage, Ipv4Addr),
+    Tunnel(Tunnel, Ipv4Addr),
 }
 
 /// A verifier that accepts any server certificate.
 #[derive(Debug)]
-struct Anybody(Vec<SignatureScheme>);
+struct AcceptAnyCertificate(Vec<SignatureScheme>);
 
 /// The TLS client configurations: the first for HTTP/2 targets, the second for all other targets.
 static CONFIGS: LazyLock<[Arc<ClientConfig>; 2]> = LazyLock::new(|| [config(&[HTTP2]), config(&[])]);
 
 fn config(spoken: &[&[u8]]) -> Arc<ClientConfig> {
     let provider = default_provider();
-    let mut anybody = Anybody(provider.signature_verification_algorithms.supported_schemes());
+    let mut anybody = AcceptAnyCertificate(provider.signature_verification_algorithms.supported_schemes());
     anybody.0.push(SignatureScheme::ECDSA_NISTP521_SHA512);
     let builder =
         ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
@@ -50,7 +50,7 @@ fn config(spoken: &[&[u8]]) -> Arc<ClientConfig> {
 }
 
 /// Performs the TLS handshake on a connection to a target.
-pub(crate) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn connect_tls<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     address: SocketAddr,
     protocol: Protocol,
@@ -58,24 +58,24 @@ pub(crate) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
     let name = ServerName::IpAddress(address.ip().into());
     let [http2, others] = &*CONFIGS;
     let config = if is_http2(protocol) { http2 } else { others };
-    timeout(HANDSHAKE, TlsConnector::from(Arc::clone(config)).connect(name, stream)).await?
+    timeout(HANDSHAKE_TIMEOUT, TlsConnector::from(Arc::clone(config)).connect(name, stream)).await?
 }
 
-// === impl Way ===
+// === impl TargetTransport ===
 
-impl Way {
+impl TargetTransport {
     /// Returns the host whose proxy tunnels to the target, or `None` for a direct connection.
     pub(crate) fn host(&self) -> Option<Ipv4Addr> {
         match self {
-            Self::ByHost(_, host) => Some(*host),
-            Self::Plain | Self::Secure => None,
+            Self::Tunnel(_, host) => Some(*host),
+            Self::Plain | Self::Tls => None,
         }
     }
 }
 
-// === impl Anybody ===
+// === impl AcceptAnyCertificate ===
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

@@ -11,42 +11,47 @@ use berth_proto::traffic::v1 as wire;
 
 use super::Traffic;
 use crate::balancing::group::Group;
-use crate::balancing::routes::{Parts, Place, Routes};
+use crate::balancing::routes::{ListenSocket, Parts, Routes};
 use crate::balancing::signal::Signal;
 use crate::balancing::target::Target;
 use crate::health::check::{self, Start};
 use crate::http::cookie;
-use crate::tls::upstream::Way;
+use crate::tls::upstream::TargetTransport;
 use crate::traffic::assignment::Assignment;
 
 // === impl Traffic ===
 
 impl Traffic {
     /// Replaces the routes and the target groups. Returns the addresses that need a listener.
-    pub(crate) fn set_routes(&self, parts: &Parts<'_>) -> BTreeSet<Place> {
+    pub(crate) fn set_routes(&self, parts: &Parts<'_>) -> BTreeSet<ListenSocket> {
         let (before, settings) = (self.routes(), parts.settings);
-        self.0.passage.set(settings.passage.as_ref());
+        self.0.tunnel.set(settings.passage.as_ref());
         let is_same_place = before.zone == settings.zone && before.cookie_key == settings.cookie_key;
         let (mut groups, mut removed) = (BTreeMap::new(), Vec::new());
-        for told in &parts.groups {
-            let old = before.groups.get(&told.arn);
-            let same = old.filter(|old| is_same_place && old.is(told)).cloned();
+        for reported in &parts.groups {
+            let old = before.groups.get(&reported.arn);
+            let same = old.filter(|old| is_same_place && old.has_config(reported)).cloned();
             let group = same.unwrap_or_else(|| {
-                let fresh = || Arc::new(Signal::new(&told.arn, Arc::clone(&self.0.news)));
+                let fresh = || Arc::new(Signal::new(&reported.arn, Arc::clone(&self.0.changed_groups)));
                 let signal = old.map_or_else(fresh, |old| Arc::clone(&old.signal));
-                let cookie = cookie::text(&settings.cookie_key, &[&told.arn]);
-                let group = Group::new(told, cookie, signal, old.map(AsRef::as_ref));
+                let cookie = cookie::text(&settings.cookie_key, &[&reported.arn]);
+                let group = Group::new(reported, cookie, signal, old.map(AsRef::as_ref));
                 let previous = old.map(|old| old.targets()).unwrap_or_default();
-                removed.extend(self.fill(&group, told, &previous, (&settings.zone, &settings.cookie_key)));
+                removed.extend(self.set_targets(
+                    &group,
+                    reported,
+                    &previous,
+                    (&settings.zone, &settings.cookie_key),
+                ));
                 Arc::new(group)
             });
-            groups.insert(told.arn.clone(), group);
+            groups.insert(reported.arn.clone(), group);
         }
         for (_, gone) in before.groups.iter().filter(|(arn, _)| !groups.contains_key(*arn)) {
             removed.extend(gone.targets().iter().cloned());
         }
         let routes = Routes::new(parts, groups, &before);
-        let wanted = routes.places();
+        let wanted = routes.listen_sockets();
         self.replace(removed, || *self.0.routes.write() = Arc::new(routes));
         wanted
     }
@@ -64,12 +69,13 @@ impl Traffic {
     /// settings have changed.
     pub(crate) fn serve_targets(&self, changed: &[Arc<wire::TargetGroup>]) -> bool {
         let routes = self.routes();
-        let find = |told: &Arc<wire::TargetGroup>| {
-            routes.groups.get(&told.arn).filter(|it| it.has_settings_of(told))
+        let find = |reported: &Arc<wire::TargetGroup>| {
+            routes.groups.get(&reported.arn).filter(|it| it.has_settings_of(reported))
         };
         let Some(groups) = changed.iter().map(find).collect::<Option<Vec<_>>>() else { return false };
-        for (group, told) in groups.into_iter().zip(changed) {
-            let removed = self.fill(group, told, &group.targets(), (&routes.zone, &routes.cookie_key));
+        for (group, reported) in groups.into_iter().zip(changed) {
+            let removed =
+                self.set_targets(group, reported, &group.targets(), (&routes.zone, &routes.cookie_key));
             self.replace(removed, || ());
         }
         true
@@ -77,31 +83,31 @@ impl Traffic {
 
     /// Starts or stops local health checks of a target group whose checks are assigned to other proxies.
     pub(crate) fn check_unassigned(&self, group: &Group, is_checked: bool) {
-        if group.told().is_checked_elsewhere {
-            group.targets().iter().for_each(|target| self.assign(target, is_checked, true));
+        if group.config().is_checked_elsewhere {
+            group.targets().iter().for_each(|target| self.assign_checks(target, is_checked, true));
         }
     }
 
     /// Sets the targets of a group. Returns the targets in `previous` that were removed or replaced.
-    fn fill(
+    fn set_targets(
         &self,
         group: &Group,
-        told: &Arc<wire::TargetGroup>,
+        reported: &Arc<wire::TargetGroup>,
         previous: &[Arc<Target>],
         (zone, cookie_key): (&str, &[u8]),
     ) -> Vec<Arc<Target>> {
         let mut known: BTreeMap<SocketAddr, &Arc<Target>> =
             previous.iter().map(|it| (it.address, it)).collect();
-        let check = told.health_check.clone().unwrap_or_default();
-        let not_healthy: BTreeSet<&String> = told.not_healthy.iter().collect();
+        let check = reported.health_check.clone().unwrap_or_default();
+        let not_healthy: BTreeSet<&String> = reported.not_healthy.iter().collect();
         let (mut targets, mut seen) = (Vec::new(), BTreeSet::new());
-        for text in &told.targets {
+        for text in &reported.targets {
             let Some(address) = text.parse::<SocketAddr>().ok().filter(|it| seen.insert(*it)) else {
                 continue;
             };
-            let host = told.hosts.get(text).and_then(|host| host.parse().ok());
+            let host = reported.hosts.get(text).and_then(|host| host.parse().ok());
             let old = known.get(&address).copied();
-            let same = old.filter(|old| old.check == check && old.way.host() == host);
+            let same = old.filter(|old| old.check == check && old.transport.host() == host);
             let target = match same {
                 Some(same) => {
                     known.remove(&address);
@@ -109,40 +115,40 @@ impl Traffic {
                 }
                 None => {
                     let way = match host {
-                        Some(host) => Way::ByHost(self.0.passage.clone(), host),
-                        None if told.is_secure => Way::Secure,
-                        None => Way::Plain,
+                        Some(host) => TargetTransport::Tunnel(self.0.tunnel.clone(), host),
+                        None if reported.is_secure => TargetTransport::Tls,
+                        None => TargetTransport::Plain,
                     };
-                    self.begin(group, (&told.arn, address), (check.clone(), way), cookie_key)
+                    self.start_target(group, (&reported.arn, address), (check.clone(), way), cookie_key)
                 }
             };
-            target.expects_proxy_header.store(told.tells_client, Ordering::Relaxed);
-            target.set_verdict(told.has_verdicts && !not_healthy.contains(text));
+            target.expects_proxy_header.store(reported.tells_client, Ordering::Relaxed);
+            target.set_verdict(reported.has_verdicts && !not_healthy.contains(text));
             // If the health check settings have just changed, the target health that the controller reports comes from
             // the old check, so it is not trusted.
-            self.assign(&target, !told.is_checked_elsewhere, old.is_none() || same.is_some());
+            self.assign_checks(&target, !reported.is_checked_elsewhere, old.is_none() || same.is_some());
             targets.push(target);
         }
-        group.set_targets(targets, Arc::clone(told), zone);
+        group.set_targets(targets, Arc::clone(reported), zone);
         known.into_values().cloned().collect()
     }
 
     /// Publishes a routing change, and then drains the targets that it removes. A request that picks a removed target
     /// reads the routing table again.
     fn replace(&self, removed: Vec<Arc<Target>>, publish: impl FnOnce()) {
-        let mut leaving = self.0.leaving.lock();
+        let mut leaving = self.0.draining.lock();
         publish();
         for target in removed {
-            target.leave();
+            target.start_draining();
             leaving.push(target);
         }
     }
 
-    fn begin(
+    fn start_target(
         &self,
         group: &Group,
         (arn, address): (&str, SocketAddr),
-        check: (wire::HealthCheck, Way),
+        check: (wire::HealthCheck, TargetTransport),
         key: &[u8],
     ) -> Arc<Target> {
         let (scope, signal) = (self.0.shutdown.child(), Arc::clone(&group.signal));
@@ -158,7 +164,7 @@ impl Traffic {
     }
 
     /// Starts or stops the health checks of a target.
-    fn assign(&self, target: &Arc<Target>, is_checked: bool, trusts_verdict: bool) {
+    fn assign_checks(&self, target: &Arc<Target>, is_checked: bool, trusts_verdict: bool) {
         let Some(token) = target.set_checked(is_checked) else { return };
         let phase =
             crate::millis(u32::try_from(self.0.entropy.below(target.check.interval_ms.into())).unwrap_or(0));

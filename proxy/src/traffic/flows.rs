@@ -8,16 +8,16 @@ use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 
-use crate::balancing::target::{Busy, Target};
+use crate::balancing::target::{InFlight, Target};
 use crate::limits;
-use crate::transport::timeout::Pace;
+use crate::transport::timeout::IdleTimeout;
 
 /// A client's address, and the local IP address that it sends to.
-pub(crate) type Ends = (SocketAddrV4, Ipv4Addr);
+pub(crate) type Endpoints = (SocketAddrV4, Ipv4Addr);
 
 /// The active UDP flows, keyed by listener port and endpoints. The least recently used flow is evicted first.
 #[derive(Debug)]
-pub(crate) struct Flows(Mutex<LruCache<(u16, Ends), Kept>>);
+pub(crate) struct Flows(Mutex<LruCache<(u16, Endpoints), Kept>>);
 
 #[derive(Debug)]
 struct Kept {
@@ -29,23 +29,23 @@ struct Kept {
 /// A UDP flow between one client and its target.
 #[derive(Debug)]
 pub(crate) struct Flow {
-    pub(crate) ends: Ends,
-    pub(crate) busy: Busy,
+    pub(crate) endpoints: Endpoints,
+    pub(crate) in_flight: InFlight,
     /// The socket that is connected to the target.
     pub(crate) socket: UdpSocket,
-    pub(crate) pace: Pace,
+    pub(crate) timeout: IdleTimeout,
 }
 
 // === impl Flows ===
 
 impl Flows {
-    pub(crate) fn find(&self, port: u16, ends: Ends) -> Option<Arc<Flow>> {
-        self.0.lock().get(&(port, ends))?.flow.upgrade()
+    pub(crate) fn find(&self, port: u16, endpoints: Endpoints) -> Option<Arc<Flow>> {
+        self.0.lock().get(&(port, endpoints))?.flow.upgrade()
     }
 
     /// Adds a flow. `end` is dropped when the flow is evicted or replaced.
     pub(crate) fn insert(&self, port: u16, flow: &Arc<Flow>, end: oneshot::Sender<()>) {
-        self.0.lock().put((port, flow.ends), Kept { flow: Arc::downgrade(flow), _end: end });
+        self.0.lock().put((port, flow.endpoints), Kept { flow: Arc::downgrade(flow), _end: end });
     }
 }
 
@@ -59,6 +59,6 @@ impl Default for Flows {
 
 impl Flow {
     pub(crate) fn target(&self) -> &Target {
-        self.busy.target()
+        self.in_flight.target()
     }
 }

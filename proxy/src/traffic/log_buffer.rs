@@ -10,14 +10,14 @@ use crate::limits;
 
 /// The buffer of undelivered access log lines, by load balancer ARN.
 #[derive(Debug, Default)]
-pub(crate) struct Lines {
-    waiting: Mutex<Waiting>,
+pub(crate) struct AccessLogBuffer {
+    pending: Mutex<PendingLines>,
     /// The number of lines that were dropped because the buffer was full.
-    pub(crate) lost: AtomicU64,
+    pub(crate) dropped: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct PendingLines {
     lines: BTreeMap<String, VecDeque<AccessLogLine>>,
     bytes: usize,
     written: u64,
@@ -25,15 +25,15 @@ struct Waiting {
     last_taken: String,
 }
 
-// === impl Lines ===
+// === impl AccessLogBuffer ===
 
-impl Lines {
+impl AccessLogBuffer {
     /// Buffers a line. If the buffer is full, the load balancer with the most lines loses its newest. Dropped lines are
     /// counted, and the count is logged later.
     pub(crate) fn write(&self, balancer: &str, at_ms: i64, text: String) {
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.pending.lock();
         while waiting.bytes + text.len() > limits::ACCESS_LOG_BYTES {
-            self.lost.fetch_add(1, Ordering::Relaxed);
+            self.dropped.fetch_add(1, Ordering::Relaxed);
             let own = waiting.lines.get(balancer).map_or(0, VecDeque::len);
             let longest = waiting.lines.values_mut().max_by_key(|lines| lines.len());
             let dropped = longest.filter(|lines| lines.len() > own + 1).and_then(VecDeque::pop_back);
@@ -52,7 +52,7 @@ impl Lines {
     /// Removes and returns a batch of lines of one load balancer. Load balancers take turns, so that one with many lines,
     /// or whose lines cannot be stored, does not hold up the others.
     pub(crate) fn take(&self) -> Option<(String, Vec<AccessLogLine>)> {
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.pending.lock();
         let next = waiting.lines.keys().find(|balancer| **balancer > waiting.last_taken);
         let balancer = next.or_else(|| waiting.lines.keys().next())?.clone();
         let lines = waiting.lines.get_mut(&balancer)?;
@@ -74,14 +74,14 @@ impl Lines {
 
     /// Returns undelivered lines to the front of the buffer.
     pub(crate) fn put_back(&self, balancer: String, lines: Vec<AccessLogLine>) {
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.pending.lock();
         waiting.bytes += lines.iter().map(|line| line.text.len()).sum::<usize>();
         let all = waiting.lines.entry(balancer).or_default();
         lines.into_iter().rev().for_each(|line| all.push_front(line));
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.lock().lines.is_empty()
+        self.pending.lock().lines.is_empty()
     }
 }
 
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn lines_stay_in_order_and_the_buffer_is_bounded() {
-        let lines = Lines::default();
+        let lines = AccessLogBuffer::default();
         for text in ["1", "2", "3"] {
             lines.write("b", 7, text.to_owned());
         }
@@ -99,7 +99,7 @@ mod tests {
         assert_eq!((taken.len(), lines.is_empty()), (3, true));
         lines.write("b", 8, "4".to_owned());
         lines.put_back(balancer, taken);
-        let texts = |lines: &Lines| {
+        let texts = |lines: &AccessLogBuffer| {
             let taken = lines.take().map(|(_, lines)| lines).unwrap_or_default();
             taken.into_iter().map(|line| (line.order, line.text)).collect::<Vec<_>>()
         };
@@ -107,16 +107,16 @@ mod tests {
         assert_eq!(texts(&lines), expected);
         let long = "x".repeat(limits::ACCESS_LOG_BYTES / 4);
         (0..6).for_each(|_| lines.write("b", 9, long.clone()));
-        assert_eq!((lines.lost.load(Ordering::Relaxed), texts(&lines).len()), (2, 1));
+        assert_eq!((lines.dropped.load(Ordering::Relaxed), texts(&lines).len()), (2, 1));
     }
 
     #[test]
     fn a_busy_load_balancer_takes_neither_all_of_the_buffer_nor_every_turn() {
-        let (lines, long) = (Lines::default(), "x".repeat(limits::ACCESS_LOG_BYTES / 4));
+        let (lines, long) = (AccessLogBuffer::default(), "x".repeat(limits::ACCESS_LOG_BYTES / 4));
         (0..4).for_each(|_| lines.write("busy", 7, long.clone()));
         lines.write("quiet", 7, "1".to_owned());
         let turns: Vec<String> = std::iter::from_fn(|| lines.take()).map(|(balancer, _)| balancer).collect();
         assert_eq!(turns, ["busy", "quiet", "busy", "busy"]);
-        assert_eq!(lines.lost.load(Ordering::Relaxed), 1);
+        assert_eq!(lines.dropped.load(Ordering::Relaxed), 1);
     }
 }

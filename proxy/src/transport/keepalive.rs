@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::transport::socket::Statistics;
-use crate::transport::timeout::Pace;
+use crate::transport::timeout::IdleTimeout;
 
 /// The kind of traffic that restarts the idle timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,8 +24,8 @@ pub(crate) enum Activity {
 
 /// The idle timer of a relayed TCP connection.
 #[derive(Debug)]
-pub(crate) struct Idle {
-    pub(crate) pace: Pace,
+pub(crate) struct IdleTimer {
+    pub(crate) timeout: IdleTimeout,
     activity: Activity,
     interval: Duration,
     timer: Pin<Box<Sleep>>,
@@ -36,13 +36,13 @@ pub(crate) struct Idle {
 /// sampling interval.
 const SAMPLES: u32 = 16;
 
-// === impl Idle ===
+// === impl IdleTimer ===
 
-impl Idle {
+impl IdleTimer {
     pub(crate) fn new(timeout: Duration, activity: Activity) -> Self {
         let interval = timeout / SAMPLES;
         Self {
-            pace: Pace::new(timeout),
+            timeout: IdleTimeout::new(timeout),
             activity,
             interval,
             timer: Box::pin(sleep(interval)),
@@ -58,10 +58,10 @@ impl Idle {
                 let segments =
                     sockets.map(|socket| Statistics::of(socket).map_or(0, |it| it.segments_received));
                 if std::mem::replace(&mut self.segments, segments) != segments {
-                    self.pace.note();
+                    self.timeout.record_activity();
                 }
             }
-            let (now, until) = (Instant::now(), self.pace.until());
+            let (now, until) = (Instant::now(), self.timeout.deadline());
             if until <= now {
                 return Poll::Ready(());
             }

@@ -11,7 +11,7 @@ pub(crate) const LOCAL: &[u8; 16] = b"\r\n\r\n\0\r\nQUIT\n\x20\x00\x00\x00";
 const PROXY: &[u8; 16] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c";
 
 /// Builds the PROXY protocol header for a connection from `peer` to `own`. An IPv6 address is sent as 0.0.0.0.
-pub(crate) fn announcement(peer: SocketAddr, own: SocketAddr) -> Vec<u8> {
+pub(crate) fn proxy_header(peer: SocketAddr, own: SocketAddr) -> Vec<u8> {
     let octets = |address: SocketAddr| match address.ip().to_canonical() {
         IpAddr::V4(address) => address.octets(),
         IpAddr::V6(_) => [0; 4],
@@ -29,7 +29,7 @@ mod tests {
     #[test]
     fn the_header_carries_both_addresses_and_ports() {
         let address = |text: &str| text.parse().expect("the address is valid");
-        let text = announcement(address("192.0.2.1:258"), address("10.0.0.1:80"));
+        let text = proxy_header(address("192.0.2.1:258"), address("10.0.0.1:80"));
         assert_eq!(text[..12], *b"\r\n\r\n\0\r\nQUIT\n");
         assert_eq!(text[12..], [0x21, 0x11, 0, 12, 192, 0, 2, 1, 10, 0, 0, 1, 1, 2, 0, 80]);
     }

@@ -28,7 +28,7 @@ pub(crate) struct Socket {
 }
 
 /// One end of a TCP connection, with or without TLS.
-pub(crate) trait End: AsyncRead + AsyncWrite + Unpin + Send + 'static {
+pub(crate) trait HasSocket: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     /// Returns the underlying TCP socket.
     fn socket(&self) -> &TcpStream;
 }
@@ -160,27 +160,27 @@ impl AsyncWrite for Socket {
     }
 }
 
-// === impl End ===
+// === impl HasSocket ===
 
-impl End for TcpStream {
+impl HasSocket for TcpStream {
     fn socket(&self) -> &TcpStream {
         self
     }
 }
 
-impl End for Socket {
+impl HasSocket for Socket {
     fn socket(&self) -> &TcpStream {
         &self.stream
     }
 }
 
-impl<E: End> End for tokio_rustls::client::TlsStream<E> {
+impl<E: HasSocket> HasSocket for tokio_rustls::client::TlsStream<E> {
     fn socket(&self) -> &TcpStream {
         self.get_ref().0.socket()
     }
 }
 
-impl<E: End> End for tokio_rustls::server::TlsStream<E> {
+impl<E: HasSocket> HasSocket for tokio_rustls::server::TlsStream<E> {
     fn socket(&self) -> &TcpStream {
         self.get_ref().0.socket()
     }

@@ -22,7 +22,7 @@ pub struct Sockets {
     /// The listeners inherited from the previous process, by address.
     inherited: Mutex<BTreeMap<SocketAddrV4, TcpListener>>,
     /// The connection to systemd's notification socket. `None` if systemd is not available.
-    keeper: Option<UnixDatagram>,
+    systemd: Option<UnixDatagram>,
 }
 
 // === impl Sockets ===
@@ -38,7 +38,7 @@ impl Sockets {
             net::SocketAddr::V6(_) => None,
         });
         let inherited = Mutex::new(placed.collect());
-        let keeper = std::env::var_os("NOTIFY_SOCKET").and_then(|name| {
+        let systemd = std::env::var_os("NOTIFY_SOCKET").and_then(|name| {
             let connected = connect(&name);
             connected
                 .inspect_err(
@@ -46,12 +46,12 @@ impl Sockets {
                 )
                 .ok()
         });
-        Self { inherited, keeper }
+        Self { inherited, systemd }
     }
 
     /// Whether systemd holds the listeners open while the proxy restarts.
-    pub(crate) fn are_kept(&self) -> bool {
-        self.keeper.is_some()
+    pub(crate) fn are_stored(&self) -> bool {
+        self.systemd.is_some()
     }
 
     /// Takes the inherited listener for this address, if there is one.
@@ -63,22 +63,22 @@ impl Sockets {
     /// served.
     pub(crate) fn retain(&self, wanted: impl Fn(SocketAddrV4) -> bool) {
         for (at, _) in self.inherited.lock().extract_if(.., |at, _| !wanted(*at)) {
-            self.forget(at);
+            self.remove(at);
         }
     }
 
     /// Adds a listener to systemd's file descriptor store.
-    pub(crate) fn keep(&self, at: SocketAddrV4, listener: &impl AsFd) {
-        self.tell(&format!("FDSTORE=1\nFDNAME={}", name(at)), &[listener.as_fd()]);
+    pub(crate) fn store(&self, at: SocketAddrV4, listener: &impl AsFd) {
+        self.notify(&format!("FDSTORE=1\nFDNAME={}", name(at)), &[listener.as_fd()]);
     }
 
     /// Removes the listener for this address from systemd's file descriptor store.
-    pub(crate) fn forget(&self, at: SocketAddrV4) {
-        self.tell(&format!("FDSTOREREMOVE=1\nFDNAME={}", name(at)), &[]);
+    pub(crate) fn remove(&self, at: SocketAddrV4) {
+        self.notify(&format!("FDSTOREREMOVE=1\nFDNAME={}", name(at)), &[]);
     }
 
-    fn tell(&self, text: &str, sockets: &[BorrowedFd<'_>]) {
-        let Some(keeper) = &self.keeper else { return };
+    fn notify(&self, text: &str, sockets: &[BorrowedFd<'_>]) {
+        let Some(keeper) = &self.systemd else { return };
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         if !sockets.is_empty() {

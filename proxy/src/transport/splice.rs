@@ -13,7 +13,7 @@ use tokio::io::{AsyncWrite as _, Interest};
 
 use crate::limits::{PIPE_BYTES, SPARE_PIPES};
 use crate::transport::socket::Socket;
-use crate::transport::timeout::Pace;
+use crate::transport::timeout::IdleTimeout;
 
 /// The state of copying one direction of a connection.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ impl Direction {
         context: &mut Context<'_>,
         from: &Socket,
         to: &mut Socket,
-        pace: &Pace,
+        idle_timeout: &IdleTimeout,
     ) -> Poll<io::Result<()>> {
         to.check_peer(context)?;
         while !self.is_finished {
@@ -60,7 +60,7 @@ impl Direction {
                     ready!(Pin::new(&mut *to).poll_shutdown(context))?;
                     self.is_finished = true;
                 }
-                Ok(_) => pace.note(),
+                Ok(_) => idle_timeout.record_activity(),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Poll::Ready(Err(error)),
             }

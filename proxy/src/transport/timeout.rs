@@ -12,49 +12,49 @@ use tokio::time::{Instant, sleep_until};
 
 /// An idle timeout that tracks the time of the last activity. Clones share that time.
 #[derive(Clone, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct IdleTimeout {
     began: Instant,
     last_ms: Arc<AtomicU64>,
-    patience: Duration,
+    idle_timeout: Duration,
     /// The response timeout, and its start: the time at which the request was fully sent.
     response: Option<(Duration, Arc<OnceLock<Instant>>)>,
 }
 
 /// The body of a client's request.
 #[derive(Debug)]
-pub(crate) enum Upload {
+pub(crate) enum RequestBody {
     Streamed(Incoming),
-    Whole(Bytes),
+    Buffered(Bytes),
 }
 
 /// A request body that restarts the idle timeout as it is sent to the target.
 #[derive(Debug)]
-pub(crate) struct Watched {
-    body: Upload,
-    pace: Pace,
+pub(crate) struct TrackedBody {
+    body: RequestBody,
+    timeout: IdleTimeout,
     /// The counter of body bytes, if the caller wants them counted.
     counted: Option<Arc<AtomicU64>>,
 }
 
-// === impl Pace ===
+// === impl IdleTimeout ===
 
-impl Pace {
-    pub(crate) fn new(patience: Duration) -> Self {
-        Self { began: Instant::now(), last_ms: Arc::default(), patience, response: None }
+impl IdleTimeout {
+    pub(crate) fn new(idle_timeout: Duration) -> Self {
+        Self { began: Instant::now(), last_ms: Arc::default(), idle_timeout, response: None }
     }
 
     /// Adds a timeout that runs from the end of the request to the end of the response.
-    pub(crate) fn within(self, whole: Option<Duration>) -> Self {
+    pub(crate) fn with_response_timeout(self, whole: Option<Duration>) -> Self {
         Self { response: whole.map(|whole| (whole, Arc::default())), ..self }
     }
 
     /// Returns a clone with only the idle timeout, and no response timeout.
-    pub(crate) fn endless(&self) -> Self {
+    pub(crate) fn without_response_timeout(&self) -> Self {
         Self { response: None, ..self.clone() }
     }
 
     pub(crate) fn idle_timeout(&self) -> Duration {
-        self.patience
+        self.idle_timeout
     }
 
     fn end_request(&self) {
@@ -64,19 +64,20 @@ impl Pace {
     }
 
     /// Records activity, which restarts the idle timeout.
-    pub(crate) fn note(&self) {
+    pub(crate) fn record_activity(&self) {
         let now = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.last_ms.store(now, Ordering::Relaxed);
     }
 
     /// Returns the time since the last activity.
-    pub(crate) fn silence(&self) -> Duration {
+    pub(crate) fn idle_time(&self) -> Duration {
         self.began.elapsed().saturating_sub(Duration::from_millis(self.last_ms.load(Ordering::Relaxed)))
     }
 
     /// Returns the time at which the idle or response timeout expires if there is no further activity.
-    pub(crate) fn until(&self) -> Instant {
-        let silent = self.began + Duration::from_millis(self.last_ms.load(Ordering::Relaxed)) + self.patience;
+    pub(crate) fn deadline(&self) -> Instant {
+        let silent =
+            self.began + Duration::from_millis(self.last_ms.load(Ordering::Relaxed)) + self.idle_timeout;
         let Some((timeout, start)) = &self.response else { return silent };
         // The response timeout starts when the request is fully sent, which may happen at any moment. Until then, count
         // it from now, so that the caller checks again in time.
@@ -87,13 +88,13 @@ impl Pace {
     pub(crate) async fn unless_idle<T>(&self, result: impl Future<Output = T>) -> Option<T> {
         tokio::pin!(result);
         loop {
-            let until = self.until();
+            let until = self.deadline();
             tokio::select! {
                 biased;
                 // Cancel-safe: the future is pinned outside the loop and polled by reference.
                 result = &mut result => return Some(result),
                 // Cancel-safe: the deadline is recomputed in each iteration.
-                () = sleep_until(until) => if self.until() <= Instant::now() {
+                () = sleep_until(until) => if self.deadline() <= Instant::now() {
                     return None;
                 },
             }
@@ -101,28 +102,28 @@ impl Pace {
     }
 }
 
-// === impl Watched ===
+// === impl TrackedBody ===
 
-impl Watched {
-    pub(crate) fn new(body: Upload, pace: Pace, counted: Option<Arc<AtomicU64>>) -> Self {
-        let watched = Self { body, pace, counted };
+impl TrackedBody {
+    pub(crate) fn new(body: RequestBody, timeout: IdleTimeout, counted: Option<Arc<AtomicU64>>) -> Self {
+        let watched = Self { body, timeout, counted };
         if watched.is_end_stream() {
-            watched.pace.end_request();
+            watched.timeout.end_request();
         }
         watched
     }
 
     /// Creates an empty body, for retrying a request that had no body.
-    pub(crate) fn none(pace: Pace) -> Self {
-        Self { body: Upload::Whole(Bytes::new()), pace, counted: None }
+    pub(crate) fn empty(timeout: IdleTimeout) -> Self {
+        Self { body: RequestBody::Buffered(Bytes::new()), timeout, counted: None }
     }
 
     /// Takes a buffered body, to send it in one piece. Returns no bytes if the body is streamed.
-    pub(crate) fn take_whole(&mut self) -> Bytes {
-        let Upload::Whole(whole) = &mut self.body else { return Bytes::new() };
+    pub(crate) fn take_buffered(&mut self) -> Bytes {
+        let RequestBody::Buffered(whole) = &mut self.body else { return Bytes::new() };
         let whole = std::mem::take(whole);
         self.count(whole.len());
-        self.pace.end_request();
+        self.timeout.end_request();
         whole
     }
 
@@ -133,7 +134,7 @@ impl Watched {
     }
 }
 
-impl Body for Watched {
+impl Body for TrackedBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -141,15 +142,15 @@ impl Body for Watched {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        let Upload::Streamed(body) = &mut self.body else {
-            let whole = self.take_whole();
+        let RequestBody::Streamed(body) = &mut self.body else {
+            let whole = self.take_buffered();
             return Poll::Ready((!whole.is_empty()).then(|| Ok(Frame::data(whole))));
         };
         let frame = ready!(Pin::new(body).poll_frame(context));
-        self.pace.note();
+        self.timeout.record_activity();
         let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
         if self.is_end_stream() || data.is_none() {
-            self.pace.end_request();
+            self.timeout.end_request();
         }
         self.count(data.map_or(0, Bytes::len));
         Poll::Ready(frame)
@@ -157,15 +158,15 @@ impl Body for Watched {
 
     fn is_end_stream(&self) -> bool {
         match &self.body {
-            Upload::Streamed(body) => body.is_end_stream(),
-            Upload::Whole(whole) => whole.is_empty(),
+            RequestBody::Streamed(body) => body.is_end_stream(),
+            RequestBody::Buffered(whole) => whole.is_empty(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.body {
-            Upload::Streamed(body) => body.size_hint(),
-            Upload::Whole(whole) => SizeHint::with_exact(whole.len() as u64),
+            RequestBody::Streamed(body) => body.size_hint(),
+            RequestBody::Buffered(whole) => SizeHint::with_exact(whole.len() as u64),
         }
     }
 }
@@ -178,11 +179,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn activity_restarts_the_idle_timeout_but_not_the_response_timeout() {
-        let pace = Pace::new(Duration::from_secs(10));
+        let pace = IdleTimeout::new(Duration::from_secs(10));
         let moving = async {
             for _ in 0..10 {
                 sleep(Duration::from_secs(9)).await;
-                pace.note();
+                pace.record_activity();
             }
             "done"
         };
@@ -190,12 +191,13 @@ mod tests {
         let began = Instant::now();
         assert_eq!(pace.unless_idle(std::future::pending::<()>()).await, None);
         assert_eq!(began.elapsed().as_secs(), 10);
-        let whole = Pace::new(Duration::from_secs(10)).within(Some(Duration::from_secs(15)));
+        let whole =
+            IdleTimeout::new(Duration::from_secs(10)).with_response_timeout(Some(Duration::from_secs(15)));
         whole.end_request();
         let moving = async {
             loop {
                 sleep(Duration::from_secs(4)).await;
-                whole.note();
+                whole.record_activity();
             }
         };
         assert_eq!(whole.unless_idle::<()>(moving).await, None, "it moves, and takes too long");
@@ -203,7 +205,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_request_timeout_starts_when_the_upload_ends() {
-        let pace = Pace::new(Duration::from_secs(300)).within(Some(Duration::from_secs(15)));
+        let pace =
+            IdleTimeout::new(Duration::from_secs(300)).with_response_timeout(Some(Duration::from_secs(15)));
         let began = Instant::now();
         let exchange = async {
             sleep(Duration::from_secs(40)).await;

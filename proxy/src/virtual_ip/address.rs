@@ -22,13 +22,13 @@ use tracing::{info, warn};
 use crate::limits;
 use crate::traffic::Traffic;
 use crate::traffic::assignment::Assignment;
-use crate::virtual_ip::arp::{Hardware, Neighbours, Packet};
+use crate::virtual_ip::arp::{ArpSocket, MacAddress, Packet};
 use crate::virtual_ip::conflict::{Conflicts, Reaction};
 use crate::virtual_ip::takeover::Takeover;
 
-/// How long the kernel keeps a virtual IP that is not renewed. The proxy renews it every `CONFIRMATION`.
+/// How long the kernel keeps a virtual IP that is not renewed. The proxy renews it every `RENEWAL_INTERVAL`.
 const LIFETIME: Duration = Duration::from_secs(3);
-const CONFIRMATION: Duration = Duration::from_secs(1);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The renewal interval is shortened by a random time up to this limit, so that proxies do not act at the same moment.
 const JITTER_MS: u64 = 200;
@@ -37,25 +37,25 @@ const JITTER_MS: u64 = 200;
 const RESTART: Duration = Duration::from_secs(10);
 
 /// How long a newly started proxy waits for a controller before it claims the virtual IPs in its cached routing table.
-const HESITATION: Duration = Duration::from_secs(3);
+const STARTUP_DELAY: Duration = Duration::from_secs(3);
 
-/// How many of a virtual IP's first renewals each send an ARP announcement. After those, one is sent every `TOLD_EVERY`
+/// How many of a virtual IP's first renewals each send an ARP announcement. After those, one is sent every `ANNOUNCE_EVERY`
 /// renewals.
-const TOLD_AT_FIRST: u32 = 3;
-const TOLD_EVERY: u32 = 10;
+const INITIAL_ANNOUNCEMENTS: u32 = 3;
+const ANNOUNCE_EVERY: u32 = 10;
 
 /// The label that identifies Berth's virtual IPs in the output of `ip address`.
 const LABEL: &str = "berth-lb";
 
 /// The bits of `CAP_NET_ADMIN` and `CAP_NET_RAW` in the capability mask of `/proc/self/status`. Source:
 /// capabilities(7), and the numbers in linux/capability.h.
-const NEEDED: u64 = 1 << 12 | 1 << 13;
+const REQUIRED_CAPABILITIES: u64 = 1 << 12 | 1 << 13;
 
 /// A network interface of this host.
 #[derive(Debug)]
 struct Link {
     name: String,
-    hardware: LinkAddr,
+    mac: LinkAddr,
     /// The interface's IPv4 addresses, each with its netmask.
     networks: Vec<(Ipv4Addr, Ipv4Addr)>,
 }
@@ -64,23 +64,23 @@ struct Link {
 struct Host {
     traffic: Traffic,
     kernel: Handle,
-    neighbours: Neighbours,
-    held: BTreeMap<Ipv4Addr, Held>,
+    arp: ArpSocket,
+    held: BTreeMap<Ipv4Addr, HeldAddress>,
     conflicts: Conflicts,
     takeover: Takeover,
     /// The virtual IPs that this proxy has taken over since it lost its controller session.
     taken: BTreeSet<Ipv4Addr>,
     wanted: watch::Receiver<Assignment>,
-    told: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
 /// A virtual IP that this host holds on one of its interfaces.
 #[derive(Default)]
-struct Held {
+struct HeldAddress {
     /// Whether another host has sent an ARP probe for the address since its last renewal.
     is_probed: bool,
     link: u32,
-    confirmations: u32,
+    renewals: u32,
 }
 
 /// Whether this process has the capabilities that it needs to hold virtual IPs.
@@ -88,11 +88,11 @@ pub(crate) fn is_allowed() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let effective = effective.and_then(|text| u64::from_str_radix(text.trim(), 16).ok()).unwrap_or(0);
-    effective & NEEDED == NEEDED
+    effective & REQUIRED_CAPABILITIES == REQUIRED_CAPABILITIES
 }
 
 /// Keeps this host's virtual IPs in line with its assignment until `token` is cancelled.
-pub(crate) async fn keep(traffic: Traffic, token: CancellationToken) -> io::Result<()> {
+pub(crate) async fn maintain(traffic: Traffic, token: CancellationToken) -> io::Result<()> {
     let mut wanted = traffic.addresses();
     // Most proxies never get a virtual IP, so wait for one before opening any socket.
     let can_hold = is_allowed();
@@ -103,30 +103,30 @@ pub(crate) async fn keep(traffic: Traffic, token: CancellationToken) -> io::Resu
     }
     let (connection, kernel, _unasked) = rtnetlink::new_connection()?;
     tokio::pin!(connection);
-    let is_back_soon = traffic.sockets().are_kept();
+    let is_back_soon = traffic.sockets().are_stored();
     let mut host = Host {
         traffic,
         kernel,
-        neighbours: Neighbours::open()?,
+        arp: ArpSocket::open()?,
         held: BTreeMap::new(),
         conflicts: Conflicts::default(),
         takeover: Takeover::default(),
         taken: BTreeSet::new(),
         wanted,
-        told: None,
+        last_warning: None,
     };
     tokio::select! {
         // Cancel-safe: the token stays cancelled.
         () = token.cancelled() => {}
         // Not cancel-safe, which is harmless: the addresses are set again below.
-        () = host.follow() => {}
+        () = host.run() => {}
         // Netlink requests complete only while this connection is polled.
         () = &mut connection => return Err(io::Error::other("the netlink connection closed")),
     }
     let all = if is_back_soon { host.wanted.borrow().addresses.clone() } else { BTreeSet::new() };
     tokio::select! {
         // Not cancel-safe, which is harmless: the process is exiting.
-        () = host.have(&all, RESTART) => Ok(()),
+        () = host.set_addresses(&all, RESTART) => Ok(()),
         // Not cancel-safe, which is harmless: the process is exiting.
         () = connection => Ok(()),
     }
@@ -136,23 +136,23 @@ pub(crate) async fn keep(traffic: Traffic, token: CancellationToken) -> io::Resu
 
 impl Host {
     /// Adds, renews and removes virtual IPs to match the assignment, and handles ARP packets. Never returns.
-    async fn follow(&mut self) {
+    async fn run(&mut self) {
         let began = Instant::now();
         loop {
             let assignment = self.wanted.borrow_and_update().clone();
             self.conflicts.expire(self.revision());
-            if self.traffic.is_told() {
+            if self.traffic.has_session() {
                 self.takeover = Takeover::default();
                 self.taken.clear();
             } else {
                 self.watch_holders(&assignment);
             }
             let all = &assignment.addresses | &self.taken;
-            if self.traffic.is_told() || began.elapsed() >= HESITATION {
-                self.have(&all, LIFETIME).await;
+            if self.traffic.has_session() || began.elapsed() >= STARTUP_DELAY {
+                self.set_addresses(&all, LIFETIME).await;
             }
             let jitter = Duration::from_millis(self.traffic.entropy().below(JITTER_MS));
-            let next = Instant::now() + CONFIRMATION.saturating_sub(jitter);
+            let next = Instant::now() + RENEWAL_INTERVAL.saturating_sub(jitter);
             loop {
                 tokio::select! {
                     // Cancel-safe: an unseen change is reported by the next call.
@@ -160,7 +160,7 @@ impl Host {
                     // Cancel-safe: the deadline is fixed, and the next iteration renews all addresses.
                     () = sleep_until(next) => break,
                     // Cancel-safe: `hear` reads a frame only when it is ready.
-                    heard = self.neighbours.hear() => if let Ok((packet, link)) = heard
+                    heard = self.arp.receive() => if let Ok((packet, link)) = heard
                         && self.receive(&packet, link) == Reaction::Yield
                     {
                         break;
@@ -187,20 +187,20 @@ impl Host {
         // as a network partition heals.
         for address in round.probe.union(&own) {
             if let Some(link) = links.iter().find(|link| link.reaches(*address))
-                && let Err(error) = self.neighbours.probe(&link.hardware, *address)
+                && let Err(error) = self.arp.probe(&link.mac, *address)
             {
                 // A probe that was not sent must not count as unanswered.
-                self.takeover.answered(*address);
-                self.tell(&format!("cannot send an ARP probe for {address}: {error}"));
+                self.takeover.record_holder(*address);
+                self.warn_throttled(&format!("cannot send an ARP probe for {address}: {error}"));
             }
         }
     }
 
     /// Adds or renews the `wanted` virtual IPs for `lifetime`, and removes all others that this proxy holds.
-    async fn have(&mut self, wanted: &BTreeSet<Ipv4Addr>, lifetime: Duration) {
+    async fn set_addresses(&mut self, wanted: &BTreeSet<Ipv4Addr>, lifetime: Duration) {
         let links = match links() {
             Ok(links) => links,
-            Err(error) => return self.tell(&format!("cannot list network interfaces: {error}")),
+            Err(error) => return self.warn_throttled(&format!("cannot list network interfaces: {error}")),
         };
         let wanted: BTreeSet<Ipv4Addr> =
             wanted.iter().copied().filter(|address| !self.conflicts.is_lost(*address)).collect();
@@ -209,21 +209,21 @@ impl Host {
             let removed = self.remove(held.link, address).await;
             info!(%address, "no longer holding a virtual IP");
             if let Err(error) = removed {
-                self.tell(&format!("cannot remove {address}: {error}"));
+                self.warn_throttled(&format!("cannot remove {address}: {error}"));
             }
         }
         for address in wanted {
             let Some(link) = links.iter().find(|link| link.reaches(address)) else {
-                self.tell(&format!("no network interface is in the subnet of {address}"));
+                self.warn_throttled(&format!("no network interface is in the subnet of {address}"));
                 continue;
             };
             if let Err(error) = self.add(link, address, lifetime).await {
-                self.tell(&format!("cannot add {address} to {}: {error}", link.name));
+                self.warn_throttled(&format!("cannot add {address} to {}: {error}", link.name));
                 continue;
             }
             let held = self.held.entry(address).or_default();
             held.link = link.index();
-            let times = &mut held.confirmations;
+            let times = &mut held.renewals;
             if *times == 0 {
                 info!(%address, link = link.name, "acquired a virtual IP");
             }
@@ -236,7 +236,7 @@ impl Host {
 
     /// Returns the state revision of this proxy's virtual IP assignment, or `None` without a controller session.
     fn revision(&self) -> Option<u64> {
-        self.traffic.is_told().then(|| self.wanted.borrow().revision)
+        self.traffic.has_session().then(|| self.wanted.borrow().revision)
     }
 
     /// Reacts to an ARP packet that arrived on the interface with this index.
@@ -244,10 +244,10 @@ impl Host {
         let Packet { is_request, sender, source, target, .. } = *packet;
         let is_neighbour = |address| shared_link(address, sender, index).is_some();
         if self.takeover.is_watched(source) && is_neighbour(source) {
-            self.takeover.answered(source);
+            self.takeover.record_holder(source);
         }
         if is_request && self.takeover.is_watched(target) && is_neighbour(target) {
-            self.takeover.requested(target, sender);
+            self.takeover.record_request(target, sender);
         }
         if source.is_unspecified()
             && let Some(held) = self.held.get_mut(&target)
@@ -256,14 +256,14 @@ impl Host {
         }
         // A reply to an ARP probe never makes this host give up an address. The reply may come from proxy ARP, or from
         // a host whose proxy has just died.
-        if target.is_unspecified() { Reaction::Ignore } else { self.dispute(packet, index) }
+        if target.is_unspecified() { Reaction::Ignore } else { self.resolve_conflict(packet, index) }
     }
 
     /// Reacts to an ARP packet in which another host claims to hold the packet's source address.
-    fn dispute(&mut self, claim: &Packet, index: usize) -> Reaction {
+    fn resolve_conflict(&mut self, claim: &Packet, index: usize) -> Reaction {
         let address = claim.source;
         // A proxy that starts from its cached routing table leaves a virtual IP to the host that has taken it over.
-        let is_cached = !self.traffic.is_told() && self.wanted.borrow().addresses.contains(&address);
+        let is_cached = !self.traffic.has_session() && self.wanted.borrow().addresses.contains(&address);
         if !is_cached && !self.held.contains_key(&address) && !self.conflicts.is_lost(address) {
             return Reaction::Ignore;
         }
@@ -272,7 +272,7 @@ impl Host {
         match reaction {
             Reaction::Yield => warn!(%address, "another host has taken over a virtual IP; releasing it"),
             Reaction::Defend => {
-                self.tell(&format!("another host also claims {address}"));
+                self.warn_throttled(&format!("another host also claims {address}"));
                 self.announce(link, address);
             }
             Reaction::Ignore => {}
@@ -281,7 +281,7 @@ impl Host {
     }
 
     fn announce(&self, link: &Link, address: Ipv4Addr) {
-        if let Err(error) = self.neighbours.tell(&link.hardware, address, self.revision().unwrap_or(0)) {
+        if let Err(error) = self.arp.announce(&link.mac, address, self.revision().unwrap_or(0)) {
             tracing::debug!(%address, %error, "cannot send an ARP announcement");
         }
     }
@@ -310,10 +310,10 @@ impl Host {
     }
 
     /// Logs a warning about a virtual IP, at most once a minute.
-    fn tell(&mut self, text: &str) {
-        if self.told.is_none_or(|at| at.elapsed() >= limits::BIND_TOLD) {
+    fn warn_throttled(&mut self, text: &str) {
+        if self.last_warning.is_none_or(|at| at.elapsed() >= limits::WARNING_INTERVAL) {
             warn!(reason = text, "a virtual IP may be unreachable");
-            self.told = Some(Instant::now());
+            self.last_warning = Some(Instant::now());
         }
     }
 }
@@ -322,7 +322,7 @@ impl Host {
 
 impl Link {
     fn index(&self) -> u32 {
-        u32::try_from(self.hardware.ifindex()).unwrap_or(0)
+        u32::try_from(self.mac.ifindex()).unwrap_or(0)
     }
 
     /// Whether `address` is in one of this interface's subnets.
@@ -336,23 +336,23 @@ impl Link {
 
 /// Returns the interface with this index, provided that it is in the address's subnet and the ARP sender is another
 /// host. A container on a local bridge must not be able to move a virtual IP.
-fn shared_link(address: Ipv4Addr, sender: Hardware, index: usize) -> Option<Link> {
+fn shared_link(address: Ipv4Addr, sender: MacAddress, index: usize) -> Option<Link> {
     let links = links().ok()?;
-    let is_own = links.iter().any(|link| link.hardware.addr() == Some(sender));
-    links.into_iter().find(|link| !is_own && link.hardware.ifindex() == index && link.reaches(address))
+    let is_own = links.iter().any(|link| link.mac.addr() == Some(sender));
+    links.into_iter().find(|link| !is_own && link.mac.ifindex() == index && link.reaches(address))
 }
 
 /// Returns this host's interfaces that have an Ethernet address.
 fn links() -> io::Result<Vec<Link>> {
     let all: Vec<_> = getifaddrs()?.collect();
     let ipv4 = |given: &Option<SockaddrStorage>| Some(given.as_ref()?.as_sockaddr_in()?.ip());
-    let hardware =
+    let mac =
         |one: &InterfaceAddress| Some((one.interface_name.clone(), *one.address.as_ref()?.as_link_addr()?));
-    let with_neighbours = all.iter().filter_map(hardware).filter(|(_, link)| link.halen() == 6);
-    let link = |(name, hardware): (String, LinkAddr)| {
+    let with_neighbours = all.iter().filter_map(mac).filter(|(_, link)| link.halen() == 6);
+    let link = |(name, mac): (String, LinkAddr)| {
         let own = all.iter().filter(|one| one.interface_name == name);
         let networks = own.filter_map(|one| ipv4(&one.address).zip(ipv4(&one.netmask))).collect();
-        Link { name, hardware, networks }
+        Link { name, mac, networks }
     };
     Ok(with_neighbours.map(link).collect())
 }
@@ -362,8 +362,8 @@ fn links() -> io::Result<Vec<Link>> {
 /// address, and would draw clients away from that proxy.
 fn is_announced(confirmations: u32, has_session: bool) -> bool {
     // The previous holder may still announce the address during the seconds until it loses its session.
-    let is_due = confirmations < TOLD_EVERY || confirmations.is_multiple_of(TOLD_EVERY);
-    confirmations <= TOLD_AT_FIRST || has_session && is_due
+    let is_due = confirmations < ANNOUNCE_EVERY || confirmations.is_multiple_of(ANNOUNCE_EVERY);
+    confirmations <= INITIAL_ANNOUNCEMENTS || has_session && is_due
 }
 
 #[cfg(test)]
@@ -380,15 +380,14 @@ mod tests {
 
     #[test]
     fn an_address_belongs_to_the_link_of_its_network() {
-        let hardware =
-            links().expect("the interfaces can be listed").into_iter().map(|link| link.hardware).next();
+        let mac = links().expect("the interfaces can be listed").into_iter().map(|link| link.mac).next();
         // Skip the test on a machine without an Ethernet interface.
-        let Some(hardware) = hardware else { return };
+        let Some(mac) = mac else { return };
         let networks = vec![
             (Ipv4Addr::new(10, 1, 0, 1), Ipv4Addr::new(255, 255, 0, 0)),
             (Ipv4Addr::new(10, 2, 0, 9), Ipv4Addr::BROADCAST),
         ];
-        let link = Link { name: "eth0".to_owned(), hardware, networks };
+        let link = Link { name: "eth0".to_owned(), mac, networks };
         let rows = [([10, 1, 7, 7], true), ([10, 2, 0, 9], false), ([10, 3, 0, 1], false)];
         for (address, expected) in rows {
             assert_eq!(link.reaches(address.into()), expected, "{address:?}");

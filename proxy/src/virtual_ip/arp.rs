@@ -11,15 +11,15 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
 /// An Ethernet (MAC) address.
-pub(crate) type Hardware = [u8; 6];
+pub(crate) type MacAddress = [u8; 6];
 
 /// The EtherType of ARP. Source: RFC 826.
-const KIND: u16 = 0x0806;
+const ETHERTYPE_ARP: u16 = 0x0806;
 /// The start of the ARP header: hardware type Ethernet, protocol type IPv4, and the lengths of their addresses.
-const BETWEEN: [u8; 6] = [0, 1, 8, 0, 6, 4];
-const EVERYBODY: Hardware = [0xff; 6];
+const ETHERNET_IPV4: [u8; 6] = [0, 1, 8, 0, 6, 4];
+const BROADCAST: MacAddress = [0xff; 6];
 /// The length of an ARP announcement frame, including the marker and revision in its padding.
-const BYTES: usize = 56;
+const FRAME_BYTES: usize = 56;
 const SENDER: usize = 22;
 /// The offset of the ARP operation in the frame.
 const OPERATION: usize = 20;
@@ -34,7 +34,7 @@ const MARKER: &[u8] = b"berth1";
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Packet {
     pub(crate) is_request: bool,
-    pub(crate) sender: Hardware,
+    pub(crate) sender: MacAddress,
     pub(crate) source: Ipv4Addr,
     pub(crate) target: Ipv4Addr,
     /// The revision of the sender's virtual IP assignment. 0 unless the sender is a proxy with a controller session.
@@ -43,20 +43,20 @@ pub(crate) struct Packet {
 
 /// A raw socket for ARP on all interfaces. It is wrapped in a `UdpSocket` only so that Tokio can poll it.
 #[derive(Debug)]
-pub(crate) struct Neighbours(UdpSocket);
+pub(crate) struct ArpSocket(UdpSocket);
 
-// === impl Neighbours ===
+// === impl ArpSocket ===
 
-impl Neighbours {
+impl ArpSocket {
     pub(crate) fn open() -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let protocol = RawProtocol::new(KIND.to_be().into()).map(Protocol::from_raw);
+        let protocol = RawProtocol::new(ETHERTYPE_ARP.to_be().into()).map(Protocol::from_raw);
         let socket = socket_with(AddressFamily::PACKET, SocketType::RAW, flags, protocol)?;
         Ok(Self(UdpSocket::from_std(socket.into())?))
     }
 
     /// Broadcasts a gratuitous ARP on `link`, announcing that this host has `address`.
-    pub(crate) fn tell(&self, link: &LinkAddr, address: Ipv4Addr, revision: u64) -> io::Result<()> {
+    pub(crate) fn announce(&self, link: &LinkAddr, address: Ipv4Addr, revision: u64) -> io::Result<()> {
         let frame = announcement(link.addr().unwrap_or_default(), address, revision);
         sendto(self.0.as_raw_fd(), &frame, link, MsgFlags::empty())?;
         Ok(())
@@ -71,12 +71,13 @@ impl Neighbours {
 
     /// Returns the next ARP packet and the index of the interface that received it. Cancel-safe: a frame is read only
     /// when it is ready.
-    pub(crate) async fn hear(&self) -> io::Result<(Packet, usize)> {
-        let mut frame = [0; BYTES];
+    pub(crate) async fn receive(&self) -> io::Result<(Packet, usize)> {
+        let mut frame = [0; FRAME_BYTES];
         loop {
             let reading = || Ok(recvfrom::<LinkAddr>(self.0.as_raw_fd(), &mut frame)?);
             let (length, link) = self.0.async_io(Interest::READABLE, reading).await?;
-            if let Some(said) = parse(&frame[..length.min(BYTES)]).zip(link.map(|link| link.ifindex())) {
+            if let Some(said) = parse(&frame[..length.min(FRAME_BYTES)]).zip(link.map(|link| link.ifindex()))
+            {
                 return Ok(said);
             }
         }
@@ -84,28 +85,29 @@ impl Neighbours {
 }
 
 /// Builds a gratuitous ARP: a broadcast request for the sender's own address, which updates existing ARP cache entries.
-fn announcement(own: Hardware, address: Ipv4Addr, revision: u64) -> Vec<u8> {
+fn announcement(own: MacAddress, address: Ipv4Addr, revision: u64) -> Vec<u8> {
     let mut frame = request(own, address, address);
     frame.extend(MARKER);
     frame.extend(revision.to_be_bytes());
     frame
 }
 
-fn request(own: Hardware, source: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
-    let header = [&EVERYBODY[..], &own, &KIND.to_be_bytes(), &BETWEEN, &REQUEST].concat();
+fn request(own: MacAddress, source: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
+    let header = [&BROADCAST[..], &own, &ETHERTYPE_ARP.to_be_bytes(), &ETHERNET_IPV4, &REQUEST].concat();
     [&header[..], &own, &source.octets(), &[0; 6], &target.octets()].concat()
 }
 
 /// Parses an Ethernet frame. Returns `None` if it is truncated or not ARP for IPv4.
 pub(crate) fn parse(frame: &[u8]) -> Option<Packet> {
-    let begins = [&KIND.to_be_bytes()[..], &BETWEEN].concat();
+    let begins = [&ETHERTYPE_ARP.to_be_bytes()[..], &ETHERNET_IPV4].concat();
     if !frame.get(12..)?.starts_with(&begins) {
         return None;
     }
     let sender = frame.get(SENDER..SENDER + 6)?.try_into().ok()?;
     let address = |at: usize| <[u8; 4]>::try_from(frame.get(at..at + 4)?).ok().map(Ipv4Addr::from);
     let is_request = frame.get(OPERATION..SENDER)? == REQUEST;
-    let revision = frame.get(PADDING..BYTES).and_then(|rest| rest.strip_prefix(MARKER)?.try_into().ok());
+    let revision =
+        frame.get(PADDING..FRAME_BYTES).and_then(|rest| rest.strip_prefix(MARKER)?.try_into().ok());
     let revision = revision.map_or(0, u64::from_be_bytes);
     Some(Packet { is_request, sender, source: address(SENDER + 6)?, target: address(TARGET)?, revision })
 }
@@ -121,7 +123,7 @@ mod tests {
         let packet = |source, revision| {
             Some(Packet { is_request: true, sender: own, source, target: address, revision })
         };
-        assert_eq!((frame.len(), parse(&frame)), (BYTES, packet(address, 7)));
+        assert_eq!((frame.len(), parse(&frame)), (FRAME_BYTES, packet(address, 7)));
         assert_eq!(parse(&frame[..PADDING]), packet(address, 0));
         for length in 0..PADDING {
             assert_eq!(parse(&frame[..length]), None, "{length} bytes");

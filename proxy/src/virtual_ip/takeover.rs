@@ -11,7 +11,7 @@ use std::time::Duration;
 use berth_process::entropy::Entropy;
 use tokio::time::Instant;
 
-use crate::virtual_ip::arp::Hardware;
+use crate::virtual_ip::arp::MacAddress;
 
 /// The number of rounds (about one second each) without a packet from a virtual IP's holder before ARP probing starts.
 /// This keeps answered probes more than [`RETRY_GAP`] apart.
@@ -41,7 +41,7 @@ pub(crate) struct Takeover {
 struct Silence {
     rounds: u64,
     /// The times of the first and the latest ARP request from each host.
-    requests: BTreeMap<Hardware, (Instant, Instant)>,
+    requests: BTreeMap<MacAddress, (Instant, Instant)>,
 }
 
 /// The virtual IPs to probe and to take over in one pass of the takeover check.
@@ -76,12 +76,12 @@ impl Takeover {
     }
 
     /// Records that another host holds the address.
-    pub(crate) fn answered(&mut self, address: Ipv4Addr) {
+    pub(crate) fn record_holder(&mut self, address: Ipv4Addr) {
         self.silent.remove(&address);
     }
 
     /// Records that another host has sent an ARP request for the address.
-    pub(crate) fn requested(&mut self, address: Ipv4Addr, sender: Hardware) {
+    pub(crate) fn record_request(&mut self, address: Ipv4Addr, sender: MacAddress) {
         let Some(Silence { requests, .. }) = self.silent.get_mut(&address) else { return };
         requests.retain(|_, (_, latest)| latest.elapsed() < RETRY_GAP);
         if requests.len() < REQUESTERS || requests.contains_key(&sender) {
@@ -111,10 +111,10 @@ mod tests {
                 return Some(number);
             }
             if has_holder && round.probe.contains(&ADDRESS) {
-                takeover.answered(ADDRESS);
+                takeover.record_holder(ADDRESS);
             }
             if let Some(host) = requester(number) {
-                takeover.requested(ADDRESS, [host; 6]);
+                takeover.record_request(ADDRESS, [host; 6]);
             }
             tokio::time::advance(Duration::from_secs(1)).await;
         }

@@ -9,7 +9,7 @@ use super::evaluate::{Evaluator, string};
 use super::graph::{self, Graph};
 use super::{Blueprint, Inputs, Node, Policy, Scope, evaluate_output, evaluate_properties, type_of};
 use crate::limits::{ENTRIES, LOOKUPS, RESOURCES};
-use crate::resource::{self, Declared};
+use crate::resource::{self, DeclaredResource};
 use crate::template::{Template, check_name, text};
 
 const ATTRIBUTES: [&str; 10] = [
@@ -64,7 +64,11 @@ fn policy(value: &Value) -> Result<Policy, String> {
 
 impl Builder<'_> {
     /// Runs `step`. If it fails, records the problem under `subject` and returns `None`.
-    fn noting<T>(&mut self, subject: &str, step: impl FnOnce(&mut Self) -> Result<T, String>) -> Option<T> {
+    fn record_problem<T>(
+        &mut self,
+        subject: &str,
+        step: impl FnOnce(&mut Self) -> Result<T, String>,
+    ) -> Option<T> {
         if self.evaluator.is_exhausted() {
             return None;
         }
@@ -72,7 +76,7 @@ impl Builder<'_> {
     }
 
     fn section(&mut self, name: &str, limit: usize) -> Map<String, Value> {
-        let section = self.noting(name, |this| match this.evaluator.expanded(name)? {
+        let section = self.record_problem(name, |this| match this.evaluator.expanded(name)? {
             section if section.len() > limit => {
                 Err(format!("There are {}, and the limit is {limit}.", section.len()))
             }
@@ -84,10 +88,13 @@ impl Builder<'_> {
     fn conditions_and_rules(&mut self) {
         let definitions = self.section("Conditions", usize::MAX);
         for name in definitions.keys() {
-            self.noting(&format!("Condition {name}"), |this| this.evaluator.define(name, &definitions));
+            self.record_problem(&format!("Condition {name}"), |this| {
+                this.evaluator.define(name, &definitions)
+            });
         }
         for (name, rule) in self.evaluator.template.section("Rules") {
-            let violations = self.noting(&format!("Rule {name}"), |this| this.evaluator.violations(rule));
+            let violations =
+                self.record_problem(&format!("Rule {name}"), |this| this.evaluator.violations(rule));
             self.problems.extend(violations.into_iter().flatten().map(|it| format!("Rule {name}: {it}")));
         }
     }
@@ -99,14 +106,14 @@ impl Builder<'_> {
     fn resources(&mut self) -> Vec<Node> {
         let all = self.section("Resources", RESOURCES);
         for (id, entry) in &all {
-            if self.noting(id, |this| this.is_enabled(entry)) != Some(false) {
+            if self.record_problem(id, |this| this.is_enabled(entry)) != Some(false) {
                 self.types.insert(id.clone(), text(&entry["Type"]).unwrap_or_default());
             }
         }
         let (mut nodes, mut graph) = (BTreeMap::new(), Graph::new());
         for id in self.types.clone().into_keys() {
             self.evaluator.used.clear();
-            let node = self.noting(&id, |this| this.node(&id, &all[&id]));
+            let node = self.record_problem(&id, |this| this.node(&id, &all[&id]));
             let mut needs = self.check_references(&id);
             let named = match &all[&id]["DependsOn"] {
                 Value::Array(names) => names.iter().filter_map(text).collect(),
@@ -150,10 +157,10 @@ impl Builder<'_> {
         }
         let properties = evaluate_properties(&mut self.evaluator, &entry["Properties"])?;
         Ok(Node {
-            declared: Declared { logical_id: id.to_owned(), type_name, properties },
+            declared: DeclaredResource { logical_id: id.to_owned(), type_name, properties },
             depends_on: Vec::new(),
-            deletion_policy: policy(&self.evaluator.known(&entry["DeletionPolicy"])?)?,
-            replace_policy: policy(&self.evaluator.known(&entry["UpdateReplacePolicy"])?)?,
+            deletion_policy: policy(&self.evaluator.known_value(&entry["DeletionPolicy"])?)?,
+            replace_policy: policy(&self.evaluator.known_value(&entry["UpdateReplacePolicy"])?)?,
             update_policy: Some(self.evaluator.value(&entry["UpdatePolicy"])?)
                 .filter(|policy| !policy.is_null()),
             source: entry["Properties"].clone(),
@@ -184,10 +191,10 @@ impl Builder<'_> {
         outputs.retain(|name, entry| {
             let subject = format!("Output {name}");
             let is_enabled =
-                self.noting(&subject, |this| check_name(name).and_then(|()| this.is_enabled(entry)));
+                self.record_problem(&subject, |this| check_name(name).and_then(|()| this.is_enabled(entry)));
             if is_enabled == Some(true) {
                 self.evaluator.used.clear();
-                self.noting(&subject, |this| evaluate_output(&mut this.evaluator, name, entry));
+                self.record_problem(&subject, |this| evaluate_output(&mut this.evaluator, name, entry));
                 self.check_references(&subject);
             }
             is_enabled == Some(true)

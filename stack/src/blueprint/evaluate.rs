@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 16;
 const UNKNOWN: &str = "Fn::Unknown";
 
 /// The result of an evaluation. Null stands for `AWS::NoValue`.
-pub(super) type Evaluated = Result<Value, String>;
+pub(super) type EvalResult = Result<Value, String>;
 
 pub(super) struct Evaluator<'a> {
     pub(super) template: &'a Template,
@@ -106,7 +106,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Runs `step` one nesting level deeper, and fails at the depth limit.
-    pub(super) fn deeper<T>(
+    pub(super) fn nested<T>(
         &mut self,
         step: impl FnOnce(&mut Self) -> Result<T, String>,
     ) -> Result<T, String> {
@@ -121,8 +121,8 @@ impl<'a> Evaluator<'a> {
         result
     }
 
-    pub(super) fn value(&mut self, value: &Value) -> Evaluated {
-        self.deeper(|this| match (function(value), value) {
+    pub(super) fn value(&mut self, value: &Value) -> EvalResult {
+        self.nested(|this| match (function(value), value) {
             (Some((name, argument)), _) => {
                 let result = this.call(name, argument)?;
                 this.spend(size(&result))?;
@@ -137,7 +137,7 @@ impl<'a> Evaluator<'a> {
         })
     }
 
-    fn object(&mut self, members: &Map<String, Value>) -> Evaluated {
+    fn object(&mut self, members: &Map<String, Value>) -> EvalResult {
         let mut result = Map::new();
         for (name, member) in members {
             if name.starts_with("Fn::") {
@@ -149,7 +149,7 @@ impl<'a> Evaluator<'a> {
         Ok(result.into())
     }
 
-    fn call(&mut self, name: &str, argument: &Value) -> Evaluated {
+    fn call(&mut self, name: &str, argument: &Value) -> EvalResult {
         match name {
             "Fn::If" => {
                 let [condition, yes, no] = arguments(name, argument)?;
@@ -170,7 +170,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Applies an intrinsic function to arguments that have already been evaluated.
-    fn apply(&mut self, name: &str, argument: &Value) -> Evaluated {
+    fn apply(&mut self, name: &str, argument: &Value) -> EvalResult {
         let is_local = matches!(
             name,
             "Fn::Join" | "Fn::Split" | "Fn::Base64" | "Fn::Cidr" | "Fn::ToJsonString" | "Fn::Length"
@@ -234,7 +234,7 @@ impl<'a> Evaluator<'a> {
         })
     }
 
-    pub(super) fn reference(&mut self, name: &str) -> Evaluated {
+    pub(super) fn reference(&mut self, name: &str) -> EvalResult {
         if let Some((parameter, argument)) =
             self.template.parameters.get(name).zip(self.inputs.arguments.get(name))
         {
@@ -253,7 +253,7 @@ impl<'a> Evaluator<'a> {
         })
     }
 
-    pub(super) fn resource(&mut self, id: &str, attribute: Option<&str>) -> Evaluated {
+    pub(super) fn resource(&mut self, id: &str, attribute: Option<&str>) -> EvalResult {
         self.used.insert((id.to_owned(), attribute.map(str::to_owned)));
         Ok((self.resolve)(id, attribute)?.unwrap_or_else(|| match attribute {
             Some(attribute) => json!({"Fn::GetAtt": [id, attribute]}),
@@ -261,7 +261,7 @@ impl<'a> Evaluator<'a> {
         }))
     }
 
-    fn select(&mut self, argument: &Value) -> Evaluated {
+    fn select(&mut self, argument: &Value) -> EvalResult {
         let [index, list] = arguments("Fn::Select", argument)?;
         let (index, list) = (self.value(index)?, self.value(list)?);
         if is_unknown(&index) || function(&list).is_some() {
@@ -273,7 +273,7 @@ impl<'a> Evaluator<'a> {
         item.cloned().ok_or_else(|| format!("Fn::Select cannot select nonexistent value at index {index}."))
     }
 
-    fn find_in_map(&mut self, argument: &Value) -> Evaluated {
+    fn find_in_map(&mut self, argument: &Value) -> EvalResult {
         let (keys, default) = match argument.as_array().map(Vec::as_slice) {
             Some(keys @ [_, _, _]) => (keys, None),
             Some([keys @ .., options]) if keys.len() == 3 => (keys, options.get("DefaultValue")),

@@ -18,7 +18,7 @@ impl Evaluator<'_> {
         let Some(definition) = definitions.get(name).filter(|_| !self.conditions.contains_key(name)) else {
             return self.condition(name);
         };
-        let truth = self.truth(definition, definitions)?;
+        let truth = self.evaluate_bool(definition, definitions)?;
         self.conditions.insert(name.to_owned(), truth);
         Ok(truth)
     }
@@ -26,9 +26,9 @@ impl Evaluator<'_> {
     /// Returns the descriptions of a rule's assertions that do not hold.
     pub(super) fn violations(&mut self, rule: &Value) -> Result<Vec<String>, String> {
         let (none, mut violations) = (Map::new(), Vec::new());
-        if rule["RuleCondition"].is_null() || self.truth(&rule["RuleCondition"], &none)? {
+        if rule["RuleCondition"].is_null() || self.evaluate_bool(&rule["RuleCondition"], &none)? {
             for assertion in rule["Assertions"].as_array().ok_or("A rule needs a list of Assertions.")? {
-                if !self.truth(&assertion["Assert"], &none)? {
+                if !self.evaluate_bool(&assertion["Assert"], &none)? {
                     violations.push(
                         text(&assertion["AssertDescription"])
                             .unwrap_or_else(|| "An assertion failed.".to_owned()),
@@ -39,14 +39,14 @@ impl Evaluator<'_> {
         Ok(violations)
     }
 
-    fn truth(&mut self, value: &Value, definitions: &Map<String, Value>) -> Result<bool, String> {
-        self.deeper(|this| match (value.get("Condition"), function(value)) {
+    fn evaluate_bool(&mut self, value: &Value, definitions: &Map<String, Value>) -> Result<bool, String> {
+        self.nested(|this| match (value.get("Condition"), function(value)) {
             (Some(name), _) => this.define(&string("Condition", name)?, definitions),
             (None, Some((name, argument))) if !matches!(name, "Ref" | "Fn::FindInMap" | "Fn::If") => {
                 this.logic(name, argument, definitions)
             }
             (None, _) => {
-                let truth = text(&this.known(value)?).and_then(|text| text.parse().ok());
+                let truth = text(&this.known_value(value)?).and_then(|text| text.parse().ok());
                 truth.ok_or_else(|| "A condition must be true or false.".to_owned())
             }
         })
@@ -59,17 +59,19 @@ impl Evaluator<'_> {
         definitions: &Map<String, Value>,
     ) -> Result<bool, String> {
         match name {
-            "Fn::Not" => Ok(!self.truth(&arguments::<1>(name, argument)?[0], definitions)?),
+            "Fn::Not" => Ok(!self.evaluate_bool(&arguments::<1>(name, argument)?[0], definitions)?),
             "Fn::And" | "Fn::Or" => {
                 let operands =
                     argument.as_array().ok_or_else(|| format!("{name} takes a list of conditions."))?;
-                let truths: Vec<_> =
-                    operands.iter().map(|it| self.truth(it, definitions)).collect::<Result<_, _>>()?;
+                let truths: Vec<_> = operands
+                    .iter()
+                    .map(|it| self.evaluate_bool(it, definitions))
+                    .collect::<Result<_, _>>()?;
                 Ok(if name == "Fn::And" { !truths.contains(&false) } else { truths.contains(&true) })
             }
             "Fn::Equals" | "Fn::Contains" | "Fn::EachMemberEquals" | "Fn::EachMemberIn" => {
                 let [left, right] = arguments(name, argument)?;
-                let (left, right) = (self.known(left)?, self.known(right)?);
+                let (left, right) = (self.known_value(left)?, self.known_value(right)?);
                 let count = |value: &Value| value.as_array().map_or(1, Vec::len);
                 self.spend(count(&left).saturating_mul(count(&right)))?;
                 let has = |list: &Value, item: &Value| {
@@ -88,7 +90,7 @@ impl Evaluator<'_> {
     }
 
     /// Evaluates a value, and fails if it depends on a resource.
-    pub(super) fn known(&mut self, value: &Value) -> Result<Value, String> {
+    pub(super) fn known_value(&mut self, value: &Value) -> Result<Value, String> {
         match self.value(value)? {
             value if is_unknown(&value) => Err("Only parameters and mappings can be used here.".to_owned()),
             value => Ok(value),

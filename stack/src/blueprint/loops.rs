@@ -28,7 +28,7 @@ impl Evaluator<'_> {
     ) -> Result<(), String> {
         for (key, value) in entries {
             if !key.starts_with(FOR_EACH) {
-                let key = self.filled(key, bindings)?;
+                let key = self.interpolate(key, bindings)?;
                 if result.insert(key.clone(), self.expand(value, bindings)?).is_some() {
                     return Err(format!("Fn::ForEach produces the key {key} twice."));
                 }
@@ -39,11 +39,13 @@ impl Evaluator<'_> {
                 .as_object()
                 .ok_or_else(|| format!("{key} takes an identifier, a list and an object."))?;
             let collection = self.expand(collection, bindings)?;
-            for item in self.known(&collection)?.as_array().ok_or_else(|| format!("{key} needs a list."))? {
+            for item in
+                self.known_value(&collection)?.as_array().ok_or_else(|| format!("{key} needs a list."))?
+            {
                 let binding = (string(key, identifier)?, string(key, item)?);
                 let inner: Vec<_> = [binding].into_iter().chain(bindings.iter().cloned()).collect();
                 self.spend(inner.iter().map(|(name, value)| name.len() + value.len()).sum())?;
-                self.deeper(|this| this.expand_into(result, &mut body.iter(), &inner))?;
+                self.nested(|this| this.expand_into(result, &mut body.iter(), &inner))?;
             }
         }
         Ok(())
@@ -56,8 +58,8 @@ impl Evaluator<'_> {
         {
             return self.spend(item.len()).map(|()| item.as_str().into());
         }
-        self.deeper(|this| match value {
-            Value::String(text) => this.filled(text, bindings).map(Value::String),
+        self.nested(|this| match value {
+            Value::String(text) => this.interpolate(text, bindings).map(Value::String),
             Value::Array(items) => items.iter().map(|item| this.expand(item, bindings)).collect(),
             Value::Object(members) => {
                 let mut result = Map::new();
@@ -69,7 +71,7 @@ impl Evaluator<'_> {
 
     /// Replaces `${Identifier}` in `text` by the loop value, and `&{Identifier}` by only the letters and digits of that
     /// value.
-    fn filled(&mut self, text: &str, bindings: Bindings<'_>) -> Result<String, String> {
+    fn interpolate(&mut self, text: &str, bindings: Bindings<'_>) -> Result<String, String> {
         self.spend(text.len())?;
         let mut text = text.to_owned();
         for (identifier, value) in bindings {

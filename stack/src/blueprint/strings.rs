@@ -3,13 +3,13 @@
 use ipnet::IpNet;
 use serde_json::{Map, Value};
 
-use super::evaluate::{Evaluated, Evaluator, arguments, size, string, unknown};
+use super::evaluate::{EvalResult, Evaluator, arguments, size, string, unknown};
 use crate::template::is_unknown;
 
 /// The maximum number of address blocks that `Fn::Cidr` returns. Source: its documentation.
 const BLOCKS: u32 = 256;
 
-pub(super) fn substitute(evaluator: &mut Evaluator<'_>, argument: &Value) -> Evaluated {
+pub(super) fn substitute(evaluator: &mut Evaluator<'_>, argument: &Value) -> EvalResult {
     let none = Map::new();
     let (mut rest, variables) = match (argument, argument.as_array().map(Vec::as_slice)) {
         (Value::String(text), _) | (_, Some([Value::String(text)])) => (text.as_str(), &none),
@@ -43,7 +43,7 @@ pub(super) fn substitute(evaluator: &mut Evaluator<'_>, argument: &Value) -> Eva
     Ok(if pending.is_empty() { (result + rest).into() } else { unknown(&pending.into()) })
 }
 
-pub(super) fn join(evaluator: &mut Evaluator<'_>, argument: &Value) -> Evaluated {
+pub(super) fn join(evaluator: &mut Evaluator<'_>, argument: &Value) -> EvalResult {
     let [delimiter, items] = arguments("Fn::Join", argument)?;
     let (delimiter, items) =
         (string("Fn::Join", delimiter)?, items.as_array().ok_or("Fn::Join takes a delimiter and a list.")?);
@@ -52,7 +52,7 @@ pub(super) fn join(evaluator: &mut Evaluator<'_>, argument: &Value) -> Evaluated
     Ok(items.join(&delimiter).into())
 }
 
-pub(super) fn split(evaluator: &mut Evaluator<'_>, argument: &Value) -> Evaluated {
+pub(super) fn split(evaluator: &mut Evaluator<'_>, argument: &Value) -> EvalResult {
     let [delimiter, text] = arguments("Fn::Split", argument)?;
     let (delimiter, text) = (string("Fn::Split", delimiter)?, string("Fn::Split", text)?);
     if delimiter.is_empty() {
@@ -62,7 +62,7 @@ pub(super) fn split(evaluator: &mut Evaluator<'_>, argument: &Value) -> Evaluate
     Ok(text.split(&delimiter).collect())
 }
 
-pub(super) fn cidr(argument: &Value) -> Evaluated {
+pub(super) fn cidr(argument: &Value) -> EvalResult {
     let [block, count, bits] = arguments("Fn::Cidr", argument)?;
     let block = string("Fn::Cidr", block)?;
     let number = |value| string("Fn::Cidr", value).ok().and_then(|text| text.parse::<u32>().ok());

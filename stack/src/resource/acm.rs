@@ -50,7 +50,7 @@ async fn wait(r: Step<'_>) -> Result<Progress, Failure> {
     let (status, reason) =
         (at(&described, "Certificate/Status"), at(&described, "Certificate/FailureReason"));
     match status.as_str() {
-        Some("PENDING_VALIDATION") if r.context.elapsed < limits::ISSUANCE => {
+        Some("PENDING_VALIDATION") if r.context.elapsed < limits::ISSUANCE_TIMEOUT => {
             Ok(Progress::Waiting("Waiting for the certificate to be issued.".to_owned()))
         }
         Some("PENDING_VALIDATION" | "FAILED" | "VALIDATION_TIMED_OUT") => {

@@ -54,7 +54,7 @@ const SCALABLE_TARGET: Spec = Spec {
             remove: Edit("DeleteScheduledAction", |r, action| {
                 merged(target(r), &json!({"ScheduledActionName": action["ScheduledActionName"]}))
             }),
-            is_undone: false,
+            is_removed_on_delete: false,
         }),
     ],
     delete: Delete::Once(Call("DeregisterScalableTarget", target)),

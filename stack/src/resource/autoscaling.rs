@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use super::json::{at, find, is_true, list, merged, number, text};
 use super::spec::Part::{Always, Items, Update};
 use super::spec::Source::{Id, Name, Path};
-use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, Tagging, has, labelled, named};
+use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, Tagging, has, named, reusable_name};
 use super::step::Step;
-use super::{Physical, Progress, limits, tag};
+use super::{PhysicalResource, Progress, limits, tag};
 use crate::api::Failure;
 
 pub(super) const TYPES: &[Spec] =
@@ -21,7 +21,7 @@ const REFRESH: &str = "_Refresh";
 const ACTIVITY: &str = "_Activity";
 
 /// The properties that determine how a group's new instances are launched.
-const LAUNCHED: &str = "LaunchConfigurationName LaunchTemplate MixedInstancesPolicy";
+const LAUNCH_PROPERTIES: &str = "LaunchConfigurationName LaunchTemplate MixedInstancesPolicy";
 
 const AUTO_SCALING: Spec = Spec { service: "autoscaling", ..BASE };
 
@@ -66,11 +66,11 @@ const GROUP: Spec = Spec {
                 "DisableMetricsCollection",
                 |r, it| json!({"AutoScalingGroupName": r.id(), "Metrics": it["Metrics"]}),
             ),
-            is_undone: false,
+            is_removed_on_delete: false,
         }),
     ],
     wait: Some(|r, physical| Box::pin(wait(r, physical))),
-    delete: Delete::Slowly(Call(
+    delete: Delete::CallAndWait(Call(
         "DeleteAutoScalingGroup",
         |r| json!({"AutoScalingGroupName": r.id(), "ForceDelete": true}),
     )),
@@ -99,10 +99,10 @@ const LAUNCH_CONFIGURATION: Spec = Spec {
 };
 
 /// An Auto Scaling lifecycle hook. Only the hook with which CDK drains instances is accepted: see
-/// [`super::cdk::review`].
+/// [`super::cdk::check_across_resources`].
 const LIFECYCLE_HOOK: Spec = Spec {
     name: "AWS::AutoScaling::LifecycleHook",
-    naming: labelled("LifecycleHookName", 255),
+    naming: reusable_name("LifecycleHookName", 255),
     no_effect: "*",
     note: |_| Some("Not created: Berth drains an instance before it terminates it."),
     ..BASE
@@ -167,12 +167,12 @@ fn tags(r: Step<'_>, pairs: &Value) -> Value {
 
 /// Updates the Auto Scaling group. If its `UpdatePolicy` replaces instances, a change to how instances are launched
 /// starts an instance refresh.
-async fn update(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
-    physical.attributes.remove(REFRESH);
+async fn update(r: Step<'_>, physical_resource: &mut PhysicalResource) -> Result<Progress, Failure> {
+    physical_resource.attributes.remove(REFRESH);
     if r.old.is_none() {
         return Ok(Progress::Done);
     }
-    physical.attributes.insert(ACTIVITY.to_owned(), newest_activity(r).await?["ActivityId"].clone());
+    physical_resource.attributes.insert(ACTIVITY.to_owned(), newest_activity(r).await?["ActivityId"].clone());
     if !r.changes("*") {
         return Ok(Progress::Done);
     }
@@ -197,7 +197,7 @@ async fn update(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failur
     let is_replacing = is_true(&policy["AutoScalingReplacingUpdate"]["WillReplace"])
         || policy["AutoScalingRollingUpdate"].is_object()
         || policy["AutoScalingInstanceRefresh"].is_object();
-    let is_refreshed = is_replacing && r.changes(LAUNCHED);
+    let is_refreshed = is_replacing && r.changes(LAUNCH_PROPERTIES);
     let group = json!({"AutoScalingGroupName": r.id()});
     if is_refreshed
         && is_running(at(&r.call("DescribeInstanceRefreshes", group.clone()).await?, "InstanceRefreshes/0"))
@@ -210,15 +210,17 @@ async fn update(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failur
             json!({"SkipMatching": true, "ScaleInProtectedInstances": "Refresh", "InstanceWarmup": 0});
         let request = json!({"AutoScalingGroupName": r.id(), "Preferences": preferences});
         let started = r.call("StartInstanceRefresh", request).await?;
-        physical.attributes.insert(REFRESH.to_owned(), started["InstanceRefreshId"].clone());
+        physical_resource.attributes.insert(REFRESH.to_owned(), started["InstanceRefreshId"].clone());
     }
     Ok(Progress::Done)
 }
 
 /// Waits for the instance refresh and for the desired number of instances. This replaces `cfn-signal`.
-async fn wait(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+async fn wait(r: Step<'_>, physical_resource: &mut PhysicalResource) -> Result<Progress, Failure> {
     let group = r.read(DESCRIBE).await?;
-    physical.attributes.insert("AutoScalingGroupARN".to_owned(), group["AutoScalingGroupARN"].clone());
+    physical_resource
+        .attributes
+        .insert("AutoScalingGroupARN".to_owned(), group["AutoScalingGroupARN"].clone());
     if let Some(id) = r.attribute(REFRESH).as_str() {
         let request = json!({"AutoScalingGroupName": r.id(), "InstanceRefreshIds": [id]});
         let refresh = at(&r.call("DescribeInstanceRefreshes", request).await?, "InstanceRefreshes/0").clone();

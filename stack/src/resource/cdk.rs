@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::ec2::security_group::{anywhere, request};
+use super::ec2::security_group::{default_egress_rule, request};
 use super::json::{NULL, at, list, merged, references, text};
 use super::spec::Part::{Always, Items, When};
 use super::spec::Source::{Derived, Property};
 use super::spec::{BASE, Delete, Edit, Set, Spec};
 use super::step::{Step, or_missing};
-use super::{Declared, Progress, tag};
+use super::{DeclaredResource, Progress, tag};
 use crate::api::Failure;
 
 pub(super) const TYPES: &[Spec] = &[
@@ -55,16 +55,16 @@ const RESTRICT_DEFAULT_GROUP: Spec = Spec {
         Items(Set {
             items: |r| r.items("DefaultSecurityGroupId"),
             key: "",
-            add: Edit("RevokeSecurityGroupIngress", |_, id| request(id, &from_itself(id))),
-            remove: Edit("AuthorizeSecurityGroupIngress", |_, id| request(id, &from_itself(id))),
-            is_undone: true,
+            add: Edit("RevokeSecurityGroupIngress", |_, id| request(id, &default_ingress_rule(id))),
+            remove: Edit("AuthorizeSecurityGroupIngress", |_, id| request(id, &default_ingress_rule(id))),
+            is_removed_on_delete: true,
         }),
         Items(Set {
             items: |r| r.items("DefaultSecurityGroupId"),
             key: "",
-            add: Edit("RevokeSecurityGroupEgress", |_, id| request(id, &anywhere())),
-            remove: Edit("AuthorizeSecurityGroupEgress", |_, id| request(id, &anywhere())),
-            is_undone: true,
+            add: Edit("RevokeSecurityGroupEgress", |_, id| request(id, &default_egress_rule())),
+            remove: Edit("AuthorizeSecurityGroupEgress", |_, id| request(id, &default_egress_rule())),
+            is_removed_on_delete: true,
         }),
     ],
     ..BASE
@@ -121,13 +121,13 @@ const LOG_RESOURCE_POLICY: Spec = Spec {
 
 /// Returns the problems that involve several resources, by logical id, such as a Lambda function that serves no
 /// supported custom resource.
-pub fn review(resources: &[Declared]) -> Vec<(String, String)> {
+pub fn check_across_resources(resources: &[DeclaredResource]) -> Vec<(String, String)> {
     let of = |name: &'static str| resources.iter().filter(move |resource| resource.type_name == name);
-    let names_one = |resource: &Declared, name: &str, ids: &BTreeSet<&str>| {
+    let names_one = |resource: &DeclaredResource, name: &str, ids: &BTreeSet<&str>| {
         references(property(resource, name)).iter().any(|id| ids.contains(id))
     };
     let drains: BTreeSet<&str> =
-        of(FUNCTION.name).filter(|it| is_drain(it)).map(|it| it.logical_id.as_str()).collect();
+        of(FUNCTION.name).filter(|it| is_drain_function(it)).map(|it| it.logical_id.as_str()).collect();
     let known = resources
         .iter()
         .filter(|it| it.type_name.starts_with("Custom::") && super::lookup(&it.type_name).is_some());
@@ -136,8 +136,9 @@ pub fn review(resources: &[Declared]) -> Vec<(String, String)> {
     replaced.extend(&drains);
 
     let mut problems = Vec::new();
-    let mut reject =
-        |resource: &Declared, problem: &str| problems.push((resource.logical_id.clone(), problem.to_owned()));
+    let mut reject = |resource: &DeclaredResource, problem: &str| {
+        problems.push((resource.logical_id.clone(), problem.to_owned()))
+    };
     for function in of(FUNCTION.name).filter(|it| !replaced.contains(it.logical_id.as_str())) {
         reject(
             function,
@@ -168,20 +169,20 @@ pub fn review(resources: &[Declared]) -> Vec<(String, String)> {
     problems
 }
 
-fn property<'a>(resource: &'a Declared, name: &str) -> &'a Value {
+fn property<'a>(resource: &'a DeclaredResource, name: &str) -> &'a Value {
     resource.properties.get(name).unwrap_or(&NULL)
 }
 
 /// Whether this is the Lambda function that CDK's `addCapacity` adds to delay an instance's termination until its tasks
 /// have stopped.
-fn is_drain(function: &Declared) -> bool {
+fn is_drain_function(function: &DeclaredResource) -> bool {
     let code = text(&property(function, "Code")["ZipFile"]);
     let has_cluster = !at(property(function, "Environment"), "Variables/CLUSTER").is_null();
     has_cluster && code.contains("complete_lifecycle_action") && code.contains("container_instance")
 }
 
 /// Returns the ingress rule of a default security group, which allows all traffic from the group itself.
-fn from_itself(group: &Value) -> Value {
+fn default_ingress_rule(group: &Value) -> Value {
     json!({"IpProtocol": "-1", "SourceSecurityGroupId": group})
 }
 

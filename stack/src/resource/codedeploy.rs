@@ -5,7 +5,7 @@ use serde_json::json;
 use super::json::text;
 use super::spec::Part::Update;
 use super::spec::Source::Derived;
-use super::spec::{BASE, Call, Delete, Find, Read, Spec, labelled, named};
+use super::spec::{BASE, Call, Delete, Find, Read, Spec, named, reusable_name};
 use super::tag;
 
 pub(super) const TYPES: &[Spec] = &[APPLICATION, DEPLOYMENT_CONFIG, DEPLOYMENT_GROUP];
@@ -32,7 +32,7 @@ const APPLICATION: Spec = Spec {
 
 const DEPLOYMENT_GROUP: Spec = Spec {
     name: "AWS::CodeDeploy::DeploymentGroup",
-    naming: labelled("DeploymentGroupName", 100),
+    naming: reusable_name("DeploymentGroupName", 100),
     mutable: "AlarmConfiguration AutoRollbackConfiguration BlueGreenDeploymentConfiguration DeploymentConfigName \
         DeploymentStyle ECSServices LoadBalancerInfo OutdatedInstancesStrategy ServiceRoleArn Tags",
     immutable: "ApplicationName",

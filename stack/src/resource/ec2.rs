@@ -10,7 +10,7 @@ use super::spec::Part::{Items, Setting, Update, When};
 use super::spec::Source::{Derived, Id, Path};
 use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, Tagging};
 use super::step::Step;
-use super::{Physical, Progress, tag};
+use super::{PhysicalResource, Progress, tag};
 use crate::api::Failure;
 
 mod launch_template;
@@ -54,7 +54,7 @@ const VPC: Spec = Spec {
     mutable: "EnableDnsHostnames EnableDnsSupport Tags",
     immutable: "CidrBlock InstanceTenancy",
     required: "CidrBlock",
-    survives: |property, old, new| {
+    updates_in_place: |property, old, new| {
         property == "InstanceTenancy" && [old, new].iter().all(|it| it.is_null() || *it == "default")
     },
     find: Find::ByToken(Read::At(Call("DescribeVpcs", by_token), "vpcSet/0")),
@@ -175,7 +175,7 @@ const GATEWAY_ATTACHMENT: Spec = Spec {
         key: "",
         add: Edit("AttachInternetGateway", |r, id| json!({"InternetGatewayId": id, "VpcId": r["VpcId"]})),
         remove: Edit("DetachInternetGateway", |r, id| json!({"InternetGatewayId": id, "VpcId": r["VpcId"]})),
-        is_undone: true,
+        is_removed_on_delete: true,
     })],
     ..UNTAGGED
 };
@@ -184,7 +184,7 @@ const EIP: Spec = Spec {
     name: "AWS::EC2::EIP",
     mutable: "Tags",
     immutable: "Domain",
-    survives: |_, _, _| true,
+    updates_in_place: |_, _, _| true,
     find: Find::ByToken(Read::At(Call("DescribeAddresses", by_token), "addressesSet/0")),
     create: Some(Read::At(Call("AllocateAddress", |r| r.only("Domain", tagged(r, "elastic-ip"))), "")),
     id: Path("allocationId"),
@@ -258,12 +258,12 @@ fn by_token(r: Step<'_>) -> Value {
 }
 
 /// Reads the ids of the default resources that EC2 creates with a VPC.
-async fn read_defaults(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+async fn read_defaults(r: Step<'_>, physical_resource: &mut PhysicalResource) -> Result<Progress, Failure> {
     let vpc = ("vpc-id", json!(r.id()));
     let groups =
         r.call("DescribeSecurityGroups", filters(&[vpc.clone(), ("group-name", json!("default"))])).await?;
     let acls = r.call("DescribeNetworkAcls", filters(&[vpc, ("default", json!("true"))])).await?;
-    physical.attributes.extend([
+    physical_resource.attributes.extend([
         ("DefaultSecurityGroup".to_owned(), at(&groups, "securityGroupInfo/0/groupId").clone()),
         ("DefaultNetworkAcl".to_owned(), at(&acls, "networkAclSet/0/networkAclId").clone()),
     ]);

@@ -94,7 +94,7 @@ const CAPACITY_PROVIDER: Spec = Spec {
     naming: named("Name", 255),
     mutable: "ManagedInstancesProvider Tags",
     immutable: "AutoScalingGroupProvider ClusterName",
-    survives: |property, old, new| {
+    updates_in_place: |property, old, new| {
         property == "AutoScalingGroupProvider" && old["AutoScalingGroupArn"] == new["AutoScalingGroupArn"]
     },
     find: Find::ByName(Read::Select(
@@ -116,7 +116,7 @@ const CAPACITY_PROVIDER: Spec = Spec {
         "AutoScalingGroupProvider ManagedInstancesProvider",
         Call("UpdateCapacityProvider", update_provider),
     )],
-    delete: Delete::Slowly(Call(
+    delete: Delete::CallAndWait(Call(
         "DeleteCapacityProvider",
         |r| json!({"capacityProvider": r.id(), "cluster": r["ClusterName"]}),
     )),

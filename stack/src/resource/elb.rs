@@ -7,7 +7,7 @@ use super::spec::Part::{Items, Setting, Update, When};
 use super::spec::Source::Path;
 use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, Tagging, named};
 use super::step::Step;
-use super::{Physical, Progress, tag};
+use super::{PhysicalResource, Progress, tag};
 use crate::api::Failure;
 
 pub(super) const TYPES: &[Spec] = &[LOAD_BALANCER];
@@ -26,7 +26,7 @@ macro_rules! listed {
             key: "",
             add: Edit($add, |r, item| json!({"LoadBalancerName": r.id(), $property: [item]})),
             remove: Edit($remove, |r, item| json!({"LoadBalancerName": r.id(), $property: [item]})),
-            is_undone: false,
+            is_removed_on_delete: false,
         })
     };
 }
@@ -88,7 +88,7 @@ const LOAD_BALANCER: Spec = Spec {
                 "DeleteLoadBalancerListeners",
                 |r, it| json!({"LoadBalancerName": r.id(), "LoadBalancerPorts": [it["LoadBalancerPort"]]}),
             ),
-            is_undone: false,
+            is_removed_on_delete: false,
         }),
         When("AppCookieStickinessPolicy LBCookieStickinessPolicy Listeners", |r, _| {
             Box::pin(set_policies(r))
@@ -165,11 +165,11 @@ async fn set_policies(r: Step<'_>) -> Result<Progress, Failure> {
 }
 
 /// Reads the load balancer's attributes, because the create response contains only the DNS name.
-async fn read_attributes(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+async fn read_attributes(r: Step<'_>, physical_resource: &mut PhysicalResource) -> Result<Progress, Failure> {
     let description = r.read(DESCRIBE).await?;
     for (name, source) in r.spec.attributes {
         if let Path(path) = source {
-            physical.attributes.insert((*name).to_owned(), json!(text(at(&description, path))));
+            physical_resource.attributes.insert((*name).to_owned(), json!(text(at(&description, path))));
         }
     }
     Ok(Progress::Done)

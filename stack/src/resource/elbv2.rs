@@ -56,7 +56,7 @@ const LOAD_BALANCER: Spec = Spec {
     immutable: "Scheme Type",
     no_effect: "EnablePrefixForIpv6SourceNat EnforceSecurityGroupInboundRulesOnPrivateLinkTraffic \
         MinimumLoadBalancerCapacity",
-    survives: |_, old, new| {
+    updates_in_place: |_, old, new| {
         [old, new].iter().all(|it| it.is_null() || *it == "internet-facing" || *it == "application")
     },
     find: Find::ByName(Read::At(
@@ -147,7 +147,7 @@ const TARGET_GROUP: Spec = Spec {
                 "DeregisterTargets",
                 |r, target| json!({"TargetGroupArn": r.id(), "Targets": [target]}),
             ),
-            is_undone: false,
+            is_removed_on_delete: false,
         }),
     ],
     delete: Delete::Once(Call("DeleteTargetGroup", |r| json!({"TargetGroupArn": r.id()}))),
@@ -241,7 +241,7 @@ const LISTENER_CERTIFICATE: Spec = Spec {
         remove: Edit("RemoveListenerCertificates", |r, it| {
             r.only("ListenerArn", json!({"Certificates": [it]}))
         }),
-        is_undone: true,
+        is_removed_on_delete: true,
     })],
     ..ELB
 };

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::json::{merged, renamed, text};
 use super::spec::Part::{Items, Update};
 use super::spec::Source::{Derived, Id, Name, Path};
-use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, labelled, named};
+use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, named, reusable_name};
 use super::step::Step;
 use super::tag;
 
@@ -20,10 +20,10 @@ const PUT_RULE: Call = Call("PutRule", |r| {
 
 const RULE: Spec = Spec {
     name: "AWS::Events::Rule",
-    naming: labelled("Name", 64),
+    naming: reusable_name("Name", 64),
     mutable: "Description EventPattern RoleArn ScheduleExpression State Tags Targets",
     immutable: "EventBusName",
-    survives: |property, old, new| property == "EventBusName" && bus(old) == bus(new),
+    updates_in_place: |property, old, new| property == "EventBusName" && bus(old) == bus(new),
     find: Find::ByName(Read::At(
         Call("DescribeRule", |r| r.only("EventBusName", json!({"Name": r.name()}))),
         "Arn",
@@ -46,7 +46,7 @@ const RULE: Spec = Spec {
             remove: Edit("RemoveTargets", |r, it| {
                 r.only("EventBusName", json!({"Rule": r.name(), "Ids": [it["Id"]]}))
             }),
-            is_undone: true,
+            is_removed_on_delete: true,
         }),
     ],
     delete: Delete::Once(Call("DeleteRule", |r| r.only("EventBusName", json!({"Name": r.name()})))),
@@ -81,7 +81,7 @@ const CONNECTION: Spec = Spec {
             r.call("DescribeConnection", by_name(r)).await
         })
     })),
-    checked: Some(Call("CreateConnection", |r| r.except("", by_name(r)))),
+    validated_call: Some(Call("CreateConnection", |r| r.except("", by_name(r)))),
     attributes: &[
         ("Arn", Path("ConnectionArn")),
         ("ArnForPolicy", Derived(|r, _| r.arn_of("events", &format!("connection/{}", r.id())))),

@@ -7,7 +7,7 @@ use super::spec::Part::{Items, Update, When};
 use super::spec::Source::{Derived, Id, Path};
 use super::spec::{BASE, Call, Delete, Edit, Find, Part, Read, Set, Spec, Tagging, named};
 use super::step::{Step, or_missing};
-use super::{Physical, Progress};
+use super::{PhysicalResource, Progress};
 use crate::api::Failure;
 
 const IAM: Spec = Spec { service: "iam", ..BASE };
@@ -33,7 +33,7 @@ macro_rules! inline {
             remove: Edit(concat!("Delete", $kind, "Policy"), |_, item| {
                 merged(item.clone(), &json!({"PolicyDocument": null}))
             }),
-            is_undone: true,
+            is_removed_on_delete: true,
         })
     };
 }
@@ -46,7 +46,7 @@ macro_rules! attached {
             key: "",
             add: Edit(concat!("Attach", $kind, "Policy"), |_, item| item.clone()),
             remove: Edit(concat!("Detach", $kind, "Policy"), |_, item| item.clone()),
-            is_undone: true,
+            is_removed_on_delete: true,
         })
     };
 }
@@ -95,7 +95,7 @@ const ROLE: Spec = Spec {
     mutable: "AssumeRolePolicyDocument Description ManagedPolicyArns MaxSessionDuration PermissionsBoundary Policies Tags",
     immutable: "Path",
     required: "AssumeRolePolicyDocument",
-    survives: is_root_path,
+    updates_in_place: is_root_path,
     find: Find::ByName(Read::At(Call("GetRole", |r| json!({"RoleName": r.name()})), "Role")),
     create: Some(Read::At(
         Call("CreateRole", |r| {
@@ -121,8 +121,8 @@ const ROLE: Spec = Spec {
             }),
         ),
         When("PermissionsBoundary", |r, _| Box::pin(set_boundary(r, "Role"))),
-        attached!("Role", |r| managed(r, "RoleName")),
-        inline!("Role", |r| own(r, "RoleName")),
+        attached!("Role", |r| managed_policy_requests(r, "RoleName")),
+        inline!("Role", |r| inline_policy_requests(r, "RoleName")),
     ],
     delete: Delete::Once(Call("DeleteRole", |r| json!({"RoleName": r.id()}))),
     ..IAM
@@ -145,8 +145,8 @@ const USER: Spec = Spec {
         Update("Path", Call("UpdateUser", |r| json!({"UserName": r.id(), "NewPath": r.or("Path", "/")}))),
         When("Path", |r, physical| Box::pin(move_arn(r, physical))),
         When("PermissionsBoundary", |r, _| Box::pin(set_boundary(r, "User"))),
-        attached!("User", |r| managed(r, "UserName")),
-        inline!("User", |r| own(r, "UserName")),
+        attached!("User", |r| managed_policy_requests(r, "UserName")),
+        inline!("User", |r| inline_policy_requests(r, "UserName")),
         memberships(|r| each(r, "Groups", |group| json!({"GroupName": group, "UserName": r.id()}))),
     ],
     delete: Delete::Once(Call("DeleteUser", |r| json!({"UserName": r.id()}))),
@@ -163,8 +163,8 @@ const GROUP: Spec = Spec {
     parts: &[
         Update("Path", Call("UpdateGroup", |r| json!({"GroupName": r.id(), "NewPath": r.or("Path", "/")}))),
         When("Path", |r, physical| Box::pin(move_arn(r, physical))),
-        attached!("Group", |r| managed(r, "GroupName")),
-        inline!("Group", |r| own(r, "GroupName")),
+        attached!("Group", |r| managed_policy_requests(r, "GroupName")),
+        inline!("Group", |r| inline_policy_requests(r, "GroupName")),
     ],
     delete: Delete::Once(Call("DeleteGroup", |r| json!({"GroupName": r.id()}))),
     ..IAM
@@ -201,7 +201,7 @@ const MANAGED_POLICY: Spec = Spec {
     mutable: "Groups PolicyDocument Roles Users",
     immutable: "Description Path",
     required: "PolicyDocument",
-    survives: is_root_path,
+    updates_in_place: is_root_path,
     find: Find::ByName(Read::At(Call("GetPolicy", |r| json!({"PolicyArn": arn(r, "policy")})), "Policy")),
     create: Some(Read::At(
         Call("CreatePolicy", |r| {
@@ -228,7 +228,7 @@ const INSTANCE_PROFILE: Spec = Spec {
     mutable: "Roles",
     immutable: "Path",
     required: "Roles",
-    survives: is_root_path,
+    updates_in_place: is_root_path,
     find: Find::ByName(Read::At(
         Call("GetInstanceProfile", |r| json!({"InstanceProfileName": r.name()})),
         "InstanceProfile",
@@ -279,7 +279,7 @@ const OIDC_PROVIDER: Spec = Spec {
             key: "",
             add: Edit("AddClientIDToOpenIDConnectProvider", |_, item| item.clone()),
             remove: Edit("RemoveClientIDFromOpenIDConnectProvider", |_, item| item.clone()),
-            is_undone: false,
+            is_removed_on_delete: false,
         }),
     ],
     delete: Delete::Once(Call(
@@ -305,7 +305,7 @@ const fn memberships(items: fn(Step<'_>) -> Vec<Value>) -> Part {
         key: "",
         add: Edit("AddUserToGroup", |_, item| item.clone()),
         remove: Edit("RemoveUserFromGroup", |_, item| item.clone()),
-        is_undone: true,
+        is_removed_on_delete: true,
     })
 }
 
@@ -314,12 +314,12 @@ fn each(r: Step<'_>, property: &str, request: impl Fn(&Value) -> Value) -> Vec<V
 }
 
 /// Returns the requests that attach the managed policies of a role, user or group.
-fn managed(r: Step<'_>, member: &str) -> Vec<Value> {
+fn managed_policy_requests(r: Step<'_>, member: &str) -> Vec<Value> {
     each(r, "ManagedPolicyArns", |arn| json!({member: r.id(), "PolicyArn": arn}))
 }
 
 /// Returns the requests that put the inline policies of a role, user or group.
-fn own(r: Step<'_>, member: &str) -> Vec<Value> {
+fn inline_policy_requests(r: Step<'_>, member: &str) -> Vec<Value> {
     each(r, "Policies", |policy| merged(policy.clone(), &json!({member: r.id()})))
 }
 
@@ -342,8 +342,8 @@ fn provider_arn(r: Step<'_>, _: &Value) -> Value {
     json!(format!("arn:{}:iam::{}:oidc-provider/{host}", r.context.partition, r.context.account))
 }
 
-async fn move_arn(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
-    physical.attributes.insert("Arn".to_owned(), arn_with_path(r, &Value::Null));
+async fn move_arn(r: Step<'_>, physical_resource: &mut PhysicalResource) -> Result<Progress, Failure> {
+    physical_resource.attributes.insert("Arn".to_owned(), arn_with_path(r, &Value::Null));
     Ok(Progress::Done)
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::json::{self, NULL, at, text};
 use super::spec::{Call, Delete, Find, Part, Read, Set, Source, Spec, has};
 use super::step::{Step, is_missing, or_missing};
-use super::{Context, Declared, Physical, Progress, Properties, Type, limits, tag};
+use super::{Context, DeclaredResource, PhysicalResource, Progress, Properties, Type, limits, tag};
 use crate::api::{Api, Failure};
 
 /// The attribute that marks an imported resource until the template's settings have been applied to it.
@@ -20,15 +20,15 @@ const IN_USE: &str = "DependencyViolation ResourceInUse ResourceInUseException S
     UpdateInProgressException ClusterContainsTasksException ClusterContainsContainerInstancesException";
 
 /// The error codes with which EC2 reports that a rule already exists, or was already removed.
-const AS_WANTED: &str = "InvalidPermission.Duplicate InvalidPermission.NotFound";
+const ALREADY_APPLIED: &str = "InvalidPermission.Duplicate InvalidPermission.NotFound";
 
 #[async_trait]
 impl Type for Spec {
-    fn check(&self, api: &dyn Api, resource: &Declared) -> Vec<String> {
+    fn check(&self, api: &dyn Api, resource: &DeclaredResource) -> Vec<String> {
         let given = &resource.properties;
         let mut problems = Vec::new();
         for (name, value) in given {
-            let is_accepted = self.obeys(name) || self.no_effect == "*" || has(self.no_effect, name);
+            let is_accepted = self.has_effect(name) || self.no_effect == "*" || has(self.no_effect, name);
             if !is_accepted && !json::is_blank(value) {
                 problems.push(format!("The property {name} is not supported for {}.", self.name));
             }
@@ -38,11 +38,11 @@ impl Type for Spec {
 
         let known =
             given.iter().map(|(name, value)| (name.clone(), json::without_functions(value))).collect();
-        let (tags, physical) = (BTreeMap::new(), Physical::default());
+        let (tags, physical) = (BTreeMap::new(), PhysicalResource::default());
         let step = self.step(placeholder(api, resource, &tags), &known, &physical);
         problems.extend((self.check)(step));
         for (operation, input) in requests(step) {
-            for problem in api.unknown_members(self.service, operation, &input) {
+            for problem in api.unknown_fields(self.service, operation, &input) {
                 if !problems.contains(&problem) {
                     problems.push(problem);
                 }
@@ -58,7 +58,7 @@ impl Type for Spec {
     fn is_replaced_by(&self, property: &str, old: Option<&Value>, new: Option<&Value>) -> bool {
         let (old, new) = (old.unwrap_or(&NULL), new.unwrap_or(&NULL));
         let is_unchanged = !json::is_function(new) && json::is_same(old, new);
-        self.is_immutable(property) && !is_unchanged && !(self.survives)(property, old, new)
+        self.is_immutable(property) && !is_unchanged && !(self.updates_in_place)(property, old, new)
     }
 
     fn name_property(&self) -> Option<&str> {
@@ -74,15 +74,19 @@ impl Type for Spec {
         (!notes.is_empty()).then(|| notes.join(" "))
     }
 
-    async fn create(&self, context: Context<'_>, properties: &Properties) -> Result<Physical, Failure> {
-        let none = Physical::default();
+    async fn create(
+        &self,
+        context: Context<'_>,
+        properties: &Properties,
+    ) -> Result<PhysicalResource, Failure> {
+        let none = PhysicalResource::default();
         let step = self.step(context, properties, &none);
         // Validate again, because the change set could not see values that come from other resources.
         if let Some(problem) = (self.check)(step) {
             return Err(Failure::new(problem));
         }
-        if (self.is_inert)(step) {
-            return Ok(Physical { id: step.name(), ..none.clone() });
+        if (self.is_skipped)(step) {
+            return Ok(PhysicalResource { id: step.name(), ..none.clone() });
         }
         if let Some(physical) = find(step).await? {
             return Ok(physical);
@@ -97,16 +101,16 @@ impl Type for Spec {
     async fn configure(
         &self,
         context: Context<'_>,
-        physical: &mut Physical,
+        physical_resource: &mut PhysicalResource,
         old: Option<&Properties>,
         new: &Properties,
     ) -> Result<Progress, Failure> {
-        let found = physical.clone();
+        let found = physical_resource.clone();
         let mut step = Step { old, ..self.step(context, new, &found) };
         if let Some(problem) = (self.check)(step) {
             return Err(Failure::new(problem));
         }
-        if (self.is_inert)(step) {
+        if (self.is_skipped)(step) {
             return Ok(Progress::Done);
         }
         let is_imported = found.attributes.contains_key(IMPORTED);
@@ -114,20 +118,20 @@ impl Type for Spec {
             step.old = Some(step.before().properties);
         }
         for part in self.parts {
-            let current = physical.clone();
-            let progress = apply(Step { physical: &current, ..step }, *part, physical).await?;
+            let current = physical_resource.clone();
+            let progress = apply(Step { physical: &current, ..step }, *part, physical_resource).await?;
             if progress != Progress::Done {
-                return limited(context, progress);
+                return enforce_timeout(context, progress);
             }
         }
         if let Some(tagging) = self.tags.filter(|_| step.old.is_some()) {
-            let old = if is_imported { tag::Tags::new() } else { tag::wanted(step.before()) };
+            let old = if is_imported { tag::Tags::new() } else { tag::desired(step.before()) };
             tag::update(step, tagging, &old).await?;
         }
-        physical.attributes.remove(IMPORTED);
+        physical_resource.attributes.remove(IMPORTED);
         for (name, source) in self.attributes {
             if let Source::Property(property) = source {
-                physical.attributes.insert((*name).to_owned(), step[property].clone());
+                physical_resource.attributes.insert((*name).to_owned(), step[property].clone());
             }
         }
         Ok(Progress::Done)
@@ -136,30 +140,30 @@ impl Type for Spec {
     async fn poll(
         &self,
         context: Context<'_>,
-        physical: &mut Physical,
+        physical_resource: &mut PhysicalResource,
         properties: &Properties,
     ) -> Result<Progress, Failure> {
         let Some(wait) = self.wait else { return Ok(Progress::Done) };
-        let current = physical.clone();
-        limited(context, wait(self.step(context, properties, &current), physical).await?)
+        let current = physical_resource.clone();
+        enforce_timeout(context, wait(self.step(context, properties, &current), physical_resource).await?)
     }
 
     async fn delete(
         &self,
         context: Context<'_>,
-        physical: &Physical,
+        physical_resource: &PhysicalResource,
         properties: &Properties,
     ) -> Result<Progress, Failure> {
-        let step = self.step(context, properties, physical);
-        if (self.is_inert)(step) {
+        let step = self.step(context, properties, physical_resource);
+        if (self.is_skipped)(step) {
             return Ok(Progress::Done);
         }
         match delete(step).await {
-            Err(failure) if has(IN_USE, &failure.code) && context.elapsed < limits::IN_USE => {
+            Err(failure) if has(IN_USE, &failure.code) && context.elapsed < limits::IN_USE_TIMEOUT => {
                 Ok(Progress::Waiting(failure.message))
             }
             Err(failure) if is_missing(&failure) => Ok(Progress::Done),
-            result => limited(context, result?),
+            result => enforce_timeout(context, result?),
         }
     }
 }
@@ -171,7 +175,7 @@ impl Spec {
         &'a self,
         context: Context<'a>,
         properties: &'a Properties,
-        physical: &'a Physical,
+        physical: &'a PhysicalResource,
     ) -> Step<'a> {
         Step { spec: self, context, properties, old: None, physical }
     }
@@ -179,11 +183,11 @@ impl Spec {
 
 /// Returns the requests that creating a resource would send, as far as its `Spec` declares them.
 fn requests(step: Step<'_>) -> Vec<(&'static str, Value)> {
-    if (step.spec.is_inert)(step) {
+    if (step.spec.is_skipped)(step) {
         return Vec::new();
     }
     let request = |call: Call| (call.0, call.1(step));
-    let mut requests: Vec<_> = step.spec.checked.map(request).into_iter().collect();
+    let mut requests: Vec<_> = step.spec.validated_call.map(request).into_iter().collect();
     if let Some(Read::At(call, _) | Read::Select(call, _)) = step.spec.create {
         requests.push(request(call));
     }
@@ -202,7 +206,7 @@ fn requests(step: Step<'_>) -> Vec<(&'static str, Value)> {
 }
 
 /// Returns a placeholder context, for validating a resource without creating it.
-fn placeholder<'a>(api: &'a dyn Api, resource: &'a Declared, tags: &'a tag::Tags) -> Context<'a> {
+fn placeholder<'a>(api: &'a dyn Api, resource: &'a DeclaredResource, tags: &'a tag::Tags) -> Context<'a> {
     Context {
         api,
         stack_name: "",
@@ -216,7 +220,7 @@ fn placeholder<'a>(api: &'a dyn Api, resource: &'a Declared, tags: &'a tag::Tags
         step_id: "",
         tags,
         old_tags: tags,
-        is_repeated: false,
+        is_retry: false,
         is_rollback: false,
         replaces: None,
         update_policy: None,
@@ -227,14 +231,14 @@ fn placeholder<'a>(api: &'a dyn Api, resource: &'a Declared, tags: &'a tag::Tags
 
 /// Finds the resource that an earlier attempt created, or that is to be imported. Fails if an unrelated resource has
 /// the same name, because many create calls would overwrite that resource.
-async fn find(step: Step<'_>) -> Result<Option<Physical>, Failure> {
-    let Context { is_repeated, may_import, stack_name, .. } = step.context;
+async fn find(step: Step<'_>) -> Result<Option<PhysicalResource>, Failure> {
+    let Context { is_retry, may_import, stack_name, .. } = step.context;
     let (read, is_own) = match step.spec.find {
         Find::Unneeded => return Ok(None),
         Find::ByToken(read) => (read, true),
         Find::ByName(read) => (read, step.spec.naming.is_some() && step.custom_name().is_none()),
     };
-    if is_own && !is_repeated {
+    if is_own && !is_retry {
         return Ok(None);
     }
     let description = or_missing(step.read(read).await)?;
@@ -245,7 +249,7 @@ async fn find(step: Step<'_>) -> Result<Option<Physical>, Failure> {
     let tags = match step.spec.tags.filter(|_| !is_own) {
         Some(tagging) => tag::read(Step { physical: &physical, ..step }, tagging).await?,
         // Without tags, the result of an earlier attempt cannot be distinguished from a resource that already existed.
-        None if is_repeated => return Ok(Some(physical)),
+        None if is_retry => return Ok(Some(physical)),
         None => tag::Tags::new(),
     };
     if tags.get(tag::TOKEN).is_some_and(|token| token == step.token()) {
@@ -260,15 +264,16 @@ async fn find(step: Step<'_>) -> Result<Option<Physical>, Failure> {
     Err(Failure::new(format!("{} {} already exists.{owner}", step.spec.name, physical.id)))
 }
 
-fn describe(step: Step<'_>, description: &Value) -> Physical {
-    let value = |source: Source, physical: &Physical| match source {
+fn describe(step: Step<'_>, description: &Value) -> PhysicalResource {
+    let value = |source: Source, physical: &PhysicalResource| match source {
         Source::Id => json!(physical.id),
         Source::Name => json!(step.name()),
         Source::Path(path) => at(description, path).clone(),
         Source::Property(name) => step[name].clone(),
         Source::Derived(function) => function(Step { physical, ..step }, description),
     };
-    let mut physical = Physical { id: text(&value(step.spec.id, step.physical)), ..Physical::default() };
+    let mut physical =
+        PhysicalResource { id: text(&value(step.spec.id, step.physical)), ..PhysicalResource::default() };
     for (name, source) in step.spec.attributes {
         let value = value(*source, &physical);
         physical.attributes.insert((*name).to_owned(), if value.is_null() { json!("") } else { value });
@@ -276,7 +281,11 @@ fn describe(step: Step<'_>, description: &Value) -> Physical {
     physical
 }
 
-async fn apply(step: Step<'_>, part: Part, physical: &mut Physical) -> Result<Progress, Failure> {
+async fn apply(
+    step: Step<'_>,
+    part: Part,
+    physical_resource: &mut PhysicalResource,
+) -> Result<Progress, Failure> {
     match part {
         Part::Update(names, call) if step.old.is_some() && step.changes(names) => step.send(call).await?,
         Part::Setting(names, call) if step.changes(names) => step.send(call).await?,
@@ -285,8 +294,8 @@ async fn apply(step: Step<'_>, part: Part, physical: &mut Physical) -> Result<Pr
         }
         Part::Optional(name, put, _) if step.changes(name) => step.send(put).await?,
         Part::Items(set) => return update_set(step, set).await.map(|()| Progress::Done),
-        Part::When(names, hook) if step.changes(names) => return hook(step, physical).await,
-        Part::Always(hook) => return hook(step, physical).await,
+        Part::When(names, hook) if step.changes(names) => return hook(step, physical_resource).await,
+        Part::Always(hook) => return hook(step, physical_resource).await,
         Part::Update(..) | Part::Setting(..) | Part::Optional(..) | Part::When(..) => Value::Null,
     };
     Ok(Progress::Done)
@@ -301,7 +310,7 @@ async fn update_set(step: Step<'_>, set: Set) -> Result<(), Failure> {
     for item in old.iter().filter(|item| !new.iter().any(|other| has_key(item, other))) {
         remove(step.before(), set, item).await?;
     }
-    let may_exist = step.context.is_repeated || step.context.is_rollback;
+    let may_exist = step.context.is_retry || step.context.is_rollback;
     for item in new.iter().filter(|item| !old.iter().any(|other| json::is_same(item, other))) {
         match step.edit(set.add, item).await {
             // EventBridge reports the failure of a target in a successful response.
@@ -309,7 +318,7 @@ async fn update_set(step: Step<'_>, set: Set) -> Result<(), Failure> {
                 Value::Null => {}
                 message => return Err(Failure::new(text(message))),
             },
-            Err(failure) if has(AS_WANTED, &failure.code) => {}
+            Err(failure) if has(ALREADY_APPLIED, &failure.code) => {}
             Err(failure) if may_exist && failure.message.contains("already exists") => {}
             Err(failure) => return Err(failure),
         }
@@ -319,7 +328,7 @@ async fn update_set(step: Step<'_>, set: Set) -> Result<(), Failure> {
 
 async fn remove(step: Step<'_>, set: Set, item: &Value) -> Result<(), Failure> {
     match or_missing(step.edit(set.remove, item).await) {
-        Err(failure) if has(AS_WANTED, &failure.code) => Ok(()),
+        Err(failure) if has(ALREADY_APPLIED, &failure.code) => Ok(()),
         // The DNS record's values were changed outside the stack, so leave it alone.
         Err(failure) if failure.code == "InvalidChangeBatch" && failure.message.contains("do not match") => {
             Ok(())
@@ -330,7 +339,7 @@ async fn remove(step: Step<'_>, set: Set, item: &Value) -> Result<(), Failure> {
 
 async fn delete(step: Step<'_>) -> Result<Progress, Failure> {
     for part in step.spec.parts.iter().rev() {
-        if let Part::Items(set @ Set { is_undone: true, .. }) = part {
+        if let Part::Items(set @ Set { is_removed_on_delete: true, .. }) = part {
             for item in (set.items)(step) {
                 remove(step, *set, &item).await?;
             }
@@ -339,7 +348,7 @@ async fn delete(step: Step<'_>) -> Result<Progress, Failure> {
     match (step.spec.delete, step.spec.find) {
         (Delete::Nothing, _) => Ok(Progress::Done),
         (Delete::Steps(function), _) => function(step).await,
-        (Delete::Slowly(call), Find::ByName(read) | Find::ByToken(read)) => {
+        (Delete::CallAndWait(call), Find::ByName(read) | Find::ByToken(read)) => {
             let description = step.read(read).await?;
             if description.is_null() {
                 return Ok(Progress::Done);
@@ -353,15 +362,16 @@ async fn delete(step: Step<'_>) -> Result<Progress, Failure> {
             }
             Ok(Progress::Waiting("Waiting for the deletion to finish.".to_owned()))
         }
-        (Delete::Once(call) | Delete::Slowly(call), _) => step.send(call).await.map(|_| Progress::Done),
+        (Delete::Once(call) | Delete::CallAndWait(call), _) => step.send(call).await.map(|_| Progress::Done),
     }
 }
 
-fn limited(context: Context<'_>, progress: Progress) -> Result<Progress, Failure> {
+fn enforce_timeout(context: Context<'_>, progress: Progress) -> Result<Progress, Failure> {
     match progress {
-        Progress::Waiting(reason) if context.elapsed > limits::WAIT => {
-            Err(Failure::new(format!("Timed out after {} hours. {reason}", limits::WAIT.as_secs() / 3_600)))
-        }
+        Progress::Waiting(reason) if context.elapsed > limits::WAIT_TIMEOUT => Err(Failure::new(format!(
+            "Timed out after {} hours. {reason}",
+            limits::WAIT_TIMEOUT.as_secs() / 3_600
+        ))),
         other => Ok(other),
     }
 }

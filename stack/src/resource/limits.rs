@@ -4,10 +4,10 @@ use std::time::Duration;
 
 /// How long a deletion is retried while its resource is in use. It allows for the two minutes that a container has to
 /// stop.
-pub(super) const IN_USE: Duration = Duration::from_secs(180);
+pub(super) const IN_USE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The timeout of all waits that have no specific limit. Source: CloudFormation's timeout for an ECS service.
-pub(super) const WAIT: Duration = Duration::from_secs(3 * 3_600);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(3 * 3_600);
 
 /// How long a service's tasks may keep failing before the stack step fails. This gives the tasks' dependencies time to
 /// start.
@@ -19,7 +19,7 @@ pub(super) const FAILED_ATTEMPTS: i64 = 2;
 
 /// How long a service's stack step waits for capacity. The step fails if no host has had room for the tasks for this
 /// long, and no host is being added.
-pub(super) const NO_ROOM: Duration = Duration::from_secs(300);
+pub(super) const CAPACITY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The number of log lines of a failed container that a stack event shows.
 pub(super) const LOG_LINES: u32 = 8;
@@ -35,4 +35,4 @@ pub(super) const SEARCHED_REVISIONS: usize = 50;
 pub(super) const PAGES: usize = 1_000;
 
 /// How long to wait for a certificate to be issued. It allows for three ACME orders.
-pub(super) const ISSUANCE: Duration = Duration::from_secs(1_800);
+pub(super) const ISSUANCE_TIMEOUT: Duration = Duration::from_secs(1_800);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::json::{find, merged, text};
 use super::spec::Part::{Optional, Setting, Update};
 use super::spec::Source::Derived;
-use super::spec::{BASE, Call, Delete, Find, Read, Spec, labelled, named};
+use super::spec::{BASE, Call, Delete, Find, Read, Spec, named, reusable_name};
 use super::tag;
 
 pub(super) const TYPES: &[Spec] = &[LOG_GROUP, LOG_STREAM, METRIC_FILTER, RESOURCE_POLICY];
@@ -52,7 +52,7 @@ const LOG_GROUP: Spec = Spec {
 
 const LOG_STREAM: Spec = Spec {
     name: "AWS::Logs::LogStream",
-    naming: labelled("LogStreamName", 512),
+    naming: reusable_name("LogStreamName", 512),
     immutable: "LogGroupName",
     required: "LogGroupName",
     find: Find::ByName(Read::Select(
@@ -66,7 +66,7 @@ const LOG_STREAM: Spec = Spec {
 
 const METRIC_FILTER: Spec = Spec {
     name: "AWS::Logs::MetricFilter",
-    naming: labelled("FilterName", 512),
+    naming: reusable_name("FilterName", 512),
     mutable: "ApplyOnTransformedLogs FilterPattern MetricTransformations",
     immutable: "LogGroupName",
     required: "FilterPattern LogGroupName MetricTransformations",

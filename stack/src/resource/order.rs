@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Declared;
+use super::DeclaredResource;
 use super::json::references;
 use super::spec::has;
 
@@ -42,7 +42,7 @@ const PREREQUISITES: &[(&str, &str, &str, &str)] = &[
 
 /// Returns the dependencies that templates leave out, as pairs of logical ids: the first is created after the second,
 /// and deleted before it. The engine ignores a pair that would create a cycle.
-pub fn implied_dependencies(resources: &[Declared]) -> Vec<(String, String)> {
+pub fn implied_dependencies(resources: &[DeclaredResource]) -> Vec<(String, String)> {
     let mut pairs = Vec::new();
     for (kind, support, property, support_property) in PREREQUISITES {
         let supports = attached(resources, &[(support, support_property)]);
@@ -52,7 +52,8 @@ pub fn implied_dependencies(resources: &[Declared]) -> Vec<(String, String)> {
         }
     }
     let supports = attached(resources, SUPPORTS);
-    let by_id: BTreeMap<&str, &Declared> = resources.iter().map(|it| (it.logical_id.as_str(), it)).collect();
+    let by_id: BTreeMap<&str, &DeclaredResource> =
+        resources.iter().map(|it| (it.logical_id.as_str(), it)).collect();
     for workload in resources.iter().filter(|resource| has(WORKLOADS, &resource.type_name)) {
         let needed = supports_of(workload, &by_id, &supports);
         pairs.extend(needed.into_iter().map(|support| (workload.logical_id.clone(), support.to_owned())));
@@ -63,8 +64,8 @@ pub fn implied_dependencies(resources: &[Declared]) -> Vec<(String, String)> {
 /// Returns the resources (such as policies and listeners) that support `workload`, a resource that starts tasks. A
 /// resource supports it by being attached to anything that it refers to, directly or indirectly.
 fn supports_of<'a>(
-    workload: &'a Declared,
-    by_id: &BTreeMap<&str, &'a Declared>,
+    workload: &'a DeclaredResource,
+    by_id: &BTreeMap<&str, &'a DeclaredResource>,
     supports: &BTreeMap<&str, Vec<&'a str>>,
 ) -> BTreeSet<&'a str> {
     let (mut found, mut seen, mut next) =
@@ -83,7 +84,10 @@ fn supports_of<'a>(
 }
 
 /// Returns the logical ids of the resources of these types, keyed by the resource that they are attached to.
-fn attached<'a>(resources: &'a [Declared], types: &[(&str, &str)]) -> BTreeMap<&'a str, Vec<&'a str>> {
+fn attached<'a>(
+    resources: &'a [DeclaredResource],
+    types: &[(&str, &str)],
+) -> BTreeMap<&'a str, Vec<&'a str>> {
     let mut supports: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for resource in resources {
         let Some((_, properties)) = types.iter().find(|(name, _)| *name == resource.type_name) else {
@@ -96,6 +100,6 @@ fn attached<'a>(resources: &'a [Declared], types: &[(&str, &str)]) -> BTreeMap<&
     supports
 }
 
-fn named_by<'a>(resource: &'a Declared, property: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+fn named_by<'a>(resource: &'a DeclaredResource, property: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     resource.properties.get(property).into_iter().flat_map(references)
 }

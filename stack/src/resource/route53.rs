@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use super::json::{at, find, is_same, list, merged, text};
 use super::spec::Part::{Items, Update, When};
 use super::spec::Source::{Derived, Id, Path, Property};
-use super::spec::{BASE, Call, Delete, Edit, Find, Part, Read, Set, Spec, Tagging, labelled};
+use super::spec::{BASE, Call, Delete, Edit, Find, Part, Read, Set, Spec, Tagging, reusable_name};
 use super::step::{Step, or_missing};
-use super::{Physical, Progress, tag};
+use super::{PhysicalResource, Progress, tag};
 use crate::api::Failure;
 
 pub(super) const TYPES: &[Spec] = &[HOSTED_ZONE, RECORD_SET, RECORD_SET_GROUP];
@@ -28,7 +28,7 @@ const TAGGING: Tagging = Tagging {
 
 const HOSTED_ZONE: Spec = Spec {
     name: "AWS::Route53::HostedZone",
-    naming: labelled("Name", 253),
+    naming: reusable_name("Name", 253),
     mutable: "HostedZoneConfig HostedZoneTags VPCs",
     required: "Name",
     find: Find::ByToken(Read::Select(
@@ -41,7 +41,7 @@ const HOSTED_ZONE: Spec = Spec {
         }),
         "HostedZone",
     )),
-    id: Derived(|_, zone| json!(short(&zone["Id"]))),
+    id: Derived(|_, zone| json!(short_id(&zone["Id"]))),
     attributes: &[("Id", Id), ("NameServers", Derived(|_, _| json!([])))],
     tags: Some(TAGGING),
     parts: &[
@@ -98,7 +98,7 @@ const fn records(items: fn(Step<'_>) -> Vec<Value>) -> Part {
             change(r, if is_own { "UPSERT" } else { "CREATE" }, new)
         }),
         remove: Edit("ChangeResourceRecordSets", |r, old| change(r, "DELETE", old)),
-        is_undone: true,
+        is_removed_on_delete: true,
     })
 }
 
@@ -126,7 +126,7 @@ fn tagged(r: Step<'_>, more: Value) -> Value {
 }
 
 /// Returns a hosted zone id without the `/hostedzone/` prefix.
-fn short(id: &Value) -> String {
+fn short_id(id: &Value) -> String {
     text(id).rsplit('/').next().unwrap_or_default().to_owned()
 }
 
@@ -139,7 +139,7 @@ async fn zone(r: Step<'_>) -> Result<Value, Failure> {
     let wanted = format!("{}.", name.trim_end_matches('.').to_lowercase());
     let all = r.call("ListHostedZonesByName", json!({"DNSName": wanted})).await?;
     match list(&all["HostedZones"]).iter().filter(|zone| zone["Name"] == wanted).collect::<Vec<_>>()[..] {
-        [zone] => Ok(json!(short(&zone["Id"]))),
+        [zone] => Ok(json!(short_id(&zone["Id"]))),
         [] => Err(Failure::new(format!("No hosted zone is named {wanted}"))),
         _ => Err(Failure::new(format!("Several hosted zones are named {wanted} Use HostedZoneId."))),
     }
@@ -147,9 +147,11 @@ async fn zone(r: Step<'_>) -> Result<Value, Failure> {
 
 /// Sets what the create call cannot: additional VPCs, and tags. A private zone must always have a VPC, so new VPCs are
 /// associated before old ones are removed.
-async fn configure_zone(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+async fn configure_zone(r: Step<'_>, physical_resource: &mut PhysicalResource) -> Result<Progress, Failure> {
     let zone = r.call("GetHostedZone", json!({"Id": r.id()})).await?;
-    physical.attributes.insert("NameServers".to_owned(), json!(list(&zone["DelegationSet"]["NameServers"])));
+    physical_resource
+        .attributes
+        .insert("NameServers".to_owned(), json!(list(&zone["DelegationSet"]["NameServers"])));
     let has = |all: &Value, vpc: &Value| !find(all, "VPCId", &text(&vpc["VPCId"])).is_null();
     for vpc in list(&r["VPCs"]).iter().filter(|vpc| !has(&zone["VPCs"], vpc)) {
         r.call("AssociateVPCWithHostedZone", json!({"HostedZoneId": r.id(), "VPC": vpc})).await?;

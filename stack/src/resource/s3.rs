@@ -15,7 +15,7 @@ use super::step::Step;
 pub(super) const TYPES: &[Spec] = &[BUCKET, BUCKET_POLICY];
 
 /// The fields of a lifecycle rule that Berth supports.
-const RULE_MEMBERS: &str = "AbortIncompleteMultipartUpload ExpirationInDays ExpiredObjectDeleteMarker Id \
+const RULE_FIELDS: &str = "AbortIncompleteMultipartUpload ExpirationInDays ExpiredObjectDeleteMarker Id \
     NoncurrentVersionExpiration NoncurrentVersionExpirationInDays Prefix Status";
 
 const S3: Spec = Spec { service: "s3", ..BASE };
@@ -136,7 +136,7 @@ fn check(r: Step<'_>) -> Option<String> {
     } else if !matches!(text(&r["AccessControl"]).as_str(), "" | "Private" | "BucketOwnerFullControl") {
         Some("AccessControl must be Private or BucketOwnerFullControl. Use a bucket policy.".to_owned())
     } else {
-        let unknown = members.find(|(name, value)| !has(RULE_MEMBERS, name) && !is_blank(value));
+        let unknown = members.find(|(name, value)| !has(RULE_FIELDS, name) && !is_blank(value));
         unknown.map(|(name, _)| format!("{name} is not supported in a lifecycle rule."))
     }
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::spec::Part::Update;
 use super::spec::Source::Path;
-use super::spec::{BASE, Call, Delete, Find, Read, Spec, labelled, named};
+use super::spec::{BASE, Call, Delete, Find, Read, Spec, named, reusable_name};
 use super::step::Step;
 use super::tag;
 
@@ -14,13 +14,13 @@ const SCHEDULER: Spec = Spec { service: "scheduler", ..BASE };
 
 const SCHEDULE: Spec = Spec {
     name: "AWS::Scheduler::Schedule",
-    naming: labelled("Name", 64),
+    naming: reusable_name("Name", 64),
     mutable: "Description EndDate FlexibleTimeWindow KmsKeyArn ScheduleExpression ScheduleExpressionTimezone StartDate \
         State Target",
     // The API cannot move a schedule to another group.
     immutable: "GroupName",
     required: "FlexibleTimeWindow ScheduleExpression Target",
-    survives: |property, old, new| {
+    updates_in_place: |property, old, new| {
         property == "GroupName" && [old, new].iter().all(|it| it.is_null() || *it == "default")
     },
     find: Find::ByName(Read::At(Call("GetSchedule", by_name), "Arn")),

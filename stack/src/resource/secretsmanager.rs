@@ -38,7 +38,7 @@ const SECRET: Spec = Spec {
         Call("CreateSecret", |r| r.only("Description", json!({"Name": r.name(), "Tags": r.tags()}))),
         "",
     )),
-    checked: Some(PASSWORD),
+    validated_call: Some(PASSWORD),
     id: Path("ARN"),
     attributes: &[("Id", Id)],
     tags: Some(Tagging {
@@ -83,11 +83,11 @@ async fn put_value(r: Step<'_>) -> Result<Progress, Failure> {
     let (current, previous) = (version(&secret, "AWSCURRENT"), version(&secret, "AWSPREVIOUS"));
     let is_generated = !r["GenerateSecretString"].is_null();
     let is_imported = r.old.is_some_and(serde_json::Map::is_empty) && !current.is_empty();
-    if is_generated && (current.starts_with(&mark(r)) || is_imported) {
+    if is_generated && (current.starts_with(&version_prefix(r)) || is_imported) {
         return Ok(Progress::Done);
     }
     if r.context.is_rollback && r["SecretString"].is_null() {
-        if current.starts_with(&mark(r.before())) && !previous.is_empty() {
+        if current.starts_with(&version_prefix(r.before())) && !previous.is_empty() {
             let request = json!({
                 "SecretId": r.id(),
                 "VersionStage": "AWSCURRENT",
@@ -100,7 +100,11 @@ async fn put_value(r: Step<'_>) -> Result<Progress, Failure> {
     }
     let value = if is_generated { generate(r).await? } else { r["SecretString"].clone() };
     if !value.is_null() {
-        let id = format!("{}-{}", mark(r), fingerprint(&json!([r.context.step_id, r.context.is_rollback])));
+        let id = format!(
+            "{}-{}",
+            version_prefix(r),
+            fingerprint(&json!([r.context.step_id, r.context.is_rollback]))
+        );
         r.call(
             "PutSecretValue",
             json!({"SecretId": r.id(), "SecretString": value, "ClientRequestToken": id}),
@@ -112,7 +116,7 @@ async fn put_value(r: Step<'_>) -> Result<Progress, Failure> {
 
 /// Returns the prefix of a secret's version id: the resource's token and a hash of the generation settings. The prefix
 /// reveals nothing about a literal secret value.
-fn mark(r: Step<'_>) -> String {
+fn version_prefix(r: Step<'_>) -> String {
     format!("{}-{}", r.token(), fingerprint(&r["GenerateSecretString"]))
 }
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::json::{at, find, list, text};
 use super::spec::Part::{Items, Setting, Update};
 use super::spec::Source::{Id, Path};
-use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, labelled};
+use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, reusable_name};
 use super::step::Step;
 use super::tag;
 use crate::api::Failure;
@@ -17,12 +17,12 @@ const CLOUD_MAP: Spec = Spec { service: "servicediscovery", tags: Some(tag::BY_A
 
 const HTTP_NAMESPACE: Spec = Spec {
     name: "AWS::ServiceDiscovery::HttpNamespace",
-    naming: labelled("Name", 253),
+    naming: reusable_name("Name", 253),
     mutable: "Description Tags",
     required: "Name",
     find: Find::ByToken(Read::With(|r| Box::pin(find_namespace(r)))),
     create: Some(Read::With(|r| Box::pin(create_namespace(r)))),
-    checked: Some(Call("CreateHttpNamespace", creation)),
+    validated_call: Some(Call("CreateHttpNamespace", creation)),
     id: Path("Id"),
     attributes: &[("Arn", Path("Arn")), ("Id", Id)],
     parts: &[Update("*", Call("UpdateHttpNamespace", namespace_change))],
@@ -33,7 +33,7 @@ const HTTP_NAMESPACE: Spec = Spec {
 const PUBLIC_NAMESPACE: Spec = Spec {
     name: "AWS::ServiceDiscovery::PublicDnsNamespace",
     mutable: "Description Properties Tags",
-    checked: Some(Call("CreatePublicDnsNamespace", creation)),
+    validated_call: Some(Call("CreatePublicDnsNamespace", creation)),
     attributes: &[
         ("Arn", Path("Arn")),
         ("HostedZoneId", Path("Properties/DnsProperties/HostedZoneId")),
@@ -46,14 +46,14 @@ const PUBLIC_NAMESPACE: Spec = Spec {
 const PRIVATE_NAMESPACE: Spec = Spec {
     name: "AWS::ServiceDiscovery::PrivateDnsNamespace",
     immutable: "Vpc",
-    checked: Some(Call("CreatePrivateDnsNamespace", creation)),
+    validated_call: Some(Call("CreatePrivateDnsNamespace", creation)),
     parts: &[Update("*", Call("UpdatePrivateDnsNamespace", namespace_change))],
     ..PUBLIC_NAMESPACE
 };
 
 const SERVICE: Spec = Spec {
     name: "AWS::ServiceDiscovery::Service",
-    naming: labelled("Name", 63),
+    naming: reusable_name("Name", 63),
     mutable: "Description DnsConfig HealthCheckConfig ServiceAttributes Tags",
     immutable: "HealthCheckCustomConfig NamespaceId Type",
     find: Find::ByToken(Read::With(|r| Box::pin(find_service(r)))),
@@ -80,7 +80,7 @@ const SERVICE: Spec = Spec {
                 "DeleteServiceAttributes",
                 |r, it| json!({"ServiceId": r.id(), "Attributes": [it["Key"]]}),
             ),
-            is_undone: false,
+            is_removed_on_delete: false,
         }),
     ],
     delete: Delete::Once(Call("DeleteService", |r| json!({"Id": r.id()}))),
@@ -89,7 +89,7 @@ const SERVICE: Spec = Spec {
 
 const INSTANCE: Spec = Spec {
     name: "AWS::ServiceDiscovery::Instance",
-    naming: labelled("InstanceId", 64),
+    naming: reusable_name("InstanceId", 64),
     mutable: "InstanceAttributes",
     immutable: "ServiceId",
     required: "InstanceAttributes ServiceId",
@@ -118,7 +118,7 @@ fn namespace_change(r: Step<'_>) -> Value {
 
 /// Creates a namespace. Its Cloud Map operation has already finished when the call returns.
 async fn create_namespace(r: Step<'_>) -> Result<Value, Failure> {
-    let Some(create) = r.spec.checked else { return Ok(Value::Null) };
+    let Some(create) = r.spec.validated_call else { return Ok(Value::Null) };
     let started = r.send(create).await?;
     let operation = r.call("GetOperation", json!({"OperationId": started["OperationId"]})).await?;
     let namespace =
@@ -128,18 +128,18 @@ async fn create_namespace(r: Step<'_>) -> Result<Value, Failure> {
 
 async fn find_namespace(r: Step<'_>) -> Result<Value, Failure> {
     let all = r.all("ListNamespaces", json!({}), "Namespaces").await?;
-    own(r, &all, "Namespace").await
+    find_created(r, &all, "Namespace").await
 }
 
 async fn find_service(r: Step<'_>) -> Result<Value, Failure> {
     let namespace = r.or("NamespaceId", r["DnsConfig"]["NamespaceId"].clone());
     let request = json!({"Filters": [{"Name": "NAMESPACE_ID", "Values": [namespace]}]});
-    own(r, &r.all("ListServices", request, "Services").await?, "Service").await
+    find_created(r, &r.all("ListServices", request, "Services").await?, "Service").await
 }
 
 /// Searches the listed summaries for the Cloud Map namespace or service with this resource's name. Returns it only if
 /// the current stack step created it.
-async fn own(r: Step<'_>, summaries: &Value, kind: &str) -> Result<Value, Failure> {
+async fn find_created(r: Step<'_>, summaries: &Value, kind: &str) -> Result<Value, Failure> {
     let named = list(summaries).iter().filter(|it| text(&it["Name"]).eq_ignore_ascii_case(&r.name()));
     for summary in named {
         let found = r.call(&format!("Get{kind}"), json!({"Id": summary["Id"]})).await?;

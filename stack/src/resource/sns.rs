@@ -7,7 +7,7 @@ use super::spec::Part::{Items, Setting, When};
 use super::spec::Source::{Derived, Id, Name, Path, Property};
 use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, named};
 use super::step::{Step, or_missing};
-use super::{Physical, Progress, tag};
+use super::{PhysicalResource, Progress, tag};
 use crate::api::Failure;
 
 pub(super) const TYPES: &[Spec] = &[SUBSCRIPTION, TOPIC, TOPIC_INLINE_POLICY, TOPIC_POLICY];
@@ -42,14 +42,14 @@ const TOPIC: Spec = Spec {
 };
 
 /// An SNS subscription. A Lambda subscription is accepted only for CDK's drain hook, and is not created: see
-/// [`super::cdk::review`].
+/// [`super::cdk::check_across_resources`].
 const SUBSCRIPTION: Spec = Spec {
     name: "AWS::SNS::Subscription",
     mutable: ATTRIBUTES,
     immutable: "Endpoint Protocol TopicArn",
     no_effect: "Region",
     required: "Protocol TopicArn",
-    is_inert: |r| r["Protocol"] == "lambda",
+    is_skipped: |r| r["Protocol"] == "lambda",
     note: |properties| {
         properties
             .get("Protocol")
@@ -86,7 +86,7 @@ const TOPIC_POLICY: Spec = Spec {
         remove: Edit("SetTopicAttributes", |_, request| {
             attribute(&request["TopicArn"], "Policy", &Value::Null)
         }),
-        is_undone: true,
+        is_removed_on_delete: true,
     })],
     ..SNS
 };
@@ -108,7 +108,7 @@ fn attribute(topic: &Value, name: &str, value: &Value) -> Value {
 /// Finds an existing subscription that conflicts with this one. A retried creation skips the search, because SNS does
 /// not list the ARNs of pending subscriptions, and subscribing again returns the same ARN.
 async fn find(r: Step<'_>) -> Result<Value, Failure> {
-    if r.context.is_repeated {
+    if r.context.is_retry {
         return Ok(Value::Null);
     }
     let all = r.all("ListSubscriptionsByTopic", r.only("TopicArn", Value::Null), "Subscriptions").await?;
@@ -117,7 +117,10 @@ async fn find(r: Step<'_>) -> Result<Value, Failure> {
 }
 
 /// Updates the inline subscriptions of a topic, and stores the ARN of each as an attribute.
-async fn update_subscriptions(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+async fn update_subscriptions(
+    r: Step<'_>,
+    physical_resource: &mut PhysicalResource,
+) -> Result<Progress, Failure> {
     let name = |subscription: &Value| {
         format!("_{} {}", text(&subscription["Protocol"]), text(&subscription["Endpoint"]))
     };
@@ -129,14 +132,14 @@ async fn update_subscriptions(r: Step<'_>, physical: &mut Physical) -> Result<Pr
         .map(name)
         .filter(|it| !new.iter().any(|other| name(other) == *it))
     {
-        if let Some(arn) = physical.attributes.get(&gone) {
+        if let Some(arn) = physical_resource.attributes.get(&gone) {
             or_missing(r.call("Unsubscribe", json!({"SubscriptionArn": arn})).await)?;
-            physical.attributes.remove(&gone);
+            physical_resource.attributes.remove(&gone);
         }
     }
     for added in new.iter().filter(|it| r.attribute(&name(it)).is_null()) {
         let request = merged(added.clone(), &json!({"TopicArn": r.id(), "ReturnSubscriptionArn": true}));
-        physical
+        physical_resource
             .attributes
             .insert(name(added), r.call("Subscribe", request).await?["SubscriptionArn"].clone());
     }

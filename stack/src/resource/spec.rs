@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 
 use super::step::Step;
-use super::{Physical, Progress, Properties};
+use super::{PhysicalResource, Progress, Properties};
 use crate::api::Failure;
 
 /// The declarative description of a resource type: its properties, and the API calls that manage it.
@@ -27,18 +27,18 @@ pub(super) struct Spec {
     pub(super) required: &'static str,
     /// Whether a change of an immutable property, from the first value to the second, can be made without replacing the
     /// resource.
-    pub(super) survives: fn(&str, &Value, &Value) -> bool,
+    pub(super) updates_in_place: fn(&str, &Value, &Value) -> bool,
     /// Returns an error message if the properties are invalid. A value that is not known yet is null.
     pub(super) check: fn(Step<'_>) -> Option<String>,
     pub(super) note: fn(&Properties) -> Option<&'static str>,
     /// Whether a resource with these properties is skipped, so that no API call is made for it.
-    pub(super) is_inert: fn(Step<'_>) -> bool,
+    pub(super) is_skipped: fn(Step<'_>) -> bool,
     pub(super) find: Find,
     /// The call that creates the resource. It returns a description in the same form as `find`.
     pub(super) create: Option<Read>,
     /// An API call whose field names are validated when the change set is created. It is needed if the resource type
     /// builds its requests in custom functions, because those requests cannot be inspected.
-    pub(super) checked: Option<Call>,
+    pub(super) validated_call: Option<Call>,
     pub(super) id: Source,
     pub(super) attributes: &'static [(&'static str, Source)],
     pub(super) tags: Option<Tagging>,
@@ -67,7 +67,8 @@ pub(super) struct Call(pub(super) &'static str, pub(super) fn(Step<'_>) -> Value
 pub(super) struct Edit(pub(super) &'static str, pub(super) fn(Step<'_>, &Value) -> Value);
 
 /// A custom step that makes several calls, and that may change the resource's id and attributes.
-pub(super) type Hook = for<'a> fn(Step<'a>, &'a mut Physical) -> BoxFuture<'a, Result<Progress, Failure>>;
+pub(super) type Hook =
+    for<'a> fn(Step<'a>, &'a mut PhysicalResource) -> BoxFuture<'a, Result<Progress, Failure>>;
 
 /// A way to read a value through API calls. A null result means that nothing was found.
 #[derive(Clone, Copy)]
@@ -145,7 +146,7 @@ pub(super) struct Set {
     pub(super) remove: Edit,
     /// Whether the items are removed when the resource is deleted, because they would block the deletion or be left
     /// behind.
-    pub(super) is_undone: bool,
+    pub(super) is_removed_on_delete: bool,
 }
 
 /// How a resource is deleted, after its separately managed list items (each `Set`) have been removed.
@@ -154,7 +155,7 @@ pub(super) enum Delete {
     Nothing,
     Once(Call),
     /// Makes the call, and then waits until `find` returns nothing.
-    Slowly(Call),
+    CallAndWait(Call),
     Steps(for<'a> fn(Step<'a>) -> BoxFuture<'a, Result<Progress, Failure>>),
 }
 
@@ -167,13 +168,13 @@ pub(super) const BASE: Spec = Spec {
     immutable: "",
     no_effect: "",
     required: "",
-    survives: |_, _, _| false,
+    updates_in_place: |_, _, _| false,
     check: |_| None,
     note: |_| None,
-    is_inert: |_| false,
+    is_skipped: |_| false,
     find: Find::Unneeded,
     create: None,
-    checked: None,
+    validated_call: None,
     id: Source::Name,
     attributes: &[],
     tags: None,
@@ -187,14 +188,14 @@ pub(super) const fn named(property: &'static str, length: usize) -> Option<Namin
     Some(Naming { property, length, is_lowercase: false, is_unique: true })
 }
 
-/// Like [`named`], but generated names are in lower case.
+/// Like [`cloud_map`], but generated names are in lower case.
 pub(super) const fn named_in_lowercase(property: &'static str, length: usize) -> Option<Naming> {
     Some(Naming { property, length, is_lowercase: true, is_unique: true })
 }
 
 /// Returns the naming rule for a resource whose replacement can have the same name, because the name is that of a
 /// family of revisions or is unique only within another resource.
-pub(super) const fn labelled(property: &'static str, length: usize) -> Option<Naming> {
+pub(super) const fn reusable_name(property: &'static str, length: usize) -> Option<Naming> {
     Some(Naming { property, length, is_lowercase: false, is_unique: false })
 }
 
@@ -207,7 +208,7 @@ pub(super) fn has(names: &str, name: &str) -> bool {
 
 impl Spec {
     /// Whether the property has an effect.
-    pub(super) fn obeys(&self, property: &str) -> bool {
+    pub(super) fn has_effect(&self, property: &str) -> bool {
         has(self.mutable, property) || self.is_immutable(property)
     }
 

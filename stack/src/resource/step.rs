@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::json::{self, NULL, at, list, text};
 use super::spec::{Call, Edit, Read, Spec, has};
-use super::{Context, Physical, Properties, limits, tag};
+use super::{Context, PhysicalResource, Properties, limits, tag};
 use crate::api::Failure;
 
 /// The maximum length of a generated name for a resource type without a name property. Such a name serves only as the
@@ -25,7 +25,7 @@ pub(super) struct Step<'a> {
     /// The properties before an update.
     pub(super) old: Option<&'a Properties>,
     /// The resource's id and attributes. Empty before the resource is created.
-    pub(super) physical: &'a Physical,
+    pub(super) physical: &'a PhysicalResource,
 }
 
 /// Whether a call failed because its resource does not exist. Several services report that only in the message.
@@ -113,7 +113,7 @@ impl<'a> Step<'a> {
     /// Builds a request from the fields of `more` and the resource's properties. Omits the properties listed in
     /// `names`, and those that Berth ignores.
     pub(super) fn except(self, names: &str, more: Value) -> Value {
-        self.request(|name| self.spec.obeys(name) && !has(names, name), &more)
+        self.request(|name| self.spec.has_effect(name) && !has(names, name), &more)
     }
 
     /// Returns the resource as it was before the update. During creation, that state has no properties and no stack
@@ -141,12 +141,12 @@ impl<'a> Step<'a> {
 
     /// Returns all tags that the resource should have, as a list of `Key` and `Value` objects.
     pub(super) fn tags(self) -> Value {
-        tag::pairs(&tag::wanted(self))
+        tag::pairs(&tag::desired(self))
     }
 
     /// Returns all tags that the resource should have, as a map.
     pub(super) fn tag_map(self) -> Value {
-        json!(tag::wanted(self))
+        json!(tag::desired(self))
     }
 
     /// Calls an operation of the type's service.

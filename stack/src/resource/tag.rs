@@ -33,7 +33,7 @@ pub(super) const MAP_BY_ARN: Tagging = Tagging {
 };
 
 /// Returns the tags that a resource should have.
-pub(super) fn wanted(step: Step<'_>) -> Tags {
+pub(super) fn desired(step: Step<'_>) -> Tags {
     let mut tags = step.context.tags.clone();
     let template = json::find(&step["TagSpecifications"], "ResourceType", "launch-template");
     for own in [&step["Tags"], &step["HostedZoneTags"], at(&template, "Tags")] {
@@ -70,7 +70,7 @@ pub(super) async fn read(step: Step<'_>, tagging: Tagging) -> Result<Tags, Failu
 
 /// Changes the tags from `old` to those that the resource should have.
 pub(super) async fn update(step: Step<'_>, tagging: Tagging, old: &Tags) -> Result<(), Failure> {
-    let new = wanted(step);
+    let new = desired(step);
     let removed: Vec<&String> = old.keys().filter(|key| !new.contains_key(*key)).collect();
     if !removed.is_empty() {
         step.edit(tagging.remove, &json!(removed)).await?;

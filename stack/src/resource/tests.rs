@@ -19,23 +19,23 @@ static NO_TAGS: BTreeMap<String, String> = BTreeMap::new();
 
 type Respond = Box<dyn Fn(&str, &Value) -> Result<Value, Failure> + Send + Sync>;
 
-struct Scripted {
+struct ScriptedApi {
     respond: Respond,
     calls: Sender<(String, Value)>,
 }
 
 #[async_trait]
-impl Api for Scripted {
+impl Api for ScriptedApi {
     async fn call(&self, _: &str, operation: &str, input: Value) -> Result<Value, Failure> {
         self.calls.send((operation.to_owned(), input.clone())).unwrap();
         (self.respond)(operation, &input)
     }
 
-    fn unknown_members(&self, _: &str, _: &str, _: &Value) -> Vec<String> {
+    fn unknown_fields(&self, _: &str, _: &str, _: &Value) -> Vec<String> {
         Vec::new()
     }
 
-    fn members(&self, _: &str, _: &str) -> Option<Vec<String>> {
+    fn request_fields(&self, _: &str, _: &str) -> Option<Vec<String>> {
         None
     }
 
@@ -47,12 +47,15 @@ impl Api for Scripted {
 /// Returns a scripted API, and a channel that receives the calls made to it.
 fn api(
     respond: impl Fn(&str, &Value) -> Value + Send + Sync + 'static,
-) -> (Scripted, Receiver<(String, Value)>) {
+) -> (ScriptedApi, Receiver<(String, Value)>) {
     let (calls, received) = channel();
-    (Scripted { respond: Box::new(move |operation, input| Ok(respond(operation, input))), calls }, received)
+    (
+        ScriptedApi { respond: Box::new(move |operation, input| Ok(respond(operation, input))), calls },
+        received,
+    )
 }
 
-fn context(api: &Scripted) -> Context<'_> {
+fn context(api: &ScriptedApi) -> Context<'_> {
     Context {
         api,
         stack_name: "shop",
@@ -66,7 +69,7 @@ fn context(api: &Scripted) -> Context<'_> {
         step_id: "step",
         tags: &NO_TAGS,
         old_tags: &NO_TAGS,
-        is_repeated: false,
+        is_retry: false,
         is_rollback: false,
         replaces: None,
         update_policy: None,
@@ -79,15 +82,15 @@ fn properties(value: Value) -> Properties {
     serde_json::from_value(value).unwrap()
 }
 
-fn declared(logical_id: &str, type_name: &str, given: Value) -> Declared {
-    Declared {
+fn declared(logical_id: &str, type_name: &str, given: Value) -> DeclaredResource {
+    DeclaredResource {
         logical_id: logical_id.to_owned(),
         type_name: type_name.to_owned(),
         properties: properties(given),
     }
 }
 
-fn create(type_name: &str, context: Context<'_>, given: Value) -> Result<Physical, Failure> {
+fn create(type_name: &str, context: Context<'_>, given: Value) -> Result<PhysicalResource, Failure> {
     lookup(type_name).unwrap().create(context, &properties(given)).now_or_never().unwrap()
 }
 
@@ -96,7 +99,7 @@ fn operations(calls: &Receiver<(String, Value)>) -> Vec<String> {
 }
 
 /// Returns a scripted API in which the cluster exists with these tags.
-fn with_cluster(tags: Value) -> (Scripted, Receiver<(String, Value)>) {
+fn with_cluster(tags: Value) -> (ScriptedApi, Receiver<(String, Value)>) {
     api(move |operation, _| match operation {
         "DescribeClusters" => json!({"clusters": [{"clusterArn": "arn", "status": "ACTIVE"}]}),
         _ => json!({"tags": tags}),
@@ -107,13 +110,13 @@ fn with_cluster(tags: Value) -> (Scripted, Receiver<(String, Value)>) {
 fn a_repeated_creation_adopts_its_own_resource_and_no_other() {
     let named = || json!({"ClusterName": "prod"});
     let (own, calls) = with_cluster(json!([{"key": tag::TOKEN, "value": TOKEN}]));
-    let found = create("AWS::ECS::Cluster", Context { is_repeated: true, ..context(&own) }, named()).unwrap();
+    let found = create("AWS::ECS::Cluster", Context { is_retry: true, ..context(&own) }, named()).unwrap();
     assert_eq!((found.id.as_str(), &found.attributes["Arn"]), ("prod", &json!("arn")));
     assert_eq!(operations(&calls), ["DescribeClusters", "ListTagsForResource"]);
 
     let (foreign, _calls) = with_cluster(json!([{"key": tag::STACK, "value": "other"}]));
-    for (is_repeated, may_import) in [(false, false), (true, false), (false, true)] {
-        let context = Context { is_repeated, may_import, ..context(&foreign) };
+    for (is_retry, may_import) in [(false, false), (true, false), (false, true)] {
+        let context = Context { is_retry, may_import, ..context(&foreign) };
         let message = create("AWS::ECS::Cluster", context, named()).unwrap_err().message;
         assert_eq!(message, "AWS::ECS::Cluster prod already exists. It was created by the stack other.");
     }
@@ -211,9 +214,9 @@ fn a_deletion_waits_while_its_resource_is_in_use_but_not_for_ever() {
     let delete = |code: &str, seconds| {
         let failure = Failure { code: code.to_owned(), ..Failure::new("It has tasks.") };
         let (calls, _received) = channel();
-        let api = Scripted { respond: Box::new(move |_, _| Err(failure.clone())), calls };
+        let api = ScriptedApi { respond: Box::new(move |_, _| Err(failure.clone())), calls };
         let context = Context { elapsed: Duration::from_secs(seconds), ..context(&api) };
-        let (physical, none) = (Physical::default(), Properties::new());
+        let (physical, none) = (PhysicalResource::default(), Properties::new());
         lookup("AWS::ECS::Cluster").unwrap().delete(context, &physical, &none).now_or_never().unwrap().ok()
     };
     assert_eq!(
@@ -249,7 +252,7 @@ fn only_lambda_functions_that_berth_emulates_are_accepted() {
         declared("Subscribed", "AWS::SNS::Subscription", subscription("Known", "Other")),
         declared("Hook", "AWS::AutoScaling::LifecycleHook", hook("Other")),
     ];
-    let rejected: Vec<String> = review(&resources).into_iter().map(|(id, _)| id).collect();
+    let rejected: Vec<String> = check_across_resources(&resources).into_iter().map(|(id, _)| id).collect();
     assert_eq!(rejected, ["Own", "Invoke", "Subscribed", "Hook"]);
 }
 

@@ -71,7 +71,7 @@ impl Parameter {
     }
 
     /// Whether this parameter's value is the name of a parameter in Parameter Store.
-    pub fn is_stored(&self) -> bool {
+    pub fn is_ssm_reference(&self) -> bool {
         self.type_name.starts_with(FROM_STORE)
     }
 
@@ -91,7 +91,7 @@ impl Parameter {
         if value.len() > PARAMETER_BYTES {
             return Err(format!("must have at most {PARAMETER_BYTES} bytes"));
         }
-        let items = if self.is_list() && !self.is_stored() {
+        let items = if self.is_list() && !self.is_ssm_reference() {
             value.split(',').map(str::trim).collect()
         } else {
             vec![value]

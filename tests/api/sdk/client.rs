@@ -31,17 +31,18 @@ pub(super) fn client(fleet: &Fleet) -> Client {
 }
 
 fn plain() -> SharedHttpClient {
-    let connector = SharedHttpConnector::new(Plain(HttpClient::builder(TokioExecutor::new()).build_http()));
+    let connector =
+        SharedHttpConnector::new(PlainConnector(HttpClient::builder(TokioExecutor::new()).build_http()));
     http_client_fn(move |_, _| connector.clone())
 }
 
 /// An SDK connector for HTTP without TLS.
 #[derive(Clone, Debug)]
-struct Plain(HttpClient<Tcp, SdkBody>);
+struct PlainConnector(HttpClient<Tcp, SdkBody>);
 
-// === impl Plain ===
+// === impl PlainConnector ===
 
-impl Plain {
+impl PlainConnector {
     async fn send(self, request: HttpRequest) -> Result<HttpResponse, ConnectorError> {
         let request = request.try_into_http1x().map_err(|error| ConnectorError::user(error.into()))?;
         let reply = self.0.request(request).await.map_err(|error| ConnectorError::io(error.into()))?;
@@ -52,7 +53,7 @@ impl Plain {
     }
 }
 
-impl HttpConnector for Plain {
+impl HttpConnector for PlainConnector {
     fn call(&self, request: HttpRequest) -> HttpConnectorFuture {
         HttpConnectorFuture::new(self.clone().send(request))
     }

@@ -5,8 +5,8 @@
 //! nothing of Berth: it plays the user's application in every test.
 #![forbid(unsafe_code)]
 
-mod ask;
-mod calls;
+mod fetch;
+mod grpc;
 mod server;
 mod settings;
 
@@ -24,8 +24,8 @@ use signal_hook::iterator::Signals;
 fn main() -> ExitCode {
     let settings = match Settings::from_environment(|name| std::env::var(name).ok()) {
         Ok(settings) => Arc::new(settings),
-        Err(mistake) => {
-            say(&mistake);
+        Err(error) => {
+            print_line(&error);
             return ExitCode::from(64);
         }
     };
@@ -41,21 +41,21 @@ fn run(settings: Arc<Settings>) -> ExitCode {
     let mut signals = match Signals::new([SIGTERM, SIGINT]) {
         Ok(signals) => signals,
         Err(error) => {
-            say(&format!("cannot listen for signals: {error}"));
+            print_line(&format!("cannot listen for signals: {error}"));
             return ExitCode::FAILURE;
         }
     };
     let server = Server::new(Arc::clone(&settings));
     let running = server.clone();
-    thread::spawn(move || live(&running));
+    thread::spawn(move || run_workload(&running));
     for _ in signals.forever() {
         if settings.ignore_term {
-            say("SIGTERM ignored");
+            print_line("SIGTERM ignored");
             continue;
         }
-        say("SIGTERM: draining");
+        print_line("SIGTERM: draining");
         server.drain();
-        say("drained");
+        print_line("drained");
         return ExitCode::SUCCESS;
     }
     ExitCode::FAILURE
@@ -65,24 +65,24 @@ fn run(settings: Arc<Settings>) -> ExitCode {
 fn print_from(path: &str) {
     let listener = match UnixListener::bind(path) {
         Ok(listener) => listener,
-        Err(error) => return say(&format!("cannot listen at {path}: {error}")),
+        Err(error) => return print_line(&format!("cannot listen at {path}: {error}")),
     };
     for connection in listener.incoming().flatten() {
         thread::spawn(move || {
             let (mut connection, mut piece) = (connection, [0; 4096]);
             while let Ok(length @ 1..) = connection.read(&mut piece) {
-                say(&format!("got {}", String::from_utf8_lossy(&piece[..length])));
+                print_line(&format!("got {}", String::from_utf8_lossy(&piece[..length])));
             }
         });
     }
 }
 
 /// Runs the configured behaviour: prints log lines, allocates memory, waits, and then serves or exits.
-fn live(server: &Server) {
+fn run_workload(server: &Server) {
     let settings = server.settings();
     let padding = ".".repeat(settings.log_padding);
     for line in (1..=settings.log_lines).take_while(|_| !server.is_draining()) {
-        say(&format!("line {line}{padding}"));
+        print_line(&format!("line {line}{padding}"));
     }
     if let Some(path) = settings.listen_at.clone() {
         thread::spawn(move || print_from(&path));
@@ -96,12 +96,12 @@ fn live(server: &Server) {
         let code = settings.exit_code.unwrap_or(1);
         thread::spawn(move || {
             thread::sleep(delay);
-            say(&format!("exiting with {code}"));
+            print_line(&format!("exiting with {code}"));
             std::process::exit(code);
         });
     }
     if let Err(error) = server.serve() {
-        say(&format!("cannot serve on port {}: {error}", settings.port));
+        print_line(&format!("cannot serve on port {}: {error}", settings.port));
         std::process::exit(1);
     }
     drop(hog);
@@ -118,6 +118,6 @@ fn take_memory(mib: usize) -> Vec<u8> {
 }
 
 #[expect(clippy::print_stdout, reason = "what it prints is what the tests of logs read")]
-fn say(line: &str) {
+fn print_line(line: &str) {
     println!("{line}");
 }

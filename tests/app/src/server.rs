@@ -18,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::settings::Settings;
-use crate::{calls, say};
+use crate::{grpc, print_line};
 
 /// A client that sends no request in this time is dropped, so that it cannot hold up a drain.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ pub(crate) struct Server {
 /// Implements `--check`: a container health check for an image without a shell.
 pub(crate) fn check(port: u16) -> ExitCode {
     match get(port, "/healthz") {
-        Ok(answer) if answer.starts_with("HTTP/1.1 200") => ExitCode::SUCCESS,
+        Ok(response) if response.starts_with("HTTP/1.1 200") => ExitCode::SUCCESS,
         Ok(_) | Err(_) => ExitCode::FAILURE,
     }
 }
@@ -54,14 +54,14 @@ impl Server {
     /// Accepts and serves connections until the process exits.
     pub(crate) fn serve(&self) -> io::Result<()> {
         let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, self.settings.port))?;
-        say(&format!("serving revision {:?} on port {}", self.settings.revision, self.settings.port));
+        print_line(&format!("serving revision {:?} on port {}", self.settings.revision, self.settings.port));
         for connection in listener.incoming() {
             let server = self.clone();
             let connection = connection?;
             self.in_flight.fetch_add(1, Ordering::SeqCst);
             thread::spawn(move || {
                 // Ignore errors, such as a client that disconnected.
-                let _ = server.answer(&connection);
+                let _ = server.serve_connection(&connection);
                 server.in_flight.fetch_sub(1, Ordering::SeqCst);
             });
         }
@@ -81,10 +81,10 @@ impl Server {
         self.draining.load(Ordering::SeqCst)
     }
 
-    fn answer(&self, connection: &TcpStream) -> io::Result<()> {
+    fn serve_connection(&self, connection: &TcpStream) -> io::Result<()> {
         connection.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-        if calls::is_one(connection) {
-            return calls::serve(connection, || self.is_draining());
+        if grpc::is_http2(connection) {
+            return grpc::serve(connection, || self.is_draining());
         }
         let target = read_target(connection)?;
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
@@ -102,7 +102,7 @@ impl Server {
                 work(Duration::from_millis(ms));
                 respond(connection, "200 OK", &self.identity())
             }
-            "/ask" => match crate::ask::ask(query) {
+            "/ask" => match crate::fetch::fetch(query) {
                 Ok(answer) => respond(connection, "200 OK", &answer),
                 Err(error) => respond(connection, "502 Bad Gateway", &format!("{error}\n")),
             },
@@ -118,11 +118,11 @@ impl Server {
             format!("revision={}", self.settings.revision),
             format!("hostname={}", std::fs::read_to_string("/etc/hostname").unwrap_or_default().trim()),
         ];
-        let told =
+        let reported =
             |name: &str| ["ECS_", "AWS_", "BERTH_", "TASK_"].iter().any(|prefix| name.starts_with(prefix));
-        let mut told: Vec<_> = std::env::vars().filter(|(name, _)| told(name)).collect();
-        told.sort();
-        lines.extend(told.into_iter().map(|(name, value)| format!("{name}={value}")));
+        let mut reported: Vec<_> = std::env::vars().filter(|(name, _)| reported(name)).collect();
+        reported.sort();
+        lines.extend(reported.into_iter().map(|(name, value)| format!("{name}={value}")));
         lines.join("\n") + "\n"
     }
 }
@@ -178,9 +178,9 @@ fn get(port: u16, path: &str) -> io::Result<String> {
     let mut connection = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     connection.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     connection.write_all(format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n").as_bytes())?;
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    connection.read_to_string(&mut response)?;
+    Ok(response)
 }
 
 #[cfg(test)]

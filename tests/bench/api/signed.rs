@@ -48,9 +48,9 @@ impl Connection {
                 length = value.trim().parse()?;
             }
         }
-        let mut answer = vec![0; length];
-        stream.read_exact(&mut answer).await?;
-        ensure!(status.contains(" 200 "), "{status}: {}", String::from_utf8_lossy(&answer));
+        let mut response = vec![0; length];
+        stream.read_exact(&mut response).await?;
+        ensure!(status.contains(" 200 "), "{status}: {}", String::from_utf8_lossy(&response));
         Ok(())
     }
 

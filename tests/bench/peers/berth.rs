@@ -10,8 +10,8 @@ use berth_tests::harness::binary;
 use berth_tests::harness::command::output;
 use berth_tests::harness::daemon::Daemon;
 
-use super::site::{HOSTS, Site};
-use super::{CONTAINER_PORT, MEMORY_MIB, STOP_TIMEOUT_S, Service, System};
+use super::testbed::{HOSTS, Testbed};
+use super::{CONTAINER_PORT, MEMORY_MIB, Orchestrator, STOP_TIMEOUT_S, Service};
 
 const PORT: u16 = 7400;
 
@@ -44,11 +44,11 @@ impl Berth {
     }
 }
 
-impl System for Berth {
+impl Orchestrator for Berth {
     const NAME: &'static str = "Berth";
 
-    async fn start(site: &Site) -> Result<Self> {
-        let (addresses, keys) = (site.addresses(PORT), site.dir("identity")?);
+    async fn start(testbed: &Testbed) -> Result<Self> {
+        let (addresses, keys) = (testbed.addresses(PORT), testbed.dir("identity")?);
         let mut init = Command::new(binary::path("berth")?);
         init.args(["init", "--endpoint", &addresses.join(","), "--dir"]).arg(&keys);
         output(init.env("HOME", &keys).env("BERTH_HOME", &keys))?;
@@ -56,17 +56,17 @@ impl System for Berth {
         for (host, address) in addresses.iter().enumerate() {
             let mut flags = vec![format!("--listen={address}"), format!("--advertise={address}")];
             flags.push(if host == 0 { "--bootstrap".to_owned() } else { format!("--join={}", addresses[0]) });
-            daemons.push(start_daemon(site, host, "controller", flags).await?);
+            daemons.push(start_daemon(testbed, host, "controller", flags).await?);
         }
         for host in 0..HOSTS {
             let flags = vec![
                 format!("--controllers={}", addresses.join(",")),
-                format!("--docker-host={}", site.hosts.engine(host).address()),
-                format!("--docker-cgroup-parent={}", site.cgroup_parent()),
+                format!("--docker-host={}", testbed.hosts.engine(host).address()),
+                format!("--docker-cgroup-parent={}", testbed.cgroup_parent()),
                 "--image-pull-behavior=prefer-cached".to_owned(),
                 "--disk-pressure-percent=100".to_owned(),
             ];
-            daemons.push(start_daemon(site, host, "agent", flags).await?);
+            daemons.push(start_daemon(testbed, host, "agent", flags).await?);
         }
         let identity = AdminIdentity::load(&keys.join("admin.json"))?;
         let apis = addresses.iter().map(|address| Api::at(address, &identity)).collect();
@@ -127,14 +127,14 @@ impl System for Berth {
 }
 
 /// Starts a Berth process on a host. `role` is `controller` or `agent`.
-async fn start_daemon(site: &Site, host: usize, role: &str, mut flags: Vec<String>) -> Result<Daemon> {
+async fn start_daemon(testbed: &Testbed, host: usize, role: &str, mut flags: Vec<String>) -> Result<Daemon> {
     let name = format!("{role}-{host}");
-    let dir = site.dir(&name)?;
-    flags.push(format!("--identity={}/{role}.json", site.dir("identity")?.display()));
+    let dir = testbed.dir(&name)?;
+    flags.push(format!("--identity={}/{role}.json", testbed.dir("identity")?.display()));
     flags.push(format!("--data-dir={}/data", dir.display()));
     flags.push("--ops-listen=127.0.0.1:0".to_owned());
     let mut daemon = Daemon::new(&name, binary::path(&format!("berth-{role}"))?, flags, &dir);
-    daemon.spawn(&site.hosts.place(host)?)?;
+    daemon.spawn(&testbed.hosts.namespaces(host)?)?;
     daemon.ready().await?;
     Ok(daemon)
 }

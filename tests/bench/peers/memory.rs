@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use berth_tests::harness::daemon::Place;
+use berth_tests::harness::daemon::Namespaces;
 
 use super::pause;
-use super::site::{HOSTS, Site};
+use super::testbed::{HOSTS, Testbed};
 
 /// The processes that are not counted: Docker's per-container processes and the harness's own. Names are truncated as
 /// by the kernel.
@@ -34,8 +34,8 @@ pub(super) struct Usage {
 
 impl Usage {
     /// Measures the memory of the processes that live for at least `MIN_LIFETIME`.
-    pub(super) async fn of(site: &Site) -> Result<Self> {
-        let dirs = proc_dirs(site)?;
+    pub(super) async fn of(testbed: &Testbed) -> Result<Self> {
+        let dirs = proc_dirs(testbed)?;
         pause(MIN_LIFETIME).await;
         let mut usage = Self::default();
         for dir in dirs {
@@ -62,15 +62,17 @@ impl Usage {
 
 /// Returns the /proc directory of each process on the hosts. Containers are excluded, because they have their own PID
 /// namespaces.
-fn proc_dirs(site: &Site) -> Result<Vec<PathBuf>> {
-    let namespaces = (0..HOSTS).map(|host| namespace_of(site, host)).collect::<Result<Vec<_>>>()?;
+fn proc_dirs(testbed: &Testbed) -> Result<Vec<PathBuf>> {
+    let namespaces = (0..HOSTS).map(|host| namespace_of(testbed, host)).collect::<Result<Vec<_>>>()?;
     let is_on_host =
         |dir: &PathBuf| std::fs::read_link(dir.join("ns/pid")).is_ok_and(|own| namespaces.contains(&own));
     Ok(std::fs::read_dir("/proc")?.flatten().map(|entry| entry.path()).filter(is_on_host).collect())
 }
 
-fn namespace_of(site: &Site, host: usize) -> Result<PathBuf> {
-    let Place::Host { init } = site.hosts.place(host)? else { bail!("host {host} has no init process") };
+fn namespace_of(testbed: &Testbed, host: usize) -> Result<PathBuf> {
+    let Namespaces::Host { init } = testbed.hosts.namespaces(host)? else {
+        bail!("host {host} has no init process")
+    };
     std::fs::read_link(format!("/proc/{init}/ns/pid")).context("read a host's PID namespace")
 }
 

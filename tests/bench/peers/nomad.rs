@@ -14,8 +14,8 @@ use berth_tests::harness::wait::try_until;
 use serde_json::{Value, json};
 
 use super::http::{Endpoint, items};
-use super::site::{HOSTS, Site};
-use super::{CONTAINER_PORT, MEMORY_MIB, STOP_TIMEOUT_S, Service, System};
+use super::testbed::{HOSTS, Testbed};
+use super::{CONTAINER_PORT, MEMORY_MIB, Orchestrator, STOP_TIMEOUT_S, Service};
 
 const PACKAGE: &str = "nomad=1.11.3";
 const HTTP_PORT: u16 = 4646;
@@ -36,25 +36,28 @@ pub(super) struct Nomad {
 
 // === impl Nomad ===
 
-impl System for Nomad {
+impl Orchestrator for Nomad {
     const NAME: &'static str = "Nomad";
 
-    async fn start(site: &Site) -> Result<Self> {
+    async fn start(testbed: &Testbed) -> Result<Self> {
         let install = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/conda-program.sh");
         let program = output(Command::new(install).args([PACKAGE, "nomad"]));
         let program = program.context("nomad is not on PATH and cannot be installed from conda-forge")?;
-        let apis =
-            site.addresses(HTTP_PORT).iter().map(|address| Endpoint::tcp(address)).collect::<Result<_>>()?;
+        let apis = testbed
+            .addresses(HTTP_PORT)
+            .iter()
+            .map(|address| Endpoint::tcp(address))
+            .collect::<Result<_>>()?;
         let mut nomad = Self {
-            rpc_addresses: site.addresses(RPC_PORT),
+            rpc_addresses: testbed.addresses(RPC_PORT),
             apis,
             children: Vec::new(),
             cgroups: missing_cgroups(),
         };
         for host in 0..HOSTS {
-            nomad.children.push(spawn(site, host, program.trim())?);
+            nomad.children.push(spawn(testbed, host, program.trim())?);
         }
-        let log = site.dir("nomad-0")?.join("log");
+        let log = testbed.dir("nomad-0")?.join("log");
         try_until(START_DEADLINE, async || nomad.leader().await)
             .await
             .with_context(|| log_scan::tail(&log, 20))?;
@@ -111,13 +114,13 @@ impl Drop for Nomad {
     }
 }
 
-fn spawn(site: &Site, host: usize, program: &str) -> Result<Child> {
-    let dir = site.dir(&format!("nomad-{host}"))?;
+fn spawn(testbed: &Testbed, host: usize, program: &str) -> Result<Child> {
+    let dir = testbed.dir(&format!("nomad-{host}"))?;
     let (shared, own) = (dir.join("shared.hcl"), dir.join("host.hcl"));
     std::fs::write(&shared, include_str!("nomad.hcl"))?;
-    std::fs::write(&own, host_config(site, host, &dir))?;
+    std::fs::write(&own, host_config(testbed, host, &dir))?;
     let log = File::create(dir.join("log"))?;
-    let mut command = site.hosts.place(host)?.command();
+    let mut command = testbed.hosts.namespaces(host)?.command();
     command.args([program, "agent", "-config"]).arg(shared).arg("-config").arg(own);
     // Clear the environment: variables such as CONSUL_HTTP_ADDR and VAULT_ADDR would point to outside servers.
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
@@ -127,9 +130,9 @@ fn spawn(site: &Site, host: usize, program: &str) -> Result<Child> {
 
 /// Returns a host's Nomad configuration. An agent polls Consul even with discovery off, so Consul's address is a socket
 /// that does not exist.
-fn host_config(site: &Site, host: usize, dir: &Path) -> String {
-    let (address, dir, engine) = (site.hosts.address(host), dir.display(), site.hosts.engine(host));
-    let (engine, servers) = (engine.address(), site.addresses(SERF_PORT));
+fn host_config(testbed: &Testbed, host: usize, dir: &Path) -> String {
+    let (address, dir, engine) = (testbed.hosts.address(host), dir.display(), testbed.hosts.engine(host));
+    let (engine, servers) = (engine.address(), testbed.addresses(SERF_PORT));
     format!(
         r#"
 name      = "host-{host}"

@@ -9,9 +9,9 @@ use std::process::Child;
 
 use anyhow::{Context as _, Result};
 use berth_process::clock::Clock;
-use berth_tests::harness::daemon::Place;
+use berth_tests::harness::daemon::Namespaces;
 
-use super::site::{HOSTS, Site};
+use super::testbed::{HOSTS, Testbed};
 
 /// Follows the Docker events of all hosts until it is dropped.
 pub(super) struct Observer {
@@ -29,16 +29,16 @@ pub(super) struct Run {
 // === impl Observer ===
 
 impl Observer {
-    pub(super) fn start(site: &Site) -> Result<Self> {
-        let (dir, since) = (site.dir("events")?, (Clock::system().unix_ms() / 1_000).to_string());
+    pub(super) fn start(testbed: &Testbed) -> Result<Self> {
+        let (dir, since) = (testbed.dir("events")?, (Clock::system().unix_ms() / 1_000).to_string());
         let mut observer = Self { streams: Vec::new() };
         for host in 0..HOSTS {
             let path = dir.join(host.to_string());
-            let mut command = Place::Here.command();
+            let mut command = Namespaces::Current.command();
             command.args([
                 "docker",
                 "--host",
-                site.hosts.engine(host).address(),
+                testbed.hosts.engine(host).address(),
                 "events",
                 "--since",
                 &since,

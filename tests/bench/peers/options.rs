@@ -36,7 +36,7 @@ impl Options {
                 _ => bail!("{argument} is not --system=LIST, --measure=LIST, --containers=N or --rounds=N"),
             }
         }
-        ensure!(options.containers >= super::site::HOSTS, "--containers: every host needs one");
+        ensure!(options.containers >= super::testbed::HOSTS, "--containers: every host needs one");
         Ok(options)
     }
 

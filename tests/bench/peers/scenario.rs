@@ -1,4 +1,4 @@
-//! The measurements that compare orchestrators. They use an orchestrator only through [`System`].
+//! The measurements that compare orchestrators. They use an orchestrator only through [`Orchestrator`].
 //!
 //! Host loss comes before leader loss, because Nomad and Swarm extend their heartbeat timeouts after an election.
 
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use berth_process::clock::Clock;
-use berth_tests::harness::wait::{just_until, until};
+use berth_tests::harness::wait::{until, until_precisely};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, interval, timeout};
@@ -14,8 +14,8 @@ use tokio::time::{Instant, interval, timeout};
 use super::memory::Usage;
 use super::observer::Observer;
 use super::options::Options;
-use super::site::{HOSTS, Site};
-use super::{Service, System, pause, report};
+use super::testbed::{HOSTS, Testbed};
+use super::{Orchestrator, Service, pause, report};
 
 const IMAGES: [&str; 2] = ["berth-app:1", "berth-app:2"];
 const DEADLINE: Duration = Duration::from_secs(180);
@@ -30,14 +30,14 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Scenario<'a, S> {
-    site: &'a Site,
+    site: &'a Testbed,
     system: &'a S,
     options: &'a Options,
     observer: Observer,
 }
 
 /// Runs the selected measurements and prints their results.
-pub(super) async fn run<S: System>(site: &Site, system: &S, options: &Options, baseline: Usage) {
+pub(super) async fn run<S: Orchestrator>(site: &Testbed, system: &S, options: &Options, baseline: Usage) {
     let observer = Observer::start(site).expect("follow the Docker events");
     let scenario = Scenario { site, system, options, observer };
     let count = options.containers;
@@ -75,7 +75,7 @@ pub(super) async fn run<S: System>(site: &Site, system: &S, options: &Options, b
 
 // === impl Scenario ===
 
-impl<S: System> Scenario<'_, S> {
+impl<S: Orchestrator> Scenario<'_, S> {
     /// Repeats a measurement, and prints the median and the range of each of its parts. `round` measures once, and
     /// returns each part in milliseconds. It runs at most `most` times, unless `--rounds` overrides that.
     async fn repeat<const N: usize>(
@@ -126,7 +126,7 @@ impl<S: System> Scenario<'_, S> {
         let began = now_ms();
         self.system.update(leader, service).await.expect("update the service");
         let all_run = self.await_starts(began, service.count, None).await[1];
-        just_until("the update is complete", DEADLINE, async || {
+        until_precisely("the update is complete", DEADLINE, async || {
             let old = self.observer.running()?.iter().filter(|run| run.started_ms < began).count();
             ensure!(old == 0, "{old} old containers run");
             self.system.deployed(leader, service.name).await
@@ -153,7 +153,7 @@ impl<S: System> Scenario<'_, S> {
         if share(lost) * HOSTS != service.count {
             report(&format!("{}: containers on the lost host", S::NAME), &share(lost).to_string());
         }
-        self.site.hosts.cut_off(lost).expect("cut off a host");
+        self.site.hosts.partition(lost).expect("cut off a host");
         let took = self.await_starts(now_ms(), share(lost), Some(lost)).await;
         self.site.hosts.heal(lost).expect("reconnect the host");
         took
@@ -166,7 +166,7 @@ impl<S: System> Scenario<'_, S> {
             let name = format!("before-{round}-{host}");
             until("every host accepts writes", DEADLINE, async || self.system.write(host, &name).await).await;
         }
-        self.site.hosts.cut_off(leader).expect("cut off the leader");
+        self.site.hosts.partition(leader).expect("cut off the leader");
         let began = now_ms();
         timeout(DEADLINE, self.first_write(leader, round)).await.expect("a write succeeds");
         let took = now_ms() - began;
@@ -223,7 +223,7 @@ impl<S: System> Scenario<'_, S> {
     /// Waits for `count` new containers on hosts other than `except`. Returns the times at which the first and the last
     /// started.
     async fn await_starts(&self, began: i64, count: usize, except: Option<usize>) -> [i64; 2] {
-        just_until("the containers start", DEADLINE, async || {
+        until_precisely("the containers start", DEADLINE, async || {
             let running = self.observer.running()?;
             let new = running.iter().filter(|run| run.started_ms >= began && Some(run.host) != except);
             let mut ms: Vec<i64> = new.map(|run| run.started_ms - began).collect();

@@ -6,8 +6,8 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use super::http::{Endpoint, items};
-use super::site::{HOSTS, Site};
-use super::{CONTAINER_PORT, MEMORY_MIB, STOP_TIMEOUT_S, Service, System};
+use super::testbed::{HOSTS, Testbed};
+use super::{CONTAINER_PORT, MEMORY_MIB, Orchestrator, STOP_TIMEOUT_S, Service};
 
 const PORT: u16 = 2377;
 
@@ -40,19 +40,20 @@ impl Swarm {
     }
 }
 
-impl System for Swarm {
+impl Orchestrator for Swarm {
     const NAME: &'static str = "Swarm";
 
     /// Starts the swarm. Fails if the kernel lacks the features that Swarm's networks need.
-    async fn start(site: &Site) -> Result<Self> {
-        let (addresses, first) = (site.addresses(PORT), site.hosts.engine(0));
+    async fn start(testbed: &Testbed) -> Result<Self> {
+        let (addresses, first) = (testbed.addresses(PORT), testbed.hosts.engine(0));
         first.docker(&["swarm", "init", "--advertise-addr", &addresses[0]])?;
         let token = first.docker(&["swarm", "join-token", "--quiet", "manager"])?;
         for host in 1..HOSTS {
-            site.hosts.engine(host).docker(&["swarm", "join", "--token", token.trim(), &addresses[0]])?;
+            testbed.hosts.engine(host).docker(&["swarm", "join", "--token", token.trim(), &addresses[0]])?;
         }
-        let connect =
-            |host| Endpoint::unix(Path::new(site.hosts.engine(host).address().trim_start_matches("unix://")));
+        let connect = |host| {
+            Endpoint::unix(Path::new(testbed.hosts.engine(host).address().trim_start_matches("unix://")))
+        };
         Ok(Self { addresses, engines: (0..HOSTS).map(connect).collect::<Result<_>>()? })
     }
 

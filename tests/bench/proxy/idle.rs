@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use berth_tests::harness::wait::throughout;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-use super::setup::{HOST, Site};
+use super::setup::{HOST, Testbed};
 use super::{Contender, memory_kib};
 use crate::report;
 
@@ -18,7 +18,7 @@ const CONNECTIONS: u64 = 3_000;
 const WARM_UP: u64 = 50;
 const SILENCE: Duration = Duration::from_secs(1);
 
-pub(super) async fn measure(all: &[Contender; 3], site: &Site) -> Result<()> {
+pub(super) async fn measure(all: &[Contender; 3], site: &Testbed) -> Result<()> {
     let mut config = berth_process::tls::client_config(&site.ca_pem)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let config = Arc::new(config);

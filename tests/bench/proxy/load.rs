@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use berth_tests::harness::command::output;
 
-use super::setup::Site;
+use super::setup::Testbed;
 use super::{Contender, cpu_ns};
 use crate::report;
 
@@ -26,7 +26,7 @@ pub(super) enum Protocol {
 
 pub(super) fn measure(
     all: &[Contender; 3],
-    site: &Site,
+    site: &Testbed,
     (case, protocol, group): (&str, Protocol, usize),
     rounds: usize,
 ) -> Result<()> {
@@ -73,13 +73,13 @@ impl Protocol {
 }
 
 /// Runs h2load. Fails unless every request succeeds with the expected protocol and cipher.
-fn run(site: &Site, protocol: Protocol, port: u16, requests: u32) -> Result<()> {
+fn run(testbed: &Testbed, protocol: Protocol, port: u16, requests: u32) -> Result<()> {
     let (scheme, flags, negotiated) = match protocol {
         Protocol::Http1 => ("http", ["-c32", "--h1"], "http/1.1"),
         Protocol::Tls => ("https", ["-c32", "--h1"], "http/1.1"),
         Protocol::Http2 => ("https", ["-c8", "-m4"], "h2"),
     };
-    let log = site.dir.join("requests.tsv");
+    let log = testbed.dir.join("requests.tsv");
     // Truncate the log, because h2load appends to it.
     std::fs::write(&log, "")?;
     let mut command = Command::new("h2load");
@@ -100,8 +100,8 @@ fn run(site: &Site, protocol: Protocol, port: u16, requests: u32) -> Result<()> 
 }
 
 /// Returns the p99 latency of the last h2load run. The third column of its log is in microseconds.
-fn p99_ms(site: &Site) -> Result<f64> {
-    let log = std::fs::read_to_string(site.dir.join("requests.tsv"))?;
+fn p99_ms(testbed: &Testbed) -> Result<f64> {
+    let log = std::fs::read_to_string(testbed.dir.join("requests.tsv"))?;
     let micros = log.lines().map(|line| line.rsplit('\t').next()?.parse().ok()).collect::<Option<Vec<u32>>>();
     let mut micros = micros.filter(|all| !all.is_empty()).context("read h2load's log")?;
     let at = micros.len() * 99 / 100;

@@ -8,24 +8,24 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context as _, Result};
 use berth_tests::harness::port::reserve;
 
-use super::setup::{Site, addresses};
+use super::setup::{Testbed, addresses};
 use super::{Contender, Ports, TARGETS};
 
 /// A child process that is killed when this value is dropped.
-pub(super) struct Running(Child);
+pub(super) struct ChildGuard(Child);
 
 /// Starts one nginx that serves 1 KB at the addresses of all targets.
-pub(super) fn start_targets(site: &Site) -> Result<Running> {
-    let listen = lines(TARGETS[1], site, |target| format!("listen {target};"));
+pub(super) fn start_targets(testbed: &Testbed) -> Result<ChildGuard> {
+    let listen = lines(TARGETS[1], testbed, |target| format!("listen {target};"));
     nginx(
-        site,
+        testbed,
         "targets",
         &format!("server {{ {listen} location / {{ return 200 {}; }} }}", "x".repeat(1_024)),
     )
 }
 
-pub(super) fn start_nginx(site: &Site) -> Result<(Running, Contender)> {
-    let (ports, pem) = (ports()?, site.dir.join("site.pem").display().to_string());
+pub(super) fn start_nginx(testbed: &Testbed) -> Result<(ChildGuard, Contender)> {
+    let (ports, pem) = (ports()?, testbed.dir.join("site.pem").display().to_string());
     let mut config = format!(
         "ssl_certificate {pem}; ssl_certificate_key {pem}; ssl_protocols TLSv1.2 TLSv1.3;
          proxy_http_version 1.1; proxy_set_header Connection ''; proxy_set_header Host $http_host;
@@ -33,7 +33,7 @@ pub(super) fn start_nginx(site: &Site) -> Result<(Running, Contender)> {
          proxy_set_header X-Forwarded-Port $server_port;"
     );
     for (count, [plain, secure]) in TARGETS.into_iter().zip(ports) {
-        let servers = lines(count, site, |target| format!("server {target};"));
+        let servers = lines(count, testbed, |target| format!("server {target};"));
         config += &format!(
             "upstream group{count} {{ {servers} keepalive 1024; keepalive_requests 1000000; }}
              server {{
@@ -42,13 +42,13 @@ pub(super) fn start_nginx(site: &Site) -> Result<(Running, Contender)> {
              }}"
         );
     }
-    let running = nginx(site, "nginx", &config)?;
+    let running = nginx(testbed, "nginx", &config)?;
     let pid = running.0.id();
     Ok((running, Contender { name: "nginx", pid, ports }))
 }
 
-pub(super) fn start_haproxy(site: &Site) -> Result<(Running, Contender)> {
-    let (ports, pem) = (ports()?, site.dir.join("site.pem").display().to_string());
+pub(super) fn start_haproxy(testbed: &Testbed) -> Result<(ChildGuard, Contender)> {
+    let (ports, pem) = (ports()?, testbed.dir.join("site.pem").display().to_string());
     let mut config = "global
           nbthread 1
           maxconn 7000
@@ -71,7 +71,7 @@ pub(super) fn start_haproxy(site: &Site) -> Result<(Running, Contender)> {
                    default_backend group{count}\n"
             );
         }
-        let servers = lines(count, site, |target| format!("server {target} {target} check inter 5s"));
+        let servers = lines(count, testbed, |target| format!("server {target} {target} check inter 5s"));
         config += &format!(
             "backend group{count}
                balance roundrobin
@@ -80,14 +80,14 @@ pub(super) fn start_haproxy(site: &Site) -> Result<(Running, Contender)> {
                {servers}\n"
         );
     }
-    let file = site.dir.join("haproxy.cfg");
+    let file = testbed.dir.join("haproxy.cfg");
     std::fs::write(&file, config)?;
     let running = run(Command::new("haproxy").args(["-db", "-f"]).arg(file))?;
     let pid = running.0.id();
     Ok((running, Contender { name: "HAProxy", pid, ports }))
 }
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -99,12 +99,12 @@ fn ports() -> Result<Ports> {
 }
 
 /// Builds one configuration line for each target of a group.
-fn lines(count: usize, site: &Site, line: impl Fn(String) -> String) -> String {
-    addresses(count).map(|address| line(format!("{address}:{}", site.target_port)) + "\n").collect()
+fn lines(count: usize, testbed: &Testbed, line: impl Fn(String) -> String) -> String {
+    addresses(count).map(|address| line(format!("{address}:{}", testbed.target_port)) + "\n").collect()
 }
 
-fn nginx(site: &Site, name: &str, http: &str) -> Result<Running> {
-    let (dir, file) = (site.dir.display(), site.dir.join(format!("{name}.conf")));
+fn nginx(testbed: &Testbed, name: &str, http: &str) -> Result<ChildGuard> {
+    let (dir, file) = (testbed.dir.display(), testbed.dir.join(format!("{name}.conf")));
     let config = format!(
         "daemon off; master_process off; pid {dir}/{name}.pid; error_log stderr crit;
          events {{ worker_connections 11000; }}
@@ -118,7 +118,7 @@ fn nginx(site: &Site, name: &str, http: &str) -> Result<Running> {
     run(Command::new("nginx").args(["-e", "stderr", "-c"]).arg(file))
 }
 
-fn run(command: &mut Command) -> Result<Running> {
+fn run(command: &mut Command) -> Result<ChildGuard> {
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn();
-    Ok(Running(child.with_context(|| format!("start {command:?}"))?))
+    Ok(ChildGuard(child.with_context(|| format!("start {command:?}"))?))
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use berth_process::tls::{Authority, Certificate};
+use berth_process::tls::{Certificate, CertificateAuthority};
 use berth_proto::acm::v1::ImportCertificateRequest;
 use berth_proto::elb::v2 as elb;
 use berth_tests::harness::fleet::Fleet;
@@ -18,7 +18,7 @@ use super::{Ports, TARGETS};
 pub(super) const HOST: &str = "bench.example";
 
 /// The directory, target port and certificate that all benchmarked proxies share.
-pub(super) struct Site {
+pub(super) struct Testbed {
     pub(super) dir: PathBuf,
     pub(super) target_port: u16,
     pub(super) ca_pem: String,
@@ -30,11 +30,11 @@ pub(super) fn addresses(count: usize) -> impl Iterator<Item = Ipv4Addr> {
     (1..=u8::MAX).flat_map(|high| (1..=250).map(move |low| Ipv4Addr::new(127, 0, high, low))).take(count)
 }
 
-// === impl Site ===
+// === impl Testbed ===
 
-impl Site {
+impl Testbed {
     pub(super) fn new(fleet: &Fleet) -> Result<Self> {
-        let (dir, authority) = (fleet.scratch("peers"), Authority::generate("bench")?);
+        let (dir, authority) = (fleet.scratch("peers"), CertificateAuthority::generate("bench")?);
         let certificate = authority.issue(&[HOST.to_owned()])?;
         std::fs::create_dir_all(&dir)?;
         std::fs::write(dir.join("site.pem"), [&*certificate.certificate_pem, &certificate.key_pem].concat())?;
@@ -43,10 +43,10 @@ impl Site {
 
     /// Creates a small and a large target group, each with a load balancer, and waits until all targets are healthy.
     /// Returns the listener ports and the small group's ARN.
-    pub(super) async fn balance(&self, fleet: &Fleet) -> Result<(Ports, String)> {
+    pub(super) async fn create_balancers(&self, fleet: &Fleet) -> Result<(Ports, String)> {
         let request = ImportCertificateRequest {
-            certificate: Some(fleet.encoded(&self.certificate.certificate_pem)?),
-            private_key: Some(fleet.encoded(&self.certificate.key_pem)?),
+            certificate: Some(fleet.base64(&self.certificate.certificate_pem)?),
+            private_key: Some(fleet.base64(&self.certificate.key_pem)?),
             ..Default::default()
         };
         let arn = fleet.api().certificates.import_certificate(request).await?.into_inner().certificate_arn;
@@ -62,7 +62,7 @@ impl Site {
         certificate_arn: Option<String>,
     ) -> Result<([u16; 2], String)> {
         let name = format!("bench-{count}");
-        let (plain, group) = Box::pin(fleet.make_balancer_for(&name, "ip")).await?;
+        let (plain, group) = Box::pin(fleet.create_balancer_for(&name, "ip")).await?;
         let mut api = fleet.api();
         let request = elb::DescribeLoadBalancersRequest { names: vec![name], ..Default::default() };
         let found = api.load_balancers.describe_load_balancers(request).await?.into_inner();

@@ -23,7 +23,7 @@ pub(super) struct Usage {
     pub(super) controllers: [f64; 3],
     /// The CPU time of the simulator processes, which run all agents and all proxies but one.
     pub(super) simulators: f64,
-    pub(super) whole_proxy: f64,
+    pub(super) full_proxy: f64,
     /// The bytes that crossed the loopback interface, including TLS and TCP/IP headers.
     pub(super) bytes: f64,
 }
@@ -37,7 +37,7 @@ impl Meter {
             seconds: 0.0,
             controllers: [controller(0)?, controller(1)?, controller(2)?],
             simulators: cpu_seconds(simulation.agents.pid())? + cpu_seconds(simulation.proxies.pid())?,
-            whole_proxy: cpu_seconds(simulation.whole_proxy.pid())?,
+            full_proxy: cpu_seconds(simulation.full_proxy.pid())?,
             bytes: loopback_bytes()?,
         };
         Ok(Self { at: Instant::now(), totals })
@@ -50,7 +50,7 @@ impl Meter {
             seconds: self.at.elapsed().as_secs_f64(),
             controllers: std::array::from_fn(|number| now.controllers[number] - before.controllers[number]),
             simulators: now.simulators - before.simulators,
-            whole_proxy: now.whole_proxy - before.whole_proxy,
+            full_proxy: now.full_proxy - before.full_proxy,
             bytes: now.bytes - before.bytes,
         })
     }
@@ -70,7 +70,7 @@ impl Usage {
             seconds: self.seconds,
             controllers: std::array::from_fn(|at| extra(self.controllers[at], idle.controllers[at])),
             simulators: extra(self.simulators, idle.simulators),
-            whole_proxy: extra(self.whole_proxy, idle.whole_proxy),
+            full_proxy: extra(self.full_proxy, idle.full_proxy),
             bytes: extra(self.bytes, idle.bytes),
         }
     }

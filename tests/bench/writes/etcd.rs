@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use berth_process::net::Connector;
-use berth_process::tls::Authority;
+use berth_process::tls::CertificateAuthority;
 use berth_tests::harness::command::output;
-use berth_tests::harness::daemon::Place;
+use berth_tests::harness::daemon::Namespaces;
 use berth_tests::harness::wait::try_until;
 use prost::Message;
 use tempfile::TempDir;
@@ -84,7 +84,7 @@ impl Etcd {
         for (address, peer) in etcd.addresses.iter().zip(&peers) {
             let name = format!("member{}", etcd.members.len());
             let (client_url, peer_url) = (format!("{scheme}://{address}"), format!("{scheme}://{peer}"));
-            let mut command = Place::Here.command();
+            let mut command = Namespaces::Current.command();
             command.arg(program.trim()).arg("--data-dir").arg(etcd._dir.path().join(&name));
             command.args(["--name", &name, "--initial-cluster", &cluster]);
             command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
@@ -144,7 +144,7 @@ fn connection(channel: Channel) -> Connection {
 
 /// Writes a certificate like a controller's, and returns its CA.
 fn write_certificate(dir: &Path) -> Result<String> {
-    let authority = Authority::generate("etcd")?;
+    let authority = CertificateAuthority::generate("etcd")?;
     let certificate = authority.issue(&["127.0.0.1".to_owned()])?;
     std::fs::write(dir.join(CERTIFICATE), certificate.certificate_pem).context("write a certificate")?;
     std::fs::write(dir.join(KEY), certificate.key_pem).context("write a key")?;
@@ -159,8 +159,8 @@ where
     let mut client = Grpc::new(channel);
     client.ready().await.with_context(|| format!("connect for {path}"))?;
     let codec = ProstCodec::<Q, A>::default();
-    let answer = client.unary(Request::new(request), PathAndQuery::from_static(path), codec).await;
-    Ok(answer.context(path)?.into_inner())
+    let response = client.unary(Request::new(request), PathAndQuery::from_static(path), codec).await;
+    Ok(response.context(path)?.into_inner())
 }
 
 /// Returns a loopback address with a free port for each member.

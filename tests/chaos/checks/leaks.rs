@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use anyhow::{Context as _, Result, ensure};
 use berth_proto::ecs::v1 as ecs;
 use berth_tests::harness::api::{Api, id_of};
-use berth_tests::harness::control_groups;
+use berth_tests::harness::cgroups;
 use serde_json::Value;
 
 use super::recovery::instances;
@@ -17,7 +17,7 @@ use crate::kernel::{self, is_task_address};
 const RESERVED_PER_TASK: [(&str, usize); 2] = [("CPU", 0), ("MEMORY", 128)];
 
 /// The tasks and addresses that are expected on one host. Anything else is a leak.
-struct Expected {
+struct ExpectedResources {
     /// The ids of the host's tasks.
     tasks: BTreeSet<String>,
     /// The addresses of the tasks of all hosts.
@@ -42,11 +42,11 @@ pub(crate) async fn check(cluster: &Cluster) -> Result<()> {
         let own =
             tasks.iter().filter(|task| task.container_instance_arn() == instance.container_instance_arn());
         let tasks = own.map(|task| id_of(task.task_arn()).to_owned()).collect();
-        let expected = Expected { tasks, addresses: addresses.clone() };
+        let expected = ExpectedResources { tasks, addresses: addresses.clone() };
         let mut found = expected.reservations(instance)?;
         found.extend(expected.in_engine(cluster, host)?);
         found.extend(expected.in_network(cluster, host)?);
-        found.extend(expected.control_groups(id_of(instance.container_instance_arn())));
+        found.extend(expected.cgroups(id_of(instance.container_instance_arn())));
         leaks.extend(found.into_iter().map(|leak| format!("{leak} ({})", host_name(host))));
     }
     ensure!(leaks.is_empty(), "\n  {}", leaks.join("\n  "));
@@ -70,9 +70,9 @@ async fn unstopped_tasks(api: &Api) -> Result<Vec<ecs::Task>> {
     }
 }
 
-// === impl Expected ===
+// === impl ExpectedResources ===
 
-impl Expected {
+impl ExpectedResources {
     fn reservations(&self, instance: &ecs::ContainerInstance) -> Result<Vec<String>> {
         let mut leaks = Vec::new();
         for (name, per_task) in RESERVED_PER_TASK {
@@ -92,8 +92,8 @@ impl Expected {
 
     fn in_engine(&self, cluster: &Cluster, host: usize) -> Result<Vec<String>> {
         let engine = cluster.hosts.engine(host);
-        let mut leaks =
-            self.containers_and_volumes(&engine.ask("/containers/json?all=1")?, &engine.ask("/volumes")?);
+        let mut leaks = self
+            .containers_and_volumes(&engine.api_get("/containers/json?all=1")?, &engine.api_get("/volumes")?);
         // A Docker daemon that was killed can lose track of a container that still runs.
         let running = cluster.kernel.containers().into_iter().filter(|container| container.host == host);
         let orphans =
@@ -157,9 +157,8 @@ impl Expected {
         leaks
     }
 
-    fn control_groups(&self, instance: &str) -> Vec<String> {
-        let groups =
-            control_groups::of_instance(instance).into_iter().map(|group| group.display().to_string());
+    fn cgroups(&self, instance: &str) -> Vec<String> {
+        let groups = cgroups::of_instance(instance).into_iter().map(|group| group.display().to_string());
         let stale = groups.filter(|group| !self.tasks.iter().any(|task| group.ends_with(task)));
         stale.map(|group| format!("cgroup: {group}")).collect()
     }
@@ -193,8 +192,11 @@ mod tests {
 
     const TASK: &str = "0123456789abcdef";
 
-    fn expected() -> Expected {
-        Expected { tasks: [TASK.to_owned()].into(), addresses: [Ipv4Addr::new(100, 64, 1, 2)].into() }
+    fn expected() -> ExpectedResources {
+        ExpectedResources {
+            tasks: [TASK.to_owned()].into(),
+            addresses: [Ipv4Addr::new(100, 64, 1, 2)].into(),
+        }
     }
 
     #[test]

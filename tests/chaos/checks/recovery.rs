@@ -19,9 +19,9 @@ use crate::schedule::HOSTS;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum number of orders that the example shop application must acknowledge after the faults are healed.
-/// `LEAST_WRITES` is the minimum number of writes per controller.
-const LEAST_ORDERS: usize = 3;
-const LEAST_WRITES: usize = 1;
+/// `MIN_WRITES` is the minimum number of writes per controller.
+const MIN_ORDERS: usize = 3;
+const MIN_WRITES: usize = 1;
 
 /// The hosts with a special role, such as the Raft leader, which faults can target.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Roles {
 pub(crate) async fn check(cluster: &Cluster, before: &Counts, now: &Counts) -> Result<Roles> {
     for host in 0..HOSTS {
         let written = now.durable[host] - before.durable[host];
-        ensure!(written >= LEAST_WRITES, "the controller of {} has acknowledged no write", host_name(host));
+        ensure!(written >= MIN_WRITES, "the controller of {} has acknowledged no write", host_name(host));
     }
     let api = &cluster.apis[0];
     let mut services = Vec::new();
@@ -51,7 +51,7 @@ pub(crate) async fn check(cluster: &Cluster, before: &Counts, now: &Counts) -> R
     }
     let holders = cluster.holders();
     ensure!(holders.len() == 1, "{} hosts have the virtual IP", holders.len());
-    ensure!(now.orders - before.orders >= LEAST_ORDERS, "the shop does not accept orders");
+    ensure!(now.orders - before.orders >= MIN_ORDERS, "the shop does not accept orders");
     Ok(Roles {
         leader: leader(cluster).await?,
         virtual_ip: holders[0],

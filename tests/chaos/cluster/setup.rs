@@ -13,10 +13,10 @@ use berth_tests::harness::api::Api;
 use berth_tests::harness::binary;
 use berth_tests::harness::command::output;
 use berth_tests::harness::daemon::Daemon;
-use berth_tests::harness::hosts::{Hosts, Kind, copy_images};
+use berth_tests::harness::hosts::{HostOptions, Hosts, copy_images};
 use berth_tests::harness::slot::Slot;
 use berth_tests::harness::timing::ELECTION_TIMEOUT;
-use berth_tests::harness::{control_groups, wait};
+use berth_tests::harness::{cgroups, wait};
 
 use super::{Cluster, IMAGES, OPS_PORTS, RPC_PORT, Server, host_name, mount_point};
 use crate::kernel::Kernel;
@@ -56,7 +56,7 @@ impl Cluster {
                 )?;
             }
         }
-        let hosts = Hosts::start(&slot, &[true; HOSTS], Kind::default()).await?;
+        let hosts = Hosts::start(&slot, &[true; HOSTS], HostOptions::default()).await?;
         let addresses: Vec<String> =
             (0..HOSTS).map(|host| format!("{}:{RPC_PORT}", hosts.address(host))).collect();
         let home = slot.dir().join("identity");
@@ -166,7 +166,7 @@ impl Cluster {
                 format!("{CONTROLLER_FLAGS} {entry} --listen {address} --traffic-addresses {pool}")
             }
             Program::Agent => {
-                let (engine, parent) = (self.hosts.engine(host), control_groups::above(self.slot.number()));
+                let (engine, parent) = (self.hosts.engine(host), cgroups::slot_parent(self.slot.number()));
                 let docker = format!("--docker-host {} --docker-cgroup-parent {parent}", engine.address());
                 format!("{AGENT_FLAGS} {client} {docker} --zone zone-{0} --attribute host={0}", host + 1)
             }
@@ -176,8 +176,8 @@ impl Cluster {
 }
 
 fn libfaketime() -> Result<String> {
-    let folders =
+    let dirs =
         [format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH), "/usr/lib64".into(), "/usr/lib".into()];
-    let mut paths = folders.into_iter().map(|folder| format!("{folder}/faketime/libfaketimeMT.so.1"));
+    let mut paths = dirs.into_iter().map(|dir| format!("{dir}/faketime/libfaketimeMT.so.1"));
     paths.find(|path| Path::new(path).exists()).context("libfaketime is missing: run `deploy/setup.sh tests`")
 }

@@ -3,7 +3,7 @@
 use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::require_docker;
 
-use super::{equip, with_task};
+use super::{install_shell, with_task};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_copied_in_and_out_unchanged() {
@@ -12,11 +12,11 @@ async fn files_are_copied_in_and_out_unchanged() {
         return;
     }
     let (fleet, id) = with_task(Fleet::builder().controllers(3).agents(1)).await;
-    if !equip(&fleet, &id).await {
+    if !install_shell(&fleet, &id).await {
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
-    let tree = folder.path().join("tree");
+    let dir = tempfile::tempdir().unwrap();
+    let tree = dir.path().join("tree");
     std::fs::create_dir_all(tree.join("deep/er")).unwrap();
     // The file is larger than any buffer that it passes through during the copy.
     let large: Vec<u8> = (0..8 << 20).map(|at: u32| (at / 7).to_le_bytes()[0]).collect();
@@ -31,7 +31,7 @@ async fn files_are_copied_in_and_out_unchanged() {
     // A file that is copied into an existing directory keeps its name.
     let inside = copy(tree.join("run").to_str().unwrap(), &format!("{id}:/srv/deep")).await;
     assert!(inside.status.success(), "{inside:?}");
-    let back = folder.path().join("back");
+    let back = dir.path().join("back");
     let fetched = copy(&format!("{id}:/srv"), back.to_str().unwrap()).await;
     assert!(fetched.status.success(), "{fetched:?}");
     assert!(std::fs::read(back.join("deep/er/large")).unwrap() == large);
@@ -41,7 +41,7 @@ async fn files_are_copied_in_and_out_unchanged() {
 
     let script = "ln -s /etc/shadow /srv/out; ln -s ../../escape /srv/up";
     fleet.berth(&["exec", "--force", &id, "--", "/bin/sh", "-c", script]).await.unwrap();
-    let again = folder.path().join("again");
+    let again = dir.path().join("again");
     let fetched = copy(&format!("{id}:/srv"), again.to_str().unwrap()).await;
     assert!(fetched.status.success(), "{fetched:?}");
     assert!(!again.join("out").is_symlink() && !again.join("up").is_symlink());

@@ -7,7 +7,7 @@ use berth_tests::harness::fleet::{Builder, Fleet, Member};
 use berth_tests::harness::require_wireguard;
 use berth_tests::harness::wait::until;
 
-use super::{SOON, echo, left_on_host, reach_each_other, start};
+use super::{SOON, assert_mutually_reachable, echo, host_network_state, start};
 
 /// The UDP port on which hosts accept WireGuard traffic. Operators have to open it in their firewalls.
 const PORT: &str = "7412";
@@ -61,10 +61,10 @@ async fn task_traffic_between_hosts_is_encrypted() {
         return;
     }
     let mut fleet = encrypted().agents(2).start().await;
-    fleet.register_addressed("net", &[]).await.unwrap();
+    fleet.register_awsvpc("net", &[]).await.unwrap();
     let (here, here_address) = start(&fleet, 0, &[]).await;
     let (there, there_address) = start(&fleet, 1, &[]).await;
-    reach_each_other(&fleet, (&here, &here_address), (&there, &there_address));
+    assert_mutually_reachable(&fleet, (&here, &here_address), (&there, &there_address));
     // The payload is larger than the WireGuard tunnel's MTU.
     echo(&fleet, &here, &there_address, "4000").unwrap();
 
@@ -114,11 +114,11 @@ async fn a_host_without_wireguard_gets_no_awsvpc_tasks() {
         return;
     }
     let mut fleet = encrypted().agents(2).spare_agents(1).start().await;
-    fleet.register_addressed("net", &[]).await.unwrap();
+    fleet.register_awsvpc("net", &[]).await.unwrap();
     let program = fleet.on_host(Member::Agent(2), &["sh", "-c", "command -v wg"]).unwrap();
     fleet.on_host(Member::Agent(2), &["mount", "--bind", "/dev/null", program.trim()]).unwrap();
     fleet.join(2).await;
-    let refused = fleet.start_addressed("net", 2, &[]).await.unwrap_err().to_string();
+    let refused = fleet.start_awsvpc_task("net", 2, &[]).await.unwrap_err().to_string();
     assert!(refused.contains("ATTRIBUTE"), "{refused}");
     fleet.allow("install wireguard-tools");
 
@@ -127,10 +127,10 @@ async fn a_host_without_wireguard_gets_no_awsvpc_tasks() {
     fleet.kill(Member::Agent(0));
     let is_running =
         |fleet: &Fleet| fleet.on_host(Member::Agent(0), &["pgrep", "-x", "wireguard-go"]).is_ok();
-    assert!(left_on_host(&fleet, 0).contains("berth-wg"));
+    assert!(host_network_state(&fleet, 0).contains("berth-wg"));
     let program = berth_tests::harness::binary::path("berth-agent").unwrap();
     fleet.on_host(Member::Agent(0), &[program.to_str().unwrap(), "--remove-task-network"]).unwrap();
-    assert_eq!(left_on_host(&fleet, 0), "");
+    assert_eq!(host_network_state(&fleet, 0), "");
     until("the program of the tunnels has ended", SOON, async || {
         ensure!(!is_running(&fleet), "it runs");
         Ok(())

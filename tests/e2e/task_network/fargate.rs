@@ -35,7 +35,7 @@ async fn fargate_tasks_reach_other_tasks_but_not_their_host() {
         return;
     }
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
-    fleet.register_addressed("net", &[]).await.unwrap();
+    fleet.register_awsvpc("net", &[]).await.unwrap();
     fleet.register_fargate("fargate").await.unwrap();
     let request = ecs::RunTaskRequest {
         task_definition: Some("fargate".to_owned()),
@@ -45,7 +45,7 @@ async fn fargate_tasks_reach_other_tasks_but_not_their_host() {
     };
     let reply = fleet.api().tasks.run_task(request).await.expect("RunTask succeeds").into_inner();
     let arn = reply.tasks.first().expect("the task is placed").task_arn();
-    let (task, address) = until("it runs", SOON, async || fleet.addressed(arn).await).await;
+    let (task, address) = until("it runs", SOON, async || fleet.task_with_address(arn).await).await;
     assert_eq!((task.launch_type(), task.platform_version()), (ecs::LaunchType::Fargate, "1.4.0"));
     assert_eq!(task.container_instance_arn, None, "its host is nobody's business");
 
@@ -57,8 +57,8 @@ async fn fargate_tasks_reach_other_tasks_but_not_their_host() {
     let metadata =
         get(&fleet, &task, "http://169.254.170.2/v2/metadata").expect("the metadata endpoint responds");
     assert!(metadata.contains(arn) && metadata.contains("FARGATE"), "{metadata}");
-    let told = get(&fleet, &task, "http://127.0.0.1:8080/").expect("the application responds");
-    assert!(told.contains("AWS_EXECUTION_ENV=AWS_ECS_FARGATE"), "{told}");
+    let reported = get(&fleet, &task, "http://127.0.0.1:8080/").expect("the application responds");
+    assert!(reported.contains("AWS_EXECUTION_ENV=AWS_ECS_FARGATE"), "{reported}");
     let host = fleet.address(Member::Agent(0));
     echo(&fleet, &beside, &host, "56").expect("other tasks reach their host");
     assert!(echo(&fleet, &task, &host, "56").is_err(), "this one does not");

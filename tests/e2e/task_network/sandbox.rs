@@ -58,10 +58,10 @@ async fn run(fleet: &Fleet) -> (ecs::Task, String) {
     let reply = fleet.api().tasks.run_task(request).await.expect("RunTask succeeds").into_inner();
     assert_eq!(reply.failures, vec![]);
     let arn = reply.tasks.first().expect("the task is placed").task_arn().to_owned();
-    until("it runs", SOON, async || fleet.addressed(&arn).await).await
+    until("it runs", SOON, async || fleet.task_with_address(&arn).await).await
 }
 
-fn short(task: &ecs::Task) -> String {
+fn task_id(task: &ecs::Task) -> String {
     task.task_arn().rsplit('/').next().expect("the ARN ends with an id").to_owned()
 }
 
@@ -77,7 +77,7 @@ async fn register(fleet: &Fleet) {
 
 /// Asserts what every isolation level guarantees: the task cannot reach its host, see the Docker socket or the host's
 /// processes, or mount file systems.
-async fn is_apart(fleet: &Fleet, task: &str) {
+async fn assert_isolated(fleet: &Fleet, task: &str) {
     let ask = async |script: &str| inside(fleet, task, script).await;
     let host = fleet.address(Member::Agent(0));
     assert!(ask(&format!("wget -T 2 -qO- http://{host}:7402/")).await.is_err(), "its host is out of reach");
@@ -96,11 +96,11 @@ async fn without_a_sandbox_a_task_is_isolated_from_its_host_and_other_tasks() {
     }
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     register(&fleet).await;
-    let ids = [run(&fleet).await, run(&fleet).await].map(|(task, _)| short(&task));
+    let ids = [run(&fleet).await, run(&fleet).await].map(|(task, _)| task_id(&task));
     inside(&fleet, &ids[0], "echo mine > /data/own; sleep 500 > /dev/null 2>&1 &")
         .await
         .expect("the script succeeds in the task");
-    is_apart(&fleet, &ids[1]).await;
+    assert_isolated(&fleet, &ids[1]).await;
     assert!(inside(&fleet, &ids[1], "cat /data/own").await.is_err(), "files of another task");
     let processes = inside(&fleet, &ids[1], "ps").await.expect("ps runs in the task");
     assert!(!processes.contains("sleep 500"), "processes of another task: {processes}");
@@ -127,7 +127,7 @@ async fn the_containers_of_a_task_share_one_sandbox_isolated_from_the_host() {
         .expect("the cluster setting is updated");
     register(&fleet).await;
     let (task, address) = run(&fleet).await;
-    let id = short(&task);
+    let id = task_id(&task);
     let ask = async |script: &str| inside(&fleet, &id, script).await;
 
     let kernel = ask("cat /proc/version").await.expect("/proc/version is readable");
@@ -143,7 +143,7 @@ async fn the_containers_of_a_task_share_one_sandbox_isolated_from_the_host() {
     assert!(metadata.contains(task.task_arn()), "{metadata}");
     let environment = ask("env").await.expect("env runs in the task");
     assert!(!environment.contains("BERTH_SANDBOX"), "{environment}");
-    is_apart(&fleet, &id).await;
+    assert_isolated(&fleet, &id).await;
     // A sandboxed task is reachable from outside at its address, like any other task.
     let url = format!("http://{address}:8080/healthz");
     fleet

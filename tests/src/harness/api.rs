@@ -37,9 +37,9 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
-use retry::Retrying;
+use retry::RetryingChannel;
 
-type Signed = InterceptedService<Retrying, Bounded>;
+type SignedChannel = InterceptedService<RetryingChannel, SignWithDeadline>;
 
 /// The deadline of each call. It is longer than any of the controller's own deadlines, so a call that exceeds it will
 /// never get a response.
@@ -50,50 +50,50 @@ const DESCRIBE_MAX: usize = 100;
 
 /// An interceptor that signs every call and sets its deadline.
 #[derive(Clone, Debug)]
-pub struct Bounded(Signer);
+pub struct SignWithDeadline(Signer);
 
 /// The gRPC clients for one controller. Cheap to clone. Rarely used clients are boxed, because many futures hold an
 /// `Api`.
 #[derive(Clone, Debug)]
 pub struct Api {
-    pub clusters: ClustersClient<Signed>,
-    pub task_definitions: TaskDefinitionsClient<Signed>,
-    pub services: ServicesClient<Signed>,
+    pub clusters: ClustersClient<SignedChannel>,
+    pub task_definitions: TaskDefinitionsClient<SignedChannel>,
+    pub services: ServicesClient<SignedChannel>,
     /// The client for service deployments and service revisions.
-    pub service_deployments: ServiceDeploymentsClient<Signed>,
-    pub task_sets: TaskSetsClient<Signed>,
-    pub capacity_providers: CapacityProvidersClient<Signed>,
+    pub service_deployments: ServiceDeploymentsClient<SignedChannel>,
+    pub task_sets: TaskSetsClient<SignedChannel>,
+    pub capacity_providers: CapacityProvidersClient<SignedChannel>,
     /// The client for machine drivers and their Auto Scaling groups.
-    pub capacity: CapacityClient<Signed>,
-    pub load_balancers: LoadBalancersClient<Signed>,
-    pub listeners: ListenersClient<Signed>,
+    pub capacity: CapacityClient<SignedChannel>,
+    pub load_balancers: LoadBalancersClient<SignedChannel>,
+    pub listeners: ListenersClient<SignedChannel>,
     /// The client for the rules of load balancer listeners.
-    pub rules: Box<RulesClient<Signed>>,
-    pub target_groups: TargetGroupsClient<Signed>,
-    pub security_groups: Box<SecurityGroupsClient<Signed>>,
+    pub rules: Box<RulesClient<SignedChannel>>,
+    pub target_groups: TargetGroupsClient<SignedChannel>,
+    pub security_groups: Box<SecurityGroupsClient<SignedChannel>>,
     /// The client for Cloud Map namespaces.
-    pub namespaces: Box<discovery::namespaces_client::NamespacesClient<Signed>>,
+    pub namespaces: Box<discovery::namespaces_client::NamespacesClient<SignedChannel>>,
     /// The client for Cloud Map services.
-    pub discovery_services: Box<discovery::services_client::ServicesClient<Signed>>,
+    pub discovery_services: Box<discovery::services_client::ServicesClient<SignedChannel>>,
     /// The client for Cloud Map instances.
-    pub discovery_instances: Box<discovery::instances_client::InstancesClient<Signed>>,
-    pub tasks: TasksClient<Signed>,
-    pub instances: ContainerInstancesClient<Signed>,
-    pub metrics: MetricsClient<Signed>,
+    pub discovery_instances: Box<discovery::instances_client::InstancesClient<SignedChannel>>,
+    pub tasks: TasksClient<SignedChannel>,
+    pub instances: ContainerInstancesClient<SignedChannel>,
+    pub metrics: MetricsClient<SignedChannel>,
     /// The client for ECR repositories and images.
-    pub registries: RegistriesClient<Signed>,
-    pub events: EventBridgeClient<Signed>,
+    pub registries: RegistriesClient<SignedChannel>,
+    pub events: EventBridgeClient<SignedChannel>,
     /// The client for CloudFormation stacks.
-    pub stacks: StacksClient<Signed>,
-    pub logs: LogsClient<Signed>,
-    pub certificates: CertificatesClient<Signed>,
+    pub stacks: StacksClient<SignedChannel>,
+    pub logs: LogsClient<SignedChannel>,
+    pub certificates: CertificatesClient<SignedChannel>,
     /// The client for Berth's administrative operations, which have no ECS equivalent.
-    pub admin: AdminClient<Signed>,
+    pub admin: AdminClient<SignedChannel>,
 }
 
-// === impl Bounded ===
+// === impl SignWithDeadline ===
 
-impl Interceptor for Bounded {
+impl Interceptor for SignWithDeadline {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         request.set_timeout(CALL_DEADLINE);
         self.0.call(request)
@@ -107,9 +107,10 @@ impl Api {
     /// connection breaks.
     #[must_use]
     pub fn at(address: &str, identity: &AdminIdentity) -> Self {
-        let channel = Retrying(Connector::tcp(Some(identity.ca_pem.clone())).channel(address));
+        let channel = RetryingChannel(Connector::tcp(Some(identity.ca_pem.clone())).channel(address));
         let key = &identity.admin_key;
-        let signer = Bounded(Signer::new(&key.access_key_id, &key.secret_access_key, Clock::system()));
+        let signer =
+            SignWithDeadline(Signer::new(&key.access_key_id, &key.secret_access_key, Clock::system()));
         Self {
             clusters: ClustersClient::with_interceptor(channel.clone(), signer.clone()),
             task_definitions: TaskDefinitionsClient::with_interceptor(channel.clone(), signer.clone()),

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 /// If the binary does not exist. `cargo test` builds only the binaries of the test's own package, while `make test`
 /// builds all of them.
 pub fn path(name: &str) -> Result<PathBuf> {
-    let path = folder()?.join(name);
+    let path = binary_dir()?.join(name);
     ensure!(
         path.is_file(),
         "{} is missing: run `cargo build --workspace` first, or `make test`",
@@ -20,20 +20,20 @@ pub fn path(name: &str) -> Result<PathBuf> {
     Ok(path)
 }
 
-fn folder() -> Result<PathBuf> {
+fn binary_dir() -> Result<PathBuf> {
     if let Some(folder) = std::env::var_os("BERTH_BIN_DIR") {
         return Ok(folder.into());
     }
     let own = std::env::current_exe().context("find the file of this program")?;
-    let folder = profile_folder(&own).context("this program lies outside a target folder")?;
+    let folder = profile_dir(&own).context("this program lies outside a target folder")?;
     Ok(folder.to_owned())
 }
 
 /// Returns the directory that Cargo puts binaries into, given the running executable. A test is one level deeper, in
 /// `deps`, while a binary such as `berth-bench` is directly in it.
-fn profile_folder(own: &Path) -> Option<&Path> {
-    let folder = own.parent()?;
-    if folder.file_name()? == "deps" { folder.parent() } else { Some(folder) }
+fn profile_dir(own: &Path) -> Option<&Path> {
+    let dir = own.parent()?;
+    if dir.file_name()? == "deps" { dir.parent() } else { Some(dir) }
 }
 
 #[cfg(test)]
@@ -48,8 +48,8 @@ mod tests {
             ("/a/target/debug/berth-soak", "/a/target/debug"),
             ("/a/target/release/berth-bench", "/a/target/release"),
         ];
-        for (own, folder) in rows {
-            assert_eq!(profile_folder(Path::new(own)), Some(Path::new(folder)), "{own}");
+        for (own, dir) in rows {
+            assert_eq!(profile_dir(Path::new(own)), Some(Path::new(dir)), "{own}");
         }
     }
 }

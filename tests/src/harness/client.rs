@@ -14,50 +14,50 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 use tonic_prost::ProstCodec;
 
-use crate::harness::fleet::{Calls, HOST};
+use crate::harness::fleet::{GrpcListener, HOST};
 
 /// The results that a background [`Client`] has recorded.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct ClientResults {
     /// The number of successful requests.
-    pub answers: usize,
+    pub successes: usize,
     /// The error message of each failed request.
     pub failures: Vec<String>,
 }
 
 /// Returns the loopback address with this port.
 #[must_use]
-pub fn here(port: u16) -> SocketAddr {
+pub fn localhost(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
 /// A client that repeats a request on a background thread until [`Client::finish`] is called.
 #[derive(Debug)]
 pub struct Client {
-    ends: Arc<AtomicBool>,
-    thread: std::thread::JoinHandle<Seen>,
+    stop: Arc<AtomicBool>,
+    thread: std::thread::JoinHandle<ClientResults>,
 }
 
 // === impl Client ===
 
 impl Client {
     /// Starts a client that repeatedly sends `GET path`, reusing its connection while that stays open.
-    pub fn asks(at: impl Into<SocketAddr>, path: &'static str) -> Self {
+    pub fn repeat_get(at: impl Into<SocketAddr>, path: &'static str) -> Self {
         let (at, mut connection) = (at.into(), None);
-        Self::start(move || ask(at, path, &mut connection))
+        Self::start(move || get_ok(at, path, &mut connection))
     }
 
     /// Starts a client that repeatedly sends `POST path`, a request that a proxy must not send twice.
-    pub fn posts(at: impl Into<SocketAddr>, path: &'static str) -> Self {
+    pub fn repeat_post(at: impl Into<SocketAddr>, path: &'static str) -> Self {
         let (at, mut connection) = (at.into(), None);
         Self::start(move || exchange(at, ("POST", path), &mut connection).map(drop))
     }
 
     /// Starts a client that repeatedly opens an upgraded HTTP connection, like a WebSocket, and exchanges messages on
     /// it.
-    pub fn talks(at: impl Into<SocketAddr>) -> Self {
+    pub fn repeat_upgrade(at: impl Into<SocketAddr>) -> Self {
         let at = at.into();
-        Self::start(move || talk(at))
+        Self::start(move || echo_over_upgrade(at))
     }
 
     /// Starts a client that repeatedly makes streaming gRPC calls on one connection, with several messages in each
@@ -66,7 +66,7 @@ impl Client {
     /// # Panics
     /// If a runtime or a thread cannot be created.
     #[must_use]
-    pub fn calls(calls: &Calls) -> Self {
+    pub fn repeat_grpc(calls: &GrpcListener) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -74,7 +74,7 @@ impl Client {
         let authority = Certificate::from_pem(&calls.ca_pem);
         let tls = ClientTlsConfig::new().ca_certificate(authority).domain_name(HOST);
         let endpoint =
-            Endpoint::from_shared(format!("https://{}", calls.at)).and_then(|it| it.tls_config(tls));
+            Endpoint::from_shared(format!("https://{}", calls.address)).and_then(|it| it.tls_config(tls));
         let endpoint = endpoint.expect("the address and the CA certificate are valid");
         let mut channel = None;
         Self::start(move || {
@@ -86,32 +86,32 @@ impl Client {
 
     /// Starts one client of each kind: fast GET, slow GET, POST, upgraded connection and streaming gRPC.
     #[must_use]
-    pub fn of_each_kind(at: SocketAddr, calls: &Calls) -> [Self; 5] {
+    pub fn of_each_kind(at: SocketAddr, calls: &GrpcListener) -> [Self; 5] {
         [
-            Self::asks(at, "/"),
-            Self::asks(at, "/slow?ms=300"),
-            Self::posts(at, "/slow?ms=50"),
-            Self::talks(at),
-            Self::calls(calls),
+            Self::repeat_get(at, "/"),
+            Self::repeat_get(at, "/slow?ms=300"),
+            Self::repeat_post(at, "/slow?ms=50"),
+            Self::repeat_upgrade(at),
+            Self::repeat_grpc(calls),
         ]
     }
 
     /// Starts a thread that calls `turn` repeatedly and records its successes and failures.
     pub fn start(mut turn: impl FnMut() -> Result<()> + Send + 'static) -> Self {
-        let ends = Arc::new(AtomicBool::new(false));
-        let ended = Arc::clone(&ends);
+        let stop = Arc::new(AtomicBool::new(false));
+        let ended = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
-            let mut seen = Seen::default();
+            let mut seen = ClientResults::default();
             while !ended.load(Ordering::SeqCst) {
                 match turn() {
-                    Ok(()) => seen.answers += 1,
+                    Ok(()) => seen.successes += 1,
                     Err(error) => seen.failures.push(format!("{error:#}")),
                 }
                 std::thread::park_timeout(Duration::from_millis(5));
             }
             seen
         });
-        Self { ends, thread }
+        Self { stop, thread }
     }
 
     /// Stops the client and returns its results.
@@ -119,8 +119,8 @@ impl Client {
     /// # Panics
     /// If the client's thread panicked.
     #[must_use]
-    pub fn finish(self) -> Seen {
-        self.ends.store(true, Ordering::SeqCst);
+    pub fn finish(self) -> ClientResults {
+        self.stop.store(true, Ordering::SeqCst);
         self.thread.join().expect("a client does not panic")
     }
 }
@@ -129,7 +129,7 @@ impl Client {
 ///
 /// # Errors
 /// If there is no response, or its status is not 200.
-pub fn ask(at: SocketAddr, path: &str, kept: &mut Option<BufReader<TcpStream>>) -> Result<()> {
+pub fn get_ok(at: SocketAddr, path: &str, kept: &mut Option<BufReader<TcpStream>>) -> Result<()> {
     read(at, path, kept).map(drop)
 }
 
@@ -196,8 +196,8 @@ async fn call(channel: Channel) -> Result<()> {
     let mut heard = client.streaming(Request::new(said), path, codec).await?.into_inner();
     for one in ["one", "two", "three"] {
         sender.send(one.to_owned()).await?;
-        let answer = heard.message().await?;
-        ensure!(answer.as_deref() == Some(one), "{answer:?} comes back for {one:?}");
+        let response = heard.message().await?;
+        ensure!(response.as_deref() == Some(one), "{response:?} comes back for {one:?}");
         std::thread::park_timeout(Duration::from_millis(100));
     }
     drop(sender);
@@ -206,7 +206,7 @@ async fn call(channel: Channel) -> Result<()> {
 }
 
 /// Upgrades an HTTP connection, as a WebSocket client does, and checks that three lines are echoed on it.
-fn talk(at: SocketAddr) -> Result<()> {
+fn echo_over_upgrade(at: SocketAddr) -> Result<()> {
     let stream = TcpStream::connect(at).context("connect")?;
     stream.set_read_timeout(Some(Duration::from_secs(30)))?;
     let mut connection = BufReader::new(stream);

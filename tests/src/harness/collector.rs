@@ -35,14 +35,14 @@ pub struct Line {
 /// A fake OpenTelemetry collector that stores the log lines it receives.
 pub struct Collector {
     address: SocketAddr,
-    kept: Kept,
+    store: LogStore,
     serving: Option<Shutdown>,
 }
 
 #[derive(Clone, Default)]
-struct Kept {
+struct LogStore {
     lines: Arc<Mutex<Vec<Line>>>,
-    most: Arc<Mutex<Option<usize>>>,
+    max_lines: Arc<Mutex<Option<usize>>>,
 }
 
 // === impl Collector ===
@@ -51,8 +51,8 @@ impl Collector {
     /// Starts a collector on a loopback port.
     pub fn start() -> Result<Self> {
         let address = SocketAddr::from(([127, 0, 0, 1], super::port::reserve()?));
-        let mut collector = Self { address, kept: Kept::default(), serving: None };
-        collector.come_back()?;
+        let mut collector = Self { address, store: LogStore::default(), serving: None };
+        collector.start_serving()?;
         Ok(collector)
     }
 
@@ -66,22 +66,22 @@ impl Collector {
     ///
     /// # Errors
     /// If in-flight calls do not finish in time.
-    pub async fn go_away(&mut self) -> Result<()> {
+    pub async fn stop_serving(&mut self) -> Result<()> {
         match self.serving.take() {
             Some(serving) => serving.drain(DRAIN).await.context("stop the collector"),
             None => Ok(()),
         }
     }
 
-    /// Starts serving at the collector's address, for example after [`Self::go_away`].
+    /// Starts serving at the collector's address, for example after [`Self::stop_serving`].
     ///
     /// # Errors
     /// If another process has taken the port.
-    pub fn come_back(&mut self) -> Result<()> {
+    pub fn start_serving(&mut self) -> Result<()> {
         let listen = net::bind(self.address).context("listen as a collector")?;
         self.address = listen.local_addr()?;
         let shutdown = Shutdown::new();
-        let (scope, routes) = (shutdown.clone(), Routes::new(LogsServiceServer::new(self.kept.clone())));
+        let (scope, routes) = (shutdown.clone(), Routes::new(LogsServiceServer::new(self.store.clone())));
         shutdown.spawn(
             "collector",
             OnError::Log,
@@ -93,15 +93,15 @@ impl Collector {
 
     /// Sets the number of stored lines at which the collector starts to reject exports as `Unavailable`. `None` removes
     /// the limit.
-    pub fn take_at_most(&self, lines: Option<usize>) {
-        *self.kept.most.lock() = lines;
+    pub fn set_line_limit(&self, lines: Option<usize>) {
+        *self.store.max_lines.lock() = lines;
     }
 
     /// Returns the log lines of a service in order of arrival, including duplicates. For tasks without a service,
     /// `service` is the task definition family.
     #[must_use]
     pub fn all_lines(&self, service: &str) -> Vec<Line> {
-        let lines = self.kept.lines.lock();
+        let lines = self.store.lines.lock();
         lines.iter().filter(|line| line.resource["service.name"] == service).cloned().collect()
     }
 
@@ -115,10 +115,10 @@ impl Collector {
     }
 }
 
-// === impl Kept ===
+// === impl LogStore ===
 
 #[async_trait]
-impl LogsService for Kept {
+impl LogsService for LogStore {
     async fn export(
         &self,
         request: Request<ExportLogsServiceRequest>,
@@ -127,7 +127,7 @@ impl LogsService for Kept {
             return Err(Status::unauthenticated("the key is wrong"));
         }
         let mut lines = self.lines.lock();
-        if self.most.lock().is_some_and(|most| lines.len() >= most) {
+        if self.max_lines.lock().is_some_and(|most| lines.len() >= most) {
             return Err(Status::unavailable("the queue is full"));
         }
         for logs in request.into_inner().resource_logs {

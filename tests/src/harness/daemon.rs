@@ -16,9 +16,9 @@ const READY_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The namespaces in which a process runs.
 #[derive(Clone, Debug)]
-pub enum Place {
+pub enum Namespaces {
     /// The test process's own namespaces.
-    Here,
+    Current,
     /// The namespaces of a simulated host's init process.
     Host {
         /// The id of the init process, as seen from the test process's PID namespace.
@@ -42,9 +42,9 @@ pub struct Daemon {
     pid: Option<u32>,
 }
 
-// === impl Place ===
+// === impl Namespaces ===
 
-impl Place {
+impl Namespaces {
     /// Returns a command prefix that runs a program in these namespaces, and kills it when the calling thread exits.
     #[must_use]
     pub fn command(&self) -> Command {
@@ -119,7 +119,7 @@ impl Daemon {
 
     /// Returns the address that the daemon's ready file lists under the key `what`, such as `ops`.
     #[must_use]
-    pub fn served(&self, what: &str) -> Option<String> {
+    pub fn listen_address(&self, what: &str) -> Option<String> {
         let ready: Value = serde_json::from_str(&std::fs::read_to_string(&self.ready_file).ok()?).ok()?;
         ready[what].as_str().map(str::to_owned)
     }
@@ -143,16 +143,16 @@ impl Daemon {
     }
 
     /// Starts the process, without waiting until it is ready.
-    pub fn spawn(&mut self, place: &Place) -> Result<()> {
-        self.spawn_with(place, &[])
+    pub fn spawn(&mut self, namespaces: &Namespaces) -> Result<()> {
+        self.spawn_with(namespaces, &[])
     }
 
     /// Starts the process with extra flags for this run only, without waiting until it is ready.
-    pub fn spawn_with(&mut self, place: &Place, flags: &[&str]) -> Result<()> {
+    pub fn spawn_with(&mut self, namespaces: &Namespaces, flags: &[&str]) -> Result<()> {
         ensure!(self.child.is_none(), "{} runs already", self.name);
         let _ = std::fs::remove_file(&self.ready_file);
         let log = self.open_log()?;
-        let mut command = place.command();
+        let mut command = namespaces.command();
         if self.program.ends_with("berth-controller") {
             super::timing::prepare_controller(&mut command);
         }
@@ -165,9 +165,9 @@ impl Daemon {
         command.envs(self.variables.iter().cloned());
         command.env("NO_COLOR", "1").stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().with_context(|| format!("start {command:?}"))?;
-        self.pid = match place {
-            Place::Here => Some(child.id()),
-            Place::Host { .. } => None,
+        self.pid = match namespaces {
+            Namespaces::Current => Some(child.id()),
+            Namespaces::Host { .. } => None,
         };
         self.child = Some(child);
         Ok(())

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::command::output;
 
 /// The read timeout for Docker's API, which responds slowly while Docker starts many containers at once.
-const PATIENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A container as Docker reports it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,35 +86,35 @@ impl Engine {
     ///
     /// # Errors
     /// If the request fails, or Docker does not respond within a minute.
-    pub fn ask(&self, path: &str) -> Result<Value> {
+    pub fn api_get(&self, path: &str) -> Result<Value> {
         let socket = self.address().trim_start_matches("unix://");
         let mut connection = UnixStream::connect(socket).with_context(|| format!("connect to {socket}"))?;
-        connection.set_read_timeout(Some(PATIENCE))?;
+        connection.set_read_timeout(Some(READ_TIMEOUT))?;
         // With HTTP/1.0, the response ends when the connection closes.
         write!(connection, "GET {path} HTTP/1.0\r\n\r\n")?;
-        let mut answer = String::new();
-        connection.read_to_string(&mut answer).with_context(|| format!("GET {path} of {socket}"))?;
-        let (head, body) = answer.split_once("\r\n\r\n").context("an answer with a head")?;
+        let mut response = String::new();
+        connection.read_to_string(&mut response).with_context(|| format!("GET {path} of {socket}"))?;
+        let (head, body) = response.split_once("\r\n\r\n").context("an answer with a head")?;
         ensure!(head.split(' ').nth(1) == Some("200"), "GET {path} of {socket}: {body}");
         serde_json::from_str(body).context("parse what the engine tells")
     }
 
     /// Checks that the Docker daemon responds.
-    pub fn answers(&self) -> Result<()> {
-        self.ask("/images/json").map(drop)
+    pub fn ping(&self) -> Result<()> {
+        self.api_get("/images/json").map(drop)
     }
 
     /// Returns whether the Docker daemon responds and has this image.
     #[must_use]
     pub fn has_image(&self, name: &str) -> bool {
-        self.ask(&format!("/images/{name}/json")).is_ok()
+        self.api_get(&format!("/images/{name}/json")).is_ok()
     }
 
     /// Returns the ids of all containers with this label, running or not.
     fn labelled(&self, label: &str) -> Result<Vec<String>> {
         // The labels that tests use contain no characters that need URL encoding.
         let listed =
-            self.ask(&format!("/containers/json?all=1&filters=%7B%22label%22:%5B%22{label}%22%5D%7D"))?;
+            self.api_get(&format!("/containers/json?all=1&filters=%7B%22label%22:%5B%22{label}%22%5D%7D"))?;
         Ok(listed.as_array().into_iter().flatten().map(|listed| text(&listed["Id"])).collect())
     }
 
@@ -123,8 +123,8 @@ impl Engine {
         let mut containers = Vec::new();
         for id in self.labelled(label)? {
             // Skip containers that were removed after the listing.
-            if let Ok(told) = self.ask(&format!("/containers/{id}/json")) {
-                containers.push(container(&told));
+            if let Ok(reported) = self.api_get(&format!("/containers/{id}/json")) {
+                containers.push(container(&reported));
             }
         }
         containers.sort();
@@ -150,14 +150,14 @@ impl Engine {
     }
 }
 
-fn container(told: &Value) -> Container {
-    let labels = told["Config"]["Labels"].as_object();
+fn container(reported: &Value) -> Container {
+    let labels = reported["Config"]["Labels"].as_object();
     Container {
-        id: text(&told["Id"]),
+        id: text(&reported["Id"]),
         labels: labels.into_iter().flatten().map(|(name, label)| (name.clone(), text(label))).collect(),
-        running: told["State"]["Running"].as_bool().unwrap_or(false),
-        paused: told["State"]["Paused"].as_bool().unwrap_or(false),
-        started_at: text(&told["State"]["StartedAt"]),
+        running: reported["State"]["Running"].as_bool().unwrap_or(false),
+        paused: reported["State"]["Paused"].as_bool().unwrap_or(false),
+        started_at: text(&reported["State"]["StartedAt"]),
     }
 }
 

@@ -5,17 +5,17 @@
 //! hosts, every controller and agent has a separate host, and each agent's host has a separate Docker daemon. Tests can
 //! then cut a host's power or network.
 
-mod addressed;
-mod balanced;
+mod awsvpc;
 mod builder;
-mod called;
 mod control;
 mod deploy;
-mod driven;
-mod joined;
-mod named;
+mod grpc;
+mod join;
+mod load_balancing;
+mod machine_drivers;
 mod observe;
-mod shifted;
+mod service_connect;
+mod traffic_shifting;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -31,17 +31,17 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use super::api::Api;
-use super::daemon::{Daemon, Place};
+use super::daemon::{Daemon, Namespaces};
 use super::engine::Engine;
 use super::hosts::Hosts;
 use super::log_scan;
-use super::slot::{Slot, Turn};
+use super::slot::{Slot, TestPermit};
 
 pub use builder::{Builder, NETWORK, unpack};
-pub use called::{Calls, HOST};
 pub use deploy::{HookTarget, ServiceSpec};
-pub use named::{Asked, Asking, asked};
-pub use shifted::Pair;
+pub use grpc::{GrpcListener, HOST};
+pub use service_connect::{LookupClient, LookupStats, parse_lookup_stats};
+pub use traffic_shifting::BlueGreenBalancer;
 
 /// Warnings that every test allows. They occur because a controller can be unresponsive for a while on two busy cores,
 /// and because the controllers stop one after another at the end of a test.
@@ -75,7 +75,7 @@ pub enum Member {
 
 /// The process of a controller or agent, with its host and address.
 #[derive(Debug)]
-struct Seat {
+struct MemberState {
     daemon: Daemon,
     /// The index in `hosts` of the simulated host that runs this process, or `None` if the process runs directly on the
     /// test machine.
@@ -83,7 +83,7 @@ struct Seat {
     /// The address at which a controller serves its API. Empty for an agent.
     address: String,
     /// Whether the test has partitioned the member's host from the network.
-    cut_off: bool,
+    is_partitioned: bool,
     /// The cached API clients for a controller. They are dropped whenever the test acts on that controller.
     api: OnceLock<Api>,
 }
@@ -95,7 +95,7 @@ struct Seat {
 /// addresses), which removes their leftovers.
 #[derive(Debug)]
 pub struct Fleet {
-    controllers: Vec<Seat>,
+    controllers: Vec<MemberState>,
     agents: Vec<Agent>,
     hosts: Option<Hosts>,
     identity: AdminIdentity,
@@ -105,12 +105,12 @@ pub struct Fleet {
     dir: PathBuf,
     slot: Slot,
     finished: bool,
-    _turn: Turn,
+    _permit: TestPermit,
 }
 
 #[derive(Debug)]
 struct Agent {
-    seat: Seat,
+    state: MemberState,
     zone: String,
     /// The id of the agent's container instance. Empty until the agent has registered.
     instance_id: String,
@@ -151,7 +151,7 @@ impl Fleet {
     /// If that controller has not become ready.
     #[must_use]
     pub fn aws_address_of(&self, controller: usize) -> String {
-        let served = self.controllers[controller].daemon.served("aws");
+        let served = self.controllers[controller].daemon.listen_address("aws");
         served.expect("a ready controller serves the AWS protocols")
     }
 
@@ -258,7 +258,7 @@ impl Fleet {
     /// Returns the Docker daemon that an agent uses.
     #[must_use]
     pub fn engine(&self, agent: usize) -> Engine {
-        match (&self.hosts, self.agents[agent].seat.host) {
+        match (&self.hosts, self.agents[agent].state.host) {
             (Some(hosts), Some(host)) => hosts.engine(host),
             _ => Engine::local(),
         }
@@ -271,7 +271,7 @@ impl Fleet {
     /// repeated such a line too often.
     pub async fn finish(mut self) {
         let mut complaints = Vec::new();
-        let agents = self.agents.iter_mut().map(|agent| &mut agent.seat.daemon);
+        let agents = self.agents.iter_mut().map(|agent| &mut agent.state.daemon);
         for daemon in agents.chain(self.controllers.iter_mut().map(|seat| &mut seat.daemon)) {
             if !daemon.is_started() {
                 continue;
@@ -294,37 +294,37 @@ impl Fleet {
     }
 
     fn daemons(&self) -> impl Iterator<Item = &Daemon> {
-        let agents = self.agents.iter().map(|agent| &agent.seat.daemon);
+        let agents = self.agents.iter().map(|agent| &agent.state.daemon);
         self.controllers.iter().map(|seat| &seat.daemon).chain(agents)
     }
 
-    fn seat(&self, member: Member) -> &Seat {
+    fn member_state(&self, member: Member) -> &MemberState {
         match member {
             Member::Controller(index) => &self.controllers[index],
-            Member::Agent(index) => &self.agents[index].seat,
+            Member::Agent(index) => &self.agents[index].state,
         }
     }
 
-    fn seat_mut(&mut self, member: Member) -> &mut Seat {
+    fn member_state_mut(&mut self, member: Member) -> &mut MemberState {
         let seat = match member {
             Member::Controller(index) => &mut self.controllers[index],
-            Member::Agent(index) => &mut self.agents[index].seat,
+            Member::Agent(index) => &mut self.agents[index].state,
         };
         seat.api.take();
         seat
     }
 
-    fn place(&self, member: Member) -> Result<Place> {
-        match (&self.hosts, self.seat(member).host) {
-            (Some(hosts), Some(host)) => hosts.place(host),
-            _ => Ok(Place::Here),
+    fn namespaces(&self, member: Member) -> Result<Namespaces> {
+        match (&self.hosts, self.member_state(member).host) {
+            (Some(hosts), Some(host)) => hosts.namespaces(host),
+            _ => Ok(Namespaces::Current),
         }
     }
 
     /// Returns a member's simulated host. Fails on loopback, where a command would act on the test machine itself.
-    fn own_host(&self, member: Member) -> Result<Place> {
-        let place = self.place(member)?;
-        ensure!(!matches!(place, Place::Here), "{member:?} has no host of its own: use `on_hosts()`");
+    fn own_host(&self, member: Member) -> Result<Namespaces> {
+        let place = self.namespaces(member)?;
+        ensure!(!matches!(place, Namespaces::Current), "{member:?} has no host of its own: use `on_hosts()`");
         Ok(place)
     }
 }
@@ -343,10 +343,10 @@ impl Drop for Fleet {
     }
 }
 
-// === impl Seat ===
+// === impl MemberState ===
 
-impl Seat {
+impl MemberState {
     fn is_reachable(&self) -> bool {
-        self.daemon.is_started() && !self.cut_off
+        self.daemon.is_started() && !self.is_partitioned
     }
 }

@@ -15,9 +15,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 
 use super::binary;
+use super::cgroups;
 use super::command::{child_of, signal};
-use super::control_groups;
-use super::daemon::Place;
+use super::daemon::Namespaces;
 use super::engine::Engine;
 use super::requirement::require_runsc;
 use super::slot::Slot;
@@ -40,9 +40,9 @@ while :; do sleep 3600 & wait $!; done";
 
 /// The options that apply to all simulated hosts of a fleet.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Kind {
+pub struct HostOptions {
     /// Whether each host is in a separate subnet, with a router between them.
-    pub apart: bool,
+    pub routed: bool,
     /// The file system that enforces per-container disk quotas, or `None` for no quotas.
     pub quotas: Option<Quotas>,
     /// Whether the hosts' Docker daemons have the `berth-sandbox` runtime.
@@ -70,7 +70,7 @@ struct Host {
     dir: PathBuf,
     slot: u8,
     number: u8,
-    kind: Kind,
+    kind: HostOptions,
     /// The `unshare` process, which is the parent of the init process and kills it on exit. `None` while the host is
     /// off.
     unshare: Option<Child>,
@@ -81,7 +81,7 @@ struct Host {
 /// that identifies the fleet.
 pub fn sweep(slot: u8) {
     network::sweep(slot);
-    control_groups::sweep(slot);
+    cgroups::sweep(slot);
 }
 
 // === impl Hosts ===
@@ -89,8 +89,8 @@ pub fn sweep(slot: u8) {
 impl Hosts {
     /// Creates a host for each entry of `engines`, with a Docker daemon if the entry is true, and waits until the
     /// daemons respond.
-    pub async fn start(slot: &Slot, engines: &[bool], kind: Kind) -> Result<Self> {
-        let network = Network::create(slot.number(), u8::try_from(engines.len())?, kind.apart)?;
+    pub async fn start(slot: &Slot, engines: &[bool], kind: HostOptions) -> Result<Self> {
+        let network = Network::create(slot.number(), u8::try_from(engines.len())?, kind.routed)?;
         let mut hosts = Self { network, hosts: Vec::new() };
         for (number, engine_wanted) in (1..).zip(engines) {
             let dir = slot.dir().join(format!("host-{number}"));
@@ -115,16 +115,16 @@ impl Hosts {
     }
 
     /// Returns the namespaces in which to start a host's processes, or an error if the host is off.
-    pub fn place(&self, index: usize) -> Result<Place> {
-        Ok(Place::Host { init: self.hosts[index].init()? })
+    pub fn namespaces(&self, index: usize) -> Result<Namespaces> {
+        Ok(Namespaces::Host { init: self.hosts[index].init()? })
     }
 
     /// Partitions a host: all packets to and from it are dropped, but its link stays up.
-    pub fn cut_off(&self, index: usize) -> Result<()> {
+    pub fn partition(&self, index: usize) -> Result<()> {
         self.network.unplug(self.hosts[index].number)
     }
 
-    /// Ends the network partition that [`Self::cut_off`] created.
+    /// Ends the network partition that [`Self::partition`] created.
     pub fn heal(&self, index: usize) -> Result<()> {
         self.network.plug_in(self.hosts[index].number)
     }
@@ -148,7 +148,7 @@ impl Hosts {
     /// Sends a signal to a host's Docker daemon. Returns an error if the daemon is not running.
     pub fn signal_engine(&self, index: usize, name: &str) -> Result<()> {
         let host = &self.hosts[index];
-        let mut command = self.place(index)?.command();
+        let mut command = self.namespaces(index)?.command();
         command.args(["sh", "-c", "kill -$1 $(cat \"$0\")"]).arg(host.pid_file()).arg(name);
         super::command::output(&mut command).map(drop)
     }
@@ -180,8 +180,8 @@ impl Hosts {
     pub async fn wait_for_engines(&self) -> Result<()> {
         for (index, host) in self.hosts.iter().enumerate().filter(|(_, host)| host.engine_wanted) {
             let engine = self.engine(index);
-            let answers = try_until(ENGINE_DEADLINE, async || engine.answers()).await;
-            answers.with_context(|| super::log_scan::tail(&host.dir.join("engine.log"), 20))?;
+            let responses = try_until(ENGINE_DEADLINE, async || engine.ping()).await;
+            responses.with_context(|| super::log_scan::tail(&host.dir.join("engine.log"), 20))?;
             load_images(&engine)?;
         }
         Ok(())
@@ -230,7 +230,7 @@ impl Host {
 
     async fn power_on(&mut self, namespace: &Path) -> Result<()> {
         std::fs::create_dir_all(&self.dir).with_context(|| format!("create {}", self.dir.display()))?;
-        let mut command = Place::Here.command();
+        let mut command = Namespaces::Current.command();
         command.arg("nsenter").arg(format!("--net={}", namespace.display())).arg("--");
         command.args(["unshare", "--mount", "--propagation", "private", "--pid", "--fork", "--kill-child"]);
         command.args(["--mount-proc", "sh", "-c", INIT]).stdin(Stdio::null());
@@ -257,10 +257,10 @@ impl Host {
             // The image is a sparse file, so it does not really take 64 GiB.
             let script =
                 format!("truncate -s 64G disk.img && mkfs.{} -q disk.img && mkdir engine", quotas.name());
-            let mut make = Place::Here.command();
+            let mut make = Namespaces::Current.command();
             super::command::output(make.args(["sh", "-c", &script]).current_dir(&self.dir))?;
         }
-        let mut mount = Place::Host { init: self.init()? }.command();
+        let mut mount = Namespaces::Host { init: self.init()? }.command();
         mount
             .args(["mount", "-o", quotas.mount_options()])
             .arg(self.dir.join("disk.img"))
@@ -277,7 +277,7 @@ impl Host {
     /// Starts Docker inside the host's PID namespace. It needs no supervision, because it is killed with the host.
     fn start_engine(&self) -> Result<()> {
         let log = std::fs::OpenOptions::new().create(true).append(true).open(self.dir.join("engine.log"))?;
-        let mut command = Place::Host { init: self.init()? }.command();
+        let mut command = Namespaces::Host { init: self.init()? }.command();
         command.args(["setsid", "--fork", "dockerd", "--log-level", "warn", "--bip", "172.31.250.1/24"]);
         command.args(["--exec-opt", "native.cgroupdriver=cgroupfs"]);
         // Set default log options, as operators do in `daemon.json`. Docker merges them into each container's log
@@ -290,7 +290,7 @@ impl Host {
         if self.kind.sandboxes {
             command.arg("--config-file").arg(self.write_runtimes()?);
         }
-        command.arg("--cgroup-parent").arg(control_groups::above(self.slot));
+        command.arg("--cgroup-parent").arg(cgroups::slot_parent(self.slot));
         command.arg("--host").arg(format!("unix://{}", self.socket().display()));
         command.arg("--data-root").arg(self.dir.join("engine"));
         command.arg("--exec-root").arg(self.run()).arg("--pidfile").arg(self.pid_file());

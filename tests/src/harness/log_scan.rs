@@ -13,7 +13,7 @@ const REPEATS: usize = 8;
 pub fn unexpected(log: &str, allowed: &[&str]) -> Vec<String> {
     log.lines()
         .map(without_colour)
-        .filter(|line| is_alarming(line))
+        .filter(|line| is_warning_or_error(line))
         .filter(|line| !allowed.iter().any(|text| line.contains(text)))
         .collect()
 }
@@ -23,9 +23,9 @@ pub fn unexpected(log: &str, allowed: &[&str]) -> Vec<String> {
 #[must_use]
 pub fn repeated(log: &str) -> Vec<String> {
     let mut counts = BTreeMap::<String, usize>::new();
-    for line in log.lines().map(without_colour).filter(|line| is_alarming(line)) {
-        let told = line.split_once(' ').map_or("", |(_time, told)| told);
-        *counts.entry(told.replace(|letter: char| letter.is_ascii_digit(), "")).or_default() += 1;
+    for line in log.lines().map(without_colour).filter(|line| is_warning_or_error(line)) {
+        let reported = line.split_once(' ').map_or("", |(_time, reported)| reported);
+        *counts.entry(reported.replace(|letter: char| letter.is_ascii_digit(), "")).or_default() += 1;
     }
     let often = counts.into_iter().filter(|(_, count)| *count > REPEATS);
     often.map(|(line, count)| format!("{count} times: {}", line.trim_start())).collect()
@@ -40,7 +40,7 @@ pub fn tail(path: &Path, lines: usize) -> String {
 }
 
 /// Returns whether a log line is a WARN, an ERROR or a panic. The level is the second word, after the timestamp.
-fn is_alarming(line: &str) -> bool {
+fn is_warning_or_error(line: &str) -> bool {
     matches!(line.split_whitespace().nth(1), Some("WARN" | "ERROR")) || line.contains("panicked at")
 }
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
+use super::cgroups;
 use super::command::{child_of, output, signal};
-use super::control_groups;
-use super::daemon::Place;
+use super::daemon::Namespaces;
 use super::engine::Engine;
-use super::requirement::{met, script};
+use super::requirement::{require, script};
 use super::slot::Slot;
 use super::wait::try_until;
 use super::{binary, require_hosts};
@@ -32,16 +32,16 @@ pub fn require_debian() -> Option<PathBuf> {
         return None;
     }
     let disk = script("../tests/vm/container.sh", &["disk"]);
-    met("Debian's packages (mmdebstrap, and apt that reaches them)", || disk.is_some()).then_some(disk)?
+    require("Debian's packages (mmdebstrap, and apt that reaches them)", || disk.is_some()).then_some(disk)?
 }
 
 /// Builds the Debian package from the binaries under test, with `folder` as the target directory. Returns the package's
 /// path.
-pub fn build(folder: &Path) -> Result<PathBuf> {
+pub fn build(dir: &Path) -> Result<PathBuf> {
     let programs = binary::path("berth")?;
     let programs = programs.parent().context("a program is in a folder")?;
     let mut package = Command::new(root().join("deploy/package.sh"));
-    package.arg("deb").env("BERTH_BIN_DIR", programs).env("CARGO_TARGET_DIR", folder);
+    package.arg("deb").env("BERTH_BIN_DIR", programs).env("CARGO_TARGET_DIR", dir);
     // Skip compression and debug symbols, because the package is read only once.
     package.env("DPKG_DEB_COMPRESSOR_TYPE", "none").env("DEB_BUILD_OPTIONS", "noautodbgsym");
     Ok(PathBuf::from(output(&mut package)?.trim()))
@@ -53,18 +53,16 @@ impl Machine {
     /// Boots a machine from the root file system `disk`, waits until all its services run, and loads the test image
     /// into its Docker daemon.
     pub async fn boot(slot: &Slot, disk: &Path) -> Result<Self> {
-        let folder = slot.dir().join("machine");
-        std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
-        let log = std::fs::File::create(folder.join("log")).context("create the log of a machine")?;
-        let mut boot = Place::Here.command();
-        boot.arg(root().join("tests/vm/container.sh")).arg("boot").arg(disk).arg(&folder);
-        boot.arg(control_groups::above(slot.number()).trim_start_matches('/'));
+        let dir = slot.dir().join("machine");
+        std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
+        let log = std::fs::File::create(dir.join("log")).context("create the log of a machine")?;
+        let mut boot = Namespaces::Current.command();
+        boot.arg(root().join("tests/vm/container.sh")).arg("boot").arg(disk).arg(&dir);
+        boot.arg(cgroups::slot_parent(slot.number()).trim_start_matches('/'));
         boot.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let machine = Self { unshare: boot.spawn().with_context(|| format!("start {boot:?}"))? };
         let is_up = async || machine.run(&["systemctl", "is-system-running"]).map(drop);
-        try_until(BOOT_DEADLINE, is_up)
-            .await
-            .with_context(|| super::log_scan::tail(&folder.join("log"), 20))?;
+        try_until(BOOT_DEADLINE, is_up).await.with_context(|| super::log_scan::tail(&dir.join("log"), 20))?;
         machine.load("berth-app:1")?;
         Ok(machine)
     }
@@ -75,9 +73,9 @@ impl Machine {
     }
 
     /// Copies a file into an existing directory on the machine.
-    pub fn copy(&self, file: &Path, folder: &str) -> Result<()> {
+    pub fn copy(&self, file: &Path, dir: &str) -> Result<()> {
         let name = file.file_name().context("a file has a name")?;
-        let there = PathBuf::from(format!("/proc/{}/root{folder}", self.init()?)).join(name);
+        let there = PathBuf::from(format!("/proc/{}/root{dir}", self.init()?)).join(name);
         std::fs::copy(file, &there).with_context(|| format!("copy {}", file.display())).map(drop)
     }
 
@@ -90,7 +88,7 @@ impl Machine {
     }
 
     fn command(&self) -> Result<Command> {
-        let mut command = Place::Here.command();
+        let mut command = Namespaces::Current.command();
         command.args(["nsenter", "--target", &self.init()?.to_string(), "--all", "--"]);
         command.args(["env", "-i", "HOME=/srv", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"]);
         Ok(command)

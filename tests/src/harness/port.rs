@@ -22,10 +22,10 @@ static LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 /// # Errors
 /// If the lock files cannot be created, or all ports are taken.
 pub fn reserve() -> Result<u16> {
-    let folder = std::env::temp_dir().join("berth-e2e/ports");
-    std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+    let dir = std::env::temp_dir().join("berth-e2e/ports");
+    std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
     for port in PORTS {
-        let path = folder.join(port.to_string());
+        let path = dir.join(port.to_string());
         let lock = File::create(&path).with_context(|| format!("create {}", path.display()))?;
         // Bind without `SO_REUSEADDR`, because some of the servers bind that way too. An earlier run's connections in
         // TIME_WAIT would block those servers.

@@ -29,20 +29,20 @@ pub struct Endpoints {
 
 /// The results that a [`Probe`] has recorded.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct ProbeResults {
     /// The number of polling rounds that the probe has completed.
     pub rounds: usize,
     /// The lowest number of healthy tasks in any polling round.
-    pub fewest: usize,
+    pub min_healthy: usize,
     /// The highest number of healthy tasks in any polling round.
-    pub most: usize,
+    pub max_healthy: usize,
     /// The distinct `revision=` values in the tasks' responses to `GET /`.
     pub revisions: BTreeSet<String>,
 }
 
 /// A background task that polls the health of a service's tasks. It stops when dropped.
 pub struct Probe {
-    seen: Arc<Mutex<Seen>>,
+    results: Arc<Mutex<ProbeResults>>,
     _task: JoinSet<()>,
 }
 
@@ -71,21 +71,22 @@ impl Endpoints {
 
 impl Probe {
     pub(super) fn start(api: Api, service: String, endpoints: Endpoints) -> Self {
-        let seen = Seen { rounds: 0, fewest: usize::MAX, most: 0, revisions: BTreeSet::new() };
-        let seen = Arc::new(Mutex::new(seen));
+        let results =
+            ProbeResults { rounds: 0, min_healthy: usize::MAX, max_healthy: 0, revisions: BTreeSet::new() };
+        let results = Arc::new(Mutex::new(results));
         let mut task = JoinSet::new();
-        task.spawn(probe(api, service, endpoints, Arc::clone(&seen)));
-        Self { seen, _task: task }
+        task.spawn(probe(api, service, endpoints, Arc::clone(&results)));
+        Self { results, _task: task }
     }
 
     /// Returns the results so far.
     #[must_use]
-    pub fn seen(&self) -> Seen {
-        self.seen.lock().clone()
+    pub fn results(&self) -> ProbeResults {
+        self.results.lock().clone()
     }
 }
 
-async fn probe(api: Api, service: String, endpoints: Endpoints, seen: Arc<Mutex<Seen>>) {
+async fn probe(api: Api, service: String, endpoints: Endpoints, seen: Arc<Mutex<ProbeResults>>) {
     let mut known = BTreeSet::new();
     let mut ticks = interval(ROUND_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -95,18 +96,18 @@ async fn probe(api: Api, service: String, endpoints: Endpoints, seen: Arc<Mutex<
         if let Ok(running) = running(&api, &service, &endpoints).await {
             known.extend(running);
         }
-        let answers = join_all(known.iter().map(|address| ask(*address))).await;
+        let responses = join_all(known.iter().map(|address| healthy_revision(*address))).await;
         let healthy: Vec<_> = known
             .iter()
             .copied()
-            .zip(answers)
-            .filter_map(|(address, answer)| Some((address, answer?)))
+            .zip(responses)
+            .filter_map(|(address, response)| Some((address, response?)))
             .collect();
         known = healthy.iter().map(|(address, _)| *address).collect();
         let mut seen = seen.lock();
         seen.rounds += 1;
-        seen.fewest = seen.fewest.min(healthy.len());
-        seen.most = seen.most.max(healthy.len());
+        seen.min_healthy = seen.min_healthy.min(healthy.len());
+        seen.max_healthy = seen.max_healthy.max(healthy.len());
         seen.revisions.extend(healthy.into_iter().map(|(_, revision)| revision));
     }
 }
@@ -121,7 +122,7 @@ async fn running(api: &Api, service: &str, endpoints: &Endpoints) -> Result<Vec<
 }
 
 /// Returns the revision that a task reports, or `None` if the task is unhealthy.
-async fn ask(address: SocketAddr) -> Option<String> {
+async fn healthy_revision(address: SocketAddr) -> Option<String> {
     http::get(address, "/healthz").await.ok()?;
     let body = http::get(address, "/").await.ok()?;
     Some(body.lines().find_map(|line| line.strip_prefix("revision=")).unwrap_or_default().to_owned())

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use tempfile::TempDir;
 
-use super::daemon::Place;
+use super::daemon::Namespaces;
 use super::engine::Engine;
 use super::http;
 use super::wait::try_until;
@@ -24,7 +24,7 @@ const LOGIN: (&str, &str, &str) =
 pub struct Registry {
     process: Child,
     address: String,
-    asks: bool,
+    requires_login: bool,
     dir: TempDir,
 }
 
@@ -33,29 +33,29 @@ pub struct Registry {
 impl Registry {
     /// Starts the registry binary `program` without authentication, and waits until it responds.
     pub async fn start(program: &Path) -> Result<Self> {
-        Self::start_and_ask(program, false).await
+        Self::start_with_auth(program, false).await
     }
 
     /// Like [`Self::start`], but the registry requires the credentials from [`Self::login`].
     pub async fn start_private(program: &Path) -> Result<Self> {
-        Self::start_and_ask(program, true).await
+        Self::start_with_auth(program, true).await
     }
 
-    async fn start_and_ask(program: &Path, asks: bool) -> Result<Self> {
+    async fn start_with_auth(program: &Path, requires_login: bool) -> Result<Self> {
         let dir = tempfile::tempdir().context("make a folder for images")?;
-        let address = super::client::here(super::port::reserve()?);
+        let address = super::client::localhost(super::port::reserve()?);
         let mut config = format!(
             "version: 0.1\nstorage: {{filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: \"{address}\"}}\n",
             dir.path().join("images").display()
         );
-        if asks {
+        if requires_login {
             let logins = dir.path().join("logins");
             std::fs::write(&logins, format!("{}:{}\n", LOGIN.0, LOGIN.2)).context("write who may log in")?;
             config += &format!("auth: {{htpasswd: {{realm: test, path: {}}}}}\n", logins.display());
         }
         let file = dir.path().join("config.yml");
         std::fs::write(&file, config).context("write the configuration of the registry")?;
-        let process = Place::Here
+        let process = Namespaces::Current
             .command()
             .arg(program)
             .arg("serve")
@@ -64,9 +64,9 @@ impl Registry {
             .stderr(Stdio::null())
             .spawn()
             .with_context(|| format!("start {}", program.display()))?;
-        let registry = Self { process, address: address.to_string(), asks, dir };
+        let registry = Self { process, address: address.to_string(), requires_login, dir };
         try_until(STARTS_WITHIN, async || match http::get(address, "/v2/").await {
-            Err(error) if asks && error.to_string().contains("401") => Ok(()),
+            Err(error) if requires_login && error.to_string().contains("401") => Ok(()),
             answer => answer.map(drop),
         })
         .await?;
@@ -93,7 +93,7 @@ impl Registry {
         // Use a separate Docker client configuration, so that the login is not stored in the user's own.
         let config = self.dir.path().join("client");
         let config = config.to_str().context("a folder with a name in UTF-8")?;
-        if self.asks {
+        if self.requires_login {
             let login = ["--username", LOGIN.0, "--password", LOGIN.1, self.address.as_str()];
             engine.docker(&[&["--config", config, "login"], login.as_slice()].concat())?;
         }

@@ -14,7 +14,7 @@ use super::hosts::Quotas;
 
 /// Returns whether Docker responds and has the test image.
 pub fn require_docker() -> bool {
-    met("a container engine with the image berth-app:2 (`make images`)", || {
+    require("a container engine with the image berth-app:2 (`make images`)", || {
         Engine::local().has_image("berth-app:2")
     })
 }
@@ -22,7 +22,7 @@ pub fn require_docker() -> bool {
 /// Returns whether this process can create simulated hosts: network, mount and PID namespaces with a Docker daemon in
 /// each.
 pub fn require_hosts() -> bool {
-    met("root, to make hosts of network namespaces", || {
+    require("root, to make hosts of network namespaces", || {
         let unshare = Command::new("unshare")
             .args(["--net", "--mount", "--pid", "--fork", "--mount-proc", "true"])
             .output();
@@ -35,25 +35,27 @@ pub fn require_hosts() -> bool {
 pub fn require_quotas(file_system: Quotas) -> bool {
     let name = file_system.name();
     require_hosts()
-        && met(&format!("mkfs.{name} (`make setup`)"), || {
+        && require(&format!("mkfs.{name} (`make setup`)"), || {
             output(Command::new(format!("mkfs.{name}")).arg("-V")).is_ok()
         })
-        && offered(&format!("a kernel with {name}, its quotas and loop devices"), || mounts(file_system))
+        && require_optional(&format!("a kernel with {name}, its quotas and loop devices"), || {
+            mounts(file_system)
+        })
 }
 
 /// Returns whether the kernel can mount this file system with quotas. The trial mount is in a private namespace, and
 /// disappears with its process.
 fn mounts(file_system: Quotas) -> bool {
-    let Ok(folder) = tempfile::tempdir() else { return false };
+    let Ok(dir) = tempfile::tempdir() else { return false };
     let (name, options) = (file_system.name(), file_system.mount_options());
     let script = format!("truncate -s 512M disk && mkfs.{name} -q disk && mount -o {options} disk .");
-    output(Command::new("unshare").args(["--mount", "sh", "-c", &script]).current_dir(&folder)).is_ok()
+    output(Command::new("unshare").args(["--mount", "sh", "-c", &script]).current_dir(&dir)).is_ok()
 }
 
 /// Returns whether the packets of simulated hosts can be delayed and dropped. That needs [`require_hosts`] and a kernel
 /// with netem.
 pub fn require_netem() -> bool {
-    offered("a kernel with netem", || {
+    require_optional("a kernel with netem", || {
         let line = ["--net", "tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms"];
         output(Command::new("unshare").args(line)).is_ok()
     }) && require_hosts()
@@ -61,7 +63,7 @@ pub fn require_netem() -> bool {
 
 /// Returns whether this machine runs an NFS server and can mount NFS exports.
 pub fn require_nfs() -> bool {
-    offered("an NFS server on this machine (package nfs-kernel-server)", || {
+    require_optional("an NFS server on this machine (package nfs-kernel-server)", || {
         let threads = std::fs::read_to_string("/proc/fs/nfsd/threads").unwrap_or_default();
         threads.trim().parse().is_ok_and(|threads: u32| threads > 0) && has_module("nfs")
     })
@@ -70,17 +72,17 @@ pub fn require_nfs() -> bool {
 /// Returns whether simulated hosts can use WireGuard. That needs [`require_hosts`], and either the kernel module or
 /// `wireguard-go`.
 pub fn require_wireguard() -> bool {
-    let answers = |program: &str| output(Command::new(program).arg("--version")).is_ok();
+    let responses = |program: &str| output(Command::new(program).arg("--version")).is_ok();
     require_hosts()
-        && met("wg, and wireguard-go where the kernel has no WireGuard (`make setup`)", || {
-            answers("wg") && (has_module("wireguard") || answers("wireguard-go"))
+        && require("wg, and wireguard-go where the kernel has no WireGuard (`make setup`)", || {
+            responses("wg") && (has_module("wireguard") || responses("wireguard-go"))
         })
 }
 
 /// Returns whether Docker has the image `berth-shell:1`, which contains a shell. Builds the image if it is missing.
 pub fn require_shell_image() -> bool {
     require_docker()
-        && met("an image with a shell (`deploy/images.sh shell`)", || {
+        && require("an image with a shell (`deploy/images.sh shell`)", || {
             script("images.sh", &["shell"]).is_some()
         })
 }
@@ -88,13 +90,13 @@ pub fn require_shell_image() -> bool {
 /// Returns the path of the `docker-registry` binary, and fetches it if it is missing.
 pub fn require_registry() -> Option<PathBuf> {
     let program = script("fetch.sh", &["docker-registry", "docker-registry"]);
-    met("an image registry (`make setup`)", || program.is_some()).then_some(program)?
+    require("an image registry (`make setup`)", || program.is_some()).then_some(program)?
 }
 
 /// Returns the path of `weed`, the binary of the S3-compatible store SeaweedFS, and installs it if it is missing.
 pub fn require_seaweed() -> Option<PathBuf> {
     let program = script("conda-program.sh", &["seaweedfs=4.18", "weed"]);
-    met("SeaweedFS (`make setup`)", || program.is_some()).then_some(program)?
+    require("SeaweedFS (`make setup`)", || program.is_some()).then_some(program)?
 }
 
 /// Returns the path of OpenSSH's server, and fetches it if it is not installed. Also requires the `ssh` client.
@@ -102,26 +104,26 @@ pub fn require_sshd() -> Option<PathBuf> {
     let installed = Some(PathBuf::from("/usr/sbin/sshd")).filter(|path| path.is_file());
     let sshd = installed.or_else(|| script("fetch.sh", &["openssh-server", "sshd"]));
     let has_client = output(Command::new("ssh").arg("-V")).is_ok();
-    met("OpenSSH's client and server (`deploy/setup.sh tests`)", || has_client && sshd.is_some())
+    require("OpenSSH's client and server (`deploy/setup.sh tests`)", || has_client && sshd.is_some())
         .then_some(sshd)?
 }
 
 /// Returns whether skopeo is installed.
 pub fn require_skopeo() -> bool {
-    met("skopeo (`deploy/setup.sh tests`)", || output(Command::new("skopeo").arg("--version")).is_ok())
+    require("skopeo (`deploy/setup.sh tests`)", || output(Command::new("skopeo").arg("--version")).is_ok())
 }
 
 /// Returns the path of a static BusyBox binary, and fetches it if it is missing.
 pub fn require_busybox() -> Option<PathBuf> {
     let program = script("fetch.sh", &["busybox-static", "busybox"]);
-    met("a static busybox (`make setup`)", || program.is_some()).then_some(program)?
+    require("a static busybox (`make setup`)", || program.is_some()).then_some(program)?
 }
 
 /// Checks that Chromium is installed, and returns the path of axe-core, which is fetched if it is missing.
 pub fn require_browser() -> Option<PathBuf> {
     let is_there = output(Command::new("chromium").arg("--version")).is_ok();
     let axe = is_there.then(|| script("axe.sh", &[])).flatten();
-    met("chromium, and axe-core from npm (`make setup`)", || axe.is_some()).then_some(axe)?
+    require("chromium, and axe-core from npm (`make setup`)", || axe.is_some()).then_some(axe)?
 }
 
 /// Returns the Python interpreter that has the AWS clients in `tests/api/clients/requirements.txt`, and installs them
@@ -129,7 +131,7 @@ pub fn require_browser() -> Option<PathBuf> {
 pub fn require_aws_clients() -> Option<PathBuf> {
     static PYTHON: std::sync::OnceLock<Option<PathBuf>> = std::sync::OnceLock::new();
     let python = PYTHON.get_or_init(|| Some(script("aws-clients.sh", &[])?.join("bin/python")));
-    met("the AWS clients (`make setup`)", || python.is_some()).then(|| python.clone())?
+    require("the AWS clients (`make setup`)", || python.is_some()).then(|| python.clone())?
 }
 
 /// Returns the paths of the gRPC examples' Python interpreter and of grpcurl, and installs them if they are missing.
@@ -142,13 +144,13 @@ pub fn require_grpc_clients() -> Option<(PathBuf, PathBuf)> {
         Some((venv.join("bin/python"), script("conda-program.sh", &["grpcurl", "grpcurl"])?))
     };
     let clients = install();
-    met("Go, jq, grpcurl and grpcio", || clients.is_some()).then_some(clients)?
+    require("Go, jq, grpcurl and grpcio", || clients.is_some()).then_some(clients)?
 }
 
 /// Returns the path of OpenTofu, and installs it if it is missing.
 pub fn require_tofu() -> Option<PathBuf> {
     let tofu = script("conda-program.sh", &["opentofu=1.11.5", "tofu"]);
-    met("OpenTofu (`make setup`)", || tofu.is_some()).then_some(tofu)?
+    require("OpenTofu (`make setup`)", || tofu.is_some()).then_some(tofu)?
 }
 
 /// Returns the path of Terraform's AWS provider: `BERTH_AWS_PROVIDER` if that is set, otherwise a copy that is
@@ -157,38 +159,38 @@ pub fn require_aws_provider() -> Option<PathBuf> {
     let installed =
         || script("conda-program.sh", &["terraform-provider-aws=6.46.0", "terraform-provider-aws_v*"]);
     let provider = std::env::var_os("BERTH_AWS_PROVIDER").map(PathBuf::from).or_else(installed);
-    met("Terraform's AWS provider (`make setup`, or set BERTH_AWS_PROVIDER)", || provider.is_some())
+    require("Terraform's AWS provider (`make setup`, or set BERTH_AWS_PROVIDER)", || provider.is_some())
         .then_some(provider)?
 }
 
 /// Returns whether `faketime` is available to run processes with a shifted clock.
 pub fn require_faketime() -> bool {
-    met("faketime (`deploy/setup.sh tests`)", || {
+    require("faketime (`deploy/setup.sh tests`)", || {
         output(Command::new("faketime").args(["now", "true"])).is_ok()
     })
 }
 
 /// Returns the directory that contains AWS's session-manager-plugin, and builds the plugin if it is missing.
 pub fn require_session_plugin() -> Option<PathBuf> {
-    let folder = script("go-program.sh", &["session-manager-plugin"]);
-    met("AWS's session-manager-plugin (needs Go)", || folder.is_some()).then_some(folder)?
+    let dir = script("go-program.sh", &["session-manager-plugin"]);
+    require("AWS's session-manager-plugin (needs Go)", || dir.is_some()).then_some(dir)?
 }
 
 /// Returns the path of a binary from `deploy/go-program.sh`, such as the ACME server `pebble` or the HTTP/2 checker
 /// `h2spec`. Builds it if it is missing.
 pub fn require_go_program(name: &str) -> Option<PathBuf> {
-    let folder = script("go-program.sh", &[name]);
-    met(&format!("{name} (needs Go)"), || folder.is_some()).then(|| Some(folder?.join(name)))?
+    let dir = script("go-program.sh", &[name]);
+    require(&format!("{name} (needs Go)"), || dir.is_some()).then(|| Some(dir?.join(name)))?
 }
 
 /// Returns the path of gVisor's `runsc` if it has already been built. It is not built on demand, because that takes
 /// minutes.
 pub fn require_runsc() -> Option<PathBuf> {
-    let folder = script("go-program.sh", &["runsc", "--if-there"]);
-    if folder.is_none() {
+    let dir = script("go-program.sh", &["runsc", "--if-there"]);
+    if dir.is_none() {
         record(&format!("skipped: {} needs gVisor; `deploy/go-program.sh runsc` brings it", test()));
     }
-    Some(folder?.join("runsc"))
+    Some(dir?.join("runsc"))
 }
 
 /// Runs an installer script in `deploy/`, and returns the path that it prints, or `None` if it fails.
@@ -208,9 +210,9 @@ fn has_module(name: &str) -> bool {
 
 /// Checks a requirement that only some machines meet. If it is unmet, the test is skipped even in CI, unless `BERTH_VM`
 /// is set.
-fn offered(what: &str, check: impl FnOnce() -> bool) -> bool {
+fn require_optional(what: &str, check: impl FnOnce() -> bool) -> bool {
     if std::env::var_os("BERTH_VM").is_some() {
-        return met(what, check);
+        return require(what, check);
     }
     let is_there = check();
     if !is_there {
@@ -223,7 +225,7 @@ fn test() -> String {
     std::thread::current().name().unwrap_or("a test").to_owned()
 }
 
-pub(super) fn met(what: &str, check: impl FnOnce() -> bool) -> bool {
+pub(super) fn require(what: &str, check: impl FnOnce() -> bool) -> bool {
     if check() {
         return true;
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use reqwest::StatusCode;
 
-use super::daemon::Place;
+use super::daemon::Namespaces;
 use super::slot::Slot;
 use super::wait::try_until;
 use super::{log_scan, oci};
@@ -43,7 +43,7 @@ impl Seaweed {
         }] });
         fs::write(dir.join("identities.json"), identities.to_string())?;
         let log = File::create(dir.join("log"))?;
-        let mut command = Place::Here.command();
+        let mut command = Namespaces::Current.command();
         command.arg(program).current_dir(dir).stdout(log.try_clone()?).stderr(log);
         command.args(["server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.peers=none"]);
         command.args(["-master.telemetry=false", "-master.volumeSizeLimitMB=256", "-volume.max=20"]);

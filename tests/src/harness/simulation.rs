@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use berth_process::clock::Clock;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
-use super::daemon::{Daemon, Place};
+use super::daemon::{Daemon, Namespaces};
 use super::fleet::Fleet;
 use super::wait::try_until;
 use super::{binary, http};
@@ -31,10 +31,10 @@ const HOST: &str = "sim";
 pub struct Simulation {
     /// The process that simulates all agents.
     pub agents: Daemon,
-    /// The process that simulates all proxies except `whole_proxy`.
+    /// The process that simulates all proxies except `full_proxy`.
     pub proxies: Daemon,
     /// The process of the only simulated proxy that builds the whole routing table, as a real proxy does.
-    pub whole_proxy: Daemon,
+    pub full_proxy: Daemon,
     /// The fleet of real controllers.
     pub fleet: Fleet,
     /// The services that run on the simulated hosts.
@@ -70,7 +70,7 @@ impl Simulation {
         let flags = format!("--sim-count {} --host-name {HOST} {watch}", hosts - 1);
         let proxies = spawn(&fleet, "proxies", "proxy", &flags).await.expect("the proxies start");
         let flags = format!("--sim-count 1 --host-name {HOST}-{} {watch}", hosts - 1);
-        let whole_proxy = spawn(&fleet, "whole-proxy", "proxy", &flags).await.expect("the last proxy starts");
+        let full_proxy = spawn(&fleet, "whole-proxy", "proxy", &flags).await.expect("the last proxy starts");
         progress("hosts are registered");
         Box::pin(workload.create_services(&api, timeout)).await.expect("the services are created");
         progress("services are created");
@@ -78,7 +78,7 @@ impl Simulation {
         progress("tasks are running");
         let (targets, records) = (0, 0);
         let mut simulation =
-            Self { agents, proxies, whole_proxy, fleet, workload, hosts, timeout, targets, records };
+            Self { agents, proxies, full_proxy, fleet, workload, hosts, timeout, targets, records };
         simulation.change_all(Clock::system().unix_ms()).await.expect("all hosts get a change");
         progress("proxies and agents are up to date");
         simulation.workload.await_steady(&api, timeout).await.expect("services become steady");
@@ -126,7 +126,7 @@ impl Simulation {
         let controllers: Vec<&str> =
             (0..self.fleet.controllers()).map(|number| self.fleet.controller_address(number)).collect();
         let mut connections = Vec::new();
-        for daemon in [&self.agents, &self.proxies, &self.whole_proxy] {
+        for daemon in [&self.agents, &self.proxies, &self.full_proxy] {
             connections.extend(connections_to(&controllers, daemon)?);
         }
         Ok(connections.iter().filter(|connection| connection.shutdown(Shutdown::Both).is_ok()).count())
@@ -137,7 +137,7 @@ impl Simulation {
     /// # Panics
     /// If a process does not exit cleanly.
     pub async fn finish(mut self) {
-        for daemon in [&mut self.whole_proxy, &mut self.proxies, &mut self.agents] {
+        for daemon in [&mut self.full_proxy, &mut self.proxies, &mut self.agents] {
             let status = daemon.terminate(self.timeout).await.expect("a simulator exits");
             assert!(status.success(), "{} exited with {status}:\n{}", daemon.name(), daemon.log_tail());
         }
@@ -155,7 +155,7 @@ impl Simulation {
     }
 
     async fn await_proxies(&self) -> Result<i64> {
-        self.await_watched("proxies", &[&self.proxies, &self.whole_proxy], self.targets).await
+        self.await_watched("proxies", &[&self.proxies, &self.full_proxy], self.targets).await
     }
 
     async fn await_agents(&self) -> Result<i64> {
@@ -169,8 +169,8 @@ impl Simulation {
         try_until(self.timeout, async || {
             let (mut reached, mut at_ms) = (0, 0);
             for daemon in daemons {
-                let address = daemon.served("ops").context("it serves no metrics")?;
-                let metrics = http::get_patiently(address.parse()?, "/metrics").await?;
+                let address = daemon.listen_address("ops").context("it serves no metrics")?;
+                let metrics = http::get_with_retries(address.parse()?, "/metrics").await?;
                 reached += gauge(&metrics, &format!("berth_sim_watched_hosts{{size=\"{size}\"}}"));
                 at_ms = at_ms.max(gauge(&metrics, "berth_sim_watched_at_ms"));
             }
@@ -214,7 +214,7 @@ async fn spawn(fleet: &Fleet, name: &str, component: &str, flags: &str) -> Resul
     let common = common.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
     let arguments = common.chain(flags.split_whitespace().map(str::to_owned)).collect();
     let mut daemon = Daemon::new(name, binary::path(&format!("berth-{component}"))?, arguments, &dir);
-    daemon.spawn(&Place::Here)?;
+    daemon.spawn(&Namespaces::Current)?;
     daemon.ready().await?;
     Ok(daemon)
 }

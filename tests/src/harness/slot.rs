@@ -13,19 +13,19 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::cgroups;
 use super::command::signal;
-use super::control_groups;
 use super::engine::Engine;
 use super::hosts;
 use super::watchdog::{LIMIT, Watchdog};
 
-/// The number of tests that run concurrently (see [`turn`]). Tests mostly wait, but if more run at once, a two-core
+/// The number of tests that run concurrently (see [`acquire_permit`]). Tests mostly wait, but if more run at once, a two-core
 /// machine cannot meet the timeouts that they test.
-const PLACES: usize = 4;
-static TURNS: Semaphore = Semaphore::const_new(PLACES);
+const MAX_CONCURRENT_TESTS: usize = 4;
+static PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_TESTS);
 
 const SLOTS: u8 = 100;
-const PORTS_A_SLOT: u16 = 40;
+const PORTS_PER_SLOT: u16 = 40;
 /// The first of the ports reserved for tests. Each concurrent test fleet gets a separate range. All ranges are below
 /// the kernel's ephemeral range, which outgoing connections and published container ports use.
 const FIRST_PORT: u16 = 20_000;
@@ -46,13 +46,13 @@ pub struct Slot {
 
 /// A permit to run a test that loads the machine. It is released when dropped.
 #[derive(Debug)]
-pub struct Turn {
+pub struct TestPermit {
     _permit: SemaphorePermit<'static>,
 }
 
 /// Waits until fewer than the maximum number of tests are running, and returns a permit to run one.
-pub async fn turn() -> Turn {
-    Turn { _permit: TURNS.acquire().await.expect("the semaphore is never closed") }
+pub async fn acquire_permit() -> TestPermit {
+    TestPermit { _permit: PERMITS.acquire().await.expect("the semaphore is never closed") }
 }
 
 // === impl Slot ===
@@ -86,7 +86,7 @@ impl Slot {
                 Err(TryLockError::WouldBlock) => continue,
                 Err(TryLockError::Error(error)) => return Err(error).context("lock a slot"),
             }
-            let slot = Self { number, _watchdog: Watchdog::over(dir.clone(), limit), dir, _lock: lock };
+            let slot = Self { number, _watchdog: Watchdog::start(dir.clone(), limit), dir, _lock: lock };
             slot.sweep();
             if taken.is_none() {
                 taken = Some(slot);
@@ -112,8 +112,8 @@ impl Slot {
     /// Returns the loopback port with this index in the range that is reserved for this test.
     #[must_use]
     pub fn port(&self, index: u16) -> u16 {
-        assert!(index < PORTS_A_SLOT, "a slot has {PORTS_A_SLOT} ports");
-        FIRST_PORT + u16::from(self.number) * PORTS_A_SLOT + index
+        assert!(index < PORTS_PER_SLOT, "a slot has {PORTS_PER_SLOT} ports");
+        FIRST_PORT + u16::from(self.number) * PORTS_PER_SLOT + index
     }
 
     /// Records the container instances whose containers [`Self::sweep`] must remove from the machine's own Docker
@@ -133,10 +133,10 @@ impl Slot {
             let instances = std::fs::read_to_string(self.dir.join(file)).unwrap_or_default();
             for instance in instances.lines() {
                 Engine::local().remove_labelled(&format!("berth.container-instance={instance}"));
-                control_groups::sweep_instance(instance);
+                cgroups::sweep_instance(instance);
                 remove_interface(instance);
-                for folder in task_files(instance) {
-                    let _ = std::fs::remove_dir_all(folder);
+                for dir in task_files(instance) {
+                    let _ = std::fs::remove_dir_all(dir);
                 }
             }
         }
@@ -156,7 +156,7 @@ impl Drop for Slot {
 
 /// Returns the directories in which the agent of a container instance may store task files.
 pub(super) fn task_files(instance: &str) -> impl Iterator<Item = PathBuf> {
-    ["/run/berth", "/dev/shm/berth"].into_iter().map(move |folder| Path::new(folder).join(instance))
+    ["/run/berth", "/dev/shm/berth"].into_iter().map(move |dir| Path::new(dir).join(instance))
 }
 
 /// Removes the task endpoint's network interface, which a killed agent leaves behind. An agent that shuts down

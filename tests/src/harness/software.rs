@@ -5,7 +5,7 @@ use anyhow::Result;
 
 use super::fleet::Fleet;
 use super::hosts::copy_images;
-use super::requirement::{met, require_docker, script};
+use super::requirement::{require, require_docker, script};
 
 /// PostgreSQL on port 5432. Needs `POSTGRES_PASSWORD`, and keeps its data in `/var/lib/postgresql/data`.
 pub const POSTGRES: &str = "berth-postgres:1";
@@ -22,7 +22,7 @@ pub fn require_software(images: &[&str]) -> bool {
     let names: Vec<&str> =
         images.iter().map(|image| image.trim_start_matches("berth-").trim_end_matches(":1")).collect();
     require_docker()
-        && met("images from Debian's packages (`deploy/software-images.sh`)", || {
+        && require("images from Debian's packages (`deploy/software-images.sh`)", || {
             script("software-images.sh", &names).is_some()
         })
 }

@@ -11,14 +11,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 /// The first pause between attempts. It is short because many conditions hold almost at once, and each later pause is
 /// 25 % longer.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(400);
+const MAX_PAUSE: Duration = Duration::from_millis(400);
 /// The polling interval for waits in which timing matters.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the factor by which all deadlines are multiplied: `BERTH_PATIENCE`, or 1 by default. It is meant for slow,
 /// emulated machines.
 #[must_use]
-pub fn patience() -> u32 {
+pub fn timeout_factor() -> u32 {
     std::env::var("BERTH_PATIENCE").ok().and_then(|times| times.parse().ok()).unwrap_or(1)
 }
 
@@ -27,7 +27,7 @@ pub fn patience() -> u32 {
 /// # Errors
 /// Returns the condition's last error if it has not succeeded by the deadline.
 pub async fn try_until<T>(deadline: Duration, condition: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    repeat(deadline, LONGEST_PAUSE, condition).await
+    repeat(deadline, MAX_PAUSE, condition).await
 }
 
 async fn repeat<T>(
@@ -35,7 +35,7 @@ async fn repeat<T>(
     longest_pause: Duration,
     mut condition: impl AsyncFnMut() -> Result<T>,
 ) -> Result<T> {
-    let deadline = deadline * patience();
+    let deadline = deadline * timeout_factor();
     let end = Instant::now() + deadline;
     let mut pause = FIRST_PAUSE;
     let mut missing = anyhow::anyhow!("the first attempt did not even end");
@@ -67,7 +67,11 @@ pub async fn until<T>(claim: &str, deadline: Duration, condition: impl AsyncFnMu
 ///
 /// # Panics
 /// If the condition does not hold by the deadline.
-pub async fn just_until<T>(claim: &str, deadline: Duration, condition: impl AsyncFnMut() -> Result<T>) -> T {
+pub async fn until_precisely<T>(
+    claim: &str,
+    deadline: Duration,
+    condition: impl AsyncFnMut() -> Result<T>,
+) -> T {
     repeat(deadline, POLL_INTERVAL, condition).await.unwrap_or_else(|error| panic!("{claim}: {error:#}"))
 }
 

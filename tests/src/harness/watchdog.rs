@@ -6,7 +6,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use super::log_scan;
-use super::wait::patience;
+use super::wait::timeout_factor;
 
 /// The default time limit of a test, several times the duration of the longest test on two busy cores.
 pub const LIMIT: Duration = Duration::from_secs(480);
@@ -24,10 +24,10 @@ impl Watchdog {
     /// Starts the watchdog. If the test takes longer than `limit`, it prints the end of each log below `dir` and aborts
     /// the process.
     #[must_use]
-    pub fn over(dir: PathBuf, limit: Duration) -> Self {
+    pub fn start(dir: PathBuf, limit: Duration) -> Self {
         let test = std::thread::current().name().unwrap_or("a test").to_owned();
         let (alive, ended) = channel::<()>();
-        let limit = limit * patience();
+        let limit = limit * timeout_factor();
         std::thread::spawn(move || {
             if ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout) {
                 end(&test, &dir, limit);

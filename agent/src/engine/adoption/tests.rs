@@ -24,16 +24,16 @@ fn found(task: &str, name: &str, status: Status) -> Container {
 
 #[test]
 fn stopped_containers_of_unknown_tasks_are_not_adopted() {
-    let tasks = adopt(&Set::default(), &[], &[found("dead", "a", Status::Exited)], 10);
+    let tasks = adopt(&DesiredSet::default(), &[], &[found("dead", "a", Status::Exited)], 10);
     assert!(tasks.is_empty());
 }
 
 #[test]
 fn an_unknown_running_task_becomes_an_orphan_with_all_its_containers() {
     let containers = vec![found("t", "a", Status::Running), found("t", "b", Status::Exited)];
-    let tasks = adopt(&Set::default(), &[], &containers, 10);
+    let tasks = adopt(&DesiredSet::default(), &[], &containers, 10);
     let task = &tasks["t"];
-    assert_eq!(task.standing(), Standing::Orphan);
+    assert_eq!(task.manifest_status(), ManifestStatus::Orphan);
     let report = task.report();
     let states: Vec<_> =
         report.containers.iter().map(|one| (one.name.as_str(), one.last_status.as_str())).collect();
@@ -44,15 +44,15 @@ fn an_unknown_running_task_becomes_an_orphan_with_all_its_containers() {
 fn containers_without_a_task_label_are_ignored() {
     let mut stranger = found("t", "a", Status::Running);
     stranger.labels.clear();
-    assert!(adopt(&Set::default(), &[], &[stranger], 10).is_empty());
+    assert!(adopt(&DesiredSet::default(), &[], &[stranger], 10).is_empty());
 }
 
 #[test]
 fn a_manifest_task_without_containers_starts_from_scratch() {
     let message = wire::ManifestTask { task_id: "t".to_owned(), desired_status: 1, ..Default::default() };
     let manifest = wire::Manifest { generation: 1, tasks: vec![message] };
-    let set = Set::from_message(manifest, &Interner::default());
+    let set = DesiredSet::from_message(manifest, &Interner::default());
     let tasks = adopt(&set, &[], &[], 10);
-    assert_eq!(tasks["t"].standing(), Standing::Wanted);
+    assert_eq!(tasks["t"].manifest_status(), ManifestStatus::InManifest);
     assert!(!tasks["t"].is_admitted());
 }

@@ -4,7 +4,7 @@ use berth_model::volume::Source;
 
 use super::{Operator, VOLUME};
 use crate::manifest::DesiredTask;
-use crate::runtime::{Listed, Status, label};
+use crate::runtime::{ListedContainer, Status, label};
 use crate::volume::registry::State;
 
 // === impl Operator ===
@@ -21,7 +21,7 @@ impl Operator {
             self.volumes.check(volume).await.map_err(|error| failed(error.to_string()))?;
             if let Some(Source::Docker(name) | Source::Driver(name)) = Source::from_message(volume)
                 && volume.must_exist
-                && !self.within(&VOLUME, || self.runtime.has_volume(&name)).await?
+                && !self.retry_until_timeout(&VOLUME, || self.runtime.has_volume(&name)).await?
             {
                 return Err(failed(format!(
                     "the Docker volume {name} is missing on this instance; restore a backup, or release the volume to start empty"
@@ -48,7 +48,7 @@ impl Operator {
         if task.volumes.is_empty() {
             return Ok(());
         }
-        let is_stray = |container: &&Listed| {
+        let is_stray = |container: &&ListedContainer| {
             container.status == Status::Running
                 && container
                     .labels
@@ -56,7 +56,7 @@ impl Operator {
                     .is_some_and(|id| !self.ledger.manifest().tasks.contains_key(id))
         };
         let containers = || crate::volume::containers(&*self.runtime, &task.volumes);
-        match self.within(&VOLUME, containers).await?.iter().find(is_stray) {
+        match self.retry_until_timeout(&VOLUME, containers).await?.iter().find(is_stray) {
             Some(stray) => Err(format!(
                 "ResourceInitializationError: container {} is still using a volume of this task",
                 stray.runtime_id

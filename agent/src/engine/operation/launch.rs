@@ -11,7 +11,7 @@ use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Answer, CREATE, Created, NETWORK, Operator, PULL, START, VOLUME};
+use super::{CREATE, CreatedContainer, NETWORK, Operator, Outcome, PULL, START, VOLUME};
 use crate::definition::Definition;
 use crate::firelens;
 use crate::limits;
@@ -19,9 +19,9 @@ use crate::logs;
 use crate::manifest::DesiredTask;
 use crate::pause;
 use crate::pull::Workload;
-use crate::runtime::{self, Error, Launch, Mount, Runtime};
+use crate::runtime::{self, ContainerSpec, Error, Mount, Runtime};
 use crate::task::Task;
-use crate::task::hooks::firelens::{Router, SOCKET_FOLDER};
+use crate::task::hooks::firelens::{Router, SOCKET_DIR};
 use crate::task::hooks::{resources, secrets};
 use crate::task_files::TaskFiles;
 
@@ -30,19 +30,19 @@ const NO_FILES: &str = "\
     ResourceInitializationError: cannot provide files to containers: this instance has no tmpfs, or its \
      container engine is remote";
 /// The error when a container cannot be created because the agent has no disk space to record it.
-const NO_ROOM: &str = "ResourceInitializationError: the disk with the agent's data directory is full";
+const DISK_FULL: &str = "ResourceInitializationError: the disk with the agent's data directory is full";
 const PORT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The container that a pull, create or start operation acts on.
-pub(super) struct Subject {
+pub(super) struct Launcher {
     pub(super) operator: Arc<Operator>,
     pub(super) id: String,
-    pub(super) at: usize,
+    pub(super) index: usize,
     pub(super) span: tracing::Span,
 }
 
 /// The preparations that a container needs before it is created.
-pub(super) struct Needs {
+pub(super) struct Prerequisites {
     /// Whether the container refers to secrets or files that must be fetched from a controller.
     pub(super) secrets: bool,
     /// The FireLens configuration, if the container is its task's log router.
@@ -100,9 +100,9 @@ pub(super) fn host_bindings(task: &Task, at: usize) -> Option<Vec<ecs::NetworkBi
     }
 }
 
-// === impl Subject ===
+// === impl Launcher ===
 
-impl Subject {
+impl Launcher {
     /// Pulls the image `reference`. `with_credentials` is the container's name if its definition has
     /// `repositoryCredentials`.
     pub(super) async fn pull(
@@ -110,106 +110,116 @@ impl Subject {
         reference: String,
         with_credentials: Option<String>,
         policy: ecs::DockerPullPolicy,
-    ) -> Answer {
+    ) -> Outcome {
         let credentials = match with_credentials {
             None => None,
             Some(container) => match self.secrets(&container).await {
                 Ok(found) => found.registry,
-                Err(reason) => return self.fails(Action::Pull, reason),
+                Err(reason) => return self.failure(Action::Pull, reason),
             },
         };
         let images = self.operator.images.clone();
-        self.pulled(|| images.ensure_by(policy, &reference, credentials.as_ref())).await
+        self.run_pull(|| images.ensure_with_policy(policy, &reference, credentials.as_ref())).await
     }
 
     /// Pulls from the built-in registry, which authorises the pull by the task's execution role instead of registry
     /// credentials.
-    pub(super) async fn pull_builtin(self, reference: String, policy: ecs::DockerPullPolicy) -> Answer {
+    pub(super) async fn pull_builtin(self, reference: String, policy: ecs::DockerPullPolicy) -> Outcome {
         let (images, task) = (self.operator.images.clone(), Workload::TaskId(self.id.clone()));
-        self.pulled(|| images.ensure_builtin(policy, &reference, task.clone())).await
+        self.run_pull(|| images.ensure_builtin(policy, &reference, task.clone())).await
     }
 
-    async fn pulled<F>(self, pull: impl Fn() -> F) -> Answer
+    async fn run_pull<F>(self, pull: impl Fn() -> F) -> Outcome
     where
         F: Future<Output = Result<runtime::Image, Error>>,
     {
         let begun = tokio::time::Instant::now();
-        let pulled = self.operator.within(&PULL, pull).await;
+        let pulled = self.operator.retry_until_timeout(&PULL, pull).await;
         self.operator.metrics.pulled(begun.elapsed());
         match pulled {
-            Ok(image) => Answer::Pulled { id: self.id, at: self.at, image },
-            Err(reason) => self.fails(Action::Pull, reason),
+            Ok(image) => Outcome::Pulled { id: self.id, at: self.index, image },
+            Err(reason) => self.failure(Action::Pull, reason),
         }
     }
 
     pub(super) async fn create(
         self,
         desired: Arc<DesiredTask>,
-        mut launch: Launch,
+        mut container_spec: ContainerSpec,
         volumes: Vec<runtime::Volume>,
-        needs: Needs,
-    ) -> Answer {
-        if !self.operator.ledger.has_room() {
-            return self.fails(Action::Create, NO_ROOM.to_owned());
+        prerequisites: Prerequisites,
+    ) -> Outcome {
+        if !self.operator.ledger.has_disk_space() {
+            return self.failure(Action::Create, DISK_FULL.to_owned());
         }
         if let Err(reason) = self.operator.claim_volumes(&desired).await {
-            return self.fails(Action::Create, reason);
+            return self.failure(Action::Create, reason);
         }
-        if needs.secrets {
-            match self.secrets(launch.definition.name()).await {
+        if prerequisites.secrets {
+            match self.secrets(container_spec.definition.name()).await {
                 Ok(found) => {
-                    let files = secrets::add(&mut launch, found);
-                    if let Err(reason) = self.add_secret_files(&mut launch, files).await {
-                        return self.fails(Action::Create, reason);
+                    let files = secrets::add(&mut container_spec, found);
+                    if let Err(reason) = self.add_secret_files(&mut container_spec, files).await {
+                        return self.failure(Action::Create, reason);
                     }
                 }
-                Err(reason) => return self.fails(Action::Create, reason),
+                Err(reason) => return self.failure(Action::Create, reason),
             }
         }
-        if let Some(router) = needs.router
-            && let Err(reason) = self.add_router_files(&mut launch, router).await
+        if let Some(router) = prerequisites.router
+            && let Err(reason) = self.add_router_files(&mut container_spec, router).await
         {
-            return self.fails(Action::Create, reason);
+            return self.failure(Action::Create, reason);
         }
-        if let Some(stream) = needs.log
-            && let Err(reason) = self.open_log(launch.definition.name(), stream).await
+        if let Some(stream) = prerequisites.log
+            && let Err(reason) = self.open_log(container_spec.definition.name(), stream).await
         {
-            return self.fails(Action::Create, reason);
+            return self.failure(Action::Create, reason);
         }
-        let address = match self.attach(&desired, &mut launch).await {
+        let address = match self.attach(&desired, &mut container_spec).await {
             Ok(address) => address,
-            Err(reason) => return self.fails(Action::Create, reason),
+            Err(reason) => return self.failure(Action::Create, reason),
         };
-        self.lead_to_names(&mut launch, &desired.search_domain).await;
+        self.use_local_resolver(&mut container_spec, &desired.search_domain).await;
         // Acquiring cannot fail, because the semaphore is never closed.
         let permit = self.operator.launches.clone().acquire_owned().await.ok();
         let runtime = self.operator.runtime.clone();
         for volume in &volumes {
-            if let Err(reason) = self.operator.within(&VOLUME, || runtime.create_volume(volume)).await {
-                return self.fails(Action::Create, reason);
+            if let Err(reason) =
+                self.operator.retry_until_timeout(&VOLUME, || runtime.create_volume(volume)).await
+            {
+                return self.failure(Action::Create, reason);
             }
         }
-        launch.limited_by = match self.limit(&desired).await {
+        container_spec.limited_by = match self.create_task_cgroup(&desired).await {
             Ok(limited_by) => limited_by,
-            Err(reason) => return self.fails(Action::Create, reason),
+            Err(reason) => return self.failure(Action::Create, reason),
         };
-        match self.operator.within(&CREATE, || runtime.create(&launch)).await {
-            Ok(runtime_id) => {
-                Answer::Created(Created { id: self.id, at: self.at, runtime_id, address, permit })
-            }
-            Err(reason) => self.fails(Action::Create, reason),
+        match self.operator.retry_until_timeout(&CREATE, || runtime.create(&container_spec)).await {
+            Ok(runtime_id) => Outcome::Created(CreatedContainer {
+                id: self.id,
+                index: self.index,
+                runtime_id,
+                address,
+                permit,
+            }),
+            Err(reason) => self.failure(Action::Create, reason),
         }
     }
 
     /// Sets up the namespaces and sandbox that the task's containers share, if they need any. Returns the task's IP
     /// address in `awsvpc` mode.
-    async fn attach(&self, desired: &DesiredTask, launch: &mut Launch) -> Result<Option<Ipv4Addr>, String> {
-        let told = |error: String| format!("ResourceInitializationError: {error}");
-        if launch.network_mode != ecs::NetworkMode::Awsvpc {
+    async fn attach(
+        &self,
+        desired: &DesiredTask,
+        container_spec: &mut ContainerSpec,
+    ) -> Result<Option<Ipv4Addr>, String> {
+        let reported = |error: String| format!("ResourceInitializationError: {error}");
+        if container_spec.network_mode != ecs::NetworkMode::Awsvpc {
             if pause::is_needed(&desired.definition.message) {
-                let hold = || async { Ok(self.operator.pauses.hold(desired, None).await) };
-                let holder = self.operator.within(&NETWORK, hold).await?.map_err(told)?;
-                launch.namespaces_of = Some(holder.runtime_id);
+                let hold = || async { Ok(self.operator.pauses.ensure_running(desired, None).await) };
+                let holder = self.operator.retry_until_timeout(&NETWORK, hold).await?.map_err(reported)?;
+                container_spec.namespaces_of = Some(holder.runtime_id);
             }
             return Ok(None);
         }
@@ -217,40 +227,44 @@ impl Subject {
             let Some(network) = &self.operator.simulated_network else { return Ok(None) };
             return self
                 .operator
-                .within(&NETWORK, || async { Ok(Some(network.attach(desired).await)) })
+                .retry_until_timeout(&NETWORK, || async { Ok(Some(network.attach(desired).await)) })
                 .await;
         }
         let Some(network) = self.operator.network() else {
-            return Err(told("task networking (awsvpc) is unavailable on this instance".to_owned()));
+            return Err(reported("task networking (awsvpc) is unavailable on this instance".to_owned()));
         };
-        let attached = self.operator.within(&NETWORK, || async { Ok(network.attach(desired).await) }).await?;
-        let attached = attached.map_err(told)?;
+        let attached = self
+            .operator
+            .retry_until_timeout(&NETWORK, || async { Ok(network.attach(desired).await) })
+            .await?;
+        let attached = attached.map_err(reported)?;
         if self.operator.pauses.wants_sandbox(desired) {
-            let enclose = || async { Ok(self.operator.pauses.enclose(desired, &attached.pause).await) };
-            launch.sandbox = Some(self.operator.within(&NETWORK, enclose).await?.map_err(told)?);
+            let enclose = || async { Ok(self.operator.pauses.start_sandbox(desired, &attached.pause).await) };
+            container_spec.sandbox =
+                Some(self.operator.retry_until_timeout(&NETWORK, enclose).await?.map_err(reported)?);
         }
-        launch.namespaces_of = Some(attached.pause);
+        container_spec.namespaces_of = Some(attached.pause);
         Ok(Some(attached.address))
     }
 
     /// Points the container at this host's DNS resolver, unless its definition sets `dnsServers`. A container that
     /// joins another container's network inherits that container's resolver.
-    async fn lead_to_names(&self, launch: &mut Launch, search_domain: &str) {
-        let is_its_own = match launch.network_mode {
+    async fn use_local_resolver(&self, container_spec: &mut ContainerSpec, search_domain: &str) {
+        let is_its_own = match container_spec.network_mode {
             ecs::NetworkMode::Bridge | ecs::NetworkMode::Host => true,
             ecs::NetworkMode::None | ecs::NetworkMode::Awsvpc | ecs::NetworkMode::Unspecified => false,
         };
-        let asks_others = !launch.definition.dns_servers.is_empty();
+        let asks_others = !container_spec.definition.dns_servers.is_empty();
         if let Some(names) = self.operator.names.as_ref().filter(|_| is_its_own && !asks_others) {
-            names.lead(&mut launch.definition, search_domain).await;
+            names.configure_container(&mut container_spec.definition, search_domain).await;
         }
     }
 
     /// Creates the cgroup that enforces the task-level resource limits, if the task has any.
-    async fn limit(&self, desired: &DesiredTask) -> Result<Option<String>, String> {
-        let Some(limits) = resources::together(&desired.definition) else { return Ok(None) };
+    async fn create_task_cgroup(&self, desired: &DesiredTask) -> Result<Option<String>, String> {
+        let Some(limits) = resources::task_limits(&desired.definition) else { return Ok(None) };
         let runtime = &self.operator.runtime;
-        self.operator.within(&CREATE, || runtime.limit_task(&self.id, limits)).await
+        self.operator.retry_until_timeout(&CREATE, || runtime.create_task_cgroup(&self.id, limits)).await
     }
 
     pub(super) async fn start(
@@ -260,7 +274,7 @@ impl Subject {
         ports: Ports,
         log: Option<logs::Options>,
         permit: Option<OwnedSemaphorePermit>,
-    ) -> Answer {
+    ) -> Outcome {
         let begun = tokio::time::Instant::now();
         let _permit = match permit {
             Some(permit) => Some(permit),
@@ -270,23 +284,25 @@ impl Subject {
             network.await_membership(&self.id).await;
         }
         // Create the task's cgroup again, because the host may have rebooted since the container was created.
-        if let Err(reason) = self.limit(&desired).await {
-            return self.fails(Action::Start, reason);
+        if let Err(reason) = self.create_task_cgroup(&desired).await {
+            return self.failure(Action::Start, reason);
         }
         if let Err(reason) = self.operator.check_exclusive(&desired).await {
-            return self.fails(Action::Start, reason);
+            return self.failure(Action::Start, reason);
         }
         let runtime = self.operator.runtime.clone();
         let start = || start(&*runtime, &runtime_id, ports.may_choose_again);
-        match self.operator.within(&START, start).await {
-            Ok(Started::Runs) => {}
-            Ok(Started::Removed) => return Answer::PortsLost { id: self.id, at: self.at, runtime_id },
+        match self.operator.retry_until_timeout(&START, start).await {
+            Ok(StartOutcome::Running) => {}
+            Ok(StartOutcome::Removed) => {
+                return Outcome::PortsLost { id: self.id, at: self.index, runtime_id };
+            }
             Err(reason) => {
                 // After a timeout, the container may have started anyway.
                 if reason.starts_with("DockerTimeoutError") {
                     self.abort_start(&runtime_id).await;
                 }
-                return self.fails(Action::Start, reason);
+                return self.failure(Action::Start, reason);
             }
         }
         self.operator.metrics.launched(begun.elapsed());
@@ -295,17 +311,17 @@ impl Subject {
         }
         let bindings = match ports.known {
             Some(bindings) => bindings,
-            None if ports.any => self.published(&runtime_id).await,
+            None if ports.any => self.published_ports(&runtime_id).await,
             None => Vec::new(),
         };
         tracing::debug!(runtime_id, at_ms = self.operator.clock.unix_ms(), "container started");
-        Answer::Started { id: self.id, at: self.at, bindings }
+        Outcome::Started { id: self.id, at: self.index, bindings }
     }
 
     /// Stops and removes a container whose start timed out, retrying until that succeeds. Otherwise a hung runtime
     /// could still start it later.
     async fn abort_start(&self, runtime_id: &str) {
-        let (runtime, mut backoff) = (&self.operator.runtime, super::retries(&self.operator.entropy));
+        let (runtime, mut backoff) = (&self.operator.runtime, super::runtime_backoff(&self.operator.entropy));
         loop {
             // Ignore a failed stop: if the container still runs, the removal below fails and the loop retries.
             let _ = runtime.stop(runtime_id, Some(Duration::ZERO)).await;
@@ -317,9 +333,9 @@ impl Subject {
     }
 
     /// Returns the port bindings that the runtime assigned to a started container.
-    async fn published(&self, runtime_id: &str) -> Vec<ecs::NetworkBinding> {
+    async fn published_ports(&self, runtime_id: &str) -> Vec<ecs::NetworkBinding> {
         let runtime = &self.operator.runtime;
-        match self.operator.patiently(|| runtime.inspect(runtime_id)).await {
+        match self.operator.retry_while_unavailable(|| runtime.inspect(runtime_id)).await {
             Ok(found) => found.map(|found| found.network_bindings).unwrap_or_default(),
             Err(error) => {
                 tracing::warn!(
@@ -345,50 +361,61 @@ impl Subject {
     /// Writes a container's file secrets on the host, and adds read-only mounts for them to `launch`.
     async fn add_secret_files(
         &self,
-        launch: &mut Launch,
+        container_spec: &mut ContainerSpec,
         files: BTreeMap<String, String>,
     ) -> Result<(), String> {
         for (number, (path, content)) in files.into_iter().enumerate() {
-            let name = format!("{}-{number}", launch.definition.name());
-            let mut declared = launch.definition.docker_options.iter().flat_map(|options| &options.files);
+            let name = format!("{}-{number}", container_spec.definition.name());
+            let mut declared =
+                container_spec.definition.docker_options.iter().flat_map(|options| &options.files);
             let settings = declared.find(|file| file.path() == path).cloned().unwrap_or_default();
-            let source =
-                self.make(move |files, task| files.write_as(task, &name, content, &settings)).await?;
-            launch.files.push(Mount { source, container_path: path, read_only: true });
+            let source = self
+                .create_task_file(move |files, task| files.write_as(task, &name, content, &settings))
+                .await?;
+            container_spec.files.push(Mount { source, container_path: path, read_only: true });
         }
         Ok(())
     }
 
     /// Gives the task's FireLens log router its configuration files, its socket directory, and the secrets of its
     /// outputs.
-    async fn add_router_files(&self, launch: &mut Launch, router: Router) -> Result<(), String> {
+    async fn add_router_files(
+        &self,
+        container_spec: &mut ContainerSpec,
+        router: Router,
+    ) -> Result<(), String> {
         for (position, container) in router.secrets_of {
             let found = self.secrets(&container).await?.log_options;
             let variables = found.into_iter().map(|(option, value)| ecs::KeyValuePair {
                 name: Some(firelens::variable(&option, position)),
                 value: Some(value),
             });
-            launch.definition.environment.extend(variables);
+            container_spec.definition.environment.extend(variables);
         }
         if let Some(path) = router.external_path {
-            let content = self.secrets(launch.definition.name()).await?.log_router_configuration.ok_or(
-                "ResourceInitializationError: the controller is too old to read a FireLens file from S3",
-            )?;
-            let name = format!("{}-firelens-external", launch.definition.name());
-            let source = self.make(move |files, task| files.write(task, &name, content.as_bytes())).await?;
-            launch.files.push(Mount { source, container_path: path.to_owned(), read_only: true });
+            let content =
+                self.secrets(container_spec.definition.name()).await?.log_router_configuration.ok_or(
+                    "ResourceInitializationError: the controller is too old to read a FireLens file from S3",
+                )?;
+            let name = format!("{}-firelens-external", container_spec.definition.name());
+            let source = self
+                .create_task_file(move |files, task| files.write(task, &name, content.as_bytes()))
+                .await?;
+            container_spec.files.push(Mount { source, container_path: path.to_owned(), read_only: true });
         }
-        let (name, content) = (format!("{}-firelens", launch.definition.name()), router.configuration);
-        let source = self.make(move |files, task| files.write(task, &name, content.as_bytes())).await?;
-        launch.files.push(Mount { source, container_path: router.path.to_owned(), read_only: true });
-        let source = self.make(|files, task| files.make(task, SOCKET_FOLDER)).await?;
-        let container_path = firelens::SOCKET_FOLDER.to_owned();
-        launch.files.push(Mount { source, container_path, read_only: false });
+        let (name, content) =
+            (format!("{}-firelens", container_spec.definition.name()), router.configuration);
+        let source =
+            self.create_task_file(move |files, task| files.write(task, &name, content.as_bytes())).await?;
+        container_spec.files.push(Mount { source, container_path: router.path.to_owned(), read_only: true });
+        let source = self.create_task_file(|files, task| files.create_directory(task, SOCKET_DIR)).await?;
+        let container_path = firelens::SOCKET_DIR.to_owned();
+        container_spec.files.push(Mount { source, container_path, read_only: false });
         Ok(())
     }
 
     /// Creates a file or directory for the task with `make`, and returns its path on the host.
-    async fn make<F>(&self, make: F) -> Result<String, String>
+    async fn create_task_file<F>(&self, make: F) -> Result<String, String>
     where
         F: FnOnce(&TaskFiles, &str) -> std::io::Result<PathBuf> + Send + 'static,
     {
@@ -419,21 +446,25 @@ impl Subject {
         }
     }
 
-    pub(super) fn fails(self, action: Action, reason: String) -> Answer {
-        Answer::Failed { id: self.id, at: self.at, action, reason }
+    pub(super) fn failure(self, action: Action, reason: String) -> Outcome {
+        Outcome::Failed { id: self.id, at: self.index, action, reason }
     }
 }
 
-enum Started {
-    Runs,
+enum StartOutcome {
+    Running,
     Removed,
 }
 
 /// Starts a container. If its host ports are in use and `may_choose_again` is set, removes it so that it can be
 /// recreated with other ports.
-async fn start(runtime: &dyn Runtime, runtime_id: &str, may_choose_again: bool) -> Result<Started, Error> {
+async fn start(
+    runtime: &dyn Runtime,
+    runtime_id: &str,
+    may_choose_again: bool,
+) -> Result<StartOutcome, Error> {
     if !may_choose_again {
-        return start_when_port_is_free(runtime, runtime_id).await.map(|()| Started::Runs);
+        return start_when_port_is_free(runtime, runtime_id).await.map(|()| StartOutcome::Running);
     }
     match runtime.start(runtime_id).await {
         Err(Error::PortTaken(_)) => {
@@ -441,11 +472,11 @@ async fn start(runtime: &dyn Runtime, runtime_id: &str, may_choose_again: bool) 
             // Wait briefly: the conflict may be on a fixed host port rather than an allocated one, and that port may be
             // about to be released.
             tokio::time::sleep(PORT_RETRY_DELAY).await;
-            Ok(Started::Removed)
+            Ok(StartOutcome::Removed)
         }
         // An earlier attempt already removed the container, but the runtime's response was lost.
-        Err(Error::NotFound(_)) => Ok(Started::Removed),
-        started => started.map(|()| Started::Runs),
+        Err(Error::NotFound(_)) => Ok(StartOutcome::Removed),
+        started => started.map(|()| StartOutcome::Running),
     }
 }
 

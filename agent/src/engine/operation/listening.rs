@@ -10,40 +10,40 @@ use futures::future::BoxFuture;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Answer, Operator};
+use super::{Operator, Outcome};
 use crate::listening;
 use crate::runtime::Status;
 use crate::task::Task;
 
 /// How long to wait for a task to listen on its service ports. After that it is reported as running anyway, because its
 /// definition may have the wrong port.
-const PATIENCE: Duration = Duration::from_secs(120);
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(120);
 /// The initial and the maximum interval between checks of a task's ports.
-const FIRST_LOOK: Duration = Duration::from_millis(50);
-const LATER_LOOK: Duration = Duration::from_millis(250);
+const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 // === impl Operator ===
 
 impl Operator {
     /// Returns an operation that completes when the task listens on all its service ports, or the wait times out.
-    pub(in crate::engine) fn await_ports(self: &Arc<Self>, task: &Task) -> BoxFuture<'static, Answer> {
+    pub(in crate::engine) fn await_ports(self: &Arc<Self>, task: &Task) -> BoxFuture<'static, Outcome> {
         let (operator, id) = (Arc::clone(self), task.desired().id.clone());
         let (ports, address) = (task.desired().awaited_ports.clone(), task.address());
         let containers: Vec<String> =
             task.containers().iter().filter_map(|container| container.runtime_id.clone()).collect();
         async move {
             let (begun, mut checks) = (Instant::now(), 0);
-            while begun.elapsed() < PATIENCE {
+            while begun.elapsed() < LISTEN_TIMEOUT {
                 let is_heard = match address {
                     // Never connect to a simulated task's address, which may belong to a real machine.
                     _ if operator.runtime.is_simulated() => true,
-                    Some(address) => all_answer(address, &ports).await,
+                    Some(address) => all_accept_connections(address, &ports).await,
                     None => operator.all_listen(&containers, &ports).await,
                 };
                 if is_heard {
-                    return Answer::Listening(id);
+                    return Outcome::Listening(id);
                 }
-                sleep(exponential(FIRST_LOOK, LATER_LOOK, checks)).await;
+                sleep(exponential(INITIAL_POLL_INTERVAL, MAX_POLL_INTERVAL, checks)).await;
                 checks += 1;
             }
             tracing::info!(
@@ -51,7 +51,7 @@ impl Operator {
                 ?ports,
                 "the task is not listening on its service ports; reporting it as running anyway"
             );
-            Answer::Listening(id)
+            Outcome::Listening(id)
         }
         .boxed()
     }
@@ -72,9 +72,9 @@ impl Operator {
 
 /// Returns whether `address` accepts connections on every port. An `awsvpc` task is probed by connecting, because it
 /// may run in a sandbox whose sockets the host cannot see.
-async fn all_answer(address: Ipv4Addr, ports: &[u16]) -> bool {
+async fn all_accept_connections(address: Ipv4Addr, ports: &[u16]) -> bool {
     for port in ports {
-        let connected = timeout(LATER_LOOK, TcpStream::connect((address, *port))).await;
+        let connected = timeout(MAX_POLL_INTERVAL, TcpStream::connect((address, *port))).await;
         if !matches!(connected, Ok(Ok(_))) {
             return false;
         }

@@ -10,7 +10,7 @@ use crate::runtime::Runtime as _;
 async fn running_containers_are_adopted_and_not_started_again() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![container("web", "nginx"), container("log", "fluentd")])]).await;
+    agent.add_tasks([task("t", vec![container("web", "nginx"), container("log", "fluentd")])]).await;
     let before = agent.until_status("t", "RUNNING").await;
     agent.kill().await;
     let mut agent = host.start().await;
@@ -22,7 +22,7 @@ async fn running_containers_are_adopted_and_not_started_again() {
     };
     assert_eq!(ids(&after), ids(&before));
     assert_eq!(after.started_at, before.started_at);
-    agent.want_stopped("t").await;
+    agent.stop_task("t").await;
     agent.until_status("t", "STOPPED").await;
 }
 
@@ -30,7 +30,7 @@ async fn running_containers_are_adopted_and_not_started_again() {
 async fn an_exit_while_the_agent_was_down_is_reported_with_its_code() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![container("web", "nginx")])]).await;
+    agent.add_tasks([task("t", vec![container("web", "nginx")])]).await;
     let running = agent.until_status("t", "RUNNING").await;
     agent.kill().await;
     host.sim.exit(&running.containers[0].runtime_id, 42);
@@ -51,7 +51,7 @@ async fn container_restarts_continue_and_are_counted_across_an_agent_restart() {
         restart_attempt_period: Some(60),
         ..Default::default()
     });
-    agent.want([task("t", vec![web])]).await;
+    agent.add_tasks([task("t", vec![web])]).await;
     agent.until("t", |report| report.containers[0].restart_count == 2).await;
     agent.kill().await;
     let mut agent = host.start().await;
@@ -64,7 +64,7 @@ async fn container_restarts_continue_and_are_counted_across_an_agent_restart() {
 async fn a_container_removed_while_the_agent_was_down_is_reported_as_vanished() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![container("web", "nginx")])]).await;
+    agent.add_tasks([task("t", vec![container("web", "nginx")])]).await;
     let running = agent.until_status("t", "RUNNING").await;
     agent.kill().await;
     host.sim.remove(&running.containers[0].runtime_id).await.unwrap();
@@ -78,7 +78,7 @@ async fn a_container_removed_while_the_agent_was_down_is_reported_as_vanished() 
 async fn an_interrupted_launch_is_completed_after_a_restart() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![container("web", "sim/pull:60s")])]).await;
+    agent.add_tasks([task("t", vec![container("web", "sim/pull:60s")])]).await;
     agent.settle().await;
     agent.kill().await;
     let mut agent = host.start().await;
@@ -90,7 +90,7 @@ async fn an_interrupted_launch_is_completed_after_a_restart() {
 async fn a_stopped_task_stays_stopped_after_an_agent_restart() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![container("web", "sim/exit:3")])]).await;
+    agent.add_tasks([task("t", vec![container("web", "sim/exit:3")])]).await;
     agent.until_status("t", "STOPPED").await;
     agent.kill().await;
     let mut agent = host.start().await;
@@ -103,7 +103,7 @@ async fn a_stopped_task_stays_stopped_after_an_agent_restart() {
 async fn an_orphan_is_stopped_only_when_confirmed_for_the_current_generation() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![container("web", "nginx")])]).await;
+    agent.add_tasks([task("t", vec![container("web", "nginx")])]).await;
     agent.until_status("t", "RUNNING").await;
     agent.drop_task("t").await;
     agent.settle().await;
@@ -124,7 +124,7 @@ async fn an_orphan_is_stopped_only_when_confirmed_for_the_current_generation() {
 async fn a_confirmation_cannot_stop_a_task_on_the_manifest() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![container("web", "nginx")])]).await;
+    agent.add_tasks([task("t", vec![container("web", "nginx")])]).await;
     agent.until_status("t", "RUNNING").await;
     agent.confirm(agent.generation(), "t").await;
     agent.settle().await;
@@ -136,10 +136,10 @@ async fn an_orphan_that_returns_to_the_manifest_keeps_running() {
     let host = Host::new();
     let mut agent = host.start().await;
     let wanted = task("t", vec![container("web", "nginx")]);
-    agent.want([wanted.clone()]).await;
+    agent.add_tasks([wanted.clone()]).await;
     agent.until_status("t", "RUNNING").await;
     agent.drop_task("t").await;
-    agent.want([wanted]).await;
+    agent.add_tasks([wanted]).await;
     agent.confirm(agent.generation(), "t").await;
     agent.settle().await;
     assert_eq!(agent.status("t").await, "RUNNING");
@@ -150,13 +150,13 @@ async fn an_orphan_that_returns_to_the_manifest_keeps_running() {
 async fn orphans_are_found_after_a_restart_too() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![container("web", "nginx")])]).await;
+    agent.add_tasks([task("t", vec![container("web", "nginx")])]).await;
     agent.until_status("t", "RUNNING").await;
     agent.drop_task("t").await;
     agent.settle().await;
     agent.kill().await;
     let mut agent = host.start().await;
-    agent.want([]).await;
+    agent.add_tasks([]).await;
     agent.settle().await;
     assert_eq!(agent.candidates.clone().map(|candidates| candidates.task_ids), Some(vec!["t".to_owned()]));
     agent.confirm(agent.generation(), "t").await;
@@ -172,7 +172,7 @@ async fn a_pause_container_is_adopted_and_removed_with_its_task() {
         let id = if is_killed { "killed" } else { "stopped" };
         let mut shares = task(id, vec![container("web", "nginx"), container("log", "fluentd")]);
         shares.task_definition.as_mut().unwrap().set_ipc_mode(berth_proto::ecs::v1::IpcMode::Task);
-        agent.want([shares]).await;
+        agent.add_tasks([shares]).await;
         agent.until_status(id, "RUNNING").await;
         let [pause] = &pauses().await[..] else { panic!("there is one for both containers") };
         agent.kill().await;
@@ -182,7 +182,7 @@ async fn a_pause_container_is_adopted_and_removed_with_its_task() {
         if is_killed {
             host.sim.exit(&pause.runtime_id, 137);
         } else {
-            agent.want_stopped(id).await;
+            agent.stop_task(id).await;
         }
         let stopped = agent.until_status(id, "STOPPED").await;
         assert_eq!(stopped.stopped_reason.contains("namespaces"), is_killed, "{}", stopped.stopped_reason);
@@ -196,15 +196,15 @@ async fn a_pause_container_is_adopted_and_removed_with_its_task() {
 async fn after_a_restore_outdated_records_are_replaced_and_no_task_runs_twice() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("runs", vec![container("web", "nginx")])]).await;
+    agent.add_tasks([task("runs", vec![container("web", "nginx")])]).await;
     agent.until_status("runs", "RUNNING").await;
     agent.engine.supersede([("runs".to_owned(), 9), ("ended".to_owned(), 7)].into()).await;
-    agent.want([task("ended", vec![container("web", "nginx")])]).await;
+    agent.add_tasks([task("ended", vec![container("web", "nginx")])]).await;
     assert!(agent.until_status("ended", "STOPPED").await.version > 7);
     assert_eq!(agent.until("runs", |report| report.version > 9).await.last_status, "RUNNING");
     assert_eq!(host.sim.launches(), 1);
 }
 
-fn is_pause(listed: &runtime::Listed) -> bool {
+fn is_pause(listed: &runtime::ListedContainer) -> bool {
     listed.labels.contains_key(runtime::label::PAUSE)
 }

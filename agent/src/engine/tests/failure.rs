@@ -16,7 +16,7 @@ async fn launch_failures_are_reported_with_ecs_error_messages() {
     let mut agent = host.start().await;
     for (image, reason) in rows {
         let id = image.trim_start_matches("sim/");
-        agent.want([task(id, vec![container("web", image)])]).await;
+        agent.add_tasks([task(id, vec![container("web", image)])]).await;
         let stopped = agent.until_status(id, "STOPPED").await;
         assert_eq!(stopped.stop_code(), TaskStopCode::TaskFailedToStart);
         assert_eq!(
@@ -31,11 +31,11 @@ async fn launch_failures_are_reported_with_ecs_error_messages() {
 async fn a_crashed_container_is_reported_with_its_last_log_lines() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("bad", vec![container("web", "sim/exit:3")])]).await;
+    agent.add_tasks([task("bad", vec![container("web", "sim/exit:3")])]).await;
     let stopped = agent.until_status("bad", "STOPPED").await;
     let [line] = stopped.containers[0].last_log_lines.as_slice() else { panic!("{stopped:?}") };
     assert!(line.ends_with("is simulated and has no output"), "{line}");
-    agent.want([task("good", vec![container("web", "sim/exit:0")])]).await;
+    agent.add_tasks([task("good", vec![container("web", "sim/exit:0")])]).await;
     let stopped = agent.until_status("good", "STOPPED").await;
     assert!(stopped.containers[0].last_log_lines.is_empty(), "{stopped:?}");
 }
@@ -45,7 +45,7 @@ async fn started_containers_are_stopped_when_another_fails_to_start() {
     let host = Host::new();
     let mut agent = host.start().await;
     let broken = after(container("web", "sim/start-fail"), "db", ContainerCondition::Start);
-    agent.want([task("t", vec![broken, container("db", "postgres")])]).await;
+    agent.add_tasks([task("t", vec![broken, container("db", "postgres")])]).await;
     let stopped = agent.until_status("t", "STOPPED").await;
     assert_eq!(stopped.stop_code(), TaskStopCode::TaskFailedToStart);
     assert_eq!(stopped.containers[1].exit_code, Some(0));
@@ -58,7 +58,7 @@ async fn a_failed_dependency_fails_the_task() {
     let mut setup = container("setup", "sim/exit:9");
     setup.essential = Some(false);
     agent
-        .want([task(
+        .add_tasks([task(
             "t",
             vec![after(container("web", "nginx"), "setup", ContainerCondition::Success), setup],
         )])
@@ -85,7 +85,7 @@ async fn a_failed_dependency_of_non_essential_containers_keeps_the_task_running(
     let announce = after(optional("announce", "nginx"), "migrate", ContainerCondition::Success);
     let follow = after(optional("follow", "nginx"), "announce", ContainerCondition::Start);
     let containers = vec![container("web", "nginx"), optional("migrate", "sim/exit:9"), announce, follow];
-    agent.want([task("t", containers)]).await;
+    agent.add_tasks([task("t", containers)]).await;
     let ended = |report: &wire::TaskReport| report.containers[3].last_status == "STOPPED";
     let report = agent.until("t", ended).await;
     assert_eq!(
@@ -110,7 +110,7 @@ async fn an_invalid_task_on_the_manifest_fails_without_affecting_others() {
     let cycle = after(container("a", "nginx"), "a", ContainerCondition::Start);
     let mut empty = task("empty", Vec::new());
     empty.task_definition = None;
-    agent.want([empty, task("cycle", vec![cycle]), task("good", vec![container("web", "nginx")])]).await;
+    agent.add_tasks([empty, task("cycle", vec![cycle]), task("good", vec![container("web", "nginx")])]).await;
     let stopped = agent.until_status("cycle", "STOPPED").await;
     assert!(stopped.stopped_reason.starts_with("TaskDependencyError"), "{}", stopped.stopped_reason);
     let stopped = agent.until_status("empty", "STOPPED").await;
@@ -122,7 +122,7 @@ async fn an_invalid_task_on_the_manifest_fails_without_affecting_others() {
 async fn an_out_of_memory_kill_is_reported_as_such() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![container("web", "sim/oom-after:5s")])]).await;
+    agent.add_tasks([task("t", vec![container("web", "sim/oom-after:5s")])]).await;
     let stopped = agent.until_status("t", "STOPPED").await;
     assert_eq!(stopped.containers[0].exit_code, Some(137));
     assert_eq!(stopped.containers[0].reason, "OutOfMemoryError: Container killed due to memory usage");
@@ -133,10 +133,10 @@ async fn an_out_of_memory_kill_is_reported_as_such() {
 async fn a_runtime_outage_only_delays_launches() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("before", vec![container("web", "nginx")])]).await;
+    agent.add_tasks([task("before", vec![container("web", "nginx")])]).await;
     agent.until_status("before", "RUNNING").await;
     host.sim.set_down(true);
-    agent.want([task("during", vec![container("web", "nginx")])]).await;
+    agent.add_tasks([task("during", vec![container("web", "nginx")])]).await;
     agent.settle().await;
     assert_eq!(agent.status("before").await, "RUNNING");
     assert_eq!(agent.status("during").await, "PENDING");
@@ -148,10 +148,10 @@ async fn a_runtime_outage_only_delays_launches() {
 async fn a_task_stopped_during_its_image_pull_stops_immediately() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![container("web", "sim/pull:3600s")])]).await;
+    agent.add_tasks([task("t", vec![container("web", "sim/pull:3600s")])]).await;
     agent.settle().await;
     let begun = tokio::time::Instant::now();
-    agent.want_stopped("t").await;
+    agent.stop_task("t").await;
     agent.until_status("t", "STOPPED").await;
     assert!(begun.elapsed() < Duration::from_secs(1));
     assert_eq!(host.sim.launches(), 0);
@@ -174,7 +174,7 @@ async fn a_start_that_times_out_is_not_reported_as_stopped_until_the_runtime_con
         berth_process::entropy::Entropy::seeded(1),
     );
     let mut agent = host.start().await;
-    agent.want([task("t", vec![container("web", "nginx")])]).await;
+    agent.add_tasks([task("t", vec![container("web", "nginx")])]).await;
     pass(10).await;
     host.sim.set_down(true);
     pass(600).await;

@@ -7,24 +7,24 @@ use berth_process::shutdown::Shutdown;
 
 use super::super::*;
 use crate::definition::Interner;
-use crate::ledger::memory::Shared;
-use crate::pause::Pauses;
+use crate::ledger::memory::MemoryStore;
+use crate::pause::PauseContainers;
 use crate::runtime::Runtime;
 use crate::runtime::sim::{self, Sim};
 use crate::task::hooks::image::{Images, PullBehavior};
 
 /// The test timeout, far longer than any of these tests takes in simulated time.
-const PATIENCE: Duration = Duration::from_secs(24 * 60 * 60);
+const TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) struct Host {
     pub(super) sim: Sim,
-    store: Shared,
+    store: MemoryStore,
     clock: Clock,
     entropy: Entropy,
     pub(super) options: Options,
 }
 
-pub(super) struct Running {
+pub(super) struct RunningEngine {
     pub(super) engine: Handle,
     pub(super) ledger: Arc<Ledger>,
     pub(super) outbox: Arc<Outbox>,
@@ -90,7 +90,7 @@ impl Host {
         };
         Self {
             sim: Sim::new(sim::Options::default(), clock.clone(), entropy.clone()),
-            store: Shared::default(),
+            store: MemoryStore::default(),
             clock,
             entropy,
             options,
@@ -98,7 +98,7 @@ impl Host {
     }
 
     /// Starts a task engine with the stored task records and the containers that the previous engine left.
-    pub(super) async fn start(&self) -> Running {
+    pub(super) async fn start(&self) -> RunningEngine {
         let opened =
             Ledger::open(Box::new(self.store.clone()), Arc::new(Interner::default()), &self.entropy).await;
         let (ledger, remembered) = opened.expect("an in-memory ledger always opens");
@@ -108,7 +108,7 @@ impl Host {
         let images =
             Images::new(PullBehavior::Default, 4, runtime.clone(), ledger.clone(), clock.clone(), Vec::new());
         let outbox = Arc::new(Outbox::default());
-        let pauses = Pauses::new(runtime.clone(), ledger.instance_id());
+        let pauses = PauseContainers::new(runtime.clone(), ledger.instance_id());
         let parts = Parts {
             volumes: Default::default(),
             lease: Arc::default(),
@@ -135,7 +135,7 @@ impl Host {
         let tasks =
             ledger.manifest().tasks.values().map(|task| (task.id.clone(), task.to_message())).collect();
         let generation = ledger.manifest().generation;
-        Running {
+        RunningEngine {
             engine: handle,
             ledger,
             outbox,
@@ -148,15 +148,15 @@ impl Host {
     }
 }
 
-impl Running {
+impl RunningEngine {
     /// Adds tasks to the manifest.
-    pub(super) async fn want(&mut self, tasks: impl IntoIterator<Item = wire::ManifestTask>) {
+    pub(super) async fn add_tasks(&mut self, tasks: impl IntoIterator<Item = wire::ManifestTask>) {
         self.tasks.extend(tasks.into_iter().map(|task| (task.task_id.clone(), task)));
         self.send().await;
     }
 
     /// Sets the desired status of a task on the manifest to STOPPED.
-    pub(super) async fn want_stopped(&mut self, id: &str) {
+    pub(super) async fn stop_task(&mut self, id: &str) {
         if let Some(task) = self.tasks.get_mut(id) {
             task.set_desired_status(wire::DesiredTaskStatus::Stopped);
         }
@@ -174,7 +174,7 @@ impl Running {
         let manifest =
             wire::Manifest { generation: self.generation, tasks: self.tasks.values().cloned().collect() };
         let verdict = self.ledger.accept(manifest).await.expect("an in-memory ledger stores every manifest");
-        self.engine.follow(verdict.set.expect("the manifest has a newer generation")).await;
+        self.engine.apply_manifest(verdict.set.expect("the manifest has a newer generation")).await;
     }
 
     pub(super) async fn confirm(&self, generation: u64, id: &str) {
@@ -202,7 +202,7 @@ impl Running {
                 self.outbox.changed().await;
             }
         };
-        tokio::time::timeout(PATIENCE, read).await.unwrap_or_else(|_| panic!("task {id} never got there"))
+        tokio::time::timeout(TIMEOUT, read).await.unwrap_or_else(|_| panic!("task {id} never got there"))
     }
 
     pub(super) async fn until_status(&mut self, id: &str, status: &str) -> wire::TaskReport {
@@ -247,6 +247,6 @@ impl Running {
 
     /// Ends the engine as if the agent were killed: it sends no further reports and stops no containers.
     pub(super) async fn kill(self) {
-        self.shutdown.drain(PATIENCE).await.expect("the engine stops before the deadline");
+        self.shutdown.drain(TIMEOUT).await.expect("the engine stops before the deadline");
     }
 }

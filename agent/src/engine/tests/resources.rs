@@ -15,13 +15,13 @@ fn large(name: &str, image: &str) -> ContainerDefinition {
 async fn a_task_waiting_for_resources_does_not_block_tasks_that_fit() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("old", vec![large("a", "sim/stop:20s"), large("b", "sim/stop:20s")])]).await;
+    agent.add_tasks([task("old", vec![large("a", "sim/stop:20s"), large("b", "sim/stop:20s")])]).await;
     agent.until_status("old", "RUNNING").await;
     let begun = Instant::now();
-    agent.want_stopped("old").await;
+    agent.stop_task("old").await;
     let mut small = container("web", "nginx");
     small.cpu = Some(0);
-    agent.want([task("new", vec![large("web", "nginx")]), task("small", vec![small])]).await;
+    agent.add_tasks([task("new", vec![large("web", "nginx")]), task("small", vec![small])]).await;
     agent.until_status("small", "RUNNING").await;
     assert!(begun.elapsed() < Duration::from_secs(1), "what fits does not wait");
     assert_eq!(agent.status("new").await, "PENDING");
@@ -33,10 +33,10 @@ async fn a_task_waiting_for_resources_does_not_block_tasks_that_fit() {
 async fn resources_are_freed_as_soon_as_their_container_exits() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("old", vec![large("quick", "nginx"), large("slow", "sim/ignore-term")])]).await;
+    agent.add_tasks([task("old", vec![large("quick", "nginx"), large("slow", "sim/ignore-term")])]).await;
     agent.until_status("old", "RUNNING").await;
-    agent.want_stopped("old").await;
-    agent.want([task("new", vec![large("web", "nginx")])]).await;
+    agent.stop_task("old").await;
+    agent.add_tasks([task("new", vec![large("web", "nginx")])]).await;
     let begun = Instant::now();
     agent.until_status("new", "RUNNING").await;
     assert!(begun.elapsed() < Duration::from_secs(1));
@@ -47,10 +47,10 @@ async fn resources_are_freed_as_soon_as_their_container_exits() {
 async fn a_task_that_never_fits_fails_after_the_admission_timeout() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("first", vec![large("a", "nginx"), large("b", "nginx")])]).await;
+    agent.add_tasks([task("first", vec![large("a", "nginx"), large("b", "nginx")])]).await;
     agent.until_status("first", "RUNNING").await;
     let begun = Instant::now();
-    agent.want([task("second", vec![large("web", "nginx")])]).await;
+    agent.add_tasks([task("second", vec![large("web", "nginx")])]).await;
     let stopped = agent.until_status("second", "STOPPED").await;
     assert_eq!(begun.elapsed().as_secs(), 300);
     assert_eq!(stopped.stop_code(), TaskStopCode::TaskFailedToStart);
@@ -69,7 +69,7 @@ async fn bound_ports_are_reported() {
     };
     let mut web = container("web", "nginx");
     web.port_mappings = vec![mapping(80, 8080), mapping(81, 0)];
-    agent.want([task("t", vec![web])]).await;
+    agent.add_tasks([task("t", vec![web])]).await;
     let running = agent.until_status("t", "RUNNING").await;
     let bindings = &running.containers[0].network_bindings;
     assert_eq!((bindings[0].container_port(), bindings[0].host_port()), (80, 8080));
@@ -78,7 +78,7 @@ async fn bound_ports_are_reported() {
     // A dynamically assigned host port is reserved just like a fixed one.
     let mut other = container("web", "nginx");
     other.port_mappings = vec![mapping(80, bindings[1].host_port())];
-    agent.want([task("other", vec![other])]).await;
+    agent.add_tasks([task("other", vec![other])]).await;
     agent.settle().await;
     assert_eq!(agent.status("other").await, "PENDING");
 }
@@ -92,7 +92,7 @@ fn with_range(image: &str) -> ContainerDefinition {
 async fn every_port_of_a_range_is_reserved() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![with_range("nginx")])]).await;
+    agent.add_tasks([task("t", vec![with_range("nginx")])]).await;
     let running = agent.until_status("t", "RUNNING").await;
     let binding = &running.containers[0].network_bindings[0];
     assert_eq!((binding.container_port, binding.host_port), (None, None), "a range has no single ports");
@@ -104,7 +104,7 @@ async fn every_port_of_a_range_is_reserved() {
         host_port: Some(last.parse().expect("the range ends with a port number")),
         ..Default::default()
     }];
-    agent.want([task("other", vec![other])]).await;
+    agent.add_tasks([task("other", vec![other])]).await;
     agent.settle().await;
     assert_eq!(agent.status("other").await, "PENDING");
 }
@@ -113,7 +113,7 @@ async fn every_port_of_a_range_is_reserved() {
 async fn a_container_is_recreated_with_other_ports_if_its_ports_are_taken() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![with_range("sim/ports-taken:3")])]).await;
+    agent.add_tasks([task("t", vec![with_range("sim/ports-taken:3")])]).await;
     let running = agent.until_status("t", "RUNNING").await;
     assert_eq!(running.containers[0].network_bindings.len(), 1);
     let made = host.sim.list().await.expect("the runtime lists its containers");
@@ -125,7 +125,7 @@ async fn a_container_is_recreated_with_other_ports_if_its_ports_are_taken() {
 async fn a_container_that_never_gets_its_ports_fails() {
     let host = Host::new();
     let mut agent = host.start().await;
-    agent.want([task("t", vec![with_range("sim/ports-taken:1000")])]).await;
+    agent.add_tasks([task("t", vec![with_range("sim/ports-taken:1000")])]).await;
     let stopped = agent.until_status("t", "STOPPED").await;
     assert_eq!(stopped.stopped_reason, "CannotStartContainerError: scripted failure");
 }
@@ -137,7 +137,7 @@ async fn many_tasks_start_despite_the_launch_concurrency_limit() {
     host.options.capacity.memory_mib = u32::MAX;
     let mut agent = host.start().await;
     let ids: Vec<_> = (0..200).map(|number| format!("t{number:03}")).collect();
-    agent.want(ids.iter().map(|id| task(id, vec![container("web", "nginx")]))).await;
+    agent.add_tasks(ids.iter().map(|id| task(id, vec![container("web", "nginx")]))).await;
     for id in &ids {
         agent.until_status(id, "RUNNING").await;
     }

@@ -63,19 +63,22 @@ fn valid_requests_are_parsed() {
     let port = Port { traffic: Traffic::Ingress, protocol: "udp", number: 53 };
     let body = br#"{"Port":53,"Protocol":"udp","TrafficType":"ingress","SourcesToFilter":["10.0.0.0/8"]}"#;
     let spared = vec![Source("10.0.0.0/8".parse().unwrap())];
-    assert_eq!(parse(BLACKHOLE_PORT, "start", body), Ok(Order::Start(Fault::BlackholePort { port, spared })));
-    assert_eq!(parse(BLACKHOLE_PORT, "stop", body), Ok(Order::Stop(Subject::Port(port))));
+    assert_eq!(
+        parse(BLACKHOLE_PORT, "start", body),
+        Ok(FaultRequest::Start(Fault::BlackholePort { port, spared }))
+    );
+    assert_eq!(parse(BLACKHOLE_PORT, "stop", body), Ok(FaultRequest::Stop(FaultId::Port(port))));
     assert!(parse(BLACKHOLE_PORT, "status", b"{}").is_err(), "which port?");
-    assert_eq!(parse(LATENCY, "status", b""), Ok(Order::Status(Subject::Latency)));
-    assert_eq!(parse(PACKET_LOSS, "stop", b"?"), Ok(Order::Stop(Subject::PacketLoss)));
+    assert_eq!(parse(LATENCY, "status", b""), Ok(FaultRequest::Status(FaultId::Latency)));
+    assert_eq!(parse(PACKET_LOSS, "stop", b"?"), Ok(FaultRequest::Stop(FaultId::PacketLoss)));
     let body = br#"{"LossPercent":7,"Sources":["10.0.0.1"],"FlowsPercent":30,"Unknown":1}"#;
     let lost = Impairment {
         effect: Effect::PacketLoss { percent: 7 },
         sources: vec![Source::of([10, 0, 0, 1].into())],
-        spared: Vec::new(),
+        exempt: Vec::new(),
         flows_percent: 30,
     };
-    assert_eq!(parse(PACKET_LOSS, "start", body), Ok(Order::Start(Fault::Impairment(lost))));
+    assert_eq!(parse(PACKET_LOSS, "start", body), Ok(FaultRequest::Start(Fault::Impairment(lost))));
 }
 
 #[test]

@@ -4,8 +4,8 @@ use super::*;
 
 const TABLE: &str = "berth-fault-01234567-aa";
 
-fn site() -> Site {
-    Site { table: TABLE.to_owned(), interfaces: vec!["eth0".to_owned()], controllers: Vec::new() }
+fn site() -> FaultTarget {
+    FaultTarget { table: TABLE.to_owned(), interfaces: vec!["eth0".to_owned()], controllers: Vec::new() }
 }
 
 fn source(text: &str) -> Source {
@@ -16,29 +16,29 @@ fn latency() -> Fault {
     Fault::Impairment(Impairment {
         effect: Effect::Latency { delay_ms: 200, jitter_ms: 10 },
         sources: vec![source("10.0.0.9"), source("fd00::9")],
-        spared: vec![source("10.0.0.1")],
+        exempt: vec![source("10.0.0.1")],
         flows_percent: 30,
     })
 }
 
-fn hole(number: u16) -> Subject {
-    Subject::Port(Port { traffic: Traffic::Egress, protocol: "tcp", number })
+fn blackhole_id(number: u16) -> FaultId {
+    FaultId::Port(Port { traffic: Traffic::Egress, protocol: "tcp", number })
 }
 
 fn observed(chains: &[(&str, &[&str])], queues: &[(&str, bool)]) -> Observed {
     let names = |names: &&[&str]| names.iter().map(|name| (*name).to_owned()).collect();
     Observed {
         chains: chains.iter().map(|(table, chains)| ((*table).to_owned(), names(chains))).collect(),
-        queues: queues.iter().map(|(name, is_impaired)| ((*name).to_owned(), *is_impaired)).collect(),
+        qdiscs: queues.iter().map(|(name, is_impaired)| ((*name).to_owned(), *is_impaired)).collect(),
     }
 }
 
 fn delete(table: &str) -> Step {
-    Step::Rules(format!("delete table inet {table}\n"))
+    Step::Nft(format!("delete table inet {table}\n"))
 }
 
 fn unqueue(interface: &str) -> Step {
-    Step::Queues(format!("qdisc del dev {interface} root handle be17:\n"))
+    Step::Tc(format!("qdisc del dev {interface} root handle be17:\n"))
 }
 
 #[test]
@@ -56,13 +56,13 @@ table inet berth-fault-01234567-aa {
 	}
 }
 ";
-    assert_eq!(begin(&fault, &site(), &Observed::default()), [Step::Rules(expected.to_owned())]);
+    assert_eq!(begin(&fault, &site(), &Observed::default()), [Step::Nft(expected.to_owned())]);
 }
 
 #[test]
 fn latency_adds_a_chain_and_then_a_qdisc() {
     let controllers = vec!["10.0.0.7:7400".parse().unwrap()];
-    let steps = begin(&latency(), &Site { controllers, ..site() }, &Observed::default());
+    let steps = begin(&latency(), &FaultTarget { controllers, ..site() }, &Observed::default());
     let rules = "\
 table inet berth-fault-01234567-aa {
 	chain network-latency {
@@ -82,18 +82,18 @@ table inet berth-fault-01234567-aa {
 qdisc add dev eth0 root handle be17: prio bands 2 priomap 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0
 qdisc add dev eth0 parent be17:2 handle be18: netem limit 100000 delay 200ms 10ms
 ";
-    assert_eq!(steps, [Step::Rules(rules.to_owned()), Step::Queues(queues.to_owned())]);
+    assert_eq!(steps, [Step::Nft(rules.to_owned()), Step::Tc(queues.to_owned())]);
 }
 
 #[test]
 fn a_fault_counts_as_running_only_when_fully_installed() {
     let whole = observed(&[(TABLE, &["network-latency", "egress-tcp-80"])], &[("eth0", true)]);
-    assert!(whole.runs(Subject::Latency) && whole.runs(hole(80)));
-    assert!(!whole.runs(Subject::PacketLoss) && !whole.runs(hole(81)));
+    assert!(whole.is_running(FaultId::Latency) && whole.is_running(blackhole_id(80)));
+    assert!(!whole.is_running(FaultId::PacketLoss) && !whole.is_running(blackhole_id(81)));
     for half in
         [observed(&[(TABLE, &["network-latency"])], &[("eth0", false)]), observed(&[], &[("eth0", true)])]
     {
-        assert!(!half.runs(Subject::Latency), "{half:?}");
+        assert!(!half.is_running(FaultId::Latency), "{half:?}");
     }
 }
 
@@ -108,15 +108,15 @@ fn leftovers_of_a_failed_attempt_are_removed_before_the_next() {
 #[test]
 fn only_the_requested_fault_is_stopped() {
     let both = observed(&[(TABLE, &["network-latency", "egress-tcp-80"])], &[("eth0", true)]);
-    assert_eq!(end(Subject::PacketLoss, &both), []);
-    assert_eq!(end(hole(81), &both), []);
+    assert_eq!(end(FaultId::PacketLoss, &both), []);
+    assert_eq!(end(blackhole_id(81), &both), []);
     let remove = |name: &str| {
-        Step::Rules(format!("flush chain inet {TABLE} {name}\ndelete chain inet {TABLE} {name}\n"))
+        Step::Nft(format!("flush chain inet {TABLE} {name}\ndelete chain inet {TABLE} {name}\n"))
     };
-    assert_eq!(end(hole(80), &both), [remove("egress-tcp-80")]);
-    assert_eq!(end(Subject::Latency, &both), [unqueue("eth0"), remove("network-latency")]);
+    assert_eq!(end(blackhole_id(80), &both), [remove("egress-tcp-80")]);
+    assert_eq!(end(FaultId::Latency, &both), [unqueue("eth0"), remove("network-latency")]);
     let last = observed(&[(TABLE, &["egress-tcp-80"])], &[]);
-    assert_eq!(end(hole(80), &last), [delete(TABLE)]);
+    assert_eq!(end(blackhole_id(80), &last), [delete(TABLE)]);
 }
 
 #[test]

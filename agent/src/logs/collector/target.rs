@@ -61,7 +61,7 @@ impl From<Url> for String {
 impl Headers {
     /// Reads the headers from an environment variable.
     #[must_use]
-    pub fn of_environment(variable: &str) -> Option<Self> {
+    pub fn from_env(variable: &str) -> Option<Self> {
         std::env::var(variable).ok().map(Self)
     }
 

@@ -26,7 +26,7 @@ fn options(labels: &[(&str, &str)]) -> Options {
     let log = r#"{"awslogs-group":"/ecs/web","awslogs-stream-prefix":"ecs"}"#;
     let common = [(label::LOG, log), (label::TASK, "0123456789abcdef0123456789abcdef")];
     let labels = common.iter().chain(labels).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    Options::of_labels(&labels.collect(), "d0c").expect("all required labels are set")
+    Options::from_labels(&labels.collect(), "d0c").expect("all required labels are set")
 }
 
 fn event(order: u64, message: &str) -> ContainerLogEvent {
@@ -118,8 +118,8 @@ fn the_largest_batch_fits_the_otlp_size_limit() {
 
 #[test]
 fn only_transient_errors_are_retried_after_the_requested_delay() {
-    let asked = ErrorDetails::with_retry_info(Some(Duration::from_secs(30)));
-    let throttled = |code| Status::with_error_details(code, "slow down", asked.clone());
+    let requested = ErrorDetails::with_retry_info(Some(Duration::from_secs(30)));
+    let throttled = |code| Status::with_error_details(code, "slow down", requested.clone());
     let mut broken = Status::unknown("transport error");
     broken.set_source(Arc::new(std::io::Error::from(std::io::ErrorKind::BrokenPipe)));
     let rows = [
@@ -134,25 +134,25 @@ fn only_transient_errors_are_retried_after_the_requested_delay() {
         (broken, Some(0)),
     ];
     for (status, expected) in rows {
-        assert_eq!(pause(&status), expected.map(Duration::from_secs), "{status:?}");
+        assert_eq!(retry_delay(&status), expected.map(Duration::from_secs), "{status:?}");
     }
 }
 
 /// A fake collector that returns scripted responses in order and records the requests.
-struct Answers {
-    next: Mutex<Vec<Result<ExportLogsServiceResponse, Status>>>,
-    asked: Arc<Mutex<Vec<String>>>,
+struct FakeCollector {
+    responses: Mutex<Vec<Result<ExportLogsServiceResponse, Status>>>,
+    requests: Arc<Mutex<Vec<String>>>,
 }
 
 #[async_trait]
-impl LogsService for Answers {
+impl LogsService for FakeCollector {
     async fn export(
         &self,
         request: Request<ExportLogsServiceRequest>,
     ) -> Result<Response<ExportLogsServiceResponse>, Status> {
         let records = &request.get_ref().resource_logs[0].scope_logs[0].log_records;
-        self.asked.lock().push(records.iter().map(|record| text(&record.body)).collect());
-        self.next.lock().remove(0).map(Response::new)
+        self.requests.lock().push(records.iter().map(|record| text(&record.body)).collect());
+        self.responses.lock().remove(0).map(Response::new)
     }
 }
 
@@ -161,15 +161,15 @@ async fn a_batch_is_retried_until_it_is_accepted_or_rejected() {
     let partial_success =
         Some(ExportLogsPartialSuccess { rejected_log_records: 1, error_message: "too old".to_owned() });
     let (shutdown, asked) = (Shutdown::new(), Arc::default());
-    let answers = Answers {
-        next: Mutex::new(vec![
+    let answers = FakeCollector {
+        responses: Mutex::new(vec![
             Err(Status::unavailable("")),
             Err(Status::aborted("")),
             Ok(ExportLogsServiceResponse { partial_success }),
             Err(Status::invalid_argument("")),
             Ok(ExportLogsServiceResponse::default()),
         ]),
-        asked: Arc::clone(&asked),
+        requests: Arc::clone(&asked),
     };
     let listen = net::bind("127.0.0.1:0".parse().expect("the address is valid")).expect("a port is free");
     let url = format!("http://{}", listen.local_addr().expect("the listener has an address"))

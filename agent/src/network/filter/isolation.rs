@@ -13,7 +13,7 @@ use berth_proto::agent::v1::vpc_listener::Scope;
 
 use super::write_set;
 use crate::endpoint::ADDRESS as ENDPOINT;
-use crate::network::fleet::{End, Fleet, Group, Rule};
+use crate::network::fleet::{Fleet, Group, Remote, Rule};
 use crate::network::link::TaskLink;
 use crate::network::vpc::{Listener, Reserved, Subnet};
 
@@ -57,7 +57,8 @@ impl Isolation {
         for (link, interface) in tasks {
             let class = interface.map_or_else(Class::default, |interface| {
                 members.entry(&interface.subnet_id).or_default().insert(link.address);
-                let is_open = vpcs.subnets.get(&interface.subnet_id).is_some_and(|subnet| subnet.has_way_out);
+                let is_open =
+                    vpcs.subnets.get(&interface.subnet_id).is_some_and(|subnet| subnet.has_default_route);
                 Class { vpc_id: interface.vpc_id.clone(), is_closed: !is_open }
             });
             classes.entry(class).or_default().push(link.name.clone());
@@ -90,7 +91,9 @@ impl Isolation {
     pub(super) fn expand(&self, group: &Group, vpc_id: &str) -> Option<(usize, Group)> {
         let rules = |rules: &[Rule], is_ingress: bool| -> Vec<Rule> {
             let each = rules.iter().flat_map(|rule| {
-                self.ends(&rule.end, vpc_id, is_ingress).into_iter().map(|end| Rule { end, ..rule.clone() })
+                self.remotes(&rule.remote, vpc_id, is_ingress)
+                    .into_iter()
+                    .map(|remote| Rule { remote, ..rule.clone() })
             });
             each.collect()
         };
@@ -102,23 +105,26 @@ impl Isolation {
 
     /// Expands a rule's CIDR block to the tasks and load balancers in the subnets that the block contains. If the block
     /// lies within the VPC, the expanded rule matches only those tasks and load balancers.
-    fn ends(&self, end: &End, vpc_id: &str, is_ingress: bool) -> Vec<End> {
-        let block = match end {
-            End::Addresses(block) if block.prefix() > 0 => *block,
-            _ => return vec![end.clone()],
+    fn remotes(&self, remote: &Remote, vpc_id: &str, is_ingress: bool) -> Vec<Remote> {
+        let block = match remote {
+            Remote::Addresses(block) if block.prefix() > 0 => *block,
+            _ => return vec![remote.clone()],
         };
-        let held: Vec<_> = self.subnets_of(vpc_id).filter(|(_, subnet)| block.holds(subnet.cidr)).collect();
-        let mut ends: Vec<End> = held.iter().map(|(set, _)| End::Set(set.clone())).collect();
-        if vpc_id.is_empty() || !held.iter().any(|(_, subnet)| subnet.vpc_cidr.holds(block)) {
-            ends.push(end.clone());
+        let held: Vec<_> =
+            self.subnets_of(vpc_id).filter(|(_, subnet)| block.contains_block(subnet.cidr)).collect();
+        let mut ends: Vec<Remote> = held.iter().map(|(set, _)| Remote::Set(set.clone())).collect();
+        if vpc_id.is_empty() || !held.iter().any(|(_, subnet)| subnet.vpc_cidr.contains_block(block)) {
+            ends.push(remote.clone());
         }
         match held.iter().any(|(_, subnet)| subnet.has_balancer) {
-            true if is_ingress => ends.push(End::Set(HOSTS.to_owned())),
+            true if is_ingress => ends.push(Remote::Set(HOSTS.to_owned())),
             true => {
                 let own =
                     self.listeners.iter().filter(|it| it.vpc_id == vpc_id && it.scope == Scope::Unspecified);
                 let addresses: BTreeSet<Ipv4Addr> = own.filter_map(|listener| listener.address).collect();
-                ends.extend(addresses.into_iter().map(|address| End::Addresses(Block::around(address, 32))));
+                ends.extend(
+                    addresses.into_iter().map(|address| Remote::Addresses(Block::containing(address, 32))),
+                );
             }
             false => {}
         }
@@ -237,7 +243,7 @@ mod tests {
         let subnet = |vpc_id: &str, cidr: &str, has_balancer| {
             let (cidr, vpc_cidr) = (cidr.parse().unwrap(), "10.0.0.0/16".parse().unwrap());
             (
-                Subnet { vpc_id: vpc_id.to_owned(), cidr, vpc_cidr, has_way_out: true, has_balancer },
+                Subnet { vpc_id: vpc_id.to_owned(), cidr, vpc_cidr, has_default_route: true, has_balancer },
                 BTreeSet::new(),
             )
         };
@@ -259,10 +265,10 @@ mod tests {
             ("0.0.0.0/0", "0.0.0.0/0"),
         ];
         for (block, expected) in rows {
-            let ends = isolation().ends(&End::Addresses(block.parse().unwrap()), "a", true);
+            let ends = isolation().remotes(&Remote::Addresses(block.parse().unwrap()), "a", true);
             let shown = ends.into_iter().map(|end| match end {
-                End::Addresses(block) => block.to_string(),
-                End::Set(name) | End::Group(name) => name,
+                Remote::Addresses(block) => block.to_string(),
+                Remote::Set(name) | Remote::Group(name) => name,
             });
             assert_eq!(shown.collect::<Vec<_>>().join(" "), expected);
         }

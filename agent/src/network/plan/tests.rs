@@ -25,8 +25,8 @@ fn keyed(peer: Peer, key: u8) -> Peer {
     Peer { public_key: Some(PublicKey::new([key; 32])), ..peer }
 }
 
-fn wanted(tasks: Vec<TaskLink>, peers: Vec<Peer>) -> Wanted {
-    Wanted { tasks, block: Some(block("100.64.0.0/24")), peers: Some(peers), ..Wanted::default() }
+fn wanted(tasks: Vec<TaskLink>, peers: Vec<Peer>) -> Desired {
+    Desired { tasks, block: Some(block("100.64.0.0/24")), peers: Some(peers), ..Desired::default() }
 }
 
 /// Returns a host with the address 10.0.0.1 in 10.0.0.0/24, and without any of Berth's links or routes.
@@ -68,7 +68,7 @@ fn after(mut observed: Observed, steps: &[Step]) -> Observed {
                 assert!(observed.links.contains_key(TUNNEL), "they need their link");
                 observed.tunnels = Some(tunnels);
             }
-            Step::RaiseLink(name) => observed.links.get_mut(&name).expect("the link exists").is_up = true,
+            Step::SetLinkUp(name) => observed.links.get_mut(&name).expect("the link exists").is_up = true,
             Step::RemoveRoute(route) => assert!(observed.routes.remove(&route), "{route:?}"),
             Step::RemoveNeighbour(one) => assert!(observed.neighbours.remove(&one), "{one:?}"),
             Step::RemoveForwarding(one) => assert!(observed.forwarding.remove(&one), "{one:?}"),
@@ -84,17 +84,17 @@ fn after(mut observed: Observed, steps: &[Step]) -> Observed {
 }
 
 /// Simulates the plan, and asserts that planning again yields no steps.
-fn settle(wanted: &Wanted, observed: Observed) -> Observed {
-    let steps = plan(wanted, &observed);
+fn settle(desired: &Desired, observed: Observed) -> Observed {
+    let steps = plan(desired, &observed);
     let settled = after(observed, &steps);
-    assert_eq!(plan(wanted, &settled), [], "after {steps:?}");
+    assert_eq!(plan(desired, &settled), [], "after {steps:?}");
     settled
 }
 
 #[test]
 fn a_task_has_a_link_a_neighbour_and_a_route() {
     let steps = plan(&wanted(vec![task()], Vec::new()), &host());
-    let neighbour = Neighbour { link: TASK.to_owned(), address: task().address, hardware: task().hardware() };
+    let neighbour = Neighbour { link: TASK.to_owned(), address: task().address, mac: task().mac_address() };
     let route = Route { to: block("100.64.0.1/32"), via: None, link: TASK.to_owned() };
     assert_eq!(steps, [Step::AddTaskLink(task()), Step::PutNeighbour(neighbour), Step::PutRoute(route)]);
 }
@@ -161,9 +161,9 @@ fn unused_links_and_routes_are_removed() {
 fn routes_to_peers_stay_until_a_controller_sends_the_peers() {
     let peers = vec![peer("100.64.1.0/24", "10.0.0.2"), peer("100.64.2.0/24", "10.9.0.2")];
     let whole = settle(&wanted(vec![task()], peers), host());
-    let unknown = Wanted { tasks: vec![task()], ..Wanted::default() };
+    let unknown = Desired { tasks: vec![task()], ..Desired::default() };
     assert_eq!(plan(&unknown, &whole), []);
-    let bare = Wanted::default();
+    let bare = Desired::default();
     assert_eq!(plan(&bare, &whole), [Step::RemoveLink(TASK.to_owned())]);
 }
 
@@ -178,14 +178,14 @@ fn a_peer_that_moved_is_found_at_its_new_address() {
 #[test]
 fn overlay_only_uses_the_overlay_within_a_subnet_too() {
     let peers = vec![peer("100.64.1.0/24", "10.0.0.2")];
-    let wanted = Wanted { overlay_only: true, ..wanted(Vec::new(), peers) };
+    let wanted = Desired { overlay_only: true, ..wanted(Vec::new(), peers) };
     let settled = settle(&wanted, host());
     assert!(settled.routes.iter().all(|route| route.link == OVERLAY) && settled.routes.len() == 1);
 }
 
 /// Returns a desired state with encryption enabled and a WireGuard key for this host.
-fn encrypted(tasks: Vec<TaskLink>, peers: Vec<Peer>) -> Wanted {
-    Wanted { encrypted: true, public_key: Some(PublicKey::new([1; 32])), ..wanted(tasks, peers) }
+fn encrypted(tasks: Vec<TaskLink>, peers: Vec<Peer>) -> Desired {
+    Desired { encrypted: true, public_key: Some(PublicKey::new([1; 32])), ..wanted(tasks, peers) }
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn encrypted_peers_are_reached_through_tunnels_in_any_subnet() {
     assert!(settled.neighbours.is_empty(), "nobody has a hardware address there");
     let tunnels = settled.tunnels.expect("the tunnels are configured");
     let ends: Vec<_> = tunnels
-        .ends
+        .peers
         .iter()
         .map(|end| (end.host.to_string(), end.blocks.iter().map(Block::to_string).collect::<String>()))
         .collect();
@@ -212,7 +212,7 @@ fn encrypted_peers_are_reached_through_tunnels_in_any_subnet() {
 fn an_encrypted_peer_gets_no_route_unless_both_hosts_have_keys() {
     let unkeyed = peer("100.64.1.0/24", "10.0.0.2");
     assert_eq!(plan(&encrypted(Vec::new(), vec![unkeyed]), &host()), []);
-    let unable = Wanted { public_key: None, ..encrypted(Vec::new(), vec![keyed(unkeyed, 2)]) };
+    let unable = Desired { public_key: None, ..encrypted(Vec::new(), vec![keyed(unkeyed, 2)]) };
     assert_eq!(plan(&unable, &host()), []);
     let open = settle(&wanted(Vec::new(), vec![unkeyed]), host());
     assert!(settle(&unable, open).routes.is_empty(), "what led there in the clear is gone");
@@ -234,7 +234,7 @@ fn external_changes_to_tunnels_are_reverted() {
         &|it| it.tunnels = None,
         &|it| tunnels(it, |tunnels| tunnels.port = 51_820),
         &|it| tunnels(it, |tunnels| tunnels.own = PublicKey::new([9; 32])),
-        &|it| tunnels(it, |tunnels| tunnels.ends.clear()),
+        &|it| tunnels(it, |tunnels| tunnels.peers.clear()),
     ];
     for break_it in broken {
         let mut observed = whole.clone();
@@ -251,13 +251,13 @@ fn a_new_key_of_a_peer_replaces_its_old_key() {
     let before = settle(&encrypted(Vec::new(), vec![keyed(at, 2)]), host());
     let steps = plan(&encrypted(Vec::new(), vec![keyed(at, 3)]), &before);
     let [Step::SetTunnels(tunnels)] = steps.as_slice() else { panic!("{steps:?}") };
-    assert_eq!(tunnels.ends.iter().map(|end| end.public_key).collect::<Vec<_>>(), [PublicKey::new([3; 32])]);
+    assert_eq!(tunnels.peers.iter().map(|end| end.public_key).collect::<Vec<_>>(), [PublicKey::new([3; 32])]);
 }
 
 #[test]
 fn tunnels_are_removed_without_peers_but_stay_while_peers_are_unknown() {
     let whole = settle(&encrypted(vec![task()], vec![keyed(peer("100.64.1.0/24", "10.0.0.2"), 2)]), host());
-    let unknown = Wanted { tasks: vec![task()], ..Wanted::default() };
+    let unknown = Desired { tasks: vec![task()], ..Desired::default() };
     assert_eq!(plan(&unknown, &whole), []);
     let settled = settle(&encrypted(vec![task()], Vec::new()), whole);
     assert_eq!(settled.links.keys().collect::<Vec<_>>(), [TASK]);
@@ -276,12 +276,12 @@ fn a_subnet_address_is_routed_like_the_block_of_its_instance() {
             observed.routes.iter().filter(|route| route.to.prefix() == 32).map(|route| route.link.clone()),
         )
     };
-    let open = settle(&Wanted { routed: routed.clone(), ..wanted(Vec::new(), peers.clone()) }, host());
+    let open = settle(&Desired { routed: routed.clone(), ..wanted(Vec::new(), peers.clone()) }, host());
     assert_eq!(links(&open), ["eth0", OVERLAY]);
-    let tunnelled = settle(&Wanted { routed, ..encrypted(Vec::new(), peers.clone()) }, open.clone());
+    let tunnelled = settle(&Desired { routed, ..encrypted(Vec::new(), peers.clone()) }, open.clone());
     assert_eq!(links(&tunnelled), [TUNNEL; 2]);
     assert!(
-        tunnelled.tunnels.expect("the tunnels are configured").ends.iter().all(|end| end.blocks.len() == 2)
+        tunnelled.tunnels.expect("the tunnels are configured").peers.iter().all(|end| end.blocks.len() == 2)
     );
     assert!(links(&settle(&wanted(Vec::new(), peers), open)).is_empty());
 }

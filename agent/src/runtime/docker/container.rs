@@ -1,4 +1,4 @@
-//! Converts a [`Launch`] into the body of Docker's request to create a container.
+//! Converts a [`ContainerSpec`] into the body of Docker's request to create a container.
 
 use std::collections::HashMap;
 
@@ -9,10 +9,10 @@ use bollard::models::{
     Mount as BindMount, MountType, ResourcesUlimits,
 };
 
+use super::health_check;
 use super::network;
-use super::probe;
-use super::ranges::Published;
-use crate::runtime::{Launch, label};
+use super::port_ranges::PublishedRange;
+use crate::runtime::{ContainerSpec, label};
 use crate::sandbox;
 
 const BYTES_PER_MIB: i64 = 1 << 20;
@@ -23,9 +23,13 @@ const CPU_UNITS_PER_CORE: i64 = 1_024;
 
 /// Builds the request that creates the container, with the port ranges in `published`. The disk limit is included only
 /// if `limits_disk` is true.
-pub(super) fn body(launch: &Launch, published: &[Published], limits_disk: bool) -> ContainerCreateBody {
-    let container = &launch.definition;
-    let sandbox = launch.sandbox.as_ref().map(|of| format!("{}={of}", sandbox::VARIABLE));
+pub(super) fn body(
+    container_spec: &ContainerSpec,
+    published: &[PublishedRange],
+    limits_disk: bool,
+) -> ContainerCreateBody {
+    let container = &container_spec.definition;
+    let sandbox = container_spec.sandbox.as_ref().map(|of| format!("{}={of}", sandbox::VARIABLE));
     ContainerCreateBody {
         image: container.image.clone(),
         hostname: container.hostname.clone(),
@@ -34,49 +38,49 @@ pub(super) fn body(launch: &Launch, published: &[Published], limits_disk: bool) 
         cmd: non_empty(&container.command),
         entrypoint: non_empty(&container.entry_point),
         working_dir: container.working_directory.clone(),
-        labels: Some(labels(launch, published)),
+        labels: Some(labels(container_spec, published)),
         healthcheck: Some(health_check(container.health_check.as_ref())),
-        stop_timeout: i64::try_from(launch.stop_timeout.as_secs()).ok(),
+        stop_timeout: i64::try_from(container_spec.stop_timeout.as_secs()).ok(),
         tty: container.pseudo_terminal,
         open_stdin: container.interactive,
         network_disabled: container.disable_networking,
-        exposed_ports: Some(network::exposed_ports(launch, published)),
+        exposed_ports: Some(network::exposed_ports(container_spec, published)),
         host_config: Some(HostConfig {
-            storage_opt: launch.disk_limit_mib.filter(|_| limits_disk).map(storage),
-            ..host_config(launch, published)
+            storage_opt: container_spec.disk_limit_mib.filter(|_| limits_disk).map(storage),
+            ..host_config(container_spec, published)
         }),
         ..Default::default()
     }
 }
 
-fn labels(launch: &Launch, published: &[Published]) -> HashMap<String, String> {
+fn labels(container_spec: &ContainerSpec, published: &[PublishedRange]) -> HashMap<String, String> {
     let ranges =
-        (!published.is_empty()).then(|| (label::PORT_RANGES.to_owned(), Published::to_label(published)));
-    launch.labels.clone().into_iter().chain(ranges).collect()
+        (!published.is_empty()).then(|| (label::PORT_RANGES.to_owned(), PublishedRange::to_label(published)));
+    container_spec.labels.clone().into_iter().chain(ranges).collect()
 }
 
-fn host_config(launch: &Launch, published: &[Published]) -> HostConfig {
-    let container = &launch.definition;
+fn host_config(container_spec: &ContainerSpec, published: &[PublishedRange]) -> HostConfig {
+    let container = &container_spec.definition;
     let linux = container.linux_parameters.clone().unwrap_or_default();
     let capabilities = linux.capabilities.clone().unwrap_or_default();
     HostConfig {
-        runtime: launch.sandbox.is_some().then(|| sandbox::RUNTIME.to_owned()),
-        cgroup_parent: launch.limited_by.clone(),
-        cpu_shares: Some(launch.cpu_shares),
-        cpu_period: launch.cpu_limit_units.map(|_| CPU_PERIOD_US),
-        cpu_quota: launch.cpu_limit_units.map(cpu_quota),
-        memory: launch.memory_limit_mib.map(|mib| i64::from(mib) * BYTES_PER_MIB),
+        runtime: container_spec.sandbox.is_some().then(|| sandbox::RUNTIME.to_owned()),
+        cgroup_parent: container_spec.limited_by.clone(),
+        cpu_shares: Some(container_spec.cpu_shares),
+        cpu_period: container_spec.cpu_limit_units.map(|_| CPU_PERIOD_US),
+        cpu_quota: container_spec.cpu_limit_units.map(cpu_quota),
+        memory: container_spec.memory_limit_mib.map(|mib| i64::from(mib) * BYTES_PER_MIB),
         memory_reservation: container.memory_reservation.map(|mib| i64::from(mib) * BYTES_PER_MIB),
-        memory_swap: memory_swap(launch, &linux),
+        memory_swap: memory_swap(container_spec, &linux),
         memory_swappiness: linux.max_swap.and(linux.swappiness).map(i64::from),
-        network_mode: Some(network::mode(launch)),
-        port_bindings: Some(network::port_bindings(launch, published)),
-        links: non_empty(&launch.links),
-        pid_mode: pid_mode(launch),
-        ipc_mode: ipc_mode(launch),
-        binds: Some(launch.mounts.iter().map(bind).collect()),
-        mounts: Some(launch.files.iter().map(file).collect()),
-        volumes_from: non_empty(&launch.volumes_from),
+        network_mode: Some(network::mode(container_spec)),
+        port_bindings: Some(network::port_bindings(container_spec, published)),
+        links: non_empty(&container_spec.links),
+        pid_mode: pid_mode(container_spec),
+        ipc_mode: ipc_mode(container_spec),
+        binds: Some(container_spec.mounts.iter().map(bind).collect()),
+        mounts: Some(container_spec.files.iter().map(file).collect()),
+        volumes_from: non_empty(&container_spec.volumes_from),
         log_config: container.log_configuration.as_ref().map(log_config),
         privileged: container.privileged,
         readonly_rootfs: container.readonly_root_filesystem,
@@ -89,7 +93,7 @@ fn host_config(launch: &Launch, published: &[Published]) -> HostConfig {
         cap_add: non_empty(&capabilities.add),
         cap_drop: non_empty(&capabilities.drop),
         devices: Some(linux.devices.iter().map(device).collect()),
-        device_requests: gpus(&launch.gpu_ids),
+        device_requests: gpus(&container_spec.gpu_ids),
         init: linux.init_process_enabled,
         shm_size: linux.shared_memory_size.map(|mib| i64::from(mib) * BYTES_PER_MIB),
         tmpfs: Some(linux.tmpfs.iter().map(tmpfs).collect()),
@@ -117,24 +121,26 @@ pub(super) fn cpu_quota(units: u32) -> i64 {
 
 /// Returns the limit on memory plus swap, in bytes. As in ECS, a `maxSwap` of 0 disables swap, and the host's default
 /// applies without `maxSwap`.
-fn memory_swap(launch: &Launch, linux: &ecs::LinuxParameters) -> Option<i64> {
-    let memory = i64::from(launch.memory_limit_mib?);
+fn memory_swap(container_spec: &ContainerSpec, linux: &ecs::LinuxParameters) -> Option<i64> {
+    let memory = i64::from(container_spec.memory_limit_mib?);
     linux.max_swap.map(|swap| (memory + i64::from(swap)) * BYTES_PER_MIB)
 }
 
 /// Returns Docker's PID mode. In `task` mode, containers join the PID namespace of the task's pause container.
-fn pid_mode(launch: &Launch) -> Option<String> {
-    match launch.pid_mode {
+fn pid_mode(container_spec: &ContainerSpec) -> Option<String> {
+    match container_spec.pid_mode {
         ecs::PidMode::Host => Some("host".to_owned()),
-        ecs::PidMode::Task => launch.namespaces_of.as_ref().map(|holder| format!("container:{holder}")),
+        ecs::PidMode::Task => {
+            container_spec.namespaces_of.as_ref().map(|holder| format!("container:{holder}"))
+        }
         ecs::PidMode::Unspecified => None,
     }
 }
 
 /// Returns Docker's IPC mode. In `task` mode, the pause container makes its IPC namespace shareable and the other
 /// containers join it.
-fn ipc_mode(launch: &Launch) -> Option<String> {
-    match (launch.ipc_mode, &launch.namespaces_of) {
+fn ipc_mode(container_spec: &ContainerSpec) -> Option<String> {
+    match (container_spec.ipc_mode, &container_spec.namespaces_of) {
         (ecs::IpcMode::Host, _) => Some("host".to_owned()),
         (ecs::IpcMode::None, _) => Some("none".to_owned()),
         (ecs::IpcMode::Task, Some(holder)) => Some(format!("container:{holder}")),
@@ -151,7 +157,7 @@ fn health_check(check: Option<&ecs::HealthCheck>) -> HealthConfig {
     let nanos =
         |seconds: Option<i32>, default: i32| Some(i64::from(seconds.unwrap_or(default)) * NANOS_PER_SECOND);
     HealthConfig {
-        test: Some(probe::test(&check.command)),
+        test: Some(health_check::test(&check.command)),
         interval: nanos(check.interval, 30),
         timeout: nanos(check.timeout, 5),
         retries: Some(i64::from(check.retries.unwrap_or(3))),
@@ -266,8 +272,8 @@ mod tests {
 
     #[test]
     fn task_pid_and_ipc_modes_use_the_pause_container() {
-        let holder = Launch { ipc_mode: ecs::IpcMode::Task, ..Default::default() };
-        let member = Launch {
+        let holder = ContainerSpec { ipc_mode: ecs::IpcMode::Task, ..Default::default() };
+        let member = ContainerSpec {
             pid_mode: ecs::PidMode::Task,
             namespaces_of: Some("pause".to_owned()),
             ..holder.clone()
@@ -275,7 +281,7 @@ mod tests {
         assert_eq!((pid_mode(&holder), ipc_mode(&holder).as_deref()), (None, Some("shareable")));
         assert_eq!(pid_mode(&member).as_deref(), Some("container:pause"));
         assert_eq!(ipc_mode(&member).as_deref(), Some("container:pause"));
-        assert_eq!((pid_mode(&Launch::default()), ipc_mode(&Launch::default())), (None, None));
+        assert_eq!((pid_mode(&ContainerSpec::default()), ipc_mode(&ContainerSpec::default())), (None, None));
     }
 
     #[test]
@@ -297,7 +303,7 @@ mod tests {
     #[test]
     fn memory_and_cpu_are_converted_to_docker_units() {
         let definition = ecs::ContainerDefinition { memory_reservation: Some(64), ..Default::default() };
-        let launch = Launch {
+        let launch = ContainerSpec {
             definition,
             cpu_shares: 256,
             cpu_limit_units: Some(512),
@@ -312,6 +318,6 @@ mod tests {
         assert_eq!(host.memory_reservation, Some(64 << 20));
         let requests = host.device_requests.expect("the launch has a GPU");
         assert_eq!(requests[0].device_ids.as_deref(), Some(["GPU-1".to_owned()].as_slice()));
-        assert_eq!(host_config(&Launch::default(), &[]).device_requests, None);
+        assert_eq!(host_config(&ContainerSpec::default(), &[]).device_requests, None);
     }
 }

@@ -8,7 +8,7 @@ use bollard::query_parameters::{InspectContainerOptions, StatsOptions};
 use futures::StreamExt as _;
 use serde_json::Value;
 
-use super::error::{explain, is_status};
+use super::error::{is_status, to_runtime_error};
 use crate::runtime::{Details, Error, HealthDetails, Network};
 
 /// Converts Docker's inspect response into [`Details`].
@@ -37,18 +37,18 @@ pub(super) async fn stats(client: &Client, runtime_id: &str) -> Result<Option<Va
             Ok(stats.ok().filter(is_real))
         }
         Some(Err(error)) if is_status(&error, 404) => Ok(None),
-        Some(Err(error)) => Err(explain(error)),
+        Some(Err(error)) => Err(to_runtime_error(error)),
         None => Ok(None),
     }
 }
 
 /// Returns the size of a container's writable layer, in bytes.
-pub(super) async fn written(client: &Client, runtime_id: &str) -> Result<Option<u64>, Error> {
+pub(super) async fn writable_layer_bytes(client: &Client, runtime_id: &str) -> Result<Option<u64>, Error> {
     let options = InspectContainerOptions { size: true };
     match client.inspect_container(runtime_id, Some(options)).await {
         Ok(found) => Ok(found.size_rw.and_then(|bytes| u64::try_from(bytes).ok())),
         Err(error) if is_status(&error, 404) => Ok(None),
-        Err(error) => Err(explain(error)),
+        Err(error) => Err(to_runtime_error(error)),
     }
 }
 

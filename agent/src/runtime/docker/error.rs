@@ -5,7 +5,7 @@ use bollard::errors::Error as Docker;
 use crate::runtime::Error;
 
 /// Converts a Docker client error into the agent's runtime error.
-pub(super) fn explain(error: Docker) -> Error {
+pub(super) fn to_runtime_error(error: Docker) -> Error {
     match error {
         Docker::DockerResponseServerError { status_code: 404, message } => {
             Error::NotFound(from_daemon(&message))
@@ -13,14 +13,14 @@ pub(super) fn explain(error: Docker) -> Error {
         Docker::DockerResponseServerError { message, .. } if is_port_taken(&message) => {
             Error::PortTaken(from_daemon(&message))
         }
-        Docker::DockerResponseServerError { message, .. } => Error::Refused(from_daemon(&message)),
-        Docker::DockerStreamError { error } => Error::Refused(from_daemon(&error)),
+        Docker::DockerResponseServerError { message, .. } => Error::Rejected(from_daemon(&message)),
+        Docker::DockerStreamError { error } => Error::Rejected(from_daemon(&error)),
         Docker::RequestTimeoutError => Error::Unavailable("the request timed out".to_owned()),
         Docker::SocketNotFoundError(path) => Error::Unavailable(format!("the socket {path} does not exist")),
         Docker::IOError { err } => Error::Unavailable(err.to_string()),
         Docker::HyperResponseError { err } => Error::Unavailable(err.to_string()),
         Docker::HyperLegacyError { err } => Error::Unavailable(err.to_string()),
-        other => Error::Refused(other.to_string()),
+        other => Error::Rejected(other.to_string()),
     }
 }
 
@@ -30,12 +30,12 @@ pub(super) fn is_status(error: &Docker, status: u16) -> bool {
 }
 
 /// Returns whether Docker rejected a container's disk limit, which only some storage drivers support.
-pub(super) fn is_about_storage(error: &Docker) -> bool {
+pub(super) fn is_disk_limit_error(error: &Docker) -> bool {
     matches!(error, Docker::DockerResponseServerError { message, .. } if message.contains("storage-opt"))
 }
 
 /// Returns whether Docker rejected an unbuffered log because its own configuration sets `max-buffer-size`.
-pub(super) fn is_about_log_buffer(error: &Docker) -> bool {
+pub(super) fn is_log_buffer_error(error: &Docker) -> bool {
     matches!(error, Docker::DockerResponseServerError { message, .. } if message.contains("max-buffer-size"))
 }
 

@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 
 use super::Docker;
-use super::error::explain;
+use super::error::to_runtime_error;
 use crate::runtime::{Error, Event};
 
 /// The delay before reconnecting to Docker. It is short because retries on the same host are cheap, and container exits
@@ -61,7 +61,7 @@ impl Reader {
                 match self.connect().await {
                     Ok(()) => return Event::Resync,
                     Err(error) => {
-                        self.say(&error);
+                        self.mark_disconnected(&error);
                         tokio::time::sleep(RECONNECT_DELAY).await;
                         continue;
                     }
@@ -74,11 +74,11 @@ impl Reader {
                     }
                 }
                 Some(Err(error)) => {
-                    self.say(&explain(error));
+                    self.mark_disconnected(&to_runtime_error(error));
                     self.stream = None;
                 }
                 None => {
-                    self.say(&Error::Unavailable("its event stream ended".to_owned()));
+                    self.mark_disconnected(&Error::Unavailable("its event stream ended".to_owned()));
                     self.stream = None;
                 }
             }
@@ -87,8 +87,8 @@ impl Reader {
 
     async fn connect(&mut self) -> Result<(), Error> {
         let client = self.docker.client().await?;
-        client.ping().await.map_err(explain)?;
-        let mut filters: HashMap<_, _> = self.docker.own();
+        client.ping().await.map_err(to_runtime_error)?;
+        let mut filters: HashMap<_, _> = self.docker.instance_filter();
         filters.insert("type".to_owned(), vec!["container".to_owned()]);
         filters.insert("event".to_owned(), vec!["die".to_owned(), "health_status".to_owned()]);
         // Start one second earlier, because event times are truncated to whole seconds.
@@ -102,7 +102,7 @@ impl Reader {
         Ok(())
     }
 
-    fn say(&mut self, error: &Error) {
+    fn mark_disconnected(&mut self, error: &Error) {
         if self.is_connected {
             tracing::warn!(
                 error = %error,

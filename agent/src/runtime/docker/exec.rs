@@ -6,10 +6,10 @@ use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, Star
 use futures::StreamExt as _;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use super::error::{explain, is_status};
+use super::error::{is_status, to_runtime_error};
 use crate::limits;
 use crate::runtime::Error;
-use crate::runtime::reach::{ExecOptions, ExecStreams, TerminalSize};
+use crate::runtime::access::{AttachedExec, ExecOptions, TerminalSize};
 
 /// The exit code of a finished command for which Docker reports none.
 const UNKNOWN_EXIT: i32 = 255;
@@ -19,7 +19,7 @@ pub(super) async fn start(
     client: &Client,
     runtime_id: &str,
     options: &ExecOptions,
-) -> Result<ExecStreams, Error> {
+) -> Result<AttachedExec, Error> {
     let create = CreateExecOptions {
         attach_stdin: Some(true),
         attach_stdout: Some(true),
@@ -28,21 +28,21 @@ pub(super) async fn start(
         cmd: Some(options.command.clone()),
         ..Default::default()
     };
-    let id = client.create_exec(runtime_id, create).await.map_err(explain)?.id;
+    let id = client.create_exec(runtime_id, create).await.map_err(to_runtime_error)?.id;
     let attach = StartExecOptions { detach: false, tty: options.tty, output_capacity: None };
-    match client.start_exec(&id, Some(attach)).await.map_err(explain)? {
+    match client.start_exec(&id, Some(attach)).await.map_err(to_runtime_error)? {
         StartExecResults::Attached { output, input } => {
             if let Some(wanted) = options.size {
                 resize(client, &id, wanted).await?;
             }
             let output = output.map(|record| {
-                let record = record.map_err(explain)?;
+                let record = record.map_err(to_runtime_error)?;
                 Ok((matches!(record, LogOutput::StdErr { .. }), record.into_bytes()))
             });
-            Ok(ExecStreams { id, output: output.boxed(), input })
+            Ok(AttachedExec { id, output: output.boxed(), input })
         }
         StartExecResults::Detached => {
-            Err(Error::Refused("cannot attach to the command's streams".to_owned()))
+            Err(Error::Rejected("cannot attach to the command's streams".to_owned()))
         }
     }
 }
@@ -52,22 +52,22 @@ pub(super) async fn resize(client: &Client, id: &str, size: TerminalSize) -> Res
     let options = ResizeExecOptions { height: size.rows, width: size.columns };
     match client.resize_exec(id, options).await {
         Err(error) if is_status(&error, 404) || is_status(&error, 409) || is_status(&error, 500) => Ok(()),
-        result => result.map_err(explain),
+        result => result.map_err(to_runtime_error),
     }
 }
 
 /// Returns a command's exit code, or `None` while it is running.
 pub(super) async fn exit_code(client: &Client, id: &str) -> Result<Option<i32>, Error> {
-    let found = client.inspect_exec(id).await.map_err(explain)?;
+    let found = client.inspect_exec(id).await.map_err(to_runtime_error)?;
     let code = found.exit_code.and_then(|code| i32::try_from(code).ok());
     Ok(if found.running == Some(true) { None } else { Some(code.unwrap_or(UNKNOWN_EXIT)) })
 }
 
 /// Sends SIGHUP to a command, as closing a terminal does, and SIGKILL if it keeps running. Docker itself leaves the
 /// command running after its client disconnects.
-pub(super) async fn end(client: &Client, runtime_id: &str, id: &str) -> Result<(), Error> {
+pub(super) async fn terminate(client: &Client, runtime_id: &str, id: &str) -> Result<(), Error> {
     for signal in [Signal::HUP, Signal::KILL] {
-        let Some(command) = process(client, runtime_id, id).await? else { return Ok(()) };
+        let Some(command) = exec_pid(client, runtime_id, id).await? else { return Ok(()) };
         // The process may have just exited.
         let _ = kill_process_group(command, signal);
         tokio::time::sleep(limits::HANG_UP_GRACE).await;
@@ -77,8 +77,8 @@ pub(super) async fn end(client: &Client, runtime_id: &str, id: &str) -> Result<(
 
 /// Returns the host PID of a container's main process. Checks the process's cgroup, because if Docker runs on another
 /// machine, the same PID belongs to an unrelated process here.
-pub(super) async fn first_process(client: &Client, runtime_id: &str) -> Result<Option<u32>, Error> {
-    let container = client.inspect_container(runtime_id, None).await.map_err(explain)?;
+pub(super) async fn main_pid(client: &Client, runtime_id: &str) -> Result<Option<u32>, Error> {
+    let container = client.inspect_container(runtime_id, None).await.map_err(to_runtime_error)?;
     let pid = container.state.and_then(|state| state.pid).and_then(|pid| u32::try_from(pid).ok());
     let is_of_it = |pid: &u32| {
         let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
@@ -88,15 +88,15 @@ pub(super) async fn first_process(client: &Client, runtime_id: &str) -> Result<O
 }
 
 /// Returns the PID of a running command, if that local process is in the container's PID namespace.
-async fn process(client: &Client, runtime_id: &str, id: &str) -> Result<Option<Pid>, Error> {
+async fn exec_pid(client: &Client, runtime_id: &str, id: &str) -> Result<Option<Pid>, Error> {
     let found = match client.inspect_exec(id).await {
         Err(error) if is_status(&error, 404) => return Ok(None),
-        found => found.map_err(explain)?,
+        found => found.map_err(to_runtime_error)?,
     };
     if found.running != Some(true) {
         return Ok(None);
     }
-    let first = first_process(client, runtime_id).await?;
+    let first = main_pid(client, runtime_id).await?;
     let namespace = |pid: u32| std::fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
     let is_inside = |pid: &u32| namespace(*pid).is_some_and(|one| first.and_then(namespace) == Some(one));
     let pid = found.pid.and_then(|pid| u32::try_from(pid).ok()).filter(is_inside);

@@ -6,9 +6,9 @@ use bollard::query_parameters::{
 };
 use futures::StreamExt as _;
 
-use super::error::{explain, is_status};
+use super::error::{is_status, to_runtime_error};
 use crate::runtime::Error;
-use crate::runtime::reach::{Archive, FileKind};
+use crate::runtime::access::{Archive, FileKind};
 
 /// The file type bits in Docker's file modes.
 const DIRECTORY: u32 = 1 << 31;
@@ -22,7 +22,7 @@ pub(super) async fn stat(client: &Client, runtime_id: &str, path: &str) -> Resul
         let options = ContainerArchiveInfoOptionsBuilder::default().path(&path).build();
         let found = match client.get_container_archive_info(runtime_id, Some(options)).await {
             Err(error) if is_status(&error, 404) => return Ok(FileKind::Missing),
-            found => found.map_err(explain)?,
+            found => found.map_err(to_runtime_error)?,
         };
         if found.file_mode & DIRECTORY != 0 {
             return Ok(FileKind::Directory);
@@ -41,7 +41,7 @@ pub(super) async fn read(client: &Client, runtime_id: &str, path: &str) -> Resul
     let options = DownloadFromContainerOptionsBuilder::default().path(path).build();
     let mut archive = client.download_from_container(runtime_id, Some(options)).boxed();
     let first = match archive.next().await {
-        Some(first) => first.map_err(explain)?,
+        Some(first) => first.map_err(to_runtime_error)?,
         None => return Err(Error::NotFound(format!("{path} has no archive"))),
     };
     let rest = archive.map(|bytes| bytes.map_err(std::io::Error::other));
@@ -57,5 +57,5 @@ pub(super) async fn write(
 ) -> Result<(), Error> {
     let options = UploadToContainerOptionsBuilder::default().path(path).no_overwrite_dir_non_dir("1").build();
     let body = bollard::body_try_stream(archive);
-    client.upload_to_container(runtime_id, Some(options), body).await.map_err(explain)
+    client.upload_to_container(runtime_id, Some(options), body).await.map_err(to_runtime_error)
 }

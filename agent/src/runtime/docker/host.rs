@@ -6,8 +6,8 @@ use berth_model::ecs::isolation::SANDBOX;
 use bollard::Docker as Client;
 use bollard::models::SystemInfo;
 
-use super::error::explain;
-use crate::disk::{DiskUse, of_path};
+use super::error::to_runtime_error;
+use crate::disk::{DiskUsage, of_path};
 use crate::runtime::{Error, Host};
 use crate::sandbox;
 
@@ -18,7 +18,7 @@ const LOG_DRIVERS: [&str; 7] = ["json-file", "local", "syslog", "journald", "gel
 
 /// Describes the host and its Docker daemon. The disk size is known only if Docker runs on this host.
 pub(super) async fn describe(client: &Client, is_local: bool) -> Result<Host, Error> {
-    let about = client.info().await.map_err(explain)?;
+    let about = client.info().await.map_err(to_runtime_error)?;
     let components = client.version().await.ok().and_then(|version| version.components).unwrap_or_default();
     if components.iter().any(|component| component.name.starts_with("Podman")) {
         tracing::warn!(
@@ -26,7 +26,7 @@ pub(super) async fn describe(client: &Client, is_local: bool) -> Result<Host, Er
         );
     }
     let minor = client.client_version().minor_version;
-    let disk = if is_local { disk_use(client).await } else { None };
+    let disk = if is_local { disk_usage(client).await } else { None };
     Ok(Host {
         cpus: about.ncpu.and_then(|cpus| u32::try_from(cpus).ok()).unwrap_or(0),
         memory_mib: about.mem_total.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0) >> 20,
@@ -41,10 +41,10 @@ pub(super) async fn describe(client: &Client, is_local: bool) -> Result<Host, Er
 }
 
 /// Returns the usage of the file system that stores images. Works only if Docker runs on this host.
-pub(super) async fn disk_use(client: &Client) -> Option<DiskUse> {
+pub(super) async fn disk_usage(client: &Client) -> Option<DiskUsage> {
     let about = client.info().await.ok()?;
-    let places = image_places(&about);
-    let look = move || places.iter().filter_map(|place| of_path(place)).max_by_key(DiskUse::percent);
+    let places = image_directories(&about);
+    let look = move || places.iter().filter_map(|place| of_path(place)).max_by_key(DiskUsage::percent);
     tokio::task::spawn_blocking(look).await.ok()?
 }
 
@@ -57,7 +57,7 @@ pub(super) fn has_containerd_images(about: &SystemInfo) -> bool {
 
 /// Returns the directories that may store images: Docker's root directory, and containerd's if Docker uses the
 /// containerd image store.
-fn image_places(about: &SystemInfo) -> Vec<PathBuf> {
+fn image_directories(about: &SystemInfo) -> Vec<PathBuf> {
     let mut places: Vec<PathBuf> = about.docker_root_dir.iter().map(PathBuf::from).collect();
     if has_containerd_images(about) {
         places.push(PathBuf::from("/var/lib/containerd"));
@@ -124,9 +124,9 @@ mod tests {
             ..SystemInfo::default()
         };
         let own = about("overlay2");
-        assert_eq!((has_containerd_images(&own), image_places(&own).len()), (false, 1));
+        assert_eq!((has_containerd_images(&own), image_directories(&own).len()), (false, 1));
         let shared = about("io.containerd.snapshotter.v1");
         assert!(has_containerd_images(&shared));
-        assert_eq!(image_places(&shared)[1], PathBuf::from("/var/lib/containerd"));
+        assert_eq!(image_directories(&shared)[1], PathBuf::from("/var/lib/containerd"));
     }
 }

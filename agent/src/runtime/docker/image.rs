@@ -9,7 +9,7 @@ use bollard::models::CreateImageInfo;
 use bollard::query_parameters::{CreateImageOptions, RemoveImageOptions, TagImageOptions};
 use futures::{Stream, TryStreamExt as _};
 
-use super::error::{explain, is_status};
+use super::error::{is_status, to_runtime_error};
 use crate::limits;
 use crate::runtime::image_name::{self, repository};
 use crate::runtime::progress::PullProgress;
@@ -23,7 +23,7 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
     let found = match client.inspect_image(reference).await {
         Ok(found) => found,
         Err(error) if is_status(&error, 404) => return Ok(None),
-        Err(error) => return Err(explain(error)),
+        Err(error) => return Err(to_runtime_error(error)),
     };
     let digests = found.repo_digests.unwrap_or_default();
     let repository = repository(reference);
@@ -62,11 +62,11 @@ pub(super) async fn pull(
     let image =
         if has_tag_or_digest(reference) { reference.to_owned() } else { format!("{reference}:latest") };
     let options = CreateImageOptions { from_image: Some(image), ..Default::default() };
-    let mut told = client.create_image(Some(options), None, credentials);
-    let mut patience = limits::PULL_BEGIN_TIMEOUT;
-    while let Some(told) = next_word(&mut told, patience).await? {
-        note(&told, progress);
-        patience = patience_after(told.status.as_deref().unwrap_or_default());
+    let mut reported = client.create_image(Some(options), None, credentials);
+    let mut timeout = limits::PULL_BEGIN_TIMEOUT;
+    while let Some(reported) = next_event(&mut reported, timeout).await? {
+        record_progress(&reported, progress);
+        timeout = timeout_after(reported.status.as_deref().unwrap_or_default());
     }
     Ok(())
 }
@@ -82,8 +82,8 @@ pub(super) async fn pull_as(
 ) -> Result<(), Error> {
     let options = CreateImageOptions { from_image: Some(from.to_owned()), ..Default::default() };
     let mut events = client.create_image(Some(options), None, Some(credentials(from, login)));
-    while let Some(event) = next_word(&mut events, limits::PULL_UNPACK_TIMEOUT).await? {
-        note(&event, progress);
+    while let Some(event) = next_event(&mut events, limits::PULL_UNPACK_TIMEOUT).await? {
+        record_progress(&event, progress);
     }
     let tagged = tag(client, from, name).await;
     remove(client, from).await?;
@@ -95,12 +95,12 @@ pub(super) async fn tag(client: &Client, image: &str, name: &str) -> Result<(), 
     let repo = repository(name);
     let tag = name[repo.len()..].strip_prefix(':').unwrap_or("latest");
     let options = TagImageOptions { repo: Some(repo.to_owned()), tag: Some(tag.to_owned()) };
-    client.tag_image(image, Some(options)).await.map_err(explain)
+    client.tag_image(image, Some(options)).await.map_err(to_runtime_error)
 }
 
 /// Returns how long to wait for the next pull event after this status. With the containerd image store, Docker sends no
 /// events while it unpacks layers.
-fn patience_after(status: &str) -> Duration {
+fn timeout_after(status: &str) -> Duration {
     match status {
         "Download complete" | "Verifying Checksum" | "Extracting" | "Pull complete" | "Already exists" => {
             limits::PULL_UNPACK_TIMEOUT
@@ -111,28 +111,28 @@ fn patience_after(status: &str) -> Duration {
 
 /// Returns Docker's next pull event, or an error on timeout. Docker sends events continuously during a download, unless
 /// the registry has stalled.
-async fn next_word<T>(
-    told: &mut (impl Stream<Item = Result<T, bollard::errors::Error>> + Unpin),
-    patience: Duration,
+async fn next_event<T>(
+    reported: &mut (impl Stream<Item = Result<T, bollard::errors::Error>> + Unpin),
+    timeout: Duration,
 ) -> Result<Option<T>, Error> {
-    match tokio::time::timeout(patience, told.try_next()).await {
-        Ok(word) => word.map_err(explain),
+    match tokio::time::timeout(timeout, reported.try_next()).await {
+        Ok(word) => word.map_err(to_runtime_error),
         Err(_) => {
-            Err(Error::Refused(format!("the pull made no progress for {} seconds", patience.as_secs())))
+            Err(Error::Rejected(format!("the pull made no progress for {} seconds", timeout.as_secs())))
         }
     }
 }
 
 /// Updates `progress` from one of Docker's pull events.
-fn note(told: &CreateImageInfo, progress: &PullProgress) {
-    let (Some(layer), Some(status)) = (&told.id, &told.status) else { return };
-    let detail = told.progress_detail.as_ref();
+fn record_progress(reported: &CreateImageInfo, progress: &PullProgress) {
+    let (Some(layer), Some(status)) = (&reported.id, &reported.status) else { return };
+    let detail = reported.progress_detail.as_ref();
     let amount = |amount: Option<i64>| amount.and_then(|amount| u64::try_from(amount).ok()).unwrap_or(0);
     match status.as_str() {
-        "Pulling fs layer" | "Waiting" => progress.found(layer),
+        "Pulling fs layer" | "Waiting" => progress.add_layer(layer),
         "Downloading" => {
             let (current, total) = detail.map_or((None, None), |detail| (detail.current, detail.total));
-            progress.came(layer, amount(current), amount(total));
+            progress.record_bytes(layer, amount(current), amount(total));
         }
         "Download complete" | "Verifying Checksum" => progress.downloaded(layer),
         "Pull complete" | "Already exists" => progress.done(layer),
@@ -157,7 +157,7 @@ pub(super) async fn import(
         ..Default::default()
     };
     let progress = client.create_image(Some(options), Some(bollard::body_full(archive.into())), None);
-    progress.try_for_each(|_| async { Ok(()) }).await.map_err(explain)
+    progress.try_for_each(|_| async { Ok(()) }).await.map_err(to_runtime_error)
 }
 
 /// Removes an image, or returns false if a container uses it. An image given by id is left in place if it still has
@@ -166,7 +166,7 @@ pub(super) async fn remove(client: &Client, reference: &str) -> Result<bool, Err
     if reference.starts_with(ID_PREFIX) {
         match client.inspect_image(reference).await {
             Ok(found) if found.repo_tags.as_ref().is_some_and(|tags| !tags.is_empty()) => return Ok(true),
-            Err(error) if !is_status(&error, 404) => return Err(explain(error)),
+            Err(error) if !is_status(&error, 404) => return Err(to_runtime_error(error)),
             _ => {}
         }
     }
@@ -174,7 +174,7 @@ pub(super) async fn remove(client: &Client, reference: &str) -> Result<bool, Err
         Ok(_) => Ok(true),
         Err(error) if is_status(&error, 404) => Ok(true),
         Err(error) if is_status(&error, 409) => Ok(false),
-        Err(error) => Err(explain(error)),
+        Err(error) => Err(to_runtime_error(error)),
     }
 }
 
@@ -198,14 +198,14 @@ mod tests {
     async fn a_stalled_pull_times_out() {
         let begun = tokio::time::Instant::now();
         let mut silent = futures::stream::pending::<Result<(), bollard::errors::Error>>();
-        let refused = next_word(&mut silent, limits::PULL_INACTIVITY_TIMEOUT).await;
-        assert_eq!(refused, Err(Error::Refused("the pull made no progress for 60 seconds".to_owned())));
+        let refused = next_event(&mut silent, limits::PULL_INACTIVITY_TIMEOUT).await;
+        assert_eq!(refused, Err(Error::Rejected("the pull made no progress for 60 seconds".to_owned())));
         assert_eq!(begun.elapsed(), limits::PULL_INACTIVITY_TIMEOUT);
     }
 
     #[test]
     fn unpacking_has_a_longer_timeout_than_downloading() {
-        assert!(patience_after("Download complete") > patience_after("Downloading"));
+        assert!(timeout_after("Download complete") > timeout_after("Downloading"));
     }
 
     #[test]

@@ -23,12 +23,12 @@ use crate::runtime::LogRecord;
 use crate::runtime::size::bytes;
 
 /// The number of bytes to read in one batch.
-const AT_A_TIME: usize = 256 << 10;
+const BATCH_BYTES: usize = 256 << 10;
 
 /// A reader of one container's log files that follows rotation.
 pub(super) struct LogFile {
     file: BufReader<File>,
-    place: Arc<Place>,
+    position: Arc<ReadPosition>,
     /// The current line, which Docker may not have finished writing.
     line: Vec<u8>,
     since_ns: i64,
@@ -37,14 +37,14 @@ pub(super) struct LogFile {
 }
 
 /// A reader's position in a container's log files.
-pub(super) struct Place {
+pub(super) struct ReadPosition {
     path: PathBuf,
     /// The inode of the file being read, and the number of bytes read from it.
     at: Mutex<(u64, u64)>,
 }
 
 /// Returns the maximum number of bytes that Docker retains of a container's log, or `None` if there is no limit.
-pub(super) fn most_bytes(config: &HashMap<String, String>) -> Option<u64> {
+pub(super) fn max_retained_bytes(config: &HashMap<String, String>) -> Option<u64> {
     let size = config.get("max-size").and_then(|size| bytes(size))?;
     let files = config.get("max-file").map_or(Some(1), |files| files.parse::<u64>().ok())?;
     Some(u64::try_from(size).unwrap_or(u64::MAX).saturating_mul(files))
@@ -73,8 +73,8 @@ impl LogFile {
         }
         let (file, inode) = files.pop().ok_or(io::ErrorKind::NotFound)?;
         Ok(Self {
-            file: BufReader::with_capacity(AT_A_TIME, file),
-            place: Arc::new(Place { path: path.to_owned(), at: Mutex::new((inode, 0)) }),
+            file: BufReader::with_capacity(BATCH_BYTES, file),
+            position: Arc::new(ReadPosition { path: path.to_owned(), at: Mutex::new((inode, 0)) }),
             line: Vec::new(),
             since_ns,
             is_after_gap: false,
@@ -82,23 +82,23 @@ impl LogFile {
     }
 
     /// Returns a shared handle to this reader's position, which stays current as it reads.
-    pub(super) fn place(&self) -> Arc<Place> {
-        Arc::clone(&self.place)
+    pub(super) fn position(&self) -> Arc<ReadPosition> {
+        Arc::clone(&self.position)
     }
 
     /// Returns the next batch of records. An empty batch means that the reader has reached the end of the log.
     pub(super) fn read(&mut self) -> io::Result<Vec<LogRecord>> {
         let mut records = Vec::new();
         let mut bytes = 0;
-        while bytes < AT_A_TIME {
+        while bytes < BATCH_BYTES {
             let length = self.file.read_until(b'\n', &mut self.line)?;
             bytes += length;
-            self.place.at.lock().1 += u64::try_from(length).unwrap_or(0);
+            self.position.at.lock().1 += u64::try_from(length).unwrap_or(0);
             if self.line.ends_with(b"\n") {
                 let record = self.record();
                 records.extend(record);
                 self.line.clear();
-            } else if length == 0 && !self.go_on()? {
+            } else if length == 0 && !self.advance_to_next_file()? {
                 break;
             }
         }
@@ -107,8 +107,8 @@ impl LogFile {
 
     /// Switches to the next file once Docker has rotated the log and the current file is fully read. Returns false if
     /// there is no newer file.
-    fn go_on(&mut self) -> io::Result<bool> {
-        let newer = files_until(&self.place.path, self.place.at.lock().0)?;
+    fn advance_to_next_file(&mut self) -> io::Result<bool> {
+        let newer = file_after(&self.position.path, self.position.at.lock().0)?;
         let Some((is_found, (file, inode))) = newer else { return Ok(false) };
         // First read any data that Docker appended to this file before rotating it.
         if !self.file.fill_buf()?.is_empty() {
@@ -116,8 +116,8 @@ impl LogFile {
         }
         self.is_after_gap |= !is_found || !self.line.is_empty();
         self.line.clear();
-        self.file = BufReader::with_capacity(AT_A_TIME, file);
-        *self.place.at.lock() = (inode, 0);
+        self.file = BufReader::with_capacity(BATCH_BYTES, file);
+        *self.position.at.lock() = (inode, 0);
         Ok(true)
     }
 
@@ -147,9 +147,9 @@ fn files(path: &Path) -> io::Result<Vec<(File, u64)>> {
     Ok(files)
 }
 
-// === impl Place ===
+// === impl ReadPosition ===
 
-impl Place {
+impl ReadPosition {
     /// Returns the number of bytes written after this position. If the file being read was deleted, that is the size of
     /// all remaining files.
     pub(super) fn unread(&self) -> io::Result<u64> {
@@ -170,7 +170,7 @@ impl Place {
 /// Finds the log file that comes after the file with this inode. Returns whether the file with this inode still exists,
 /// and the next file. Returns `None` if there is no newer file. The search starts at the newest file, so a concurrent
 /// rotation can repeat a file but never skip one.
-fn files_until(path: &Path, inode: u64) -> io::Result<Option<(bool, (File, u64))>> {
+fn file_after(path: &Path, inode: u64) -> io::Result<Option<(bool, (File, u64))>> {
     let mut next = None;
     for number in 0.. {
         match open(path, number)? {
@@ -265,7 +265,7 @@ mod tests {
         let docker = Docker { dir: tempfile::tempdir().unwrap() };
         docker.write(1, "one");
         let mut file = LogFile::open(&docker.path(0), 0).unwrap();
-        let (place, line) = (file.place(), fs::metadata(docker.path(0)).unwrap().len());
+        let (place, line) = (file.position(), fs::metadata(docker.path(0)).unwrap().len());
         assert_eq!(place.unread().unwrap(), line);
         assert_eq!(read(&mut file), whole(&["one"]));
         assert_eq!(place.unread().unwrap(), 0);
@@ -279,8 +279,8 @@ mod tests {
         let config = |pairs: &[(&str, &str)]| {
             pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
         };
-        assert_eq!(most_bytes(&config(&[("max-size", "2m"), ("max-file", "3")])), Some(6 << 20));
-        assert_eq!(most_bytes(&config(&[])), None);
+        assert_eq!(max_retained_bytes(&config(&[("max-size", "2m"), ("max-file", "3")])), Some(6 << 20));
+        assert_eq!(max_retained_bytes(&config(&[])), None);
     }
 
     #[test]

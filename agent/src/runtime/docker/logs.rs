@@ -10,12 +10,12 @@ use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use tokio_util::sync::CancellationToken;
 
-use super::error::explain;
+use super::error::to_runtime_error;
 use super::logfile::LogFile;
 use crate::runtime::{Error, LogOptions, LogRecord};
 
 /// How often to poll a log file for new data after reaching its end.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
@@ -38,7 +38,7 @@ pub(super) fn stream(
         ..Default::default()
     };
     let lines = client.logs(runtime_id, Some(options));
-    let records = lines.map(|line| line.map(record).map_err(explain));
+    let records = lines.map(|line| line.map(record).map_err(to_runtime_error));
     // Docker's `since` has a resolution of one second, so filter by the exact time here.
     Box::pin(records.filter(move |record| {
         let is_wanted = record.as_ref().map_or(true, |record| record.at_ns >= since_ns);
@@ -68,7 +68,7 @@ pub(super) fn follow(
                     Ok(records) if !records.is_empty() => return Some((Ok(records), Some(file))),
                     Ok(_) if has_ended => return None,
                     // Wait for the next poll, or until the container exits.
-                    Ok(_) => drop(tokio::time::timeout(LOOK, ended.cancelled()).await),
+                    Ok(_) => drop(tokio::time::timeout(POLL_INTERVAL, ended.cancelled()).await),
                     Err(error) => return Some((Err(Error::Unavailable(error.to_string())), None)),
                 }
             }

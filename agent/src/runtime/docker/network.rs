@@ -7,12 +7,12 @@ use berth_proto::ecs::v1 as ecs;
 use bollard::models::{NetworkSettings, PortBinding};
 
 use super::container::Ports;
-use super::ranges::Published;
-use crate::runtime::Launch;
+use super::port_ranges::PublishedRange;
+use crate::runtime::ContainerSpec;
 
 /// Returns Docker's network mode for a launch.
-pub(super) fn mode(launch: &Launch) -> String {
-    match (launch.network_mode, &launch.namespaces_of) {
+pub(super) fn mode(container_spec: &ContainerSpec) -> String {
+    match (container_spec.network_mode, &container_spec.namespaces_of) {
         (ecs::NetworkMode::Awsvpc, Some(container)) => return format!("container:{container}"),
         (ecs::NetworkMode::Host, _) => "host",
         // An `awsvpc` container with no namespace to join gets no network. That is safer than attaching it to an
@@ -24,18 +24,18 @@ pub(super) fn mode(launch: &Launch) -> String {
 }
 
 /// Returns the container ports to expose, such as `80/tcp`.
-pub(super) fn exposed_ports(launch: &Launch, ranges: &[Published]) -> Vec<String> {
-    published(launch).map(port_key).chain(of_ranges(ranges).map(|(key, _)| key)).collect()
+pub(super) fn exposed_ports(container_spec: &ContainerSpec, ranges: &[PublishedRange]) -> Vec<String> {
+    published(container_spec).map(port_key).chain(of_ranges(ranges).map(|(key, _)| key)).collect()
 }
 
 /// Returns the host ports to bind to each container port. An empty host port lets Docker choose one.
-pub(super) fn port_bindings(launch: &Launch, ranges: &[Published]) -> Ports {
+pub(super) fn port_bindings(container_spec: &ContainerSpec, ranges: &[PublishedRange]) -> Ports {
     let mut ports = Ports::new();
     let mut publish = |key: String, host_port: String| {
         let binding = PortBinding { host_ip: None, host_port: Some(host_port) };
         ports.entry(key).or_default().get_or_insert_default().push(binding);
     };
-    for mapping in published(launch) {
+    for mapping in published(container_spec) {
         let host_port = match mapping.host_port() {
             0 => String::new(),
             port => port.to_string(),
@@ -50,7 +50,10 @@ pub(super) fn port_bindings(launch: &Launch, ranges: &[Published]) -> Ports {
 
 /// Returns the ports that Docker published. As in ECS, a port's IPv4 and IPv6 bindings are merged into one binding. The
 /// ports of a range are also merged into one.
-pub(super) fn bindings(settings: Option<NetworkSettings>, ranges: &[Published]) -> Vec<ecs::NetworkBinding> {
+pub(super) fn bindings(
+    settings: Option<NetworkSettings>,
+    ranges: &[PublishedRange],
+) -> Vec<ecs::NetworkBinding> {
     let ports = settings.and_then(|settings| settings.ports).unwrap_or_default();
     let mut bindings: Vec<_> = ports
         .into_iter()
@@ -70,11 +73,11 @@ pub(super) fn bindings(settings: Option<NetworkSettings>, ranges: &[Published]) 
 }
 
 /// Replaces the per-port bindings of a range with a single binding.
-fn fold(bindings: &mut Vec<ecs::NetworkBinding>, range: Published) {
+fn fold(bindings: &mut Vec<ecs::NetworkBinding>, range: PublishedRange) {
     let is_of_range = |binding: &mut ecs::NetworkBinding| {
         let inside = binding.container_port.and_then(|port| u16::try_from(port).ok());
-        let at = inside.and_then(|port| port.checked_sub(range.inside.first()));
-        let host = at.filter(|at| *at <= range.inside.further()).map(|at| range.host.first() + at);
+        let at = inside.and_then(|port| port.checked_sub(range.container.first()));
+        let host = at.filter(|at| *at <= range.container.extra_ports()).map(|at| range.host.first() + at);
         host.is_some_and(|host| binding.host_port() == i32::from(host))
             && binding.protocol() == range.protocol()
     };
@@ -83,15 +86,15 @@ fn fold(bindings: &mut Vec<ecs::NetworkBinding>, range: Published) {
     bindings.extend(bind_ip.map(|ip| range.binding(ip)));
 }
 
-fn of_ranges(ranges: &[Published]) -> impl Iterator<Item = (String, u16)> + '_ {
+fn of_ranges(ranges: &[PublishedRange]) -> impl Iterator<Item = (String, u16)> + '_ {
     ranges.iter().flat_map(|range| range.pairs().map(|(inside, host)| (range.key(inside), host)))
 }
 
-fn published(launch: &Launch) -> impl Iterator<Item = &ecs::PortMapping> {
-    let publishes = launch.network_mode == ecs::NetworkMode::Bridge;
+fn published(container_spec: &ContainerSpec) -> impl Iterator<Item = &ecs::PortMapping> {
+    let publishes = container_spec.network_mode == ecs::NetworkMode::Bridge;
     // Host ports for port ranges are allocated separately.
     let single = |mapping: &&ecs::PortMapping| mapping.container_port_range.is_none();
-    launch.definition.port_mappings.iter().filter(move |mapping| publishes && single(mapping))
+    container_spec.definition.port_mappings.iter().filter(move |mapping| publishes && single(mapping))
 }
 
 fn port_key(mapping: &ecs::PortMapping) -> String {
@@ -118,7 +121,7 @@ fn binding(key: &str, bound: &PortBinding) -> Option<ecs::NetworkBinding> {
 mod tests {
     use super::*;
 
-    fn launch(mode: ecs::NetworkMode) -> Launch {
+    fn launch(mode: ecs::NetworkMode) -> ContainerSpec {
         let mapping = |container, host| ecs::PortMapping {
             container_port: Some(container),
             host_port: Some(host),
@@ -126,7 +129,7 @@ mod tests {
         };
         let port_mappings = vec![mapping(80, 8080), mapping(53, 0)];
         let definition = ecs::ContainerDefinition { port_mappings, ..Default::default() };
-        Launch { definition, network_mode: mode, ..Default::default() }
+        ContainerSpec { definition, network_mode: mode, ..Default::default() }
     }
 
     #[test]
@@ -154,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_range_is_one_binding_and_adjacent_ports_stay_separate() {
-        let ranges = Published::of_label("8000-8002:49200-49202/tcp");
+        let ranges = PublishedRange::from_label("8000-8002:49200-49202/tcp");
         let bound = |port: u16| PortBinding {
             host_ip: Some("0.0.0.0".to_owned()),
             host_port: Some(port.to_string()),
@@ -163,11 +166,14 @@ mod tests {
         ports.insert("8003/tcp".to_owned(), Some(vec![bound(49_203)]));
         ports.insert("8001/udp".to_owned(), Some(vec![bound(49_201)]));
         let settings = NetworkSettings { ports: Some(ports), ..Default::default() };
-        let told: Vec<_> = bindings(Some(settings), &ranges)
+        let reported: Vec<_> = bindings(Some(settings), &ranges)
             .iter()
             .map(|binding| (binding.container_port, binding.host_port_range.clone()))
             .collect();
-        assert_eq!(told, [(Some(8001), None), (Some(8003), None), (None, Some("49200-49202".to_owned()))]);
+        assert_eq!(
+            reported,
+            [(Some(8001), None), (Some(8003), None), (None, Some("49200-49202".to_owned()))]
+        );
         assert!(bindings(None, &ranges).is_empty(), "one that does not run has none");
     }
 }

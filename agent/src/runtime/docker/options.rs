@@ -4,11 +4,11 @@ use berth_proto::ecs::v1 as ecs;
 use bollard::Docker as Client;
 use bollard::models::{ContainerCreateBody, HealthConfig, HostConfig, HostConfigCgroupnsModeEnum};
 
-use super::error::explain;
-use crate::runtime::{Error, Launch};
+use super::error::to_runtime_error;
+use crate::runtime::{ContainerSpec, Error};
 
-pub(super) fn apply(launch: &Launch, body: &mut ContainerCreateBody) {
-    let Some(options) = &launch.definition.docker_options else { return };
+pub(super) fn apply(container_spec: &ContainerSpec, body: &mut ContainerCreateBody) {
+    let Some(options) = &container_spec.definition.docker_options else { return };
     body.stop_signal.clone_from(&options.stop_signal);
     if options.clear_entry_point() {
         body.entrypoint = Some(Vec::new());
@@ -27,22 +27,24 @@ pub(super) fn apply(launch: &Launch, body: &mut ContainerCreateBody) {
     apply_host(options, body.host_config.get_or_insert_default());
     // In awsvpc mode the hostname and DNS settings belong to the pause container. Docker rejects them on containers
     // that join its network.
-    if let Some(names) = options.names.as_ref().filter(|_| launch.network_mode != ecs::NetworkMode::Awsvpc) {
+    if let Some(names) =
+        options.names.as_ref().filter(|_| container_spec.network_mode != ecs::NetworkMode::Awsvpc)
+    {
         apply_names(names, body);
     }
 }
 
 /// Fails if the container relies on a HEALTHCHECK that its image lacks: it would never become healthy.
-pub(super) async fn check_image(client: &Client, launch: &Launch) -> Result<(), Error> {
-    let check = launch.definition.docker_options.as_ref().and_then(|options| options.health_check);
+pub(super) async fn check_image(client: &Client, container_spec: &ContainerSpec) -> Result<(), Error> {
+    let check = container_spec.definition.docker_options.as_ref().and_then(|options| options.health_check);
     if !check.is_some_and(|check| check.from_image()) {
         return Ok(());
     }
-    let image = launch.definition.image();
-    let found = client.inspect_image(image).await.map_err(explain)?;
+    let image = container_spec.definition.image();
+    let found = client.inspect_image(image).await.map_err(to_runtime_error)?;
     let test = found.config.and_then(|config| config.healthcheck?.test).unwrap_or_default();
     if test.first().is_none_or(|kind| kind == "NONE") {
-        return Err(Error::Refused(format!(
+        return Err(Error::Rejected(format!(
             "the image {image} has no HEALTHCHECK; set a health check command"
         )));
     }

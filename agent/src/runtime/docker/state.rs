@@ -9,8 +9,8 @@ use bollard::models::{
 };
 
 use super::network;
-use super::ranges::Published;
-use crate::runtime::{Container, Listed, Status, label};
+use super::port_ranges::PublishedRange;
+use crate::runtime::{Container, ListedContainer, Status, label};
 
 /// Converts Docker's inspect response into a [`Container`].
 pub(super) fn container(found: ContainerInspectResponse) -> Container {
@@ -23,7 +23,8 @@ pub(super) fn container(found: ContainerInspectResponse) -> Container {
     let ended = status == Status::Exited;
     let labels: BTreeMap<_, _> =
         found.config.and_then(|config| config.labels).unwrap_or_default().into_iter().collect();
-    let ranges = labels.get(label::PORT_RANGES).map(|text| Published::of_label(text)).unwrap_or_default();
+    let ranges =
+        labels.get(label::PORT_RANGES).map(|text| PublishedRange::from_label(text)).unwrap_or_default();
     Container {
         runtime_id: found.id.unwrap_or_default(),
         labels,
@@ -39,7 +40,7 @@ pub(super) fn container(found: ContainerInspectResponse) -> Container {
 }
 
 /// Converts an entry of Docker's container list.
-pub(super) fn listed(found: ContainerSummary) -> Option<Listed> {
+pub(super) fn listed(found: ContainerSummary) -> Option<ListedContainer> {
     let status = match found.state? {
         ContainerSummaryStateEnum::CREATED => Status::Created,
         ContainerSummaryStateEnum::RUNNING
@@ -51,7 +52,7 @@ pub(super) fn listed(found: ContainerSummary) -> Option<Listed> {
         | ContainerSummaryStateEnum::REMOVING
         | ContainerSummaryStateEnum::DEAD => Status::Exited,
     };
-    Some(Listed {
+    Some(ListedContainer {
         runtime_id: found.id?,
         labels: found.labels.unwrap_or_default().into_iter().collect(),
         status,

@@ -17,13 +17,13 @@ pub(super) fn pin(client: Docker) -> Docker {
 }
 
 fn versioned(uri: &Uri, version: ClientVersion) -> Option<Uri> {
-    let asked = uri.path_and_query()?.as_str();
+    let requested = uri.path_and_query()?.as_str();
     let prefix = format!("/v{}.{}", version.major_version, version.minor_version);
-    if asked.starts_with(&prefix) {
+    if requested.starts_with(&prefix) {
         return None;
     }
     let mut parts = uri.clone().into_parts();
-    parts.path_and_query = Some(PathAndQuery::try_from(format!("{prefix}{asked}")).ok()?);
+    parts.path_and_query = Some(PathAndQuery::try_from(format!("{prefix}{requested}")).ok()?);
     Uri::from_parts(parts).ok()
 }
 
@@ -35,8 +35,8 @@ mod tests {
     fn the_version_prefix_is_added_only_once() {
         let version = ClientVersion { major_version: 1, minor_version: 41 };
         let uri: Uri = "unix://2f72756e/containers/json?all=true".parse().unwrap();
-        let told = versioned(&uri, version).unwrap();
-        assert_eq!(told.to_string(), "unix://2f72756e/v1.41/containers/json?all=true");
-        assert_eq!(versioned(&told, version), None);
+        let reported = versioned(&uri, version).unwrap();
+        assert_eq!(reported.to_string(), "unix://2f72756e/v1.41/containers/json?all=true");
+        assert_eq!(versioned(&reported, version), None);
     }
 }

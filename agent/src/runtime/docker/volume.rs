@@ -6,7 +6,7 @@ use bollard::Docker as Client;
 use bollard::models::VolumeCreateRequest;
 use bollard::query_parameters::{ListVolumesOptions, RemoveVolumeOptions};
 
-use super::error::{explain, is_status};
+use super::error::{is_status, to_runtime_error};
 use crate::runtime::{Error, Volume, label};
 
 /// Docker's default volume driver.
@@ -17,12 +17,12 @@ const DRIVER: &str = "local";
 pub(super) async fn create(client: &Client, volume: &Volume) -> Result<(), Error> {
     let driver = if volume.driver.is_empty() { DRIVER } else { &volume.driver };
     if volume.must_exist {
-        let found = client.inspect_volume(&volume.name).await.map_err(explain);
+        let found = client.inspect_volume(&volume.name).await.map_err(to_runtime_error);
         return match found {
             Ok(found) if found.driver == driver => Ok(()),
             Ok(found) => {
                 let (name, theirs) = (&volume.name, &found.driver);
-                Err(Error::Refused(format!(
+                Err(Error::Rejected(format!(
                     "the volume {name} on this host has driver {theirs}, not {driver}"
                 )))
             }
@@ -41,13 +41,13 @@ pub(super) async fn create(client: &Client, volume: &Volume) -> Result<(), Error
         labels: Some(volume.labels.clone().into_iter().collect()),
         ..Default::default()
     };
-    client.create_volume(request).await.map(drop).map_err(explain)
+    client.create_volume(request).await.map(drop).map_err(to_runtime_error)
 }
 
 pub(super) async fn exists(client: &Client, name: &str) -> Result<bool, Error> {
     match client.inspect_volume(name).await {
         Err(error) if is_status(&error, 404) => Ok(false),
-        found => found.map(|_| true).map_err(explain),
+        found => found.map(|_| true).map_err(to_runtime_error),
     }
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn of_tasks(
     filters: HashMap<String, Vec<String>>,
 ) -> Result<BTreeMap<String, String>, Error> {
     let options = ListVolumesOptions { filters: Some(filters) };
-    let found = client.list_volumes(Some(options)).await.map_err(explain)?;
+    let found = client.list_volumes(Some(options)).await.map_err(to_runtime_error)?;
     let of_task = |volume: bollard::models::Volume| {
         let task = volume.labels.get(label::TASK)?.clone();
         Some((volume.name, task))
@@ -69,6 +69,6 @@ pub(super) async fn of_tasks(
 pub(super) async fn remove(client: &Client, name: &str) -> Result<(), Error> {
     match client.remove_volume(name, None::<RemoveVolumeOptions>).await {
         Err(error) if is_status(&error, 404) || is_status(&error, 409) => Ok(()),
-        removed => removed.map_err(explain),
+        removed => removed.map_err(to_runtime_error),
     }
 }

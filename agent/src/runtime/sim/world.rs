@@ -12,10 +12,10 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::script::Script;
-use crate::runtime::{Container, Error, Event, Launch, Status, label};
+use crate::runtime::{Container, ContainerSpec, Error, Event, Status, label};
 
 /// The labels by which the agent identifies its containers. Other labels are dropped to save memory.
-const KEPT_LABELS: [&str; 10] = [
+const RETAINED_LABELS: [&str; 10] = [
     label::VOLUMES,
     label::CLUSTER,
     label::CONTAINER_NAME,
@@ -39,21 +39,21 @@ pub(super) struct World {
 
 #[derive(Default)]
 pub(super) struct State {
-    pub(super) containers: HashMap<String, Simulated>,
+    pub(super) containers: HashMap<String, SimContainer>,
     pub(super) names: HashMap<String, String>,
     /// The task id of each task-scoped volume, by volume name.
     pub(super) volumes: BTreeMap<String, String>,
     /// The scheduled events, ordered by due time and then by insertion order.
-    schedule: BTreeMap<(Instant, u64), Happening>,
+    schedule: BTreeMap<(Instant, u64), ScheduledEvent>,
     scheduled: u64,
     next_port: i32,
     /// The number of starts that failed with a port conflict, by container name.
-    refused: BTreeMap<Box<str>, u32>,
+    port_conflicts: BTreeMap<Box<str>, u32>,
     pub(super) is_down: bool,
     pub(super) launches: u64,
 }
 
-pub(super) struct Simulated {
+pub(super) struct SimContainer {
     pub(super) labels: Box<[(&'static str, Box<str>)]>,
     pub(super) name: Box<str>,
     pub(super) script: Script,
@@ -71,7 +71,7 @@ pub(super) struct Simulated {
 }
 
 #[derive(Clone, Debug)]
-struct Happening {
+struct ScheduledEvent {
     runtime_id: String,
     pub(super) run: u32,
     kind: Kind,
@@ -85,7 +85,7 @@ enum Kind {
     },
     Health(Health),
     /// The container is already marked as exited, and only its exit event remains to be delivered.
-    Announce {
+    NotifyExit {
         code: i32,
     },
 }
@@ -120,25 +120,26 @@ impl World {
 // === impl State ===
 
 impl State {
-    pub(super) fn find(&self, runtime_id: &str) -> Result<&Simulated, Error> {
+    pub(super) fn find(&self, runtime_id: &str) -> Result<&SimContainer, Error> {
         self.containers
             .get(runtime_id)
             .ok_or_else(|| Error::NotFound(format!("No such container: {runtime_id}")))
     }
 
-    pub(super) fn simulate(&mut self, launch: &Launch, script: Script) -> Simulated {
-        let label = |key: &'static str| launch.labels.get(key).map(|value| (key, value.as_str().into()));
-        let ports = match launch.network_mode {
+    pub(super) fn simulate(&mut self, container_spec: &ContainerSpec, script: Script) -> SimContainer {
+        let label =
+            |key: &'static str| container_spec.labels.get(key).map(|value| (key, value.as_str().into()));
+        let ports = match container_spec.network_mode {
             ecs::NetworkMode::Bridge => {
-                launch.definition.port_mappings.iter().map(|mapping| self.publish(mapping)).collect()
+                container_spec.definition.port_mappings.iter().map(|mapping| self.publish(mapping)).collect()
             }
             _ => Box::default(),
         };
-        Simulated {
-            labels: KEPT_LABELS.into_iter().filter_map(label).collect(),
-            name: launch.name.as_str().into(),
+        SimContainer {
+            labels: RETAINED_LABELS.into_iter().filter_map(label).collect(),
+            name: container_spec.name.as_str().into(),
             script,
-            has_health_check: launch.definition.health_check.is_some(),
+            has_health_check: container_spec.definition.health_check.is_some(),
             ports,
             status: Status::Created,
             run: 0,
@@ -147,14 +148,14 @@ impl State {
             health: Health::Unknown,
             started_at_ms: None,
             finished_at_ms: None,
-            stop_timeout: launch.stop_timeout,
+            stop_timeout: container_spec.stop_timeout,
         }
     }
 
     fn publish(&mut self, mapping: &ecs::PortMapping) -> ecs::NetworkBinding {
         let inside =
             mapping.container_port_range.as_deref().and_then(|range| range.parse::<PortRange>().ok());
-        let further = inside.map_or(0, |range| i32::from(range.further()));
+        let further = inside.map_or(0, |range| i32::from(range.extra_ports()));
         let host_port = match mapping.host_port() {
             0 => {
                 // Wrap around at the end of the dynamic port range.
@@ -165,7 +166,8 @@ impl State {
             }
             port => port,
         };
-        let host = inside.and_then(|inside| PortRange::new(u16::try_from(host_port).ok()?, inside.further()));
+        let host =
+            inside.and_then(|inside| PortRange::new(u16::try_from(host_port).ok()?, inside.extra_ports()));
         let protocol = match mapping.protocol() {
             ecs::TransportProtocol::Unspecified => ecs::TransportProtocol::Tcp,
             protocol => protocol,
@@ -184,14 +186,14 @@ impl State {
         let found = self.find(runtime_id)?;
         let (script, name) = (found.script, found.name.clone());
         if script.ports_taken > 0 {
-            let refused = self.refused.entry(name).or_default();
+            let refused = self.port_conflicts.entry(name).or_default();
             if *refused < script.ports_taken {
                 *refused += 1;
                 return Err(Error::PortTaken("scripted failure".to_owned()));
             }
         }
         if script.start_fails {
-            return Err(Error::Refused("scripted failure".to_owned()));
+            return Err(Error::Rejected("scripted failure".to_owned()));
         }
         let Some(container) = self.containers.get_mut(runtime_id) else { return Ok(()) };
         if container.status == Status::Running {
@@ -214,13 +216,13 @@ impl State {
 
     fn schedule(&mut self, after: Duration, runtime_id: &str, run: u32, kind: Kind) {
         self.scheduled += 1;
-        let happening = Happening { runtime_id: runtime_id.to_owned(), run, kind };
+        let happening = ScheduledEvent { runtime_id: runtime_id.to_owned(), run, kind };
         self.schedule.insert((Instant::now() + after, self.scheduled), happening);
     }
 
-    pub(super) fn announce(&mut self, runtime_id: &str, code: i32) {
+    pub(super) fn notify_exit(&mut self, runtime_id: &str, code: i32) {
         let run = self.containers.get(runtime_id).map_or(0, |container| container.run);
-        self.schedule(Duration::ZERO, runtime_id, run, Kind::Announce { code });
+        self.schedule(Duration::ZERO, runtime_id, run, Kind::NotifyExit { code });
     }
 
     pub(super) fn end(&mut self, runtime_id: &str, code: i32, out_of_memory: bool, now_ms: i64) -> bool {
@@ -249,20 +251,20 @@ impl State {
             if is_void {
                 continue;
             }
-            if let Some(event) = self.happen(happening, now_ms) {
+            if let Some(event) = self.fire(happening, now_ms) {
                 return Ok(event);
             }
         }
     }
 
-    fn happen(&mut self, happening: Happening, now_ms: i64) -> Option<Event> {
-        let Happening { runtime_id, kind, .. } = happening;
+    fn fire(&mut self, scheduled_event: ScheduledEvent, now_ms: i64) -> Option<Event> {
+        let ScheduledEvent { runtime_id, kind, .. } = scheduled_event;
         match kind {
             Kind::Exit { code, out_of_memory } => {
                 let has_ended = self.end(&runtime_id, code, out_of_memory, now_ms);
                 has_ended.then_some(Event::Exited { runtime_id, exit_code: code, at_ms: now_ms })
             }
-            Kind::Announce { code } => Some(Event::Exited { runtime_id, exit_code: code, at_ms: now_ms }),
+            Kind::NotifyExit { code } => Some(Event::Exited { runtime_id, exit_code: code, at_ms: now_ms }),
             Kind::Health(health) => {
                 let container = self.containers.get_mut(&runtime_id)?;
                 container.health = health;
@@ -272,9 +274,9 @@ impl State {
     }
 }
 
-// === impl Simulated ===
+// === impl SimContainer ===
 
-impl Simulated {
+impl SimContainer {
     pub(super) fn labels(&self) -> BTreeMap<String, String> {
         self.labels.iter().map(|(key, value)| ((*key).to_owned(), value.to_string())).collect()
     }

@@ -1,12 +1,17 @@
 //! Sets the environment variables that give a container its task endpoint, region and execution environment.
 
-use super::{Context, Surroundings, pair};
-use crate::runtime::Launch;
+use super::{Context, HostContext, pair};
+use crate::runtime::ContainerSpec;
 
-pub(super) fn add(context: &Context<'_>, surroundings: &Surroundings<'_>, at: usize, launch: &mut Launch) {
+pub(super) fn add(
+    context: &Context<'_>,
+    host_context: &HostContext<'_>,
+    at: usize,
+    container_spec: &mut ContainerSpec,
+) {
     let desired = context.task.desired();
-    let environment = &mut launch.definition.environment;
-    if let Some(endpoint) = surroundings.endpoint {
+    let environment = &mut container_spec.definition.environment;
+    if let Some(endpoint) = host_context.endpoint {
         for (name, value) in endpoint.environment(desired, at) {
             environment.retain(|pair| pair.name() != name);
             environment.push(pair(name, value));

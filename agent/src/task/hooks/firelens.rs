@@ -2,9 +2,9 @@
 
 use berth_proto::ecs::v1 as ecs;
 
-use super::{Context, Surroundings, pair};
-use crate::firelens::{self, About, Reach};
-use crate::runtime::Launch;
+use super::{Context, HostContext, pair};
+use crate::firelens::{self, Reachability, TaskMetadata};
+use crate::runtime::ContainerSpec;
 use crate::task::Task;
 
 /// The inputs that must be prepared before a FireLens log router's container is created.
@@ -20,7 +20,7 @@ pub struct Router {
 }
 
 /// The directory of the log router's socket, within the task's files.
-pub const SOCKET_FOLDER: &str = "firelens";
+pub const SOCKET_DIR: &str = "firelens";
 
 /// Returns the log router's inputs if the container at index `at` is the task's router.
 #[must_use]
@@ -31,13 +31,13 @@ pub fn of_router(task: &Task, at: usize) -> Option<Router> {
     if position != at {
         return None;
     }
-    let about = About {
+    let about = TaskMetadata {
         cluster: desired.cluster.clone(),
         task_arn: desired.arn.clone(),
         definition: format!("{}:{}", definition.message.family(), definition.message.revision()),
     };
     let has_secrets = |container: &ecs::ContainerDefinition| {
-        firelens::routed(container).is_some_and(|log| !log.secret_options.is_empty())
+        firelens::log_configuration(container).is_some_and(|log| !log.secret_options.is_empty())
     };
     let containers = definition.containers.iter().enumerate();
     let secrets_of = containers.filter(|(_, container)| has_secrets(container));
@@ -45,7 +45,7 @@ pub fn of_router(task: &Task, at: usize) -> Option<Router> {
         configuration: firelens::configuration(
             &definition.containers,
             &about,
-            reach(definition.network_mode()),
+            reachability(definition.network_mode()),
         )?,
         path: firelens::path(router),
         external_path: firelens::external_path(router),
@@ -53,15 +53,15 @@ pub fn of_router(task: &Task, at: usize) -> Option<Router> {
     })
 }
 
-fn reach(mode: ecs::NetworkMode) -> Reach {
+fn reachability(mode: ecs::NetworkMode) -> Reachability {
     match mode {
-        ecs::NetworkMode::Awsvpc => Reach::Inside,
-        ecs::NetworkMode::Bridge | ecs::NetworkMode::Unspecified => Reach::Linked,
-        ecs::NetworkMode::Host | ecs::NetworkMode::None => Reach::Nobody,
+        ecs::NetworkMode::Awsvpc => Reachability::SameNamespace,
+        ecs::NetworkMode::Bridge | ecs::NetworkMode::Unspecified => Reachability::Linked,
+        ecs::NetworkMode::Host | ecs::NetworkMode::None => Reachability::Unreachable,
     }
 }
 
-pub(super) fn add(context: &Context<'_>, surroundings: &Surroundings<'_>, launch: &mut Launch) {
+pub(super) fn add(context: &Context<'_>, host_context: &HostContext<'_>, container_spec: &mut ContainerSpec) {
     let desired = context.task.desired();
     let definition = &desired.definition;
     let Some((on, router)) = firelens::router(&definition.containers) else { return };
@@ -72,23 +72,23 @@ pub(super) fn add(context: &Context<'_>, surroundings: &Surroundings<'_>, launch
     // container depends on it.
     let order = definition.position(context.container.name()).and_then(|at| definition.order.get(at));
     let waits = order.is_some_and(|container| container.depends_on.iter().any(|edge| edge.on == on));
-    let host = match reach(launch.network_mode) {
-        Reach::Inside => Some("127.0.0.1".to_owned()),
-        Reach::Linked if !waits => None,
-        Reach::Linked => {
-            launch.links.push(format!("{}:{}", context.unique_name(router.name()), router.name()));
+    let host = match reachability(container_spec.network_mode) {
+        Reachability::SameNamespace => Some("127.0.0.1".to_owned()),
+        Reachability::Linked if !waits => None,
+        Reachability::Linked => {
+            container_spec.links.push(format!("{}:{}", context.unique_name(router.name()), router.name()));
             Some(router.name().to_owned())
         }
-        Reach::Nobody => None,
+        Reachability::Unreachable => None,
     };
     if let Some(host) = host {
         let port = firelens::PORT.to_string();
-        launch.definition.environment.extend([pair("FLUENT_HOST", host), pair("FLUENT_PORT", port)]);
+        container_spec.definition.environment.extend([pair("FLUENT_HOST", host), pair("FLUENT_PORT", port)]);
     }
-    if let (Some(log), Some(files)) = (firelens::routed(context.container), surroundings.files) {
-        let socket = files.path(&desired.id, SOCKET_FOLDER).join(firelens::SOCKET);
+    if let (Some(log), Some(files)) = (firelens::log_configuration(context.container), host_context.files) {
+        let socket = files.path(&desired.id, SOCKET_DIR).join(firelens::SOCKET);
         let socket = socket.display().to_string();
-        launch.definition.log_configuration = Some(ecs::LogConfiguration {
+        container_spec.definition.log_configuration = Some(ecs::LogConfiguration {
             log_driver: Some(ecs::LogDriver::Fluentd.into()),
             options: firelens::driver_options(context.container.name(), &desired.id, log, &socket),
             secret_options: Vec::new(),

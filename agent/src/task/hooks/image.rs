@@ -26,7 +26,7 @@ mod builtin;
 
 /// After a failed pull, the host's copy of the image is used for this long without another pull attempt. When many
 /// tasks start together, they then do not each wait for the registry.
-const FAILURE_MEMORY: Duration = Duration::from_secs(60);
+const FAILURE_TTL: Duration = Duration::from_secs(60);
 /// How stale an image's recorded last-use time may be. This is far below the minimum age at which images are removed.
 const USE_RESOLUTION_MS: i64 = 60 * 1_000;
 
@@ -72,7 +72,7 @@ enum Origin {
     Builtin(String),
 }
 
-struct UnderWay {
+struct ActivePull {
     reference: String,
     origin: Origin,
     since_ms: i64,
@@ -82,7 +82,7 @@ struct UnderWay {
 
 #[derive(Default)]
 struct State {
-    under_way: Vec<UnderWay>,
+    active_pulls: Vec<ActivePull>,
     failures: HashMap<String, Instant>,
     /// The image references pulled since this agent started, including those of images that were already on the host.
     fresh: BTreeSet<String>,
@@ -124,12 +124,12 @@ impl Images {
         credentials: Option<&RegistryCredentials>,
     ) -> Result<Image, Error> {
         let get = |progress| self.clone().get(reference.to_owned(), credentials.cloned(), progress);
-        self.share(reference, Origin::External(credentials.cloned()), get).await
+        self.join_or_start_pull(reference, Origin::External(credentials.cloned()), get).await
     }
 
     /// Waits for an in-progress pull with the same reference and origin. If there is none, calls `begin` and waits for
     /// that pull.
-    async fn share<F>(
+    async fn join_or_start_pull<F>(
         &self,
         reference: &str,
         origin: Origin,
@@ -140,13 +140,13 @@ impl Images {
     {
         let (pull, progress) = {
             let mut state = self.state.lock();
-            state.under_way.retain(|under_way| under_way.pull.upgrade().is_some());
-            let same = state.under_way.iter().find(|it| it.reference == reference && it.origin == origin);
+            state.active_pulls.retain(|under_way| under_way.pull.upgrade().is_some());
+            let same = state.active_pulls.iter().find(|it| it.reference == reference && it.origin == origin);
             let joined = same.and_then(|same| Some((same.pull.upgrade()?, same.progress.clone())));
             joined.unwrap_or_else(|| {
                 let progress = Arc::<PullProgress>::default();
                 let pull = begin(progress.clone()).boxed().shared();
-                state.under_way.extend(pull.downgrade().map(|pull| UnderWay {
+                state.active_pulls.extend(pull.downgrade().map(|pull| ActivePull {
                     reference: reference.to_owned(),
                     origin,
                     since_ms: self.clock.unix_ms(),
@@ -157,12 +157,12 @@ impl Images {
             })
         };
         let result = pull.await;
-        self.state.lock().under_way.retain(|under_way| !Arc::ptr_eq(&under_way.progress, &progress));
+        self.state.lock().active_pulls.retain(|under_way| !Arc::ptr_eq(&under_way.progress, &progress));
         result
     }
 
     /// Like [`Self::ensure`], for a container that may have its own pull policy.
-    pub async fn ensure_by(
+    pub async fn ensure_with_policy(
         self: &Arc<Self>,
         policy: DockerPullPolicy,
         reference: &str,
@@ -185,13 +185,13 @@ impl Images {
     #[must_use]
     pub fn progress(&self, reference: &str) -> Option<(i64, Progress)> {
         let state = self.state.lock();
-        let mut live = state.under_way.iter().filter(|under_way| under_way.pull.upgrade().is_some());
+        let mut live = state.active_pulls.iter().filter(|under_way| under_way.pull.upgrade().is_some());
         let under_way = live.find(|under_way| under_way.reference == reference)?;
-        Some((under_way.since_ms, under_way.progress.told()))
+        Some((under_way.since_ms, under_way.progress.snapshot()))
     }
 
     /// Prefetches the images that the host lacks, one at a time. A failed pull is retried when a task needs the image.
-    pub async fn fetch_ahead(self: &Arc<Self>, wanted: &Prefetch) {
+    pub async fn prefetch(self: &Arc<Self>, wanted: &Prefetch) {
         for reference in wanted.builtin_images.iter().chain(&wanted.images).take(limits::PREFETCHED_IMAGES) {
             let is_builtin = wanted.builtin_images.contains(reference);
             let name = if is_builtin { image_name::local(reference) } else { reference.clone() };
@@ -270,7 +270,7 @@ impl Images {
             PullBehavior::PreferCached => true,
             PullBehavior::Once => state.pulled.contains_key(reference) || state.fresh.contains(reference),
             PullBehavior::Default => {
-                state.failures.get(reference).is_some_and(|at| at.elapsed() < FAILURE_MEMORY)
+                state.failures.get(reference).is_some_and(|at| at.elapsed() < FAILURE_TTL)
             }
             PullBehavior::Always => false,
         }
@@ -296,7 +296,7 @@ impl Images {
             Ok(Err(error @ Error::Unavailable(_))) => return Err(error),
             Ok(Err(error)) => error,
             Err(_) => {
-                Error::Refused(format!("timed out after {} minutes", limits::PULL_TIMEOUT.as_secs() / 60))
+                Error::Rejected(format!("timed out after {} minutes", limits::PULL_TIMEOUT.as_secs() / 60))
             }
         };
         let Some(cached) = cached.filter(|_| self.behavior != PullBehavior::Always) else {
@@ -304,8 +304,8 @@ impl Images {
         };
         tracing::info!(image = reference, error = %failure, "cannot pull the image; using the cached one");
         let mut state = self.state.lock();
-        state.failures.retain(|_, at| at.elapsed() < FAILURE_MEMORY);
-        if state.failures.len() < limits::REMEMBERED_PULLS {
+        state.failures.retain(|_, at| at.elapsed() < FAILURE_TTL);
+        if state.failures.len() < limits::CACHED_PULL_RESULTS {
             state.failures.insert(reference.to_owned(), Instant::now());
         }
         Ok(cached)
@@ -319,7 +319,7 @@ impl Images {
         let image = {
             let mut state = self.state.lock();
             state.failures.remove(reference);
-            if state.fresh.len() < limits::REMEMBERED_PULLS {
+            if state.fresh.len() < limits::CACHED_PULL_RESULTS {
                 state.fresh.insert(reference.to_owned());
             }
             let name = match before {
@@ -361,5 +361,5 @@ impl Images {
 }
 
 fn never_pulls(reference: &str) -> Error {
-    Error::Refused(format!("this host must pull {reference}, but the pull policy is never"))
+    Error::Rejected(format!("this host must pull {reference}, but the pull policy is never"))
 }

@@ -5,7 +5,7 @@ use berth_proto::ecs::v1 as ecs;
 
 use super::Context;
 use crate::logs::options;
-use crate::runtime::{Launch, label};
+use crate::runtime::{ContainerSpec, label};
 
 /// The number and size of a container's rotated log files. A reader that falls further behind loses the oldest lines.
 const FILES: &str = "4";
@@ -16,12 +16,12 @@ const FILES_WHEN_BLOCKING: u64 = 16;
 
 /// Returns the label that stores a container's `awslogs` options, so that a restarted agent can recover them.
 pub(super) fn label(container: &ecs::ContainerDefinition) -> Option<(&'static str, String)> {
-    let text = serde_json::to_string(&options::of(container)?.options);
+    let text = serde_json::to_string(&options::awslogs_configuration(container)?.options);
     Some((label::LOG, text.expect("a map of strings serialises to JSON")))
 }
 
-pub(super) fn add(context: &Context<'_>, spool_bytes: u64, launch: &mut Launch) {
-    let Some(log) = options::of(context.container) else { return };
+pub(super) fn add(context: &Context<'_>, spool_bytes: u64, container_spec: &mut ContainerSpec) {
+    let Some(log) = options::awslogs_configuration(context.container) else { return };
     let is_blocking = log.options.get("mode").is_some_and(|mode| mode == "blocking");
     let (files, size) = if is_blocking {
         (FILES_WHEN_BLOCKING.to_string(), (spool_bytes / FILES_WHEN_BLOCKING).to_string())
@@ -31,7 +31,7 @@ pub(super) fn add(context: &Context<'_>, spool_bytes: u64, launch: &mut Launch) 
     // Docker fills in unset options from its own configuration, so set them all: the agent cannot read compressed
     // files, and a non-blocking buffer could drop lines.
     let options = [("max-file", &*files), ("max-size", &size), ("compress", "false"), ("mode", "blocking")];
-    launch.definition.log_configuration = Some(ecs::LogConfiguration {
+    container_spec.definition.log_configuration = Some(ecs::LogConfiguration {
         log_driver: Some(ecs::LogDriver::JsonFile.into()),
         options: options.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         secret_options: Vec::new(),

@@ -3,15 +3,15 @@
 use berth_proto::ecs::v1 as ecs;
 
 use super::Context;
-use crate::runtime::Launch;
+use crate::runtime::ContainerSpec;
 
-pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
-    if launch.network_mode != ecs::NetworkMode::Bridge {
+pub(super) fn add(context: &Context<'_>, container_spec: &mut ContainerSpec) {
+    if container_spec.network_mode != ecs::NetworkMode::Bridge {
         return;
     }
     let links = context.container.links.iter().map(|link| {
         let (name, alias) = link.split_once(':').unwrap_or((link, link));
         format!("{}:{alias}", context.unique_name(name))
     });
-    launch.links = links.collect();
+    container_spec.links = links.collect();
 }

@@ -5,17 +5,17 @@ use berth_proto::ecs::v1 as ecs;
 use super::Context;
 use crate::definition::Definition;
 use crate::definition::resources::gpus;
-use crate::runtime::{Launch, TaskLimits};
+use crate::runtime::{ContainerSpec, TaskLimits};
 
 /// The minimum CPU shares, which ECS gives to a container that requests no CPU. Docker would treat 0 as its default,
 /// the weight of a whole core.
-const LEAST_SHARES: i64 = 2;
-const MOST_SHARES: i64 = 262_144;
+const MIN_SHARES: i64 = 2;
+const MAX_SHARES: i64 = 262_144;
 /// Soft and hard `nofile` limit on Fargate. Source: ECS API, `Ulimit`.
 const FARGATE_NOFILE: i32 = 65_535;
 
 /// Returns the GPUs of one container. A task's GPUs are assigned to its containers in definition order.
-fn share(
+fn gpus_of_container(
     gpu_ids: &[String],
     containers: &[ecs::ContainerDefinition],
     container: &ecs::ContainerDefinition,
@@ -29,7 +29,7 @@ fn share(
 /// definition sets no such limits. Also returns `None` for a task with one container, because that container's own
 /// limits are equivalent.
 #[must_use]
-pub fn together(definition: &Definition) -> Option<TaskLimits> {
+pub fn task_limits(definition: &Definition) -> Option<TaskLimits> {
     let limits = TaskLimits {
         memory_mib: definition.memory_mib.filter(|mib| *mib > 0),
         cpu_units: definition.cpu_units.filter(|units| *units > 0),
@@ -42,27 +42,29 @@ pub fn together(definition: &Definition) -> Option<TaskLimits> {
 /// Returns a task's CPU shares: its task-level CPU units, or else the sum of its containers' shares.
 pub(crate) fn shares_of_task(definition: &Definition) -> i64 {
     let of_containers = || definition.containers.iter().map(shares).sum();
-    definition.cpu_units.map_or_else(of_containers, i64::from).clamp(LEAST_SHARES, MOST_SHARES)
+    definition.cpu_units.map_or_else(of_containers, i64::from).clamp(MIN_SHARES, MAX_SHARES)
 }
 
 fn shares(container: &ecs::ContainerDefinition) -> i64 {
-    i64::from(container.cpu()).clamp(LEAST_SHARES, MOST_SHARES)
+    i64::from(container.cpu()).clamp(MIN_SHARES, MAX_SHARES)
 }
 
 /// Sets a container's resource limits, which default to its task's limits. This default matters because applications
 /// read their container's limits to size themselves, and because the runtime may be unable to enforce a task-level
 /// limit.
-pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
+pub(super) fn add(context: &Context<'_>, container_spec: &mut ContainerSpec) {
     let definition = &context.task.desired().definition;
-    launch.cpu_shares = shares(context.container);
-    launch.cpu_limit_units = definition.cpu_units.filter(|units| *units > 0);
+    container_spec.cpu_shares = shares(context.container);
+    container_spec.cpu_limit_units = definition.cpu_units.filter(|units| *units > 0);
     let own = context.container.memory.and_then(|mib| u32::try_from(mib).ok());
-    launch.memory_limit_mib = own.or(definition.memory_mib).filter(|mib| *mib > 0);
-    launch.disk_limit_mib = definition.disk_mib;
-    launch.gpu_ids = share(&context.task.desired().gpu_ids, &definition.containers, context.container);
-    let has_nofile = launch.definition.ulimits.iter().any(|limit| limit.name() == ecs::UlimitName::Nofile);
-    if context.task.desired().keeps_off_host && !has_nofile {
-        launch.definition.ulimits.push(fargate_nofile());
+    container_spec.memory_limit_mib = own.or(definition.memory_mib).filter(|mib| *mib > 0);
+    container_spec.disk_limit_mib = definition.disk_mib;
+    container_spec.gpu_ids =
+        gpus_of_container(&context.task.desired().gpu_ids, &definition.containers, context.container);
+    let has_nofile =
+        container_spec.definition.ulimits.iter().any(|limit| limit.name() == ecs::UlimitName::Nofile);
+    if context.task.desired().is_host_isolated && !has_nofile {
+        container_spec.definition.ulimits.push(fargate_nofile());
     }
 }
 
@@ -91,7 +93,7 @@ mod tests {
             container_definitions: cpu_of_each.iter().map(container).collect(),
             ..Default::default()
         };
-        together(&Definition::new(message, None))
+        task_limits(&Definition::new(message, None))
     }
 
     #[test]
@@ -123,7 +125,7 @@ mod tests {
         let plain = ecs::ContainerDefinition { name: Some("log".to_owned()), ..Default::default() };
         let all = [container("a", "1"), plain, container("b", "2")];
         let ids = ["x", "y", "z"].map(str::to_owned);
-        let shares: Vec<Vec<String>> = all.iter().map(|one| share(&ids, &all, one)).collect();
+        let shares: Vec<Vec<String>> = all.iter().map(|one| gpus_of_container(&ids, &all, one)).collect();
         assert_eq!(shares, [vec!["x"], vec![], vec!["y", "z"]]);
     }
 }

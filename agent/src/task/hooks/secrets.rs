@@ -8,9 +8,9 @@ use berth_model::ecs::task_definition::is_secret_file;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 
-use crate::controllers::{Client, Controllers, patiently, request};
+use crate::controllers::{Client, Controllers, call_with_retries, request};
 use crate::limits::SECRETS_TIMEOUT;
-use crate::runtime::Launch;
+use crate::runtime::ContainerSpec;
 
 /// The ECS capabilities for secrets. Every agent has them, because the controllers resolve the values.
 pub const CAPABILITIES: [&str; 6] = [
@@ -41,7 +41,7 @@ pub(crate) async fn fetch(
         let question = request(question.clone());
         async move { client.get_container_secrets(question).await }
     };
-    match patiently(controllers, SECRETS_TIMEOUT, ask).await {
+    match call_with_retries(controllers, SECRETS_TIMEOUT, ask).await {
         Some(Ok(found)) => Ok(found),
         Some(Err(status)) => Err(format!("ResourceInitializationError: {}", status.message())),
         None => {
@@ -54,8 +54,11 @@ pub(crate) async fn fetch(
 
 /// Adds the fetched values to the launch, and returns the secrets that are files, by path. The container's
 /// `environment` overrides environment files, and secrets override both.
-pub fn add(launch: &mut Launch, found: wire::GetContainerSecretsResponse) -> BTreeMap<String, String> {
-    let environment = &mut launch.definition.environment;
+pub fn add(
+    container_spec: &mut ContainerSpec,
+    found: wire::GetContainerSecretsResponse,
+) -> BTreeMap<String, String> {
+    let environment = &mut container_spec.definition.environment;
     let pair = |(name, value)| ecs::KeyValuePair { name: Some(name), value: Some(value) };
     for (name, value) in found.file_variables {
         if !environment.iter().any(|known| known.name() == name) {
@@ -66,7 +69,7 @@ pub fn add(launch: &mut Launch, found: wire::GetContainerSecretsResponse) -> BTr
         found.secrets.into_iter().partition(|(name, _)| is_secret_file(name));
     environment.retain(|known| !variables.contains_key(known.name()));
     environment.extend(variables.into_iter().map(pair));
-    let log = launch.definition.log_configuration.as_mut();
+    let log = container_spec.definition.log_configuration.as_mut();
     if let Some(log) = log.filter(|log| !log.secret_options.is_empty()) {
         log.options.extend(found.log_options);
     }
@@ -90,7 +93,7 @@ mod tests {
             environment: vec![pair("A", "own"), pair("C", "own")],
             ..Default::default()
         };
-        let mut launch = Launch { definition, ..Launch::default() };
+        let mut launch = ContainerSpec { definition, ..ContainerSpec::default() };
         let found = wire::GetContainerSecretsResponse {
             file_variables: map(&[("A", "file"), ("B", "file")]),
             secrets: map(&[("C", "secret"), ("/run/secrets/d", "in a file")]),
@@ -104,7 +107,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn fetching_secrets_times_out_without_a_controller() {
-        let asked = fetch(&Controllers::default(), wire::GetContainerSecretsRequest::default()).await;
-        assert!(asked.unwrap_err().starts_with("ResourceInitializationError: unable to pull secrets"));
+        let requested = fetch(&Controllers::default(), wire::GetContainerSecretsRequest::default()).await;
+        assert!(requested.unwrap_err().starts_with("ResourceInitializationError: unable to pull secrets"));
     }
 }

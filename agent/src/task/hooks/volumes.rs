@@ -6,7 +6,7 @@ use berth_proto::ecs::v1 as ecs;
 
 use super::{Context, Task};
 use crate::file_system::{self, FileSystems};
-use crate::runtime::{Launch, Mount, Volume, label};
+use crate::runtime::{ContainerSpec, Mount, Volume, label};
 
 /// Returns the volumes that must exist before the task's containers are created, or an error if one cannot be
 /// configured.
@@ -43,7 +43,7 @@ fn of_definition(
     Ok(made)
 }
 
-pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
+pub(super) fn add(context: &Context<'_>, container_spec: &mut ContainerSpec) {
     let volumes = &context.task.desired().definition.message.volumes;
     for point in &context.container.mount_points {
         let Some(volume) = volumes.iter().find(|volume| volume.name() == point.source_volume()) else {
@@ -53,7 +53,7 @@ pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
         // Docker creates a missing source path for entries of `mounts`, but rejects it for entries of `files`.
         let must_exist =
             host_path(volume).is_some() && persistent(context.task, &source).is_some_and(|it| it.must_exist);
-        if must_exist { &mut launch.files } else { &mut launch.mounts }.push(Mount {
+        if must_exist { &mut container_spec.files } else { &mut container_spec.mounts }.push(Mount {
             source,
             container_path: point.container_path().to_owned(),
             read_only: point.read_only(),
@@ -63,10 +63,10 @@ pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
         let mode = if from.read_only() { ":ro" } else { "" };
         format!("{}{mode}", context.unique_name(from.source_container()))
     });
-    launch.volumes_from = from.collect();
+    container_spec.volumes_from = from.collect();
     let names: Vec<&str> = context.task.desired().volumes.iter().map(|volume| volume.name.as_str()).collect();
     if !names.is_empty() {
-        launch.labels.insert(label::VOLUMES.to_owned(), names.join(","));
+        container_spec.labels.insert(label::VOLUMES.to_owned(), names.join(","));
     }
 }
 

@@ -6,18 +6,18 @@ use super::*;
 
 fn tool(action: &str, root: &Path, input: &[u8]) -> io::Result<Vec<u8>> {
     let mut output = Vec::new();
-    act(action, root, input, &mut output).map(|()| output)
+    run_action(action, root, input, &mut output).map(|()| output)
 }
 
-fn folder_with(name: &str, text: &str) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join(name), text).unwrap();
-    folder
+fn dir_with(name: &str, text: &str) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join(name), text).unwrap();
+    dir
 }
 
 #[test]
 fn a_copy_keeps_modes_links_and_holes() {
-    let (source, target) = (folder_with("rows", "1"), folder_with("old", "0"));
+    let (source, target) = (dir_with("rows", "1"), dir_with("old", "0"));
     let (from, to) = (source.path(), target.path());
     fs::hard_link(from.join("rows"), from.join("-odd\nname")).unwrap();
     symlink("/nowhere", from.join("link")).unwrap();
@@ -44,7 +44,7 @@ fn a_copy_keeps_modes_links_and_holes() {
 
 #[test]
 fn a_bad_archive_leaves_the_volume_as_it_was() {
-    let (source, target) = (folder_with("rows", "new"), folder_with("rows", "old"));
+    let (source, target) = (dir_with("rows", "new"), dir_with("rows", "old"));
     let archive = tool("export", source.path(), &[]).unwrap();
     let before = tree::digest(target.path()).unwrap();
     let mut of_other_files = Vec::new();
@@ -59,7 +59,7 @@ fn a_bad_archive_leaves_the_volume_as_it_was() {
 
 #[test]
 fn an_abandoned_import_removes_only_its_own_files() {
-    let (source, target) = (folder_with("rows", "1"), tempfile::tempdir().unwrap());
+    let (source, target) = (dir_with("rows", "1"), tempfile::tempdir().unwrap());
     tool("import", target.path(), &tool("export", source.path(), &[]).unwrap()).unwrap();
     assert_eq!(tool("abandon", target.path(), &[]).unwrap(), EMPTY.as_bytes());
     assert!(tree::entries(target.path()).unwrap().is_empty());
@@ -69,7 +69,7 @@ fn an_abandoned_import_removes_only_its_own_files() {
 
 #[test]
 fn files_and_directories_are_copied_to_paths_that_do_not_exist() {
-    let (source, target) = (folder_with("nginx.conf", "events {}"), folder_with("existing.conf", ""));
+    let (source, target) = (dir_with("nginx.conf", "events {}"), dir_with("existing.conf", ""));
     let file = source.path().join("nginx.conf");
     for (from, name) in [(&*file, "new.conf"), (&*file, "existing.conf"), (source.path(), "folder")] {
         let to = target.path().join(name);

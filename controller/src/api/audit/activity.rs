@@ -12,7 +12,7 @@ use berth_proto::peer::v1::LogEvent;
 
 use super::event::{truncated, verdict};
 use super::limits::{ALLOWED_PAIRS, NOT_ALLOWED_PAIRS, TEXT_BYTES};
-use super::record::{Checked, Verdict};
+use super::record::{ActionCheck, Verdict};
 use super::resource;
 use crate::store::audit::{ALLOWED, Activity, DAY, NOT_ALLOWED};
 
@@ -54,10 +54,10 @@ impl Activities {
 
     /// Returns the audit record to store for an authorisation check. Returns `None` if the current period already has
     /// the same record, or has reached its limit of records.
-    pub(super) fn note(&mut self, principal: &str, check: &Checked, now_ms: i64) -> Option<Entry> {
+    pub(super) fn record(&mut self, principal: &str, check: &ActionCheck, now_ms: i64) -> Option<Entry> {
         let period =
             if check.verdict == Verdict::Allowed { &mut self.allowed } else { &mut self.not_allowed };
-        period.note(principal, check, now_ms)
+        period.record(principal, check, now_ms)
     }
 }
 
@@ -69,7 +69,7 @@ impl Period {
         Self { group, length_ms, limits, start_ms: 0, seen: HashMap::new(), count: 0 }
     }
 
-    fn note(&mut self, principal: &str, check: &Checked, now_ms: i64) -> Option<Entry> {
+    fn record(&mut self, principal: &str, check: &ActionCheck, now_ms: i64) -> Option<Entry> {
         let start_ms = now_ms - now_ms.rem_euclid(self.length_ms);
         if start_ms != self.start_ms {
             (self.start_ms, self.count) = (start_ms, 0);
@@ -107,30 +107,33 @@ impl Period {
 mod tests {
     use super::*;
 
-    fn check(resource: &str) -> Checked {
+    fn check(resource: &str) -> ActionCheck {
         let (action, resource) = ("ecs:DescribeTasks".to_owned(), format!("arn:aws:ecs:r:1:{resource}"));
-        Checked { action, resource, verdict: Verdict::Allowed, reason: String::new() }
+        ActionCheck { action, resource, verdict: Verdict::Allowed, reason: String::new() }
     }
 
     #[test]
     fn a_call_is_stored_once_a_day_under_the_same_key_everywhere() {
         let (mut here, mut there) = (Activities::new(), Activities::new());
-        let first = here.note("role/web", &check("task/prod/1"), 1_000).unwrap();
-        assert!(here.note("role/web", &check("task/prod/2"), 2_000).is_none());
-        assert_eq!(there.note("role/web", &check("task/prod/3"), 3_000).unwrap().event.key, first.event.key);
-        assert!(here.note("role/db", &check("task/prod/1"), 4_000).is_some());
-        assert!(here.note("role/web", &check("task/prod/1"), 86_400_000).is_some());
+        let first = here.record("role/web", &check("task/prod/1"), 1_000).unwrap();
+        assert!(here.record("role/web", &check("task/prod/2"), 2_000).is_none());
+        assert_eq!(
+            there.record("role/web", &check("task/prod/3"), 3_000).unwrap().event.key,
+            first.event.key
+        );
+        assert!(here.record("role/db", &check("task/prod/1"), 4_000).is_some());
+        assert!(here.record("role/web", &check("task/prod/1"), 86_400_000).is_some());
     }
 
     #[test]
     fn a_principal_over_its_limit_is_marked_once_and_leaves_room_for_others() {
         let mut activities = Activities::new();
-        let note = |number| activities.note("role/web", &check(&format!("service/prod/{number}")), 1);
+        let note = |number| activities.record("role/web", &check(&format!("service/prod/{number}")), 1);
         let stored: Vec<_> = (0..5_000).filter_map(note).collect();
         assert_eq!(stored.len(), ALLOWED_PAIRS.0 + 1);
         let last: Activity = serde_json::from_str(&stored[ALLOWED_PAIRS.0].event.message).unwrap();
         assert_eq!(last, Activity::default());
-        let other = activities.note("role/db", &check("service/prod/db"), 1).unwrap();
+        let other = activities.record("role/db", &check("service/prod/db"), 1).unwrap();
         assert!(other.event.message.contains("service/prod/db"));
     }
 }

@@ -9,12 +9,12 @@ use tonic::{Code, Status};
 
 use super::super::auth::Principal;
 use super::super::edge::RequestId;
-use super::super::error::refused_of;
+use super::super::error::aws_exception_of;
 use super::limits::{
     CALL_BYTES, FAILED_PARAMETERS_BYTES, FAILED_RESOURCES, PARAMETERS_BYTES, RESOURCES, TEXT_BYTES,
 };
 use super::operation::{Kind, Operation, event_source};
-use super::record::{Noted, Verdict};
+use super::record::{RecordedCheck, Verdict};
 use super::redact::{self, HIDDEN};
 use super::resource;
 use super::source::Source;
@@ -30,7 +30,7 @@ pub(super) struct Call {
     pub(super) region: Option<String>,
     pub(super) request_id: Option<RequestId>,
     pub(super) time_ms: i64,
-    pub(super) checks: Vec<Noted>,
+    pub(super) checks: Vec<RecordedCheck>,
     /// The encoded request, with its secrets not yet redacted. `None` if it was not read or is too large.
     pub(super) request: Option<Bytes>,
     pub(super) response: Option<Bytes>,
@@ -107,7 +107,7 @@ fn decode(descriptor: &MessageDescriptor, message: Option<&Bytes>) -> Option<Dyn
 
 impl Failure {
     pub(super) fn of(status: &Status) -> Self {
-        let refused = refused_of(status);
+        let refused = aws_exception_of(status);
         let is_denial = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
         let is_safe = refused.name == "AccessDeniedException";
         Self { code: refused.name, message: refused.message, is_denial, is_safe }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_process::bucket::Rate;
+use berth_process::token_bucket::Rate;
 
 /// How often queued audit events are stored. A controller that crashes loses the events queued since the last write.
 pub(super) const WRITE_PERIOD: Duration = Duration::from_millis(250);
@@ -17,7 +17,7 @@ pub(super) const CALL_BYTES: usize = 1 << 10;
 /// The maximum size of one write to the archive. Further events go into the next write.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
 /// The maximum number of concurrent writes to the archive.
-pub(super) const WRITES: usize = 8;
+pub(super) const CONCURRENT_WRITES: usize = 8;
 
 // Manual section: Audit trail.
 /// The maximum size of a request or response that is inspected. If a message exceeds it, the audit record marks the
@@ -43,11 +43,11 @@ pub(super) const RESOURCES: usize = 100;
 pub(super) const FAILED_RESOURCES: usize = 5;
 
 /// The rate limits for recording failed authentications: per address, and in total. Further failures are only counted.
-pub(super) const STRANGER_RATES: (Rate, Rate) =
-    (Rate { a_second: 1.0 / 60.0, burst: 20.0 }, Rate { a_second: 1.0 / 30.0, burst: 200.0 });
+pub(super) const UNAUTHENTICATED_RATES: (Rate, Rate) =
+    (Rate { per_second: 1.0 / 60.0, burst: 20.0 }, Rate { per_second: 1.0 / 30.0, burst: 200.0 });
 /// The rate limits for recording rejected calls: per principal, and in total.
 pub(super) const PRINCIPAL_RATES: (Rate, Rate) =
-    (Rate { a_second: 1.0 / 30.0, burst: 500.0 }, Rate { a_second: 0.1, burst: 2_000.0 });
+    (Rate { per_second: 1.0 / 30.0, burst: 500.0 }, Rate { per_second: 0.1, burst: 2_000.0 });
 /// The maximum number of sources (addresses or principals) with an individual rate limit. Only the total limit applies
 /// to further sources.
 pub(super) const SOURCES: usize = 10_000;

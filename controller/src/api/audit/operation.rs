@@ -57,7 +57,7 @@ static OPERATIONS: LazyLock<HashMap<String, Operation>> = LazyLock::new(|| {
 });
 
 /// Returns the operation with the gRPC path `/package.Service/Method`.
-pub(super) fn at(path: &str) -> Option<&'static Operation> {
+pub(super) fn by_path(path: &str) -> Option<&'static Operation> {
     OPERATIONS.get(path)
 }
 

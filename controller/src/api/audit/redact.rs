@@ -76,7 +76,7 @@ pub(super) fn bounded(value: Value, bytes: usize) -> Value {
 }
 
 /// Returns the name of a field in an audit record. CloudTrail starts it with a lowercase letter in every service.
-fn member(field: &FieldDescriptor) -> String {
+fn field_name(field: &FieldDescriptor) -> String {
     let name = field.json_name();
     match name.split_at_checked(1) {
         _ if name == "ARN" => "arn".to_owned(),
@@ -97,7 +97,7 @@ fn is_shown(field: &FieldDescriptor) -> bool {
 fn object(message: &DynamicMessage, hides: &mut bool) -> Value {
     let members = message.fields().map(|(field, value)| {
         let value = if is_secret(&field) { hidden(hides) } else { redacted(&field, value, hides) };
-        (member(&field), value)
+        (field_name(&field), value)
     });
     members.collect::<Map<_, _>>().into()
 }
@@ -120,7 +120,7 @@ fn redacted(field: &FieldDescriptor, value: &Field, hides: &mut bool) -> Value {
         Field::U64(value) => (*value).into(),
         Field::F32(value) => (*value).into(),
         Field::F64(value) => (*value).into(),
-        Field::EnumNumber(number) => spelling(field, *number),
+        Field::EnumNumber(number) => enum_name(field, *number),
         Field::String(text) if text.is_empty() || is_shown(field) => text.as_str().into(),
         Field::String(_) | Field::Bytes(_) => hidden(hides),
         Field::List(items) => items.iter().map(|item| redacted(field, item, hides)).collect(),
@@ -165,7 +165,7 @@ fn program(field: &FieldDescriptor, value: &Field) -> Option<Value> {
     Some(if has_more { format!("{program} {HIDDEN}").into() } else { program.into() })
 }
 
-fn spelling(field: &FieldDescriptor, number: i32) -> Value {
+fn enum_name(field: &FieldDescriptor, number: i32) -> Value {
     let Kind::Enum(kind) = field.kind() else { return number.into() };
     let Some(value) = kind.get_value(number) else { return number.into() };
     let options = value.options();
@@ -176,7 +176,7 @@ fn spelling(field: &FieldDescriptor, number: i32) -> Value {
 fn identifiers(message: &DynamicMessage, depth: usize) -> Option<Value> {
     let fields = message.fields().filter(|(field, _)| !is_secret(field));
     let members =
-        fields.filter_map(|(field, value)| Some((member(&field), identifier(&field, value, depth)?)));
+        fields.filter_map(|(field, value)| Some((field_name(&field), identifier(&field, value, depth)?)));
     Some(members.collect::<Map<_, _>>()).filter(|members| !members.is_empty()).map(Value::Object)
 }
 

@@ -1,7 +1,7 @@
 //! Identifies the client that a call comes from.
 //!
 //! The AWS endpoint and the console call the API in-process, within the tokio task that serves their client.
-//! [`remember`] stores that client in a task-local variable.
+//! [`add_layer`] stores that client in a task-local variable.
 
 use std::net::IpAddr;
 
@@ -26,7 +26,7 @@ tokio::task_local! {
 }
 
 /// Wraps `routes` in middleware that stores each request's client in a task-local variable.
-pub(crate) fn remember(routes: Routes) -> Routes {
+pub(crate) fn add_layer(routes: Routes) -> Routes {
     Routes::from(routes.into_axum_router().layer(from_fn(scope)))
 }
 

@@ -69,7 +69,7 @@ impl LogArchive for Archive {
         unreachable!("the trail only writes")
     }
 
-    async fn measure(&self, _: &[u64]) -> Result<Vec<u64>, Unavailable> {
+    async fn group_sizes(&self, _: &[u64]) -> Result<Vec<u64>, Unavailable> {
         unreachable!("the trail only writes")
     }
 
@@ -210,7 +210,7 @@ async fn a_change_whose_client_disconnects_is_recorded() {
     with_trail(async |trail, archive| {
         const PATH: &str = "/berth.ecs.v1.Clusters/DeleteCluster";
         let state = (trail.clone(), Regions::new("home", &[]));
-        let layer = tower::layer::layer_fn(move |route| Next::to(route).behind(state.clone(), record));
+        let layer = tower::layer::layer_fn(move |route| Next::to(route).wrapped_in(state.clone(), record));
         let router =
             axum::Router::new().route(PATH, axum::routing::post(std::future::pending::<()>)).layer(layer);
         let request = http::Request::post(PATH).body(Body::empty()).unwrap();

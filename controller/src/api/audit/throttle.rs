@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use berth_process::bucket::{Bucket, Rate};
+use berth_process::token_bucket::{Rate, TokenBucket};
 
 use super::limits::{SOURCES, SUMMARY_SOURCES};
 
 /// A rate limiter with one limit per source and one for all sources together.
 pub(super) struct Throttle {
     rates: (Rate, Rate),
-    sources: HashMap<String, Bucket>,
-    total: Bucket,
+    sources: HashMap<String, TokenBucket>,
+    total: TokenBucket,
     suppressed: Suppressed,
 }
 
@@ -31,16 +31,16 @@ impl Throttle {
         Self {
             rates,
             sources: HashMap::new(),
-            total: Bucket::full(rates.1),
+            total: TokenBucket::full(rates.1),
             suppressed: Suppressed::default(),
         }
     }
 
     /// Returns whether a call from this source may be recorded. If not, the call is counted as suppressed.
-    pub(super) fn admits(&mut self, source: &str) -> bool {
+    pub(super) fn try_acquire(&mut self, source: &str) -> bool {
         let (each, all) = self.rates;
         if self.sources.len() < SOURCES && !self.sources.contains_key(source) {
-            self.sources.insert(source.to_owned(), Bucket::full(each));
+            self.sources.insert(source.to_owned(), TokenBucket::full(each));
         }
         if self.sources.get_mut(source).is_none_or(|bucket| bucket.take(each)) && self.total.take(all) {
             return true;
@@ -63,25 +63,25 @@ impl Throttle {
 
 #[cfg(test)]
 mod tests {
-    use super::super::limits::STRANGER_RATES;
+    use super::super::limits::UNAUTHENTICATED_RATES;
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_from_one_address_does_not_hide_another() {
-        let mut throttle = Throttle::new(STRANGER_RATES);
-        assert_eq!((0..10_000).filter(|_| throttle.admits("a")).count(), 20);
-        assert!(throttle.admits("b"));
+        let mut throttle = Throttle::new(UNAUTHENTICATED_RATES);
+        assert_eq!((0..10_000).filter(|_| throttle.try_acquire("a")).count(), 20);
+        assert!(throttle.try_acquire("b"));
         let expected = Suppressed { count: 9_980, sources: [("a".to_owned(), 9_980)].into() };
         assert_eq!(throttle.take_suppressed(), expected);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_from_many_addresses_is_bounded() {
-        let mut throttle = Throttle::new(STRANGER_RATES);
-        assert_eq!((0..3 * SOURCES).filter(|source| throttle.admits(&source.to_string())).count(), 200);
+        let mut throttle = Throttle::new(UNAUTHENTICATED_RATES);
+        assert_eq!((0..3 * SOURCES).filter(|source| throttle.try_acquire(&source.to_string())).count(), 200);
         assert_eq!((throttle.sources.len(), throttle.suppressed.sources.len()), (SOURCES, SUMMARY_SOURCES));
         tokio::time::advance(std::time::Duration::from_secs(3_600)).await;
         throttle.take_suppressed();
-        assert!(throttle.sources.is_empty() && throttle.admits("a"));
+        assert!(throttle.sources.is_empty() && throttle.try_acquire("a"));
     }
 }

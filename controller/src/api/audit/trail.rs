@@ -24,8 +24,8 @@ use super::super::edge::RequestId;
 use super::activity::{Activities, Entry};
 use super::event::{Call, Failure, Subject, is_internal, last_segment, principal_name};
 use super::limits::{
-    BATCH_BYTES, FLUSH_TIMEOUT, PRINCIPAL_RATES, QUEUE_BYTES, STRANGER_RATES, SUMMARY_PERIOD, WRITE_PERIOD,
-    WRITES,
+    BATCH_BYTES, CONCURRENT_WRITES, FLUSH_TIMEOUT, PRINCIPAL_RATES, QUEUE_BYTES, SUMMARY_PERIOD,
+    UNAUTHENTICATED_RATES, WRITE_PERIOD,
 };
 use super::source::{self, Source};
 use super::throttle::Throttle;
@@ -45,7 +45,7 @@ struct Shared {
     entropy: Entropy,
     queue: Mutex<Queue>,
     activities: Mutex<Activities>,
-    strangers: Mutex<Throttle>,
+    unauthenticated: Mutex<Throttle>,
     principals: Mutex<Throttle>,
     /// Wakes the writer before its next periodic write.
     urgent: Notify,
@@ -88,7 +88,7 @@ impl Trail {
             entropy,
             queue: Mutex::default(),
             activities: Mutex::new(Activities::new()),
-            strangers: Mutex::new(Throttle::new(STRANGER_RATES)),
+            unauthenticated: Mutex::new(Throttle::new(UNAUTHENTICATED_RATES)),
             principals: Mutex::new(Throttle::new(PRINCIPAL_RATES)),
             urgent: Notify::new(),
             stored: Counter::default(),
@@ -170,7 +170,7 @@ impl Trail {
     ) {
         let (claimed_key, failure) = (claimed(key), Some(Failure::unauthenticated(code)));
         let call =
-            Call { claimed_key, failure, request_id, ..Call::new(path.and_then(operation::at), source) };
+            Call { claimed_key, failure, request_id, ..Call::new(path.and_then(operation::by_path), source) };
         self.observe(call, || None);
     }
 
@@ -214,7 +214,7 @@ impl Trail {
         for (role, check) in call.checks.iter().filter(|(_, check)| !(has_failed && check.resource == "*")) {
             let role = role.as_deref().map(|role| format!("role/{}", last_segment(role)));
             let Some(principal) = role.as_ref().or(caller.as_ref()) else { continue };
-            let entry = self.0.activities.lock().note(principal, check, call.time_ms);
+            let entry = self.0.activities.lock().record(principal, check, call.time_ms);
             if let Some(entry) = entry {
                 self.0.queue.lock().activities.push(entry);
             }
@@ -223,10 +223,12 @@ impl Trail {
 
     fn admits(&self, call: &Call) -> bool {
         match &call.principal {
-            Some(principal) => self.0.principals.lock().admits(&principal_name(principal, &self.0.scope)),
+            Some(principal) => {
+                self.0.principals.lock().try_acquire(&principal_name(principal, &self.0.scope))
+            }
             None => {
                 let address = call.source.address.map(|address| address.to_string()).unwrap_or_default();
-                self.0.strangers.lock().admits(&address)
+                self.0.unauthenticated.lock().try_acquire(&address)
             }
         }
     }
@@ -255,7 +257,8 @@ impl Writer {
         let writes =
             batches.into_iter().map(|batch| store(self.trail.clone(), Arc::clone(&self.archive), batch));
         let writes: Vec<_> = writes.collect();
-        let results: Vec<_> = futures::stream::iter(writes).buffer_unordered(WRITES).collect().await;
+        let results: Vec<_> =
+            futures::stream::iter(writes).buffer_unordered(CONCURRENT_WRITES).collect().await;
         for flush in flushes {
             // The caller that requested the flush may have timed out.
             let _ = flush.send(());
@@ -269,7 +272,7 @@ impl Writer {
     }
 
     async fn retry(&mut self) {
-        for _ in 0..WRITES {
+        for _ in 0..CONCURRENT_WRITES {
             let Some(batch) = self.backlog.0.pop_front() else { return };
             self.backlog.1 -= batch.encoded_len();
             if let Err(batch) = store(self.trail.clone(), Arc::clone(&self.archive), batch).await {
@@ -298,7 +301,7 @@ impl Writer {
         let total = shared.dropped.get();
         let dropped = total - std::mem::replace(&mut self.dropped_before, total);
         let (strangers, principals) =
-            (shared.strangers.lock().take_suppressed(), shared.principals.lock().take_suppressed());
+            (shared.unauthenticated.lock().take_suppressed(), shared.principals.lock().take_suppressed());
         if dropped > 0 {
             tracing::warn!(
                 dropped,

@@ -30,19 +30,19 @@ pub(crate) const CONFIRMATION_PATH: &str = "/sns/confirm";
 const CALLER_IDENTITY: &str = "/berth.sts.v1.SecurityTokens/GetCallerIdentity";
 
 /// The operations of the ECS API that agents call.
-const OPERATIONS_OF_AGENTS: [&str; 2] = [
+const AGENT_OPERATIONS: [&str; 2] = [
     "/berth.ecs.v1.ContainerInstances/RegisterContainerInstance",
     "/berth.ecs.v1.ContainerInstances/DeregisterContainerInstance",
 ];
 
 /// Returns whether the method at `path` can be called without authentication.
-pub(crate) fn is_open_to_all(path: &str) -> bool {
+pub(crate) fn allows_anonymous(path: &str) -> bool {
     path.starts_with(HEALTH) || [WEB_IDENTITY, CONFIRM_SUBSCRIPTION, super::host::JOIN].contains(&path)
 }
 
 /// Rejects a call that the caller's credential type is not allowed to make.
 pub(crate) fn check(path: &str, principal: Option<&Principal>) -> Result<(), Error> {
-    if is_open_to_all(path) {
+    if allows_anonymous(path) {
         return Ok(());
     }
     let principal = principal.ok_or(Unauthenticated::NoPrincipal)?;
@@ -58,7 +58,7 @@ pub(crate) fn check(path: &str, principal: Option<&Principal>) -> Result<(), Err
 pub(crate) fn is_under_policies(path: &str, principal: &Principal) -> bool {
     matches!(principal.role, Role::Admin | Role::User | Role::Task)
         && path.starts_with("/berth.")
-        && !is_open_to_all(path)
+        && !allows_anonymous(path)
 }
 
 /// Returns the IAM action for a gRPC path, such as `ecs:RunTask` for `/berth.ecs.v1.Tasks/RunTask`.
@@ -75,7 +75,7 @@ fn may_call(role: Role, path: &str) -> bool {
     match role {
         Role::Peer => path.starts_with(PEERS) || path.starts_with(BLOBS),
         Role::Agent => {
-            path.starts_with(AGENTS) || path.starts_with(PROXIES) || OPERATIONS_OF_AGENTS.contains(&path)
+            path.starts_with(AGENTS) || path.starts_with(PROXIES) || AGENT_OPERATIONS.contains(&path)
         }
         Role::Proxy => path.starts_with(PROXIES),
         Role::Admin | Role::User | Role::Task => {
@@ -91,8 +91,8 @@ mod tests {
     #[test]
     fn a_denial_names_the_iam_action() {
         let principal = Principal::of_key("BKA1", Role::Agent);
-        let refusal = check("/berth.ecs.v1.Tasks/RunTask", Some(&principal)).unwrap_err();
-        assert_eq!(refusal.to_string(), "User: BKA1 is not authorized to perform: ecs:RunTask");
+        let rejection = check("/berth.ecs.v1.Tasks/RunTask", Some(&principal)).unwrap_err();
+        assert_eq!(rejection.to_string(), "User: BKA1 is not authorized to perform: ecs:RunTask");
     }
 
     #[test]
@@ -123,13 +123,13 @@ mod tests {
                 (Role::Task, admin),
                 (Role::User, admin),
             ];
-            let is_of_proxies = path.starts_with(PROXIES) || is_open_to_all(path);
+            let is_of_proxies = path.starts_with(PROXIES) || allows_anonymous(path);
             let expectations = expectations.into_iter().chain([(Role::Proxy, is_of_proxies)]);
             for (role, expected) in expectations {
                 let principal = Principal::of_key("BK", role);
                 assert_eq!(check(path, Some(&principal)).is_ok(), expected, "{role:?} {path}");
             }
-            assert_eq!(check(path, None).is_ok(), is_open_to_all(path), "nobody {path}");
+            assert_eq!(check(path, None).is_ok(), allows_anonymous(path), "nobody {path}");
         }
     }
 }

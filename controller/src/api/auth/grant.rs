@@ -15,14 +15,14 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::{Authenticator, Claims, Principal};
-use crate::line::Line;
+use crate::client_connection::ClientConnection;
 
 /// The associated data with which grant tokens are encrypted, so that they are not valid for any other purpose.
 const SUBJECT: &str = "data-channel";
 
 /// The contents of a grant token: who may use a Session Manager session, and for what.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Granted {
+pub(crate) struct Grant {
     pub(crate) session_id: String,
     /// The access key of the caller that requested the session.
     pub(crate) access_key_id: String,
@@ -69,30 +69,30 @@ pub(crate) struct GrantedPort {
 
 /// The sessions whose data channel this controller serves, by session id. Clones share the map.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sessions(Arc<Mutex<BTreeMap<String, Known>>>);
+pub(crate) struct Sessions(Arc<Mutex<BTreeMap<String, SessionHandle>>>);
 
 /// The handles for terminating or resuming one registered session.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct SessionHandle {
     end: CancellationToken,
-    returns: mpsc::Sender<Line>,
+    reconnects: mpsc::Sender<ClientConnection>,
 }
 
 /// The registration of a session in [`Sessions`]. Dropping it unregisters the session.
-pub(crate) struct Held {
+pub(crate) struct SessionRegistration {
     sessions: Sessions,
     pub(crate) id: String,
     /// Cancelled when the session is terminated.
     pub(crate) end: CancellationToken,
     /// Receives the new connection when the client reconnects.
-    pub(crate) returns: mpsc::Receiver<Line>,
+    pub(crate) reconnects: mpsc::Receiver<ClientConnection>,
 }
 
-// === impl Granted ===
+// === impl Grant ===
 
-impl Granted {
+impl Grant {
     /// Creates a grant that only lets `principal` resume an existing session.
-    pub(crate) fn to(principal: &Principal, session_id: String, until_unix_ms: i64) -> Self {
+    pub(crate) fn for_resume(principal: &Principal, session_id: String, until_unix_ms: i64) -> Self {
         Self {
             session_id,
             access_key_id: principal.access_key_id.to_string(),
@@ -145,16 +145,16 @@ fn base36(mut number: u128, digits: usize) -> String {
 
 impl Authenticator {
     /// Encrypts a grant (the permission to use a Session Manager session) into a token.
-    pub(crate) fn grant(&self, granted: &Granted, entropy: &Entropy) -> String {
+    pub(crate) fn grant(&self, granted: &Grant, entropy: &Entropy) -> String {
         let text = serde_json::to_string(granted).expect("a grant is always serialisable as JSON");
         URL_SAFE_NO_PAD.encode(self.sealing_key.seal(SUBJECT, &text, entropy))
     }
 
     /// Decrypts a grant token into the grant and its principal. Returns `None` if the token is invalid or expired, or
     /// if its credential is no longer valid.
-    pub(crate) fn granted(&self, token: &str, now_unix_ms: i64) -> Option<(Granted, Principal)> {
+    pub(crate) fn verify_grant(&self, token: &str, now_unix_ms: i64) -> Option<(Grant, Principal)> {
         let sealed = URL_SAFE_NO_PAD.decode(token).ok()?;
-        let granted: Granted = serde_json::from_str(&self.sealing_key.unseal(SUBJECT, &sealed)?).ok()?;
+        let granted: Grant = serde_json::from_str(&self.sealing_key.unseal(SUBJECT, &sealed)?).ok()?;
         if now_unix_ms >= granted.until_unix_ms {
             return None;
         }
@@ -173,38 +173,45 @@ impl Authenticator {
 
 impl Sessions {
     /// Registers a session. Returns `None` if it is already registered.
-    pub(crate) fn hold(&self, id: &str) -> Option<Held> {
+    pub(crate) fn register(&self, id: &str) -> Option<SessionRegistration> {
         let mut sessions = self.0.lock();
         if sessions.contains_key(id) {
             return None;
         }
         let end = CancellationToken::new();
-        let (sender, returns) = mpsc::channel(1);
-        sessions.insert(id.to_owned(), Known { end: end.clone(), returns: sender });
-        Some(Held { sessions: self.clone(), id: id.to_owned(), end, returns })
+        let (sender, reconnects) = mpsc::channel(1);
+        sessions.insert(id.to_owned(), SessionHandle { end: end.clone(), reconnects: sender });
+        Some(SessionRegistration { sessions: self.clone(), id: id.to_owned(), end, reconnects })
     }
 
     /// Passes a client's new connection to its session. If this controller does not serve the session, returns the
     /// connection in `Err`.
-    pub(crate) async fn resume(&self, id: &str, line: Line) -> Result<(), Line> {
-        let returns = self.0.lock().get(id).map(|known| known.returns.clone());
-        let Some(returns) = returns else { return Err(line) };
-        returns.send(line).await.map_err(|mpsc::error::SendError(line)| line)
+    pub(crate) async fn resume(
+        &self,
+        id: &str,
+        client_connection: ClientConnection,
+    ) -> Result<(), ClientConnection> {
+        let returns = self.0.lock().get(id).map(|known| known.reconnects.clone());
+        let Some(returns) = returns else { return Err(client_connection) };
+        returns
+            .send(client_connection)
+            .await
+            .map_err(|mpsc::error::SendError(client_connection)| client_connection)
     }
 
     /// Returns whether this controller serves the session.
-    pub(crate) fn has(&self, id: &str) -> bool {
+    pub(crate) fn contains(&self, id: &str) -> bool {
         self.0.lock().contains_key(id)
     }
 
     /// Terminates a session. Returns whether this controller serves it.
-    pub(crate) fn end(&self, id: &str) -> bool {
+    pub(crate) fn terminate(&self, id: &str) -> bool {
         let sessions = self.0.lock();
         sessions.get(id).inspect(|known| known.end.cancel()).is_some()
     }
 }
 
-impl Drop for Held {
+impl Drop for SessionRegistration {
     fn drop(&mut self) {
         self.sessions.0.lock().remove(&self.id);
     }
@@ -213,4 +220,4 @@ impl Drop for Held {
 /// The scheme and host at which the caller reached this controller, as the prefix of a WebSocket URL. It is set only
 /// for calls in the AWS protocols. Other callers get a URL that is relative to the AWS endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Door(pub(crate) String);
+pub(crate) struct WebSocketBaseUrl(pub(crate) String);

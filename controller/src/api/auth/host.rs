@@ -24,7 +24,7 @@ use super::super::handlers::Handlers;
 use super::{Authenticator, Principal, SealingKey};
 use crate::error::Unavailable;
 use crate::keyring::{HostCredential, Keyring};
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
 /// This method needs no access key: the join token in the request authenticates the caller.
 pub(super) const JOIN: &str = "/berth.host.v1.HostCredentials/JoinHost";
@@ -40,7 +40,7 @@ const REGISTER: &str = "/berth.ecs.v1.ContainerInstances/RegisterContainerInstan
 
 /// Middleware that restricts agents and proxies to their own resources. It runs after region selection and the check of
 /// the credential type.
-pub(in crate::api) async fn confine(
+pub(in crate::api) async fn restrict_to_own_resources(
     State(authenticator): State<Arc<Authenticator>>,
     mut request: Request,
     next: Next,
@@ -84,7 +84,7 @@ impl Authenticator {
         let key = active(id, &view)?
             .key(component)
             .ok_or_else(|| Unauthenticated::UnknownKey(key_id.to_owned()))?;
-        if let Some(principal) = self.verified.recall(token, &key.current, now_unix_ms) {
+        if let Some(principal) = self.token_cache.get(token, &key.current, now_unix_ms) {
             return Ok(principal);
         }
         let role = if component == Component::Agent { Role::Agent } else { Role::Proxy };
@@ -95,7 +95,7 @@ impl Authenticator {
             };
             let (principal, until_unix_ms) =
                 (Principal::of_key(key_id, role), claims.expires_at.saturating_mul(1_000));
-            self.verified.remember(token, public_key, &principal, now_unix_ms, until_unix_ms);
+            self.token_cache.insert(token, public_key, &principal, now_unix_ms, until_unix_ms);
             return Ok(principal);
         }
         Err(Unauthenticated::from(token::Error::Signature).into())
@@ -115,7 +115,7 @@ impl Authenticator {
         let (credential, view) = (self.keyring.credential(Arc::clone(key_id)), self.consensus.view());
         credential.check(&view)?;
         if let Some(id) = credential.host().filter(|_| path != REFRESH) {
-            if active(id, &view)?.region.as_ref() != Chosen::of(request.extensions()) {
+            if active(id, &view)?.region.as_ref() != SelectedRegion::of(request.extensions()) {
                 return Err(denied(format!("Host {id} joined in another region.")).into());
             }
             if path == REGISTER || (principal.role == Role::Agent && path.starts_with(PROXIES)) {
@@ -125,7 +125,7 @@ impl Authenticator {
         if path.starts_with(AGENTS) && path != AGENT_SESSION {
             let proof = request.headers().get(proof::METADATA).and_then(|value| value.to_str().ok());
             let instance = proof.and_then(|proof| Proof::from_text(proof.to_owned()).id().parse().ok());
-            credential.check_instance(instance.unwrap_or(InstanceId::NOWHERE), &view)?;
+            credential.check_instance(instance.unwrap_or(InstanceId::UNPLACED), &view)?;
         }
         Ok(Some(credential))
     }

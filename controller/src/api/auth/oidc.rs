@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::limits::{PROVIDER_KEYS_FRESH, PROVIDER_PATIENCE, PROVIDER_RETRY};
+use crate::limits::{PROVIDER_KEYS_TTL, PROVIDER_RETRY, PROVIDER_TIMEOUT};
 use crate::web;
 
 /// The allowed clock skew between the identity provider and this controller.
@@ -34,13 +34,13 @@ const ALGORITHMS: [Algorithm; 6] = [
 #[derive(Debug)]
 pub(crate) struct Providers {
     web: web::Client,
-    kept: Mutex<BTreeMap<String, Kept>>,
+    cached: Mutex<BTreeMap<String, CachedKeys>>,
     /// Held while keys are fetched, so that concurrent requests wait for the result instead of fetching again.
-    turn: tokio::sync::Mutex<()>,
+    fetch_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Debug)]
-struct Kept {
+struct CachedKeys {
     at: Instant,
     keys: Arc<KeySet>,
 }
@@ -59,7 +59,7 @@ pub(crate) fn issuer(token: &str) -> Option<String> {
 
 impl Providers {
     pub(crate) fn new(web: web::Client) -> Self {
-        Self { web, kept: Mutex::default(), turn: tokio::sync::Mutex::default() }
+        Self { web, cached: Mutex::default(), fetch_lock: tokio::sync::Mutex::default() }
     }
 
     /// Verifies a token's signature, issuer, audience and validity period against `provider`, and returns its claims.
@@ -107,22 +107,24 @@ impl Providers {
     /// Returns the provider's keys, from the cache if they are fresh and one of them verifies the token. Fetches are at
     /// least `PROVIDER_RETRY` apart, so unauthenticated callers cannot flood the provider.
     async fn keys(&self, place: &str, token: &Token<'_>) -> Result<Arc<KeySet>, ApiError> {
-        if let Some(keys) = self.kept(place, token) {
+        if let Some(keys) = self.cached(place, token) {
             return Ok(keys);
         }
-        let _turn = self.turn.lock().await;
-        if let Some(keys) = self.kept(place, token) {
+        let _turn = self.fetch_lock.lock().await;
+        if let Some(keys) = self.cached(place, token) {
             return Ok(keys);
         }
-        let asked = tokio::time::timeout(PROVIDER_PATIENCE, self.fetch(place)).await;
-        let asked = asked.unwrap_or_else(|_| Err(format!("no answer in {PROVIDER_PATIENCE:?}")));
-        let before = self.kept.lock().get(place).map(|kept| Arc::clone(&kept.keys));
-        let (keys, reason) = match asked {
+        let requested = tokio::time::timeout(PROVIDER_TIMEOUT, self.fetch(place)).await;
+        let requested = requested.unwrap_or_else(|_| Err(format!("no answer in {PROVIDER_TIMEOUT:?}")));
+        let before = self.cached.lock().get(place).map(|kept| Arc::clone(&kept.keys));
+        let (keys, reason) = match requested {
             Ok(keys) => (Arc::new(keys), None),
             // The fetch failed, but the cached keys may still be valid.
             Err(reason) => (before.unwrap_or_default(), Some(reason)),
         };
-        self.kept.lock().insert(place.to_owned(), Kept { at: Instant::now(), keys: Arc::clone(&keys) });
+        self.cached
+            .lock()
+            .insert(place.to_owned(), CachedKeys { at: Instant::now(), keys: Arc::clone(&keys) });
         match reason.filter(|_| keys.count() == 0) {
             None => Ok(keys),
             Some(reason) => {
@@ -134,13 +136,13 @@ impl Providers {
         }
     }
 
-    fn kept(&self, place: &str, token: &Token<'_>) -> Option<Arc<KeySet>> {
-        let kept = self.kept.lock().get(place).cloned()?;
+    fn cached(&self, place: &str, token: &Token<'_>) -> Option<Arc<KeySet>> {
+        let kept = self.cached.lock().get(place).cloned()?;
         let age = kept.at.elapsed();
         // Test whether the cached keys include the token's key by verifying the signature, because a provider may
         // rotate a key without changing its `kid`.
         let has_it = || kept.keys.verify(token).is_some();
-        (age < PROVIDER_RETRY || (has_it() && age < PROVIDER_KEYS_FRESH)).then_some(kept.keys)
+        (age < PROVIDER_RETRY || (has_it() && age < PROVIDER_KEYS_TTL)).then_some(kept.keys)
     }
 
     async fn fetch(&self, place: &str) -> Result<KeySet, String> {

@@ -14,7 +14,7 @@ use http::Extensions;
 use serde::{Deserialize, Serialize};
 use tonic::transport::server::TcpConnectInfo;
 
-use super::session::{Assumed, Claims};
+use super::session::{Claims, RoleSession};
 use crate::api::error::{Error, Unauthenticated};
 
 /// The authenticated caller of a request.
@@ -118,7 +118,7 @@ impl Principal {
 
     /// Returns this principal with its origin set from a request's extensions.
     #[must_use]
-    pub(crate) fn connected(self, extensions: &Extensions) -> Self {
+    pub(crate) fn with_origin(self, extensions: &Extensions) -> Self {
         Self { origin: Origin::of(extensions), ..self }
     }
 
@@ -155,7 +155,7 @@ impl Principal {
     }
 
     /// Returns the role session, if the principal assumed a role with STS.
-    pub(crate) fn assumed(&self) -> Option<&Assumed> {
+    pub(crate) fn assumed(&self) -> Option<&RoleSession> {
         self.temporary.as_ref()?.assumed.as_ref()
     }
 
@@ -200,7 +200,7 @@ fn check_claims(claims: &Claims, view: &View, now: Timestamp) -> Result<(), Erro
     if let Some(task) = &claims.task {
         check_running(task, view)?;
     }
-    if let Some(Assumed { role, role_id: Some(id), .. }) = &claims.assumed
+    if let Some(RoleSession { role, role_id: Some(id), .. }) = &claims.assumed
         && view.role(role).is_none_or(|role| role.id != *id)
     {
         return Err(Unauthenticated::SessionExpired.into());

@@ -19,13 +19,13 @@ pub struct SealingKey {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a sealing key is 64 hexadecimal digits")]
-pub struct NotASealingKey;
+pub struct InvalidSealingKey;
 
 // === impl SealingKey ===
 
 impl SealingKey {
     /// Parses a single encryption key, in the format of the identity file's `sealing_key_hex`.
-    pub fn from_hex(digits: &str) -> Result<Self, NotASealingKey> {
+    pub fn from_hex(digits: &str) -> Result<Self, InvalidSealingKey> {
         Ok(Self { current: parse(digits)?, next: None, retired: Vec::new() })
     }
 
@@ -34,7 +34,7 @@ impl SealingKey {
     pub fn of(
         identity: &ClusterIdentity,
         view: impl Fn() -> View + Send + Sync + 'static,
-    ) -> Result<Self, NotASealingKey> {
+    ) -> Result<Self, InvalidSealingKey> {
         let retired = identity.history.retired_sealing_keys.iter().map(|digits| parse(digits));
         let mut key = Self {
             retired: retired.collect::<Result<_, _>>()?,
@@ -90,9 +90,9 @@ impl SealingKey {
     }
 }
 
-fn parse(digits: &str) -> Result<LessSafeKey, NotASealingKey> {
-    let bytes = hex::decode(digits).map_err(|_| NotASealingKey)?;
-    UnboundKey::new(&CHACHA20_POLY1305, &bytes).map(LessSafeKey::new).map_err(|_| NotASealingKey)
+fn parse(digits: &str) -> Result<LessSafeKey, InvalidSealingKey> {
+    let bytes = hex::decode(digits).map_err(|_| InvalidSealingKey)?;
+    UnboundKey::new(&CHACHA20_POLY1305, &bytes).map(LessSafeKey::new).map_err(|_| InvalidSealingKey)
 }
 
 fn open(key: &LessSafeKey, subject: &str, sealed: &[u8]) -> Option<String> {
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn rejects_malformed_keys() {
         for text in ["", "ab", &"x".repeat(64), &"a".repeat(65)] {
-            assert_eq!(SealingKey::from_hex(text).err(), Some(NotASealingKey), "{text}");
+            assert_eq!(SealingKey::from_hex(text).err(), Some(InvalidSealingKey), "{text}");
         }
     }
 }

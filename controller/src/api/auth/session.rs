@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{SealingKey, TaskRole};
 
 /// A set of temporary credentials, as returned to the client.
-pub(crate) struct Temporary {
+pub(crate) struct TemporaryCredentials {
     pub(crate) access_key_id: String,
     /// The secret that requests are signed with.
     pub(crate) secret: String,
@@ -24,7 +24,7 @@ pub(crate) struct Temporary {
 
 /// An assumed-role session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Assumed {
+pub(crate) struct RoleSession {
     /// The name of the role.
     pub(crate) role: String,
     /// The role's id, if the role exists in IAM. The session ends when that role is deleted.
@@ -66,22 +66,22 @@ pub(crate) struct Claims {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) task: Option<TaskRole>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) assumed: Option<Assumed>,
+    pub(crate) assumed: Option<RoleSession>,
     pub(crate) until_unix_ms: i64,
 }
 
 /// The decrypted contents of a session token.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Opened {
+pub(super) struct TokenPayload {
     #[serde(flatten)]
     pub(super) claims: Claims,
     /// The secret that requests are signed with.
     pub(super) secret: String,
 }
 
-// === impl Assumed ===
+// === impl RoleSession ===
 
-impl Assumed {
+impl RoleSession {
     /// Whether the session has session policies.
     pub(crate) fn has_policies(&self) -> bool {
         self.policy.is_some() || !self.policy_arns.is_empty()
@@ -92,18 +92,18 @@ impl Assumed {
 const PREFIX: &str = "BKT";
 
 /// Issues temporary credentials with the given claims.
-pub(super) fn issue(key: &SealingKey, claims: Claims, entropy: &Entropy) -> Temporary {
+pub(super) fn issue(key: &SealingKey, claims: Claims, entropy: &Entropy) -> TemporaryCredentials {
     let access_key_id = format!("{PREFIX}{:016X}", entropy.u128() >> 64);
     let mut secret = [0; 30];
     entropy.fill(&mut secret);
-    let opened = Opened { claims, secret: URL_SAFE_NO_PAD.encode(secret) };
+    let opened = TokenPayload { claims, secret: URL_SAFE_NO_PAD.encode(secret) };
     let text = serde_json::to_string(&opened).expect("the claims are always serialisable as JSON");
     let token = URL_SAFE_NO_PAD.encode(key.seal(&access_key_id, &text, entropy));
-    Temporary { access_key_id, secret: opened.secret, token }
+    TemporaryCredentials { access_key_id, secret: opened.secret, token }
 }
 
 /// Decrypts a session token. Returns `None` unless this installation issued it for `access_key_id`.
-pub(super) fn open(key: &SealingKey, access_key_id: &str, token: &str) -> Option<Opened> {
+pub(super) fn decrypt_token(key: &SealingKey, access_key_id: &str, token: &str) -> Option<TokenPayload> {
     let sealed = URL_SAFE_NO_PAD.decode(token).ok()?;
     serde_json::from_str(&key.unseal(access_key_id, &sealed)?).ok()
 }
@@ -117,21 +117,22 @@ mod tests {
         let (key, entropy) = (SealingKey::from_hex(&"a".repeat(64)).unwrap(), Entropy::seeded(1));
         let claims = Claims { parent: "BKADMIN".to_owned(), until_unix_ms: 1_000, ..Claims::default() };
         let made = issue(&key, claims.clone(), &entropy);
-        let opened = open(&key, &made.access_key_id, &made.token).unwrap();
+        let opened = decrypt_token(&key, &made.access_key_id, &made.token).unwrap();
         assert_eq!(opened.claims, claims);
         assert_eq!(opened.secret, made.secret);
-        assert_eq!(open(&key, "BKT0", &made.token), None);
-        assert_eq!(open(&key, &made.access_key_id, "nonsense"), None);
+        assert_eq!(decrypt_token(&key, "BKT0", &made.token), None);
+        assert_eq!(decrypt_token(&key, &made.access_key_id, "nonsense"), None);
         assert_ne!(issue(&key, claims.clone(), &entropy).secret, made.secret);
     }
 
     #[test]
     fn a_token_of_the_previous_version_is_read() {
         let text = r#"{"parent":"BK1","assumed":{"role":"ci","role_id":null,"session":"s"},"secret":"x","until_unix_ms":5}"#;
-        let opened: Opened = serde_json::from_str(text).unwrap();
-        let assumed = Assumed { role: "ci".to_owned(), session: "s".to_owned(), ..Assumed::default() };
+        let opened: TokenPayload = serde_json::from_str(text).unwrap();
+        let assumed =
+            RoleSession { role: "ci".to_owned(), session: "s".to_owned(), ..RoleSession::default() };
         let claims =
             Claims { parent: "BK1".to_owned(), task: None, assumed: Some(assumed), until_unix_ms: 5 };
-        assert_eq!(opened, Opened { claims, secret: "x".to_owned() });
+        assert_eq!(opened, TokenPayload { claims, secret: "x".to_owned() });
     }
 }

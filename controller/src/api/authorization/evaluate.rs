@@ -14,13 +14,15 @@ use berth_model::core::id::{ClusterName, Region};
 use berth_model::core::time::Timestamp;
 use berth_model::iam;
 use berth_model::iam::access_key::Role;
-use berth_model::iam::policy::{self, Attached, Caller, Context, Decision, Document, Policies, Request};
+use berth_model::iam::policy::{
+    self, AttachedPolicy, Caller, Context, Decision, Document, Policies, Request,
+};
 use berth_model::state::{Installation, View};
 
 use super::needs::{Need, Needs, Rule};
 use super::resources::{self, CLUSTER};
 use super::workload::TASKS;
-use crate::api::audit::record::{Checked, Verdict};
+use crate::api::audit::record::{ActionCheck, Verdict};
 use crate::api::auth::Principal;
 
 /// The actions that a task may perform in its own cluster if its role has no policy.
@@ -40,7 +42,7 @@ const TASK_ACTIONS: [&str; 13] = [
     "ecs:ListServiceDeployments",
 ];
 
-static EVERYTHING: LazyLock<Document> = LazyLock::new(|| {
+static ALLOW_ALL: LazyLock<Document> = LazyLock::new(|| {
     Document::stored(
         r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"*","Resource":"*"}]}"#,
     )
@@ -67,7 +69,7 @@ pub(super) struct Identity<'a> {
 }
 
 /// Evaluates every permission in `needs`, and returns the verdicts.
-pub(super) fn evaluate(mut needs: Needs<'_>, now: Timestamp) -> Vec<Checked> {
+pub(super) fn evaluate(mut needs: Needs<'_>, now: Timestamp) -> Vec<ActionCheck> {
     let (principal, deployment, list) = (needs.principal, needs.deployment, needs.take());
     let is_assumed = |need: &Need| matches!(need.rule, Rule::Assume(_));
     if principal.role == Role::Admin && !(deployment.is_strict() && list.iter().any(is_assumed)) {
@@ -117,23 +119,25 @@ pub(crate) fn trusts_service(
         resource: &resource,
         context: &context,
     };
-    let policies =
-        Policies { trust: Some(Attached { name: &resource, document: &role.trust }), ..Policies::default() };
+    let policies = Policies {
+        trust: Some(AttachedPolicy { name: &resource, document: &role.trust }),
+        ..Policies::default()
+    };
     policy::evaluate(&request, &policies).is_allowed()
 }
 
 /// Formats an access-denied message in AWS's wording.
-pub(super) fn denial(caller: &str, check: &Checked) -> String {
-    let Checked { action, resource, reason, .. } = check;
+pub(super) fn denial(caller: &str, check: &ActionCheck) -> String {
+    let ActionCheck { action, resource, reason, .. } = check;
     format!("User: {caller} is not authorized to perform: {action} on resource: {resource} {reason}")
 }
 
-fn checked(need: Need, verdict: Verdict, reason: String) -> Checked {
-    Checked { action: need.action, resource: need.resource.arn, verdict, reason }
+fn checked(need: Need, verdict: Verdict, reason: String) -> ActionCheck {
+    ActionCheck { action: need.action, resource: need.resource.arn, verdict, reason }
 }
 
-fn everything() -> Vec<Attached<'static>> {
-    vec![Attached { name: "AdministratorAccess", document: &EVERYTHING }]
+fn allow_all() -> Vec<AttachedPolicy<'static>> {
+    vec![AttachedPolicy { name: "AdministratorAccess", document: &ALLOW_ALL }]
 }
 
 // === impl Identity ===
@@ -150,7 +154,7 @@ impl<'a> Identity<'a> {
             identity.is_service = assumed.is_service;
             if assumed.has_policies() {
                 let managed = assumed.policy_arns.iter().filter_map(|arn| deployment.managed_policy(arn));
-                let inline = inline.map(|document| Attached { name: "Policy", document });
+                let inline = inline.map(|document| AttachedPolicy { name: "Policy", document });
                 identity.policies.session = Some(managed.chain(inline).collect());
             }
             for (key, value) in &assumed.tags {
@@ -177,7 +181,7 @@ impl<'a> Identity<'a> {
         let user = key.and_then(|key| deployment.user(key.user.as_deref()?));
         let mut identity = Self::new(principal.arn(deployment.scope()), deployment);
         if principal.role == Role::Admin {
-            identity.policies.identity = everything();
+            identity.policies.identity = allow_all();
             identity.context.set("aws:PrincipalArn", identity.arn.as_str());
             identity.context.set("aws:PrincipalAccount", deployment.scope().account.as_str());
         } else if let Some(user) = user {
@@ -228,7 +232,7 @@ impl<'a> Identity<'a> {
     }
 
     /// Evaluates one required permission. Returns `None` if it does not apply to this identity.
-    pub(super) fn check(&self, need: Need) -> Option<Checked> {
+    pub(super) fn check(&self, need: Need) -> Option<ActionCheck> {
         let mut context = self.context.clone();
         let service = need.resource.arn.split(':').nth(2).unwrap_or("aws");
         context.set_tags("aws:ResourceTag", &need.resource.tags);
@@ -263,16 +267,16 @@ impl<'a> Identity<'a> {
         }
         let mut policies = self.policies.clone();
         let name = need.resource.arn.as_str();
-        policies.resource = need.resource.policy.as_ref().map(|document| Attached { name, document });
+        policies.resource = need.resource.policy.as_ref().map(|document| AttachedPolicy { name, document });
         match &need.rule {
             Rule::Administrator(what) => return Err(format!("because only an administrator may {what}")),
             Rule::Assume(role) => {
                 let found = self.deployment.role(role).ok_or("because the role is not in IAM")?;
-                policies.trust = Some(Attached { name, document: &found.trust });
+                policies.trust = Some(AttachedPolicy { name, document: &found.trust });
             }
             Rule::Policies | Rule::PassToTasks(_) | Rule::Delegated | Rule::Foreign(_) => {}
         }
-        self.ask(need, context, &policies).map_err(|reason| match need.rule {
+        self.evaluate_policies(need, context, &policies).map_err(|reason| match need.rule {
             Rule::Delegated => format!("{reason}. The task definition has no execution role to read it with"),
             _ => reason,
         })?;
@@ -308,7 +312,7 @@ impl<'a> Identity<'a> {
                 return Ok(());
             }
             let session = self.policies.session.clone();
-            let policies = Policies { identity: everything(), session, ..Policies::default() };
+            let policies = Policies { identity: allow_all(), session, ..Policies::default() };
             let limited = Self {
                 policies,
                 role_arn: self.role_arn.clone(),
@@ -334,7 +338,12 @@ impl<'a> Identity<'a> {
         }
     }
 
-    fn ask(&self, need: &Need, context: &Context, policies: &Policies<'_>) -> Result<(), String> {
+    fn evaluate_policies(
+        &self,
+        need: &Need,
+        context: &Context,
+        policies: &Policies<'_>,
+    ) -> Result<(), String> {
         let caller = match &self.role_arn {
             Some(role_arn) => Caller::Session { arn: &self.arn, role_arn },
             None => Caller::User { arn: &self.arn },

@@ -11,8 +11,8 @@ use berth_model::state::{RegionView, View};
 
 use super::evaluate::{Identity, denial};
 use super::needs::{Need, Rule};
-use super::workload::read_of;
-use crate::api::audit::record::{CallRecord, Checked, Verdict};
+use super::workload::read_permission;
+use crate::api::audit::record::{ActionCheck, CallRecord, Verdict};
 
 /// The execution role of one task.
 pub(crate) struct ExecutionRole<'a> {
@@ -25,9 +25,9 @@ pub(crate) struct ExecutionRole<'a> {
 
 /// Records a secret or file in the audit event of a task that has no execution role, without a permission check.
 pub(crate) fn note_unchecked(source: &Source<'_>, home: &RegionView, deployment: &View, record: &CallRecord) {
-    let (action, resource) = read_of(source, home, deployment);
+    let (action, resource) = read_permission(source, home, deployment);
     let (action, resource) = (action.to_owned(), resource.arn);
-    record.note(Checked { action, resource, verdict: Verdict::Allowed, reason: String::new() });
+    record.add_check(ActionCheck { action, resource, verdict: Verdict::Allowed, reason: String::new() });
 }
 
 // === impl ExecutionRole ===
@@ -53,12 +53,12 @@ impl<'a> ExecutionRole<'a> {
 
     /// Checks that the role may read a secret or file. The error has the wording of AWS's ECS agent.
     pub(crate) fn check(&self, source: &Source<'_>) -> Result<(), String> {
-        let (action, resource) = read_of(source, self.home, self.deployment);
+        let (action, resource) = read_permission(source, self.home, self.deployment);
         let need = Need { action: action.to_owned(), resource, rule: Rule::Policies };
         let check = self.identity.check(need).expect("only Rule::Foreign checks are skipped");
         let denied = (check.verdict == Verdict::Denied).then(|| denial(&self.identity.arn, &check));
         if let Some(record) = self.record {
-            record.note_for(self.name, check);
+            record.add_role_check(self.name, check);
         }
         let Some(denied) = denied else { return Ok(()) };
         let step = match source {

@@ -106,7 +106,7 @@ impl<'a> Needs<'a> {
     }
 
     /// Declares that the caller needs no permission for the operation's own action.
-    pub(crate) fn nothing(&mut self) {
+    pub(crate) fn no_permission(&mut self) {
         self.has_own = true;
     }
 
@@ -233,7 +233,7 @@ impl Resource {
     }
 
     /// Returns a sub-resource with the same tags and condition keys, such as a deployment of a service.
-    pub(crate) fn part(&self, arn: impl Into<String>) -> Self {
+    pub(crate) fn sub_resource(&self, arn: impl Into<String>) -> Self {
         Self { arn: arn.into(), ..self.clone() }
     }
 }

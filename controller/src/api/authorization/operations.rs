@@ -77,7 +77,7 @@ impl Operations {
 
     /// Declares operations that every user, role and task may call.
     pub(crate) fn any_caller(&mut self, names: &[&'static str]) {
-        self.fixed(names, |needs| needs.nothing());
+        self.fixed(names, |needs| needs.no_permission());
     }
 
     /// Returns the permission declaration for a gRPC path, `/package.Service/Method`.

@@ -10,7 +10,7 @@ use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::id::ClusterName;
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::iam::policy::{Attached, Context, Document, Policies};
+use berth_model::iam::policy::{AttachedPolicy, Context, Document, Policies};
 use berth_model::state::{RegionView, View};
 
 use super::evaluate::{Identity, denial};
@@ -73,8 +73,8 @@ impl Puller<'_> {
             let check = identity.check(need).expect("only Rule::Foreign checks are skipped");
             let denied = (check.verdict == Verdict::Denied).then(|| denial(&identity.arn, &check));
             match (record, role) {
-                (Some(record), Some(role)) => record.note_for(role, check),
-                (Some(record), None) if denied.is_some() => record.note(check),
+                (Some(record), Some(role)) => record.add_role_check(role, check),
+                (Some(record), None) if denied.is_some() => record.add_check(check),
                 _ => {}
             }
             if let Some(denied) = denied {
@@ -90,7 +90,7 @@ impl Puller<'_> {
         let mut context = Context::default();
         context.set("aws:PrincipalArn", role_arn.as_str());
         context.set("aws:PrincipalAccount", scope.account.as_str());
-        let identity = vec![Attached { name: HOST_ROLE, document: &HOST_POLICY }];
+        let identity = vec![AttachedPolicy { name: HOST_ROLE, document: &HOST_POLICY }];
         Identity {
             deployment: self.deployment,
             arn: format!("arn:{}:sts::{}:assumed-role/{HOST_ROLE}/{id}", scope.partition, scope.account),

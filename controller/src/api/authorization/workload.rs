@@ -113,13 +113,18 @@ fn reaches_host(container: &ecs::ContainerDefinition) -> bool {
 }
 
 /// Returns the IAM action and resource that ECS requires for reading a secret, parameter or environment file.
-pub(super) fn read_of(source: &Source<'_>, home: &RegionView, deployment: &View) -> (&'static str, Resource) {
+pub(super) fn read_permission(
+    source: &Source<'_>,
+    home: &RegionView,
+    deployment: &View,
+) -> (&'static str, Resource) {
     match source {
-        Source::Secret(id) => {
-            ("secretsmanager:GetSecretValue", resources::secret(id, &deployment.where_is(id, home)))
-        }
+        Source::Secret(id) => (
+            "secretsmanager:GetSecretValue",
+            resources::secret(id, &deployment.region_of_reference(id, home)),
+        ),
         Source::Parameter(id) => {
-            ("ssm:GetParameters", resources::parameter(id, &deployment.where_is(id, home)))
+            ("ssm:GetParameters", resources::parameter(id, &deployment.region_of_reference(id, home)))
         }
         // An ARN that matches no S3 object is later read as an SSM parameter, so authorise it without any bucket
         // policy.
@@ -163,16 +168,16 @@ impl Needs<'_> {
         }
         if self.principal.role != Role::Admin && workload.execution_role().is_none() {
             for source in workload.sources().take(AUTHORIZATION_CHECKS + 1) {
-                let (action, resource) = read_of(&source, self.view, self.deployment);
+                let (action, resource) = read_permission(&source, self.view, self.deployment);
                 self.push(action, resource, Rule::Delegated);
             }
         }
-        self.confine(workload);
+        self.prevent_escalation(workload);
     }
 
     /// Prevents privilege escalation by a task whose role has no policy. Such a task may run a workload only if it
     /// already has the workload's roles, secrets and host access.
-    pub(crate) fn confine(&mut self, workload: Workload<'_>) {
+    pub(crate) fn prevent_escalation(&mut self, workload: Workload<'_>) {
         let Some(caller) = &self.principal.task else { return };
         let (view, deployment) = (self.view, self.deployment);
         let home = deployment.in_region(caller.region.as_deref().map(Region::new).as_ref());
@@ -190,9 +195,9 @@ impl Needs<'_> {
             self.push("iam:PassRole", resources::role(role, deployment), Rule::Foreign("use other roles"));
         }
         let readable: BTreeSet<String> =
-            own.sources().map(|it| read_of(&it, &home, deployment).1.arn).collect();
+            own.sources().map(|it| read_permission(&it, &home, deployment).1.arn).collect();
         for source in workload.sources().take(AUTHORIZATION_CHECKS + 1) {
-            let (action, resource) = read_of(&source, view, deployment);
+            let (action, resource) = read_permission(&source, view, deployment);
             if !readable.contains(&resource.arn) {
                 self.push(
                     action,

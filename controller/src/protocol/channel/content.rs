@@ -129,7 +129,7 @@ impl HandshakeRequest {
     /// Creates the handshake request for an interactive terminal.
     pub(super) fn terminal() -> Self {
         let action_parameters = SessionType { session_type: TERMINAL, properties: serde_json::Value::Null };
-        Self::to_be(AGENT_VERSION, action_parameters)
+        Self::for_session_type(AGENT_VERSION, action_parameters)
     }
 
     /// Creates the handshake request for port forwarding. The client forwards either the connections to a local port,
@@ -142,10 +142,10 @@ impl HandshakeRequest {
             properties.insert("type".to_owned(), FORWARDING.into());
         }
         let action_parameters = SessionType { session_type: PORT, properties: properties.into() };
-        Self::to_be(PORT_AGENT_VERSION, action_parameters)
+        Self::for_session_type(PORT_AGENT_VERSION, action_parameters)
     }
 
-    fn to_be(agent_version: &'static str, action_parameters: SessionType) -> Self {
+    fn for_session_type(agent_version: &'static str, action_parameters: SessionType) -> Self {
         let action = RequestedAction { action_type: "SessionType", action_parameters };
         Self { agent_version, requested_client_actions: vec![action] }
     }

@@ -16,9 +16,9 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::frames::{self, Frame, Frames};
-use crate::conduit::{Outputs, over};
-use crate::limits::{CHANNEL_CONNECTIONS, CONDUIT_CHUNKS_IN_FLIGHT};
+use super::smux::{self, Frame, FrameDecoder};
+use crate::exec_stream::{Outputs, error_output};
+use crate::limits::{CHANNEL_CONNECTIONS, EXEC_CHUNKS_IN_FLIGHT};
 
 /// A function that opens the connection with the given id. It takes the connection's input, and returns its output.
 pub(super) type Dial =
@@ -32,52 +32,52 @@ struct Connection {
 }
 
 /// A connection's id and a chunk of its output. `None` marks the end of the output.
-type Piece = (u32, Option<Bytes>);
+type OutputChunk = (u32, Option<Bytes>);
 
 struct Ports {
     dial: Dial,
-    frames: Frames,
+    frames: FrameDecoder,
     connections: BTreeMap<u32, Connection>,
-    pieces: SelectAll<BoxStream<'static, Piece>>,
+    outputs: SelectAll<BoxStream<'static, OutputChunk>>,
     /// Client data that is waiting for space in its connection's input channel.
     waiting: Option<(mpsc::Sender<ConduitRequest>, Bytes)>,
 }
 
 /// Demultiplexes the client's frames to its connections and multiplexes their output, until the client disconnects.
-pub(super) fn carry(dial: Dial, mut requests: mpsc::Receiver<ConduitRequest>) -> Outputs {
+pub(super) fn multiplex(dial: Dial, mut requests: mpsc::Receiver<ConduitRequest>) -> Outputs {
     let joined = async_stream::stream! {
         let mut ports = Ports {
             dial,
-            frames: Frames::default(),
+            frames: FrameDecoder::default(),
             connections: BTreeMap::new(),
-            pieces: SelectAll::new(),
+            outputs: SelectAll::new(),
             waiting: None,
         };
         loop {
             match ports.read() {
-                Ok(answer) if answer.is_empty() => {}
-                Ok(answer) => yield Ok(out(answer)),
+                Ok(response) if response.is_empty() => {}
+                Ok(response) => yield Ok(out(response)),
                 Err(error) => {
-                    yield Ok(over(format!("{error}.")));
+                    yield Ok(error_output(format!("{error}.")));
                     return;
                 }
             }
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 // Cancel-safe: a request that was not taken stays in the channel.
                 request = requests.recv(), if ports.waiting.is_none() => match request {
                     Some(request) => {
-                        ports.arrive(request);
+                        ports.buffer_input(request);
                         continue;
                     }
                     None => return,
                 },
                 // Cancel-safe: the pending data is removed only after the channel has space for it.
-                () = room(&mut ports.waiting) => continue,
+                () = send_pending(&mut ports.waiting) => continue,
                 // Cancel-safe: an output chunk that was not returned stays in its stream.
-                Some(piece) = ports.pieces.next() => ports.tell(piece),
+                Some(piece) = ports.outputs.next() => ports.encode_output(piece),
             };
-            if !answer.is_empty() {
-                yield Ok(out(answer));
+            if !response.is_empty() {
+                yield Ok(out(response));
             }
         }
     };
@@ -89,7 +89,7 @@ fn out(bytes: Bytes) -> ConduitOutput {
 }
 
 /// Sends the pending data once its connection has space. If the connection has closed, the data is dropped.
-async fn room(waiting: &mut Option<(mpsc::Sender<ConduitRequest>, Bytes)>) {
+async fn send_pending(waiting: &mut Option<(mpsc::Sender<ConduitRequest>, Bytes)>) {
     let Some((sender, bytes)) = waiting else { return std::future::pending().await };
     if let Ok(permit) = sender.reserve().await {
         let input = ConduitInput { input: Some(Input::Bytes(bytes.to_vec())) };
@@ -99,7 +99,10 @@ async fn room(waiting: &mut Option<(mpsc::Sender<ConduitRequest>, Bytes)>) {
 }
 
 /// Waits until a connection is open, and streams its output. The stream always finishes with an end marker.
-fn pieces(number: u32, opening: BoxFuture<'static, Result<Outputs, Status>>) -> BoxStream<'static, Piece> {
+fn output_chunks(
+    number: u32,
+    opening: BoxFuture<'static, Result<Outputs, Status>>,
+) -> BoxStream<'static, OutputChunk> {
     let pieces = async_stream::stream! {
         if let Ok(mut outputs) = opening.await {
             while let Some(Ok(output)) = outputs.next().await {
@@ -120,21 +123,21 @@ fn pieces(number: u32, opening: BoxFuture<'static, Result<Outputs, Status>>) -> 
 // === impl Ports ===
 
 impl Ports {
-    fn arrive(&mut self, request: ConduitRequest) {
+    fn buffer_input(&mut self, request: ConduitRequest) {
         if let Some(conduit_request::Message::Input(ConduitInput { input: Some(Input::Bytes(bytes)) })) =
             request.message
         {
-            self.frames.arrive(&bytes);
+            self.frames.push(&bytes);
         }
     }
 
     /// Processes buffered frames until one has to wait for its connection. Returns the bytes to send to the client.
-    fn read(&mut self) -> Result<Bytes, frames::NotFrames> {
+    fn read(&mut self) -> Result<Bytes, smux::InvalidFrame> {
         while self.waiting.is_none() {
             match self.frames.next()? {
                 None => break,
                 Some(Frame::Begin(number)) if self.connections.len() >= CHANNEL_CONNECTIONS => {
-                    return Ok(frames::end(number));
+                    return Ok(smux::encode_fin(number));
                 }
                 Some(Frame::Begin(number)) => self.begin(number),
                 Some(Frame::End(number)) => drop(self.connections.remove(&number)),
@@ -148,21 +151,21 @@ impl Ports {
     }
 
     fn begin(&mut self, number: u32) {
-        let (sender, requests) = mpsc::channel(CONDUIT_CHUNKS_IN_FLIGHT);
+        let (sender, requests) = mpsc::channel(EXEC_CHUNKS_IN_FLIGHT);
         let end = CancellationToken::new();
         let ended = end.clone().cancelled_owned();
-        self.pieces.push(pieces(number, (self.dial)(number, requests)).take_until(ended).boxed());
+        self.outputs.push(output_chunks(number, (self.dial)(number, requests)).take_until(ended).boxed());
         self.connections.insert(number, Connection { sender, end });
     }
 
     /// Encodes a connection's output, or its end, as frames for the client.
-    fn tell(&mut self, (number, piece): Piece) -> Bytes {
+    fn encode_output(&mut self, (number, piece): OutputChunk) -> Bytes {
         match piece {
             _ if !self.connections.contains_key(&number) => Bytes::new(),
-            Some(bytes) => frames::bytes(number, &bytes),
+            Some(bytes) => smux::encode_data(number, &bytes),
             None => {
                 self.connections.remove(&number);
-                frames::end(number)
+                smux::encode_fin(number)
             }
         }
     }
@@ -184,7 +187,7 @@ mod tests {
     }
 
     fn begin(number: u32) -> Bytes {
-        let mut frame = frames::end(number).to_vec();
+        let mut frame = smux::encode_fin(number).to_vec();
         frame[1] = 0;
         frame.into()
     }
@@ -224,17 +227,17 @@ mod tests {
     #[tokio::test]
     async fn connections_share_a_channel_and_close_independently() {
         let (sender, requests) = mpsc::channel(16);
-        let mut outputs = carry(echo(), requests);
+        let mut outputs = multiplex(echo(), requests);
         sender.send(input([begin(3), begin(5)].concat().into())).await.unwrap();
         let mut greeted = [next(&mut outputs).await, next(&mut outputs).await];
         greeted.sort();
-        assert_eq!(greeted, [frames::bytes(3, b"3"), frames::bytes(5, b"5")]);
-        sender.send(input(frames::bytes(5, b"hello"))).await.unwrap();
-        assert_eq!(next(&mut outputs).await, frames::bytes(5, b"hello"));
-        sender.send(input(frames::bytes(5, b"bye"))).await.unwrap();
-        assert_eq!(next(&mut outputs).await, frames::end(5));
-        sender.send(input(frames::bytes(3, b"still here"))).await.unwrap();
-        assert_eq!(next(&mut outputs).await, frames::bytes(3, b"still here"));
+        assert_eq!(greeted, [smux::encode_data(3, b"3"), smux::encode_data(5, b"5")]);
+        sender.send(input(smux::encode_data(5, b"hello"))).await.unwrap();
+        assert_eq!(next(&mut outputs).await, smux::encode_data(5, b"hello"));
+        sender.send(input(smux::encode_data(5, b"bye"))).await.unwrap();
+        assert_eq!(next(&mut outputs).await, smux::encode_fin(5));
+        sender.send(input(smux::encode_data(3, b"still here"))).await.unwrap();
+        assert_eq!(next(&mut outputs).await, smux::encode_data(3, b"still here"));
         drop(sender);
         assert!(outputs.next().await.is_none(), "it ends with its client");
     }
@@ -246,17 +249,17 @@ mod tests {
             3 => Box::pin(std::future::ready(Err(Status::unavailable("nobody listens")))),
             _ => echo()(number, requests),
         });
-        let mut outputs = carry(refuse, requests);
+        let mut outputs = multiplex(refuse, requests);
         sender.send(input(begin(3))).await.unwrap();
-        assert_eq!(next(&mut outputs).await, frames::end(3));
+        assert_eq!(next(&mut outputs).await, smux::encode_fin(3));
         sender.send(input(begin(5))).await.unwrap();
-        assert_eq!(next(&mut outputs).await, frames::bytes(5, b"5"));
+        assert_eq!(next(&mut outputs).await, smux::encode_data(5, b"5"));
     }
 
     #[tokio::test]
     async fn invalid_frames_end_the_session_with_an_error() {
         let (sender, requests) = mpsc::channel(16);
-        let mut outputs = carry(echo(), requests);
+        let mut outputs = multiplex(echo(), requests);
         sender.send(input(Bytes::from_static(b"GET / HTTP/1.1"))).await.unwrap();
         let last = outputs.next().await.unwrap().unwrap();
         assert!(last.error.contains("session-manager-plugin"), "{}", last.error);
@@ -279,16 +282,16 @@ mod tests {
             let joined = futures::stream::select(outputs, held).boxed();
             Box::pin(std::future::ready(Ok(joined)))
         });
-        let mut outputs = carry(mixed, requests);
+        let mut outputs = multiplex(mixed, requests);
         sender.send(input([begin(3), begin(5)].concat().into())).await.unwrap();
-        for _ in 0..2 * CONDUIT_CHUNKS_IN_FLIGHT {
-            if sender.try_send(input(frames::bytes(3, b"into the void"))).is_err() {
+        for _ in 0..2 * EXEC_CHUNKS_IN_FLIGHT {
+            if sender.try_send(input(smux::encode_data(3, b"into the void"))).is_err() {
                 break;
             }
-            assert_eq!(next(&mut outputs).await, frames::bytes(5, b"x"));
+            assert_eq!(next(&mut outputs).await, smux::encode_data(5, b"x"));
         }
         for _ in 0..100 {
-            assert_eq!(next(&mut outputs).await, frames::bytes(5, b"x"));
+            assert_eq!(next(&mut outputs).await, smux::encode_data(5, b"x"));
         }
     }
 }

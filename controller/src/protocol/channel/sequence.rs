@@ -13,20 +13,20 @@ use super::message::Message;
 pub(super) const WINDOW: usize = 128;
 
 /// The maximum number of buffered out-of-order messages. Further ones are dropped, and the client resends them.
-const EARLY: usize = 64;
+const MAX_OUT_OF_ORDER: usize = 64;
 
 /// The timeout after which an unacknowledged message is resent. The client's own timeout is between 0.2 and 1 s.
 pub(super) const RESEND_AFTER: Duration = Duration::from_millis(500);
 
 /// The send window: the messages to the client that have not been acknowledged yet.
 #[derive(Debug, Default)]
-pub(super) struct Outgoing {
+pub(super) struct SendWindow {
     next: i64,
-    kept: VecDeque<Kept>,
+    unacknowledged: VecDeque<Unacknowledged>,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct Unacknowledged {
     sequence: i64,
     bytes: Bytes,
     sent_at: Instant,
@@ -34,9 +34,9 @@ struct Kept {
 
 /// The receive window, which puts the client's messages in order.
 #[derive(Debug, Default)]
-pub(super) struct Incoming {
+pub(super) struct ReceiveWindow {
     expected: i64,
-    early: BTreeMap<i64, Message>,
+    out_of_order: BTreeMap<i64, Message>,
 }
 
 /// The classification of a received message by its sequence number.
@@ -45,22 +45,22 @@ pub(super) enum Arrival {
     /// The message is the next in sequence.
     Next,
     /// The message is a duplicate, or was buffered because it is out of order. It must be acknowledged.
-    Noted,
+    DuplicateOrBuffered,
     /// The out-of-order buffer is full. The client will resend the message.
     Dropped,
 }
 
-// === impl Outgoing ===
+// === impl SendWindow ===
 
-impl Outgoing {
+impl SendWindow {
     /// Returns whether the send window has room for another message.
     pub(super) fn has_room(&self) -> bool {
-        self.kept.len() < WINDOW
+        self.unacknowledged.len() < WINDOW
     }
 
     /// Returns whether all sent messages have been acknowledged.
     pub(super) fn is_empty(&self) -> bool {
-        self.kept.is_empty()
+        self.unacknowledged.is_empty()
     }
 
     /// Returns the sequence number for the next message.
@@ -69,24 +69,24 @@ impl Outgoing {
     }
 
     /// Retains a message that is being sent with the next sequence number, until it is acknowledged.
-    pub(super) fn keep(&mut self, bytes: Bytes) {
-        self.kept.push_back(Kept { sequence: self.next, bytes, sent_at: Instant::now() });
+    pub(super) fn push(&mut self, bytes: Bytes) {
+        self.unacknowledged.push_back(Unacknowledged { sequence: self.next, bytes, sent_at: Instant::now() });
         self.next += 1;
     }
 
     /// Removes a message that the client has acknowledged.
     pub(super) fn acknowledge(&mut self, sequence: i64) {
-        self.kept.retain(|kept| kept.sequence != sequence);
+        self.unacknowledged.retain(|kept| kept.sequence != sequence);
     }
 
     /// Returns when the oldest unacknowledged message must be resent.
     pub(super) fn resend_at(&self) -> Option<Instant> {
-        self.kept.front().map(|oldest| oldest.sent_at + RESEND_AFTER)
+        self.unacknowledged.front().map(|oldest| oldest.sent_at + RESEND_AFTER)
     }
 
     /// Returns the oldest unacknowledged message for resending, and restarts its timer.
     pub(super) fn resend(&mut self) -> Option<Bytes> {
-        let oldest = self.kept.front_mut()?;
+        let oldest = self.unacknowledged.front_mut()?;
         oldest.sent_at = Instant::now();
         Some(oldest.bytes.clone())
     }
@@ -94,40 +94,40 @@ impl Outgoing {
     /// Returns all unacknowledged messages for resending on a new connection, and restarts their timers.
     pub(super) fn resend_all(&mut self) -> Vec<Bytes> {
         let now = Instant::now();
-        for kept in &mut self.kept {
+        for kept in &mut self.unacknowledged {
             kept.sent_at = now;
         }
-        self.kept.iter().map(|kept| kept.bytes.clone()).collect()
+        self.unacknowledged.iter().map(|kept| kept.bytes.clone()).collect()
     }
 }
 
-// === impl Incoming ===
+// === impl ReceiveWindow ===
 
-impl Incoming {
+impl ReceiveWindow {
     /// Classifies a received message, and buffers it if it is out of order. Does not advance the expected sequence
-    /// number; [`Self::took`] does that.
-    pub(super) fn arrive(&mut self, message: &Message) -> Arrival {
+    /// number; [`Self::advance`] does that.
+    pub(super) fn classify(&mut self, message: &Message) -> Arrival {
         if message.sequence == self.expected {
             return Arrival::Next;
         }
-        if message.sequence < self.expected || self.early.contains_key(&message.sequence) {
-            return Arrival::Noted;
+        if message.sequence < self.expected || self.out_of_order.contains_key(&message.sequence) {
+            return Arrival::DuplicateOrBuffered;
         }
-        if self.early.len() >= EARLY {
+        if self.out_of_order.len() >= MAX_OUT_OF_ORDER {
             return Arrival::Dropped;
         }
-        self.early.insert(message.sequence, message.clone());
-        Arrival::Noted
+        self.out_of_order.insert(message.sequence, message.clone());
+        Arrival::DuplicateOrBuffered
     }
 
     /// Returns the next message in sequence, if it is in the buffer.
-    pub(super) fn waiting(&self) -> Option<Message> {
-        self.early.get(&self.expected).cloned()
+    pub(super) fn next_buffered(&self) -> Option<Message> {
+        self.out_of_order.get(&self.expected).cloned()
     }
 
     /// Advances the expected sequence number, once the message with that number has been processed.
-    pub(super) fn took(&mut self) {
-        self.early.remove(&self.expected);
+    pub(super) fn advance(&mut self) {
+        self.out_of_order.remove(&self.expected);
         self.expected += 1;
     }
 }
@@ -150,16 +150,16 @@ mod tests {
 
     #[test]
     fn reordered_and_duplicate_messages_are_delivered_once_in_order() {
-        let mut incoming = Incoming::default();
+        let mut incoming = ReceiveWindow::default();
         let mut taken = Vec::new();
         for sequence in [1, 0, 0, 1, 3, 4, 3, 2, 4, 5, 0] {
             let message = message(sequence);
-            if incoming.arrive(&message) == Arrival::Next {
-                incoming.took();
+            if incoming.classify(&message) == Arrival::Next {
+                incoming.advance();
                 taken.push(message.sequence);
             }
-            while let Some(early) = incoming.waiting() {
-                incoming.took();
+            while let Some(early) = incoming.next_buffered() {
+                incoming.advance();
                 taken.push(early.sequence);
             }
         }
@@ -168,19 +168,21 @@ mod tests {
 
     #[test]
     fn the_out_of_order_buffer_is_bounded() {
-        let mut incoming = Incoming::default();
-        let last = i64::try_from(EARLY).unwrap();
-        assert!((1..=last).all(|sequence| incoming.arrive(&message(sequence)) == Arrival::Noted));
-        assert_eq!(incoming.arrive(&message(last + 1)), Arrival::Dropped);
-        assert_eq!(incoming.arrive(&message(1)), Arrival::Noted, "a copy of one that waits");
+        let mut incoming = ReceiveWindow::default();
+        let last = i64::try_from(MAX_OUT_OF_ORDER).unwrap();
+        assert!(
+            (1..=last).all(|sequence| incoming.classify(&message(sequence)) == Arrival::DuplicateOrBuffered)
+        );
+        assert_eq!(incoming.classify(&message(last + 1)), Arrival::Dropped);
+        assert_eq!(incoming.classify(&message(1)), Arrival::DuplicateOrBuffered, "a copy of one that waits");
     }
 
     #[tokio::test(start_paused = true)]
     async fn unacknowledged_messages_are_resent_and_bounded() {
-        let mut outgoing = Outgoing::default();
+        let mut outgoing = SendWindow::default();
         for number in 0..WINDOW {
             assert!(outgoing.has_room());
-            outgoing.keep(Bytes::from(vec![u8::try_from(number).unwrap()]));
+            outgoing.push(Bytes::from(vec![u8::try_from(number).unwrap()]));
         }
         assert!(!outgoing.has_room());
         outgoing.acknowledge(1);

@@ -5,7 +5,7 @@
 
 use serde_json::{Map, Value};
 
-use super::super::schema::{Index, Many, Schema, Shape};
+use super::super::schema::{Cardinality, Index, Schema, Shape};
 
 /// The protobuf field number of `empty_fields`.
 pub(in crate::protocol) const FIELD: u32 = 1_099;
@@ -27,12 +27,14 @@ pub(super) fn restore(schema: &Schema, message: Index, document: &mut Value, poi
             Shape::Message(inner) => Some(inner),
             _ => None,
         });
-        let empty =
-            match owner.and_then(|index| schema.at(index).by_json_name(name)).map(|member| member.many) {
-                Some(Many::List) => Value::Array(Vec::new()),
-                Some(Many::Map) => Value::Object(Map::new()),
-                Some(Many::One | Many::ShownList) | None => continue,
-            };
+        let empty = match owner
+            .and_then(|index| schema.at(index).by_json_name(name))
+            .map(|member| member.cardinality)
+        {
+            Some(Cardinality::List) => Value::Array(Vec::new()),
+            Some(Cardinality::Map) => Value::Object(Map::new()),
+            Some(Cardinality::One | Cardinality::ShownList) | None => continue,
+        };
         if let Some(Value::Object(members)) = document.pointer_mut(parent) {
             members.entry(name).or_insert(empty);
         }
@@ -43,9 +45,9 @@ fn collect(schema: &Schema, message: Index, document: &Value, pointer: &str, fou
     for (name, value) in document.as_object().into_iter().flatten() {
         let Some(member) = schema.at(message).by_json_name(name) else { continue };
         let own = || format!("{pointer}/{}", member.json_name);
-        let is_empty = match (member.many, value) {
-            (Many::List, Value::Array(items)) => items.is_empty(),
-            (Many::Map, Value::Object(entries)) => entries.is_empty(),
+        let is_empty = match (member.cardinality, value) {
+            (Cardinality::List, Value::Array(items)) => items.is_empty(),
+            (Cardinality::Map, Value::Object(entries)) => entries.is_empty(),
             _ => false,
         };
         if is_empty && !pointer.is_empty() {
@@ -57,7 +59,7 @@ fn collect(schema: &Schema, message: Index, document: &Value, pointer: &str, fou
                     collect(schema, *inner, item, &format!("{}/{position}", own()), found);
                 }
             }
-            (Shape::Message(inner), _) if member.many == Many::One => {
+            (Shape::Message(inner), _) if member.cardinality == Cardinality::One => {
                 collect(schema, *inner, value, &own(), found)
             }
             _ => {}

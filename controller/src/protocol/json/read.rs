@@ -9,12 +9,12 @@ use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::Value;
 
-use super::super::schema::{Index, Many, Member, Schema, Shape, Spellings};
+use super::super::schema::{Cardinality, EnumNames, FieldSchema, Index, Schema, Shape};
 use super::empty;
 
 /// The reason why a request document cannot be decoded as its message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Mistake {
+pub enum ReadError {
     /// The document is not a JSON object, or a field has the wrong type.
     #[error("{0}")]
     Malformed(String),
@@ -24,18 +24,18 @@ pub enum Mistake {
 }
 
 /// Transcodes a JSON document to the protobuf bytes of `message`. An empty document gives an empty message.
-pub fn read(message: Index, document: &[u8]) -> Result<Vec<u8>, Mistake> {
+pub fn read(message: Index, document: &[u8]) -> Result<Vec<u8>, ReadError> {
     let mut bytes = Vec::with_capacity(document.len());
     if document.is_empty() {
         return Ok(bytes);
     }
-    let value = crate::document::json(document).map_err(|error| Mistake::Malformed(error.to_string()))?;
+    let value = crate::document::json(document).map_err(|error| ReadError::Malformed(error.to_string()))?;
     Reader { schema: Schema::get(), path: String::new() }.message(message, &value, &mut bytes)?;
     Ok(bytes)
 }
 
 /// Transcodes an already parsed JSON value to the protobuf bytes of `message`.
-pub fn read_value(message: Index, value: &Value) -> Result<Vec<u8>, Mistake> {
+pub fn read_value(message: Index, value: &Value) -> Result<Vec<u8>, ReadError> {
     let mut bytes = Vec::new();
     Reader { schema: Schema::get(), path: String::new() }.message(message, value, &mut bytes)?;
     Ok(bytes)
@@ -50,14 +50,14 @@ struct Reader {
 // === impl Reader ===
 
 impl Reader {
-    fn message(&mut self, index: Index, value: &Value, out: &mut Vec<u8>) -> Result<(), Mistake> {
-        let Value::Object(members) = value else { return self.wrong(value, "a structure") };
+    fn message(&mut self, index: Index, value: &Value, out: &mut Vec<u8>) -> Result<(), ReadError> {
+        let Value::Object(members) = value else { return self.type_mismatch(value, "a structure") };
         let message = self.schema.at(index);
         for (name, value) in members.iter().filter(|(_, value)| !value.is_null()) {
             if let Some(member) = message.by_json_name(name) {
-                self.at(name, |reader| reader.member(member, value, out))?;
-            } else if message.absent(name).is_some_and(|absent| !absent.accepts(value)) {
-                return Err(Mistake::Constraint(format!("The parameter {name} is not supported.")));
+                self.at(name, |reader| reader.field(member, value, out))?;
+            } else if message.unimplemented(name).is_some_and(|absent| !absent.accepts(value)) {
+                return Err(ReadError::Constraint(format!("The parameter {name} is not supported.")));
             }
         }
         if message.records_empty {
@@ -73,8 +73,8 @@ impl Reader {
     fn at<T>(
         &mut self,
         step: &str,
-        read: impl FnOnce(&mut Self) -> Result<T, Mistake>,
-    ) -> Result<T, Mistake> {
+        read: impl FnOnce(&mut Self) -> Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
         let length = self.path.len();
         if length > 0 {
             self.path.push('.');
@@ -85,30 +85,35 @@ impl Reader {
         done
     }
 
-    fn member(&mut self, member: &Member, value: &Value, out: &mut Vec<u8>) -> Result<(), Mistake> {
-        match member.many {
-            Many::One => self.single(member.number, &member.shape, value, out),
-            Many::List | Many::ShownList => self.list(member, value, out),
-            Many::Map => self.map(member, value, out),
+    fn field(&mut self, member: &FieldSchema, value: &Value, out: &mut Vec<u8>) -> Result<(), ReadError> {
+        match member.cardinality {
+            Cardinality::One => self.single(member.number, &member.shape, value, out),
+            Cardinality::List | Cardinality::ShownList => self.list(member, value, out),
+            Cardinality::Map => self.map(member, value, out),
         }
     }
 
-    fn list(&mut self, member: &Member, value: &Value, out: &mut Vec<u8>) -> Result<(), Mistake> {
-        let Value::Array(items) = value else { return self.wrong(value, "a list") };
+    fn list(
+        &mut self,
+        field_schema: &FieldSchema,
+        value: &Value,
+        out: &mut Vec<u8>,
+    ) -> Result<(), ReadError> {
+        let Value::Array(items) = value else { return self.type_mismatch(value, "a list") };
         for (position, item) in items.iter().enumerate().filter(|(_, item)| !item.is_null()) {
             let step = format!("{}.member", position + 1);
-            self.at(&step, |reader| reader.single(member.number, &member.shape, item, out))?;
+            self.at(&step, |reader| reader.single(field_schema.number, &field_schema.shape, item, out))?;
         }
         Ok(())
     }
 
-    fn map(&mut self, member: &Member, value: &Value, out: &mut Vec<u8>) -> Result<(), Mistake> {
-        let Value::Object(entries) = value else { return self.wrong(value, "a map") };
+    fn map(&mut self, field_schema: &FieldSchema, value: &Value, out: &mut Vec<u8>) -> Result<(), ReadError> {
+        let Value::Object(entries) = value else { return self.type_mismatch(value, "a map") };
         for (key, value) in entries.iter().filter(|(_, value)| !value.is_null()) {
             let mut entry = Vec::new();
             put_bytes(1, key.as_bytes(), &mut entry);
-            self.at(key, |reader| reader.single(2, &member.shape, value, &mut entry))?;
-            put_bytes(member.number, &entry, out);
+            self.at(key, |reader| reader.single(2, &field_schema.shape, value, &mut entry))?;
+            put_bytes(field_schema.number, &entry, out);
         }
         Ok(())
     }
@@ -119,53 +124,53 @@ impl Reader {
         shape: &Shape,
         value: &Value,
         out: &mut Vec<u8>,
-    ) -> Result<(), Mistake> {
+    ) -> Result<(), ReadError> {
         match shape {
             Shape::Text => match value {
                 Value::String(text) => put_bytes(number, text.as_bytes(), out),
-                other => return self.wrong(other, "String"),
+                other => return self.type_mismatch(other, "String"),
             },
             Shape::Bool => match value {
                 Value::Bool(truth) => put_varint(number, u64::from(*truth), out),
-                other => return self.wrong(other, "Boolean"),
+                other => return self.type_mismatch(other, "Boolean"),
             },
             Shape::Int32 => {
-                let whole = whole(value).and_then(|whole| i32::try_from(whole).ok());
-                let Some(whole) = whole else { return self.wrong(value, "Integer") };
+                let whole = as_integer(value).and_then(|whole| i32::try_from(whole).ok());
+                let Some(whole) = whole else { return self.type_mismatch(value, "Integer") };
                 put_varint(number, i64::from(whole).cast_unsigned(), out);
             }
             Shape::Int64 => {
-                let Some(whole) = whole(value) else { return self.wrong(value, "Long") };
+                let Some(whole) = as_integer(value) else { return self.type_mismatch(value, "Long") };
                 put_varint(number, whole.cast_unsigned(), out);
             }
             Shape::Unsigned => {
-                let whole = whole(value).and_then(|whole| u64::try_from(whole).ok());
-                let Some(whole) = whole else { return self.wrong(value, "Unsigned") };
+                let whole = as_integer(value).and_then(|whole| u64::try_from(whole).ok());
+                let Some(whole) = whole else { return self.type_mismatch(value, "Unsigned") };
                 put_varint(number, whole, out);
             }
             Shape::Bytes => {
                 let bytes = value.as_str().and_then(|text| STANDARD.decode(text).ok());
-                let Some(bytes) = bytes else { return self.wrong(value, "Blob") };
+                let Some(bytes) = bytes else { return self.type_mismatch(value, "Blob") };
                 put_bytes(number, &bytes, out);
             }
             Shape::Double => {
-                let Some(double) = value.as_f64() else { return self.wrong(value, "Double") };
+                let Some(double) = value.as_f64() else { return self.type_mismatch(value, "Double") };
                 encode_key(number, WireType::SixtyFourBit, out);
                 out.extend_from_slice(&double.to_le_bytes());
             }
             Shape::Enum(spellings) => {
-                let Value::String(name) = value else { return self.wrong(value, "String") };
-                let known = spellings.number(name).ok_or_else(|| self.no_member_of(spellings, name))?;
+                let Value::String(name) = value else { return self.type_mismatch(value, "String") };
+                let known = spellings.number(name).ok_or_else(|| self.invalid_enum_value(spellings, name))?;
                 put_varint(number, i64::from(known).cast_unsigned(), out);
             }
             Shape::Time => {
-                let Some(time) = time(value) else { return self.wrong(value, "Timestamp") };
+                let Some(time) = time(value) else { return self.type_mismatch(value, "Timestamp") };
                 put_bytes(number, &time.encode_to_vec(), out);
             }
             Shape::Document => put_bytes(number, &document(value).encode_to_vec(), out),
             Shape::BareList(index) => {
                 let mut list = Vec::new();
-                let items = self.schema.at(*index).members.first();
+                let items = self.schema.at(*index).fields.first();
                 self.list(items.expect("a bare list has one member"), value, &mut list)?;
                 put_bytes(number, &list, out);
             }
@@ -178,7 +183,7 @@ impl Reader {
         Ok(())
     }
 
-    fn wrong<T>(&self, found: &Value, wanted: &str) -> Result<T, Mistake> {
+    fn type_mismatch<T>(&self, found: &Value, wanted: &str) -> Result<T, ReadError> {
         let found = match found {
             Value::Null => "NULL_VALUE",
             Value::Bool(true) => "TRUE_VALUE",
@@ -193,13 +198,13 @@ impl Reader {
             // Writing into a String cannot fail.
             let _ = write!(text, " at '{}'", self.path);
         }
-        Err(Mistake::Malformed(text))
+        Err(ReadError::Malformed(text))
     }
 
     /// Returns the error for a value outside its enum, with the same message as ECS.
-    fn no_member_of(&self, spellings: &Spellings, name: &str) -> Mistake {
-        let known: Vec<&str> = spellings.names().collect();
-        Mistake::Constraint(format!(
+    fn invalid_enum_value(&self, enum_names: &EnumNames, name: &str) -> ReadError {
+        let known: Vec<&str> = enum_names.names().collect();
+        ReadError::Constraint(format!(
             "1 validation error detected: Value '{name}' at '{}' failed to satisfy constraint: Member must satisfy \
              enum value set: [{}]",
             self.path,
@@ -221,7 +226,7 @@ fn put_bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Returns the value as an integer. A whole number written as `2.0` is accepted too.
 #[expect(clippy::cast_possible_truncation, reason = "checked to be whole and within 2^53")]
-fn whole(value: &Value) -> Option<i64> {
+fn as_integer(value: &Value) -> Option<i64> {
     const EXACT: f64 = 9_007_199_254_740_992.0;
     value.as_i64().or_else(|| {
         let number = value.as_f64()?;

@@ -8,8 +8,8 @@ use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
 use serde_json::{Value, json};
 
-use super::super::schema::{OWN_MEMBERS, Schema};
-use super::{Mistake, Times, read, write};
+use super::super::schema::{FIRST_BERTH_FIELD, Schema};
+use super::{ReadError, TimeFormat, read, write};
 
 mod arbitrary;
 
@@ -27,7 +27,7 @@ fn descriptor(name: &str) -> MessageDescriptor {
     POOL.get_message_by_name(name).expect("the message is in the schema")
 }
 
-fn from_json<M: Message + Default>(name: &str, document: &Value) -> Result<M, Mistake> {
+fn from_json<M: Message + Default>(name: &str, document: &Value) -> Result<M, ReadError> {
     let index = Schema::get().message(&format!("berth.ecs.v1.{name}")).expect("the message is in the schema");
     Ok(M::decode(&*read(index, document.to_string().as_bytes())?)
         .expect("the reader produces valid protobuf"))
@@ -36,7 +36,7 @@ fn from_json<M: Message + Default>(name: &str, document: &Value) -> Result<M, Mi
 fn to_json(name: &str, message: &impl Message) -> Value {
     let index = Schema::get().message(&format!("berth.ecs.v1.{name}")).expect("the message is in the schema");
     let mut document = Vec::new();
-    write(index, &message.encode_to_vec(), Times::EpochSeconds, &mut document)
+    write(index, &message.encode_to_vec(), TimeFormat::EpochSeconds, &mut document)
         .expect("the message is valid protobuf");
     serde_json::from_slice(&document).expect("the writer produces valid JSON")
 }
@@ -71,7 +71,7 @@ fn a_default_map_value_is_written_with_its_own_type() {
         let number = descriptor(name).get_field_by_json_name(field).unwrap().number();
         prost::encoding::bytes::encode(number, &entry, &mut bytes);
         let mut document = Vec::new();
-        write(Schema::get().message(name).unwrap(), &bytes, Times::EpochSeconds, &mut document).unwrap();
+        write(Schema::get().message(name).unwrap(), &bytes, TimeFormat::EpochSeconds, &mut document).unwrap();
         assert_eq!(serde_json::from_slice::<Value>(&document).unwrap()[field], *map, "{name}");
     }
 }
@@ -123,19 +123,19 @@ fn type_mismatch_errors_name_the_field() {
         (json!([]), "START_ARRAY cannot be converted to a structure"),
     ];
     for (document, expected) in rows {
-        let mistake = from_json::<pb::RunTaskRequest>("RunTaskRequest", &document).unwrap_err();
-        assert_eq!(mistake, Mistake::Malformed(expected.into()), "{document}");
+        let error = from_json::<pb::RunTaskRequest>("RunTaskRequest", &document).unwrap_err();
+        assert_eq!(error, ReadError::Malformed(expected.into()), "{document}");
     }
-    assert!(matches!(read(0, b"{"), Err(Mistake::Malformed(_))));
+    assert!(matches!(read(0, b"{"), Err(ReadError::Malformed(_))));
 }
 
 #[test]
 fn an_invalid_enum_value_is_rejected_with_the_ecs_message() {
     let document = json!({"placementStrategy": [{"type": "spread"}, {"type": "pack"}]});
-    let mistake = from_json::<pb::RunTaskRequest>("RunTaskRequest", &document).unwrap_err();
+    let error = from_json::<pb::RunTaskRequest>("RunTaskRequest", &document).unwrap_err();
     let expected = "1 validation error detected: Value 'pack' at 'placementStrategy.2.member.type' failed to satisfy \
                     constraint: Member must satisfy enum value set: [random, spread, binpack]";
-    assert_eq!(mistake, Mistake::Constraint(expected.into()));
+    assert_eq!(error, ReadError::Constraint(expected.into()));
 }
 
 /// ECS reads a port's protocol case-insensitively. Other enums are case-sensitive.
@@ -214,7 +214,7 @@ fn the_schema_omits_berth_specific_fields() {
         let index = Schema::get().message(name).expect("the message is in the schema");
         for field in descriptor(name).fields() {
             let is_known = Schema::get().at(index).by_number(field.number()).is_some();
-            assert_eq!(is_known, field.number() < OWN_MEMBERS, "{name}.{}", field.name());
+            assert_eq!(is_known, field.number() < FIRST_BERTH_FIELD, "{name}.{}", field.name());
             left_out += u32::from(!is_known);
         }
     }
@@ -222,15 +222,15 @@ fn the_schema_omits_berth_specific_fields() {
 }
 
 /// Asserts that the named message, filled with random fields, survives a round trip from protobuf to JSON and back.
-fn survives(name: &str, seed: u64) {
+fn assert_round_trip(name: &str, seed: u64) {
     let descriptor = descriptor(name);
     let message = arbitrary::message(&descriptor, seed);
     let index = Schema::get().message(name).expect("the message is in the schema");
     let mut document = Vec::new();
-    write(index, &message.encode_to_vec(), Times::EpochSeconds, &mut document)
+    write(index, &message.encode_to_vec(), TimeFormat::EpochSeconds, &mut document)
         .expect("the message is valid protobuf");
-    let back = read(index, &document).unwrap_or_else(|mistake| {
-        panic!("{name} with seed {seed}: {mistake} in {}", String::from_utf8_lossy(&document));
+    let back = read(index, &document).unwrap_or_else(|error| {
+        panic!("{name} with seed {seed}: {error} in {}", String::from_utf8_lossy(&document));
     });
     let back = DynamicMessage::decode(descriptor, &*back).expect("the reader produces valid protobuf");
     assert_eq!(back, message, "{name} with seed {seed}: {}", String::from_utf8_lossy(&document));
@@ -240,7 +240,7 @@ fn survives(name: &str, seed: u64) {
 fn every_message_round_trips_through_json() {
     for name in Schema::get().names() {
         for seed in 0..8 {
-            survives(name, seed);
+            assert_round_trip(name, seed);
         }
     }
 }
@@ -249,7 +249,7 @@ proptest::proptest! {
     #[test]
     fn random_messages_round_trip_through_json(seed: u64, place: proptest::sample::Index) {
         let names: Vec<&str> = Schema::get().names().collect();
-        survives(names[place.index(names.len())], seed);
+        assert_round_trip(names[place.index(names.len())], seed);
     }
 
     #[test]

@@ -9,12 +9,12 @@ use prost::DecodeError;
 use prost::Message as _;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-use super::super::schema::{Index, Many, Member, Schema, Shape};
+use super::super::schema::{Cardinality, FieldSchema, Index, Schema, Shape};
 use super::empty;
 
 /// The format of timestamps in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Times {
+pub enum TimeFormat {
     /// As a JSON number: seconds since 1970, with milliseconds.
     EpochSeconds,
     /// Times are written as RFC 3339 strings, which the XML protocols need.
@@ -22,13 +22,13 @@ pub enum Times {
 }
 
 /// Transcodes the protobuf `bytes` of `message` to JSON, and appends the JSON to `out`.
-pub fn write(message: Index, bytes: &[u8], times: Times, out: &mut Vec<u8>) -> Result<(), DecodeError> {
+pub fn write(message: Index, bytes: &[u8], times: TimeFormat, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     Writer { schema: Schema::get(), times }.message(message, bytes, out)
 }
 
 struct Writer {
     schema: &'static Schema,
-    times: Times,
+    times: TimeFormat,
 }
 
 /// The state of the JSON object that is being written.
@@ -37,7 +37,7 @@ struct Object<'a> {
     /// Whether any field has been written.
     begun: bool,
     /// The list or map field that is being written, and whether it has a value yet.
-    open: Option<(&'a Member, bool)>,
+    open: Option<(&'a FieldSchema, bool)>,
     /// A bit set of the fields that have been written, indexed by their position in the message.
     written: u64,
 }
@@ -45,17 +45,17 @@ struct Object<'a> {
 // === impl Object ===
 
 impl<'a> Object<'a> {
-    fn key(&mut self, member: &Member, out: &mut Vec<u8>) {
+    fn key(&mut self, field_schema: &FieldSchema, out: &mut Vec<u8>) {
         if self.begun {
             out.push(b',');
         }
         self.begun = true;
-        text(&member.json_name, out);
+        text(&field_schema.json_name, out);
         out.push(b':');
     }
 
     /// Writes the prefix of the next value of a list or map: a comma, or the key and the opening bracket.
-    fn next(&mut self, member: &'a Member, out: &mut Vec<u8>) {
+    fn next(&mut self, member: &'a FieldSchema, out: &mut Vec<u8>) {
         match &mut self.open {
             Some((open, begun)) if open.number == member.number => {
                 if *begun {
@@ -66,7 +66,7 @@ impl<'a> Object<'a> {
             _ => {
                 self.close(out);
                 self.key(member, out);
-                out.push(if member.many == Many::Map { b'{' } else { b'[' });
+                out.push(if member.cardinality == Cardinality::Map { b'{' } else { b'[' });
                 self.open = Some((member, true));
             }
         }
@@ -74,7 +74,7 @@ impl<'a> Object<'a> {
 
     fn close(&mut self, out: &mut Vec<u8>) {
         if let Some((member, _)) = self.open.take() {
-            out.push(if member.many == Many::Map { b'}' } else { b']' });
+            out.push(if member.cardinality == Cardinality::Map { b'}' } else { b']' });
         }
     }
 }
@@ -98,11 +98,11 @@ impl Writer {
                 continue;
             };
             object.written |= 1 << place;
-            self.member(member, wire, &mut rest, &mut object, out)?;
+            self.field(member, wire, &mut rest, &mut object, out)?;
         }
         object.close(out);
-        for (place, member) in message.members.iter().enumerate() {
-            if member.many == Many::ShownList && object.written & 1 << place == 0 {
+        for (place, member) in message.fields.iter().enumerate() {
+            if member.cardinality == Cardinality::ShownList && object.written & 1 << place == 0 {
                 object.key(member, out);
                 out.extend_from_slice(b"[]");
             }
@@ -118,19 +118,19 @@ impl Writer {
         Ok(())
     }
 
-    fn member<'a>(
+    fn field<'a>(
         &self,
-        member: &'a Member,
+        member: &'a FieldSchema,
         wire: WireType,
         rest: &mut &[u8],
         object: &mut Object<'a>,
         out: &mut Vec<u8>,
     ) -> Result<(), DecodeError> {
-        if member.many == Many::One {
+        if member.cardinality == Cardinality::One {
             object.close(out);
             return self.single(&member.shape, rest, out, |out| object.key(member, out));
         }
-        if member.many == Many::Map {
+        if member.cardinality == Cardinality::Map {
             let entry = take(rest)?;
             object.next(member, out);
             return self.entry(&member.shape, entry, out);
@@ -181,13 +181,13 @@ impl Writer {
 
     fn time(&self, time: &prost_types::Timestamp, out: &mut Vec<u8>) {
         match self.times {
-            Times::EpochSeconds => epoch_seconds(time, out),
-            Times::Rfc3339 => text(&time.to_string(), out),
+            TimeFormat::EpochSeconds => epoch_seconds(time, out),
+            TimeFormat::Rfc3339 => text(&time.to_string(), out),
         }
     }
 
     fn bare_list(&self, index: Index, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
-        let items = self.schema.at(index).members.first().expect("a bare list has one member");
+        let items = self.schema.at(index).fields.first().expect("a bare list has one member");
         let (mut begun, mut rest) = (false, bytes);
         out.push(b'[');
         while rest.has_remaining() {
@@ -280,7 +280,7 @@ fn document(value: prost_types::Value) -> serde_json::Value {
     match value.kind {
         None | Some(Kind::NullValue(_)) => serde_json::Value::Null,
         Some(Kind::BoolValue(truth)) => truth.into(),
-        Some(Kind::NumberValue(double)) => whole_or(double),
+        Some(Kind::NumberValue(double)) => integer_or_double(double),
         Some(Kind::StringValue(text)) => text.into(),
         Some(Kind::ListValue(list)) => list.values.into_iter().map(document).collect(),
         Some(Kind::StructValue(object)) => {
@@ -292,7 +292,7 @@ fn document(value: prost_types::Value) -> serde_json::Value {
 /// Converts a double to a JSON integer if it is whole. Protobuf stores a document's numbers as doubles, and `2` should
 /// not come back as `2.0`.
 #[expect(clippy::cast_possible_truncation, reason = "checked to be whole and within 2^53")]
-fn whole_or(double: f64) -> serde_json::Value {
+fn integer_or_double(double: f64) -> serde_json::Value {
     if double.fract() == 0.0 && double.abs() <= 9_007_199_254_740_992.0 {
         return (double as i64).into();
     }

@@ -15,28 +15,28 @@ use tokio::time::{Sleep, sleep};
 
 use crate::services::s3::limits::{BUFFERED_BYTES, IDLE_TIMEOUT};
 
-static ROOM: Semaphore = Semaphore::const_new(BUFFERED_BYTES);
+static BUFFER_BUDGET: Semaphore = Semaphore::const_new(BUFFERED_BYTES);
 
 /// A request body with memory, size and idle time limits. Clones share the body.
 #[derive(Clone)]
-pub(super) struct Metered(Arc<Mutex<Inner>>);
+pub(super) struct MeteredBody(Arc<Mutex<Inner>>);
 
 #[derive(Default)]
 struct Inner {
     body: Body,
-    held: Option<SemaphorePermit<'static>>,
+    permit: Option<SemaphorePermit<'static>>,
     idle: Option<Pin<Box<Sleep>>>,
     copy: Option<Vec<u8>>,
     was_read: bool,
-    found_no_room: bool,
+    exceeded_budget: bool,
     /// The number of bytes that may still be read, or `None` if there is no limit.
     allowance: Option<usize>,
     is_too_large: bool,
 }
 
-// === impl Metered ===
+// === impl MeteredBody ===
 
-impl Metered {
+impl MeteredBody {
     pub(super) fn new(body: Body) -> Self {
         Self(Arc::new(Mutex::new(Inner { body, ..Inner::default() })))
     }
@@ -44,7 +44,7 @@ impl Metered {
     /// Releases the share of the memory budget held for the bytes read so far. Called once s3s has passed those bytes
     /// on.
     pub(super) fn release(&self) {
-        self.0.lock().held = None;
+        self.0.lock().permit = None;
     }
 
     /// Starts to retain a copy of the body. Use it only for bodies whose size s3s limits.
@@ -69,8 +69,8 @@ impl Metered {
         self.0.lock().was_read
     }
 
-    pub(super) fn found_no_room(&self) -> bool {
-        self.0.lock().found_no_room
+    pub(super) fn exceeded_budget(&self) -> bool {
+        self.0.lock().exceeded_budget
     }
 
     /// Takes the unread remainder of the body.
@@ -79,7 +79,7 @@ impl Metered {
     }
 }
 
-impl HttpBody for Metered {
+impl HttpBody for MeteredBody {
     type Data = Bytes;
     type Error = io::Error;
 
@@ -114,13 +114,13 @@ impl Inner {
         }
         self.allowance = self.allowance.map(|allowance| allowance - bytes);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let Ok(more) = ROOM.try_acquire_many(bytes) else {
-            self.found_no_room = true;
+        let Ok(more) = BUFFER_BUDGET.try_acquire_many(bytes) else {
+            self.exceeded_budget = true;
             return Err(io::ErrorKind::OutOfMemory.into());
         };
-        match &mut self.held {
+        match &mut self.permit {
             Some(held) => held.merge(more),
-            None => self.held = Some(more),
+            None => self.permit = Some(more),
         }
         if let (Some(copy), Some(data)) = (&mut self.copy, frame.data_ref()) {
             copy.extend_from_slice(data);

@@ -6,7 +6,7 @@ use berth_proto::s3::v1 as pb;
 use s3s::xml::Deserializer;
 use s3s::{S3Result, dto};
 
-use super::{Exchange, convert, error};
+use super::{RequestContext, convert, error};
 
 /// The region whose location constraint is empty.
 const FIRST_REGION: &str = "us-east-1";
@@ -14,7 +14,7 @@ const FIRST_REGION: &str = "us-east-1";
 /// Defines the S3 operations that read bucket settings which Berth lacks. Each returns an empty document or an error.
 macro_rules! unset {
     ($($function:ident($input:ident, $setting:literal) -> $output:ident = $result:expr;)+) => {
-        $(pub(super) async fn $function(exchange: &Exchange, input: dto::$input) -> S3Result<dto::$output> {
+        $(pub(super) async fn $function(exchange: &RequestContext, input: dto::$input) -> S3Result<dto::$output> {
             exchange.setting(input.bucket, $setting).await?;
             $result
         })+
@@ -41,7 +41,7 @@ unset! {
 }
 
 pub(super) async fn create_bucket(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::CreateBucketInput,
 ) -> S3Result<dto::CreateBucketOutput> {
     let configuration = input.create_bucket_configuration.unwrap_or_default();
@@ -59,36 +59,36 @@ pub(super) async fn create_bucket(
             .location_constraint
             .map(|it| it.as_str().to_owned())
             .unwrap_or_default(),
-        tags: initial_tags(&exchange.body.recorded())?,
-        object_ownership: exchange.text("x-amz-object-ownership"),
+        tags: initial_tags(&request_context.body.recorded())?,
+        object_ownership: request_context.text("x-amz-object-ownership"),
     };
-    exchange.change::<_, ()>("Buckets/CreateBucket", &request).await?;
+    request_context.call_void::<_, ()>("Buckets/CreateBucket", &request).await?;
     Ok(dto::CreateBucketOutput { location: Some(format!("/{}", request.bucket_name)) })
 }
 
 pub(super) async fn delete_bucket(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::DeleteBucketInput,
 ) -> S3Result<dto::DeleteBucketOutput> {
-    exchange.change("Buckets/DeleteBucket", &pb::BucketRequest { bucket_name: input.bucket }).await
+    request_context.call_void("Buckets/DeleteBucket", &pb::BucketRequest { bucket_name: input.bucket }).await
 }
 
 pub(super) async fn head_bucket(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::HeadBucketInput,
 ) -> S3Result<dto::HeadBucketOutput> {
     let request = pb::BucketRequest { bucket_name: input.bucket };
-    let bucket: pb::Bucket = exchange.call("Buckets/HeadBucket", &request).await?;
-    exchange.set_header("x-amz-bucket-arn", &bucket.arn);
+    let bucket: pb::Bucket = request_context.call("Buckets/HeadBucket", &request).await?;
+    request_context.set_header("x-amz-bucket-arn", &bucket.arn);
     Ok(dto::HeadBucketOutput { bucket_region: Some(bucket.region), ..Default::default() })
 }
 
 pub(super) async fn list_buckets(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::ListBucketsInput,
 ) -> S3Result<dto::ListBucketsOutput> {
     let found: pb::ListBucketsResponse =
-        exchange.call("Buckets/ListBuckets", &pb::ListBucketsRequest {}).await?;
+        request_context.call("Buckets/ListBuckets", &pb::ListBucketsRequest {}).await?;
     let mut wanted = found.buckets.into_iter().filter(|bucket| {
         input.prefix.as_ref().is_none_or(|prefix| bucket.name.starts_with(prefix))
             && input.bucket_region.as_ref().is_none_or(|region| bucket.region == *region)
@@ -102,25 +102,25 @@ pub(super) async fn list_buckets(
     });
     let buckets: Vec<_> = buckets.collect();
     let continuation_token = wanted.next().and_then(|_| buckets.last()?.name.clone());
-    let (prefix, owner) = (input.prefix.clone(), exchange.owner());
+    let (prefix, owner) = (input.prefix.clone(), request_context.owner());
     Ok(dto::ListBucketsOutput { buckets: Some(buckets), continuation_token, owner, prefix })
 }
 
 pub(super) async fn get_bucket_location(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetBucketLocationInput,
 ) -> S3Result<dto::GetBucketLocationOutput> {
-    let region = exchange.setting(input.bucket, "location").await?.region;
+    let region = request_context.setting(input.bucket, "location").await?.region;
     Ok(dto::GetBucketLocationOutput { location_constraint: (region != FIRST_REGION).then(|| region.into()) })
 }
 
 pub(super) async fn get_bucket_acl(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetBucketAclInput,
 ) -> S3Result<dto::GetBucketAclOutput> {
-    exchange.setting(input.bucket, "acl").await?;
+    request_context.setting(input.bucket, "acl").await?;
     let grantee = dto::Grantee {
-        id: Some(exchange.account()),
+        id: Some(request_context.account()),
         type_: dto::Type::from_static(dto::Type::CANONICAL_USER),
         display_name: None,
         email_address: None,
@@ -128,20 +128,20 @@ pub(super) async fn get_bucket_acl(
     };
     let permission = Some(dto::Permission::from_static(dto::Permission::FULL_CONTROL));
     let grants = vec![dto::Grant { grantee: Some(grantee), permission }];
-    Ok(dto::GetBucketAclOutput { grants: Some(grants), owner: exchange.owner() })
+    Ok(dto::GetBucketAclOutput { grants: Some(grants), owner: request_context.owner() })
 }
 
 pub(super) async fn put_bucket_acl(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::PutBucketAclInput,
 ) -> S3Result<dto::PutBucketAclOutput> {
     let grants = input.access_control_policy.and_then(|policy| policy.grants).unwrap_or_default();
-    let owner = Some(exchange.account());
+    let owner = Some(request_context.account());
     if !grants.iter().all(|grant| grant.grantee.as_ref().is_some_and(|grantee| grantee.id == owner)) {
         return Err(error::not_implemented("An ACL grant is not supported. Use a bucket policy."));
     }
-    let settings = pb::BucketSettings { acl: exchange.text("x-amz-acl"), ..Default::default() };
-    exchange.configure("PutBucketAcl", input.bucket, settings).await
+    let settings = pb::BucketSettings { acl: request_context.text("x-amz-acl"), ..Default::default() };
+    request_context.configure("PutBucketAcl", input.bucket, settings).await
 }
 
 /// Parses the tags in the body of a CreateBucket request. s3s does not know this element and skips it.

@@ -8,11 +8,11 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use s3s::S3Result;
 
 use super::error;
-use crate::services::s3::limits::PRESIGNED_LIFE;
+use crate::services::s3::limits::MAX_PRESIGNED_LIFETIME;
 
 /// The query parameters that make up a presigned URL's signature. Unlike other `x-amz-*` parameters, they do not become
 /// headers.
-const OF_SIGNATURE: [&str; 6] = [
+const SIGNATURE_PARAMETERS: [&str; 6] = [
     "x-amz-algorithm",
     "x-amz-credential",
     "x-amz-date",
@@ -99,11 +99,12 @@ impl Claim {
             Form::Presigned { life_s, .. } => life_s,
             // The signer's clock may be a little ahead.
             Form::Legacy { expires_unix_s } => {
-                let left = |at: i64| at.saturating_sub(now_unix_ms / 1_000 + crate::protocol::sigv4::SKEW_S);
+                let left =
+                    |at: i64| at.saturating_sub(now_unix_ms / 1_000 + crate::protocol::sigv4::MAX_SKEW_S);
                 expires_unix_s.map(|at| left(at).max(0).unsigned_abs())
             }
         };
-        if life_s.is_none_or(|seconds| seconds > PRESIGNED_LIFE.as_secs()) {
+        if life_s.is_none_or(|seconds| seconds > MAX_PRESIGNED_LIFETIME.as_secs()) {
             return Err(error::new(
                 "AuthorizationQueryParametersError",
                 "A presigned URL must expire within 7 days.",
@@ -132,7 +133,7 @@ fn lift_parameters(request: &mut Parts) -> S3Result<()> {
         // Skip checksum and payload hash parameters. The JavaScript SDK computes them for an empty body when it
         // presigns a URL, because it does not know the real body.
         let is_of_body = name.contains("checksum") || name == "x-amz-content-sha256";
-        if name.starts_with("x-amz-") && !OF_SIGNATURE.contains(&name.as_str()) && !is_of_body {
+        if name.starts_with("x-amz-") && !SIGNATURE_PARAMETERS.contains(&name.as_str()) && !is_of_body {
             let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
             let (name, value) =
                 header.ok_or_else(|| error::invalid("An x-amz-* parameter is not a valid header."))?;

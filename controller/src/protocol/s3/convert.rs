@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use prost_types::Timestamp;
 use s3s::{S3Result, dto};
 
-use super::{Exchange, error};
+use super::{RequestContext, error};
 pub(super) use crate::services::s3::{ALGORITHMS, HEADERS};
 use crate::services::s3::{Incoming, Transfer};
 
@@ -91,7 +91,7 @@ fn unique(pairs: impl Iterator<Item = (String, String)>) -> S3Result<BTreeMap<St
 
 /// Converts an error from the s3s body decoder to an I/O error. It matches on the text, because the error types of s3s
 /// are private.
-fn broken(error: s3s::StdError) -> io::Error {
+fn body_error(error: s3s::StdError) -> io::Error {
     let text = error.to_string();
     if text.ends_with("Sha256Mismatch") || text.ends_with("SignatureMismatch") {
         return io::Error::new(io::ErrorKind::InvalidData, "x-amz-content-sha256");
@@ -99,9 +99,9 @@ fn broken(error: s3s::StdError) -> io::Error {
     io::Error::other("it is truncated or not encoded correctly")
 }
 
-// === impl Exchange ===
+// === impl RequestContext ===
 
-impl Exchange {
+impl RequestContext {
     pub(super) fn text(&self, header: &str) -> String {
         self.header(header).unwrap_or_default().to_owned()
     }
@@ -186,7 +186,7 @@ impl Exchange {
         })?;
         let raw = self.body.clone();
         let body =
-            futures::stream::iter(body).flatten().inspect(move |_| raw.release()).map_err(broken).boxed();
+            futures::stream::iter(body).flatten().inspect(move |_| raw.release()).map_err(body_error).boxed();
         let trailer = self.header("x-amz-trailer").map(|name| {
             let (name, trailers) = (name.to_ascii_lowercase(), self.trailers.lock().take());
             let read = move || Some(trailers?.take()?.get(&name)?.to_str().ok()?.to_owned());

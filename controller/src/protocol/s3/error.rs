@@ -44,7 +44,7 @@ pub(super) fn internal() -> S3Error {
 }
 
 /// Converts an API error to an S3 error. S3's own exceptions already have the right names.
-pub(super) fn of_fault(fault: Fault, id: &RequestId) -> S3Error {
+pub(super) fn from_fault(fault: Fault, id: &RequestId) -> S3Error {
     if fault.status().is_server_error() {
         warn!(request_id = %id, exception = fault.name, error = fault.message, "a request got no response");
     } else {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use s3s::S3Result;
 use s3s::access::{S3Access, S3AccessContext};
 
-use super::{Exchange, Service, convert, error, operations};
+use super::{RequestContext, Service, convert, error, operations};
 use crate::services::s3::limits::XML_BYTES;
 
 /// The name prefixes of unsupported headers, each with the feature that it requests.
@@ -81,9 +81,9 @@ fn check_query(operation: &str, query: &str) -> S3Result<()> {
     Ok(())
 }
 
-// === impl Exchange ===
+// === impl RequestContext ===
 
-impl Exchange {
+impl RequestContext {
     fn check_header(&self, name: &str) -> S3Result<()> {
         let value = self.header(name).unwrap_or_default();
         let is_checksum =

@@ -6,7 +6,7 @@ use berth_proto::s3::v1 as pb;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::{S3Result, dto};
 
-use super::{Exchange, convert, error};
+use super::{RequestContext, convert, error};
 
 /// The default and the maximum size of a page. Source: S3.
 pub(super) const PAGE: i32 = 1_000;
@@ -46,11 +46,11 @@ macro_rules! query {
 }
 
 pub(super) async fn list_objects(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::ListObjectsInput,
 ) -> S3Result<dto::ListObjectsOutput> {
     let query = query!(input, input.marker.as_deref());
-    let page = query.run("Objects/ListObjects", exchange).await?;
+    let page = query.run("Objects/ListObjects", request_context).await?;
     Ok(dto::ListObjectsOutput {
         name: Some(input.bucket.clone()),
         prefix: query.encoded(query.prefix.or(Some(""))),
@@ -67,7 +67,7 @@ pub(super) async fn list_objects(
 }
 
 pub(super) async fn list_objects_v2(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::ListObjectsV2Input,
 ) -> S3Result<dto::ListObjectsV2Output> {
     let resumed = input.continuation_token.as_ref().map(|token| {
@@ -76,7 +76,7 @@ pub(super) async fn list_objects_v2(
     });
     let resumed = resumed.transpose()?;
     let query = query!(input, resumed.as_deref().or(input.start_after.as_deref()));
-    let page = query.run("Objects/ListObjects", exchange).await?;
+    let page = query.run("Objects/ListObjects", request_context).await?;
     Ok(dto::ListObjectsV2Output {
         name: Some(input.bucket.clone()),
         prefix: query.encoded(query.prefix.or(Some(""))),
@@ -96,11 +96,11 @@ pub(super) async fn list_objects_v2(
 
 /// Serves ListObjectVersions, which Terraform and CDK use to empty a bucket.
 pub(super) async fn list_object_versions(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::ListObjectVersionsInput,
 ) -> S3Result<dto::ListObjectVersionsOutput> {
     let query = query!(input, input.key_marker.as_deref());
-    let page = query.run("Objects/ListObjectVersions", exchange).await?;
+    let page = query.run("Objects/ListObjectVersions", request_context).await?;
     let versions = page.objects.into_iter().map(|object| dto::ObjectVersion {
         key: object.key,
         size: object.size,
@@ -131,7 +131,7 @@ pub(super) async fn list_object_versions(
 // === impl Query ===
 
 impl Query<'_> {
-    async fn run(&self, method: &str, exchange: &Exchange) -> S3Result<Page> {
+    async fn run(&self, method: &str, request_context: &RequestContext) -> S3Result<Page> {
         if self.encoding.is_some_and(|encoding| encoding.as_str() != dto::EncodingType::URL) {
             return Err(error::invalid("Invalid Encoding Method specified in Request"));
         }
@@ -143,8 +143,8 @@ impl Query<'_> {
             start_after: self.start_after.unwrap_or_default().to_owned(),
             max_keys: max_keys.map_err(|_| error::invalid("max-keys cannot be negative."))?,
         };
-        let page: pb::ListObjectsResponse = exchange.call(method, &request).await?;
-        let owner = exchange.owner();
+        let page: pb::ListObjectsResponse = request_context.call(method, &request).await?;
+        let owner = request_context.owner();
         let objects = page.objects.into_iter().map(|object| dto::Object {
             key: self.encoded(Some(&object.key)),
             size: convert::size(object.size),

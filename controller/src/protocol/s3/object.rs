@@ -6,28 +6,28 @@ use berth_proto::s3::v1 as pb;
 use s3s::{S3Result, dto};
 
 use super::convert::{self, with_checksum};
-use super::{Exchange, error};
+use super::{RequestContext, error};
 use crate::services::s3::Transfer;
 
 /// The maximum number of keys in one DeleteObjects request. Source: S3.
-const DELETED_AT_ONCE: usize = 1_000;
+const MAX_KEYS_PER_DELETE: usize = 1_000;
 
 pub(super) async fn put_object(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::PutObjectInput,
 ) -> S3Result<dto::PutObjectOutput> {
-    let (content, transfer) = exchange.content(input.body)?;
+    let (content, transfer) = request_context.content(input.body)?;
     let request = pb::PutObjectRequest {
         bucket_name: input.bucket,
         key: input.key,
-        attributes: exchange.attributes(input.metadata)?,
-        conditions: exchange.conditions(""),
+        attributes: request_context.attributes(input.metadata)?,
+        conditions: request_context.conditions(""),
         content,
-        server_side_encryption: exchange.text("x-amz-server-side-encryption"),
-        acl: exchange.text("x-amz-acl"),
+        server_side_encryption: request_context.text("x-amz-server-side-encryption"),
+        acl: request_context.text("x-amz-acl"),
     };
-    let object: pb::Object = exchange.transfer("Objects/PutObject", &request, transfer).await?;
-    exchange.set_checksum(object.checksum.as_ref());
+    let object: pb::Object = request_context.transfer("Objects/PutObject", &request, transfer).await?;
+    request_context.set_checksum(object.checksum.as_ref());
     let server_side_encryption = Some(convert::encryption());
     Ok(dto::PutObjectOutput {
         e_tag: convert::etag(object.etag),
@@ -37,10 +37,10 @@ pub(super) async fn put_object(
 }
 
 pub(super) async fn copy_object(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::CopyObjectInput,
 ) -> S3Result<dto::CopyObjectOutput> {
-    let is_replaced = |header: &str| match exchange.header(header) {
+    let is_replaced = |header: &str| match request_context.header(header) {
         None | Some("COPY") => Ok(false),
         Some("REPLACE") => Ok(true),
         Some(_) => Err(error::invalid(format!("{header} must be COPY or REPLACE."))),
@@ -48,15 +48,15 @@ pub(super) async fn copy_object(
     let request = pb::CopyObjectRequest {
         bucket_name: input.bucket,
         key: input.key,
-        source: exchange.copy_source(input.copy_source)?,
-        attributes: exchange.attributes(input.metadata)?,
+        source: request_context.copy_source(input.copy_source)?,
+        attributes: request_context.attributes(input.metadata)?,
         replace_metadata: is_replaced("x-amz-metadata-directive")?,
         replace_tags: is_replaced("x-amz-tagging-directive")?,
-        conditions: exchange.conditions(""),
-        server_side_encryption: exchange.text("x-amz-server-side-encryption"),
-        acl: exchange.text("x-amz-acl"),
+        conditions: request_context.conditions(""),
+        server_side_encryption: request_context.text("x-amz-server-side-encryption"),
+        acl: request_context.text("x-amz-acl"),
     };
-    let object: pb::Object = exchange.call("Objects/CopyObject", &request).await?;
+    let object: pb::Object = request_context.call("Objects/CopyObject", &request).await?;
     let (e_tag, last_modified) = (convert::etag(object.etag), convert::time(object.last_modified));
     let result =
         with_checksum!(object.checksum, dto::CopyObjectResult { e_tag, last_modified, ..Default::default() });
@@ -68,48 +68,49 @@ pub(super) async fn copy_object(
 }
 
 pub(super) async fn get_object(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetObjectInput,
 ) -> S3Result<dto::GetObjectOutput> {
-    let request = selection(exchange, (input.bucket, input.key), input.range, input.part_number)?;
+    let request = selection(request_context, (input.bucket, input.key), input.range, input.part_number)?;
     let transfer = Transfer::default();
     let response: pb::GetObjectResponse =
-        exchange.transfer("Objects/GetObject", &request, transfer.clone()).await?;
-    let (metadata, last_modified) = describe(exchange, response.head.unwrap_or_default())?;
+        request_context.transfer("Objects/GetObject", &request, transfer.clone()).await?;
+    let (metadata, last_modified) = describe(request_context, response.head.unwrap_or_default())?;
     let body = axum::body::Body::from_stream(transfer.download().ok_or_else(error::internal)?);
     let body = Some(s3s::Body::http_body_unsync(body).into());
     Ok(dto::GetObjectOutput { body, metadata, last_modified, ..Default::default() })
 }
 
 pub(super) async fn head_object(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::HeadObjectInput,
 ) -> S3Result<dto::HeadObjectOutput> {
-    let request = selection(exchange, (input.bucket, input.key), input.range, input.part_number)?;
-    let (metadata, last_modified) = describe(exchange, exchange.call("Objects/HeadObject", &request).await?)?;
+    let request = selection(request_context, (input.bucket, input.key), input.range, input.part_number)?;
+    let (metadata, last_modified) =
+        describe(request_context, request_context.call("Objects/HeadObject", &request).await?)?;
     Ok(dto::HeadObjectOutput { metadata, last_modified, ..Default::default() })
 }
 
 pub(super) async fn delete_object(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::DeleteObjectInput,
 ) -> S3Result<dto::DeleteObjectOutput> {
-    let if_match = exchange.conditions("").and_then(|conditions| conditions.if_match);
+    let if_match = request_context.conditions("").and_then(|conditions| conditions.if_match);
     let request = pb::DeleteObjectRequest { bucket_name: input.bucket, key: input.key, if_match };
-    exchange.change("Objects/DeleteObject", &request).await
+    request_context.call_void("Objects/DeleteObject", &request).await
 }
 
 /// Deletes all keys with one API call. If that is denied, or if any key has a condition, each key gets its own call,
 /// because S3 reports these failures per key.
 pub(super) async fn delete_objects(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::DeleteObjectsInput,
 ) -> S3Result<dto::DeleteObjectsOutput> {
     let (bucket_name, objects) = (input.bucket, input.delete.objects);
-    if !(1..=DELETED_AT_ONCE).contains(&objects.len()) {
+    if !(1..=MAX_KEYS_PER_DELETE).contains(&objects.len()) {
         return Err(error::new(
             "MalformedXML",
-            format!("One request can delete 1 to {DELETED_AT_ONCE} objects."),
+            format!("One request can delete 1 to {MAX_KEYS_PER_DELETE} objects."),
         ));
     }
     if objects.iter().any(|object| object.size.is_some() || object.last_modified_time.is_some()) {
@@ -120,7 +121,7 @@ pub(super) async fn delete_objects(
     if objects.iter().all(|object| object.e_tag.is_none()) {
         let keys = objects.iter().map(|object| object.key.clone()).collect();
         let request = pb::DeleteObjectsRequest { bucket_name: bucket_name.clone(), keys };
-        match exchange.change("Objects/DeleteObjects", &request).await {
+        match request_context.call_void("Objects/DeleteObjects", &request).await {
             Ok(()) => is_done = true,
             Err(error) if error.code().as_str() == "AccessDenied" => {}
             Err(error) => return Err(error),
@@ -130,7 +131,8 @@ pub(super) async fn delete_objects(
     for dto::ObjectIdentifier { key, version_id, e_tag, .. } in objects {
         let if_match = e_tag.map(dto::ETag::into_value);
         let request = pb::DeleteObjectRequest { bucket_name: bucket_name.clone(), key, if_match };
-        let result = if is_done { Ok(()) } else { exchange.change("Objects/DeleteObject", &request).await };
+        let result =
+            if is_done { Ok(()) } else { request_context.call_void("Objects/DeleteObject", &request).await };
         let key = Some(request.key);
         match result {
             Ok(()) if input.delete.quiet == Some(true) => {}
@@ -146,79 +148,79 @@ pub(super) async fn delete_objects(
 }
 
 pub(super) async fn get_object_tagging(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetObjectTaggingInput,
 ) -> S3Result<dto::GetObjectTaggingOutput> {
     let request = pb::ObjectRequest { bucket_name: input.bucket, key: input.key };
-    let found: pb::ObjectTags = exchange.call("Objects/GetObjectTagging", &request).await?;
+    let found: pb::ObjectTags = request_context.call("Objects/GetObjectTagging", &request).await?;
     Ok(dto::GetObjectTaggingOutput { tag_set: convert::tag_set(found.tags), version_id: None })
 }
 
 pub(super) async fn put_object_tagging(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::PutObjectTaggingInput,
 ) -> S3Result<dto::PutObjectTaggingOutput> {
     let tags: BTreeMap<_, _> = convert::tags(input.tagging)?;
     let request = pb::PutObjectTaggingRequest { bucket_name: input.bucket, key: input.key, tags };
-    exchange.change("Objects/PutObjectTagging", &request).await
+    request_context.call_void("Objects/PutObjectTagging", &request).await
 }
 
 pub(super) async fn delete_object_tagging(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::DeleteObjectTaggingInput,
 ) -> S3Result<dto::DeleteObjectTaggingOutput> {
     let request = pb::ObjectRequest { bucket_name: input.bucket, key: input.key };
-    exchange.change("Objects/DeleteObjectTagging", &request).await
+    request_context.call_void("Objects/DeleteObjectTagging", &request).await
 }
 
 fn selection(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     (bucket_name, key): (String, String),
     range: Option<dto::Range>,
     part_number: Option<i32>,
 ) -> S3Result<pb::GetObjectRequest> {
     let part_number = part_number.map(super::upload::part_number).transpose()?.unwrap_or(0);
-    let conditions = exchange.conditions("");
+    let conditions = request_context.conditions("");
     Ok(pb::GetObjectRequest { bucket_name, key, conditions, range: range.map(convert::range), part_number })
 }
 
 /// Sets the response headers that GetObject and HeadObject share. Returns the metadata and the modification time, which
 /// s3s encodes.
 fn describe(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     head: pb::HeadObjectResponse,
 ) -> S3Result<(Option<dto::Metadata>, Option<dto::Timestamp>)> {
     let (object, attributes) = (head.object.unwrap_or_default(), head.attributes.unwrap_or_default());
-    exchange.set_header("etag", &format!("\"{}\"", object.etag));
+    request_context.set_header("etag", &format!("\"{}\"", object.etag));
     if head.is_not_modified {
         return Err(error::new("NotModified", "Not Modified"));
     }
-    exchange.set_header("accept-ranges", "bytes");
-    exchange.set_header("content-type", "binary/octet-stream");
-    exchange.set_header("x-amz-server-side-encryption", dto::ServerSideEncryption::AES256);
-    attributes.headers.iter().for_each(|(name, value)| exchange.set_header(name, value));
+    request_context.set_header("accept-ranges", "bytes");
+    request_context.set_header("content-type", "binary/octet-stream");
+    request_context.set_header("x-amz-server-side-encryption", dto::ServerSideEncryption::AES256);
+    attributes.headers.iter().for_each(|(name, value)| request_context.set_header(name, value));
     for (name, count) in [("x-amz-tagging-count", head.tag_count), ("x-amz-mp-parts-count", head.parts_count)]
     {
         if count > 0 {
-            exchange.set_header(name, &count.to_string());
+            request_context.set_header(name, &count.to_string());
         }
     }
     let mut length = object.size;
     if let Some(range) = head.range {
         length = range.last() + 1 - range.first();
-        exchange.set_header(
+        request_context.set_header(
             "content-range",
             &format!("bytes {}-{}/{}", range.first(), range.last(), object.size),
         );
     } else if let Some(checksum) =
-        object.checksum.filter(|_| exchange.header("x-amz-checksum-mode") == Some("ENABLED"))
+        object.checksum.filter(|_| request_context.header("x-amz-checksum-mode") == Some("ENABLED"))
     {
-        exchange.set_checksum(Some(&checksum));
-        exchange.set_header(
+        request_context.set_checksum(Some(&checksum));
+        request_context.set_header(
             "x-amz-checksum-type",
             if checksum.value.contains('-') { "COMPOSITE" } else { "FULL_OBJECT" },
         );
     }
-    exchange.set_header("content-length", &length.to_string());
+    request_context.set_header("content-length", &length.to_string());
     Ok((Some(attributes.metadata.into_iter().collect()), convert::time(object.last_modified)))
 }

@@ -3,7 +3,7 @@
 use berth_proto::s3::v1 as pb;
 use s3s::{S3Result, dto};
 
-use super::{Exchange, convert, error};
+use super::{RequestContext, convert, error};
 
 /// The minimum object size for lifecycle transitions. Terraform waits until it can read this value back. The value has
 /// no effect, because Berth has no transitions.
@@ -12,8 +12,8 @@ const MINIMUM_OBJECT_SIZE: &str = "all_storage_classes_128K";
 /// Defines the S3 operations that delete a bucket setting.
 macro_rules! deletions {
     ($($function:ident($input:ident) -> $output:ident = $method:literal;)+) => {
-        $(pub(super) async fn $function(exchange: &Exchange, input: dto::$input) -> S3Result<dto::$output> {
-            exchange.change(concat!("Buckets/", $method), &pb::BucketRequest { bucket_name: input.bucket }).await
+        $(pub(super) async fn $function(exchange: &RequestContext, input: dto::$input) -> S3Result<dto::$output> {
+            exchange.call_void(concat!("Buckets/", $method), &pb::BucketRequest { bucket_name: input.bucket }).await
         })+
     };
 }
@@ -30,21 +30,23 @@ deletions! {
 }
 
 pub(super) async fn get_bucket_encryption(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetBucketEncryptionInput,
 ) -> S3Result<dto::GetBucketEncryptionOutput> {
     let default =
         dto::ServerSideEncryptionByDefault { sse_algorithm: convert::encryption(), kms_master_key_id: None };
     let rule = dto::ServerSideEncryptionRule {
         apply_server_side_encryption_by_default: Some(default),
-        bucket_key_enabled: Some(exchange.setting(input.bucket, "encryption").await?.bucket_key_enabled),
+        bucket_key_enabled: Some(
+            request_context.setting(input.bucket, "encryption").await?.bucket_key_enabled,
+        ),
     };
     let configuration = dto::ServerSideEncryptionConfiguration { rules: vec![rule] };
     Ok(dto::GetBucketEncryptionOutput { server_side_encryption_configuration: Some(configuration) })
 }
 
 pub(super) async fn put_bucket_encryption(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::PutBucketEncryptionInput,
 ) -> S3Result<dto::PutBucketEncryptionOutput> {
     let rules = input.server_side_encryption_configuration.rules;
@@ -57,14 +59,14 @@ pub(super) async fn put_bucket_encryption(
     }
     let bucket_key_enabled = rules.iter().any(|rule| rule.bucket_key_enabled == Some(true));
     let settings = pb::BucketSettings { bucket_key_enabled, ..Default::default() };
-    exchange.configure("PutBucketEncryption", input.bucket, settings).await
+    request_context.configure("PutBucketEncryption", input.bucket, settings).await
 }
 
 pub(super) async fn get_bucket_lifecycle_configuration(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetBucketLifecycleConfigurationInput,
 ) -> S3Result<dto::GetBucketLifecycleConfigurationOutput> {
-    let rules = exchange.setting(input.bucket, "lifecycle").await?.lifecycle_rules;
+    let rules = request_context.setting(input.bucket, "lifecycle").await?.lifecycle_rules;
     if rules.is_empty() {
         return Err(error::new("NoSuchLifecycleConfiguration", "The lifecycle configuration does not exist"));
     }
@@ -75,7 +77,7 @@ pub(super) async fn get_bucket_lifecycle_configuration(
 }
 
 pub(super) async fn put_bucket_lifecycle_configuration(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::PutBucketLifecycleConfigurationInput,
 ) -> S3Result<dto::PutBucketLifecycleConfigurationOutput> {
     let size = input.transition_default_minimum_object_size;
@@ -85,16 +87,16 @@ pub(super) async fn put_bucket_lifecycle_configuration(
     let rules = input.lifecycle_configuration.unwrap_or_default().rules.into_iter().map(rule);
     let settings =
         pb::BucketSettings { lifecycle_rules: rules.collect::<S3Result<_>>()?, ..Default::default() };
-    exchange.configure::<()>("PutBucketLifecycle", input.bucket, settings).await?;
+    request_context.configure::<()>("PutBucketLifecycle", input.bucket, settings).await?;
     let transition_default_minimum_object_size = Some(MINIMUM_OBJECT_SIZE.to_owned().into());
     Ok(dto::PutBucketLifecycleConfigurationOutput { transition_default_minimum_object_size })
 }
 
 pub(super) async fn get_bucket_ownership_controls(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetBucketOwnershipControlsInput,
 ) -> S3Result<dto::GetBucketOwnershipControlsOutput> {
-    let ownership = exchange.setting(input.bucket, "ownershipControls").await?.object_ownership;
+    let ownership = request_context.setting(input.bucket, "ownershipControls").await?.object_ownership;
     if ownership.is_empty() {
         return Err(error::new(
             "OwnershipControlsNotFoundError",
@@ -106,7 +108,7 @@ pub(super) async fn get_bucket_ownership_controls(
 }
 
 pub(super) async fn put_bucket_ownership_controls(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::PutBucketOwnershipControlsInput,
 ) -> S3Result<dto::PutBucketOwnershipControlsOutput> {
     let [rule] = &input.ownership_controls.rules[..] else {
@@ -114,14 +116,14 @@ pub(super) async fn put_bucket_ownership_controls(
     };
     let object_ownership = rule.object_ownership.as_str().to_owned();
     let settings = pb::BucketSettings { object_ownership, ..Default::default() };
-    exchange.configure("PutBucketOwnershipControls", input.bucket, settings).await
+    request_context.configure("PutBucketOwnershipControls", input.bucket, settings).await
 }
 
 pub(super) async fn get_bucket_policy(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetBucketPolicyInput,
 ) -> S3Result<dto::GetBucketPolicyOutput> {
-    let policy = exchange.setting(input.bucket, "policy").await?.policy;
+    let policy = request_context.setting(input.bucket, "policy").await?.policy;
     if policy.is_empty() {
         return Err(error::new("NoSuchBucketPolicy", "The bucket policy does not exist"));
     }
@@ -129,23 +131,23 @@ pub(super) async fn get_bucket_policy(
 }
 
 pub(super) async fn get_bucket_policy_status(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetBucketPolicyStatusInput,
 ) -> S3Result<dto::GetBucketPolicyStatusOutput> {
-    let is_public = Some(exchange.setting(input.bucket, "policyStatus").await?.is_public);
+    let is_public = Some(request_context.setting(input.bucket, "policyStatus").await?.is_public);
     Ok(dto::GetBucketPolicyStatusOutput { policy_status: Some(dto::PolicyStatus { is_public }) })
 }
 
 pub(super) async fn put_bucket_policy(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::PutBucketPolicyInput,
 ) -> S3Result<dto::PutBucketPolicyOutput> {
     let settings = pb::BucketSettings { policy: input.policy, ..Default::default() };
-    exchange.configure("PutBucketPolicy", input.bucket, settings).await
+    request_context.configure("PutBucketPolicy", input.bucket, settings).await
 }
 
 pub(super) async fn get_public_access_block(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetPublicAccessBlockInput,
 ) -> S3Result<dto::GetPublicAccessBlockOutput> {
     let missing = || {
@@ -154,8 +156,11 @@ pub(super) async fn get_public_access_block(
             "The public access block configuration was not found",
         )
     };
-    let block =
-        exchange.setting(input.bucket, "publicAccessBlock").await?.public_access_block.ok_or_else(missing)?;
+    let block = request_context
+        .setting(input.bucket, "publicAccessBlock")
+        .await?
+        .public_access_block
+        .ok_or_else(missing)?;
     let configuration = dto::PublicAccessBlockConfiguration {
         block_public_acls: Some(block.block_public_acls),
         block_public_policy: Some(block.block_public_policy),
@@ -166,7 +171,7 @@ pub(super) async fn get_public_access_block(
 }
 
 pub(super) async fn put_public_access_block(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::PutPublicAccessBlockInput,
 ) -> S3Result<dto::PutPublicAccessBlockOutput> {
     let given = input.public_access_block_configuration;
@@ -177,14 +182,14 @@ pub(super) async fn put_public_access_block(
         restrict_public_buckets: given.restrict_public_buckets.unwrap_or_default(),
     };
     let settings = pb::BucketSettings { public_access_block: Some(block), ..Default::default() };
-    exchange.configure("PutBucketPublicAccessBlock", input.bucket, settings).await
+    request_context.configure("PutBucketPublicAccessBlock", input.bucket, settings).await
 }
 
 pub(super) async fn get_bucket_tagging(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetBucketTaggingInput,
 ) -> S3Result<dto::GetBucketTaggingOutput> {
-    let tags = exchange.setting(input.bucket, "tagging").await?.tags;
+    let tags = request_context.setting(input.bucket, "tagging").await?.tags;
     if tags.is_empty() {
         return Err(error::new("NoSuchTagSet", "The TagSet does not exist"));
     }
@@ -192,18 +197,18 @@ pub(super) async fn get_bucket_tagging(
 }
 
 pub(super) async fn put_bucket_tagging(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::PutBucketTaggingInput,
 ) -> S3Result<dto::PutBucketTaggingOutput> {
     let settings = pb::BucketSettings { tags: convert::tags(input.tagging)?, ..Default::default() };
-    exchange.configure("PutBucketTagging", input.bucket, settings).await
+    request_context.configure("PutBucketTagging", input.bucket, settings).await
 }
 
 pub(super) async fn get_bucket_versioning(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::GetBucketVersioningInput,
 ) -> S3Result<dto::GetBucketVersioningOutput> {
-    let status = exchange.setting(input.bucket, "versioning").await?.versioning;
+    let status = request_context.setting(input.bucket, "versioning").await?.versioning;
     Ok(dto::GetBucketVersioningOutput {
         status: (!status.is_empty()).then(|| status.into()),
         mfa_delete: None,
@@ -211,7 +216,7 @@ pub(super) async fn get_bucket_versioning(
 }
 
 pub(super) async fn put_bucket_versioning(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::PutBucketVersioningInput,
 ) -> S3Result<dto::PutBucketVersioningOutput> {
     let given = input.versioning_configuration;
@@ -220,7 +225,7 @@ pub(super) async fn put_bucket_versioning(
     }
     let versioning = given.status.map(|status| status.as_str().to_owned()).unwrap_or_default();
     let settings = pb::BucketSettings { versioning, ..Default::default() };
-    exchange.configure("PutBucketVersioning", input.bucket, settings).await
+    request_context.configure("PutBucketVersioning", input.bucket, settings).await
 }
 
 fn rule(given: dto::LifecycleRule) -> S3Result<pb::LifecycleRule> {
@@ -285,9 +290,9 @@ fn rule_element(rule: pb::LifecycleRule) -> dto::LifecycleRule {
     }
 }
 
-// === impl Exchange ===
+// === impl RequestContext ===
 
-impl Exchange {
+impl RequestContext {
     pub(super) async fn setting(&self, bucket_name: String, setting: &str) -> S3Result<pb::BucketSettings> {
         let request = pb::GetBucketSettingRequest { bucket_name, setting: setting.to_owned() };
         self.call("Buckets/GetBucketSetting", &request).await
@@ -300,6 +305,6 @@ impl Exchange {
         settings: pb::BucketSettings,
     ) -> S3Result<A> {
         let request = pb::PutBucketSettingRequest { bucket_name, settings: Some(settings) };
-        self.change(&format!("Buckets/{method}"), &request).await
+        self.call_void(&format!("Buckets/{method}"), &request).await
     }
 }

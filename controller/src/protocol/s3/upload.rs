@@ -5,7 +5,7 @@ use s3s::{S3Result, dto};
 
 use super::convert::{self, ALGORITHMS, with_checksum};
 use super::list::PAGE;
-use super::{Exchange, error};
+use super::{RequestContext, error};
 
 /// Builds the reference to a multipart upload from a request's bucket, key and upload id.
 macro_rules! named {
@@ -24,18 +24,18 @@ pub(super) fn part_number(number: i32) -> S3Result<u32> {
 }
 
 pub(super) async fn create_multipart_upload(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::CreateMultipartUploadInput,
 ) -> S3Result<dto::CreateMultipartUploadOutput> {
     let request = pb::CreateMultipartUploadRequest {
         bucket_name: input.bucket,
         key: input.key,
-        attributes: exchange.attributes(input.metadata)?,
-        checksum_algorithm: exchange.text("x-amz-checksum-algorithm").to_ascii_uppercase(),
-        server_side_encryption: exchange.text("x-amz-server-side-encryption"),
-        acl: exchange.text("x-amz-acl"),
+        attributes: request_context.attributes(input.metadata)?,
+        checksum_algorithm: request_context.text("x-amz-checksum-algorithm").to_ascii_uppercase(),
+        server_side_encryption: request_context.text("x-amz-server-side-encryption"),
+        acl: request_context.text("x-amz-acl"),
     };
-    let upload: pb::Upload = exchange.call("Objects/CreateMultipartUpload", &request).await?;
+    let upload: pb::Upload = request_context.call("Objects/CreateMultipartUpload", &request).await?;
     Ok(dto::CreateMultipartUploadOutput {
         bucket: Some(request.bucket_name),
         key: Some(upload.key),
@@ -48,17 +48,17 @@ pub(super) async fn create_multipart_upload(
 }
 
 pub(super) async fn upload_part(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::UploadPartInput,
 ) -> S3Result<dto::UploadPartOutput> {
-    let (content, transfer) = exchange.content(input.body)?;
+    let (content, transfer) = request_context.content(input.body)?;
     let request = pb::UploadPartRequest {
         upload: Some(named!(input)),
         part_number: part_number(input.part_number)?,
         content,
     };
-    let part: pb::Part = exchange.transfer("Objects/UploadPart", &request, transfer).await?;
-    exchange.set_checksum(part.checksum.as_ref());
+    let part: pb::Part = request_context.transfer("Objects/UploadPart", &request, transfer).await?;
+    request_context.set_checksum(part.checksum.as_ref());
     let server_side_encryption = Some(convert::encryption());
     Ok(dto::UploadPartOutput {
         e_tag: convert::etag(part.etag),
@@ -68,7 +68,7 @@ pub(super) async fn upload_part(
 }
 
 pub(super) async fn upload_part_copy(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::UploadPartCopyInput,
 ) -> S3Result<dto::UploadPartCopyOutput> {
     let range = input.copy_source_range.as_deref().map(dto::Range::parse).transpose();
@@ -77,10 +77,10 @@ pub(super) async fn upload_part_copy(
     let request = pb::UploadPartCopyRequest {
         upload: Some(named!(input)),
         part_number: part_number(input.part_number)?,
-        source: exchange.copy_source(input.copy_source)?,
+        source: request_context.copy_source(input.copy_source)?,
         range: range.map(convert::range),
     };
-    let part: pb::Part = exchange.call("Objects/UploadPartCopy", &request).await?;
+    let part: pb::Part = request_context.call("Objects/UploadPartCopy", &request).await?;
     let (e_tag, last_modified) = (convert::etag(part.etag), convert::time(part.last_modified));
     let result =
         with_checksum!(part.checksum, dto::CopyPartResult { e_tag, last_modified, ..Default::default() });
@@ -88,18 +88,18 @@ pub(super) async fn upload_part_copy(
 }
 
 pub(super) async fn complete_multipart_upload(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::CompleteMultipartUploadInput,
 ) -> S3Result<dto::CompleteMultipartUploadOutput> {
     let parts = input.multipart_upload.and_then(|upload| upload.parts).unwrap_or_default();
     let request = pb::CompleteMultipartUploadRequest {
         upload: Some(named!(input)),
         parts: parts.into_iter().map(listed).collect::<S3Result<_>>()?,
-        conditions: exchange.conditions(""),
-        checksum: exchange.checksum()?,
+        conditions: request_context.conditions(""),
+        checksum: request_context.checksum()?,
         size: input.mpu_object_size.map(|size| u64::try_from(size).unwrap_or(u64::MAX)),
     };
-    let object: pb::Object = exchange.call("Objects/CompleteMultipartUpload", &request).await?;
+    let object: pb::Object = request_context.call("Objects/CompleteMultipartUpload", &request).await?;
     let output = dto::CompleteMultipartUploadOutput {
         location: Some(format!("/{}/{}", input.bucket, input.key)),
         bucket: Some(input.bucket),
@@ -112,17 +112,17 @@ pub(super) async fn complete_multipart_upload(
 }
 
 pub(super) async fn abort_multipart_upload(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::AbortMultipartUploadInput,
 ) -> S3Result<dto::AbortMultipartUploadOutput> {
-    exchange.change("Objects/AbortMultipartUpload", &named!(input)).await
+    request_context.call_void("Objects/AbortMultipartUpload", &named!(input)).await
 }
 
 pub(super) async fn list_parts(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::ListPartsInput,
 ) -> S3Result<dto::ListPartsOutput> {
-    let found: pb::ListPartsResponse = exchange.call("Objects/ListParts", &named!(input)).await?;
+    let found: pb::ListPartsResponse = request_context.call("Objects/ListParts", &named!(input)).await?;
     let parts = found.parts.into_iter().map(|part| {
         let element = dto::Part {
             part_number: i32::try_from(part.part_number).ok(),
@@ -149,7 +149,7 @@ pub(super) async fn list_parts(
 }
 
 pub(super) async fn list_multipart_uploads(
-    exchange: &Exchange,
+    request_context: &RequestContext,
     input: dto::ListMultipartUploadsInput,
 ) -> S3Result<dto::ListMultipartUploadsOutput> {
     if input.delimiter.as_ref().is_some_and(|delimiter| !delimiter.is_empty()) {
@@ -157,7 +157,7 @@ pub(super) async fn list_multipart_uploads(
     }
     let request = pb::BucketRequest { bucket_name: input.bucket };
     let found: pb::ListMultipartUploadsResponse =
-        exchange.call("Objects/ListMultipartUploads", &request).await?;
+        request_context.call("Objects/ListMultipartUploads", &request).await?;
     let (prefix, after) =
         (input.prefix.as_deref().unwrap_or_default(), input.key_marker.as_deref().unwrap_or_default());
     let is_wanted = |upload: &pb::Upload| {

@@ -42,12 +42,12 @@ fn sign_again(request: &mut Parts, date: &str, region: &str, headers: &str) {
     request.headers.insert(header::AUTHORIZATION, value.parse().expect("the header value is valid"));
 }
 
-fn check(request: &Parts, body: &[u8], secret: &str) -> Result<(), Refusal> {
+fn check(request: &Parts, body: &[u8], secret: &str) -> Result<(), SignatureError> {
     Authorization::of(&request.headers)?.verify(request, body, secret, NOW_MS)
 }
 
-fn message(refusal: Result<(), Refusal>) -> String {
-    refusal.expect_err("the request is rejected").to_string()
+fn message(rejection: Result<(), SignatureError>) -> String {
+    rejection.expect_err("the request is rejected").to_string()
 }
 
 #[test]

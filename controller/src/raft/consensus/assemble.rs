@@ -3,31 +3,31 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use berth_process::clock::bounded::Bounded;
+use berth_process::clock::bounded::BoundedClock;
 use berth_process::shutdown::{OnError, Shutdown};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::super::basis::{Lead, Optimism};
 use super::super::commits::Commits;
-use super::super::comparison::Findings;
-use super::super::directory::{self, Directory};
+use super::super::comparison::ComparisonResults;
 use super::super::disk::Disk;
 use super::super::forward::Forwarder;
 use super::super::leadership::{self, Leadership};
 use super::super::network::Network;
-use super::super::overlap::{self, Log, Overlapped};
+use super::super::overlap::{self, Log, OverlappedLog};
+use super::super::peer_addresses::{self, PeerAddresses};
 use super::super::peers::Peers;
-use super::super::read_index::{self, Rounds};
+use super::super::read_index::{self, ReadIndexRounds};
 use super::super::snapshot_store::SnapshotStore;
 use super::super::state_machine::StateMachine;
 use super::super::time::ClusterTime;
-use super::super::{ControllerId, OpenRaft, SnapshotMeta, StartError, submit};
+use super::super::write_condition::{FreshnessHeuristic, LeaderStatus};
+use super::super::{ControllerId, OpenRaft, SnapshotMeta, StartError, proposal_queue};
 use super::{Consensus, Inner, Setup};
 use crate::feed;
 
 /// The identity, peers and disk that a controller starts Raft with.
-pub(super) struct Place {
+pub(super) struct NodeContext {
     pub(super) id: ControllerId,
     pub(super) peers: Peers,
     pub(super) generation: u64,
@@ -37,22 +37,22 @@ pub(super) struct Place {
 
 pub(super) async fn start_with<L: Log>(
     setup: Setup,
-    place: Place,
+    node_context: NodeContext,
     log: L,
     (snapshots, newest): (SnapshotStore, Option<(SnapshotMeta, berth_model::state::Installation)>),
 ) -> Result<Consensus, StartError> {
-    let Setup { address, config, clock, entropy, peer_key, origin, shutdown, .. } = setup;
-    let Place { id, peers, generation, joining, disk } = place;
+    let Setup { address, config, clock, entropy, peer_key, cluster, shutdown, .. } = setup;
+    let NodeContext { id, peers, generation, joining, disk } = node_context;
     let stopping = CancellationToken::new();
-    let bounded = Bounded::new(clock);
-    let clock = bounded.clock();
+    let bounded_clock = BoundedClock::new(clock);
+    let clock = bounded_clock.clock();
     // Sign Raft's calls with a time that ignores jumps of the host's clock, so that they stay valid after a jump. Sign
     // the calls that compare clocks with the host's unfiltered time, because their purpose is to check that time.
     let (witnesses, peers) = (peers.with_clock(clock.host()), peers.with_clock(clock.clone()));
     let (publisher, feed) = feed::channel();
     let time = ClusterTime::new(clock.clone(), feed.clone());
     let commits = Commits::default();
-    let log = Overlapped::new(id, log, commits.clone());
+    let log = OverlappedLog::new(id, log, commits.clone());
     let network = Network::new(id, peers.clone(), entropy.clone(), commits.clone());
     let state_machine = StateMachine::new(id, snapshots, newest, publisher);
     let digests = state_machine.digests();
@@ -70,14 +70,15 @@ pub(super) async fn start_with<L: Log>(
         });
     }
     // The leader counts as having a quorum for up to three heartbeats after the last acknowledgement.
-    let lead = Lead { id, metrics: raft.metrics(), commits, silence_max: config.heartbeat.get() * 3 };
-    let optimism = Optimism::new(raft.clone(), config.heartbeat.get());
+    let leader_status =
+        LeaderStatus { id, metrics: raft.metrics(), commits, max_quorum_ack_age: config.heartbeat.get() * 3 };
+    let freshness = FreshnessHeuristic::new(raft.clone(), config.heartbeat.get());
 
     let (leading, leadership) = watch::channel(Leadership::default());
-    let (listing, directory) = watch::channel(Directory::default());
-    let admission = submit::admission();
-    let (submitter, submissions) = submit::channel(Arc::clone(&admission));
-    let (forwarder, forwarded) = submit::channel(admission);
+    let (listing, directory) = watch::channel(PeerAddresses::default());
+    let admission = proposal_queue::admission();
+    let (submitter, submissions) = proposal_queue::channel(Arc::clone(&admission));
+    let (forwarder, forwarded) = proposal_queue::channel(admission);
     let (read_index, waiters) = read_index::channel();
     let (change_index, changing) = read_index::channel();
     let forwarding = Forwarder {
@@ -86,13 +87,13 @@ pub(super) async fn start_with<L: Log>(
         leadership: leadership.clone(),
         timeout: config.propose_timeout.get(),
     };
-    let rounds = Rounds {
-        is_for_changes: false,
-        lead: lead.clone(),
+    let rounds = ReadIndexRounds {
+        is_for_writes: false,
+        leader_status: leader_status.clone(),
         raft: raft.clone(),
         peers: peers.clone(),
         leadership: leadership.clone(),
-        timeout: config.silence_max(),
+        timeout: config.unreachable_timeout(),
     };
     shutdown.spawn(
         "leadership",
@@ -104,11 +105,11 @@ pub(super) async fn start_with<L: Log>(
             stopping.clone(),
         ),
     );
-    spawn_until(&stopping, &shutdown, "directory", directory::follow(raft.server_metrics(), listing));
-    let proposals = submit::run(raft.clone(), lead.clone(), time.clone(), submissions);
+    spawn_until(&stopping, &shutdown, "directory", peer_addresses::follow(raft.server_metrics(), listing));
+    let proposals = proposal_queue::run(raft.clone(), leader_status.clone(), time.clone(), submissions);
     spawn_until(&stopping, &shutdown, "proposals", proposals);
     spawn_until(&stopping, &shutdown, "forwarded-proposals", forwarding.run(time.clone(), forwarded));
-    let changes = Rounds { is_for_changes: true, ..rounds.clone() };
+    let changes = ReadIndexRounds { is_for_writes: true, ..rounds.clone() };
     spawn_until(&stopping, &shutdown, "change-rounds", changes.run(changing));
     spawn_until(&stopping, &shutdown, "read-rounds", rounds.run(waiters));
     let consensus = Consensus(Arc::new(Inner {
@@ -117,8 +118,8 @@ pub(super) async fn start_with<L: Log>(
         config,
         time,
         clock,
-        bounded,
-        findings: Findings::new(digests),
+        bounded_clock,
+        comparison: ComparisonResults::new(digests),
         entropy,
         peer_key,
         raft,
@@ -130,12 +131,12 @@ pub(super) async fn start_with<L: Log>(
         forwarder,
         read_index,
         change_index,
-        lead,
-        optimism,
-        changing_members: Mutex::new(()),
+        leader_status,
+        freshness,
+        membership_lock: Mutex::new(()),
         disk,
         generation: AtomicU64::new(generation),
-        seeds: origin.seeds,
+        seeds: cluster.seeds,
         joining,
         stopping: stopping.clone(),
         ending: shutdown.token().clone(),
@@ -146,7 +147,7 @@ pub(super) async fn start_with<L: Log>(
     spawn_until(&stopping, &shutdown, "comparisons", consensus.clone().compare(witnesses));
     spawn_until(&stopping, &shutdown, "membership-changes", consensus.clone().finish_changes());
     spawn_until(&stopping, &shutdown, "level", consensus.clone().raise_level());
-    let (touch, token) = (consensus.clone().keep_in_touch(), stopping);
+    let (touch, token) = (consensus.clone().maintain_peer_contact(), stopping);
     shutdown.spawn("greetings", OnError::Shutdown, async move {
         token.run_until_cancelled_owned(touch).await.unwrap_or(Ok(()))
     });

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::super::disk::DiskError;
 use super::super::vote_store::VoteStore;
 use super::super::{LogId, Vote};
-use super::stored::{self, Encoded};
+use super::entry_format::{self, Encoded};
 
 /// A change to the log or the vote. Changes are idempotent, so the journal can replay them.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,11 +42,11 @@ impl Change {
     /// Applies the change to sled. It is not durable there until the next sync.
     pub(super) fn apply(&self, log: &sled::Tree, votes: &VoteStore) -> Result<(), DiskError> {
         match self {
-            Self::Append { entries, .. } => {
-                entries.iter().try_for_each(|entry| stored::insert(log, entry).map_err(DiskError::write))
-            }
-            Self::Truncate { since } => stored::remove_from(log, *since),
-            Self::Purge { upto } => votes.put_cut(upto).map_err(DiskError::write),
+            Self::Append { entries, .. } => entries
+                .iter()
+                .try_for_each(|entry| entry_format::insert(log, entry).map_err(DiskError::write)),
+            Self::Truncate { since } => entry_format::remove_from(log, *since),
+            Self::Purge { upto } => votes.put_last_purged(upto).map_err(DiskError::write),
             Self::Vote(vote) => votes.put_vote(vote).map_err(DiskError::write),
         }
     }

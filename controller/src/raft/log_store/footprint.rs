@@ -57,7 +57,7 @@ impl Footprint {
     }
 
     /// Returns the index after which the log has at most `bytes`, or `None` if the whole log is already that small.
-    pub(super) fn index_leaving(&self, bytes: u64) -> Option<u64> {
+    pub(super) fn purge_index_for(&self, bytes: u64) -> Option<u64> {
         let start = self.marks.front()?;
         if self.total - start.total <= bytes {
             return None;
@@ -89,9 +89,9 @@ mod tests {
     #[test]
     fn the_purge_index_leaves_at_most_the_given_bytes() {
         let mut footprint = footprint();
-        assert_eq!(footprint.index_leaving(4 * STEP_BYTES), Some(5));
+        assert_eq!(footprint.purge_index_for(4 * STEP_BYTES), Some(5));
         footprint.purge(5);
-        assert_eq!(footprint.index_leaving(4 * STEP_BYTES), None);
+        assert_eq!(footprint.purge_index_for(4 * STEP_BYTES), None);
         assert_eq!(footprint.bytes_after(Some(5)), 4 * STEP_BYTES);
     }
 

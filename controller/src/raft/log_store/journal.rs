@@ -37,7 +37,7 @@ pub(super) struct Record<'a> {
 
 /// A journal record as it is read back: the owned form of `Record`.
 #[derive(Debug, Deserialize)]
-pub(super) struct Kept {
+pub(super) struct OwnedRecord {
     pub(super) changes: Vec<Change>,
     pub(super) committed: Option<LogId>,
 }
@@ -55,7 +55,7 @@ const HEADER_BYTES: usize = 4 + 4 + 8;
 
 impl Journal {
     /// Opens or creates the journal in `dir`, and returns its records of the given generation.
-    pub(super) fn open(dir: &Path, generation: u64) -> io::Result<(Self, Vec<Kept>)> {
+    pub(super) fn open(dir: &Path, generation: u64) -> io::Result<(Self, Vec<OwnedRecord>)> {
         let path = dir.join(FILE);
         let found = match std::fs::read(&path) {
             Ok(bytes) => read(&bytes, generation),
@@ -119,7 +119,7 @@ fn encode(record: &Record<'_>, generation: u64) -> Vec<u8> {
 
 /// Returns the journal's records of the given generation. Stops at the first incomplete record, whose write was never
 /// acknowledged.
-fn read(bytes: &[u8], generation: u64) -> Vec<Kept> {
+fn read(bytes: &[u8], generation: u64) -> Vec<OwnedRecord> {
     let mut records = Vec::new();
     let mut rest = bytes;
     while let Some((record, after)) = next(rest, generation) {
@@ -129,7 +129,7 @@ fn read(bytes: &[u8], generation: u64) -> Vec<Kept> {
     records
 }
 
-fn next(bytes: &[u8], generation: u64) -> Option<(Kept, &[u8])> {
+fn next(bytes: &[u8], generation: u64) -> Option<(OwnedRecord, &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
     let (checksum, rest) = rest.split_first_chunk::<4>()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
@@ -155,7 +155,7 @@ mod tests {
     use openraft::CommittedLeaderId;
 
     use super::super::super::ControllerId;
-    use super::super::stored::Encoded;
+    use super::super::entry_format::Encoded;
     use super::*;
 
     fn log_id(index: u64) -> LogId {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     /// Returns the commit index of each record.
-    fn committed(records: &[Kept]) -> Vec<u64> {
+    fn committed(records: &[OwnedRecord]) -> Vec<u64> {
         records.iter().filter_map(|record| record.committed).map(|committed| committed.index).collect()
     }
 

@@ -14,18 +14,18 @@ use crate::limits::LOG_TAIL_BYTES;
 /// The cached newest entries and the bounds of the log, available without disk access.
 #[derive(Default)]
 pub(super) struct Tail {
-    kept: VecDeque<Kept>,
+    cached: VecDeque<CachedEntry>,
     bytes: usize,
     /// The id of the newest entry, even if it was purged.
     last: Option<LogId>,
     /// The newest purged entry.
-    cut: Option<LogId>,
+    last_purged: Option<LogId>,
     /// The oldest readable index. It is meaningful only once the log has entries.
     first_index: u64,
     footprint: Footprint,
 }
 
-struct Kept {
+struct CachedEntry {
     entry: Entry,
     bytes: usize,
     /// The sequence number of the write that stores this entry in sled.
@@ -36,9 +36,9 @@ struct Kept {
 
 impl Tail {
     /// Creates the tail of a freshly opened log, with no cached entries.
-    pub(super) fn opened(last: Option<LogId>, cut: Option<LogId>, footprint: Footprint) -> Self {
-        let first_index = cut.map_or(0, |cut| cut.index + 1);
-        Self { last: newest(last, cut), cut, first_index, footprint, ..Self::default() }
+    pub(super) fn opened(last: Option<LogId>, last_purged: Option<LogId>, footprint: Footprint) -> Self {
+        let first_index = last_purged.map_or(0, |last_purged| last_purged.index + 1);
+        Self { last: newest(last, last_purged), last_purged, first_index, footprint, ..Self::default() }
     }
 
     /// Returns the id of the newest entry, even if it was purged.
@@ -47,8 +47,8 @@ impl Tail {
     }
 
     /// Returns the id of the newest purged entry.
-    pub(super) fn cut(&self) -> Option<LogId> {
-        self.cut
+    pub(super) fn last_purged(&self) -> Option<LogId> {
+        self.last_purged
     }
 
     /// Returns the size estimates of the log's index ranges.
@@ -69,25 +69,25 @@ impl Tail {
         self.last = Some(entry.log_id);
         self.bytes += bytes;
         self.footprint.add(entry.log_id.index, bytes);
-        self.kept.push_back(Kept { entry, bytes, write });
+        self.cached.push_back(CachedEntry { entry, bytes, write });
     }
 
     /// Drops the entries from `since` on. `last` is the newest entry that remains.
     pub(super) fn truncate(&mut self, since: u64, last: Option<LogId>) {
-        while self.kept.back().is_some_and(|kept| kept.entry.log_id.index >= since) {
-            self.bytes -= self.kept.pop_back().map_or(0, |kept| kept.bytes);
+        while self.cached.back().is_some_and(|kept| kept.entry.log_id.index >= since) {
+            self.bytes -= self.cached.pop_back().map_or(0, |kept| kept.bytes);
         }
-        self.last = newest(last, self.cut);
+        self.last = newest(last, self.last_purged);
         self.footprint.truncate(since);
     }
 
     /// Drops the log entries up to and including `upto`.
     pub(super) fn purge(&mut self, upto: LogId) {
-        self.cut = newest(self.cut, Some(upto));
-        self.last = newest(self.last, self.cut);
+        self.last_purged = newest(self.last_purged, Some(upto));
+        self.last = newest(self.last, self.last_purged);
         self.first_index = self.first_index.max(upto.index + 1);
         self.footprint.purge(upto.index);
-        while self.kept.front().is_some_and(|kept| kept.entry.log_id.index <= upto.index) {
+        while self.cached.front().is_some_and(|kept| kept.entry.log_id.index <= upto.index) {
             self.pop_front();
         }
     }
@@ -95,7 +95,7 @@ impl Tail {
     /// Records that all writes up to `write` are in sled, and evicts their oldest entries while the cache is over its
     /// size limit.
     pub(super) fn written(&mut self, write: u64) {
-        while self.bytes > LOG_TAIL_BYTES && self.kept.front().is_some_and(|kept| kept.write <= write) {
+        while self.bytes > LOG_TAIL_BYTES && self.cached.front().is_some_and(|kept| kept.write <= write) {
             self.pop_front();
         }
     }
@@ -105,12 +105,12 @@ impl Tail {
     pub(super) fn read(&self, range: &Range<u64>, bytes_max: usize) -> (Range<u64>, Vec<(Entry, usize)>) {
         let start = range.start.max(self.first_index);
         let end = range.end.min(self.last.map_or(0, |last| last.index + 1));
-        let front = self.kept.front().map_or(end, |kept| kept.entry.log_id.index);
+        let front = self.cached.front().map_or(end, |kept| kept.entry.log_id.index);
         let below = start..end.min(front).max(start);
         let mut entries = Vec::new();
         let mut total = 0;
         let skipped = usize::try_from(start.saturating_sub(front)).unwrap_or(usize::MAX);
-        for kept in self.kept.iter().skip(skipped).take_while(|kept| kept.entry.log_id.index < end) {
+        for kept in self.cached.iter().skip(skipped).take_while(|kept| kept.entry.log_id.index < end) {
             total += kept.bytes;
             entries.push((kept.entry.clone(), kept.bytes));
             if total >= bytes_max {
@@ -122,13 +122,13 @@ impl Tail {
 
     /// Returns the log id of the entry at `index`, if that entry is cached.
     pub(super) fn log_id(&self, index: u64) -> Option<LogId> {
-        let front = self.kept.front()?.entry.log_id.index;
+        let front = self.cached.front()?.entry.log_id.index;
         let position = usize::try_from(index.checked_sub(front)?).ok()?;
-        self.kept.get(position).map(|kept| kept.entry.log_id)
+        self.cached.get(position).map(|kept| kept.entry.log_id)
     }
 
     fn pop_front(&mut self) {
-        self.bytes -= self.kept.pop_front().map_or(0, |kept| kept.bytes);
+        self.bytes -= self.cached.pop_front().map_or(0, |kept| kept.bytes);
     }
 }
 
@@ -187,7 +187,7 @@ mod tests {
         let read = tail.read(&(0..5), usize::MAX);
         assert_eq!((read.0.clone(), indexes(&read)), (3..3, vec![3, 4]));
         tail.purge(log_id(9));
-        assert_eq!((tail.last(), tail.cut()), (Some(log_id(9)), Some(log_id(9))));
+        assert_eq!((tail.last(), tail.last_purged()), (Some(log_id(9)), Some(log_id(9))));
         assert_eq!(tail.read(&(0..20), usize::MAX).1.len(), 0);
     }
 

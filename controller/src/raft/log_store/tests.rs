@@ -60,7 +60,7 @@ fn copy<const N: usize>(files: [&str; N], from: &Path, to: &Path) {
 }
 
 /// Flips a bit in the journal, in the byte that `position` selects.
-fn damage(dir: &Path, position: impl Fn(&[u8]) -> usize) {
+fn corrupt_journal(dir: &Path, position: impl Fn(&[u8]) -> usize) {
     let path = dir.join("raft/journal");
     let mut bytes = std::fs::read(&path).unwrap();
     let position = position(&bytes);
@@ -171,7 +171,7 @@ async fn a_log_shorter_than_its_watermark_is_rejected() {
     std::fs::rename(&older, &database).unwrap();
     let disk = Arc::new(Disk::open(dir.path()).unwrap());
     let opened = LogStore::open(&disk).map(drop);
-    assert!(matches!(opened, Err(DiskError::Short { last: Some(49), synced: 79 })), "{opened:?}");
+    assert!(matches!(opened, Err(DiskError::Truncated { last: Some(49), synced: 79 })), "{opened:?}");
 }
 
 #[tokio::test]
@@ -182,7 +182,7 @@ async fn journal_only_entries_are_replayed_and_their_loss_is_detected() {
     let (whole, damaged) = (left_by_a_crash(dir.path()), left_by_a_crash(dir.path()));
     store.blocking_append(entries(30..50, 100)).await.unwrap();
     // The record of how far the log is synced is written only after the append is acknowledged, so wait for it.
-    while Synced::open(dir.path()).unwrap().noted().last < Some(49) {
+    while WatermarkFile::open(dir.path()).unwrap().recorded().last < Some(49) {
         tokio::task::yield_now().await;
     }
     // sled writes to its file at arbitrary times. Copy only the journal and the file that records the synced position,
@@ -191,9 +191,9 @@ async fn journal_only_entries_are_replayed_and_their_loss_is_detected() {
         copy([SYNCED, "raft/journal"], dir.path(), left.path());
     }
     assert_eq!(indexes(&open(whole.path()).1.try_get_log_entries(..).await.unwrap()).len(), 50);
-    damage(damaged.path(), |journal| journal.iter().rposition(|byte| *byte != 0).unwrap() - 50);
+    corrupt_journal(damaged.path(), |journal| journal.iter().rposition(|byte| *byte != 0).unwrap() - 50);
     let opened = LogStore::open(&Arc::new(Disk::open(damaged.path()).unwrap())).map(drop);
-    assert!(matches!(opened, Err(DiskError::Short { last: Some(29), synced: 49 })), "{opened:?}");
+    assert!(matches!(opened, Err(DiskError::Truncated { last: Some(29), synced: 49 })), "{opened:?}");
 }
 
 #[tokio::test]
@@ -205,7 +205,7 @@ async fn records_behind_a_corrupt_one_are_not_revived_by_a_new_record() {
         store.save_vote(&vote(term)).await.unwrap();
     }
     let damaged = left_by_a_crash(dir.path());
-    damage(damaged.path(), |_journal| 20);
+    corrupt_journal(damaged.path(), |_journal| 20);
     std::fs::remove_file(damaged.path().join(SYNCED)).unwrap();
     let (_disk, mut store) = open(damaged.path());
     store.save_vote(&vote(2)).await.unwrap();
@@ -220,8 +220,8 @@ async fn a_gap_in_the_log_is_rejected() {
     store.blocking_append(entries(0..5, 10)).await.unwrap();
     drop((store, disk));
     let disk = Arc::new(Disk::open(dir.path()).unwrap());
-    disk.tree(TREE).unwrap().remove(stored::key(2)).unwrap();
-    assert!(matches!(LogStore::open(&disk), Err(DiskError::Hole { before: 3 })));
+    disk.tree(TREE).unwrap().remove(entry_format::key(2)).unwrap();
+    assert!(matches!(LogStore::open(&disk), Err(DiskError::Gap { before: 3 })));
 }
 
 #[tokio::test]
@@ -232,14 +232,15 @@ async fn purged_entries_are_never_seen_again() {
     store.purge(log_id(1_990)).await.unwrap();
     assert_eq!(indexes(&store.try_get_log_entries(..).await.unwrap()), (1_991..2_000).collect::<Vec<_>>());
     // Reinsert purged entries, as if their deletion had not been synced before a power loss.
-    entries(700..800, 10).for_each(|entry| stored::insert(&store.log, &stored::encode(&entry)).unwrap());
+    entries(700..800, 10)
+        .for_each(|entry| entry_format::insert(&store.log, &entry_format::encode(&entry)).unwrap());
     drop((store, disk));
     let (_disk, mut store) = open(dir.path());
     assert_eq!(
         indexes(&store.try_get_log_entries(0..3_000).await.unwrap()),
         (1_991..2_000).collect::<Vec<_>>()
     );
-    assert_eq!(store.cut(), Some(log_id(1_990)));
+    assert_eq!(store.last_purged(), Some(log_id(1_990)));
 }
 
 /// A controller appends and purges for its whole life, so the files must not grow without limit.

@@ -22,11 +22,11 @@ use super::super::overlap::Syncing;
 use super::super::vote_store::VoteStore;
 use super::super::{LogId, TypeConfig};
 use super::change::Change;
+use super::entry_format;
 use super::journal::{Journal, Record};
-use super::stored;
-use super::synced::{Reach, SETTLE_AFTER, Synced};
 use super::tail::Tail;
-use crate::budget::wait_for_room;
+use super::watermark::{MAX_SYNC_DELAY, Watermark, WatermarkFile};
+use crate::disk_budget::wait_for_space;
 use crate::limits::LOG_SWEEP_KEYS;
 
 /// A handle to the log writer thread. Clones write to the same log, and the thread ends when the last one is dropped.
@@ -42,11 +42,11 @@ type Committed = Arc<Mutex<Option<LogId>>>;
 /// A queued change, and the waiter to notify when it is durable.
 struct Write {
     change: Change,
-    done: Done,
+    done: Completion,
 }
 
 /// How to report that a change is durable: to a waiting caller, or through openraft's callback.
-enum Done {
+enum Completion {
     Caller(oneshot::Sender<io::Result<()>>),
     Flushed(LogFlushed<TypeConfig>),
 }
@@ -60,20 +60,20 @@ struct Thread {
     tail: Arc<Mutex<Tail>>,
     writes: Receiver<Write>,
     committed: Committed,
-    synced: Synced,
+    watermark_file: WatermarkFile,
     /// The last index and the vote that this writer has made durable.
-    reach: Reach,
+    watermark: Watermark,
     /// Entries below this index are purged and may still be in sled.
     sweep_below: Option<u64>,
     /// When the disk was last found to have enough free space.
-    had_room: Option<Instant>,
+    space_checked: Option<Instant>,
     /// The first write error. After it, the contents of the disk are unknown, so no further write is acknowledged.
     failed: Option<String>,
 }
 
 /// Free disk space is checked again after this much time or this many written bytes. Both limits are well within the
 /// safety margin that the check leaves.
-const ROOM_LASTS: (Duration, u64) = (Duration::from_millis(10), 256 << 10);
+const SPACE_CHECK_VALIDITY: (Duration, u64) = (Duration::from_millis(10), 256 << 10);
 
 const STOPPED: &str = "the log writer has stopped";
 
@@ -83,7 +83,7 @@ pub(super) fn start(
     log: sled::Tree,
     votes: VoteStore,
     tail: Arc<Mutex<Tail>>,
-    (synced, reach): (Synced, Reach),
+    (watermark_file, watermark): (WatermarkFile, Watermark),
 ) -> Result<Writer, DiskError> {
     let (sender, writes) = channel();
     let committed: Committed = Arc::new(Mutex::new(votes.committed()?));
@@ -96,10 +96,10 @@ pub(super) fn start(
         tail,
         writes,
         committed: Arc::clone(&committed),
-        synced,
-        reach,
+        watermark_file,
+        watermark,
         sweep_below,
-        had_room: None,
+        space_checked: None,
         failed: None,
     };
     std::thread::Builder::new()
@@ -114,16 +114,16 @@ pub(super) fn start(
 impl Writer {
     /// Queues a change, and calls `flushed` when it is durable.
     pub(super) fn append(&self, change: Change, flushed: LogFlushed<TypeConfig>) {
-        if let Err(unsent) = self.writes.send(Write { change, done: Done::Flushed(flushed) }) {
-            unsent.0.done.answer(Some(STOPPED));
+        if let Err(unsent) = self.writes.send(Write { change, done: Completion::Flushed(flushed) }) {
+            unsent.0.done.complete(Some(STOPPED));
         }
     }
 
     /// Queues a change, and returns a receiver that completes when it is durable.
     pub(super) fn start(&self, change: Change) -> Syncing {
         let (done, written) = oneshot::channel();
-        if let Err(unsent) = self.writes.send(Write { change, done: Done::Caller(done) }) {
-            unsent.0.done.answer(Some(STOPPED));
+        if let Err(unsent) = self.writes.send(Write { change, done: Completion::Caller(done) }) {
+            unsent.0.done.complete(Some(STOPPED));
         }
         written
     }
@@ -139,7 +139,7 @@ impl Writer {
     }
 
     /// Records the last known commit index in memory, without waiting. The next write persists it.
-    pub(super) fn note(&self, committed: Option<LogId>) {
+    pub(super) fn set_committed(&self, committed: Option<LogId>) {
         *self.committed.lock() = committed;
     }
 }
@@ -169,18 +169,18 @@ impl Thread {
                 Err(TryRecvError::Empty) => self.sweep(),
             }
         }
-        if self.synced.is_unsettled() {
-            match self.writes.recv_timeout(SETTLE_AFTER) {
+        if self.watermark_file.is_dirty() {
+            match self.writes.recv_timeout(MAX_SYNC_DELAY) {
                 Ok(write) => return Some(write),
                 Err(RecvTimeoutError::Disconnected) => return None,
-                Err(RecvTimeoutError::Timeout) => self.settle(),
+                Err(RecvTimeoutError::Timeout) => self.sync_watermark(),
             }
         }
         self.writes.recv().ok()
     }
 
-    fn settle(&mut self) {
-        if let Err(error) = self.synced.settle() {
+    fn sync_watermark(&mut self) {
+        if let Err(error) = self.watermark_file.sync() {
             self.fail(&DiskError::Sync(error));
         }
     }
@@ -192,15 +192,15 @@ impl Thread {
         let bytes = changes.iter().map(Change::bytes).sum();
         self.attempt(|thread| thread.write_journal(&changes, bytes));
         if changes.iter().all(|change| matches!(change, Change::Append { .. })) {
-            waiting.drain(..).for_each(|done| done.answer(self.failed.as_deref()));
+            waiting.drain(..).for_each(|done| done.complete(self.failed.as_deref()));
         }
         self.attempt(|thread| thread.write_sled(&changes, bytes));
-        waiting.into_iter().for_each(|done| done.answer(self.failed.as_deref()));
+        waiting.into_iter().for_each(|done| done.complete(self.failed.as_deref()));
         if self.journal.is_full() {
             self.attempt(Self::begin_journal);
         }
-        if self.synced.is_overdue() {
-            self.settle();
+        if self.watermark_file.is_overdue() {
+            self.sync_watermark();
         }
     }
 
@@ -214,12 +214,14 @@ impl Thread {
     }
 
     fn write_journal(&mut self, changes: &[Change], bytes: u64) -> Result<(), DiskError> {
-        if bytes > ROOM_LASTS.1 || self.had_room.is_none_or(|at| at.elapsed() > ROOM_LASTS.0) {
-            wait_for_room(self.disk.data_dir(), bytes);
+        if bytes > SPACE_CHECK_VALIDITY.1
+            || self.space_checked.is_none_or(|at| at.elapsed() > SPACE_CHECK_VALIDITY.0)
+        {
+            wait_for_space(self.disk.data_dir(), bytes);
         }
         for change in changes {
             if let Change::Truncate { since } = change {
-                self.synced.lower(since.checked_sub(1)).map_err(DiskError::Write)?;
+                self.watermark_file.lower(since.checked_sub(1)).map_err(DiskError::Write)?;
             }
         }
         let record = Record { changes: changes.iter().collect(), committed: *self.committed.lock() };
@@ -227,10 +229,10 @@ impl Thread {
     }
 
     fn write_sled(&mut self, changes: &[Change], bytes: u64) -> Result<(), DiskError> {
-        wait_for_room(self.disk.data_dir(), bytes);
-        self.had_room = Some(Instant::now());
+        wait_for_space(self.disk.data_dir(), bytes);
+        self.space_checked = Some(Instant::now());
         changes.iter().try_for_each(|change| self.apply(change))?;
-        self.synced.note(self.reach).map_err(DiskError::Write)
+        self.watermark_file.record(self.watermark).map_err(DiskError::Write)
     }
 
     fn apply(&mut self, change: &Change) -> Result<(), DiskError> {
@@ -238,14 +240,14 @@ impl Thread {
         match change {
             Change::Append { entries, write } => {
                 self.tail.lock().written(*write);
-                self.reach.last = entries.last().map(|last| last.index).or(self.reach.last);
+                self.watermark.last = entries.last().map(|last| last.index).or(self.watermark.last);
             }
-            Change::Truncate { since } => self.reach.last = since.checked_sub(1),
+            Change::Truncate { since } => self.watermark.last = since.checked_sub(1),
             Change::Purge { upto } => {
                 self.sweep_below = Some(upto.index + 1);
-                self.reach.last = self.reach.last.max(Some(upto.index));
+                self.watermark.last = self.watermark.last.max(Some(upto.index));
             }
-            Change::Vote(vote) => self.reach.vote = *vote,
+            Change::Vote(vote) => self.watermark.vote = *vote,
         }
         Ok(())
     }
@@ -261,7 +263,7 @@ impl Thread {
     /// Deletes one batch of purged entries from sled.
     fn sweep(&mut self) {
         let Some(below) = self.sweep_below else { return };
-        match stored::remove_below(&self.log, below, LOG_SWEEP_KEYS) {
+        match entry_format::remove_below(&self.log, below, LOG_SWEEP_KEYS) {
             Ok(0) => self.sweep_below = None,
             Ok(_removed) => {}
             Err(error) => {
@@ -278,10 +280,10 @@ impl Thread {
     }
 }
 
-// === impl Done ===
+// === impl Completion ===
 
-impl Done {
-    fn answer(self, failed: Option<&str>) {
+impl Completion {
+    fn complete(self, failed: Option<&str>) {
         let result = failed.map_or(Ok(()), |failed| Err(io::Error::other(failed.to_owned())));
         match self {
             // The caller may have stopped waiting, which does not affect the write.

@@ -33,7 +33,7 @@ pub(super) struct Entries {
 pub(super) type Call = BoxFuture<'static, Result<Response<RaftMessage>, Status>>;
 
 /// The age after which a pending call is considered lost, and is resent.
-const PATIENCE: Duration = Duration::from_secs(10);
+const MAX_PENDING_AGE: Duration = Duration::from_secs(10);
 
 // === impl Entries ===
 
@@ -46,13 +46,13 @@ impl Entries {
 
     /// Converts the response to the original request into a response to the retried request `asked`. If `asked` has
     /// more entries than the original, success becomes partial success.
-    pub(super) fn answer(
+    pub(super) fn adapt_response(
         &self,
         answer: AppendEntriesResponse<ControllerId>,
-        asked: &Self,
+        requested: &Self,
     ) -> AppendEntriesResponse<ControllerId> {
         match answer {
-            AppendEntriesResponse::Success if self.last != asked.last => {
+            AppendEntriesResponse::Success if self.last != requested.last => {
                 AppendEntriesResponse::PartialSuccess(Some(self.last))
             }
             answer => answer,
@@ -74,14 +74,17 @@ impl Pending {
 
     /// Returns whether the response to this pending call can also answer the new request `asked`. It can if `asked`
     /// comes from the same leader and has the same entries, possibly followed by more.
-    pub(super) fn serves(&self, asked: &Entries) -> bool {
+    pub(super) fn can_satisfy(&self, requested: &Entries) -> bool {
         let (vote, before, last) = (self.entries.vote, self.entries.before, self.entries.last);
-        let begins_alike = vote == asked.vote && before == asked.before;
-        begins_alike && last.index <= asked.last.index && self.since.elapsed() < PATIENCE
+        let begins_alike = vote == requested.vote && before == requested.before;
+        begins_alike && last.index <= requested.last.index && self.since.elapsed() < MAX_PENDING_AGE
     }
 
     /// Waits up to `limit` for the response. Returns `None` on timeout.
-    pub(super) async fn answer(&mut self, limit: Duration) -> Option<Result<Response<RaftMessage>, Status>> {
+    pub(super) async fn wait_for_response(
+        &mut self,
+        limit: Duration,
+    ) -> Option<Result<Response<RaftMessage>, Status>> {
         tokio::time::timeout(limit, &mut self.call).await.ok()
     }
 }
@@ -112,20 +115,20 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_pending_call_serves_retries_with_the_same_or_more_entries() {
         let pending = Pending::new(asked(1, 3, 5), Box::pin(std::future::pending()));
-        assert!(pending.serves(&asked(1, 3, 5)) && pending.serves(&asked(1, 3, 9)));
-        assert!(!pending.serves(&asked(1, 3, 4)), "entries may have been replaced");
-        assert!(!pending.serves(&asked(1, 2, 5)) && !pending.serves(&asked(2, 3, 5)));
-        tokio::time::advance(PATIENCE).await;
-        assert!(!pending.serves(&asked(1, 3, 5)), "it is as good as lost");
+        assert!(pending.can_satisfy(&asked(1, 3, 5)) && pending.can_satisfy(&asked(1, 3, 9)));
+        assert!(!pending.can_satisfy(&asked(1, 3, 4)), "entries may have been replaced");
+        assert!(!pending.can_satisfy(&asked(1, 2, 5)) && !pending.can_satisfy(&asked(2, 3, 5)));
+        tokio::time::advance(MAX_PENDING_AGE).await;
+        assert!(!pending.can_satisfy(&asked(1, 3, 5)), "it is as good as lost");
     }
 
     #[test]
     fn a_response_never_acknowledges_more_than_was_sent() {
         let sent = asked(1, 3, 5);
-        let answer = |asked| sent.answer(AppendEntriesResponse::Success, &asked);
-        assert_eq!(answer(asked(1, 3, 5)), AppendEntriesResponse::Success);
-        assert_eq!(answer(asked(1, 3, 9)), AppendEntriesResponse::PartialSuccess(Some(log_id(5))));
-        let conflict = sent.answer(AppendEntriesResponse::Conflict, &asked(1, 3, 9));
+        let response = |requested| sent.adapt_response(AppendEntriesResponse::Success, &requested);
+        assert_eq!(response(asked(1, 3, 5)), AppendEntriesResponse::Success);
+        assert_eq!(response(asked(1, 3, 9)), AppendEntriesResponse::PartialSuccess(Some(log_id(5))));
+        let conflict = sent.adapt_response(AppendEntriesResponse::Conflict, &asked(1, 3, 9));
         assert_eq!(conflict, AppendEntriesResponse::Conflict);
     }
 }

@@ -13,7 +13,7 @@ use super::super::SnapshotMeta;
 use super::super::disk::sync_dir;
 use super::io::Temporary;
 use super::{SnapshotError, SnapshotIo, decode, format};
-use crate::budget::wait_for_room;
+use crate::disk_budget::wait_for_space;
 
 /// The files of one controller's snapshots.
 pub(crate) struct Directory {
@@ -65,11 +65,11 @@ impl Directory {
 
     /// Writes a snapshot, and returns it opened for reading.
     pub(super) fn save(&self, meta: &SnapshotMeta, state: &[u8]) -> Result<File, SnapshotError> {
-        wait_for_room(&self.path, u64::try_from(state.len()).unwrap_or(0));
+        wait_for_space(&self.path, u64::try_from(state.len()).unwrap_or(0));
         let (mut file, temporary) = self.create()?;
         let written = file.write_all(&format::header(meta, state)).and_then(|()| file.write_all(state));
         written.map_err(SnapshotError::io("write"))?;
-        self.place(&file, temporary, meta)?;
+        self.make_current(&file, temporary, meta)?;
         file.rewind().map_err(SnapshotError::io("read"))?;
         Ok(file)
     }
@@ -90,11 +90,11 @@ impl Directory {
         file.rewind().and_then(|()| file.read_to_end(&mut bytes)).map_err(SnapshotError::io("read"))?;
         let (meta, state) = decode(&bytes)?;
         match temporary {
-            Some(temporary) => self.place(&file, temporary, &meta)?,
+            Some(temporary) => self.make_current(&file, temporary, &meta)?,
             None => {
                 let (mut copy, temporary) = self.create()?;
                 copy.write_all(&bytes).map_err(SnapshotError::io("write"))?;
-                self.place(&copy, temporary, &meta)?;
+                self.make_current(&copy, temporary, &meta)?;
             }
         }
         Ok((meta, state))
@@ -117,7 +117,12 @@ impl Directory {
 
     /// Syncs a complete snapshot file, makes it the current snapshot, and deletes the previous one. A newer snapshot
     /// may have been received while this file was built. In that case the newer one stays, and this file is deleted.
-    fn place(&self, file: &File, temporary: Temporary, meta: &SnapshotMeta) -> Result<(), SnapshotError> {
+    fn make_current(
+        &self,
+        file: &File,
+        temporary: Temporary,
+        meta: &SnapshotMeta,
+    ) -> Result<(), SnapshotError> {
         file.sync_all().map_err(SnapshotError::io("sync"))?;
         let mut current = self.current.lock();
         if current.as_ref().is_some_and(|current| index(&current.meta) > index(meta)) {

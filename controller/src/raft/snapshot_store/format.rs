@@ -19,7 +19,7 @@ use super::super::SnapshotMeta;
 pub enum FormatError {
     /// The bytes do not start with the snapshot magic number.
     #[error("it has no snapshot header")]
-    Foreign,
+    MissingHeader,
     /// The snapshot was written by a newer Berth release.
     #[error("it has layout version {found}, this build reads {VERSION}")]
     Version {
@@ -30,7 +30,7 @@ pub enum FormatError {
     Checksum,
     /// The checksum matches, but the metadata cannot be decoded.
     #[error("its metadata cannot be read")]
-    Description,
+    Metadata,
 }
 
 const MAGIC: [u8; 8] = *b"BERTHSNP";
@@ -57,7 +57,7 @@ pub(super) fn header(meta: &SnapshotMeta, state: &[u8]) -> Vec<u8> {
 
 /// Verifies a snapshot's header and checksum, and returns its metadata and the encoded state.
 pub(super) fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, &[u8]), FormatError> {
-    let rest = bytes.strip_prefix(&MAGIC).ok_or(FormatError::Foreign)?;
+    let rest = bytes.strip_prefix(&MAGIC).ok_or(FormatError::MissingHeader)?;
     let (version, rest) = rest.split_first_chunk().ok_or(FormatError::Checksum)?;
     let version = u32::from_be_bytes(*version);
     if version != VERSION {
@@ -67,11 +67,10 @@ pub(super) fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, &[u8]), FormatError>
     if ring::digest::digest(&SHA256, body).as_ref() != expected {
         return Err(FormatError::Checksum);
     }
-    let (length, body) = body.split_first_chunk().ok_or(FormatError::Description)?;
-    let length =
-        usize::try_from(u32::from_be_bytes(*length)).map_err(|_too_long| FormatError::Description)?;
-    let (description, state) = body.split_at_checked(length).ok_or(FormatError::Description)?;
-    let meta = messagepack::from_slice(description).map_err(|_malformed| FormatError::Description)?;
+    let (length, body) = body.split_first_chunk().ok_or(FormatError::Metadata)?;
+    let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_too_long| FormatError::Metadata)?;
+    let (description, state) = body.split_at_checked(length).ok_or(FormatError::Metadata)?;
+    let meta = messagepack::from_slice(description).map_err(|_malformed| FormatError::Metadata)?;
     Ok((meta, state))
 }
 

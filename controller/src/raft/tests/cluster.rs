@@ -6,14 +6,14 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::harness::*;
-use super::slow_line;
+use super::throttled_stream;
 use crate::feed::Event;
 use crate::proposer::ProposeError;
 use crate::raft::Condition;
 use crate::raft::consensus::ReadError;
 
-const GONE: &str = "a controller is unreachable";
-const BACK: &str = "a controller is reachable again";
+const UNREACHABLE_MESSAGE: &str = "a controller is unreachable";
+const REACHABLE_MESSAGE: &str = "a controller is reachable again";
 
 #[tokio::test]
 async fn a_write_through_any_controller_is_read_through_any_other() {
@@ -33,10 +33,10 @@ async fn a_write_through_any_controller_is_read_through_any_other() {
 #[tokio::test]
 async fn replication_works_with_controllers_of_the_first_release() {
     let mut cluster = Cluster::new(16);
-    cluster.is_early = true;
+    cluster.is_first_release = true;
     let controllers = cluster.of(3).await;
     controllers[1].put("early").await.unwrap();
-    controllers[2].comes_to_have("early").await;
+    controllers[2].wait_for_key("early").await;
 }
 
 #[tokio::test]
@@ -101,13 +101,13 @@ async fn writes_continue_when_the_leader_is_lost() {
     controllers[0].put("after").await.unwrap();
     tracing::info!(elapsed = ?stopped_at.elapsed(), "writes went on");
     assert!(controllers[0].has("before") && controllers[0].has("after"));
-    assert_ne!(controllers[1].follows_another_than(former).await, former);
+    assert_ne!(controllers[1].wait_for_leader_other_than(former).await, former);
 
     let again = cluster.restart(stopped).await;
     assert_eq!(again.id(), former);
-    again.comes_to_have("after").await;
+    again.wait_for_key("after").await;
     again.put("from the former leader").await.unwrap();
-    controllers[1].comes_to_have("from the former leader").await;
+    controllers[1].wait_for_key("from the former leader").await;
 }
 
 #[tokio::test]
@@ -121,7 +121,7 @@ async fn a_restarted_controller_recovers_its_state() {
     let stopped = controller.stop().await;
     let again = cluster.restart(stopped).await;
     assert!(again.has("0") && again.has("18"), "the log is replayed before anybody is served");
-    again.leads().await;
+    again.wait_until_leader().await;
     assert!(again.consensus.leadership().borrow().term > term, "a leader never resumes its term");
     assert!(again.consensus.linearize().await.unwrap().access_key("19").is_some());
     again.consensus.bootstrap().await.unwrap();
@@ -134,32 +134,37 @@ async fn an_unreachable_controller_is_logged_once() {
     let cluster = Cluster::new(9);
     let mut controllers = cluster.of(3).await;
     let away = controllers.pop().unwrap().stop().await;
-    let told = async {
-        while !captured.contains(GONE) {
+    let reported = async {
+        while !captured.contains(UNREACHABLE_MESSAGE) {
             controllers[1].put("meanwhile").await.unwrap();
         }
     };
-    within("the word that it is away", told).await;
+    within("the word that it is away", reported).await;
     for number in 0..100 {
         controllers[0].put(&number.to_string()).await.unwrap();
     }
     let again = cluster.restart(away).await;
-    again.comes_to_have("99").await;
+    again.wait_for_key("99").await;
     // The leader logs the recovery only when it gets the follower's acknowledgement, which may be later.
-    let told = async {
-        while !captured.contains(BACK) {
+    let reported = async {
+        while !captured.contains(REACHABLE_MESSAGE) {
             controllers[0].put("once more").await.unwrap();
         }
     };
-    within("the word that it is back", told).await;
+    within("the word that it is back", reported).await;
     let count = |text| captured.lines().iter().filter(|line| line.contains(text)).count();
-    assert_eq!((count(GONE), count(BACK)), (1, 1), "{:?}", captured.unexpected(&["openraft"]));
+    assert_eq!(
+        (count(UNREACHABLE_MESSAGE), count(REACHABLE_MESSAGE)),
+        (1, 1),
+        "{:?}",
+        captured.unexpected(&["openraft"])
+    );
 }
 
 #[tokio::test]
 async fn without_a_majority_nothing_is_written_and_nothing_stale_is_read() {
     let mut cluster = Cluster::new(5);
-    cluster.config = impatient(cluster.config);
+    cluster.config = with_short_timeouts(cluster.config);
     let mut controllers = cluster.of(3).await;
     controllers.pop().unwrap().stop().await;
     controllers.pop().unwrap().stop().await;
@@ -179,7 +184,7 @@ async fn without_a_majority_nothing_is_written_and_nothing_stale_is_read() {
 #[tokio::test]
 async fn without_a_leader_a_write_fails_definitely() {
     let mut cluster = Cluster::new(6);
-    cluster.config = impatient(cluster.config);
+    cluster.config = with_short_timeouts(cluster.config);
     let alone = cluster.start().await;
     assert_eq!(alone.put("nowhere").await, Err(ProposeError::NoLeader));
     let too_large = alone.consensus.proposer().propose(put("large", 2_000_000)).await;
@@ -232,9 +237,9 @@ async fn large_commands_arrive_whole() {
 async fn large_commands_arrive_over_a_slow_link() {
     let mut cluster = Cluster::new(9);
     let bytes_per_heartbeat = 200_000;
-    cluster.connector = slow_line::connector(bytes_per_heartbeat * 10);
+    cluster.connector = throttled_stream::connector(bytes_per_heartbeat * 10);
     let controllers = cluster.of(2).await;
     let proposer = controllers[0].consensus.proposer();
     proposer.propose(put("large", bytes_per_heartbeat * 3)).await.unwrap();
-    controllers[1].comes_to_have("large").await;
+    controllers[1].wait_for_key("large").await;
 }

@@ -23,11 +23,11 @@ use tonic::Status;
 use super::super::consensus::Setup;
 use super::super::service::PeerService;
 use super::super::sessions::{LogStream, Sessions};
-use super::super::{Config, Consensus, ControllerId, MemoryDisk, Origin, Storage};
+use super::super::{ClusterOptions, Config, Consensus, ControllerId, MemoryDisk, Storage};
 use crate::proposer::ProposeError;
 
 /// The timeout of every wait in these tests. The tests wait for conditions, so it only ends a test that hangs.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The settings that all controllers of one test share.
 pub(crate) struct Cluster {
@@ -37,7 +37,7 @@ pub(crate) struct Cluster {
     /// The seed addresses that new controllers are started with.
     pub(super) seeds: Vec<String>,
     /// Whether the controllers lack the streaming `ExchangeAppends` RPC, as in the first release.
-    pub(super) is_early: bool,
+    pub(super) is_first_release: bool,
     entropy: Entropy,
 }
 
@@ -73,7 +73,7 @@ async fn without_exchange(
 }
 
 /// A loopback address that no other test binds or connects from, so its port stays free across a restart.
-fn own_address() -> SocketAddr {
+fn unique_address() -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(Ipv4Addr::new(127, 1, 0, 1).to_bits());
     (Ipv4Addr::from_bits(NEXT.fetch_add(1, Ordering::Relaxed)), 0).into()
 }
@@ -96,18 +96,18 @@ impl Cluster {
         let entropy = Entropy::seeded(seed);
         let key = AccessKey::generate(identity::Role::Peer, &entropy);
         Self {
-            config: calm(),
+            config: slow_election_config(),
             key,
             connector: Connector::tcp(None),
             seeds: Vec::new(),
-            is_early: false,
+            is_first_release: false,
             entropy,
         }
     }
 
     /// Starts a controller on an empty disk.
     pub(super) async fn start(&self) -> Controller {
-        self.start_on(Arc::new(tempfile::tempdir().unwrap()), own_address()).await
+        self.start_on(Arc::new(tempfile::tempdir().unwrap()), unique_address()).await
     }
 
     /// Starts a controller on an empty disk, listening on `address`.
@@ -125,7 +125,7 @@ impl Cluster {
         let consensus = within("start", starting).await.unwrap();
         let service = PeerService::server(consensus.clone(), Arc::new(NoSessions));
         let (mut routes, scope) = (tonic::service::Routes::new(service), shutdown.clone());
-        if self.is_early {
+        if self.is_first_release {
             routes = routes.into_axum_router().layer(axum::middleware::from_fn(without_exchange)).into();
         }
         shutdown.spawn(
@@ -145,7 +145,7 @@ impl Cluster {
             entropy: self.entropy.clone(),
             connector: self.connector.clone(),
             peer_key: self.key.clone(),
-            origin: Origin { seeds: self.seeds.clone(), ..Origin::default() },
+            cluster: ClusterOptions { seeds: self.seeds.clone(), ..ClusterOptions::default() },
             readiness: Readiness::new(),
             shutdown: shutdown.clone(),
         }
@@ -156,7 +156,7 @@ impl Cluster {
         let setup = Setup {
             storage: Storage::Memory(MemoryDisk::default()),
             clock: Clock::simulated(1_800_000_000_000),
-            ..self.setup(&tempfile::tempdir().unwrap(), own_address(), shutdown)
+            ..self.setup(&tempfile::tempdir().unwrap(), unique_address(), shutdown)
         };
         Box::pin(Consensus::start(setup)).await.unwrap()
     }
@@ -165,7 +165,7 @@ impl Cluster {
     pub(super) async fn bootstrap(&self) -> Controller {
         let first = self.start().await;
         first.consensus.bootstrap().await.unwrap();
-        first.leads().await;
+        first.wait_until_leader().await;
         first
     }
 
@@ -192,7 +192,7 @@ impl Cluster {
 
     /// Starts a stopped controller again, at another address.
     pub(super) async fn restart_elsewhere(&self, stopped: (Arc<TempDir>, SocketAddr)) -> Controller {
-        self.start_on(stopped.0, own_address()).await
+        self.start_on(stopped.0, unique_address()).await
     }
 }
 
@@ -202,7 +202,7 @@ impl Controller {
     /// Stops Raft and then closes the controller's connections. Returns its data directory and address, for a restart.
     pub(super) async fn stop(self) -> (Arc<TempDir>, SocketAddr) {
         self.consensus.stop().await;
-        self.shutdown.drain(PATIENCE).await.unwrap();
+        self.shutdown.drain(TEST_TIMEOUT).await.unwrap();
         assert!(!self.shutdown.failed());
         (self.dir, self.address)
     }
@@ -212,13 +212,13 @@ impl Controller {
     }
 
     /// Waits until this controller is the leader.
-    pub(super) async fn leads(&self) {
+    pub(super) async fn wait_until_leader(&self) {
         let mut leadership = self.consensus.leadership();
         within("lead", leadership.wait_for(|leadership| leadership.is_leader)).await.unwrap();
     }
 
     /// Waits until this controller sees a leader other than `former`, and returns that leader's id.
-    pub(super) async fn follows_another_than(&self, former: ControllerId) -> ControllerId {
+    pub(super) async fn wait_for_leader_other_than(&self, former: ControllerId) -> ControllerId {
         let mut leadership = self.consensus.leadership();
         let other = leadership
             .wait_for(|leadership| leadership.leader.as_ref().is_some_and(|leader| leader.id != former));
@@ -226,7 +226,7 @@ impl Controller {
     }
 
     /// Waits until the controller `observer` has this controller's current address in its Raft membership.
-    pub(super) async fn is_found_by(&self, observer: &Controller) {
+    pub(super) async fn wait_until_known_to(&self, observer: &Controller) {
         let mut metrics = observer.consensus.raft().metrics();
         let known = metrics.wait_for(|metrics| {
             let membership = metrics.membership_config.membership();
@@ -245,7 +245,7 @@ impl Controller {
     }
 
     /// Waits until this controller's local state has the access key `name`.
-    pub(super) async fn comes_to_have(&self, name: &str) {
+    pub(super) async fn wait_for_key(&self, name: &str) {
         let mut views = self.consensus.feed().views();
         within("have", views.wait_for(|view| view.access_key(name).is_some())).await.unwrap();
     }
@@ -267,7 +267,7 @@ pub(super) fn put(name: &str, bytes: usize) -> Command {
 }
 
 /// Returns a configuration with long election timeouts, so that a busy machine is not mistaken for a lost leader.
-fn calm() -> Config {
+fn slow_election_config() -> Config {
     Config {
         election_timeout_min: NonZeroDuration::from_millis(1_000),
         election_timeout_max: NonZeroDuration::from_millis(1_500),
@@ -281,12 +281,12 @@ pub(super) fn with_small_log(config: Config) -> Config {
 }
 
 /// Changes `config` to use short timeouts for proposals and reads.
-pub(super) fn impatient(config: Config) -> Config {
+pub(super) fn with_short_timeouts(config: Config) -> Config {
     let soon = NonZeroDuration::from_millis(700);
     Config { propose_timeout: soon, read_timeout: soon, ..config }
 }
 
 pub(super) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    let done = tokio::time::timeout(PATIENCE, future).await;
+    let done = tokio::time::timeout(TEST_TIMEOUT, future).await;
     done.unwrap_or_else(|_elapsed| panic!("waited too long: {what}"))
 }

@@ -1,7 +1,7 @@
 //! Tests that a command is not proposed if some controller may be too old to understand it.
 
 use berth_model::command::Command;
-use berth_model::level::KNOWN;
+use berth_model::level::SUPPORTED;
 use berth_process::shutdown::Shutdown;
 
 use super::harness::Cluster;
@@ -14,7 +14,7 @@ async fn a_command_above_the_feature_level_is_not_proposed() {
     assert!(command.level() > consensus.view().level());
     assert_eq!(consensus.proposer().propose(command.clone()).await.unwrap_err(), ProposeError::TooNew);
     consensus.bootstrap().await.unwrap();
-    consensus.proposer().propose(Command::RaiseLevel(KNOWN)).await.unwrap();
+    consensus.proposer().propose(Command::RaiseLevel(SUPPORTED)).await.unwrap();
     let applied = consensus.proposer().propose(command).await;
     assert!(matches!(applied, Ok(_) | Err(ProposeError::Rejected(_))), "{applied:?}");
 }

@@ -41,14 +41,14 @@ async fn a_new_controller_gets_the_snapshot_when_the_log_is_purged() {
     within("purge", purged).await.unwrap();
 
     let second = cluster.join(&first).await;
-    second.comes_to_have("349").await;
+    second.wait_for_key("349").await;
     assert!(second.has("0"));
     assert!(second.consensus.raft().metrics().borrow().snapshot.is_some());
     second.put("through the new one").await.unwrap();
     let stopped = second.stop().await;
     let second = cluster.restart(stopped).await;
     assert!(second.has("0") && second.has("340"), "it starts from the snapshot it was sent");
-    second.comes_to_have("through the new one").await;
+    second.wait_for_key("through the new one").await;
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn a_new_leader_is_elected_when_the_leader_removes_itself() {
     let leader = controllers.remove(0);
     leader.put("before").await.unwrap();
     leader.consensus.remove(leader.id()).await.unwrap();
-    let successor = controllers[0].follows_another_than(leader.id()).await;
+    let successor = controllers[0].wait_for_leader_other_than(leader.id()).await;
     assert!(controllers.iter().any(|controller| controller.id() == successor));
     controllers[1].put("after").await.unwrap();
     let members = by_id(&controllers[0].consensus);
@@ -137,15 +137,15 @@ async fn a_controller_that_moved_is_found_again() {
     let stopped = moved.stop().await;
     let moved = cluster.restart_elsewhere(stopped).await;
     assert!(moved.id() == id && moved.address != former);
-    moved.is_found_by(&controllers[0]).await;
+    moved.wait_until_known_to(&controllers[0]).await;
     assert_eq!(by_id(&controllers[0].consensus)[&id].address, moved.address.to_string());
     controllers[1].put("after the move").await.unwrap();
-    moved.comes_to_have("after the move").await;
+    moved.wait_for_key("after the move").await;
 
     let alone = cluster.bootstrap().await;
     let stopped = alone.stop().await;
     let alone = cluster.restart_elsewhere(stopped).await;
-    alone.is_found_by(&alone).await;
+    alone.wait_until_known_to(&alone).await;
 }
 
 #[tokio::test]
@@ -162,10 +162,10 @@ async fn controllers_that_all_moved_find_each_other() {
         moved.push(cluster.restart_elsewhere(stopped).await);
     }
     for controller in &moved {
-        controller.is_found_by(&moved[1]).await;
+        controller.wait_until_known_to(&moved[1]).await;
     }
     moved[2].put("after the move").await.unwrap();
-    moved[0].comes_to_have("after the move").await;
+    moved[0].wait_for_key("after the move").await;
 }
 
 #[tokio::test]

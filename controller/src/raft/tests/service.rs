@@ -14,7 +14,7 @@ use super::harness::*;
 use crate::limits::{FORWARD_COMMANDS, PROPOSAL_BYTES};
 use crate::raft::ControllerId;
 use crate::raft::network::encode;
-use crate::raft::peers::{NOT_PROPOSED, PeerClient, Peers, is_certainly_undone, request_for};
+use crate::raft::peers::{NOT_PROPOSED, PeerClient, Peers, had_no_effect, request_for};
 
 fn client(controller: &Controller, key: &AccessKey) -> PeerClient {
     let signer = Signer::new(&key.access_key_id, &key.secret_access_key, Clock::system());
@@ -61,13 +61,13 @@ async fn a_rejected_proposal_is_reported_as_not_proposed() {
     let controllers = cluster.of(2).await;
     let mut follower = client(&controllers[1], &cluster.key);
     let refused = follower.propose(ProposeRequest::default()).await.unwrap_err();
-    assert!(refused.metadata().contains_key(NOT_PROPOSED) && is_certainly_undone(&refused), "{refused:?}");
+    assert!(refused.metadata().contains_key(NOT_PROPOSED) && had_no_effect(&refused), "{refused:?}");
     let mut leader = client(&controllers[0], &cluster.key);
     let too_large = vec![Bytes::from(vec![0; PROPOSAL_BYTES + 1])];
     let too_many = vec![Bytes::from_static(b"c"); FORWARD_COMMANDS + 1];
     for envelope in [encode(&too_large), encode(&too_many), b"not a list".to_vec()] {
         let refused = leader.propose(ProposeRequest { envelope, terms: Vec::new() }).await.unwrap_err();
-        assert!(refused.code() == Code::InvalidArgument && is_certainly_undone(&refused), "{refused:?}");
+        assert!(refused.code() == Code::InvalidArgument && had_no_effect(&refused), "{refused:?}");
     }
 }
 
@@ -78,7 +78,7 @@ async fn a_proposal_to_an_unreachable_controller_fails_definitely() {
     let mut client = client(&controller, &cluster.key);
     controller.stop().await;
     let failed = client.propose(ProposeRequest::default()).await.unwrap_err();
-    assert!(is_certainly_undone(&failed), "{failed:?}");
+    assert!(had_no_effect(&failed), "{failed:?}");
 }
 
 #[tokio::test]

@@ -1,14 +1,14 @@
 //! Runs three controllers over a simulated network with seeded partitions, crashes and restarts, and checks invariants.
 //!
 //! The controllers are the real ones, with an in-memory log that loses its unsynced entries in a crash. Each controller
-//! is also a client that writes and reads, and the [`ledger`] checks the results. After the faults stop, every
+//! is also a client that writes and reads, and the [`history`] checks the results. After the faults stop, every
 //! acknowledged write must exist and new writes must succeed.
 //!
 //! `BERTH_SEEDS=50` runs more seeds than the default, and `BERTH_SEEDS=17..18` runs one. A failing seed prints the
 //! command that reproduces it.
 
 mod controller;
-mod ledger;
+mod history;
 mod network;
 
 use std::num::NonZero;
@@ -24,7 +24,7 @@ use berth_process::identity::{self, AccessKey};
 use parking_lot::Mutex;
 
 use controller::Shared;
-use ledger::Ledger;
+use history::History;
 
 use super::MemoryDisk;
 
@@ -34,9 +34,9 @@ const DEFAULT_SEEDS: u64 = 3;
 /// The simulated time that passes in one step.
 const TICK: Duration = Duration::from_millis(2);
 /// The fault-free time at the start, in which all three controllers become voters.
-const BIRTH: Duration = Duration::from_secs(10);
+const STARTUP: Duration = Duration::from_secs(10);
 /// How long faults are injected.
-const SUFFERING: Duration = Duration::from_secs(30);
+const FAULT_PHASE: Duration = Duration::from_secs(30);
 /// The time allowed for recovery after the faults. A proposal that waits for a leader times out after ten seconds.
 const RECOVERY: Duration = Duration::from_secs(15);
 /// The interval between two faults.
@@ -57,19 +57,20 @@ enum Bug {
 /// A simulated Raft cluster and the state of its injected faults.
 struct World {
     sim: turmoil::Sim<'static>,
-    dice: Entropy,
-    ledger: Ledger,
+    entropy: Entropy,
+    ledger: History,
     disks: [MemoryDisk; CONTROLLERS],
     crashed: [bool; CONTROLLERS],
     now: berth_process::clock::ManualClock,
 }
 
 fn seeds() -> Range<u64> {
-    let asked = std::env::var_os("BERTH_SEEDS").and_then(|text| text.into_string().ok()).unwrap_or_default();
-    match asked.split_once("..") {
+    let requested =
+        std::env::var_os("BERTH_SEEDS").and_then(|text| text.into_string().ok()).unwrap_or_default();
+    match requested.split_once("..") {
         Some((from, to)) => from.parse().unwrap()..to.parse().unwrap(),
-        None if asked.is_empty() => 0..DEFAULT_SEEDS,
-        None => 0..asked.parse().unwrap(),
+        None if requested.is_empty() => 0..DEFAULT_SEEDS,
+        None => 0..requested.parse().unwrap(),
     }
 }
 
@@ -94,7 +95,7 @@ impl World {
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
             .tick_duration(TICK)
-            .simulation_duration(BIRTH + SUFFERING + RECOVERY * 2)
+            .simulation_duration(STARTUP + FAULT_PHASE + RECOVERY * 2)
             .min_message_latency(Duration::from_millis(1))
             .max_message_latency(Duration::from_millis(20))
             .tcp_capacity(4_096)
@@ -102,7 +103,7 @@ impl World {
         let dice = Entropy::seeded(seed);
         let (clock, now) = Clock::manual(1_000_000);
         let key = AccessKey::generate(identity::Role::Peer, &dice);
-        let ledger = Ledger::default();
+        let ledger = History::default();
         let disks = std::array::from_fn(|_| disk(Entropy::seeded(dice.u64()), bug));
         for (number, disk) in disks.iter().enumerate() {
             let shared = Shared {
@@ -117,11 +118,11 @@ impl World {
             let shared = Arc::new(shared);
             sim.host(name(number), move || controller::run(Arc::clone(&shared)));
         }
-        Self { sim, dice, ledger, disks, crashed: [false; CONTROLLERS], now }
+        Self { sim, entropy: dice, ledger, disks, crashed: [false; CONTROLLERS], now }
     }
 
     /// Advances the simulation by `time`, and checks the invariants after every step.
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         let end = self.sim.elapsed() + time;
         while self.sim.elapsed() < end {
             self.sim.step().expect("no controller exits by itself");
@@ -136,22 +137,22 @@ impl World {
     fn check_durability(&self) {
         let shown = self.ledger.newest_shown();
         let copies = self.disks.iter().filter(|disk| disk.synced() >= shown).count();
-        let quorum = if self.sim.elapsed() > BIRTH { CONTROLLERS / 2 + 1 } else { 1 };
+        let quorum = if self.sim.elapsed() > STARTUP { CONTROLLERS / 2 + 1 } else { 1 };
         assert!(copies >= quorum, "revision {shown:?} is visible, and synced on {copies} disks");
     }
 
-    fn suffer(&mut self) {
-        let end = self.sim.elapsed() + SUFFERING;
+    fn inject_faults(&mut self) {
+        let end = self.sim.elapsed() + FAULT_PHASE;
         while self.sim.elapsed() < end {
-            self.misfortune();
-            self.pass(FAULT_EVERY);
+            self.inject_fault();
+            self.advance(FAULT_EVERY);
         }
     }
 
-    fn misfortune(&mut self) {
-        let one = self.any();
-        let other = (one + 1 + self.any() % (CONTROLLERS - 1)) % CONTROLLERS;
-        match self.dice.below(12) {
+    fn inject_fault(&mut self) {
+        let one = self.random_controller();
+        let other = (one + 1 + self.random_controller() % (CONTROLLERS - 1)) % CONTROLLERS;
+        match self.entropy.below(12) {
             0 | 1 => self.sim.partition(name(one), name(other)),
             2 => {
                 for other in (0..CONTROLLERS).filter(|other| *other != one) {
@@ -182,12 +183,12 @@ impl World {
                 self.crash(leader);
                 return self.restart(leader);
             }
-            self.pass(TICK);
+            self.advance(TICK);
         }
     }
 
-    fn any(&self) -> usize {
-        usize::try_from(self.dice.below(CONTROLLERS as u64)).unwrap()
+    fn random_controller(&self) -> usize {
+        usize::try_from(self.entropy.below(CONTROLLERS as u64)).unwrap()
     }
 
     fn repair(&mut self) {
@@ -207,19 +208,19 @@ impl World {
     fn recover(&mut self) {
         self.repair();
         (0..CONTROLLERS).for_each(|controller| self.restart(controller));
-        self.pass(RECOVERY);
+        self.advance(RECOVERY);
     }
 }
 
 fn run(seed: u64) {
     let mut world = World::new(seed, None);
-    world.pass(BIRTH);
+    world.advance(STARTUP);
     let born = world.ledger.acknowledged();
     assert!(born > 100, "a cluster without faults hardly wrote: {born}");
-    world.suffer();
+    world.inject_faults();
     world.recover();
     let recovered = world.ledger.acknowledged();
-    world.pass(RECOVERY);
+    world.advance(RECOVERY);
     assert!(world.ledger.acknowledged() > recovered + 100, "writes go on once the faults are over");
     world.ledger.check_everything_arrived(CONTROLLERS);
 }
@@ -247,8 +248,8 @@ fn acknowledged_writes_survive_partitions_and_crashes() {
 fn violation(bug: Bug) -> String {
     let found = catch_unwind(AssertUnwindSafe(|| {
         let mut world = World::new(1, Some(bug));
-        world.pass(BIRTH);
-        world.suffer();
+        world.advance(STARTUP);
+        world.inject_faults();
     }));
     *found
         .expect_err("the simulation detects the bug")

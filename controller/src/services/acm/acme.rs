@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-use berth_model::acm::{self, Certificate, Failure, seal_of};
+use berth_model::acm::{self, Certificate, Failure, seal_context};
 use berth_model::command::{Command, Rejection};
 use berth_model::core::time::Timestamp;
 use berth_model::core::wire::Wire;
@@ -29,7 +29,7 @@ use crate::api::auth::SealingKey;
 use crate::job::{self, Acme, Job};
 use crate::limits::{ACME_ORDER_TIMEOUT, ACME_REASON_CHARS};
 use crate::proposer::ProposeError;
-use crate::services::acm::read::fit;
+use crate::services::acm::parse::parse_pem;
 
 mod account;
 mod client;
@@ -40,17 +40,17 @@ pub use account::{BindingError, read_binding};
 
 /// How long to wait for proxies to receive a challenge response. If there are no proxies, validation fails with the
 /// ACME server's error.
-const SPREAD: Duration = Duration::from_secs(10);
-const SPREAD_LOOK: Duration = Duration::from_millis(50);
+const CHALLENGE_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long the ACME server may take to validate a challenge, and to issue a certificate.
-const PATIENCE: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(90));
+const ORDER_POLL_POLICY: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(90));
 
 /// How many times a certificate update is retried after a conflict with a concurrent update.
-const RACES: usize = 5;
+const MAX_CONFLICT_RETRIES: usize = 5;
 
 /// The id of a certificate, and its region.
-type At = job::At<String>;
+type At = job::RegionalKey<String>;
 
 /// The reason why an ACME order failed.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +60,7 @@ enum Error {
     #[error("the ACME server offers no HTTP-01 challenge for {0}")]
     NoChallenge(String),
     #[error("domain validation failed: {0}")]
-    NotProven(String),
+    ValidationFailed(String),
     #[error("cannot create the certificate signing request")]
     Request(#[from] rcgen::Error),
     #[error("the certificate cannot be used: {0}")]
@@ -76,7 +76,7 @@ enum Error {
 }
 
 /// The job that orders and renews certificates. [`schedule`] decides when.
-pub(super) struct Issuing {
+pub(super) struct AcmeIssuer {
     job: Job,
     server: Acme,
     accounts: Accounts,
@@ -89,9 +89,9 @@ fn is_problem(error: &instant_acme::Error, name: &str) -> bool {
     problem.r#type.as_deref().and_then(|urn| urn.strip_prefix("urn:ietf:params:acme:error:")) == Some(name)
 }
 
-// === impl Issuing ===
+// === impl AcmeIssuer ===
 
-impl Issuing {
+impl AcmeIssuer {
     fn client(&self) -> Client {
         Client::new(self.job.web.clone(), self.job.proposer.clone())
     }
@@ -144,21 +144,22 @@ impl Issuing {
             let challenge = authorization.challenge(ChallengeType::Http01);
             let mut challenge = challenge.ok_or(Error::NoChallenge(name))?;
             let (token, proof) = (challenge.token.clone(), challenge.key_authorization().as_str().to_owned());
-            self.spread(at, &token, &proof).await?;
+            self.publish_challenge(at, &token, &proof).await?;
             challenge.set_ready().await?;
         }
-        let status = order.poll_ready(&PATIENCE).await?;
+        let status = order.poll_ready(&ORDER_POLL_POLICY).await?;
         if status != OrderStatus::Ready {
-            return Err(Error::NotProven(validation_error(&mut order).await));
+            return Err(Error::ValidationFailed(validation_error(&mut order).await));
         }
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name = DistinguishedName::new();
         order.finalize_csr(params.serialize_request(&key)?.der()).await?;
-        let issued = order.poll_certificate(&PATIENCE).await?;
-        let (body, above) = first(&issued);
-        let read = fit(body, above, key.serialize_pem()).map_err(|error| Error::Unusable(error.message))?;
-        let sealed_key = self.key().seal(&seal_of(&at.key), &read.key_pem, self.entropy());
+        let issued = order.poll_certificate(&ORDER_POLL_POLICY).await?;
+        let (body, above) = split_leaf(&issued);
+        let read =
+            parse_pem(body, above, key.serialize_pem()).map_err(|error| Error::Unusable(error.message))?;
+        let sealed_key = self.key().seal(&seal_context(&at.key), &read.key_pem, self.entropy());
         self.change(at, |certificate, now| {
             certificate.spec = Wire::new(read.spec.clone());
             certificate.body_pem.clone_from(&read.body_pem);
@@ -174,8 +175,8 @@ impl Issuing {
         Ok(())
     }
 
-    /// Stores an HTTP-01 challenge response, and waits up to `SPREAD` for all proxies to receive it.
-    async fn spread(&self, at: &At, token: &str, proof: &str) -> Result<(), Error> {
+    /// Stores an HTTP-01 challenge response, and waits up to `CHALLENGE_PROPAGATION_TIMEOUT` for all proxies to receive it.
+    async fn publish_challenge(&self, at: &At, token: &str, proof: &str) -> Result<(), Error> {
         self.change(at, |certificate, _| {
             let request = certificate.request.get_or_insert_default();
             request.proofs.insert(token.to_owned(), proof.to_owned());
@@ -183,11 +184,11 @@ impl Issuing {
         .await?;
         let region = self.job.feed.view().in_region(at.region.as_ref()).scope().region.clone();
         let knowing = async {
-            while !self.job.heard.has_proof(&region, token) {
-                sleep(SPREAD_LOOK).await;
+            while !self.job.proxy_reports.serves_acme_token(&region, token) {
+                sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(SPREAD, knowing).await.is_err() {
+        if timeout(CHALLENGE_PROPAGATION_TIMEOUT, knowing).await.is_err() {
             tracing::info!(certificate = at.key, "not all proxies have received the ACME challenge");
         }
         Ok(())
@@ -215,9 +216,9 @@ impl Issuing {
             next.generation += 1;
             let put = Command::Acm(acm::Command::Put(Box::new(next))).in_region(at.region.as_ref());
             match self.job.proposer.propose(put).await {
-                Err(ProposeError::Rejected(Rejection::Stale { .. })) if races < RACES => {
+                Err(ProposeError::Rejected(Rejection::Stale { .. })) if races < MAX_CONFLICT_RETRIES => {
                     races += 1;
-                    sleep(SPREAD_LOOK).await;
+                    sleep(POLL_INTERVAL).await;
                 }
                 done => return done.map(drop).map_err(Into::into),
             }
@@ -255,7 +256,7 @@ async fn validation_error(order: &mut Order) -> String {
 }
 
 /// Splits a PEM chain into the leaf certificate and the remaining certificates.
-fn first(chain: &str) -> (String, String) {
+fn split_leaf(chain: &str) -> (String, String) {
     const END: &str = "-----END CERTIFICATE-----";
     let (body, above) = chain.split_once(END).unwrap_or((chain, ""));
     (format!("{}{END}\n", body.trim_start()), above.trim_start().to_owned())
@@ -269,9 +270,9 @@ mod tests {
     fn a_chain_begins_with_the_certificate_itself() {
         let one = |text: &str| format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n");
         assert_eq!(
-            first(&format!("{}\n{}{}", one("a"), one("b"), one("c"))),
+            split_leaf(&format!("{}\n{}{}", one("a"), one("b"), one("c"))),
             (one("a"), one("b") + &one("c"))
         );
-        assert_eq!(first(&one("a")), (one("a"), String::new()));
+        assert_eq!(split_leaf(&one("a")), (one("a"), String::new()));
     }
 }

@@ -19,7 +19,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::certificates_server::CertificatesServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
-    jobs: &[job::start::<super::acme::Issuing>, job::start::<super::private_ca::Signer>],
+    jobs: &[job::start::<super::acme::AcmeIssuer>, job::start::<super::private_ca::Signer>],
 };
 
 request_scope! {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use berth_model::acm::{self, CA_SEAL, Certificate, PrivateCa, seal_of};
+use berth_model::acm::{self, CA_SEAL_CONTEXT, Certificate, PrivateCa, seal_context};
 use berth_model::command::{Command, Rejection};
 use berth_model::core::time::Timestamp;
 use berth_model::core::wire::Wire;
@@ -16,8 +16,8 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
-use super::read::fit;
-use crate::job::{self, At, Job, Outcome, Settings, Worker};
+use super::parse::parse_pem;
+use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
 use crate::proposer::ProposeError;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -25,7 +25,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const LIFETIME: Duration = Duration::from_secs(395 * 86_400);
 const CA_LIFETIME: Duration = Duration::from_secs(30 * 365 * 86_400);
 /// The minimum interval between two checks of the certificates. `PERIOD` is the maximum.
-const PAUSE: Duration = Duration::from_millis(100);
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const PERIOD: Duration = Duration::from_secs(60);
 /// The delay before a retry after a failure.
 const RETRY: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ enum Error {
 pub(super) struct Signer(Job);
 
 impl Worker for Signer {
-    type Key = At<String>;
+    type Key = RegionalKey<String>;
 
     fn new(job: &Job) -> Self {
         Self(job.clone())
@@ -56,7 +56,7 @@ impl Worker for Signer {
 
     fn settings(&self) -> Settings {
         Settings {
-            on_change: Some(PAUSE),
+            on_change: Some(MIN_INTERVAL),
             backoff: (PERIOD, PERIOD),
             ..Settings::new("private-certificate", PERIOD)
         }
@@ -66,7 +66,7 @@ impl Worker for Signer {
         job::in_regions(view, |state| due(state, now).map(|certificate| certificate.id.clone()).collect())
     }
 
-    async fn round(&self, At { region, key: id }: Self::Key, now: Timestamp) -> Outcome {
+    async fn round(&self, RegionalKey { region, key: id }: Self::Key, now: Timestamp) -> Outcome {
         let state = self.0.feed.view().in_region(region.as_ref());
         let Some(certificate) = due(&state, now).find(|certificate| certificate.id == id) else {
             return Outcome::quiescent("the certificate is not due");
@@ -95,21 +95,22 @@ async fn issue(job: &Job, region: &State, certificate: &Certificate) -> Result<(
     let seal = |subject: &str, key: &str| shared.authenticator.seal(subject, key, &shared.parts.entropy);
     let Some(ca) = view.private_ca() else {
         let (certificate_pem, key_pem) = create(view.cluster_id(), now)?;
-        let ca = PrivateCa { certificate_pem, sealed_key: seal(CA_SEAL, &key_pem) };
+        let ca = PrivateCa { certificate_pem, sealed_key: seal(CA_SEAL_CONTEXT, &key_pem) };
         job.proposer.propose(Command::Acm(acm::Command::CreateCa(ca))).await?;
         return Ok(());
     };
-    let ca_key = shared.authenticator.unseal(CA_SEAL, &ca.sealed_key).ok_or(Error::Sealed)?;
+    let ca_key = shared.authenticator.unseal(CA_SEAL_CONTEXT, &ca.sealed_key).ok_or(Error::Sealed)?;
     let names = certificate.request.iter().flat_map(|request| &request.names).cloned().collect();
     let (body, key) = sign(names, (&ca.certificate_pem, &ca_key), now)?;
-    let read = fit(body, ca.certificate_pem.clone(), key).map_err(|error| Error::Unusable(error.message))?;
+    let read =
+        parse_pem(body, ca.certificate_pem.clone(), key).map_err(|error| Error::Unusable(error.message))?;
     let mut spec = read.spec;
     spec.domain_name.clone_from(&certificate.spec.domain_name);
     let issued = Certificate {
         spec: Wire::new(spec),
         body_pem: read.body_pem,
         chain_pem: read.chain_pem,
-        sealed_key: seal(&seal_of(&certificate.id), &read.key_pem),
+        sealed_key: seal(&seal_context(&certificate.id), &read.key_pem),
         imported_at: now,
         generation: certificate.generation + 1,
         ..certificate.clone()
@@ -121,7 +122,7 @@ async fn issue(job: &Job, region: &State, certificate: &Certificate) -> Result<(
 
 /// Generates the certificate and the private key of a new CA, as PEM.
 fn create(deployment: &str, now: Timestamp) -> Result<(String, String), rcgen::Error> {
-    let (key, mut params) = (KeyPair::generate()?, valid(Vec::new(), now, CA_LIFETIME)?);
+    let (key, mut params) = (KeyPair::generate()?, certificate_params(Vec::new(), now, CA_LIFETIME)?);
     params.distinguished_name.push(DnType::CommonName, format!("Berth private CA {deployment:.8}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -136,7 +137,7 @@ fn sign(
 ) -> Result<(String, String), rcgen::Error> {
     let issuer = Issuer::from_ca_cert_pem(ca, KeyPair::from_pem(ca_key)?)?;
     let common = names.first().filter(|name| name.len() <= COMMON_NAME_BYTES).cloned();
-    let (key, mut params) = (KeyPair::generate()?, valid(names, now, LIFETIME)?);
+    let (key, mut params) = (KeyPair::generate()?, certificate_params(names, now, LIFETIME)?);
     params.distinguished_name.push(DnType::CommonName, common.unwrap_or_else(|| "Berth".to_owned()));
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -145,7 +146,11 @@ fn sign(
 }
 
 /// Returns certificate parameters whose validity starts a day before `now`, for clients whose clocks are behind.
-fn valid(names: Vec<String>, now: Timestamp, lifetime: Duration) -> Result<CertificateParams, rcgen::Error> {
+fn certificate_params(
+    names: Vec<String>,
+    now: Timestamp,
+    lifetime: Duration,
+) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(names)?;
     let since_epoch =
         Duration::from_secs(u64::try_from(now.minus(DAY).unix_ms() / 1_000).unwrap_or_default());
@@ -163,7 +168,7 @@ mod tests {
         let now = Timestamp::from_unix_ms(1_700_000_000_000);
         let (ca, ca_key) = create("0123456789", now).unwrap();
         let (body, key) = sign(vec!["*.shop.example".to_owned()], (&ca, &ca_key), now).unwrap();
-        let read = fit(body, ca, key).unwrap();
+        let read = parse_pem(body, ca, key).unwrap();
         assert_eq!(
             (read.spec.domain_name(), read.spec.issuer()),
             ("*.shop.example", "CN=Berth private CA 01234567")

@@ -7,13 +7,13 @@ use tonic::Request;
 
 use crate::api::auth::Principal;
 use crate::api::authorization::has_administrator_rights;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Access for Handlers {
     async fn describe_access_mode(
         &self,
         request: Request<pb::DescribeAccessModeRequest>,
-    ) -> Answer<pb::AccessMode> {
+    ) -> RpcResult<pb::AccessMode> {
         let principal = request.extensions().get::<Principal>().cloned();
         self.read(request, |_, view| {
             let sees_roles = principal.is_some_and(|principal| has_administrator_rights(&principal, view));
@@ -25,7 +25,7 @@ impl Access for Handlers {
     async fn update_access_mode(
         &self,
         request: Request<pb::UpdateAccessModeRequest>,
-    ) -> Answer<pb::AccessMode> {
+    ) -> RpcResult<pb::AccessMode> {
         let update = |request: &_, view: &_, _: &mut _| validate::update(request, view);
         self.change(request, update, |(), view| Ok(validate::describe(view))).await
     }

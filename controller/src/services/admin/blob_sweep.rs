@@ -7,7 +7,7 @@ use berth_model::state::View;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::job::{Everything, Job, Outcome, Settings, Worker};
+use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
 use crate::store::blobs::BucketSweeper;
 
 /// The interval between checks of whether blob garbage collection is due, and so the longest delay before it starts.
@@ -26,7 +26,7 @@ pub(super) struct BlobSweep {
 // === impl BlobSweep ===
 
 impl Worker for BlobSweep {
-    type Key = Everything;
+    type Key = WholeRegion;
 
     fn new(job: &Job) -> Self {
         let (sweeper, period) = job.handlers.shared().parts.blobs.bucket_sweeper().unzip();
@@ -39,11 +39,11 @@ impl Worker for BlobSweep {
         Settings { backoff: (self.period, self.period), ..settings }
     }
 
-    fn keys(&self, _: &View, _: Timestamp) -> Vec<Everything> {
-        self.due().iter().map(|_| Everything).collect()
+    fn keys(&self, _: &View, _: Timestamp) -> Vec<WholeRegion> {
+        self.due().iter().map(|_| WholeRegion).collect()
     }
 
-    async fn round(&self, _: Everything, _: Timestamp) -> Outcome {
+    async fn round(&self, _: WholeRegion, _: Timestamp) -> Outcome {
         let Some(sweeper) = self.due() else { return Outcome::quiescent("swept the bucket") };
         let now_ms = self.job.proposer.expiry_time().unix_ms();
         let view = match self.job.handlers.shared().installation().await {

@@ -17,7 +17,7 @@ use tonic::Status;
 
 use super::Stream;
 use crate::api::error::{IntoStatus, lagged};
-use crate::api::handlers::{InCluster as _, Shared, note_cluster};
+use crate::api::handlers::{ScopedRequest as _, Shared, note_cluster};
 use crate::limits::EVENTS_PER_BATCH;
 
 /// The criteria that select the events of a stream.
@@ -29,7 +29,7 @@ struct Filter {
 
 /// The last revision whose events a stream has sent.
 #[derive(Default)]
-struct Told(Revision);
+struct Cursor(Revision);
 
 /// Opens a stream of events.
 pub(super) async fn watch(
@@ -42,15 +42,15 @@ pub(super) async fn watch(
     let view = shared.linearized_view(region.as_ref()).await?;
     let (filter, until) = (Filter::new(&request, &view, shared.now())?, view.revision());
     drop(view);
-    shared.caught_up(until).await?;
+    shared.wait_for_revision(until).await?;
     let mut views = shared.parts.consensus.views();
     let stream = try_stream! {
         // Hold the permit, so that this stream counts against the limit on open streams until the client disconnects.
         let _slot = slot;
-        let mut told = Told::default();
-        while request.follow || told.0 < until {
+        let mut reported = Cursor::default();
+        while request.follow || reported.0 < until {
             let view = views.latest().in_region(region.as_ref());
-            let batch = told.next(&view, &filter)?;
+            let batch = reported.next(&view, &filter)?;
             drop(view);
             match batch {
                 Some(events) => for event in events { yield event },
@@ -62,9 +62,9 @@ pub(super) async fn watch(
     Ok(stream.boxed())
 }
 
-// === impl Told ===
+// === impl Cursor ===
 
-impl Told {
+impl Cursor {
     /// Returns the next batch of events, never splitting those of one revision. Returns `None` if the state has no
     /// newer revision.
     fn next(&mut self, view: &State, filter: &Filter) -> Result<Option<Vec<pb::Event>>, Status> {
@@ -77,7 +77,7 @@ impl Told {
         let mut events = Vec::new();
         let mut entries = new.into_iter().rev().peekable();
         while let Some(entry) = entries.next() {
-            if filter.lets_through(entry) {
+            if filter.matches(entry) {
                 events.push(event(entry));
             }
             let ends_revision = entries.peek().is_none_or(|next| next.revision > entry.revision);
@@ -117,7 +117,7 @@ impl Filter {
         })
     }
 
-    fn lets_through(&self, entry: &HistoryEntry) -> bool {
+    fn matches(&self, entry: &HistoryEntry) -> bool {
         let of_service =
             |service: &String| entry.service.as_ref().is_some_and(|name| name.as_str() == service);
         self.cluster.as_ref().is_none_or(|cluster| entry.cluster == *cluster)

@@ -3,7 +3,7 @@
 use berth_model::core::time::Timestamp;
 use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
 use berth_model::iam::preset::Preset;
-use berth_model::iam::validate::access_key::{self as validate, Wanted};
+use berth_model::iam::validate::access_key::{self as validate, GeneratedKey};
 use berth_model::state::Installation;
 use berth_process::identity;
 use berth_proto::admin::v1 as pb;
@@ -11,21 +11,21 @@ use tonic::{Request, Response};
 
 use crate::api::auth::Principal;
 use crate::api::error::{Error, Unauthenticated};
-use crate::api::handlers::{Answer, Handlers};
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult};
+use crate::region::SelectedRegion;
 
-const GONE: Error = Error::Vanished("the access key");
+const DELETED_ERROR: Error = Error::DeletedConcurrently("the access key");
 
 pub(super) async fn create(
     handlers: &Handlers,
     request: Request<pb::CreateAccessKeyRequest>,
-) -> Answer<pb::CreateAccessKeyResponse> {
+) -> RpcResult<pb::CreateAccessKeyResponse> {
     let shared = handlers.shared();
     let made = identity::AccessKey::generate(identity::Role::Admin, &shared.parts.entropy);
     let (id, secret) = (&made.access_key_id, &made.secret_access_key);
     let sealed_secret = shared.authenticator.seal(id, secret, &shared.parts.entropy);
-    let wanted = Wanted { id: id.clone(), sealed_secret };
-    let region = Chosen::of(request.extensions()).map(ToString::to_string);
+    let wanted = GeneratedKey { id: id.clone(), sealed_secret };
+    let region = SelectedRegion::of(request.extensions()).map(ToString::to_string);
     handlers
         .change(
             request,
@@ -35,7 +35,7 @@ pub(super) async fn create(
             },
             |id, view| {
                 Ok(pb::CreateAccessKeyResponse {
-                    access_key: Some(render(view.access_key(&id).ok_or(GONE)?, view)),
+                    access_key: Some(render(view.access_key(&id).ok_or(DELETED_ERROR)?, view)),
                     secret_access_key: secret.clone(),
                 })
             },
@@ -43,7 +43,7 @@ pub(super) async fn create(
         .await
 }
 
-pub(super) async fn list(handlers: &Handlers) -> Answer<pb::ListAccessKeysResponse> {
+pub(super) async fn list(handlers: &Handlers) -> RpcResult<pb::ListAccessKeysResponse> {
     let view = handlers.shared().installation().await?;
     let access_keys = view.access_keys().map(|key| render(key, &view)).collect();
     Ok(Response::new(pb::ListAccessKeysResponse { access_keys }))
@@ -52,14 +52,14 @@ pub(super) async fn list(handlers: &Handlers) -> Answer<pb::ListAccessKeysRespon
 pub(super) async fn update(
     handlers: &Handlers,
     request: Request<pb::UpdateAccessKeyRequest>,
-) -> Answer<pb::UpdateAccessKeyResponse> {
+) -> RpcResult<pb::UpdateAccessKeyResponse> {
     let status = if request.get_ref().enabled { KeyStatus::Active } else { KeyStatus::Disabled };
     handlers
         .change(
             request,
             |request, view, _| validate::set_status(&request.access_key_id, status, view),
             |id, view| {
-                let access_key = Some(render(view.access_key(&id).ok_or(GONE)?, view));
+                let access_key = Some(render(view.access_key(&id).ok_or(DELETED_ERROR)?, view));
                 Ok(pb::UpdateAccessKeyResponse { access_key })
             },
         )
@@ -69,7 +69,7 @@ pub(super) async fn update(
 pub(super) async fn delete(
     handlers: &Handlers,
     request: Request<pb::DeleteAccessKeyRequest>,
-) -> Answer<pb::DeleteAccessKeyResponse> {
+) -> RpcResult<pb::DeleteAccessKeyResponse> {
     handlers
         .change(
             request,
@@ -82,7 +82,7 @@ pub(super) async fn delete(
 pub(super) async fn caller(
     handlers: &Handlers,
     request: Request<pb::WhoAmIRequest>,
-) -> Answer<pb::WhoAmIResponse> {
+) -> RpcResult<pb::WhoAmIResponse> {
     let principal = request.extensions().get::<Principal>();
     let principal = principal.ok_or_else(|| Error::from(Unauthenticated::NoPrincipal))?;
     let view = handlers.shared().installation().await?;

@@ -8,7 +8,7 @@ use berth_proto::admin::v1 as pb;
 use tonic::Status;
 
 use crate::api::error::{Error, IntoStatus};
-use crate::api::handlers::{InCluster as _, Shared, note_cluster};
+use crate::api::handlers::{ScopedRequest as _, Shared, note_cluster};
 use crate::samples::used;
 
 /// Returns a cluster's capacity, and the reserved and used resources of each running task.

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use super::Stream;
 use crate::api::error::{Error, IntoStatus};
-use crate::api::handlers::{InCluster as _, Shared, note_cluster};
+use crate::api::handlers::{ScopedRequest as _, Shared, note_cluster};
 
 mod archived;
 
@@ -46,27 +46,27 @@ pub(super) async fn read(
     let regions = &shared.parts.regions;
     let (mut places, mut others) = (Vec::new(), Vec::new());
     for container in wanted {
-        match archived::place(container, task, regions, &view, &whole) {
+        match archived::locate(container, task, regions, &view, &whole) {
             Some(place) => places.push(place),
             None => others.push(container.name().to_owned()),
         }
     }
     // If none of the containers' logs is in the log archive, a single request to the agent fetches them all.
-    let asked = if places.is_empty() { vec![request.container.clone()] } else { others };
+    let requested = if places.is_empty() { vec![request.container.clone()] } else { others };
     let (id, instance) = (task.id, task.instance);
     drop(view);
     if !places.is_empty() {
         // The response stream reads the log archive only after the headers are sent. So query the archive now, so that
         // any warning from it can go into the headers.
-        drop(shared.parts.archive.measure(&[]).await);
+        drop(shared.parts.archive.group_sizes(&[]).await);
     }
-    let part = archived::Part { follow: request.follow, tail: request.tail, since, now: shared.now() };
+    let part = archived::LogRange { follow: request.follow, tail: request.tail, since, now: shared.now() };
     let mut streams: Vec<Stream<LogChunk>> = Vec::new();
     for place in places {
         let (archive, consensus) = (Arc::clone(&shared.parts.archive), Arc::clone(&shared.parts.consensus));
         streams.push(archived::read(archive, consensus, (region.cloned(), id), place, part));
     }
-    for container in asked {
+    for container in requested {
         let open = OpenLogs {
             request_id: format!("{:032x}", shared.parts.entropy.u128()),
             task_id: id.to_string(),

@@ -25,7 +25,11 @@ pub(super) fn declare(operations: &mut Operations) {
     declare!(operations, WatchEventsRequest, |request, needs| watch(request, needs));
     declare!(operations, ReadLogsRequest, |request, needs| read_logs(request, needs));
     declare!(operations, ReadUsageRequest, |request, needs| {
-        both("ecs:DescribeTasks", resources::task(&request.cluster, &request.task, needs.view), needs);
+        with_equivalent(
+            "ecs:DescribeTasks",
+            resources::task(&request.cluster, &request.task, needs.view),
+            needs,
+        );
     });
     declare!(operations, DescribeLoadRequest, |request, needs| {
         needs.on(resources::cluster(&request.cluster, needs.view));
@@ -33,7 +37,7 @@ pub(super) fn declare(operations: &mut Operations) {
     declare!(operations, DescribeNamesRequest, |request, needs| needs.in_cluster(&request.cluster));
     operations.add::<pb::ConduitRequest>("OpenConduit", |request, needs| {
         if let Some(Message::Start(start)) = &request.message {
-            open_conduit(start, needs);
+            open_exec_stream(start, needs);
         }
     });
     security_groups(operations);
@@ -41,14 +45,14 @@ pub(super) fn declare(operations: &mut Operations) {
 
 fn security_groups(operations: &mut Operations) {
     declare!(operations, DescribeSecurityGroupsRequest, |_, needs| {
-        both("ec2:DescribeSecurityGroups", Resource::any(), needs);
+        with_equivalent("ec2:DescribeSecurityGroups", Resource::any(), needs);
     });
     declare!(operations, CreateSecurityGroupRequest, |_, needs| {
-        both("ec2:CreateSecurityGroup", security_group(None, needs.view), needs);
+        with_equivalent("ec2:CreateSecurityGroup", security_group(None, needs.view), needs);
     });
     declare!(operations, DeleteSecurityGroupRequest, |request, needs| {
         let group = security_group(needs.view.security_group(&request.group), needs.view);
-        both("ec2:DeleteSecurityGroup", group, needs);
+        with_equivalent("ec2:DeleteSecurityGroup", group, needs);
     });
     declare!(operations, ChangeSecurityGroupRequest, |request, needs| {
         let group = security_group(needs.view.security_group(&request.group), needs.view);
@@ -66,7 +70,7 @@ fn security_groups(operations: &mut Operations) {
     });
 }
 
-fn both(equivalent: &str, resource: Resource, needs: &mut Needs<'_>) {
+fn with_equivalent(equivalent: &str, resource: Resource, needs: &mut Needs<'_>) {
     needs.on(resource.clone());
     needs.also(equivalent, resource);
 }
@@ -75,7 +79,7 @@ fn roll_back(request: &pb::RollBackServiceRequest, needs: &mut Needs<'_>) {
     let view = needs.view;
     let Some(key) = resources::service_key(&request.cluster, &request.service, view) else { return };
     needs.in_cluster(&request.cluster);
-    both("ecs:UpdateService", resources::service_of(&key, view), needs);
+    with_equivalent("ecs:UpdateService", resources::service_of(&key, view), needs);
     let revision = Some(request.service_revision.as_str());
     let target = view.service(&key).and_then(|service| roll_back_target(service, revision, view).ok());
     if let Some(found) = target.and_then(|target| view.task_definition(&target.task_definition)) {
@@ -89,7 +93,7 @@ fn roll_back(request: &pb::RollBackServiceRequest, needs: &mut Needs<'_>) {
 fn watch(request: &pb::WatchEventsRequest, needs: &mut Needs<'_>) {
     let view = needs.view;
     if request.cluster.is_empty() {
-        both("ecs:DescribeServices", Resource::any(), needs);
+        with_equivalent("ecs:DescribeServices", Resource::any(), needs);
     } else if request.service.is_empty() {
         let cluster = resources::cluster(&request.cluster, view);
         let services = format!("{}/*", cluster.arn.replacen(":cluster/", ":service/", 1));
@@ -97,14 +101,18 @@ fn watch(request: &pb::WatchEventsRequest, needs: &mut Needs<'_>) {
         needs.on(cluster);
         needs.also("ecs:DescribeServices", Resource::new(services));
     } else {
-        both("ecs:DescribeServices", resources::service(&request.cluster, &request.service, view), needs);
+        with_equivalent(
+            "ecs:DescribeServices",
+            resources::service(&request.cluster, &request.service, view),
+            needs,
+        );
     }
 }
 
 fn read_logs(request: &pb::ReadLogsRequest, needs: &mut Needs<'_>) {
     let view = needs.view;
     needs.in_cluster(&request.cluster);
-    both("ecs:DescribeTasks", resources::task(&request.cluster, &request.task, view), needs);
+    with_equivalent("ecs:DescribeTasks", resources::task(&request.cluster, &request.task, view), needs);
     let Ok(task) = super::logs::find(&request.cluster, &request.task, view) else { return };
     let Some(definition) = view.task_definition(&task.definition) else { return };
     for container in definition.definition.container_definitions.iter() {
@@ -124,7 +132,7 @@ fn read_logs(request: &pb::ReadLogsRequest, needs: &mut Needs<'_>) {
     }
 }
 
-fn open_conduit(start: &pb::ConduitStart, needs: &mut Needs<'_>) {
+fn open_exec_stream(start: &pb::ConduitStart, needs: &mut Needs<'_>) {
     let container = execute_command::container(&start.cluster, &start.task, &start.container, needs.view);
     let mut task = resources::task(&start.cluster, &start.task, needs.view);
     needs.in_cluster(&start.cluster);
@@ -137,13 +145,13 @@ fn open_conduit(start: &pb::ConduitStart, needs: &mut Needs<'_>) {
     // action is required.
     let action = needs.granted_by.unwrap_or(if is_port { "ssm:StartSession" } else { EXECUTE_COMMAND });
     if needs.granted_by.is_some() {
-        needs.nothing();
+        needs.no_permission();
     } else {
         needs.on(task.clone());
     }
     needs.also(action, task.clone());
     if action == EXECUTE_COMMAND {
-        needs.also(action, task.part(resources::cluster(&start.cluster, needs.view).arn));
+        needs.also(action, task.sub_resource(resources::cluster(&start.cluster, needs.view).arn));
     }
     if start.force {
         needs.also("berth:ForceExec", task);

@@ -8,15 +8,15 @@ use berth_model::plan::Plan;
 use berth_model::state::State;
 use berth_process::shutdown::Shutdown;
 
-use crate::reconcile::{Context, Everything, Group, once, row};
+use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
 
 /// The interval at which the reaper checks for finished resources.
 const REAPER_RESYNC: Duration = Duration::from_secs(60);
 
 pub(super) fn start_reaper(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
-    Box::new(row("reaper", REAPER_RESYNC, once, context, plan_reaper).start(shutdown))
+    Box::new(row("reaper", REAPER_RESYNC, whole_region, context, plan_reaper).start(shutdown))
 }
 
-fn plan_reaper(context: &Context, view: &State, _: &Everything, _: Timestamp) -> Plan {
+fn plan_reaper(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {
     context.expire(|now| ecs::plan::reaper::plan(view, now, &context.policy))
 }

@@ -6,48 +6,48 @@ use berth_proto::admin::v1 as pb;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
-const GONE: Error = Error::Vanished("the security group");
+const DELETED_ERROR: Error = Error::DeletedConcurrently("the security group");
 
 pub(super) async fn create(
     handlers: &Handlers,
     request: Request<pb::CreateSecurityGroupRequest>,
-) -> Answer<pb::CreateSecurityGroupResponse> {
-    let answer = handlers.change(request, validate::create, |id, view| {
-        let security_group = Some(render(view.security_group(&id).ok_or(GONE)?));
+) -> RpcResult<pb::CreateSecurityGroupResponse> {
+    let response = handlers.change(request, validate::create, |id, view| {
+        let security_group = Some(render(view.security_group(&id).ok_or(DELETED_ERROR)?));
         Ok(pb::CreateSecurityGroupResponse { security_group })
     });
-    answer.await
+    response.await
 }
 
 pub(super) async fn change(
     handlers: &Handlers,
     request: Request<pb::ChangeSecurityGroupRequest>,
-) -> Answer<pb::ChangeSecurityGroupResponse> {
+) -> RpcResult<pb::ChangeSecurityGroupResponse> {
     let change = |request: &_, view: &_, _: &mut _| validate::change(request, view);
-    let answer = handlers.change(request, change, |id, view| {
-        let security_group = Some(render(view.security_group(&id).ok_or(GONE)?));
+    let response = handlers.change(request, change, |id, view| {
+        let security_group = Some(render(view.security_group(&id).ok_or(DELETED_ERROR)?));
         Ok(pb::ChangeSecurityGroupResponse { security_group })
     });
-    answer.await
+    response.await
 }
 
 pub(super) async fn describe(
     handlers: &Handlers,
     request: Request<pb::DescribeSecurityGroupsRequest>,
-) -> Answer<pb::DescribeSecurityGroupsResponse> {
-    let answer = handlers.read(request, |request, view| {
+) -> RpcResult<pb::DescribeSecurityGroupsResponse> {
+    let response = handlers.read(request, |request, view| {
         let security_groups = validate::describe(request, view)?.into_iter().map(render).collect();
         Ok(pb::DescribeSecurityGroupsResponse { security_groups })
     });
-    answer.await
+    response.await
 }
 
 pub(super) async fn delete(
     handlers: &Handlers,
     request: Request<pb::DeleteSecurityGroupRequest>,
-) -> Answer<pb::DeleteSecurityGroupResponse> {
+) -> RpcResult<pb::DeleteSecurityGroupResponse> {
     let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
     handlers.change(request, delete, |(), _| Ok(pb::DeleteSecurityGroupResponse {})).await
 }

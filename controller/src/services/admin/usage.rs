@@ -7,7 +7,7 @@ use tonic::Status;
 
 use super::logs::find;
 use crate::api::error::{Error, IntoStatus};
-use crate::api::handlers::{InCluster as _, Shared, note_cluster};
+use crate::api::handlers::{ScopedRequest as _, Shared, note_cluster};
 
 /// Returns a task's resource usage, as reported by its agent.
 pub(super) async fn read(
@@ -23,6 +23,6 @@ pub(super) async fn read(
         task_id: task.id.to_string(),
         since_seconds: request.since_seconds,
     };
-    let answer = shared.parts.usage.read(task.instance, question).await.map_err(Error::from)?;
-    Ok(pb::ReadUsageResponse { containers: answer.containers, pulls: answer.pulls })
+    let response = shared.parts.usage.read(task.instance, question).await.map_err(Error::from)?;
+    Ok(pb::ReadUsageResponse { containers: response.containers, pulls: response.pulls })
 }

@@ -23,7 +23,7 @@ fn plan_scaling(context: &Context, view: &State, key: &ServiceKey, now: Timestam
     application_autoscaling::plan::plan(
         view,
         key,
-        (&(context.loads)(view, key, now), &(context.measured)(view)),
+        (&(context.loads)(view, key, now), &(context.metrics)(view)),
         now,
         &mut ids,
     )

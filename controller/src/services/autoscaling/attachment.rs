@@ -7,13 +7,13 @@ use berth_proto::asg::v1 as pb;
 use berth_proto::asg::v1::attachments_server::Attachments;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Attachments for Handlers {
     async fn describe_lifecycle_hooks(
         &self,
         request: Request<pb::DescribeLifecycleHooksRequest>,
-    ) -> Answer<pb::DescribeLifecycleHooksResponse> {
+    ) -> RpcResult<pb::DescribeLifecycleHooksResponse> {
         let response = self.read(request, |request, view| {
             find(request.auto_scaling_group_name(), view)?;
             Ok(pb::DescribeLifecycleHooksResponse::default())
@@ -24,7 +24,7 @@ impl Attachments for Handlers {
     async fn describe_warm_pool(
         &self,
         request: Request<pb::DescribeWarmPoolRequest>,
-    ) -> Answer<pb::DescribeWarmPoolResponse> {
+    ) -> RpcResult<pb::DescribeWarmPoolResponse> {
         let response = self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
             find(request.auto_scaling_group_name(), view)?;
@@ -36,7 +36,7 @@ impl Attachments for Handlers {
     async fn describe_traffic_sources(
         &self,
         request: Request<pb::DescribeTrafficSourcesRequest>,
-    ) -> Answer<pb::DescribeTrafficSourcesResponse> {
+    ) -> RpcResult<pb::DescribeTrafficSourcesResponse> {
         let response = self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
             find(request.auto_scaling_group_name(), view)?;
@@ -48,7 +48,7 @@ impl Attachments for Handlers {
     async fn describe_load_balancers(
         &self,
         request: Request<pb::DescribeLoadBalancersRequest>,
-    ) -> Answer<pb::DescribeLoadBalancersResponse> {
+    ) -> RpcResult<pb::DescribeLoadBalancersResponse> {
         let response = self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
             let names = &find(request.auto_scaling_group_name(), view)?.spec.load_balancer_names;
@@ -64,7 +64,7 @@ impl Attachments for Handlers {
     async fn describe_load_balancer_target_groups(
         &self,
         request: Request<pb::DescribeLoadBalancerTargetGroupsRequest>,
-    ) -> Answer<pb::DescribeLoadBalancerTargetGroupsResponse> {
+    ) -> RpcResult<pb::DescribeLoadBalancerTargetGroupsResponse> {
         let response = self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
             let arns = &find(request.auto_scaling_group_name(), view)?.spec.target_group_arns;
@@ -82,7 +82,7 @@ impl Attachments for Handlers {
     async fn attach_load_balancers(
         &self,
         request: Request<pb::AttachLoadBalancersRequest>,
-    ) -> Answer<pb::AttachLoadBalancersResponse> {
+    ) -> RpcResult<pb::AttachLoadBalancersResponse> {
         let changed = self.change(
             request,
             |request, view, _| {
@@ -101,7 +101,7 @@ impl Attachments for Handlers {
     async fn detach_load_balancers(
         &self,
         request: Request<pb::DetachLoadBalancersRequest>,
-    ) -> Answer<pb::DetachLoadBalancersResponse> {
+    ) -> RpcResult<pb::DetachLoadBalancersResponse> {
         let changed = self.change(
             request,
             |request, view, _| {
@@ -120,7 +120,7 @@ impl Attachments for Handlers {
     async fn attach_load_balancer_target_groups(
         &self,
         request: Request<pb::AttachLoadBalancerTargetGroupsRequest>,
-    ) -> Answer<pb::AttachLoadBalancerTargetGroupsResponse> {
+    ) -> RpcResult<pb::AttachLoadBalancerTargetGroupsResponse> {
         let changed = self.change(
             request,
             |request, view, _| {
@@ -139,7 +139,7 @@ impl Attachments for Handlers {
     async fn detach_load_balancer_target_groups(
         &self,
         request: Request<pb::DetachLoadBalancerTargetGroupsRequest>,
-    ) -> Answer<pb::DetachLoadBalancerTargetGroupsResponse> {
+    ) -> RpcResult<pb::DetachLoadBalancerTargetGroupsResponse> {
         let changed = self.change(
             request,
             |request, view, _| {
@@ -158,7 +158,7 @@ impl Attachments for Handlers {
     async fn describe_notification_configurations(
         &self,
         request: Request<pb::DescribeNotificationConfigurationsRequest>,
-    ) -> Answer<pb::DescribeNotificationConfigurationsResponse> {
+    ) -> RpcResult<pb::DescribeNotificationConfigurationsResponse> {
         let response = self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
             request.auto_scaling_group_names.iter().try_for_each(|name| find(name, view).map(drop))?;

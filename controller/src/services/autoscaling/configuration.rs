@@ -6,13 +6,13 @@ use berth_proto::asg::v1::launch_configurations_server::LaunchConfigurations;
 use tonic::Request;
 
 use crate::api::authorization::{Operations, Resource, declare};
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl LaunchConfigurations for Handlers {
     async fn create_launch_configuration(
         &self,
         request: Request<pb::CreateLaunchConfigurationRequest>,
-    ) -> Answer<pb::CreateLaunchConfigurationResponse> {
+    ) -> RpcResult<pb::CreateLaunchConfigurationResponse> {
         self.change(request, configuration::create, |(), _| Ok(pb::CreateLaunchConfigurationResponse {}))
             .await
     }
@@ -20,7 +20,7 @@ impl LaunchConfigurations for Handlers {
     async fn describe_launch_configurations(
         &self,
         request: Request<pb::DescribeLaunchConfigurationsRequest>,
-    ) -> Answer<pb::DescribeLaunchConfigurationsResponse> {
+    ) -> RpcResult<pb::DescribeLaunchConfigurationsResponse> {
         let response = self.read(request, |request, view| {
             let page = configuration::describe(request, view)?;
             Ok(pb::DescribeLaunchConfigurationsResponse {
@@ -34,7 +34,7 @@ impl LaunchConfigurations for Handlers {
     async fn delete_launch_configuration(
         &self,
         request: Request<pb::DeleteLaunchConfigurationRequest>,
-    ) -> Answer<pb::DeleteLaunchConfigurationResponse> {
+    ) -> RpcResult<pb::DeleteLaunchConfigurationResponse> {
         let delete = |request: &_, view: &_, _: &mut _| configuration::delete(request, view);
         self.change(request, delete, |(), _| Ok(pb::DeleteLaunchConfigurationResponse {})).await
     }

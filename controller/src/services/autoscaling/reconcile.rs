@@ -11,7 +11,7 @@ use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
 
-use crate::reconcile::{At, Context, Group, row};
+use crate::reconcile::{Context, Group, RegionalKey, row};
 
 pub(super) mod scaling;
 
@@ -20,7 +20,7 @@ pub(super) mod scaling;
 const RESYNC: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-struct Groups(Handle<At<String>>);
+struct Groups(Handle<RegionalKey<String>>);
 
 pub(super) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
     Box::new(Groups(
@@ -35,9 +35,10 @@ impl Group for Groups {
     }
 
     fn wake(&self, view: &State, change: &Change) {
-        let poke = |name: &str| self.0.poke(At { region: view.region().cloned(), key: name.to_owned() });
+        let poke =
+            |name: &str| self.0.wake(RegionalKey { region: view.region().cloned(), key: name.to_owned() });
         if let Change::Group(name) = change {
-            if name.is_empty() { self.0.poke_all() } else { poke(name) }
+            if name.is_empty() { self.0.wake_all() } else { poke(name) }
         } else if let Change::Task { id, .. } = change {
             let Some(task) = view.task(*id).filter(|task| task.is_queued()) else { return };
             let is_near = |name: &str| {
@@ -60,7 +61,7 @@ impl Group for Groups {
     }
 
     fn wake_all(&self) {
-        self.0.poke_all();
+        self.0.wake_all();
     }
 }
 

@@ -3,7 +3,7 @@
 use berth_model::autoscaling::activity::ActivityStatus;
 use berth_model::autoscaling::group::GroupTag;
 use berth_model::autoscaling::refresh::Outcome;
-use berth_model::autoscaling::validate::instance::Terminated;
+use berth_model::autoscaling::validate::instance::TerminatedInstances;
 use berth_model::autoscaling::validate::tag::RESOURCE_TYPE;
 use berth_model::autoscaling::{Activity, Group, Machine, Refresh, view};
 use berth_model::core::time::Timestamp;
@@ -97,14 +97,14 @@ pub(super) fn activity(activity: &Activity, group: &Group, view: &State) -> pb::
 
 /// Returns the latest activity of each terminated instance, or `None` if the group was deleted.
 pub(super) fn terminated(
-    terminated: &Terminated,
+    terminated_instances: &TerminatedInstances,
     view: &State,
 ) -> Option<pb::TerminateInstanceInAutoScalingGroupResponse> {
-    let group = view.asg().group(&terminated.group)?;
+    let group = view.asg().group(&terminated_instances.group)?;
     let latest = |id: &String| view.asg().activities(&group.name).find(|it| it.machine == *id);
     let mut activities: Vec<_> =
-        terminated.machines.iter().filter_map(latest).map(|it| activity(it, group, view)).collect();
-    let activity = if terminated.is_batch { None } else { activities.pop() };
+        terminated_instances.machines.iter().filter_map(latest).map(|it| activity(it, group, view)).collect();
+    let activity = if terminated_instances.is_batch { None } else { activities.pop() };
     Some(pb::TerminateInstanceInAutoScalingGroupResponse { activity, activities })
 }
 

@@ -8,7 +8,7 @@ use tonic::Request;
 
 use super::permissions::group;
 use crate::api::authorization::{Operations, declare};
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 use crate::api::scope::request_scope;
 
 request_scope! {
@@ -53,7 +53,7 @@ impl Policies for Handlers {
     async fn put_scaling_policy(
         &self,
         request: Request<pb::PutScalingPolicyRequest>,
-    ) -> Answer<pb::PutScalingPolicyResponse> {
+    ) -> RpcResult<pb::PutScalingPolicyResponse> {
         self.change(request, policy::put, |arn, _| {
             Ok(pb::PutScalingPolicyResponse { policy_arn: Some(arn), alarms: Vec::new() })
         })
@@ -63,7 +63,7 @@ impl Policies for Handlers {
     async fn describe_policies(
         &self,
         request: Request<pb::DescribePoliciesRequest>,
-    ) -> Answer<pb::DescribePoliciesResponse> {
+    ) -> RpcResult<pb::DescribePoliciesResponse> {
         self.read(request, |request, view| {
             let page = policy::describe(request, view)?;
             Ok(pb::DescribePoliciesResponse { scaling_policies: page.items, next_token: page.next_token })
@@ -74,7 +74,7 @@ impl Policies for Handlers {
     async fn delete_policy(
         &self,
         request: Request<pb::DeletePolicyRequest>,
-    ) -> Answer<pb::DeletePolicyResponse> {
+    ) -> RpcResult<pb::DeletePolicyResponse> {
         self.change(
             request,
             |request, view, _| policy::delete(request, view),
@@ -86,7 +86,7 @@ impl Policies for Handlers {
     async fn execute_policy(
         &self,
         request: Request<pb::ExecutePolicyRequest>,
-    ) -> Answer<pb::ExecutePolicyResponse> {
+    ) -> RpcResult<pb::ExecutePolicyResponse> {
         self.decide(
             request,
             |request, view, admission| policy::execute(request, view, admission),
@@ -98,14 +98,14 @@ impl Policies for Handlers {
     async fn put_scheduled_update_group_action(
         &self,
         request: Request<pb::PutScheduledUpdateGroupActionRequest>,
-    ) -> Answer<pb::PutScheduledUpdateGroupActionResponse> {
+    ) -> RpcResult<pb::PutScheduledUpdateGroupActionResponse> {
         self.change(request, schedule::put, |(), _| Ok(pb::PutScheduledUpdateGroupActionResponse {})).await
     }
 
     async fn batch_put_scheduled_update_group_action(
         &self,
         request: Request<pb::BatchPutScheduledUpdateGroupActionRequest>,
-    ) -> Answer<pb::BatchPutScheduledUpdateGroupActionResponse> {
+    ) -> RpcResult<pb::BatchPutScheduledUpdateGroupActionResponse> {
         self.decide(request, schedule::put_many, |done| {
             Ok(pb::BatchPutScheduledUpdateGroupActionResponse {
                 failed_scheduled_update_group_actions: done.subject,
@@ -117,7 +117,7 @@ impl Policies for Handlers {
     async fn describe_scheduled_actions(
         &self,
         request: Request<pb::DescribeScheduledActionsRequest>,
-    ) -> Answer<pb::DescribeScheduledActionsResponse> {
+    ) -> RpcResult<pb::DescribeScheduledActionsResponse> {
         self.read(request, |request, view| {
             let page = schedule::describe(request, view)?;
             Ok(pb::DescribeScheduledActionsResponse {
@@ -131,7 +131,7 @@ impl Policies for Handlers {
     async fn delete_scheduled_action(
         &self,
         request: Request<pb::DeleteScheduledActionRequest>,
-    ) -> Answer<pb::DeleteScheduledActionResponse> {
+    ) -> RpcResult<pb::DeleteScheduledActionResponse> {
         self.change(
             request,
             |request, view, _| schedule::delete(request, view),
@@ -143,7 +143,7 @@ impl Policies for Handlers {
     async fn batch_delete_scheduled_action(
         &self,
         request: Request<pb::BatchDeleteScheduledActionRequest>,
-    ) -> Answer<pb::BatchDeleteScheduledActionResponse> {
+    ) -> RpcResult<pb::BatchDeleteScheduledActionResponse> {
         self.decide(
             request,
             |request, view, _| schedule::delete_many(request, view),

@@ -27,7 +27,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 const ROUND_MARGIN: Duration = Duration::from_secs(600);
 
 /// The dependencies that the machine job and the driver job use to call drivers and record the results.
-struct Calls {
+struct DriverCalls {
     shared: Arc<Shared>,
     proposer: Proposer,
     drivers: Drivers,
@@ -49,9 +49,9 @@ fn failure(error: &berth_driver::Error) -> Failure {
     Failure { code, message, retry_after_s: error.retry_after }
 }
 
-// === impl Calls ===
+// === impl DriverCalls ===
 
-impl Calls {
+impl DriverCalls {
     fn new(job: &Job) -> Self {
         let shared = Arc::clone(job.handlers.shared());
         Self { shared, proposer: job.proposer.clone(), drivers: job.drivers.clone() }
@@ -74,7 +74,7 @@ impl Calls {
     /// Proposes a command and waits until it is applied here. Returns whether it changed anything.
     async fn commit(&self, command: Command) -> Result<bool, Error> {
         let (revision, outcome) = self.shared.parts.consensus.propose(command).await?;
-        self.shared.caught_up(revision).await?;
+        self.shared.wait_for_revision(revision).await?;
         Ok(outcome != Outcome::Unchanged)
     }
 }

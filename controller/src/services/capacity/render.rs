@@ -67,7 +67,9 @@ pub(super) fn group(group: &Group, view: &State, drivers: &Drivers, now: Timesta
         starting_count: machines(Machine::is_starting),
         in_service_count: machines(|machine| machine.is_active() && !machine.is_starting()),
         removing_count: machines(|machine| !machine.is_active()),
-        waiting_tasks: cluster.as_ref().map_or(0, |it| count(providers::waiting(view, group, it).iter())),
+        waiting_tasks: cluster
+            .as_ref()
+            .map_or(0, |it| count(providers::queued_tasks(view, group, it).iter())),
         zones: group.zones.clone(),
         instance_types: offers().map(|offer| offer.instance_type.clone()).collect(),
         architectures: architectures.into_iter().collect(),
@@ -151,7 +153,7 @@ fn provider(provider: &CapacityProvider, view: &State) -> pb::Provider {
         is_default,
         managed_scaling: settings.is_scaling,
         target_capacity: settings.target_percent,
-        managed_termination_protection: settings.protects,
+        managed_termination_protection: settings.protects_instances,
         managed_instances: provider.spec.managed_instances_provider.is_some(),
     }
 }

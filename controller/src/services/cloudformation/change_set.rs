@@ -6,15 +6,15 @@ use berth_model::cloudformation::view::{arn, invalid};
 use berth_model::cloudformation::{ChangeSet, Command, Edit, OnFailure, Operation, Source, Status, Verb};
 use berth_model::core::error::{ApiError, StackError};
 use berth_model::state::State;
-use berth_model::validate::Decided;
+use berth_model::validate::MaybeAccepted;
 use berth_proto::cloudformation::v1 as pb;
 
 use super::operation::Prepared;
-use super::proposal::{Wanted, propose};
+use super::proposal::{StackInput, propose};
 use super::session::{
     Session, check_name, check_unsupported, check_updatable, command, on_failure, role, start, update_of,
 };
-use super::{find, listed};
+use super::{find, format_problems};
 
 /// The status reason by which clients recognise an empty change set.
 const NO_CHANGES: &str =
@@ -71,7 +71,7 @@ pub(super) async fn create(
         }
         (other, _) => return Err(invalid(format!("The change set type {other} is not supported.")).into()),
     };
-    let wanted = Wanted {
+    let wanted = StackInput {
         template: session
             .template(
                 (request.template_body(), request.template_url()),
@@ -84,7 +84,7 @@ pub(super) async fn create(
         capabilities: &request.capabilities,
     };
     let proposal = Box::pin(propose(wanted, &subject)).await?;
-    let problems = (!proposal.problems.is_empty()).then(|| listed(&proposal.problems, REASON_BYTES));
+    let problems = (!proposal.problems.is_empty()).then(|| format_problems(&proposal.problems, REASON_BYTES));
     let set = ChangeSet {
         name: name.to_owned(),
         id: arn("changeSet", name, &session.new_id(), &view),
@@ -109,7 +109,11 @@ pub(super) async fn create(
     Ok((response, Some(Command { stack, origin, edits })))
 }
 
-pub(super) fn execute(request: &pb::ExecuteChangeSetRequest, view: &State, session: &Session) -> Decided<()> {
+pub(super) fn execute(
+    request: &pb::ExecuteChangeSetRequest,
+    view: &State,
+    session: &Session,
+) -> MaybeAccepted<()> {
     let (stack, set) = find::change_set(request.stack_name(), request.change_set_name(), view)?;
     let token = request.client_request_token();
     if set.executed_by.is_some()
@@ -146,7 +150,7 @@ pub(super) fn execute(request: &pb::ExecuteChangeSetRequest, view: &State, sessi
     ))
 }
 
-pub(super) fn delete(request: &pb::DeleteChangeSetRequest, view: &State) -> Decided<()> {
+pub(super) fn delete(request: &pb::DeleteChangeSetRequest, view: &State) -> MaybeAccepted<()> {
     match find::change_set(request.stack_name(), request.change_set_name(), view) {
         Ok((stack, set)) => Ok(((), Some(command(stack, vec![Edit::RemoveChangeSet(set.name.clone())])))),
         Err(error) if error.exception == StackError::ChangeSetNotFound.into() => Ok(((), None)),

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use berth_model::cloudformation::{Definition, Physical, Sealed, Stack};
+use berth_model::cloudformation::{Definition, PhysicalResource, Sealed, Stack};
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::state::State;
 use berth_process::entropy::Entropy;
@@ -64,12 +64,12 @@ impl DataKey {
         let entropy = shared.parts.entropy.clone();
         let digits = format!("{:032x}{:032x}", entropy.u128(), entropy.u128());
         let key = Arc::new(SealingKey::from_hex(&digits).expect("the key has 64 hexadecimal digits"));
-        let sealed = shared.authenticator.seal(&Stack::seal_of(name), &digits, &entropy);
+        let sealed = shared.authenticator.seal(&Stack::associated_data(name), &digits, &entropy);
         (Self { key, entropy }, sealed)
     }
 
     pub(super) fn of(stack: &Stack, shared: &Shared) -> Result<Self, ApiError> {
-        let digits = shared.authenticator.unseal(&Stack::seal_of(&stack.name), &stack.sealed_key);
+        let digits = shared.authenticator.unseal(&Stack::associated_data(&stack.name), &stack.sealed_key);
         let key = digits.and_then(|digits| SealingKey::from_hex(&digits).ok()).ok_or_else(unreadable)?;
         Ok(Self { key: Arc::new(key), entropy: shared.parts.entropy.clone() })
     }
@@ -90,14 +90,24 @@ impl DataKey {
         serde_json::from_str(&self.open_text(sealed)?).map_err(|_| unreadable())
     }
 
-    pub(super) fn open_physical(&self, physical: &Physical) -> Result<resource::Physical, ApiError> {
-        Ok(resource::Physical { id: physical.id.clone(), attributes: self.open(&physical.attributes)? })
+    pub(super) fn open_physical(
+        &self,
+        physical_resource: &PhysicalResource,
+    ) -> Result<resource::PhysicalResource, ApiError> {
+        Ok(resource::PhysicalResource {
+            id: physical_resource.id.clone(),
+            attributes: self.open(&physical_resource.attributes)?,
+        })
     }
 
     /// Returns a resource's attribute `name`, or its `Ref` value if `name` is `None`. The result is `None` if there is
     /// no such attribute.
-    pub(super) fn attribute(&self, physical: &Physical, name: Option<&str>) -> Result<Option<Value>, String> {
-        let mut opened = self.open_physical(physical).map_err(|error| error.to_string())?;
+    pub(super) fn attribute(
+        &self,
+        physical_resource: &PhysicalResource,
+        name: Option<&str>,
+    ) -> Result<Option<Value>, String> {
+        let mut opened = self.open_physical(physical_resource).map_err(|error| error.to_string())?;
         let value = opened.attributes.remove(name.unwrap_or("Ref"));
         Ok(value.or_else(|| name.is_none().then(|| opened.id.into())))
     }

@@ -17,7 +17,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::state::View;
 
 use self::runner::Runner;
-use crate::job::{self, At, Job, Outcome, Settings, Worker};
+use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
 
 /// The minimum delay between scans, so that a busy installation does not trigger a scan for every Raft log entry.
 const SCAN_PAUSE: Duration = Duration::from_millis(50);
@@ -32,7 +32,7 @@ pub(super) struct Stacks(Job);
 pub(super) struct Key(String);
 
 impl Worker for Stacks {
-    type Key = At<Key>;
+    type Key = RegionalKey<Key>;
 
     fn new(job: &Job) -> Self {
         Self(job.clone())
@@ -57,7 +57,7 @@ impl Worker for Stacks {
         })
     }
 
-    async fn round(&self, At { region, key: Key(stack) }: Self::Key, _: Timestamp) -> Outcome {
+    async fn round(&self, RegionalKey { region, key: Key(stack) }: Self::Key, _: Timestamp) -> Outcome {
         match Runner::new(self.0.clone(), region, stack.clone()).run().await {
             Ok(()) => Outcome::quiescent("the operation has ended"),
             Err(error) => {

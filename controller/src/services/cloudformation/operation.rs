@@ -4,15 +4,15 @@ use berth_model::cloudformation::view::invalid;
 use berth_model::cloudformation::{Command, Edit, OnFailure, Operation, Phase, Source, Stack, Status, Verb};
 use berth_model::core::error::{ApiError, StackError};
 use berth_model::state::State;
-use berth_model::validate::Decided;
+use berth_model::validate::MaybeAccepted;
 use berth_proto::cloudformation::v1 as pb;
 use berth_stack::limits::NESTING;
 
-use super::proposal::{Proposal, Wanted, propose};
+use super::proposal::{Proposal, StackInput, propose};
 use super::session::{
     Session, check_unsupported, check_updatable, command, is_repeat, on_failure, role, start, update_of,
 };
-use super::{find, listed, source};
+use super::{find, format_problems, source};
 use crate::api::error::Error;
 
 /// The maximum size of the problem list in an error. gRPC sends it in headers, twice.
@@ -30,7 +30,11 @@ fn started(stack: &Stack) -> Started {
 }
 
 fn check_problems(proposal: &Proposal) -> Result<(), ApiError> {
-    if proposal.problems.is_empty() { Ok(()) } else { Err(invalid(listed(&proposal.problems, ERROR_BYTES))) }
+    if proposal.problems.is_empty() {
+        Ok(())
+    } else {
+        Err(invalid(format_problems(&proposal.problems, ERROR_BYTES)))
+    }
 }
 
 /// A nested stack has the capabilities that were acknowledged for its root.
@@ -78,7 +82,7 @@ pub(super) async fn create(request: &pb::CreateStackRequest, session: &Session) 
     let (subject, origin) = session.absent(name, ancestors, role.as_deref(), &view)?;
     let template = source::text(&session.shared, request.template_body(), request.template_url()).await?;
     let wanted =
-        Wanted { template, parameters: &request.parameters, tags: Some(&request.tags), capabilities };
+        StackInput { template, parameters: &request.parameters, tags: Some(&request.tags), capabilities };
     let proposal = Box::pin(propose(wanted, &subject)).await?;
     check_problems(&proposal)?;
     let stack = subject.scope.stack_id;
@@ -107,7 +111,7 @@ pub(super) async fn update(request: &pb::UpdateStackRequest, session: &Session) 
     check_updatable(stack)?;
     let role = role(request.role_arn(), Some(stack));
     let (subject, origin) = session.existing(stack, role.as_deref(), &view)?;
-    let wanted = Wanted {
+    let wanted = StackInput {
         template: session
             .template(
                 (request.template_body(), request.template_url()),
@@ -141,7 +145,7 @@ pub(super) async fn update(request: &pb::UpdateStackRequest, session: &Session) 
     Ok((ids, Some(Command { stack: stack.id.clone(), origin, edits })))
 }
 
-pub(super) fn delete(request: &pb::DeleteStackRequest, view: &State, session: &Session) -> Decided<()> {
+pub(super) fn delete(request: &pb::DeleteStackRequest, view: &State, session: &Session) -> MaybeAccepted<()> {
     let Ok(stack) = find::live(request.stack_name(), view) else { return Ok(((), None)) };
     if stack.status == Status::DeleteInProgress
         || is_repeat(stack, request.client_request_token(), Verb::Delete)
@@ -209,7 +213,7 @@ fn check_named(logical_ids: &[String], stack: &Stack) -> Result<(), ApiError> {
     }
 }
 
-pub(super) fn cancel(request: &pb::CancelUpdateStackRequest, view: &State) -> Decided<()> {
+pub(super) fn cancel(request: &pb::CancelUpdateStackRequest, view: &State) -> MaybeAccepted<()> {
     let stack = find::live(request.stack_name(), view)?;
     if stack.status != Status::UpdateInProgress {
         return Err(invalid("CancelUpdateStack cannot be called from current stack status"));
@@ -227,7 +231,7 @@ pub(super) fn continue_rollback(
     request: &pb::ContinueUpdateRollbackRequest,
     view: &State,
     session: &Session,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let stack = find::live(request.stack_name(), view)?;
     if is_repeat(stack, request.client_request_token(), Verb::Update) {
         return Ok(((), None));
@@ -253,7 +257,7 @@ pub(super) fn roll_back(
     request: &pb::RollbackStackRequest,
     view: &State,
     session: &Session,
-) -> Decided<Started> {
+) -> MaybeAccepted<Started> {
     let stack = find::live(request.stack_name(), view)?;
     if is_repeat(stack, request.client_request_token(), Verb::Update) {
         return Ok((started(stack), None));
@@ -277,7 +281,10 @@ pub(super) fn roll_back(
     Ok((ids, Some(command(stack, edits))))
 }
 
-pub(super) fn protect(request: &pb::UpdateTerminationProtectionRequest, view: &State) -> Decided<String> {
+pub(super) fn update_termination_protection(
+    request: &pb::UpdateTerminationProtectionRequest,
+    view: &State,
+) -> MaybeAccepted<String> {
     let stack = find::live(request.stack_name(), view)?;
     if !stack.ancestors.is_empty() || stack.status == Status::DeleteInProgress {
         return Err(invalid(

@@ -5,7 +5,7 @@ use berth_model::cloudformation::{Stack, view};
 use berth_model::state::State;
 use berth_proto::cloudformation::v1 as pb;
 
-use super::account::SERVICE_PRINCIPAL;
+use super::stack_client::SERVICE_PRINCIPAL;
 use super::{find, source};
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 

@@ -15,9 +15,9 @@ use berth_stack::template::{Argument, PatternBudget, Template};
 use berth_stack::{Api as _, Failure, nested};
 use serde_json::{Value, json};
 
-use super::account::Account;
 use super::data_key::{DataKey, compute};
 use super::preview::preview;
+use super::stack_client::StackClient;
 
 /// The maximum number of passes that resolve a template's lookups. The result of one lookup can require another.
 const ROUNDS: usize = 4;
@@ -26,7 +26,7 @@ const ZONES: usize = 3;
 const CAPABILITIES: [&str; 3] = ["CAPABILITY_IAM", "CAPABILITY_NAMED_IAM", "CAPABILITY_AUTO_EXPAND"];
 
 /// The template, parameters and settings that a request specifies for a stack.
-pub(super) struct Wanted<'a> {
+pub(super) struct StackInput<'a> {
     pub(super) template: String,
     pub(super) parameters: &'a [pb::Parameter],
     /// The new tags, or `None` to leave the stack's tags unchanged.
@@ -35,11 +35,11 @@ pub(super) struct Wanted<'a> {
 }
 
 /// The stack that a request is about, which may not exist yet.
-pub(super) struct Subject {
+pub(super) struct TargetStack {
     pub(super) stack: Option<Arc<Stack>>,
     pub(super) scope: Scope,
     pub(super) key: DataKey,
-    pub(super) account: Account,
+    pub(super) account: StackClient,
     pub(super) view: RegionView,
 }
 
@@ -53,27 +53,35 @@ pub(super) struct Proposal {
     pub(super) is_current: bool,
 }
 
-pub(super) async fn propose(wanted: Wanted<'_>, subject: &Subject) -> Result<Proposal, ApiError> {
-    let current = subject.stack.as_ref().and_then(|stack| stack.definition.as_ref());
-    let previous: Inputs = current.map(|it| subject.key.open(&it.inputs)).transpose()?.unwrap_or_default();
-    let tags = match wanted.tags {
+pub(super) async fn propose(
+    stack_input: StackInput<'_>,
+    target_stack: &TargetStack,
+) -> Result<Proposal, ApiError> {
+    let current = target_stack.stack.as_ref().and_then(|stack| stack.definition.as_ref());
+    let previous: Inputs =
+        current.map(|it| target_stack.key.open(&it.inputs)).transpose()?.unwrap_or_default();
+    let tags = match stack_input.tags {
         Some(tags) => tags_of(tags)?,
         None => current.map(|definition| definition.tags.clone()).unwrap_or_default(),
     };
-    let text = wanted.template.clone();
+    let text = stack_input.template.clone();
     let template = Arc::new(compute(move || Template::parse(&text)).await?.map_err(invalid)?);
-    let (declared, given) = (Arc::clone(&template), wanted.parameters.to_vec());
+    let (declared, given) = (Arc::clone(&template), stack_input.parameters.to_vec());
     let known = previous.arguments.clone();
     let mut arguments = compute(move || arguments(&declared, &given, &known)).await??;
-    resolve_stored(&template, &mut arguments, &subject.account).await?;
+    resolve_stored(&template, &mut arguments, &target_stack.account).await?;
     let (blueprint, mut problems) =
-        evaluate(template, Inputs { arguments, lookups: Vec::new() }, subject).await?;
-    check_capabilities(blueprint.capability(), wanted.capabilities)?;
-    problems.extend(nested_problems(&blueprint, &subject.account).await?);
+        evaluate(template, Inputs { arguments, lookups: Vec::new() }, target_stack).await?;
+    check_capabilities(blueprint.capability(), stack_input.capabilities)?;
+    problems.extend(nested_problems(&blueprint, &target_stack.account).await?);
 
     let (blueprint, checked) = (Arc::new(blueprint), tags.clone());
-    let (stack, key, account, view) =
-        (subject.stack.clone(), subject.key.clone(), subject.account.clone(), subject.view.clone());
+    let (stack, key, account, view) = (
+        target_stack.stack.clone(),
+        target_stack.key.clone(),
+        target_stack.account.clone(),
+        target_stack.view.clone(),
+    );
     let evaluated = Arc::clone(&blueprint);
     let (found, preview) = compute(move || {
         (evaluated.check(&account), preview(&evaluated, &checked, stack.as_deref(), &key, view.stacks()))
@@ -84,22 +92,23 @@ pub(super) async fn propose(wanted: Wanted<'_>, subject: &Subject) -> Result<Pro
     problems.extend(preview.problems.into_iter().filter(|_| blueprint.problems().is_empty()));
 
     let inputs = blueprint.inputs();
-    let has_same_text =
-        |it: &Definition| subject.key.open_text(&it.template).is_ok_and(|text| text == wanted.template);
+    let has_same_text = |it: &Definition| {
+        target_stack.key.open_text(&it.template).is_ok_and(|text| text == stack_input.template)
+    };
     let is_current = preview.changes.is_empty()
         && previous == *inputs
-        && subject.stack.as_ref().is_some_and(|stack| stack.stable.is_none())
+        && target_stack.stack.as_ref().is_some_and(|stack| stack.stable.is_none())
         && current.is_some_and(|it| it.tags == tags && has_same_text(it));
     let imports = inputs.lookups.iter().filter_map(|(lookup, value)| match lookup {
         Lookup::Export(name) => Some((name.clone(), value.as_str()?.to_owned())),
         Lookup::Output(..) | Lookup::Zones => None,
     });
     let definition = Definition {
-        template: subject.key.seal_text(&wanted.template),
-        inputs: subject.key.seal(inputs),
-        description: blueprint.template().description().map(|text| super::cut(&text)),
+        template: target_stack.key.seal_text(&stack_input.template),
+        inputs: target_stack.key.seal(inputs),
+        description: blueprint.template().description().map(|text| super::truncate_reason(&text)),
         tags,
-        capabilities: wanted.capabilities.to_vec(),
+        capabilities: stack_input.capabilities.to_vec(),
         imports: imports.collect(),
     };
     Ok(Proposal { definition: Arc::new(definition), changes: preview.changes, problems, is_current })
@@ -174,7 +183,7 @@ fn arguments(
 
 /// Converts the failure of an internal call to the request's error. A transient failure becomes throttling, which
 /// clients retry.
-fn passed_on(subject: &str, failure: &Failure) -> ApiError {
+fn to_api_error(subject: &str, failure: &Failure) -> ApiError {
     let message = format!("{subject}: {failure}");
     if failure.is_transient { ApiError::new(Exception::Throttling, message) } else { invalid(message) }
 }
@@ -182,12 +191,14 @@ fn passed_on(subject: &str, failure: &Failure) -> ApiError {
 async fn resolve_stored(
     template: &Template,
     arguments: &mut BTreeMap<String, Argument>,
-    account: &Account,
+    stack_client: &StackClient,
 ) -> Result<(), ApiError> {
-    for (name, argument) in arguments.iter_mut().filter(|(name, _)| template.parameters[*name].is_stored()) {
+    for (name, argument) in
+        arguments.iter_mut().filter(|(name, _)| template.parameters[*name].is_ssm_reference())
+    {
         let subject = format!("Unable to fetch parameter {name} from Parameter Store");
-        let response = account.call("ssm", "GetParameters", json!({"Names": [argument.value]})).await;
-        let found = &response.map_err(|failure| passed_on(&subject, &failure))?["Parameters"][0];
+        let response = stack_client.call("ssm", "GetParameters", json!({"Names": [argument.value]})).await;
+        let found = &response.map_err(|failure| to_api_error(&subject, &failure))?["Parameters"][0];
         argument.resolved = Some(match found["Value"].as_str() {
             Some(_) if found["Type"] == "SecureString" => {
                 return Err(invalid(format!("{subject}: it is a SecureString.")));
@@ -203,16 +214,18 @@ async fn resolve_stored(
 async fn evaluate(
     template: Arc<Template>,
     mut inputs: Inputs,
-    subject: &Subject,
+    target_stack: &TargetStack,
 ) -> Result<(Blueprint, Vec<String>), ApiError> {
     for _ in 0..ROUNDS {
-        let (template, known, scope) = (Arc::clone(&template), inputs.clone(), subject.scope.clone());
+        let (template, known, scope) = (Arc::clone(&template), inputs.clone(), target_stack.scope.clone());
         let blueprint = compute(move || Blueprint::new(template, known, scope)).await?;
         let mut problems = Vec::new();
         for lookup in blueprint.missing() {
-            match look_up(lookup, subject).await {
+            match look_up(lookup, target_stack).await {
                 Ok(value) => inputs.lookups.push((lookup.clone(), value)),
-                Err(failure) if failure.is_transient => return Err(passed_on("A lookup failed", &failure)),
+                Err(failure) if failure.is_transient => {
+                    return Err(to_api_error("A lookup failed", &failure));
+                }
                 Err(failure) => problems.push(failure.message),
             }
         }
@@ -223,18 +236,23 @@ async fn evaluate(
     Err(invalid("The names of imported values depend on each other too deeply."))
 }
 
-async fn look_up(lookup: &Lookup, subject: &Subject) -> Result<Value, Failure> {
+async fn look_up(lookup: &Lookup, target_stack: &TargetStack) -> Result<Value, Failure> {
     match lookup {
         Lookup::Export(name) => {
-            let export =
-                subject.view.stacks().export(name).filter(|(stack, _)| stack.id != subject.scope.stack_id);
+            let export = target_stack
+                .view
+                .stacks()
+                .export(name)
+                .filter(|(stack, _)| stack.id != target_stack.scope.stack_id);
             export
                 .map(|(_, output)| output.value.as_str().into())
                 .ok_or_else(|| Failure::new(format!("No export named {name} found.")))
         }
         Lookup::Output(stack, key) => {
-            let response =
-                subject.account.call("cloudformation", "DescribeStacks", json!({"StackName": stack})).await?;
+            let response = target_stack
+                .account
+                .call("cloudformation", "DescribeStacks", json!({"StackName": stack}))
+                .await?;
             let output = response["Stacks"][0]["Outputs"]
                 .as_array()
                 .into_iter()
@@ -245,7 +263,7 @@ async fn look_up(lookup: &Lookup, subject: &Subject) -> Result<Value, Failure> {
                 .ok_or_else(|| Failure::new(format!("The stack {stack} has no output {key}.")))
         }
         Lookup::Zones => {
-            let response = subject.account.call("ec2", "DescribeAvailabilityZones", json!({})).await?;
+            let response = target_stack.account.call("ec2", "DescribeAvailabilityZones", json!({})).await?;
             let zones = response["availabilityZoneInfo"].as_array().map_or(&[][..], Vec::as_slice);
             Ok(zones
                 .iter()
@@ -259,7 +277,7 @@ async fn look_up(lookup: &Lookup, subject: &Subject) -> Result<Value, Failure> {
 
 /// Returns the problems of nested templates that can be found without their parameters. The remaining problems are
 /// found when each nested stack starts.
-async fn nested_problems(blueprint: &Blueprint, account: &Account) -> Result<Vec<String>, ApiError> {
+async fn nested_problems(blueprint: &Blueprint, stack_client: &StackClient) -> Result<Vec<String>, ApiError> {
     let mut problems = Vec::new();
     for resource in
         blueprint.resources().iter().map(|node| &node.declared).filter(|it| it.type_name == nested::TYPE)
@@ -268,12 +286,12 @@ async fn nested_problems(blueprint: &Blueprint, account: &Account) -> Result<Vec
             continue;
         };
         let id = &resource.logical_id;
-        match account.call("cloudformation", "ValidateTemplate", json!({"TemplateURL": url})).await {
+        match stack_client.call("cloudformation", "ValidateTemplate", json!({"TemplateURL": url})).await {
             Ok(response) => {
                 let found = response["Problems"].as_array().into_iter().flatten().filter_map(Value::as_str);
                 problems.extend(found.map(|problem| format!("{id}/{problem}")));
             }
-            Err(failure) if failure.is_transient => return Err(passed_on(id, &failure)),
+            Err(failure) if failure.is_transient => return Err(to_api_error(id, &failure)),
             // A role may be allowed to create stacks but not to validate templates, so ignore a denial.
             Err(failure) if failure.code.starts_with("AccessDenied") => {}
             Err(failure) => problems.push(format!("{id}: {failure}")),

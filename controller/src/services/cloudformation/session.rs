@@ -14,15 +14,15 @@ use berth_model::state::{RegionView, State};
 use berth_proto::cloudformation::v1 as pb;
 use tonic::Request;
 
-use super::account::{Account, SERVICE_PRINCIPAL};
 use super::data_key::{DataKey, scope};
-use super::proposal::Subject;
+use super::proposal::TargetStack;
 use super::source;
+use super::stack_client::{SERVICE_PRINCIPAL, StackClient};
 use crate::api::auth::Principal;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, Shared};
 use crate::client::{Caller, Client};
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
 /// The longest name of a stack or change set. Source: CloudFormation's API.
 const NAME_BYTES: usize = 128;
@@ -140,7 +140,7 @@ impl Session {
     pub(super) fn of<Q>(handlers: &Handlers, request: &Request<Q>) -> Result<Self, Error> {
         let principal =
             request.extensions().get::<Principal>().cloned().ok_or(Unauthenticated::NoPrincipal)?;
-        let region = Chosen::of(request.extensions()).cloned();
+        let region = SelectedRegion::of(request.extensions()).cloned();
         let client = Client::of(handlers)
             .ok_or_else(|| ApiError::new(Exception::Server, "The controller is shutting down."))?;
         let caller = Caller::new(principal, region.as_ref());
@@ -156,11 +156,11 @@ impl Session {
     }
 
     /// The principal of a stack's calls: its role, or else the caller.
-    fn account(&self, role: Option<&str>, stack_id: &str) -> Result<Account, ApiError> {
+    fn stack_client(&self, role: Option<&str>, stack_id: &str) -> Result<StackClient, ApiError> {
         let assumed =
             role.map(|role| self.client.assume(role, SERVICE_PRINCIPAL, stack_id, self.region.as_ref()));
         let caller = assumed.transpose().map_err(|failure| invalid(failure.message))?;
-        Ok(Account { client: self.client.clone(), caller: caller.unwrap_or_else(|| self.caller.clone()) })
+        Ok(StackClient { client: self.client.clone(), caller: caller.unwrap_or_else(|| self.caller.clone()) })
     }
 
     /// Returns a new operation with default settings.
@@ -175,7 +175,7 @@ impl Session {
             id: self.new_id(),
             verb,
             phase: Phase::Apply,
-            actor: self.account(role, stack_id)?.caller.stored(self.shared.now()),
+            actor: self.stack_client(role, stack_id)?.caller.stored(self.shared.now()),
             client_token: Some(token.to_owned()).filter(|token| !token.is_empty()),
             on_failure: OnFailure::Rollback,
             retains_except_on_create: false,
@@ -188,25 +188,25 @@ impl Session {
         })
     }
 
-    /// Returns the `Subject` of a request about an existing stack, and a command precondition that the stack is
+    /// Returns the `TargetStack` of a request about an existing stack, and a command precondition that the stack is
     /// unchanged.
     pub(super) fn existing(
         &self,
         stack: &Arc<Stack>,
         role: Option<&str>,
         view: &RegionView,
-    ) -> Result<(Subject, Origin), ApiError> {
-        let subject = Subject {
+    ) -> Result<(TargetStack, Origin), ApiError> {
+        let subject = TargetStack {
             stack: Some(Arc::clone(stack)),
             scope: scope(&stack.name, &stack.id, view),
             key: DataKey::of(stack, &self.shared)?,
-            account: self.account(role, &stack.id)?,
+            account: self.stack_client(role, &stack.id)?,
             view: view.clone(),
         };
         Ok((subject, Origin::Generation(stack.generation)))
     }
 
-    /// For a request about a stack that does not exist yet, returns a `Subject` that stands for the stack, and the
+    /// For a request about a stack that does not exist yet, returns a `TargetStack` that stands for the stack, and the
     /// precondition of the command that creates it.
     pub(super) fn absent(
         &self,
@@ -214,15 +214,15 @@ impl Session {
         ancestors: Vec<String>,
         role: Option<&str>,
         view: &RegionView,
-    ) -> Result<(Subject, Origin), ApiError> {
+    ) -> Result<(TargetStack, Origin), ApiError> {
         check_name("StackName", name)?;
         let (id, (key, sealed_key)) =
             (arn("stack", name, &self.new_id(), view), DataKey::generate(name, &self.shared));
-        let subject = Subject {
+        let subject = TargetStack {
             stack: None,
             scope: scope(name, &id, view),
             key,
-            account: self.account(role, &id)?,
+            account: self.stack_client(role, &id)?,
             view: view.clone(),
         };
         Ok((subject, Origin::Absent { name: name.to_owned(), sealed_key, ancestors }))
@@ -233,12 +233,12 @@ impl Session {
         &self,
         (body, url): (&str, &str),
         uses_previous: bool,
-        subject: &Subject,
+        target_stack: &TargetStack,
     ) -> Result<String, Error> {
         if !uses_previous {
             return source::text(&self.shared, body, url).await;
         }
-        let definition = subject
+        let definition = target_stack
             .stack
             .as_ref()
             .and_then(|stack| stack.definition.as_ref())
@@ -246,6 +246,6 @@ impl Session {
         let definition = definition.ok_or_else(|| {
             invalid("UsePreviousTemplate needs a stack with a template, and no other template.")
         })?;
-        Ok(subject.key.open_text(&definition.template)?)
+        Ok(target_stack.key.open_text(&definition.template)?)
     }
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use berth_model::cloudwatch::limits::NOTIFICATION_AGE_SECONDS;
-use berth_model::cloudwatch::{Alarm, Command as Change, Deed, NOTIFY_LEVEL, Notification};
+use berth_model::cloudwatch::{ActionOutcome, Alarm, Command as Change, NOTIFY_LEVEL, Notification};
 use berth_model::command::Command;
 use berth_model::core::arn::uuid;
 use berth_model::core::http_url;
@@ -15,7 +15,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::state::{State, View};
 use serde_json::json;
 
-use crate::job::{self, At, Job, Outcome, Settings, Worker};
+use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
 use crate::limits::ALARM_POSTS;
 
 /// The interval between scans of the alarms. Scans are needed because a mute rule can expire without a state change.
@@ -36,7 +36,7 @@ pub(super) struct Key {
 // === impl AlarmActions ===
 
 impl Worker for AlarmActions {
-    type Key = At<Key>;
+    type Key = RegionalKey<Key>;
 
     fn new(job: &Job) -> Self {
         Self(job.clone())
@@ -54,7 +54,7 @@ impl Worker for AlarmActions {
         job::in_regions(view, |state| due(state, state.cloudwatch().alarms(), now))
     }
 
-    async fn round(&self, At { region, key }: Self::Key, now: Timestamp) -> Outcome {
+    async fn round(&self, RegionalKey { region, key }: Self::Key, now: Timestamp) -> Outcome {
         let (job, view) = (&self.0, self.0.feed.view());
         let state = view.in_region(region.as_ref());
         let alarm = state.cloudwatch().alarm(&key.alarm);
@@ -73,7 +73,7 @@ impl Worker for AlarmActions {
                 Err((failure, wait)) if may_retry => return Outcome::failed(failure).not_before(wait),
                 Err((failure, _)) => failure,
             };
-            Change::NoteAction(Deed { alarm, since, action: url, failure })
+            Change::NoteAction(ActionOutcome { alarm, since, action: url, failure })
         };
         match job.proposer.propose(state.addressed(Command::Cloudwatch(Box::new(change)))).await {
             Ok(_) => Outcome::done(1, "sent a notification"),
@@ -95,7 +95,7 @@ fn due<'a>(state: &State, alarms: impl IntoIterator<Item = &'a Alarm>, now: Time
     let muted = std::cell::LazyCell::new(|| state.cloudwatch().muted(now));
     for alarm in alarms.into_iter().filter(|alarm| alarm.is_enabled) {
         let Some(since) = alarm.standing.since else { continue };
-        let mut urls = alarm.open_actions().filter(|action| http_url::has_scheme(action)).peekable();
+        let mut urls = alarm.pending_actions().filter(|action| http_url::has_scheme(action)).peekable();
         let is_quiet = || {
             muted.contains_key(alarm.name.as_str())
                 || state.cloudwatch().suppressed_by(alarm, state.scope(), now).is_some()

@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use tracing::warn;
 
-use self::load_balancers::Counted;
+use self::load_balancers::ProxyCounters;
 use self::points::Points;
 use self::usage::Minute;
 use crate::compute;
-use crate::job::{Everything, Job, Outcome, Settings, Worker};
+use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
 use crate::limits::METRIC_BATCH_BYTES;
 use crate::raft::Consensus;
 use crate::samples::Samples;
@@ -34,47 +34,48 @@ mod usage;
 /// The sampling interval. Agents report task usage at the same interval.
 const PERIOD: Duration = Duration::from_secs(5);
 /// The timeout for another controller to store a batch of metrics.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The samples and counters that the leader has collected since the last minute ended.
 #[derive(Default)]
-pub(crate) struct Seen {
+pub(crate) struct Accumulator {
     current: Minute,
-    counted: Counted,
+    counters: ProxyCounters,
     invocations: rules::Invocations,
 }
 
 /// The job that samples usage and traffic, and stores the metrics of each finished minute on all controllers.
 pub(super) struct Collector {
     job: Job,
-    seen: Mutex<Seen>,
+    accumulator: Mutex<Accumulator>,
 }
 
 impl Worker for Collector {
-    type Key = Everything;
+    type Key = WholeRegion;
 
     fn new(job: &Job) -> Self {
-        Self { job: job.clone(), seen: Mutex::default() }
+        Self { job: job.clone(), accumulator: Mutex::default() }
     }
 
     fn settings(&self) -> Settings {
         Settings::new("metrics", PERIOD)
     }
 
-    fn keys(&self, _: &View, _: Timestamp) -> Vec<Everything> {
-        vec![Everything]
+    fn keys(&self, _: &View, _: Timestamp) -> Vec<WholeRegion> {
+        vec![WholeRegion]
     }
 
-    async fn round(&self, _: Everything, now: Timestamp) -> Outcome {
-        let (job, now, mut seen) = (self.job.clone(), minute(now), std::mem::take(&mut *self.seen.lock()));
+    async fn round(&self, _: WholeRegion, now: Timestamp) -> Outcome {
+        let (job, now, mut seen) =
+            (self.job.clone(), minute(now), std::mem::take(&mut *self.accumulator.lock()));
         let (seen, points) = compute::run(move || {
-            let (view, reports) = (job.feed.view(), job.heard.totals(now != seen.current.number));
-            let points = seen.end(now, &view, &reports);
-            seen.look(&view, &job.samples, &reports);
+            let (view, reports) = (job.feed.view(), job.proxy_reports.totals(now != seen.current.number));
+            let points = seen.finish_minute(now, &view, &reports);
+            seen.sample(&view, &job.samples, &reports);
             (seen, points)
         })
         .await;
-        *self.seen.lock() = seen;
+        *self.accumulator.lock() = seen;
         let Some(points) = points else { return Outcome::quiescent("took a sample") };
         let request = peer::StoreMetricsRequest { points, is_whole: true };
         let left_out = self.job.handlers.shared().parts.metrics.put(request).await;
@@ -87,7 +88,11 @@ impl Worker for Collector {
 
 /// Stores metrics on every controller. A controller that does not respond fetches them later. Returns the number of
 /// data points dropped locally.
-pub async fn spread(store: &MetricStore, consensus: &Consensus, request: peer::StoreMetricsRequest) -> usize {
+pub async fn replicate(
+    store: &MetricStore,
+    consensus: &Consensus,
+    request: peer::StoreMetricsRequest,
+) -> usize {
     let batches = batches(request);
     let mut left_out = 0;
     for batch in &batches {
@@ -101,7 +106,7 @@ pub async fn spread(store: &MetricStore, consensus: &Consensus, request: peer::S
         let (mut client, batches) = (consensus.peer_at(&other.address), &batches);
         async move {
             for batch in batches {
-                if !matches!(timeout(PATIENCE, client.store_metrics(batch.clone())).await, Ok(Ok(_))) {
+                if !matches!(timeout(STORE_TIMEOUT, client.store_metrics(batch.clone())).await, Ok(Ok(_))) {
                     return;
                 }
             }
@@ -126,11 +131,11 @@ fn batches(request: peer::StoreMetricsRequest) -> Vec<peer::StoreMetricsRequest>
     batches.into_iter().chain([points]).map(batch).collect()
 }
 
-// === impl Seen ===
+// === impl Accumulator ===
 
-impl Seen {
+impl Accumulator {
     /// Returns the data points of the previous minute if `now` starts a new one, otherwise `None`.
-    pub(crate) fn end(
+    pub(crate) fn finish_minute(
         &mut self,
         now: u32,
         view: &Installation,
@@ -147,20 +152,20 @@ impl Seen {
         let mut points = Points { minute: ended.number, ..Points::default() };
         for region in view.every_region() {
             points.region.clone_from(&region.scope().region);
-            points.of_clusters(region, &ended);
+            points.add_clusters(region, &ended);
             points.insights(region, &ended);
-            points.of_groups(region, &view.asg().drivers, &ended);
-            self.counted.tell(&mut points, region, reports);
+            points.add_groups(region, &view.asg().drivers, &ended);
+            self.counters.add_metrics(&mut points, region, reports);
         }
-        self.counted.retain(reports);
-        self.invocations.tell(&mut points, view);
+        self.counters.retain(reports);
+        self.invocations.add_metrics(&mut points, view);
         Some(points.all)
     }
 
-    pub(crate) fn look(&mut self, view: &Installation, samples: &Samples, reports: &[traffic::Report]) {
-        self.counted.meet(reports);
-        self.invocations.meet(view);
-        view.every_region().for_each(|region| self.current.look(region, samples));
+    pub(crate) fn sample(&mut self, view: &Installation, samples: &Samples, reports: &[traffic::Report]) {
+        self.counters.record_baseline(reports);
+        self.invocations.record_baseline(view);
+        view.every_region().for_each(|region| self.current.sample(region, samples));
     }
 }
 

@@ -5,38 +5,38 @@ use berth_proto::cloudwatch::v1 as pb;
 use berth_proto::cloudwatch::v1::dashboards_server::Dashboards;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Dashboards for Handlers {
     async fn put_dashboard(
         &self,
         request: Request<pb::PutDashboardRequest>,
-    ) -> Answer<pb::PutDashboardResponse> {
+    ) -> RpcResult<pb::PutDashboardResponse> {
         self.change(request, dashboard::put, |(), _| Ok(pb::PutDashboardResponse::default())).await
     }
 
     async fn get_dashboard(
         &self,
         request: Request<pb::GetDashboardRequest>,
-    ) -> Answer<pb::GetDashboardResponse> {
+    ) -> RpcResult<pb::GetDashboardResponse> {
         self.read(request, |request, view| dashboard::get(request.dashboard_name(), view)).await
     }
 
     async fn list_dashboards(
         &self,
         request: Request<pb::ListDashboardsRequest>,
-    ) -> Answer<pb::ListDashboardsResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::ListDashboardsResponse> {
+        let response = self.read(request, |request, view| {
             let page = dashboard::list(request, view)?;
             Ok(pb::ListDashboardsResponse { dashboard_entries: page.items, next_token: page.next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn delete_dashboards(
         &self,
         request: Request<pb::DeleteDashboardsRequest>,
-    ) -> Answer<pb::DeleteDashboardsResponse> {
+    ) -> RpcResult<pb::DeleteDashboardsResponse> {
         let delete = |request: &pb::DeleteDashboardsRequest, _: &_, _: &mut _| {
             dashboard::delete(&request.dashboard_names)
         };

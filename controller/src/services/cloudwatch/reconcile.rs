@@ -11,16 +11,16 @@ use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
 
-use crate::reconcile::{At, Context, Everything, Group, once, row};
+use crate::reconcile::{Context, Group, RegionalKey, WholeRegion, row, whole_region};
 
 /// The interval at which alarms are evaluated. Their data points cover whole minutes.
 const ALARM_RESYNC: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
-struct Alarms(Handle<At<Everything>>);
+struct Alarms(Handle<RegionalKey<WholeRegion>>);
 
 pub(super) fn start_alarms(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
-    Box::new(Alarms(row("alarm", ALARM_RESYNC, once, context, plan_alarms).start(shutdown)))
+    Box::new(Alarms(row("alarm", ALARM_RESYNC, whole_region, context, plan_alarms).start(shutdown)))
 }
 
 impl Group for Alarms {
@@ -30,19 +30,19 @@ impl Group for Alarms {
 
     fn wake(&self, view: &State, change: &Change) {
         if matches!(change, Change::Alarm(_)) {
-            self.0.poke(At { region: view.region().cloned(), key: Everything });
+            self.0.wake(RegionalKey { region: view.region().cloned(), key: WholeRegion });
         }
     }
 
     fn wake_all(&self) {
-        self.0.poke_all();
+        self.0.wake_all();
     }
 }
 
-fn plan_alarms(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
+fn plan_alarms(context: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
     if view.cloudwatch().alarms().next().is_none() {
         return Plan::default();
     }
     let mut ids = Ids::from_seed(context.entropy.u128());
-    cloudwatch::plan::plan(view, &(context.measured)(view), now, &mut ids)
+    cloudwatch::plan::plan(view, &(context.metrics)(view), now, &mut ids)
 }

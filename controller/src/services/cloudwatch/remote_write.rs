@@ -10,12 +10,12 @@ use berth_model::state::View;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::job::{self, Everything, Job, Outcome, Settings, Worker};
-use crate::store::metrics::{forward, minute};
+use crate::job::{self, Job, Outcome, Settings, WholeRegion, Worker};
+use crate::store::metrics::{minute, remote_write};
 
 const PERIOD: Duration = Duration::from_secs(5);
 /// The time to wait after the end of a minute, so that the minute's metrics have been stored.
-const LATE: Duration = Duration::from_secs(15);
+const SEND_DELAY: Duration = Duration::from_secs(15);
 /// The maximum number of missed minutes that are sent after an outage.
 const BACKLOG_MINUTES: u32 = 60;
 /// The shortest time between two warnings.
@@ -30,7 +30,7 @@ pub(super) struct RemoteWrite {
 }
 
 impl Worker for RemoteWrite {
-    type Key = Everything;
+    type Key = WholeRegion;
 
     fn new(job: &Job) -> Self {
         Self { job: job.clone(), next: Mutex::default(), warned_at: Mutex::default() }
@@ -40,18 +40,21 @@ impl Worker for RemoteWrite {
         Settings { backoff: (PERIOD, PERIOD), ..Settings::new("remote-write", PERIOD) }
     }
 
-    fn keys(&self, _: &View, _: Timestamp) -> Vec<Everything> {
-        self.job.remote_write.iter().map(|_| Everything).collect()
+    fn keys(&self, _: &View, _: Timestamp) -> Vec<WholeRegion> {
+        self.job.remote_write.iter().map(|_| WholeRegion).collect()
     }
 
-    async fn round(&self, _: Everything, now: Timestamp) -> Outcome {
-        let (url, end) = (self.job.remote_write.as_deref().unwrap_or_default(), minute(now.minus(LATE)));
+    async fn round(&self, _: WholeRegion, now: Timestamp) -> Outcome {
+        let (url, end) =
+            (self.job.remote_write.as_deref().unwrap_or_default(), minute(now.minus(SEND_DELAY)));
         // The previous leader has already sent the metrics of earlier minutes.
         let next = *self.next.lock().get_or_insert_with(|| end.saturating_sub(1));
         let from = next.clamp(end.saturating_sub(BACKLOG_MINUTES), end);
         *self.next.lock() = Some(from);
         for minute in from..end {
-            if let Err((error, wait)) = forward::send(&self.job.metrics, &self.job.web, url, minute).await {
+            if let Err((error, wait)) =
+                remote_write::send(&self.job.metrics, &self.job.web, url, minute).await
+            {
                 let mut warned_at = self.warned_at.lock();
                 if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
                     tracing::warn!(%error, "cannot send metrics to the --remote-write endpoint; retrying");

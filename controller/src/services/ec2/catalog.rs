@@ -9,7 +9,7 @@ use berth_model::ec2::{image, instance_type};
 use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
 
-use super::select::{Asked, Listed, select, text_of};
+use super::select::{Filterable, Selection, select, text_of};
 
 const ROOT_DEVICE: &str = "/dev/xvda";
 
@@ -24,14 +24,14 @@ pub(super) fn instance_types(
     let filtered = request.filters.iter().filter(|filter| filter.name() == "instance-type");
     let named = request.instance_types.iter().chain(filtered.flat_map(|filter| &filter.values));
     let names: BTreeSet<&String> = shapes.chain(mapped).chain(named).collect();
-    let asked = Asked {
+    let requested = Selection {
         ids: &request.instance_types,
         filters: &request.filters,
         max_results: request.max_results,
         next_token: request.next_token.as_deref(),
     };
     let all = names.into_iter().filter_map(|name| self::instance_type(name, drivers)).collect();
-    let (instance_types, next_token) = select(all, &asked)?;
+    let (instance_types, next_token) = select(all, &requested)?;
     Ok(pb::DescribeInstanceTypesResponse { instance_types, next_token })
 }
 
@@ -58,19 +58,19 @@ pub(super) fn images(
     // Existing configurations name AWS's AMIs by id, and Terraform looks them up, so return a placeholder image for
     // each.
     let is_copied = |id: &&String| {
-        image::is_id(id) && !image::is_own(id) && image::optimized().all(|one| one.id() != **id)
+        image::is_id(id) && !image::is_driver_image(id) && image::optimized().all(|one| one.id() != **id)
     };
     let copied = request.image_ids.iter().filter(is_copied).map(|id| pb::Image {
         description: Some("Stands for the default image of a group's machine driver".to_owned()),
         ..self::image(id.clone(), id, account, "x86_64")
     });
-    let asked = Asked {
+    let requested = Selection {
         ids: &request.image_ids,
         filters: &request.filters,
         max_results: request.max_results,
         next_token: request.next_token.as_deref(),
     };
-    let (mut images, next_token) = select(own.chain(optimized).chain(copied).collect(), &asked)?;
+    let (mut images, next_token) = select(own.chain(optimized).chain(copied).collect(), &requested)?;
     let (owners, users) = (&request.owners, &request.executable_users);
     images.retain(|image| {
         let is_owner = |owner: &String| {
@@ -157,7 +157,7 @@ fn image(id: String, name: &str, owner: &str, architecture: &str) -> pb::Image {
     }
 }
 
-impl Listed for pb::InstanceTypeInfo {
+impl Filterable for pb::InstanceTypeInfo {
     const MISSING: (Exception, &'static str) =
         (Exception::Ec2(Ec2Error::InstanceTypeNotFound), "instance type");
 
@@ -193,7 +193,7 @@ impl Listed for pb::InstanceTypeInfo {
     }
 }
 
-impl Listed for pb::Image {
+impl Filterable for pb::Image {
     const MISSING: (Exception, &'static str) = (Exception::Ec2(Ec2Error::ImageNotFound), "image id");
 
     fn id(&self) -> &str {

@@ -15,7 +15,7 @@ use tonic::Request;
 use super::render::{group_identifier, tags, text};
 use super::select::{page, select};
 use super::vpc::{edits, named};
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 /// The VPC endpoint services that are listed by default. Any other service can be requested by name.
 const SERVICES: &str = "autoscaling dynamodb ec2 ec2messages ecr.api ecr.dkr ecs ecs-agent ecs-telemetry \
@@ -29,19 +29,19 @@ impl Endpoints for Handlers {
     async fn create_vpc_endpoint(
         &self,
         request: Request<pb::CreateVpcEndpointRequest>,
-    ) -> Answer<pb::CreateVpcEndpointResponse> {
-        let answer =
+    ) -> RpcResult<pb::CreateVpcEndpointResponse> {
+        let response =
             self.edit_vpc(request, validate::create, |created, catalog| pb::CreateVpcEndpointResponse {
                 vpc_endpoint: Some(endpoint(&created, catalog)),
                 client_token: created.client_token,
             });
-        answer.await
+        response.await
     }
 
     async fn delete_vpc_endpoints(
         &self,
         request: Request<pb::DeleteVpcEndpointsRequest>,
-    ) -> Answer<pb::DeleteVpcEndpointsResponse> {
+    ) -> RpcResult<pb::DeleteVpcEndpointsResponse> {
         let item = |id: String| {
             let missing = Endpoint::missing(&id);
             let error = pb::UnsuccessfulItemError {
@@ -50,30 +50,30 @@ impl Endpoints for Handlers {
             };
             pb::UnsuccessfulItem { resource_id: Some(id), error: Some(error) }
         };
-        let answer = self.edit_vpc(request, validate::delete, |missing, _| pb::DeleteVpcEndpointsResponse {
-            unsuccessful: missing.into_iter().map(item).collect(),
+        let response = self.edit_vpc(request, validate::delete, |missing, _| {
+            pb::DeleteVpcEndpointsResponse { unsuccessful: missing.into_iter().map(item).collect() }
         });
-        answer.await
+        response.await
     }
 
     async fn describe_vpc_endpoints(
         &self,
         request: Request<pb::DescribeVpcEndpointsRequest>,
-    ) -> Answer<pb::DescribeVpcEndpointsResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeVpcEndpointsResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let all =
                 named(&request.vpc_endpoint_ids, catalog)?.iter().map(|it| endpoint(it, catalog)).collect();
             let (vpc_endpoints, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeVpcEndpointsResponse { vpc_endpoints, next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_vpc_endpoint_services(
         &self,
         request: Request<pb::DescribeVpcEndpointServicesRequest>,
-    ) -> Answer<pb::DescribeVpcEndpointServicesResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeVpcEndpointServicesResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let given = request.service_names.iter().map(|name| service(name, catalog.view));
             let mut services = given.collect::<Result<BTreeSet<&str>, _>>()?;
             if services.is_empty() {
@@ -86,19 +86,19 @@ impl Endpoints for Handlers {
             let service_names = names.into_iter().collect();
             Ok(pb::DescribeVpcEndpointServicesResponse { service_names, service_details, next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_prefix_lists(
         &self,
         request: Request<pb::DescribePrefixListsRequest>,
-    ) -> Answer<pb::DescribePrefixListsResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribePrefixListsResponse> {
+        let response = self.read(request, |request, view| {
             let all = GATEWAY_SERVICES.map(|service| prefix_list(service, view)).to_vec();
             let (prefix_lists, next_token) = select(all, &page!(request, &request.prefix_list_ids))?;
             Ok(pb::DescribePrefixListsResponse { prefix_lists, next_token })
         });
-        answer.await
+        response.await
     }
 }
 

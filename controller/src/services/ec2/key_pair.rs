@@ -8,9 +8,9 @@ use berth_proto::ec2::v1::key_pairs_server::KeyPairs;
 use tonic::Request;
 
 use super::render::{tags, text};
-use super::select::{Asked, Listed, select};
+use super::select::{Filterable, Selection, select};
 use super::vpc::{edits, named};
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl KeyPairs for Handlers {
     edits! {
@@ -20,7 +20,7 @@ impl KeyPairs for Handlers {
     async fn import_key_pair(
         &self,
         request: Request<pb::ImportKeyPairRequest>,
-    ) -> Answer<pb::ImportKeyPairResponse> {
+    ) -> RpcResult<pb::ImportKeyPairResponse> {
         let imported = self.edit_vpc(request, key_pair::import, |pair, _| pb::ImportKeyPairResponse {
             key_name: text(&pair.spec.name),
             key_pair_id: text(&pair.id),
@@ -32,7 +32,7 @@ impl KeyPairs for Handlers {
     async fn describe_key_pairs(
         &self,
         request: Request<pb::DescribeKeyPairsRequest>,
-    ) -> Answer<pb::DescribeKeyPairsResponse> {
+    ) -> RpcResult<pb::DescribeKeyPairsResponse> {
         let described = self.read_vpc(request, |request, catalog| {
             let mut ids = request.key_pair_ids.clone();
             for name in &request.key_names {
@@ -40,14 +40,15 @@ impl KeyPairs for Handlers {
             }
             let all =
                 named(&ids, catalog)?.iter().map(|pair| render(pair, request.include_public_key())).collect();
-            let (key_pairs, _) = select(all, &Asked { filters: &request.filters, ..Asked::default() })?;
+            let (key_pairs, _) =
+                select(all, &Selection { filters: &request.filters, ..Selection::default() })?;
             Ok(pb::DescribeKeyPairsResponse { key_pairs })
         });
         described.await
     }
 }
 
-impl Listed for pb::KeyPairInfo {
+impl Filterable for pb::KeyPairInfo {
     const MISSING: (Exception, &'static str) = (KeyPair::MISSING, KeyPair::TYPE);
 
     fn id(&self) -> &str {

@@ -16,8 +16,8 @@ use berth_proto::ec2::v1::launch_templates_server::LaunchTemplates;
 use tonic::Request;
 
 use super::render::tags;
-use super::select::{Asked, Listed, select, text_of};
-use crate::api::handlers::{Answer, Done, Handlers};
+use super::select::{Filterable, Selection, select, text_of};
+use crate::api::handlers::{Handlers, RpcResult, WriteResult};
 
 /// The maximum page size. It keeps a page of the largest versions below gRPC's default message limit of 4 MiB.
 const VERSIONS_PER_PAGE: i32 = 50;
@@ -26,12 +26,12 @@ impl LaunchTemplates for Handlers {
     async fn create_launch_template(
         &self,
         request: Request<pb::CreateLaunchTemplateRequest>,
-    ) -> Answer<pb::CreateLaunchTemplateResponse> {
+    ) -> RpcResult<pb::CreateLaunchTemplateResponse> {
         let create = |request: &_, view: &State, admission: &mut _| {
             validate::create(request, &|name| self.image_parameter(name, view), view, admission)
         };
-        let respond = |done: Done<String>| {
-            let created = find(Some(&done.subject), None, &done.view)?;
+        let respond = |write_result: WriteResult<String>| {
+            let created = find(Some(&write_result.subject), None, &write_result.view)?;
             Ok(pb::CreateLaunchTemplateResponse { launch_template: Some(render(created)) })
         };
         self.decide(request, create, respond).await
@@ -40,20 +40,20 @@ impl LaunchTemplates for Handlers {
     async fn describe_launch_templates(
         &self,
         request: Request<pb::DescribeLaunchTemplatesRequest>,
-    ) -> Answer<pb::DescribeLaunchTemplatesResponse> {
+    ) -> RpcResult<pb::DescribeLaunchTemplatesResponse> {
         self.read(request, |request, view| {
             let names = &request.launch_template_names;
             let named = names.iter().map(|name| find(None, Some(name), view).map(|found| found.id.clone()));
             let given = request.launch_template_ids.iter().cloned().map(Ok);
             let ids: Vec<String> = named.chain(given).collect::<Result<_, _>>()?;
-            let asked = Asked {
+            let requested = Selection {
                 ids: &ids,
                 filters: &request.filters,
                 max_results: request.max_results,
                 next_token: request.next_token.as_deref(),
             };
             let all = view.launch_templates().visible().map(|template| render(template)).collect();
-            let (launch_templates, next_token) = select(all, &asked)?;
+            let (launch_templates, next_token) = select(all, &requested)?;
             Ok(pb::DescribeLaunchTemplatesResponse { launch_templates, next_token })
         })
         .await
@@ -62,10 +62,10 @@ impl LaunchTemplates for Handlers {
     async fn modify_launch_template(
         &self,
         request: Request<pb::ModifyLaunchTemplateRequest>,
-    ) -> Answer<pb::ModifyLaunchTemplateResponse> {
+    ) -> RpcResult<pb::ModifyLaunchTemplateResponse> {
         let modify = |request: &_, view: &State, _: &mut _| validate::modify(request, view, &self.drivers());
-        let respond = |done: Done<String>| {
-            let modified = find(Some(&done.subject), None, &done.view)?;
+        let respond = |write_result: WriteResult<String>| {
+            let modified = find(Some(&write_result.subject), None, &write_result.view)?;
             Ok(pb::ModifyLaunchTemplateResponse { launch_template: Some(render(modified)) })
         };
         self.decide(request, modify, respond).await
@@ -74,7 +74,7 @@ impl LaunchTemplates for Handlers {
     async fn delete_launch_template(
         &self,
         request: Request<pb::DeleteLaunchTemplateRequest>,
-    ) -> Answer<pb::DeleteLaunchTemplateResponse> {
+    ) -> RpcResult<pb::DeleteLaunchTemplateResponse> {
         self.change(
             request,
             |request, view, _| validate::delete(request, view),
@@ -86,15 +86,16 @@ impl LaunchTemplates for Handlers {
     async fn create_launch_template_version(
         &self,
         request: Request<pb::CreateLaunchTemplateVersionRequest>,
-    ) -> Answer<pb::CreateLaunchTemplateVersionResponse> {
+    ) -> RpcResult<pb::CreateLaunchTemplateVersionResponse> {
         let resolves = request.get_ref().resolve_alias();
         let create = |request: &_, view: &State, admission: &mut _| {
             let read = |name: &str| self.image_parameter(name, view);
             validate::create_version(request, &read, view, &self.drivers(), admission)
         };
-        let respond = |done: Done<(String, u32)>| {
-            let template = find(Some(&done.subject.0), None, &done.view)?;
-            let created = render_version(template, version(template, &done.subject.1.to_string())?, resolves);
+        let respond = |write_result: WriteResult<(String, u32)>| {
+            let template = find(Some(&write_result.subject.0), None, &write_result.view)?;
+            let created =
+                render_version(template, version(template, &write_result.subject.1.to_string())?, resolves);
             Ok(pb::CreateLaunchTemplateVersionResponse { launch_template_version: Some(created) })
         };
         self.decide(request, create, respond).await
@@ -103,20 +104,20 @@ impl LaunchTemplates for Handlers {
     async fn describe_launch_template_versions(
         &self,
         request: Request<pb::DescribeLaunchTemplateVersionsRequest>,
-    ) -> Answer<pb::DescribeLaunchTemplateVersionsResponse> {
+    ) -> RpcResult<pb::DescribeLaunchTemplateVersionsResponse> {
         self.read(request, |request, view| {
             let found = versions(request, view)?.into_iter();
             let all =
                 found.map(|(template, version)| render_version(template, version, request.resolve_alias()));
-            let asked = Asked {
+            let requested = Selection {
                 filters: &request.filters,
                 max_results: Some(
                     request.max_results.map_or(VERSIONS_PER_PAGE, |most| most.min(VERSIONS_PER_PAGE)),
                 ),
                 next_token: request.next_token.as_deref(),
-                ..Asked::default()
+                ..Selection::default()
             };
-            let (launch_template_versions, next_token) = select(all.collect(), &asked)?;
+            let (launch_template_versions, next_token) = select(all.collect(), &requested)?;
             Ok(pb::DescribeLaunchTemplateVersionsResponse { launch_template_versions, next_token })
         })
         .await
@@ -125,7 +126,7 @@ impl LaunchTemplates for Handlers {
     async fn delete_launch_template_versions(
         &self,
         request: Request<pb::DeleteLaunchTemplateVersionsRequest>,
-    ) -> Answer<pb::DeleteLaunchTemplateVersionsResponse> {
+    ) -> RpcResult<pb::DeleteLaunchTemplateVersionsResponse> {
         let delete =
             |request: &_, view: &State, _: &mut _| validate::delete_versions(request, view, &self.drivers());
         self.decide(request, delete, |done| Ok(done.subject)).await
@@ -145,7 +146,7 @@ impl Handlers {
             );
             return Err(ApiError::invalid(text));
         };
-        self.shared().unseal(&Parameter::seal_of(&known.name), &version.sealed_value)
+        self.shared().unseal(&Parameter::associated_data(&known.name), &version.sealed_value)
     }
 }
 
@@ -214,7 +215,7 @@ fn render_version(
     }
 }
 
-impl Listed for pb::LaunchTemplate {
+impl Filterable for pb::LaunchTemplate {
     const MISSING: (Exception, &'static str) =
         (Exception::Ec2(Ec2Error::TemplateIdNotFound), "launch template ID");
 
@@ -231,7 +232,7 @@ impl Listed for pb::LaunchTemplate {
     }
 }
 
-impl Listed for pb::LaunchTemplateVersion {
+impl Filterable for pb::LaunchTemplateVersion {
     const MISSING: (Exception, &'static str) = pb::LaunchTemplate::MISSING;
 
     fn id(&self) -> &str {
@@ -239,7 +240,7 @@ impl Listed for pb::LaunchTemplateVersion {
     }
 
     /// Returns a sort key that lists the newest version first.
-    fn place(&self) -> Cow<'_, str> {
+    fn sort_key(&self) -> Cow<'_, str> {
         Cow::Owned(format!("{}-{:010}", self.id(), i64::from(u32::MAX) - self.version_number()))
     }
 

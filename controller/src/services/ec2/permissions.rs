@@ -1,7 +1,7 @@
 //! The IAM permissions that each EC2 operation requires.
 
 use berth_model::ec2::image;
-use berth_model::ec2::validate::permission::known;
+use berth_model::ec2::validate::permission::find_group;
 use berth_model::ec2::validate::tag::group_of;
 use berth_model::ec2::view::launch_template::find;
 use berth_model::ec2::vpc::Spec;
@@ -114,5 +114,5 @@ fn launch_template(id: Option<&str>, name: Option<&str>, view: &State) -> Resour
 }
 
 fn group(id: Option<&str>, name: Option<&str>, needs: &mut Needs<'_>) {
-    needs.on(security_group(known(id, name, needs.view).ok().as_deref(), needs.view));
+    needs.on(security_group(find_group(id, name, needs.view).ok().as_deref(), needs.view));
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_model::autoscaling::Machine;
 use berth_model::autoscaling::machine::Phase;
-use berth_model::ec2::network::{hardware_address, hardware_text, host_name, interface_id};
+use berth_model::ec2::network::{format_mac_address, host_name, interface_id, mac_address_for};
 use berth_model::ec2::subnet;
 use berth_model::ec2::view::network::subnet_of;
 use berth_model::ec2::view::subnet::zone_name;
@@ -48,7 +48,7 @@ fn network_interface(catalog: &Catalog<'_>, task: &Task) -> Option<pb::NetworkIn
         owner_id: Some(view.scope().account.clone()),
         status: Some("in-use".to_owned()),
         interface_type: Some("interface".to_owned()),
-        mac_address: Some(hardware_text(hardware_address(address))),
+        mac_address: Some(format_mac_address(mac_address_for(address))),
         private_ip_address: Some(address.to_string()),
         private_dns_name: Some(host_name(address)),
         groups: membership.security_groups.iter().map(|given| group_identifier(given, view)).collect(),
@@ -59,7 +59,7 @@ fn network_interface(catalog: &Catalog<'_>, task: &Task) -> Option<pb::NetworkIn
         }],
         // A Fargate task's public IP equals its private IP: outside clients that can reach the task use the same
         // address.
-        association: fargate::is_one(task).then(|| pb::Association {
+        association: fargate::is_fargate_task(task).then(|| pb::Association {
             public_ip: Some(address.to_string()),
             public_dns_name: Some(host_name(address)),
             ip_owner_id: Some(view.scope().account.clone()),

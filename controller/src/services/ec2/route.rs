@@ -8,9 +8,9 @@ use tonic::Request;
 
 use super::render::route as render;
 use super::render::vpc::state;
-use super::select::{Asked, page, select};
+use super::select::{Selection, page, select};
 use super::vpc::{edits, named};
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Routes for Handlers {
     edits! {
@@ -28,113 +28,116 @@ impl Routes for Handlers {
     async fn create_route_table(
         &self,
         request: Request<pb::CreateRouteTableRequest>,
-    ) -> Answer<pb::CreateRouteTableResponse> {
-        let answer =
+    ) -> RpcResult<pb::CreateRouteTableResponse> {
+        let response =
             self.edit_vpc(request, route::create_table, |table, catalog| pb::CreateRouteTableResponse {
                 client_token: table.client_token.clone(),
                 route_table: render::tables(&[table], catalog, self.task_range()).pop(),
             });
-        answer.await
+        response.await
     }
 
     async fn associate_route_table(
         &self,
         request: Request<pb::AssociateRouteTableRequest>,
-    ) -> Answer<pb::AssociateRouteTableResponse> {
-        let answer = self.edit_vpc(request, route::associate, |id, _| pb::AssociateRouteTableResponse {
+    ) -> RpcResult<pb::AssociateRouteTableResponse> {
+        let response = self.edit_vpc(request, route::associate, |id, _| pb::AssociateRouteTableResponse {
             association_id: Some(id),
             association_state: state("associated"),
         });
-        answer.await
+        response.await
     }
 
     async fn replace_route_table_association(
         &self,
         request: Request<pb::ReplaceRouteTableAssociationRequest>,
-    ) -> Answer<pb::ReplaceRouteTableAssociationResponse> {
-        let answer = self.edit_vpc(request, route::replace_association, |id, _| {
+    ) -> RpcResult<pb::ReplaceRouteTableAssociationResponse> {
+        let response = self.edit_vpc(request, route::replace_association, |id, _| {
             let association_state = state("associated");
             pb::ReplaceRouteTableAssociationResponse { new_association_id: Some(id), association_state }
         });
-        answer.await
+        response.await
     }
 
     async fn create_internet_gateway(
         &self,
         request: Request<pb::CreateInternetGatewayRequest>,
-    ) -> Answer<pb::CreateInternetGatewayResponse> {
-        let answer = self.edit_vpc(request, gateway::create_internet, |gateway, catalog| {
+    ) -> RpcResult<pb::CreateInternetGatewayResponse> {
+        let response = self.edit_vpc(request, gateway::create_internet, |gateway, catalog| {
             let internet_gateway = Some(render::internet_gateway(&gateway, catalog.view));
             pb::CreateInternetGatewayResponse { internet_gateway }
         });
-        answer.await
+        response.await
     }
 
     async fn describe_internet_gateways(
         &self,
         request: Request<pb::DescribeInternetGatewaysRequest>,
-    ) -> Answer<pb::DescribeInternetGatewaysResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeInternetGatewaysResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let all = named(&request.internet_gateway_ids, catalog)?;
             let all = all.iter().map(|gateway| render::internet_gateway(gateway, catalog.view)).collect();
             let (internet_gateways, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeInternetGatewaysResponse { internet_gateways, next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn create_nat_gateway(
         &self,
         request: Request<pb::CreateNatGatewayRequest>,
-    ) -> Answer<pb::CreateNatGatewayResponse> {
-        let answer =
+    ) -> RpcResult<pb::CreateNatGatewayResponse> {
+        let response =
             self.edit_vpc(request, gateway::create_nat, |gateway, catalog| pb::CreateNatGatewayResponse {
                 nat_gateway: Some(render::nat_gateway(&gateway, catalog.view)),
                 client_token: gateway.client_token,
             });
-        answer.await
+        response.await
     }
 
     async fn delete_nat_gateway(
         &self,
         request: Request<pb::DeleteNatGatewayRequest>,
-    ) -> Answer<pb::DeleteNatGatewayResponse> {
-        let answer = self.edit_vpc(request, gateway::delete_nat, |id, _| pb::DeleteNatGatewayResponse {
+    ) -> RpcResult<pb::DeleteNatGatewayResponse> {
+        let response = self.edit_vpc(request, gateway::delete_nat, |id, _| pb::DeleteNatGatewayResponse {
             nat_gateway_id: Some(id),
         });
-        answer.await
+        response.await
     }
 
     async fn describe_nat_gateways(
         &self,
         request: Request<pb::DescribeNatGatewaysRequest>,
-    ) -> Answer<pb::DescribeNatGatewaysResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeNatGatewaysResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let all = named(&request.nat_gateway_ids, catalog)?;
             let all = all.iter().map(|gateway| render::nat_gateway(gateway, catalog.view)).collect();
             let (nat_gateways, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeNatGatewaysResponse { nat_gateways, next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_vpn_gateways(
         &self,
         request: Request<pb::DescribeVpnGatewaysRequest>,
-    ) -> Answer<pb::DescribeVpnGatewaysResponse> {
-        let answer = self.read(request, |request, _| {
-            let asked =
-                Asked { ids: &request.vpn_gateway_ids, filters: &request.filters, ..Asked::default() };
-            Ok(pb::DescribeVpnGatewaysResponse { vpn_gateways: select(Vec::new(), &asked)?.0 })
+    ) -> RpcResult<pb::DescribeVpnGatewaysResponse> {
+        let response = self.read(request, |request, _| {
+            let requested = Selection {
+                ids: &request.vpn_gateway_ids,
+                filters: &request.filters,
+                ..Selection::default()
+            };
+            Ok(pb::DescribeVpnGatewaysResponse { vpn_gateways: select(Vec::new(), &requested)?.0 })
         });
-        answer.await
+        response.await
     }
 
     async fn allocate_address(
         &self,
         request: Request<pb::AllocateAddressRequest>,
-    ) -> Answer<pb::AllocateAddressResponse> {
-        let answer = self.edit_vpc(request, gateway::allocate, |address, catalog| {
+    ) -> RpcResult<pb::AllocateAddressResponse> {
+        let response = self.edit_vpc(request, gateway::allocate, |address, catalog| {
             let pb::Address {
                 allocation_id, public_ip, domain, public_ipv4_pool, network_border_group, ..
             } = render::address(&address, catalog);
@@ -146,44 +149,46 @@ impl Routes for Handlers {
                 network_border_group,
             }
         });
-        answer.await
+        response.await
     }
 
     async fn disassociate_address(
         &self,
         request: Request<pb::DisassociateAddressRequest>,
-    ) -> Answer<pb::DoneResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DoneResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             gateway::disassociate(request, catalog).map(|()| pb::DoneResponse { is_done: Some(true) })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_addresses(
         &self,
         request: Request<pb::DescribeAddressesRequest>,
-    ) -> Answer<pb::DescribeAddressesResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeAddressesResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let mut ids = request.allocation_ids.clone();
             for ip in &request.public_ips {
                 ids.push(gateway::by_ip(ip, catalog)?.id);
             }
             let all = named(&ids, catalog)?.iter().map(|address| render::address(address, catalog)).collect();
-            let (addresses, _) = select(all, &Asked { filters: &request.filters, ..Asked::default() })?;
+            let (addresses, _) =
+                select(all, &Selection { filters: &request.filters, ..Selection::default() })?;
             Ok(pb::DescribeAddressesResponse { addresses })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_addresses_attribute(
         &self,
         request: Request<pb::DescribeAddressesAttributeRequest>,
-    ) -> Answer<pb::DescribeAddressesAttributeResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeAddressesAttributeResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let all = named::<Address>(&request.allocation_ids, catalog)?;
             let all = all.iter().map(|address| render::address(address, catalog)).collect();
             let (max_results, next_token) = (request.max_results, request.next_token.as_deref());
-            let (found, next_token) = select(all, &Asked { max_results, next_token, ..Asked::default() })?;
+            let (found, next_token) =
+                select(all, &Selection { max_results, next_token, ..Selection::default() })?;
             let attribute = |it: pb::Address| pb::AddressAttribute {
                 allocation_id: it.allocation_id,
                 public_ip: it.public_ip,
@@ -191,6 +196,6 @@ impl Routes for Handlers {
             let addresses = found.into_iter().map(attribute).collect();
             Ok(pb::DescribeAddressesAttributeResponse { addresses, next_token })
         });
-        answer.await
+        response.await
     }
 }

@@ -7,85 +7,85 @@ use berth_proto::ec2::v1::security_groups_server::SecurityGroups;
 use tonic::Request;
 
 use super::render;
-use super::select::{Asked, select};
+use super::select::{Selection, select};
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
-const GONE: Error = Error::Vanished("the security group");
+const DELETED_ERROR: Error = Error::DeletedConcurrently("the security group");
 
 impl SecurityGroups for Handlers {
     async fn create_security_group(
         &self,
         request: Request<pb::CreateSecurityGroupRequest>,
-    ) -> Answer<pb::CreateSecurityGroupResponse> {
-        let answer = self.change(request, validate::create_group, |id, view| {
-            let group = view.security_group(&id).ok_or(GONE)?;
+    ) -> RpcResult<pb::CreateSecurityGroupResponse> {
+        let response = self.change(request, validate::create_group, |id, view| {
+            let group = view.security_group(&id).ok_or(DELETED_ERROR)?;
             let (tags, arn) = (render::tags(&group.tags), Some(render::arn("security-group", &id, view)));
             Ok(pb::CreateSecurityGroupResponse { group_id: Some(id), tags, arn })
         });
-        answer.await
+        response.await
     }
 
     async fn delete_security_group(
         &self,
         request: Request<pb::DeleteSecurityGroupRequest>,
-    ) -> Answer<pb::DeleteSecurityGroupResponse> {
+    ) -> RpcResult<pb::DeleteSecurityGroupResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete_group(request, view);
-        let answer = self.change(request, delete, |id, _| {
+        let response = self.change(request, delete, |id, _| {
             Ok(pb::DeleteSecurityGroupResponse { is_done: Some(true), group_id: Some(id) })
         });
-        answer.await
+        response.await
     }
 
     async fn authorize_security_group_ingress(
         &self,
         request: Request<pb::ChangeRulesRequest>,
-    ) -> Answer<pb::AuthorizeRulesResponse> {
+    ) -> RpcResult<pb::AuthorizeRulesResponse> {
         self.authorize(request, Direction::Ingress).await
     }
 
     async fn authorize_security_group_egress(
         &self,
         request: Request<pb::ChangeRulesRequest>,
-    ) -> Answer<pb::AuthorizeRulesResponse> {
+    ) -> RpcResult<pb::AuthorizeRulesResponse> {
         self.authorize(request, Direction::Egress).await
     }
 
     async fn revoke_security_group_ingress(
         &self,
         request: Request<pb::ChangeRulesRequest>,
-    ) -> Answer<pb::RevokeRulesResponse> {
+    ) -> RpcResult<pb::RevokeRulesResponse> {
         self.revoke(request, Direction::Ingress).await
     }
 
     async fn revoke_security_group_egress(
         &self,
         request: Request<pb::ChangeRulesRequest>,
-    ) -> Answer<pb::RevokeRulesResponse> {
+    ) -> RpcResult<pb::RevokeRulesResponse> {
         self.revoke(request, Direction::Egress).await
     }
 
     async fn describe_security_group_rules(
         &self,
         request: Request<pb::DescribeSecurityGroupRulesRequest>,
-    ) -> Answer<pb::DescribeSecurityGroupRulesResponse> {
-        let answer = self.read(request, |request, view| {
-            let asked = Asked {
+    ) -> RpcResult<pb::DescribeSecurityGroupRulesResponse> {
+        let response = self.read(request, |request, view| {
+            let requested = Selection {
                 ids: &request.rule_ids,
                 filters: &request.filters,
                 max_results: request.max_results,
                 next_token: request.next_token.as_deref(),
             };
-            let (rules, next_token) = select(render::group::rules(view), &asked)?;
+            let (rules, next_token) = select(render::group::rules(view), &requested)?;
             Ok(pb::DescribeSecurityGroupRulesResponse { rules, next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn modify_security_group_rules(
         &self,
         request: Request<pb::ModifySecurityGroupRulesRequest>,
-    ) -> Answer<pb::DoneResponse> {
+    ) -> RpcResult<pb::DoneResponse> {
         let modify = |request: &_, view: &_, _: &mut _| validate::modify(request, view);
         self.change(request, modify, |(), _| Ok(pb::DoneResponse { is_done: Some(true) })).await
     }
@@ -93,14 +93,14 @@ impl SecurityGroups for Handlers {
     async fn update_security_group_rule_descriptions_ingress(
         &self,
         request: Request<pb::UpdateRuleDescriptionsRequest>,
-    ) -> Answer<pb::DoneResponse> {
+    ) -> RpcResult<pb::DoneResponse> {
         self.set_rule_descriptions(request, Direction::Ingress).await
     }
 
     async fn update_security_group_rule_descriptions_egress(
         &self,
         request: Request<pb::UpdateRuleDescriptionsRequest>,
-    ) -> Answer<pb::DoneResponse> {
+    ) -> RpcResult<pb::DoneResponse> {
         self.set_rule_descriptions(request, Direction::Egress).await
     }
 }
@@ -112,21 +112,21 @@ impl Handlers {
         &self,
         request: Request<pb::ChangeRulesRequest>,
         direction: Direction,
-    ) -> Answer<pb::AuthorizeRulesResponse> {
+    ) -> RpcResult<pb::AuthorizeRulesResponse> {
         let authorize = |request: &_, view: &_, _: &mut _| validate::authorize(request, direction, view);
-        let answer = self.change(request, authorize, |(id, given), view| {
-            let group = view.security_group(&id).ok_or(GONE)?;
+        let response = self.change(request, authorize, |(id, given), view| {
+            let group = view.security_group(&id).ok_or(DELETED_ERROR)?;
             let rules = given.iter().map(|rule| render::group::rule(group, direction, rule, view)).collect();
             Ok(pb::AuthorizeRulesResponse { is_done: Some(true), rules })
         });
-        answer.await
+        response.await
     }
 
     async fn set_rule_descriptions(
         &self,
         request: Request<pb::UpdateRuleDescriptionsRequest>,
         direction: Direction,
-    ) -> Answer<pb::DoneResponse> {
+    ) -> RpcResult<pb::DoneResponse> {
         let update = |request: &_, view: &_, _: &mut _| validate::set_descriptions(request, direction, view);
         self.change(request, update, |(), _| Ok(pb::DoneResponse { is_done: Some(true) })).await
     }
@@ -135,7 +135,7 @@ impl Handlers {
         &self,
         request: Request<pb::ChangeRulesRequest>,
         direction: Direction,
-    ) -> Answer<pb::RevokeRulesResponse> {
+    ) -> RpcResult<pb::RevokeRulesResponse> {
         let revoke = |request: &_, view: &_, _: &mut _| validate::revoke(request, direction, view);
         self.change(request, revoke, |(), _| Ok(pb::RevokeRulesResponse { is_done: Some(true) })).await
     }

@@ -9,13 +9,13 @@ use berth_proto::ec2::v1 as pb;
 mod filter;
 pub(super) mod vpc;
 
-/// Collects a request's filters and paging fields, and optionally its ids, into an `Asked`.
+/// Collects a request's filters and paging fields, and optionally its ids, into an `Selection`.
 macro_rules! page {
     ($request:ident) => {
         page!($request, &[])
     };
     ($request:ident, $ids:expr) => {
-        $crate::services::ec2::select::Asked {
+        $crate::services::ec2::select::Selection {
             ids: $ids,
             filters: &$request.filters,
             max_results: $request.max_results,
@@ -33,7 +33,7 @@ const PAGE: i32 = 1_000;
 
 /// The ids, filters and paging parameters of a `Describe` request.
 #[derive(Default)]
-pub(super) struct Asked<'a> {
+pub(super) struct Selection<'a> {
     pub(super) ids: &'a [String],
     pub(super) filters: &'a [pb::Filter],
     pub(super) max_results: Option<i32>,
@@ -41,14 +41,14 @@ pub(super) struct Asked<'a> {
 }
 
 /// A resource message that `Describe` operations can filter and paginate.
-pub(super) trait Listed: Default {
+pub(super) trait Filterable: Default {
     /// The exception for an unknown id, and the resource's name in the error message.
     const MISSING: (Exception, &'static str);
 
     fn id(&self) -> &str;
 
     /// Returns the item's sort key, which is also the pagination token.
-    fn place(&self) -> Cow<'_, str> {
+    fn sort_key(&self) -> Cow<'_, str> {
         Cow::Borrowed(self.id())
     }
 
@@ -72,26 +72,26 @@ pub(super) trait Listed: Default {
 }
 
 /// Returns one sorted page of the items that match the request's ids and filters, and the token of the next page.
-pub(super) fn select<T: Listed>(
+pub(super) fn select<T: Filterable>(
     mut all: Vec<T>,
-    asked: &Asked<'_>,
+    requested: &Selection<'_>,
 ) -> Result<(Vec<T>, Option<String>), ApiError> {
     let there: BTreeSet<&str> = all.iter().map(T::id).collect();
-    if let Some(missing) = asked.ids.iter().find(|id| !there.contains(id.as_str())) {
+    if let Some(missing) = requested.ids.iter().find(|id| !there.contains(id.as_str())) {
         let (exception, what) = T::MISSING;
         return Err(ApiError::new(exception, format!("The {what} '{missing}' does not exist")));
     }
-    for filter in asked.filters {
+    for filter in requested.filters {
         check::<T>(filter)?;
     }
-    let wanted: BTreeSet<&str> = asked.ids.iter().map(String::as_str).collect();
+    let wanted: BTreeSet<&str> = requested.ids.iter().map(String::as_str).collect();
     all.retain(|one| wanted.is_empty() || wanted.contains(one.id()));
-    filter::retain(&mut all, asked.filters)?;
-    all.sort_by(|one, other| one.place().cmp(&other.place()));
-    if let Some(last) = asked.next_token.filter(|token| !token.is_empty()) {
-        all.retain(|one| &*one.place() > last);
+    filter::retain(&mut all, requested.filters)?;
+    all.sort_by(|one, other| one.sort_key().cmp(&other.sort_key()));
+    if let Some(last) = requested.next_token.filter(|token| !token.is_empty()) {
+        all.retain(|one| &*one.sort_key() > last);
     }
-    let most = asked.max_results.unwrap_or(PAGE);
+    let most = requested.max_results.unwrap_or(PAGE);
     if !(1..=PAGE).contains(&most) {
         let text =
             format!("Value ( {most} ) for parameter maxResults is invalid. It must be between 1 and {PAGE}.");
@@ -100,7 +100,7 @@ pub(super) fn select<T: Listed>(
     let most = usize::try_from(most).unwrap_or(usize::MAX);
     let is_more = all.len() > most;
     all.truncate(most);
-    let next_token = all.last().filter(|_| is_more).map(|last| last.place().into_owned());
+    let next_token = all.last().filter(|_| is_more).map(|last| last.sort_key().into_owned());
     Ok((all, next_token))
 }
 
@@ -119,9 +119,9 @@ pub(super) fn named(
     Ok(groups.into_iter().filter(is_wanted).collect())
 }
 
-fn check<T: Listed>(filter: &pb::Filter) -> Result<(), ApiError> {
+fn check<T: Filterable>(filter: &pb::Filter) -> Result<(), ApiError> {
     let name = filter.name();
-    if !is_of_tags(name) && T::default().values(name).is_none() && T::default().numbers(name).is_none() {
+    if !is_tag_filter(name) && T::default().values(name).is_none() && T::default().numbers(name).is_none() {
         return Err(ApiError::invalid(format!("The filter '{name}' is invalid")));
     }
     if filter.values.is_empty() {
@@ -138,7 +138,7 @@ fn check<T: Listed>(filter: &pb::Filter) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn is_of_tags(filter: &str) -> bool {
+fn is_tag_filter(filter: &str) -> bool {
     filter == "tag-key" || filter.starts_with("tag:")
 }
 
@@ -150,7 +150,7 @@ pub(super) const fn text_of(truth: bool) -> &'static str {
     if truth { "true" } else { "false" }
 }
 
-impl Listed for pb::AvailabilityZone {
+impl Filterable for pb::AvailabilityZone {
     const MISSING: (Exception, &'static str) = (Exception::InvalidParameter, "availability zone");
 
     fn id(&self) -> &str {
@@ -173,7 +173,7 @@ impl Listed for pb::AvailabilityZone {
     }
 }
 
-impl Listed for pb::SecurityGroup {
+impl Filterable for pb::SecurityGroup {
     const MISSING: (Exception, &'static str) = (Exception::GroupNotFound, "security group");
 
     fn id(&self) -> &str {
@@ -198,7 +198,7 @@ impl Listed for pb::SecurityGroup {
     }
 }
 
-impl Listed for pb::SecurityGroupRule {
+impl Filterable for pb::SecurityGroupRule {
     const MISSING: (Exception, &'static str) = (Exception::RuleNotFound, "security group rule ID");
 
     fn id(&self) -> &str {
@@ -219,7 +219,7 @@ impl Listed for pb::SecurityGroupRule {
 }
 
 /// Each EC2 reservation has exactly one instance.
-impl Listed for pb::Reservation {
+impl Filterable for pb::Reservation {
     const MISSING: (Exception, &'static str) = (Exception::InstanceNotFound, "instance ID");
 
     fn id(&self) -> &str {
@@ -227,7 +227,7 @@ impl Listed for pb::Reservation {
     }
 
     /// The sort key includes the reservation id, because several agents on one host share an instance id.
-    fn place(&self) -> Cow<'_, str> {
+    fn sort_key(&self) -> Cow<'_, str> {
         Cow::Owned(format!("{} {}", self.id(), self.reservation_id()))
     }
 
@@ -255,14 +255,14 @@ impl Listed for pb::Reservation {
     }
 }
 
-impl Listed for pb::TagDescription {
+impl Filterable for pb::TagDescription {
     const MISSING: (Exception, &'static str) = (Exception::TaggedNotFound, "ID");
 
     fn id(&self) -> &str {
         self.resource_id()
     }
 
-    fn place(&self) -> Cow<'_, str> {
+    fn sort_key(&self) -> Cow<'_, str> {
         Cow::Owned(format!("{} {}", self.resource_id(), self.key()))
     }
 
@@ -277,7 +277,7 @@ impl Listed for pb::TagDescription {
     }
 }
 
-impl Listed for pb::NetworkInterface {
+impl Filterable for pb::NetworkInterface {
     const MISSING: (Exception, &'static str) = (Exception::InterfaceNotFound, "network interface ID");
 
     fn id(&self) -> &str {
@@ -321,8 +321,9 @@ mod tests {
         let all = || ["c", "a", "b"].map(zone).to_vec();
         let (mut seen, mut token) = (Vec::new(), None);
         loop {
-            let asked = Asked { max_results: Some(2), next_token: token.as_deref(), ..Asked::default() };
-            let (page, next) = select(all(), &asked).expect("the page request is valid");
+            let requested =
+                Selection { max_results: Some(2), next_token: token.as_deref(), ..Selection::default() };
+            let (page, next) = select(all(), &requested).expect("the page request is valid");
             seen.extend(page.into_iter().filter_map(|zone| zone.zone_name));
             token = next;
             if token.is_none() {
@@ -336,8 +337,9 @@ mod tests {
     fn unknown_ids_and_invalid_filters_are_rejected() {
         let ask = |ids: &[&str], filters: &[pb::Filter]| {
             let ids: Vec<String> = ids.iter().map(|id| (*id).to_owned()).collect();
-            let found = select(vec![zone("a"), zone("b")], &Asked { ids: &ids, filters, ..Asked::default() });
-            found.map(|(zones, _)| zones.len()).map_err(|refusal| refusal.message)
+            let found =
+                select(vec![zone("a"), zone("b")], &Selection { ids: &ids, filters, ..Selection::default() });
+            found.map(|(zones, _)| zones.len()).map_err(|rejection| rejection.message)
         };
         assert_eq!(ask(&["a"], &[]), Ok(1));
         assert_eq!(ask(&["a"], &[filter("zone-name", &["b"])]), Ok(0));

@@ -7,35 +7,41 @@ use tonic::Request;
 
 use super::render;
 use super::select::{page, select};
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Tags for Handlers {
-    async fn create_tags(&self, request: Request<pb::CreateTagsRequest>) -> Answer<pb::CreateTagsResponse> {
-        let answer = self.edit_vpc(
+    async fn create_tags(
+        &self,
+        request: Request<pb::CreateTagsRequest>,
+    ) -> RpcResult<pb::CreateTagsResponse> {
+        let response = self.edit_vpc(
             request,
             |request, catalog, _| edit(Edit::Put, &request.resources, &request.tags, catalog),
             |(), _| pb::CreateTagsResponse { is_done: Some(true) },
         );
-        answer.await
+        response.await
     }
 
-    async fn delete_tags(&self, request: Request<pb::DeleteTagsRequest>) -> Answer<pb::DeleteTagsResponse> {
-        let answer = self.edit_vpc(
+    async fn delete_tags(
+        &self,
+        request: Request<pb::DeleteTagsRequest>,
+    ) -> RpcResult<pb::DeleteTagsResponse> {
+        let response = self.edit_vpc(
             request,
             |request, catalog, _| edit(Edit::Remove, &request.resources, &request.tags, catalog),
             |(), _| pb::DeleteTagsResponse { is_done: Some(true) },
         );
-        answer.await
+        response.await
     }
 
     async fn describe_tags(
         &self,
         request: Request<pb::DescribeTagsRequest>,
-    ) -> Answer<pb::DescribeTagsResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeTagsResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let (tags, next_token) = select(render::tag_descriptions(catalog), &page!(request))?;
             Ok(pb::DescribeTagsResponse { tags, next_token })
         });
-        answer.await
+        response.await
     }
 }

@@ -7,19 +7,19 @@ use berth_model::ec2::validate::vpc::{self as validate, acl, subnet};
 use berth_model::ec2::view::vpc::Catalog;
 use berth_model::ec2::vpc::{Cidr, Kind, Resource, Vpc};
 use berth_model::state::State;
-use berth_model::validate::{Admission, Decided};
+use berth_model::validate::{Admission, MaybeAccepted};
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::vpcs_server::Vpcs;
 use tonic::Request;
 
 use super::render::vpc as render;
 use super::select::{page, select};
-use crate::api::handlers::{Answer, Handlers, InCluster};
+use crate::api::handlers::{Handlers, RpcResult, ScopedRequest};
 
 /// Defines handlers whose response only reports success.
 macro_rules! edits {
     ($($name:ident($request:ident) = $validate:expr;)+) => {
-        $(async fn $name(&self, request: Request<pb::$request>) -> Answer<pb::DoneResponse> {
+        $(async fn $name(&self, request: Request<pb::$request>) -> RpcResult<pb::DoneResponse> {
             self.edit_vpc(request, $validate, |(), _| pb::DoneResponse { is_done: Some(true) }).await
         })+
     };
@@ -46,17 +46,17 @@ impl Vpcs for Handlers {
         delete_network_acl_entry(DeleteNetworkAclEntryRequest) = acl::delete_entry;
     }
 
-    async fn create_vpc(&self, request: Request<pb::CreateVpcRequest>) -> Answer<pb::CreateVpcResponse> {
-        let answer = self.edit_vpc(request, validate::create, |vpc, catalog| pb::CreateVpcResponse {
+    async fn create_vpc(&self, request: Request<pb::CreateVpcRequest>) -> RpcResult<pb::CreateVpcResponse> {
+        let response = self.edit_vpc(request, validate::create, |vpc, catalog| pb::CreateVpcResponse {
             vpc: Some(render::vpc(&vpc, catalog.view, self.task_range())),
         });
-        answer.await
+        response.await
     }
 
     async fn create_default_vpc(
         &self,
         request: Request<pb::CreateDefaultVpcRequest>,
-    ) -> Answer<pb::CreateVpcResponse> {
+    ) -> RpcResult<pb::CreateVpcResponse> {
         let exists =
             ApiError::new(Ec2Error::DefaultVpcExists.into(), "Every region always has a default VPC.");
         self.read(request, |_, _| Err(exists)).await
@@ -65,7 +65,7 @@ impl Vpcs for Handlers {
     async fn describe_vpc_attribute(
         &self,
         request: Request<pb::DescribeVpcAttributeRequest>,
-    ) -> Answer<pb::DescribeVpcAttributeResponse> {
+    ) -> RpcResult<pb::DescribeVpcAttributeResponse> {
         let answer = self.read_vpc(request, |request, catalog| {
             let vpc = catalog.get::<Vpc>(request.vpc_id())?;
             let mut response =
@@ -87,14 +87,14 @@ impl Vpcs for Handlers {
     async fn associate_vpc_cidr_block(
         &self,
         request: Request<pb::AssociateVpcCidrBlockRequest>,
-    ) -> Answer<pb::AssociateVpcCidrBlockResponse> {
+    ) -> RpcResult<pb::AssociateVpcCidrBlockResponse> {
         self.edit_vpc(request, validate::associate_cidr, |block, _| cidr_block(block, "associated")).await
     }
 
     async fn disassociate_vpc_cidr_block(
         &self,
         request: Request<pb::DisassociateVpcCidrBlockRequest>,
-    ) -> Answer<pb::AssociateVpcCidrBlockResponse> {
+    ) -> RpcResult<pb::AssociateVpcCidrBlockResponse> {
         self.edit_vpc(request, validate::disassociate_cidr, |block, _| cidr_block(block, "disassociated"))
             .await
     }
@@ -102,66 +102,66 @@ impl Vpcs for Handlers {
     async fn create_subnet(
         &self,
         request: Request<pb::CreateSubnetRequest>,
-    ) -> Answer<pb::CreateSubnetResponse> {
-        let answer = self.edit_vpc(request, subnet::create, |subnet, catalog| pb::CreateSubnetResponse {
+    ) -> RpcResult<pb::CreateSubnetResponse> {
+        let response = self.edit_vpc(request, subnet::create, |subnet, catalog| pb::CreateSubnetResponse {
             subnet: Some(render::subnet(&subnet, catalog, self.task_range(), 0)),
         });
-        answer.await
+        response.await
     }
 
     async fn create_default_subnet(
         &self,
         request: Request<pb::CreateDefaultSubnetRequest>,
-    ) -> Answer<pb::CreateSubnetResponse> {
-        let answer = self.edit_vpc(request, subnet::create_default, |subnet, catalog| {
+    ) -> RpcResult<pb::CreateSubnetResponse> {
+        let response = self.edit_vpc(request, subnet::create_default, |subnet, catalog| {
             pb::CreateSubnetResponse { subnet: Some(render::subnet(&subnet, catalog, self.task_range(), 0)) }
         });
-        answer.await
+        response.await
     }
 
     async fn create_network_acl(
         &self,
         request: Request<pb::CreateNetworkAclRequest>,
-    ) -> Answer<pb::CreateNetworkAclResponse> {
-        let answer = self.edit_vpc(request, acl::create, |acl, catalog| pb::CreateNetworkAclResponse {
+    ) -> RpcResult<pb::CreateNetworkAclResponse> {
+        let response = self.edit_vpc(request, acl::create, |acl, catalog| pb::CreateNetworkAclResponse {
             client_token: acl.client_token.clone(),
             network_acl: render::acls(&[acl], catalog).pop(),
         });
-        answer.await
+        response.await
     }
 
     async fn describe_network_acls(
         &self,
         request: Request<pb::DescribeNetworkAclsRequest>,
-    ) -> Answer<pb::DescribeNetworkAclsResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> RpcResult<pb::DescribeNetworkAclsResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
             let all = render::acls(&named(&request.network_acl_ids, catalog)?, catalog);
             let (network_acls, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeNetworkAclsResponse { network_acls, next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn replace_network_acl_association(
         &self,
         request: Request<pb::ReplaceNetworkAclAssociationRequest>,
-    ) -> Answer<pb::ReplaceNetworkAclAssociationResponse> {
-        let answer = self.edit_vpc(request, acl::replace_association, |id, _| {
+    ) -> RpcResult<pb::ReplaceNetworkAclAssociationResponse> {
+        let response = self.edit_vpc(request, acl::replace_association, |id, _| {
             pb::ReplaceNetworkAclAssociationResponse { new_association_id: Some(id) }
         });
-        answer.await
+        response.await
     }
 
     async fn describe_dhcp_options(
         &self,
         request: Request<pb::DescribeDhcpOptionsRequest>,
-    ) -> Answer<pb::DescribeDhcpOptionsResponse> {
-        let answer = self.read(request, |request, view| {
-            let asked = page!(request, &request.dhcp_options_ids);
-            let (dhcp_options, next_token) = select(vec![render::dhcp_options(view)], &asked)?;
+    ) -> RpcResult<pb::DescribeDhcpOptionsResponse> {
+        let response = self.read(request, |request, view| {
+            let requested = page!(request, &request.dhcp_options_ids);
+            let (dhcp_options, next_token) = select(vec![render::dhcp_options(view)], &requested)?;
             Ok(pb::DescribeDhcpOptionsResponse { dhcp_options, next_token })
         });
-        answer.await
+        response.await
     }
 }
 
@@ -173,28 +173,28 @@ impl Handlers {
         self.shared().parts.addressing.range
     }
 
-    /// Serves a read like [`Self::read`], but from a `Catalog` of the region's VPC resources, including those of the
+    /// Serves a read like [`Self::parse`], but from a `Catalog` of the region's VPC resources, including those of the
     /// default VPC.
-    pub(super) async fn read_vpc<Q: InCluster<Scope = State>, A>(
+    pub(super) async fn read_vpc<Q: ScopedRequest<Scope = State>, A>(
         &self,
         request: Request<Q>,
-        answer: impl FnOnce(&Q, &Catalog<'_>) -> Result<A, ApiError>,
-    ) -> Answer<A> {
-        self.read(request, |request, view| answer(request, &self.vpc_catalog(view))).await
+        response: impl FnOnce(&Q, &Catalog<'_>) -> Result<A, ApiError>,
+    ) -> RpcResult<A> {
+        self.read(request, |request, view| response(request, &self.vpc_catalog(view))).await
     }
 
     /// Serves a write like [`Self::decide`], but with a `Catalog` of the region's VPC resources, including those of the
     /// default VPC.
-    pub(super) async fn edit_vpc<Q: InCluster<Scope = State>, T: Send, A>(
+    pub(super) async fn edit_vpc<Q: ScopedRequest<Scope = State>, T: Send, A>(
         &self,
         request: Request<Q>,
-        validate: fn(&Q, &Catalog<'_>, &mut Admission) -> Decided<T>,
-        answer: impl FnOnce(T, &Catalog<'_>) -> A,
-    ) -> Answer<A> {
+        validate: fn(&Q, &Catalog<'_>, &mut Admission) -> MaybeAccepted<T>,
+        response: impl FnOnce(T, &Catalog<'_>) -> A,
+    ) -> RpcResult<A> {
         let validate = |request: &Q, view: &State, admission: &mut Admission| {
             validate(request, &self.vpc_catalog(view), admission)
         };
-        self.decide(request, validate, |done| Ok(answer(done.subject, &self.vpc_catalog(&done.view)))).await
+        self.decide(request, validate, |done| Ok(response(done.subject, &self.vpc_catalog(&done.view)))).await
     }
 
     fn vpc_catalog<'a>(&self, view: &'a State) -> Catalog<'a> {

@@ -14,8 +14,8 @@ use ring::digest::{SHA256, SHA512};
 pub(crate) use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Shared};
 use crate::error::Unavailable;
-use crate::region::Chosen;
-use crate::store::blobs::{self, ByteStream, Stored};
+use crate::region::SelectedRegion;
+use crate::store::blobs::{self, BlobInfo, ByteStream};
 
 mod cache;
 
@@ -40,7 +40,7 @@ pub(crate) fn digest_of(algorithm: Algorithm, bytes: &[u8]) -> Digest {
 }
 
 /// Wraps in-memory bytes as a stream.
-pub(super) fn whole(bytes: Bytes) -> ByteStream {
+pub(super) fn bytes_stream(bytes: Bytes) -> ByteStream {
     futures::stream::iter([Ok(bytes)]).boxed()
 }
 
@@ -82,8 +82,8 @@ pub(crate) fn blob_error(error: blobs::Error) -> Error {
 }
 
 /// Returns whether `error` is the ECR exception `expected`.
-pub(super) fn is(error: &Error, expected: EcrError) -> bool {
-    matches!(error, Error::Refused(refusal) if refusal.exception == expected.into())
+pub(super) fn is_exception(error: &Error, expected: EcrError) -> bool {
+    matches!(error, Error::Api(rejection) if rejection.exception == expected.into())
 }
 
 /// The error for an image that a repository does not have.
@@ -102,7 +102,7 @@ impl Content {
     /// Returns an image's manifest. Also finds a deleted image that a task or a rollback still needs.
     pub(crate) async fn manifest(
         &self,
-        region: &Chosen,
+        region: &SelectedRegion,
         repository: &str,
         reference: &Reference,
     ) -> Result<Manifest, Error> {
@@ -114,7 +114,7 @@ impl Content {
 
     /// Reads an image's manifest from the blob store.
     pub(super) async fn read_manifest(&self, digest: &Digest, image: &ecr::Image) -> Result<Manifest, Error> {
-        let blob = Stored { digest: digest.clone(), size: image.manifest.size };
+        let blob = BlobInfo { digest: digest.clone(), size: image.manifest.size };
         let chunks = self.read(&blob, 0..blob.size).await?.try_collect::<Vec<Bytes>>().await;
         let bytes =
             chunks.map_err(|error| Unavailable(format!("cannot read the manifest: {error}")))?.concat();
@@ -128,7 +128,7 @@ impl Content {
     /// Returns the size of a layer, and its bytes starting at an offset.
     pub(crate) async fn blob(
         &self,
-        region: &Chosen,
+        region: &SelectedRegion,
         repository: &str,
         digest: &Digest,
         from: u64,
@@ -141,17 +141,21 @@ impl Content {
     /// necessary.
     pub(crate) async fn layer(
         &self,
-        region: &Chosen,
+        region: &SelectedRegion,
         repository: &str,
         digest: &Digest,
-    ) -> Result<Stored, Error> {
+    ) -> Result<BlobInfo, Error> {
         let view = self.cache_layer(self.view(region).await?, repository, digest).await?;
         let size = view::layer(view::repository(repository, &view)?, digest)?.size;
-        Ok(Stored { digest: digest.clone(), size })
+        Ok(BlobInfo { digest: digest.clone(), size })
     }
 
     /// Streams a byte range of a blob.
-    pub(crate) async fn read(&self, blob: &Stored, range: std::ops::Range<u64>) -> Result<ByteStream, Error> {
+    pub(crate) async fn read(
+        &self,
+        blob: &BlobInfo,
+        range: std::ops::Range<u64>,
+    ) -> Result<ByteStream, Error> {
         if range.is_empty() {
             return Ok(futures::stream::empty().boxed());
         }
@@ -159,7 +163,7 @@ impl Content {
     }
 
     /// The current state of a region.
-    pub(super) async fn view(&self, region: &Chosen) -> Result<RegionView, Error> {
+    pub(super) async fn view(&self, region: &SelectedRegion) -> Result<RegionView, Error> {
         self.0.linearized_view(region.0.as_ref()).await
     }
 
@@ -170,6 +174,6 @@ impl Content {
         command: ecr::Command,
     ) -> Result<RegionView, Error> {
         let (revision, _) = self.0.parts.consensus.propose(view.addressed(command.into())).await?;
-        Ok(self.0.caught_up(revision).await?.in_region(view.region()))
+        Ok(self.0.wait_for_revision(revision).await?.in_region(view.region()))
     }
 }

@@ -10,9 +10,9 @@ use berth_model::state::{RegionView, State};
 use berth_proto::ecr::v1 as pb;
 use tonic::{Request, Response};
 
-use super::content::{self, Content, Error, blob_error, digest_of, whole};
+use super::content::{self, Content, Error, blob_error, bytes_stream, digest_of};
 use super::layers::open;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 /// The maximum total size of the manifests in one response.
 const RESPONSE_BYTES: usize = 4 * MANIFEST_BYTES;
@@ -21,12 +21,12 @@ const RESPONSE_BYTES: usize = 4 * MANIFEST_BYTES;
 pub(super) async fn put(
     handlers: &Handlers,
     request: Request<pb::PutImageRequest>,
-) -> Answer<pb::PutImageResponse> {
+) -> RpcResult<pb::PutImageResponse> {
     let (content, region, request) = open(handlers, request);
     let view = content.view(&region).await?;
     let (put, exists) = admit(&request, &view).map_err(Error::from)?;
     // Store the manifest even if the image exists, because its blob may have been lost.
-    let bytes = whole(request.image_manifest().to_owned().into());
+    let bytes = bytes_stream(request.image_manifest().to_owned().into());
     content.0.parts.blobs.put(bytes, Some(&put.digest)).await.map_err(blob_error)?;
     if exists {
         let message = format!(
@@ -52,7 +52,7 @@ pub(super) async fn put(
 pub(super) async fn get(
     handlers: &Handlers,
     request: Request<pb::BatchGetImageRequest>,
-) -> Answer<pb::BatchGetImageResponse> {
+) -> RpcResult<pb::BatchGetImageResponse> {
     let (content, region, request) = open(handlers, request);
     let (view, name) = (content.view(&region).await?, request.repository_name());
     validate::check_registry(request.registry_id(), &view).map_err(Error::from)?;
@@ -130,12 +130,12 @@ async fn get_one(
     };
     match found.await {
         Err(error)
-            if content::is(&error, EcrError::ImageNotFound)
-                || content::is(&error, EcrError::LayersNotFound) =>
+            if content::is_exception(&error, EcrError::ImageNotFound)
+                || content::is_exception(&error, EcrError::LayersNotFound) =>
         {
             Ok(Err(image::failure(id, "ImageNotFound", error)))
         }
-        Err(error) if content::is(&error, EcrError::UnableToGetUpstreamImage) => {
+        Err(error) if content::is_exception(&error, EcrError::UnableToGetUpstreamImage) => {
             Ok(Err(image::failure(id, "UpstreamUnavailable", error)))
         }
         other => other,

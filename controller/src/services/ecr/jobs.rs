@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::content::Content;
 use crate::api::handlers::Handlers;
 use crate::compute;
-use crate::job::{self, At, Job, Outcome, Settings, Worker};
+use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
 use crate::proposer::Proposer;
 
 /// The interval between garbage collections of the registry. The blob store's grace period is used instead if it is
@@ -41,7 +41,7 @@ pub(crate) async fn announce(handlers: Handlers) {
 // === impl Collector ===
 
 impl Worker for Collector {
-    type Key = At<String>;
+    type Key = RegionalKey<String>;
 
     fn new(job: &Job) -> Self {
         Self(Content::of(&job.handlers), job.proposer.clone())
@@ -57,7 +57,7 @@ impl Worker for Collector {
         job::in_regions(view, |state| state.ecr().repositories.keys().cloned().collect())
     }
 
-    async fn round(&self, At { region, key: name }: Self::Key, _: Timestamp) -> Outcome {
+    async fn round(&self, RegionalKey { region, key: name }: Self::Key, _: Timestamp) -> Outcome {
         let (parts, now) = (&self.0.0.parts, self.1.expiry_time());
         let (state, grace) = (parts.consensus.view().in_region(region.as_ref()), parts.blobs.grace());
         let (commands, state) = compute::run(move || {

@@ -9,11 +9,11 @@ use berth_model::state::RegionView;
 use berth_proto::ecr::v1 as pb;
 use tonic::{Request, Response};
 
-use super::content::{Content, Error, blob_error, whole};
+use super::content::{Content, Error, blob_error, bytes_stream};
 use super::token;
-use crate::api::handlers::{Answer, Handlers};
-use crate::region::Chosen;
-use crate::store::blobs::{self, Stored, UploadId};
+use crate::api::handlers::{Handlers, RpcResult};
+use crate::region::SelectedRegion;
+use crate::store::blobs::{self, BlobInfo, UploadId};
 
 /// Parses the id of a layer upload.
 pub(crate) fn upload_id(text: &str) -> Result<UploadId, Error> {
@@ -25,17 +25,17 @@ pub(crate) fn upload_id(text: &str) -> Result<UploadId, Error> {
 pub(super) async fn check(
     handlers: &Handlers,
     request: Request<pb::BatchCheckLayerAvailabilityRequest>,
-) -> Answer<pb::BatchCheckLayerAvailabilityResponse> {
-    let (blobs, asked) = (&handlers.shared().parts.blobs, request.get_ref().clone());
+) -> RpcResult<pb::BatchCheckLayerAvailabilityResponse> {
+    let (blobs, requested) = (&handlers.shared().parts.blobs, request.get_ref().clone());
     let touched = handlers.decide(
         request,
         |request, view, admission| layer::touch(request, view, admission.now, blobs.grace()),
-        |done| Ok(layer::availability(&asked, &done.view)?),
+        |done| Ok(layer::availability(&requested, &done.view)?),
     );
     let mut response = touched.await?;
     for layer in &mut response.get_mut().layers {
         let (Ok(digest), Some(size)) = (layer.layer_digest().parse(), layer.layer_size) else { continue };
-        if !blobs.is_available(&Stored { digest, size: size.unsigned_abs() }).await {
+        if !blobs.is_available(&BlobInfo { digest, size: size.unsigned_abs() }).await {
             (layer.layer_availability, layer.layer_size) = (Some("UNAVAILABLE".to_owned()), None);
         }
     }
@@ -46,7 +46,7 @@ pub(super) async fn check(
 pub(super) async fn initiate(
     handlers: &Handlers,
     request: Request<pb::InitiateLayerUploadRequest>,
-) -> Answer<pb::InitiateLayerUploadResponse> {
+) -> RpcResult<pb::InitiateLayerUploadResponse> {
     let (content, region, request) = open(handlers, request);
     let (view, owner) = owner(&content, &region, request.registry_id(), request.repository_name()).await?;
     if mount(&content, &view, &request).await? {
@@ -63,7 +63,7 @@ pub(super) async fn initiate(
 pub(super) async fn upload(
     handlers: &Handlers,
     request: Request<pb::UploadLayerPartRequest>,
-) -> Answer<pb::UploadLayerPartResponse> {
+) -> RpcResult<pb::UploadLayerPartResponse> {
     let (content, region, mut request) = open(handlers, request);
     let (view, owner) = owner(&content, &region, request.registry_id(), request.repository_name()).await?;
     let (id, blobs) = (upload_id(request.upload_id())?, &content.0.parts.blobs);
@@ -72,7 +72,7 @@ pub(super) async fn upload(
         blobs.offset(&owner, id).await
     } else {
         let first = first_byte(&request, part.len()).map_err(Error::from)?;
-        blobs.append(&owner, id, Some(first), whole(part.into())).await
+        blobs.append(&owner, id, Some(first), bytes_stream(part.into())).await
     };
     Ok(Response::new(pb::UploadLayerPartResponse {
         registry_id: validate::registry_id(&view),
@@ -86,7 +86,7 @@ pub(super) async fn upload(
 pub(super) async fn complete(
     handlers: &Handlers,
     request: Request<pb::CompleteLayerUploadRequest>,
-) -> Answer<pb::CompleteLayerUploadResponse> {
+) -> RpcResult<pb::CompleteLayerUploadResponse> {
     let (content, region, request) = open(handlers, request);
     let (view, owner) = owner(&content, &region, request.registry_id(), request.repository_name()).await?;
     let invalid = |message: String| Error::from(ApiError::new(EcrError::InvalidLayer.into(), message));
@@ -96,7 +96,7 @@ pub(super) async fn complete(
     let expected = name::digest(digest).map_err(|error| invalid(error.message))?;
     let committed =
         content.0.parts.blobs.commit(&owner, upload_id(request.upload_id())?, Some(&expected)).await;
-    let Stored { digest, size } = committed.map_err(blob_error)?;
+    let BlobInfo { digest, size } = committed.map_err(blob_error)?;
     content
         .propose(&view, Command::AddLayer { repository: request.repository_name().to_owned(), digest, size })
         .await?;
@@ -112,32 +112,36 @@ pub(super) async fn complete(
 pub(super) async fn download_url(
     handlers: &Handlers,
     request: Request<pb::GetDownloadUrlForLayerRequest>,
-) -> Answer<pb::GetDownloadUrlForLayerResponse> {
-    let answer = handlers.read(request, |request, view| {
+) -> RpcResult<pb::GetDownloadUrlForLayerResponse> {
+    let response = handlers.read(request, |request, view| {
         let repository = validate::find(request.registry_id(), request.repository_name(), view)?;
         let digest = name::digest(request.layer_digest())?;
         if !repository.layers.contains_key(&digest) {
             return Err(view::layer_not_found(&repository.name, &digest));
         }
-        let region = Chosen(view.region().cloned());
+        let region = SelectedRegion(view.region().cloned());
         Ok(pb::GetDownloadUrlForLayerResponse {
             download_url: Some(token::download_url(handlers.shared(), &region, &repository.name, &digest)),
             layer_digest: request.layer_digest.clone(),
         })
     });
-    answer.await
+    response.await
 }
 
 /// Returns the content store, the region and the request message, for a handler that does I/O between reading and
 /// changing the state.
-pub(super) fn open<Q>(handlers: &Handlers, request: Request<Q>) -> (Content, Chosen, Q) {
-    (Content::of(handlers), Chosen(Chosen::of(request.extensions()).cloned()), request.into_inner())
+pub(super) fn open<Q>(handlers: &Handlers, request: Request<Q>) -> (Content, SelectedRegion, Q) {
+    (
+        Content::of(handlers),
+        SelectedRegion(SelectedRegion::of(request.extensions()).cloned()),
+        request.into_inner(),
+    )
 }
 
 /// Returns the region's current state and the repository's ARN. Layer uploads record this ARN as their owner.
 async fn owner(
     content: &Content,
-    region: &Chosen,
+    region: &SelectedRegion,
     registry_id: &str,
     name: &str,
 ) -> Result<(RegionView, String), Error> {
@@ -155,7 +159,7 @@ async fn mount(
     let source = || {
         let digest: Digest = request.mount_digest().parse().ok()?;
         let size = view.ecr().repositories.get(request.mount_repository_name.as_ref()?)?.layer(&digest)?.size;
-        Some(Stored { digest, size })
+        Some(BlobInfo { digest, size })
     };
     let Some(blob) = source() else { return Ok(false) };
     if !content.0.parts.blobs.is_available(&blob).await {

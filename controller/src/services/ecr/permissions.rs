@@ -70,7 +70,7 @@ pub(super) fn declare(operations: &mut Operations) {
         }
     });
     declare!(operations, ListImageReferrersRequest, |request, needs| {
-        needs.nothing();
+        needs.no_permission();
         also("ecr:BatchGetImage", request.repository_name(), needs);
     });
     declare!(operations, TagResourceRequest, |request, needs| {
@@ -106,7 +106,7 @@ fn also(action: &str, name: &str, needs: &mut Needs<'_>) {
 }
 
 fn on_arn(arn: &str, needs: &mut Needs<'_>) {
-    if let Ok(name) = repository::name_in(arn, needs.view) {
+    if let Ok(name) = repository::name_from_arn(arn, needs.view) {
         on(name, needs);
     }
 }

@@ -22,8 +22,8 @@ use tonic::Request;
 
 use crate::api::auth::{Claims, Principal};
 use crate::api::error::{Error, Unauthenticated};
-use crate::api::handlers::{Answer, Handlers, Shared};
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::region::SelectedRegion;
 
 /// The user name that goes with a registry password. Source: ECR API.
 pub(crate) const USER: &str = "AWS";
@@ -62,13 +62,13 @@ struct Download {
 pub(super) async fn issue(
     handlers: &Handlers,
     request: Request<pb::GetAuthorizationTokenRequest>,
-) -> Answer<pb::GetAuthorizationTokenResponse> {
+) -> RpcResult<pb::GetAuthorizationTokenResponse> {
     let shared = handlers.shared();
     let principal =
         request.extensions().get::<Principal>().ok_or_else(|| Error::from(Unauthenticated::NoPrincipal))?;
     let mut until = shared.host_now().plus(PASSWORD_LIFETIME);
     let claims = principal.claims_until(until);
-    let answer = handlers.read(request, |request, view| {
+    let response = handlers.read(request, |request, view| {
         request.registry_ids.iter().try_for_each(|id| check_registry(id, view))?;
         let (username, password, endpoint) = if let Some(registry) = &shared.parts.registry {
             let Credentials { username, password } = credentials(shared, &registry.secret, view)?;
@@ -86,18 +86,23 @@ pub(super) async fn issue(
             }],
         })
     });
-    answer.await
+    response.await
 }
 
 /// Decrypts a registry password, and returns its principal and its region.
-pub(crate) fn open_password(shared: &Shared, password: &str) -> Result<(Principal, Chosen), Error> {
+pub(crate) fn open_password(shared: &Shared, password: &str) -> Result<(Principal, SelectedRegion), Error> {
     let opened: Option<Password> = open(shared, PASSWORD_SUBJECT, password);
     let Password { claims, region } = opened.ok_or_else(|| Unauthenticated::UnknownKey(USER.to_owned()))?;
-    Ok((shared.authenticator.holder(claims)?, Chosen(region)))
+    Ok((shared.authenticator.principal_of_claims(claims)?, SelectedRegion(region)))
 }
 
 /// Returns a URL from which anyone can download a layer for an hour.
-pub(super) fn download_url(shared: &Shared, region: &Chosen, repository: &str, digest: &Digest) -> String {
+pub(super) fn download_url(
+    shared: &Shared,
+    region: &SelectedRegion,
+    repository: &str,
+    digest: &Digest,
+) -> String {
     let download = Download {
         repository: repository.to_owned(),
         digest: digest.clone(),
@@ -117,11 +122,11 @@ pub(crate) fn open_download(
     token: &str,
     repository: &str,
     digest: &Digest,
-) -> Option<Chosen> {
+) -> Option<SelectedRegion> {
     let download: Download = open(shared, DOWNLOAD_SUBJECT, token)?;
     let is_valid =
         download.repository == repository && download.digest == *digest && shared.now() < download.until;
-    is_valid.then_some(Chosen(download.region))
+    is_valid.then_some(SelectedRegion(download.region))
 }
 
 /// Reads registry credentials from a Secrets Manager secret.

@@ -20,8 +20,8 @@ use tonic::Request;
 
 use super::token::{self, Credentials};
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers, Shared};
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::region::SelectedRegion;
 use crate::store::blobs::ByteStream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,8 +61,8 @@ struct Token {
 pub(super) async fn validate(
     handlers: &Handlers,
     request: Request<pb::ValidatePullThroughCacheRuleRequest>,
-) -> Answer<pb::ValidatePullThroughCacheRuleResponse> {
-    let view = handlers.shared().linearized_view(Chosen::of(request.extensions())).await?;
+) -> RpcResult<pb::ValidatePullThroughCacheRuleResponse> {
+    let view = handlers.shared().linearized_view(SelectedRegion::of(request.extensions())).await?;
     let request = request.into_inner();
     check_registry(request.registry_id(), &view).map_err(Error::from)?;
     let rule = view::cache_rule(request.ecr_repository_prefix(), &view).map_err(Error::from)?;

@@ -5,13 +5,13 @@ use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::account_settings_server::AccountSettings;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl AccountSettings for Handlers {
     async fn put_account_setting(
         &self,
         request: Request<pb::PutAccountSettingRequest>,
-    ) -> Answer<pb::PutAccountSettingResponse> {
+    ) -> RpcResult<pb::PutAccountSettingResponse> {
         self.change(
             request,
             |request, view, admission| validate::put(request, view, admission),
@@ -23,7 +23,7 @@ impl AccountSettings for Handlers {
     async fn put_account_setting_default(
         &self,
         request: Request<pb::PutAccountSettingDefaultRequest>,
-    ) -> Answer<pb::PutAccountSettingDefaultResponse> {
+    ) -> RpcResult<pb::PutAccountSettingDefaultResponse> {
         self.change(
             request,
             |request, view, _| validate::put_default(request, view),
@@ -35,7 +35,7 @@ impl AccountSettings for Handlers {
     async fn list_account_settings(
         &self,
         request: Request<pb::ListAccountSettingsRequest>,
-    ) -> Answer<pb::ListAccountSettingsResponse> {
+    ) -> RpcResult<pb::ListAccountSettingsResponse> {
         self.read_as(request, |request, view, admission| {
             let page = validate::list(request, view, admission)?;
             Ok(pb::ListAccountSettingsResponse { settings: page.items, next_token: page.next_token })
@@ -46,7 +46,7 @@ impl AccountSettings for Handlers {
     async fn delete_account_setting(
         &self,
         request: Request<pb::DeleteAccountSettingRequest>,
-    ) -> Answer<pb::DeleteAccountSettingResponse> {
+    ) -> RpcResult<pb::DeleteAccountSettingResponse> {
         self.change(
             request,
             |request, view, admission| validate::delete(request, view, admission),

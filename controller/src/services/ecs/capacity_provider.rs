@@ -8,20 +8,24 @@ use tonic::Request;
 use super::render::cluster::{self, Include};
 use super::render::{Tags, capacity_provider as render};
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
-const GONE: Error = Error::Vanished("the capacity provider");
+const DELETED_ERROR: Error = Error::DeletedConcurrently("the capacity provider");
 
 impl CapacityProviders for Handlers {
     async fn create_capacity_provider(
         &self,
         request: Request<pb::CreateCapacityProviderRequest>,
-    ) -> Answer<pb::CreateCapacityProviderResponse> {
+    ) -> RpcResult<pb::CreateCapacityProviderResponse> {
         self.change(
             request,
             |request, view, admission| validate::create(request, view, &self.drivers(), admission),
             |name, view| {
-                let provider = render::made(view.capacity_provider(&name).ok_or(GONE)?, view, Tags::Shown);
+                let provider = render::user_defined(
+                    view.capacity_provider(&name).ok_or(DELETED_ERROR)?,
+                    view,
+                    Tags::Shown,
+                );
                 Ok(pb::CreateCapacityProviderResponse { capacity_provider: Some(provider) })
             },
         )
@@ -31,12 +35,12 @@ impl CapacityProviders for Handlers {
     async fn describe_capacity_providers(
         &self,
         request: Request<pb::DescribeCapacityProvidersRequest>,
-    ) -> Answer<pb::DescribeCapacityProvidersResponse> {
+    ) -> RpcResult<pb::DescribeCapacityProvidersResponse> {
         self.read(request, |request, view| {
             let described = validate::describe(request, view)?;
             let tags = Tags::if_included(&request.include, pb::CapacityProviderField::Tags)?;
             let show = |name: &String| match view.capacity_provider(name) {
-                Some(provider) => render::made(provider, view, tags),
+                Some(provider) => render::user_defined(provider, view, tags),
                 None => render::built_in(name, view),
             };
             Ok(pb::DescribeCapacityProvidersResponse {
@@ -51,12 +55,16 @@ impl CapacityProviders for Handlers {
     async fn update_capacity_provider(
         &self,
         request: Request<pb::UpdateCapacityProviderRequest>,
-    ) -> Answer<pb::UpdateCapacityProviderResponse> {
+    ) -> RpcResult<pb::UpdateCapacityProviderResponse> {
         self.change(
             request,
             |request, view, admission| validate::update(request, view, &self.drivers(), admission),
             |name, view| {
-                let provider = render::made(view.capacity_provider(&name).ok_or(GONE)?, view, Tags::Shown);
+                let provider = render::user_defined(
+                    view.capacity_provider(&name).ok_or(DELETED_ERROR)?,
+                    view,
+                    Tags::Shown,
+                );
                 Ok(pb::UpdateCapacityProviderResponse { capacity_provider: Some(provider) })
             },
         )
@@ -66,7 +74,7 @@ impl CapacityProviders for Handlers {
     async fn delete_capacity_provider(
         &self,
         request: Request<pb::DeleteCapacityProviderRequest>,
-    ) -> Answer<pb::DeleteCapacityProviderResponse> {
+    ) -> RpcResult<pb::DeleteCapacityProviderResponse> {
         self.change(
             request,
             |request, view, admission| validate::delete(request, view, admission),
@@ -81,12 +89,12 @@ impl CapacityProviders for Handlers {
     async fn put_cluster_capacity_providers(
         &self,
         request: Request<pb::PutClusterCapacityProvidersRequest>,
-    ) -> Answer<pb::PutClusterCapacityProvidersResponse> {
+    ) -> RpcResult<pb::PutClusterCapacityProvidersResponse> {
         self.change(
             request,
-            |request, view, _| validate::put_of_cluster(request, view),
+            |request, view, _| validate::put_cluster_providers(request, view),
             |name, view| {
-                let found = view.cluster(&name).ok_or(Error::Vanished("the cluster"))?;
+                let found = view.cluster(&name).ok_or(Error::DeletedConcurrently("the cluster"))?;
                 let cluster = Some(cluster::cluster(found, view, Include::ECHO));
                 Ok(pb::PutClusterCapacityProvidersResponse { cluster })
             },

@@ -8,15 +8,15 @@ use tonic::Request;
 
 use super::render::cluster::{self as render, Include};
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Clusters for Handlers {
     async fn create_cluster(
         &self,
         request: Request<pb::CreateClusterRequest>,
-    ) -> Answer<pb::CreateClusterResponse> {
+    ) -> RpcResult<pb::CreateClusterResponse> {
         self.change(request, validate::create, |name, view| {
-            let cluster = view.cluster(&name).ok_or(Error::Vanished("the cluster"))?;
+            let cluster = view.cluster(&name).ok_or(Error::DeletedConcurrently("the cluster"))?;
             Ok(pb::CreateClusterResponse { cluster: Some(render::cluster(cluster, view, Include::ECHO)) })
         })
         .await
@@ -25,7 +25,7 @@ impl Clusters for Handlers {
     async fn describe_clusters(
         &self,
         request: Request<pb::DescribeClustersRequest>,
-    ) -> Answer<pb::DescribeClustersResponse> {
+    ) -> RpcResult<pb::DescribeClustersResponse> {
         self.read(request, |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let include = Include::new(&enums::members("include", &request.include)?);
@@ -38,7 +38,7 @@ impl Clusters for Handlers {
     async fn list_clusters(
         &self,
         request: Request<pb::ListClustersRequest>,
-    ) -> Answer<pb::ListClustersResponse> {
+    ) -> RpcResult<pb::ListClustersResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let cluster_arns = page.items.iter().map(|name| view.scope().cluster(name)).collect();
@@ -50,9 +50,9 @@ impl Clusters for Handlers {
     async fn update_cluster(
         &self,
         request: Request<pb::UpdateClusterRequest>,
-    ) -> Answer<pb::UpdateClusterResponse> {
+    ) -> RpcResult<pb::UpdateClusterResponse> {
         self.change(request, validate::update, |name, view| {
-            let cluster = view.cluster(&name).ok_or(Error::Vanished("the cluster"))?;
+            let cluster = view.cluster(&name).ok_or(Error::DeletedConcurrently("the cluster"))?;
             Ok(pb::UpdateClusterResponse { cluster: Some(render::cluster(cluster, view, Include::ECHO)) })
         })
         .await
@@ -61,12 +61,12 @@ impl Clusters for Handlers {
     async fn update_cluster_settings(
         &self,
         request: Request<pb::UpdateClusterSettingsRequest>,
-    ) -> Answer<pb::UpdateClusterSettingsResponse> {
+    ) -> RpcResult<pb::UpdateClusterSettingsResponse> {
         self.change(
             request,
             |request, view, _| validate::update_settings(request, view),
             |name, view| {
-                let cluster = view.cluster(&name).ok_or(Error::Vanished("the cluster"))?;
+                let cluster = view.cluster(&name).ok_or(Error::DeletedConcurrently("the cluster"))?;
                 let cluster = Some(render::cluster(cluster, view, Include::ECHO));
                 Ok(pb::UpdateClusterSettingsResponse { cluster })
             },
@@ -77,12 +77,12 @@ impl Clusters for Handlers {
     async fn delete_cluster(
         &self,
         request: Request<pb::DeleteClusterRequest>,
-    ) -> Answer<pb::DeleteClusterResponse> {
+    ) -> RpcResult<pb::DeleteClusterResponse> {
         self.change(
             request,
             |request, view, _| validate::delete(request, view),
             |name, view| {
-                let cluster = view.cluster(&name).ok_or(Error::Vanished("the cluster"))?;
+                let cluster = view.cluster(&name).ok_or(Error::DeletedConcurrently("the cluster"))?;
                 Ok(pb::DeleteClusterResponse { cluster: Some(render::cluster(cluster, view, Include::ECHO)) })
             },
         )

@@ -9,20 +9,20 @@ use tonic::Request;
 
 use super::render::container_instance::{self as render, Include};
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
-const GONE: Error = Error::Vanished("the container instance");
+const DELETED_ERROR: Error = Error::DeletedConcurrently("the container instance");
 
 impl ContainerInstances for Handlers {
     async fn register_container_instance(
         &self,
         request: Request<pb::RegisterContainerInstanceRequest>,
-    ) -> Answer<pb::RegisterContainerInstanceResponse> {
+    ) -> RpcResult<pb::RegisterContainerInstanceResponse> {
         let own = self.own_instance(&request);
         let register =
             |request: &_, view: &_, admission: &mut _| own(validate::register(request, view, admission));
         self.change(request, register, |id, view| {
-            let instance = render::instance(view.instance(id).ok_or(GONE)?, view, Include::ECHO);
+            let instance = render::instance(view.instance(id).ok_or(DELETED_ERROR)?, view, Include::ECHO);
             Ok(pb::RegisterContainerInstanceResponse { container_instance: Some(instance) })
         })
         .await
@@ -31,7 +31,7 @@ impl ContainerInstances for Handlers {
     async fn describe_container_instances(
         &self,
         request: Request<pb::DescribeContainerInstancesRequest>,
-    ) -> Answer<pb::DescribeContainerInstancesResponse> {
+    ) -> RpcResult<pb::DescribeContainerInstancesResponse> {
         self.read(request, |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let include = Include::new(&enums::members("include", &request.include)?);
@@ -45,7 +45,7 @@ impl ContainerInstances for Handlers {
     async fn list_container_instances(
         &self,
         request: Request<pb::ListContainerInstancesRequest>,
-    ) -> Answer<pb::ListContainerInstancesResponse> {
+    ) -> RpcResult<pb::ListContainerInstancesResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let cluster = name::cluster(request.cluster.as_deref(), view)?;
@@ -61,7 +61,7 @@ impl ContainerInstances for Handlers {
     async fn update_container_instances_state(
         &self,
         request: Request<pb::UpdateContainerInstancesStateRequest>,
-    ) -> Answer<pb::UpdateContainerInstancesStateResponse> {
+    ) -> RpcResult<pb::UpdateContainerInstancesStateResponse> {
         self.decide(
             request,
             |request, view, _| {
@@ -82,20 +82,20 @@ impl ContainerInstances for Handlers {
     async fn update_container_agent(
         &self,
         request: Request<pb::UpdateContainerAgentRequest>,
-    ) -> Answer<pb::UpdateContainerAgentResponse> {
-        self.read(request, |request, view| Err(validate::no_update(request, view))).await
+    ) -> RpcResult<pb::UpdateContainerAgentResponse> {
+        self.read(request, |request, view| Err(validate::agent_update_error(request, view))).await
     }
 
     async fn deregister_container_instance(
         &self,
         request: Request<pb::DeregisterContainerInstanceRequest>,
-    ) -> Answer<pb::DeregisterContainerInstanceResponse> {
+    ) -> RpcResult<pb::DeregisterContainerInstanceResponse> {
         let own = self.own_instance(&request);
         self.change(
             request,
             |request, view, _| own(validate::deregister(request, view)),
             |id, view| {
-                let instance = render::instance(view.instance(id).ok_or(GONE)?, view, Include::ECHO);
+                let instance = render::instance(view.instance(id).ok_or(DELETED_ERROR)?, view, Include::ECHO);
                 Ok(pb::DeregisterContainerInstanceResponse { container_instance: Some(instance) })
             },
         )
@@ -105,7 +105,7 @@ impl ContainerInstances for Handlers {
     async fn put_attributes(
         &self,
         request: Request<pb::PutAttributesRequest>,
-    ) -> Answer<pb::PutAttributesResponse> {
+    ) -> RpcResult<pb::PutAttributesResponse> {
         self.change(
             request,
             |request, view, _| validate::put_attributes(request, view),
@@ -117,7 +117,7 @@ impl ContainerInstances for Handlers {
     async fn list_attributes(
         &self,
         request: Request<pb::ListAttributesRequest>,
-    ) -> Answer<pb::ListAttributesResponse> {
+    ) -> RpcResult<pb::ListAttributesResponse> {
         self.read(request, |request, view| {
             let page = validate::list_attributes(request, view)?;
             Ok(pb::ListAttributesResponse { attributes: page.items, next_token: page.next_token })
@@ -128,7 +128,7 @@ impl ContainerInstances for Handlers {
     async fn delete_attributes(
         &self,
         request: Request<pb::DeleteAttributesRequest>,
-    ) -> Answer<pb::DeleteAttributesResponse> {
+    ) -> RpcResult<pb::DeleteAttributesResponse> {
         self.change(
             request,
             |request, view, _| validate::delete_attributes(request, view),

@@ -7,15 +7,15 @@ use tonic::Request;
 
 use super::render::daemon as render;
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
-const VANISHED: Error = Error::Vanished("the daemon");
+const DELETED_ERROR: Error = Error::DeletedConcurrently("the daemon");
 
 impl Daemons for Handlers {
     async fn register_daemon_task_definition(
         &self,
         request: Request<pb::RegisterDaemonTaskDefinitionRequest>,
-    ) -> Answer<pb::RegisterDaemonTaskDefinitionResponse> {
+    ) -> RpcResult<pb::RegisterDaemonTaskDefinitionResponse> {
         self.change(
             request,
             |request, view, admission| definition::register(request, view, admission),
@@ -30,7 +30,7 @@ impl Daemons for Handlers {
     async fn describe_daemon_task_definition(
         &self,
         request: Request<pb::DescribeDaemonTaskDefinitionRequest>,
-    ) -> Answer<pb::DescribeDaemonTaskDefinitionResponse> {
+    ) -> RpcResult<pb::DescribeDaemonTaskDefinitionResponse> {
         self.read(request, |request, view| {
             let daemon_task_definition =
                 Some(render::definition(&definition::describe(request, view)?, view));
@@ -42,7 +42,7 @@ impl Daemons for Handlers {
     async fn delete_daemon_task_definition(
         &self,
         request: Request<pb::DeleteDaemonTaskDefinitionRequest>,
-    ) -> Answer<pb::DeleteDaemonTaskDefinitionResponse> {
+    ) -> RpcResult<pb::DeleteDaemonTaskDefinitionResponse> {
         self.change(
             request,
             |request, view, _| definition::delete(request, view),
@@ -57,7 +57,7 @@ impl Daemons for Handlers {
     async fn list_daemon_task_definitions(
         &self,
         request: Request<pb::ListDaemonTaskDefinitionsRequest>,
-    ) -> Answer<pb::ListDaemonTaskDefinitionsResponse> {
+    ) -> RpcResult<pb::ListDaemonTaskDefinitionsResponse> {
         self.read(request, |request, view| {
             let page = definition::list(request, view)?;
             Ok(pb::ListDaemonTaskDefinitionsResponse {
@@ -75,9 +75,9 @@ impl Daemons for Handlers {
     async fn create_daemon(
         &self,
         request: Request<pb::CreateDaemonRequest>,
-    ) -> Answer<pb::CreateDaemonResponse> {
+    ) -> RpcResult<pb::CreateDaemonResponse> {
         self.decide(request, validate::create, |done| {
-            let daemon = render::brief(done.view.service(&done.subject).ok_or(VANISHED)?, &done.view);
+            let daemon = render::brief(done.view.service(&done.subject).ok_or(DELETED_ERROR)?, &done.view);
             let pb::DaemonDetail { daemon_arn, status, created_at, deployment_arn, .. } = daemon;
             Ok(pb::CreateDaemonResponse { daemon_arn, status, created_at, deployment_arn })
         })
@@ -87,7 +87,7 @@ impl Daemons for Handlers {
     async fn describe_daemon(
         &self,
         request: Request<pb::DescribeDaemonRequest>,
-    ) -> Answer<pb::DescribeDaemonResponse> {
+    ) -> RpcResult<pb::DescribeDaemonResponse> {
         self.read(request, |request, view| {
             let service = validate::find(request.daemon_arn.as_deref(), view)?;
             Ok(pb::DescribeDaemonResponse { daemon: Some(render::daemon(service, view)) })
@@ -98,9 +98,9 @@ impl Daemons for Handlers {
     async fn update_daemon(
         &self,
         request: Request<pb::UpdateDaemonRequest>,
-    ) -> Answer<pb::UpdateDaemonResponse> {
+    ) -> RpcResult<pb::UpdateDaemonResponse> {
         self.change(request, validate::update, |key, view| {
-            let daemon = render::brief(view.service(&key).ok_or(VANISHED)?, view);
+            let daemon = render::brief(view.service(&key).ok_or(DELETED_ERROR)?, view);
             let pb::DaemonDetail { daemon_arn, status, created_at, updated_at, deployment_arn, .. } = daemon;
             Ok(pb::UpdateDaemonResponse { daemon_arn, status, created_at, updated_at, deployment_arn })
         })
@@ -110,12 +110,12 @@ impl Daemons for Handlers {
     async fn delete_daemon(
         &self,
         request: Request<pb::DeleteDaemonRequest>,
-    ) -> Answer<pb::DeleteDaemonResponse> {
+    ) -> RpcResult<pb::DeleteDaemonResponse> {
         self.change(
             request,
             |request, view, _| validate::delete(request, view),
             |key, view| {
-                let daemon = render::brief(view.service(&key).ok_or(VANISHED)?, view);
+                let daemon = render::brief(view.service(&key).ok_or(DELETED_ERROR)?, view);
                 let pb::DaemonDetail { daemon_arn, status, created_at, updated_at, deployment_arn, .. } =
                     daemon;
                 Ok(pb::DeleteDaemonResponse { daemon_arn, status, created_at, updated_at, deployment_arn })
@@ -127,7 +127,7 @@ impl Daemons for Handlers {
     async fn list_daemons(
         &self,
         request: Request<pb::ListDaemonsRequest>,
-    ) -> Answer<pb::ListDaemonsResponse> {
+    ) -> RpcResult<pb::ListDaemonsResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let summaries = page.items.iter().map(|service| {
@@ -146,10 +146,10 @@ impl Daemons for Handlers {
     async fn describe_daemon_deployments(
         &self,
         request: Request<pb::DescribeDaemonDeploymentsRequest>,
-    ) -> Answer<pb::DescribeDaemonDeploymentsResponse> {
+    ) -> RpcResult<pb::DescribeDaemonDeploymentsResponse> {
         self.read(request, |request, view| {
             let (found, failures) = deployment::describe(request, view)?;
-            let found = found.iter().map(|it| render::deployment(it.service, it.part, view));
+            let found = found.iter().map(|it| render::deployment(it.service, it.item, view));
             Ok(pb::DescribeDaemonDeploymentsResponse { failures, daemon_deployments: found.collect() })
         })
         .await
@@ -158,10 +158,10 @@ impl Daemons for Handlers {
     async fn list_daemon_deployments(
         &self,
         request: Request<pb::ListDaemonDeploymentsRequest>,
-    ) -> Answer<pb::ListDaemonDeploymentsResponse> {
+    ) -> RpcResult<pb::ListDaemonDeploymentsResponse> {
         self.read(request, |request, view| {
             let page = deployment::list(request, view)?;
-            let found = page.items.iter().map(|it| render::deployment_summary(it.service, it.part, view));
+            let found = page.items.iter().map(|it| render::deployment_summary(it.service, it.item, view));
             Ok(pb::ListDaemonDeploymentsResponse {
                 daemon_deployments: found.collect(),
                 next_token: page.next_token,
@@ -173,10 +173,10 @@ impl Daemons for Handlers {
     async fn describe_daemon_revisions(
         &self,
         request: Request<pb::DescribeDaemonRevisionsRequest>,
-    ) -> Answer<pb::DescribeDaemonRevisionsResponse> {
+    ) -> RpcResult<pb::DescribeDaemonRevisionsResponse> {
         self.read(request, |request, view| {
             let (found, failures) = deployment::describe_revisions(request, view)?;
-            let found = found.iter().map(|it| render::revision(it.service, it.part, view));
+            let found = found.iter().map(|it| render::revision(it.service, it.item, view));
             Ok(pb::DescribeDaemonRevisionsResponse { daemon_revisions: found.collect(), failures })
         })
         .await

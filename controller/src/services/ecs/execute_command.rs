@@ -11,20 +11,20 @@ use berth_proto::ecs::v1::commands_server::Commands;
 use tonic::Request;
 
 use crate::api::auth::Principal;
-use crate::api::auth::grant::{self, Door, Granted, GrantedCommand};
+use crate::api::auth::grant::{self, Grant, GrantedCommand, WebSocketBaseUrl};
 use crate::api::error::{Error, Unauthenticated};
-use crate::api::handlers::{Answer, Handlers, Shared};
-use crate::limits::SESSION_TOKEN_LIFE;
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::limits::SESSION_TOKEN_TTL;
+use crate::region::SelectedRegion;
 
 impl Commands for Handlers {
     async fn execute_command(
         &self,
         request: Request<pb::ExecuteCommandRequest>,
-    ) -> Answer<pb::ExecuteCommandResponse> {
+    ) -> RpcResult<pb::ExecuteCommandResponse> {
         let principal = principal(&request)?;
-        let region = Chosen::of(request.extensions()).map(ToString::to_string);
-        let door = request.extensions().get::<Door>().cloned().unwrap_or_default();
+        let region = SelectedRegion::of(request.extensions()).map(ToString::to_string);
+        let door = request.extensions().get::<WebSocketBaseUrl>().cloned().unwrap_or_default();
         let shared = self.shared();
         self.read(request, |request, view| {
             let place = validate::check(request, view)?;
@@ -33,7 +33,7 @@ impl Commands for Handlers {
             let arguments = shlex::split(request.command()).ok_or_else(unclosed)?;
             let task = view.task(place.task);
             let task = task.ok_or_else(|| ApiError::invalid("The referenced task was not found."))?;
-            let granted = Granted {
+            let granted = Grant {
                 region,
                 command: Some(GrantedCommand {
                     cluster: task.cluster.to_string(),
@@ -62,22 +62,22 @@ impl Commands for Handlers {
 
 impl Shared {
     /// Returns the grant (the permissions that a session token carries) for a new session. It allows no action yet.
-    pub(crate) fn new_grant(&self, principal: &Principal, view: &State) -> Granted {
+    pub(crate) fn new_grant(&self, principal: &Principal, view: &State) -> Grant {
         let session_id = grant::session_id(&principal.arn(view.scope()), &self.parts.entropy);
-        Granted::to(principal, session_id, self.token_end())
+        Grant::for_resume(principal, session_id, self.token_expiry())
     }
 
-    pub(crate) fn token_end(&self) -> i64 {
-        let life = i64::try_from(SESSION_TOKEN_LIFE.as_millis()).unwrap_or(i64::MAX);
+    pub(crate) fn token_expiry(&self) -> i64 {
+        let life = i64::try_from(SESSION_TOKEN_TTL.as_millis()).unwrap_or(i64::MAX);
         self.host_now().unix_ms().saturating_add(life)
     }
 
-    pub(crate) fn session(&self, granted: &Granted, Door(door): &Door) -> pb::Session {
-        let id = &granted.session_id;
+    pub(crate) fn session(&self, grant: &Grant, WebSocketBaseUrl(door): &WebSocketBaseUrl) -> pb::Session {
+        let id = &grant.session_id;
         pb::Session {
             session_id: Some(id.clone()),
             stream_url: Some(format!("{door}/v1/data-channel/{id}?role=publish_subscribe")),
-            token_value: Some(self.authenticator.grant(granted, &self.parts.entropy)),
+            token_value: Some(self.authenticator.grant(grant, &self.parts.entropy)),
         }
     }
 }

@@ -5,15 +5,15 @@ use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::express_gateway_services_server::ExpressGatewayServices;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl ExpressGatewayServices for Handlers {
     async fn create_express_gateway_service(
         &self,
         request: Request<pb::CreateExpressGatewayServiceRequest>,
-    ) -> Answer<pb::CreateExpressGatewayServiceResponse> {
+    ) -> RpcResult<pb::CreateExpressGatewayServiceResponse> {
         self.change(request, validate::create, |key, view| {
-            let service = Some(validate::shown(&key, view)?);
+            let service = Some(validate::render_service(&key, view)?);
             Ok(pb::CreateExpressGatewayServiceResponse { service })
         })
         .await
@@ -22,7 +22,7 @@ impl ExpressGatewayServices for Handlers {
     async fn describe_express_gateway_service(
         &self,
         request: Request<pb::DescribeExpressGatewayServiceRequest>,
-    ) -> Answer<pb::DescribeExpressGatewayServiceResponse> {
+    ) -> RpcResult<pb::DescribeExpressGatewayServiceResponse> {
         self.read(request, |request, view| {
             let service = Some(validate::describe(request, view)?);
             Ok(pb::DescribeExpressGatewayServiceResponse { service })
@@ -33,7 +33,7 @@ impl ExpressGatewayServices for Handlers {
     async fn update_express_gateway_service(
         &self,
         request: Request<pb::UpdateExpressGatewayServiceRequest>,
-    ) -> Answer<pb::UpdateExpressGatewayServiceResponse> {
+    ) -> RpcResult<pb::UpdateExpressGatewayServiceResponse> {
         self.change(request, validate::update, |key, view| {
             let service = Some(validate::updated(&key, view)?);
             Ok(pb::UpdateExpressGatewayServiceResponse { service })
@@ -44,9 +44,9 @@ impl ExpressGatewayServices for Handlers {
     async fn delete_express_gateway_service(
         &self,
         request: Request<pb::DeleteExpressGatewayServiceRequest>,
-    ) -> Answer<pb::DeleteExpressGatewayServiceResponse> {
+    ) -> RpcResult<pb::DeleteExpressGatewayServiceResponse> {
         self.change(request, validate::delete, |key, view| {
-            let service = Some(validate::shown(&key, view)?);
+            let service = Some(validate::render_service(&key, view)?);
             Ok(pb::DeleteExpressGatewayServiceResponse { service })
         })
         .await

@@ -6,17 +6,17 @@ use berth_proto::ecs::v1::gateways_server::Gateways;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
-const GONE: Error = Error::Vanished("the gateway");
+const DELETED_ERROR: Error = Error::DeletedConcurrently("the gateway");
 
 impl Gateways for Handlers {
     async fn create_gateway(
         &self,
         request: Request<pb::CreateGatewayRequest>,
-    ) -> Answer<pb::CreateGatewayResponse> {
+    ) -> RpcResult<pb::CreateGatewayResponse> {
         self.decide(request, validate::create, |done| {
-            let gateway = done.view.gateways().gateway(&done.subject).ok_or(GONE)?;
+            let gateway = done.view.gateways().gateway(&done.subject).ok_or(DELETED_ERROR)?;
             Ok(pb::CreateGatewayResponse {
                 gateway_arn: Some(gateway.arn(done.view.scope())),
                 name: Some(gateway.name.clone()),
@@ -29,7 +29,7 @@ impl Gateways for Handlers {
     async fn describe_gateway(
         &self,
         request: Request<pb::DescribeGatewayRequest>,
-    ) -> Answer<pb::DescribeGatewayResponse> {
+    ) -> RpcResult<pb::DescribeGatewayResponse> {
         self.read(request, |request, view| {
             Ok(pb::DescribeGatewayResponse { gateway: Some(validate::describe(request, view)?) })
         })
@@ -39,7 +39,7 @@ impl Gateways for Handlers {
     async fn describe_gateway_resources(
         &self,
         request: Request<pb::DescribeGatewayResourcesRequest>,
-    ) -> Answer<pb::DescribeGatewayResourcesResponse> {
+    ) -> RpcResult<pb::DescribeGatewayResourcesResponse> {
         self.read(request, |request, view| {
             let (gateway_arn, page) = validate::describe_resources(request, view)?;
             let resources = pb::GatewayInfrastructureResources { host_shared_alb: page.items };
@@ -57,9 +57,9 @@ impl Gateways for Handlers {
     async fn update_gateway(
         &self,
         request: Request<pb::UpdateGatewayRequest>,
-    ) -> Answer<pb::UpdateGatewayResponse> {
+    ) -> RpcResult<pb::UpdateGatewayResponse> {
         self.decide(request, validate::update, |done| {
-            let gateway = done.view.gateways().gateway(&done.subject).ok_or(GONE)?;
+            let gateway = done.view.gateways().gateway(&done.subject).ok_or(DELETED_ERROR)?;
             Ok(pb::UpdateGatewayResponse {
                 gateway_arn: Some(gateway.arn(done.view.scope())),
                 name: Some(gateway.name.clone()),
@@ -72,7 +72,7 @@ impl Gateways for Handlers {
     async fn delete_gateway(
         &self,
         request: Request<pb::DeleteGatewayRequest>,
-    ) -> Answer<pb::DeleteGatewayResponse> {
+    ) -> RpcResult<pb::DeleteGatewayResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
         self.change(request, delete, |gateway, view| {
             Ok(pb::DeleteGatewayResponse {
@@ -87,7 +87,7 @@ impl Gateways for Handlers {
     async fn list_gateways(
         &self,
         request: Request<pb::ListGatewaysRequest>,
-    ) -> Answer<pb::ListGatewaysResponse> {
+    ) -> RpcResult<pb::ListGatewaysResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             Ok(pb::ListGatewaysResponse { gateways: page.items, next_token: page.next_token })
@@ -98,7 +98,7 @@ impl Gateways for Handlers {
     async fn describe_gateway_route(
         &self,
         request: Request<pb::DescribeGatewayRouteRequest>,
-    ) -> Answer<pb::DescribeGatewayRouteResponse> {
+    ) -> RpcResult<pb::DescribeGatewayRouteResponse> {
         let now = self.shared().now();
         self.read(request, |request, view| {
             let gateway_route = Some(validate::describe_route(request, view, now)?);
@@ -110,7 +110,7 @@ impl Gateways for Handlers {
     async fn list_gateway_routes(
         &self,
         request: Request<pb::ListGatewayRoutesRequest>,
-    ) -> Answer<pb::ListGatewayRoutesResponse> {
+    ) -> RpcResult<pb::ListGatewayRoutesResponse> {
         let now = self.shared().now();
         self.read(request, |request, view| {
             let page = validate::list_routes(request, view, now)?;
@@ -122,7 +122,7 @@ impl Gateways for Handlers {
     async fn associate_gateway_with_cluster(
         &self,
         request: Request<pb::AssociateGatewayWithClusterRequest>,
-    ) -> Answer<pb::AssociateGatewayWithClusterResponse> {
+    ) -> RpcResult<pb::AssociateGatewayWithClusterResponse> {
         let associate = |request: &_, view: &_, _: &mut _| validate::associate(request, view);
         self.decide(request, associate, |done| {
             let (gateway_arn, cluster_arn, status) = done.subject;
@@ -138,7 +138,7 @@ impl Gateways for Handlers {
     async fn disassociate_gateway_from_cluster(
         &self,
         request: Request<pb::DisassociateGatewayFromClusterRequest>,
-    ) -> Answer<pb::DisassociateGatewayFromClusterResponse> {
+    ) -> RpcResult<pb::DisassociateGatewayFromClusterResponse> {
         let disassociate = |request: &_, view: &_, _: &mut _| validate::disassociate(request, view);
         self.change(request, disassociate, |(gateway_arn, cluster_arn, status), _| {
             Ok(pb::DisassociateGatewayFromClusterResponse {
@@ -153,7 +153,7 @@ impl Gateways for Handlers {
     async fn list_gateway_cluster_associations(
         &self,
         request: Request<pb::ListGatewayClusterAssociationsRequest>,
-    ) -> Answer<pb::ListGatewayClusterAssociationsResponse> {
+    ) -> RpcResult<pb::ListGatewayClusterAssociationsResponse> {
         self.read(request, |request, view| {
             let page = validate::list_associations(request, view)?;
             Ok(pb::ListGatewayClusterAssociationsResponse {

@@ -22,24 +22,24 @@ use http::Response;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::job::{self, At, Job, Outcome, Settings, Worker};
+use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
 use crate::limits::{HOOK_CALLS, WEBHOOK_TIMEOUT};
 use crate::web;
 
 /// The default delay before a hook that is in progress is called again. Source: ECS developer guide, lifecycle hooks, `callBackDelay`.
-const CALL_BACK: Duration = Duration::from_secs(30);
+const DEFAULT_CALLBACK_DELAY: Duration = Duration::from_secs(30);
 
 /// The delay before a hook that could not be reached is called again.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// The minimum interval between two calls of one hook, and between two scans for running hooks.
-const PAUSE: Duration = Duration::from_millis(500);
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The job that calls the URLs of deployment lifecycle hooks.
 pub(super) struct Hooks {
     job: Job,
     /// The `hookDetails` of each hook's last response.
-    details: Mutex<BTreeMap<At<Key>, Value>>,
+    details: Mutex<BTreeMap<RegionalKey<Key>, Value>>,
 }
 
 /// One run of a hook.
@@ -56,10 +56,10 @@ struct Call {
 
 /// The parsed response of a lifecycle hook.
 #[derive(Debug, PartialEq, Eq)]
-enum Answer {
-    Over(HookStatus, String),
+enum HookResponse {
+    Finished(HookStatus, String),
     /// The hook has not finished. Call it again after this delay, passing these details if there are any.
-    Again(Duration, Option<Value>),
+    InProgress(Duration, Option<Value>),
     /// The server is overloaded, and sent this `Retry-After`.
     Busy(Duration),
 }
@@ -67,15 +67,20 @@ enum Answer {
 // === impl Hooks ===
 
 impl Worker for Hooks {
-    type Key = At<Key>;
+    type Key = RegionalKey<Key>;
 
     fn new(job: &Job) -> Self {
         Self { job: job.clone(), details: Mutex::default() }
     }
 
     fn settings(&self) -> Settings {
-        let settings = Settings::new("hook", CALL_BACK);
-        Settings { on_change: Some(PAUSE), concurrency: HOOK_CALLS, backoff: (RETRY, RETRY), ..settings }
+        let settings = Settings::new("hook", DEFAULT_CALLBACK_DELAY);
+        Settings {
+            on_change: Some(MIN_INTERVAL),
+            concurrency: HOOK_CALLS,
+            backoff: (RETRY, RETRY),
+            ..settings
+        }
     }
 
     fn keys(&self, view: &View, _: Timestamp) -> Vec<Self::Key> {
@@ -95,27 +100,30 @@ impl Worker for Hooks {
         if let Some(details) = self.details.lock().get(&at) {
             call.body["hookDetails"] = details.clone();
         }
-        let (status, reason) = match self.post(&call).await.as_ref().map(answer) {
+        let (status, reason) = match self.post(&call).await.as_ref().map(parse_response) {
             Err(error) => return Outcome::failed(format!("cannot call the hook: {}", chain(error))),
-            Ok(Answer::Busy(delay)) => return Outcome::failed("the hook sent Retry-After").not_before(delay),
-            Ok(Answer::Again(delay, details)) => {
-                self.details.lock().extend(details.map(|details| (at, details)));
-                return Outcome::quiescent("the hook is in progress").not_before(delay.max(PAUSE));
+            Ok(HookResponse::Busy(delay)) => {
+                return Outcome::failed("the hook sent Retry-After").not_before(delay);
             }
-            Ok(Answer::Over(status, reason)) => (status, reason),
+            Ok(HookResponse::InProgress(delay, details)) => {
+                self.details.lock().extend(details.map(|details| (at, details)));
+                return Outcome::quiescent("the hook is in progress").not_before(delay.max(MIN_INTERVAL));
+            }
+            Ok(HookResponse::Finished(status, reason)) => (status, reason),
         };
         let record =
             RecordHook { key: at.key.0.clone(), id: call.deployment, hook: call.hook, status, reason };
         match self.job.proposer.propose(Command::RecordHook(record).in_region(at.region.as_ref())).await {
-            Ok(_) => Outcome::done(1, "recorded the response of the hook").not_before(CALL_BACK),
+            Ok(_) => Outcome::done(1, "recorded the response of the hook").not_before(DEFAULT_CALLBACK_DELAY),
             Err(error) => Outcome::failed(format!("cannot record the response of the hook: {error}")),
         }
     }
 }
 
 impl Hooks {
-    fn find(&self, at: &At<Key>) -> Option<Call> {
-        let (state, Key(service, hook)) = (self.job.feed.view().in_region(at.region.as_ref()), &at.key);
+    fn find(&self, regional_key: &RegionalKey<Key>) -> Option<Call> {
+        let (state, Key(service, hook)) =
+            (self.job.feed.view().in_region(regional_key.region.as_ref()), &regional_key.key);
         calls(&state, state.service(service)?).into_iter().find(|call| call.hook == *hook)
     }
 
@@ -169,29 +177,32 @@ fn value(value: &prost_types::Value) -> Value {
     }
 }
 
-fn answer(response: &Response<Bytes>) -> Answer {
+fn parse_response(response: &Response<Bytes>) -> HookResponse {
     match (response.status(), web::retry_after(response)) {
         (status, _) if status.is_success() => read(response.body()),
-        (status, Some(delay)) if matches!(status.as_u16(), 429 | 503) => Answer::Busy(delay),
+        (status, Some(delay)) if matches!(status.as_u16(), 429 | 503) => HookResponse::Busy(delay),
         (status, _) => failed(format!("It responded with {status}.")),
     }
 }
 
-fn failed(reason: String) -> Answer {
-    Answer::Over(HookStatus::Failed, reason)
+fn failed(reason: String) -> HookResponse {
+    HookResponse::Finished(HookStatus::Failed, reason)
 }
 
 /// Parses a hook's response as ECS does for a Lambda function: `hookStatus`, `callBackDelay` in seconds, and
 /// `hookDetails`. A response without a valid `hookStatus` fails the hook.
-fn read(body: &[u8]) -> Answer {
-    let Ok(answer) = serde_json::from_slice::<Value>(body) else {
+fn read(body: &[u8]) -> HookResponse {
+    let Ok(response) = serde_json::from_slice::<Value>(body) else {
         return failed("Its response is not JSON.".to_owned());
     };
-    let delay = answer.get("callBackDelay").and_then(Value::as_u64).map_or(CALL_BACK, Duration::from_secs);
-    match answer.get("hookStatus").and_then(Value::as_str) {
-        Some("SUCCEEDED") => Answer::Over(HookStatus::Succeeded, String::new()),
+    let delay = response
+        .get("callBackDelay")
+        .and_then(Value::as_u64)
+        .map_or(DEFAULT_CALLBACK_DELAY, Duration::from_secs);
+    match response.get("hookStatus").and_then(Value::as_str) {
+        Some("SUCCEEDED") => HookResponse::Finished(HookStatus::Succeeded, String::new()),
         Some("FAILED") => failed("It responded with FAILED.".to_owned()),
-        Some("IN_PROGRESS") => Answer::Again(delay, answer.get("hookDetails").cloned()),
+        Some("IN_PROGRESS") => HookResponse::InProgress(delay, response.get("hookDetails").cloned()),
         Some(other) => failed(format!("Its hookStatus is {:?}.", format!("{other:.100}"))),
         None => failed("Its response has no hookStatus.".to_owned()),
     }
@@ -204,12 +215,12 @@ mod tests {
     #[test]
     fn only_an_explicit_succeeded_status_is_a_success() {
         let rows = [
-            (r#"{"hookStatus":"SUCCEEDED"}"#, Answer::Over(HookStatus::Succeeded, String::new())),
+            (r#"{"hookStatus":"SUCCEEDED"}"#, HookResponse::Finished(HookStatus::Succeeded, String::new())),
             (r#"{"hookStatus":"FAILED"}"#, failed("It responded with FAILED.".into())),
-            (r#"{"hookStatus":"IN_PROGRESS"}"#, Answer::Again(Duration::from_secs(30), None)),
+            (r#"{"hookStatus":"IN_PROGRESS"}"#, HookResponse::InProgress(Duration::from_secs(30), None)),
             (
                 r#"{"hookStatus":"IN_PROGRESS","callBackDelay":5,"hookDetails":{"step":2}}"#,
-                Answer::Again(Duration::from_secs(5), Some(json!({"step": 2}))),
+                HookResponse::InProgress(Duration::from_secs(5), Some(json!({"step": 2}))),
             ),
             (r#"{"hookStatus":"MAYBE"}"#, failed(r#"Its hookStatus is "MAYBE"."#.into())),
             ("{}", failed("Its response has no hookStatus.".into())),
@@ -223,6 +234,6 @@ mod tests {
     #[test]
     fn an_error_status_fails_the_hook() {
         let response = Response::builder().status(404).body(Bytes::from(r#"{"hookStatus":"SUCCEEDED"}"#));
-        assert_eq!(answer(&response.unwrap()), failed("It responded with 404 Not Found.".into()));
+        assert_eq!(parse_response(&response.unwrap()), failed("It responded with 404 Not Found.".into()));
     }
 }

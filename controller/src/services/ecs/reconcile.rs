@@ -16,7 +16,7 @@ use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
 
-use crate::reconcile::{At, Context, Everything, Group, once, row};
+use crate::reconcile::{Context, Group, RegionalKey, WholeRegion, row, whole_region};
 
 /// The interval at which every service is reconciled even if nothing has triggered it. This is only a safety net:
 /// changes must still trigger the reconciler.
@@ -33,18 +33,18 @@ const INSTANCE_RESYNC: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 struct Ecs {
-    services: Handle<At<ServiceKey>>,
-    queues: Handle<At<ClusterName>>,
-    instances: Handle<At<Everything>>,
-    drains: Handle<At<Everything>>,
+    services: Handle<RegionalKey<ServiceKey>>,
+    queues: Handle<RegionalKey<ClusterName>>,
+    instances: Handle<RegionalKey<WholeRegion>>,
+    drains: Handle<RegionalKey<WholeRegion>>,
 }
 
 pub(super) fn start_all(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
     Box::new(Ecs {
         services: row("service", SERVICE_RESYNC, live_services, context, plan_service).start(shutdown),
         queues: row("queue", QUEUE_RESYNC, queues, context, plan_queue).start(shutdown),
-        instances: row("instance", INSTANCE_RESYNC, once, context, plan_instances).start(shutdown),
-        drains: row("drain", DRAIN_RESYNC, once, context, plan_drains).start(shutdown),
+        instances: row("instance", INSTANCE_RESYNC, whole_region, context, plan_instances).start(shutdown),
+        drains: row("drain", DRAIN_RESYNC, whole_region, context, plan_drains).start(shutdown),
     })
 }
 
@@ -56,14 +56,15 @@ impl Group for Ecs {
     fn wake(&self, view: &State, change: &Change) {
         match change {
             Change::Service(key) | Change::Task { service: Some(key), .. } => {
-                self.services.poke(At { region: view.region().cloned(), key: key.clone() })
+                self.services.wake(RegionalKey { region: view.region().cloned(), key: key.clone() })
             }
             Change::Instance { id, cluster, offers_more: true } => {
                 self.wake_interrupted(view, *id);
                 self.wake_unsettled(view, cluster);
                 self.wake_queue(view, cluster);
-                for borrower in
-                    view.queues().filter(|other| *other != cluster && fargate::borrows(view, other))
+                for borrower in view
+                    .queues()
+                    .filter(|other| *other != cluster && fargate::uses_other_clusters(view, other))
                 {
                     self.wake_unsettled(view, borrower);
                     self.wake_queue(view, borrower);
@@ -75,7 +76,7 @@ impl Group for Ecs {
                 }
             }
             Change::Instance { id, offers_more: false, .. } if is_draining(view, *id) => {
-                self.drains.poke(At { region: view.region().cloned(), key: Everything })
+                self.drains.wake(RegionalKey { region: view.region().cloned(), key: WholeRegion })
             }
             Change::Instance { offers_more: false, .. }
             | Change::Cluster(_)
@@ -93,10 +94,10 @@ impl Group for Ecs {
     }
 
     fn wake_all(&self) {
-        self.services.poke_all();
-        self.queues.poke_all();
-        self.instances.poke_all();
-        self.drains.poke_all();
+        self.services.wake_all();
+        self.queues.wake_all();
+        self.instances.wake_all();
+        self.drains.wake_all();
     }
 }
 
@@ -105,7 +106,7 @@ impl Group for Ecs {
 impl Ecs {
     fn wake_queue(&self, view: &State, cluster: &ClusterName) {
         if view.queued_in(cluster).next().is_some() {
-            self.queues.poke(At { region: view.region().cloned(), key: cluster.clone() });
+            self.queues.wake(RegionalKey { region: view.region().cloned(), key: cluster.clone() });
         }
     }
 
@@ -114,11 +115,11 @@ impl Ecs {
     fn wake_interrupted(&self, view: &State, id: InstanceId) {
         let Some(instance) = view.instance(id) else { return };
         if instance.has_attribute(HOURS) || instance.has_attribute(INTERRUPTED) {
-            self.drains.poke(At { region: view.region().cloned(), key: Everything });
+            self.drains.wake(RegionalKey { region: view.region().cloned(), key: WholeRegion });
         }
-        for task in view.tasks_on(id).filter(|task| interruption::concerns(task, instance)) {
+        for task in view.tasks_on(id).filter(|task| interruption::is_task_interrupted(task, instance)) {
             if let Some(key) = task.service() {
-                self.services.poke(At { region: view.region().cloned(), key });
+                self.services.wake(RegionalKey { region: view.region().cloned(), key });
             }
         }
     }
@@ -128,7 +129,7 @@ impl Ecs {
     fn wake_unsettled(&self, view: &State, cluster: &ClusterName) {
         for service in view.services_in(cluster).filter(|service| is_live(service.status) && !service.steady)
         {
-            self.services.poke(At { region: view.region().cloned(), key: service.key.clone() });
+            self.services.wake(RegionalKey { region: view.region().cloned(), key: service.key.clone() });
         }
     }
 }
@@ -165,7 +166,7 @@ fn plan_queue(context: &Context, view: &State, cluster: &ClusterName, now: Times
     ecs::plan::queue::plan(view, cluster, now, &mut ids)
 }
 
-fn plan_instances(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
+fn plan_instances(context: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
     let (silent, returned) = (context.liveness)(view);
     let mut plan = ecs::plan::instance::plan(view, &silent, now, &context.policy);
     for command in &plan.commands {
@@ -173,12 +174,12 @@ fn plan_instances(context: &Context, view: &State, _: &Everything, now: Timestam
             tracing::info!(container_instance = %id, "declaring a container instance lost");
         }
     }
-    plan.commands.extend(ecs::plan::instance::returned(view, &returned, now));
+    plan.commands.extend(ecs::plan::instance::plan_reconnections(view, &returned, now));
     plan
 }
 
-fn plan_drains(_: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
+fn plan_drains(_: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
     let mut drains = ecs::plan::drain::plan(view, now);
-    drains.join(ecs::plan::interruption::plan(view, now));
+    drains.merge(ecs::plan::interruption::plan(view, now));
     drains
 }

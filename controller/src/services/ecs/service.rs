@@ -7,17 +7,17 @@ use tonic::Request;
 
 use super::render::{Tags, service as render};
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
-const GONE: Error = Error::Vanished("the service");
+const DELETED_ERROR: Error = Error::DeletedConcurrently("the service");
 
 impl Services for Handlers {
     async fn create_service(
         &self,
         request: Request<pb::CreateServiceRequest>,
-    ) -> Answer<pb::CreateServiceResponse> {
+    ) -> RpcResult<pb::CreateServiceResponse> {
         self.change(request, validate::create, |key, view| {
-            let service = view.service(&key).ok_or(GONE)?;
+            let service = view.service(&key).ok_or(DELETED_ERROR)?;
             Ok(pb::CreateServiceResponse { service: Some(render::service(service, view, Tags::Shown)) })
         })
         .await
@@ -26,7 +26,7 @@ impl Services for Handlers {
     async fn describe_services(
         &self,
         request: Request<pb::DescribeServicesRequest>,
-    ) -> Answer<pb::DescribeServicesResponse> {
+    ) -> RpcResult<pb::DescribeServicesResponse> {
         self.read(request, |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let tags = Tags::if_included(&request.include, pb::ServiceField::Tags)?;
@@ -39,19 +39,19 @@ impl Services for Handlers {
     async fn list_services_by_namespace(
         &self,
         request: Request<pb::ListServicesByNamespaceRequest>,
-    ) -> Answer<pb::ListServicesByNamespaceResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::ListServicesByNamespaceResponse> {
+        let response = self.read(request, |request, view| {
             let page = validate::list_by_namespace(request, view)?;
             let service_arns = page.items.iter().map(|key| view.scope().service(key)).collect();
             Ok(pb::ListServicesByNamespaceResponse { service_arns, next_token: page.next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn list_services(
         &self,
         request: Request<pb::ListServicesRequest>,
-    ) -> Answer<pb::ListServicesResponse> {
+    ) -> RpcResult<pb::ListServicesResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let service_arns = page.items.iter().map(|key| view.scope().service(key)).collect();
@@ -63,9 +63,9 @@ impl Services for Handlers {
     async fn update_service(
         &self,
         request: Request<pb::UpdateServiceRequest>,
-    ) -> Answer<pb::UpdateServiceResponse> {
+    ) -> RpcResult<pb::UpdateServiceResponse> {
         self.change(request, validate::update, |key, view| {
-            let service = view.service(&key).ok_or(GONE)?;
+            let service = view.service(&key).ok_or(DELETED_ERROR)?;
             Ok(pb::UpdateServiceResponse { service: Some(render::service(service, view, Tags::Shown)) })
         })
         .await
@@ -74,12 +74,12 @@ impl Services for Handlers {
     async fn delete_service(
         &self,
         request: Request<pb::DeleteServiceRequest>,
-    ) -> Answer<pb::DeleteServiceResponse> {
+    ) -> RpcResult<pb::DeleteServiceResponse> {
         self.change(
             request,
             |request, view, _| validate::delete(request, view),
             |key, view| {
-                let service = view.service(&key).ok_or(GONE)?;
+                let service = view.service(&key).ok_or(DELETED_ERROR)?;
                 Ok(pb::DeleteServiceResponse { service: Some(render::service(service, view, Tags::Shown)) })
             },
         )

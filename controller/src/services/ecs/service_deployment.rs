@@ -9,13 +9,13 @@ use berth_proto::ecs::v1::service_deployments_server::ServiceDeployments;
 use tonic::Request;
 
 use super::render::service_deployment as render;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl ServiceDeployments for Handlers {
     async fn list_service_deployments(
         &self,
         request: Request<pb::ListServiceDeploymentsRequest>,
-    ) -> Answer<pb::ListServiceDeploymentsResponse> {
+    ) -> RpcResult<pb::ListServiceDeploymentsResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let brief = |(key, id): &(ServiceKey, ServiceDeploymentId)| brief(key, *id, view);
@@ -28,11 +28,11 @@ impl ServiceDeployments for Handlers {
     async fn describe_service_deployments(
         &self,
         request: Request<pb::DescribeServiceDeploymentsRequest>,
-    ) -> Answer<pb::DescribeServiceDeploymentsResponse> {
+    ) -> RpcResult<pb::DescribeServiceDeploymentsResponse> {
         self.read(request, |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let deployment =
-                |found: validate::Part<'_, _>| render::deployment(found.service, found.part, view);
+                |found: validate::ServiceItem<'_, _>| render::deployment(found.service, found.item, view);
             let service_deployments = found.into_iter().map(deployment).collect();
             Ok(pb::DescribeServiceDeploymentsResponse { service_deployments, failures })
         })
@@ -42,12 +42,12 @@ impl ServiceDeployments for Handlers {
     async fn describe_service_revisions(
         &self,
         request: Request<pb::DescribeServiceRevisionsRequest>,
-    ) -> Answer<pb::DescribeServiceRevisionsResponse> {
+    ) -> RpcResult<pb::DescribeServiceRevisionsResponse> {
         let now = self.shared().now();
         self.read(request, |request, view| {
             let (found, failures) = validate::describe_revisions(request, view)?;
             let revision =
-                |found: validate::Part<'_, _>| render::revision(found.service, found.part, view, now);
+                |found: validate::ServiceItem<'_, _>| render::revision(found.service, found.item, view, now);
             let service_revisions = found.into_iter().map(revision).collect();
             Ok(pb::DescribeServiceRevisionsResponse { service_revisions, failures })
         })
@@ -57,7 +57,7 @@ impl ServiceDeployments for Handlers {
     async fn stop_service_deployment(
         &self,
         request: Request<pb::StopServiceDeploymentRequest>,
-    ) -> Answer<pb::StopServiceDeploymentResponse> {
+    ) -> RpcResult<pb::StopServiceDeploymentResponse> {
         self.change(
             request,
             |request, view, _| validate::stop(request, view),
@@ -72,10 +72,10 @@ impl ServiceDeployments for Handlers {
     async fn continue_service_deployment(
         &self,
         request: Request<pb::ContinueServiceDeploymentRequest>,
-    ) -> Answer<pb::ContinueServiceDeploymentResponse> {
+    ) -> RpcResult<pb::ContinueServiceDeploymentResponse> {
         self.change(
             request,
-            |request, view, _| validate::go_on(request, view),
+            |request, view, _| validate::continue_deployment(request, view),
             |(key, id), view| {
                 let service_deployment_arn = Some(view.scope().service_deployment(&key, id));
                 Ok(pb::ContinueServiceDeploymentResponse { service_deployment_arn })

@@ -6,7 +6,7 @@ use berth_proto::ecs::v1::state_changes_server::StateChanges;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 use crate::error::Unavailable;
 
 impl StateChanges for Handlers {
@@ -14,7 +14,7 @@ impl StateChanges for Handlers {
     async fn discover_poll_endpoint(
         &self,
         request: Request<pb::DiscoverPollEndpointRequest>,
-    ) -> Answer<pb::DiscoverPollEndpointResponse> {
+    ) -> RpcResult<pb::DiscoverPollEndpointResponse> {
         let controllers = self.shared().parts.membership.controllers().await.map_err(Error::from)?;
         let reachable = controllers.iter().find(|controller| controller.reachable);
         let chosen = reachable.or_else(|| controllers.first());
@@ -34,7 +34,7 @@ impl StateChanges for Handlers {
     async fn submit_task_state_change(
         &self,
         request: Request<pb::SubmitTaskStateChangeRequest>,
-    ) -> Answer<pb::SubmitTaskStateChangeResponse> {
+    ) -> RpcResult<pb::SubmitTaskStateChangeResponse> {
         self.read(request, |request, view| {
             validate::task(request, view)?;
             Ok(pb::SubmitTaskStateChangeResponse { acknowledgment: Some(ACKNOWLEDGMENT.into()) })
@@ -45,7 +45,7 @@ impl StateChanges for Handlers {
     async fn submit_container_state_change(
         &self,
         request: Request<pb::SubmitContainerStateChangeRequest>,
-    ) -> Answer<pb::SubmitContainerStateChangeResponse> {
+    ) -> RpcResult<pb::SubmitContainerStateChangeResponse> {
         self.read(request, |request, view| {
             validate::container(request, view)?;
             Ok(pb::SubmitContainerStateChangeResponse { acknowledgment: Some(ACKNOWLEDGMENT.into()) })
@@ -56,7 +56,7 @@ impl StateChanges for Handlers {
     async fn submit_attachment_state_changes(
         &self,
         request: Request<pb::SubmitAttachmentStateChangesRequest>,
-    ) -> Answer<pb::SubmitAttachmentStateChangesResponse> {
+    ) -> RpcResult<pb::SubmitAttachmentStateChangesResponse> {
         self.read(request, |request, view| {
             validate::attachments(request, view)?;
             Ok(pb::SubmitAttachmentStateChangesResponse { acknowledgment: Some(ACKNOWLEDGMENT.into()) })

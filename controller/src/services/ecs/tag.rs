@@ -5,13 +5,13 @@ use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::tags_server::Tags;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Tags for Handlers {
     async fn tag_resource(
         &self,
         request: Request<pb::TagResourceRequest>,
-    ) -> Answer<pb::TagResourceResponse> {
+    ) -> RpcResult<pb::TagResourceResponse> {
         self.change(
             request,
             |request, view, _| validate::put(request, view),
@@ -23,7 +23,7 @@ impl Tags for Handlers {
     async fn untag_resource(
         &self,
         request: Request<pb::UntagResourceRequest>,
-    ) -> Answer<pb::UntagResourceResponse> {
+    ) -> RpcResult<pb::UntagResourceResponse> {
         self.change(
             request,
             |request, view, _| validate::remove(request, view),
@@ -35,7 +35,7 @@ impl Tags for Handlers {
     async fn list_tags_for_resource(
         &self,
         request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
+    ) -> RpcResult<pb::ListTagsForResourceResponse> {
         self.read(request, |request, view| {
             Ok(pb::ListTagsForResourceResponse { tags: validate::list(request, view)? })
         })

@@ -4,17 +4,17 @@ use berth_model::command::Outcome;
 use berth_model::ecs::validate::task::{self as validate, Start};
 use berth_model::ecs::view::name;
 use berth_model::state::State;
-use berth_model::validate::Decided;
+use berth_model::validate::MaybeAccepted;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::tasks_server::Tasks;
 use tonic::Request;
 
 use super::render::{Tags, task as render};
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Done, Handlers};
+use crate::api::handlers::{Handlers, RpcResult, WriteResult};
 
 impl Tasks for Handlers {
-    async fn run_task(&self, request: Request<pb::RunTaskRequest>) -> Answer<pb::RunTaskResponse> {
+    async fn run_task(&self, request: Request<pb::RunTaskRequest>) -> RpcResult<pb::RunTaskResponse> {
         self.decide(
             request,
             |request, view, admission| decision(validate::run(request, view, admission)?),
@@ -26,7 +26,7 @@ impl Tasks for Handlers {
         .await
     }
 
-    async fn start_task(&self, request: Request<pb::StartTaskRequest>) -> Answer<pb::StartTaskResponse> {
+    async fn start_task(&self, request: Request<pb::StartTaskRequest>) -> RpcResult<pb::StartTaskResponse> {
         self.decide(
             request,
             |request, view, admission| decision(validate::start(request, view, admission)?),
@@ -38,12 +38,12 @@ impl Tasks for Handlers {
         .await
     }
 
-    async fn stop_task(&self, request: Request<pb::StopTaskRequest>) -> Answer<pb::StopTaskResponse> {
+    async fn stop_task(&self, request: Request<pb::StopTaskRequest>) -> RpcResult<pb::StopTaskResponse> {
         self.change(
             request,
             |request, view, _| validate::stop(request, view),
             |id, view| {
-                let task = view.task(id).ok_or(Error::Vanished("the task"))?;
+                let task = view.task(id).ok_or(Error::DeletedConcurrently("the task"))?;
                 Ok(pb::StopTaskResponse { task: Some(render::task(task, view, Tags::Shown)) })
             },
         )
@@ -53,7 +53,7 @@ impl Tasks for Handlers {
     async fn describe_tasks(
         &self,
         request: Request<pb::DescribeTasksRequest>,
-    ) -> Answer<pb::DescribeTasksResponse> {
+    ) -> RpcResult<pb::DescribeTasksResponse> {
         self.read(request, |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let tags = Tags::if_included(&request.include, pb::TaskField::Tags)?;
@@ -63,7 +63,7 @@ impl Tasks for Handlers {
         .await
     }
 
-    async fn list_tasks(&self, request: Request<pb::ListTasksRequest>) -> Answer<pb::ListTasksResponse> {
+    async fn list_tasks(&self, request: Request<pb::ListTasksRequest>) -> RpcResult<pb::ListTasksResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let cluster = name::cluster(request.cluster.as_deref(), view)?;
@@ -74,21 +74,22 @@ impl Tasks for Handlers {
     }
 }
 
-fn decision(mut start: Start) -> Decided<Start> {
+fn decision(mut start: Start) -> MaybeAccepted<Start> {
     let command = start.command.take();
     Ok((start, command))
 }
 
 /// Returns the started tasks, and a failure for each task that could not be placed or did not fit when the command was
 /// applied.
-fn started(done: &Done<Start>) -> (Vec<pb::Task>, Vec<pb::Failure>) {
-    let view: &State = &done.view;
-    let found = done.subject.tasks.iter().filter_map(|id| view.task(*id));
+fn started(write_result: &WriteResult<Start>) -> (Vec<pb::Task>, Vec<pb::Failure>) {
+    let view: &State = &write_result.view;
+    let found = write_result.subject.tasks.iter().filter_map(|id| view.task(*id));
     let tasks = found.map(|task| render::task(task, view, Tags::Shown)).collect();
-    let mut failures = done.subject.failures.clone();
-    if let Outcome::Started { refused } = &done.outcome {
-        let cluster = &done.subject.cluster;
-        failures.extend(refused.iter().flat_map(|refused| validate::refusal(cluster, refused, view)));
+    let mut failures = write_result.subject.failures.clone();
+    if let Outcome::Started { refused } = &write_result.outcome {
+        let cluster = &write_result.subject.cluster;
+        failures
+            .extend(refused.iter().flat_map(|refused| validate::placement_failures(cluster, refused, view)));
     }
     (tasks, failures)
 }

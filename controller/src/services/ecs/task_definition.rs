@@ -8,7 +8,7 @@ use tonic::Request;
 
 use super::render::{tags, task_definition as render};
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 const EMPTY_FIELDS_LEVEL: u32 = 16;
 
@@ -16,7 +16,7 @@ impl TaskDefinitions for Handlers {
     async fn register_task_definition(
         &self,
         mut request: Request<pb::RegisterTaskDefinitionRequest>,
-    ) -> Answer<pb::RegisterTaskDefinitionResponse> {
+    ) -> RpcResult<pb::RegisterTaskDefinitionResponse> {
         // Omit `empty_fields` until all controllers support it: an older controller would drop it from its copy of the
         // state. The task definition works without it.
         if self.shared().parts.consensus.view().level() < EMPTY_FIELDS_LEVEL {
@@ -26,7 +26,8 @@ impl TaskDefinitions for Handlers {
             request,
             |request, view, admission| validate::register(request, view, admission),
             |key, view| {
-                let definition = view.task_definition(&key).ok_or(Error::Vanished("the task definition"))?;
+                let definition =
+                    view.task_definition(&key).ok_or(Error::DeletedConcurrently("the task definition"))?;
                 Ok(pb::RegisterTaskDefinitionResponse {
                     task_definition: Some(render::task_definition(definition, view.scope())),
                     tags: tags(&definition.tags),
@@ -39,7 +40,7 @@ impl TaskDefinitions for Handlers {
     async fn describe_task_definition(
         &self,
         request: Request<pb::DescribeTaskDefinitionRequest>,
-    ) -> Answer<pb::DescribeTaskDefinitionResponse> {
+    ) -> RpcResult<pb::DescribeTaskDefinitionResponse> {
         self.read(request, |request, view| {
             let definition = validate::describe(request, view)?;
             let include = enums::members("include", &request.include)?;
@@ -55,7 +56,7 @@ impl TaskDefinitions for Handlers {
     async fn list_task_definition_families(
         &self,
         request: Request<pb::ListTaskDefinitionFamiliesRequest>,
-    ) -> Answer<pb::ListTaskDefinitionFamiliesResponse> {
+    ) -> RpcResult<pb::ListTaskDefinitionFamiliesResponse> {
         self.read(request, |request, view| {
             let page = validate::list_families(request, view)?;
             let families = page.items.iter().map(ToString::to_string).collect();
@@ -67,7 +68,7 @@ impl TaskDefinitions for Handlers {
     async fn list_task_definitions(
         &self,
         request: Request<pb::ListTaskDefinitionsRequest>,
-    ) -> Answer<pb::ListTaskDefinitionsResponse> {
+    ) -> RpcResult<pb::ListTaskDefinitionsResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let arns = page.items.iter().map(|key| view.scope().task_definition(key)).collect();
@@ -79,12 +80,13 @@ impl TaskDefinitions for Handlers {
     async fn deregister_task_definition(
         &self,
         request: Request<pb::DeregisterTaskDefinitionRequest>,
-    ) -> Answer<pb::DeregisterTaskDefinitionResponse> {
+    ) -> RpcResult<pb::DeregisterTaskDefinitionResponse> {
         self.change(
             request,
             |request, view, _| validate::deregister(request, view),
             |key, view| {
-                let definition = view.task_definition(&key).ok_or(Error::Vanished("the task definition"))?;
+                let definition =
+                    view.task_definition(&key).ok_or(Error::DeletedConcurrently("the task definition"))?;
                 Ok(pb::DeregisterTaskDefinitionResponse {
                     task_definition: Some(render::task_definition(definition, view.scope())),
                 })
@@ -96,7 +98,7 @@ impl TaskDefinitions for Handlers {
     async fn delete_task_definitions(
         &self,
         request: Request<pb::DeleteTaskDefinitionsRequest>,
-    ) -> Answer<pb::DeleteTaskDefinitionsResponse> {
+    ) -> RpcResult<pb::DeleteTaskDefinitionsResponse> {
         self.decide(
             request,
             |request, view, _| {

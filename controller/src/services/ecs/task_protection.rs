@@ -1,19 +1,19 @@
 //! The handlers of task scale-in protection.
 
 use berth_model::core::time::Timestamp;
-use berth_model::ecs::validate::task_protection::{self as validate, Protected};
+use berth_model::ecs::validate::task_protection::{self as validate, ProtectionResult};
 use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::task_protections_server::TaskProtections;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl TaskProtections for Handlers {
     async fn get_task_protection(
         &self,
         request: Request<pb::GetTaskProtectionRequest>,
-    ) -> Answer<pb::GetTaskProtectionResponse> {
+    ) -> RpcResult<pb::GetTaskProtectionResponse> {
         let now = self.shared().now();
         self.read(request, |request, view| {
             let protected = validate::get(request, view, now)?;
@@ -26,7 +26,7 @@ impl TaskProtections for Handlers {
     async fn update_task_protection(
         &self,
         request: Request<pb::UpdateTaskProtectionRequest>,
-    ) -> Answer<pb::UpdateTaskProtectionResponse> {
+    ) -> RpcResult<pb::UpdateTaskProtectionResponse> {
         let now = self.shared().now();
         self.change(
             request,
@@ -40,14 +40,14 @@ impl TaskProtections for Handlers {
     }
 }
 
-fn render(protected: &Protected, view: &State, now: Timestamp) -> Vec<pb::ProtectedTask> {
+fn render(protection_result: &ProtectionResult, view: &State, now: Timestamp) -> Vec<pb::ProtectedTask> {
     let render = |id: &berth_model::core::id::TaskId| {
         let until = view.protected_until(*id, now);
         pb::ProtectedTask {
-            task_arn: Some(view.scope().task(&protected.cluster, *id)),
+            task_arn: Some(view.scope().task(&protection_result.cluster, *id)),
             protection_enabled: Some(until.is_some()),
             expiration_date: until.map(Timestamp::to_message),
         }
     };
-    protected.tasks.iter().map(render).collect()
+    protection_result.tasks.iter().map(render).collect()
 }

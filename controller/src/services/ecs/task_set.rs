@@ -9,15 +9,15 @@ use tonic::Request;
 
 use super::render::{Tags, service as render};
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
-const GONE: Error = Error::Vanished("the task set");
+const DELETED_ERROR: Error = Error::DeletedConcurrently("the task set");
 
 impl TaskSets for Handlers {
     async fn create_task_set(
         &self,
         request: Request<pb::CreateTaskSetRequest>,
-    ) -> Answer<pb::CreateTaskSetResponse> {
+    ) -> RpcResult<pb::CreateTaskSetResponse> {
         self.decide(request, validate::create, |done| {
             Ok(pb::CreateTaskSetResponse { task_set: Some(rendered(&done.subject, &done.view)?) })
         })
@@ -27,7 +27,7 @@ impl TaskSets for Handlers {
     async fn describe_task_sets(
         &self,
         request: Request<pb::DescribeTaskSetsRequest>,
-    ) -> Answer<pb::DescribeTaskSetsResponse> {
+    ) -> RpcResult<pb::DescribeTaskSetsResponse> {
         self.read(request, |request, view| {
             let (service, found, failures) = validate::describe(request, view)?;
             let tags = Tags::if_included(&request.include, pb::TaskSetField::Tags)?;
@@ -40,7 +40,7 @@ impl TaskSets for Handlers {
     async fn update_task_set(
         &self,
         request: Request<pb::UpdateTaskSetRequest>,
-    ) -> Answer<pb::UpdateTaskSetResponse> {
+    ) -> RpcResult<pb::UpdateTaskSetResponse> {
         self.change(
             request,
             |request, view, _| validate::update(request, view),
@@ -52,7 +52,7 @@ impl TaskSets for Handlers {
     async fn update_service_primary_task_set(
         &self,
         request: Request<pb::UpdateServicePrimaryTaskSetRequest>,
-    ) -> Answer<pb::UpdateServicePrimaryTaskSetResponse> {
+    ) -> RpcResult<pb::UpdateServicePrimaryTaskSetResponse> {
         self.change(
             request,
             |request, view, _| validate::promote(request, view),
@@ -66,7 +66,7 @@ impl TaskSets for Handlers {
     async fn delete_task_set(
         &self,
         request: Request<pb::DeleteTaskSetRequest>,
-    ) -> Answer<pb::DeleteTaskSetResponse> {
+    ) -> RpcResult<pb::DeleteTaskSetResponse> {
         let validate = |request: &_, view: &State, _: &mut _| {
             validate::delete(request, view).map(|(subject, command)| (subject, Some(command)))
         };
@@ -88,7 +88,7 @@ impl TaskSets for Handlers {
 }
 
 fn rendered((key, id): &(ServiceKey, DeploymentId), view: &State) -> Result<pb::TaskSet, Error> {
-    let service = view.service(key).ok_or(GONE)?;
-    let set = service.task_sets.iter().find(|set| set.id() == *id).ok_or(GONE)?;
+    let service = view.service(key).ok_or(DELETED_ERROR)?;
+    let set = service.task_sets.iter().find(|set| set.id() == *id).ok_or(DELETED_ERROR)?;
     Ok(render::task_set(service, set, view, Tags::Shown))
 }

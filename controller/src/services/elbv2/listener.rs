@@ -1,56 +1,57 @@
 //! The handlers of load balancer listeners.
 
 use berth_model::elbv2::validate::action;
-use berth_model::elbv2::validate::listener::{self as validate, Subject};
+use berth_model::elbv2::validate::listener::{self as validate, ListenerKey};
 use berth_model::elbv2::{Listener, LoadBalancer};
 use berth_model::state::State;
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::listeners_server::Listeners;
 use tonic::Request;
 
-use super::GONE;
+use super::DELETED_ERROR;
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Listeners for Handlers {
     async fn create_listener(
         &self,
         request: Request<pb::CreateListenerRequest>,
-    ) -> Answer<pb::CreateListenerResponse> {
-        let answer = self.decide(request, validate::create, |done| {
-            Ok(pb::CreateListenerResponse { listeners: vec![made(&done.subject, &done.view)?] })
+    ) -> RpcResult<pb::CreateListenerResponse> {
+        let response = self.decide(request, validate::create, |done| {
+            Ok(pb::CreateListenerResponse { listeners: vec![find_and_render(&done.subject, &done.view)?] })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_listeners(
         &self,
         request: Request<pb::DescribeListenersRequest>,
-    ) -> Answer<pb::DescribeListenersResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeListenersResponse> {
+        let response = self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
-            let listeners = page.items.into_iter().map(|(balancer, one)| shown(balancer, one, view));
+            let listeners =
+                page.items.into_iter().map(|(balancer, one)| render_listener(balancer, one, view));
             let listeners = listeners.collect();
             Ok(pb::DescribeListenersResponse { listeners, next_marker: page.next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn modify_listener(
         &self,
         request: Request<pb::ModifyListenerRequest>,
-    ) -> Answer<pb::ModifyListenerResponse> {
+    ) -> RpcResult<pb::ModifyListenerResponse> {
         let modify = |request: &_, view: &_, _: &mut _| validate::modify(request, view);
-        let answer = self.change(request, modify, |subject, view| {
-            Ok(pb::ModifyListenerResponse { listeners: vec![made(&subject, view)?] })
+        let response = self.change(request, modify, |subject, view| {
+            Ok(pb::ModifyListenerResponse { listeners: vec![find_and_render(&subject, view)?] })
         });
-        answer.await
+        response.await
     }
 
     async fn delete_listener(
         &self,
         request: Request<pb::DeleteListenerRequest>,
-    ) -> Answer<pb::DeleteListenerResponse> {
+    ) -> RpcResult<pb::DeleteListenerResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
         self.change(request, delete, |(), _| Ok(pb::DeleteListenerResponse {})).await
     }
@@ -58,38 +59,38 @@ impl Listeners for Handlers {
     async fn describe_listener_attributes(
         &self,
         request: Request<pb::DescribeListenerAttributesRequest>,
-    ) -> Answer<pb::DescribeListenerAttributesResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeListenerAttributesResponse> {
+        let response = self.read(request, |request, view| {
             let attributes = validate::attributes(request, view)?;
             Ok(pb::DescribeListenerAttributesResponse { attributes })
         });
-        answer.await
+        response.await
     }
 
     async fn modify_listener_attributes(
         &self,
         request: Request<pb::ModifyListenerAttributesRequest>,
-    ) -> Answer<pb::ModifyListenerAttributesResponse> {
+    ) -> RpcResult<pb::ModifyListenerAttributesResponse> {
         let modify = |request: &_, view: &_, _: &mut _| validate::modify_attributes(request, view);
-        let answer = self
+        let response = self
             .change(request, modify, |attributes, _| Ok(pb::ModifyListenerAttributesResponse { attributes }));
-        answer.await
+        response.await
     }
 
     async fn add_listener_certificates(
         &self,
         request: Request<pb::AddListenerCertificatesRequest>,
-    ) -> Answer<pb::AddListenerCertificatesResponse> {
+    ) -> RpcResult<pb::AddListenerCertificatesResponse> {
         let add = |request: &_, view: &_, _: &mut _| validate::add_certificates(request, view);
-        let answer = self
+        let response = self
             .change(request, add, |certificates, _| Ok(pb::AddListenerCertificatesResponse { certificates }));
-        answer.await
+        response.await
     }
 
     async fn remove_listener_certificates(
         &self,
         request: Request<pb::RemoveListenerCertificatesRequest>,
-    ) -> Answer<pb::RemoveListenerCertificatesResponse> {
+    ) -> RpcResult<pb::RemoveListenerCertificatesResponse> {
         let remove = |request: &_, view: &_, _: &mut _| validate::remove_certificates(request, view);
         self.change(request, remove, |(), _| Ok(pb::RemoveListenerCertificatesResponse {})).await
     }
@@ -97,41 +98,41 @@ impl Listeners for Handlers {
     async fn describe_listener_certificates(
         &self,
         request: Request<pb::DescribeListenerCertificatesRequest>,
-    ) -> Answer<pb::DescribeListenerCertificatesResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeListenerCertificatesResponse> {
+        let response = self.read(request, |request, view| {
             let page = validate::certificates(request, view)?;
             Ok(pb::DescribeListenerCertificatesResponse {
                 certificates: page.items,
                 next_marker: page.next_token,
             })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_ssl_policies(
         &self,
         request: Request<pb::DescribeSslPoliciesRequest>,
-    ) -> Answer<pb::DescribeSslPoliciesResponse> {
-        let answer = self.read(request, |request, _| {
+    ) -> RpcResult<pb::DescribeSslPoliciesResponse> {
+        let response = self.read(request, |request, _| {
             let page = validate::policies(request)?;
             Ok(pb::DescribeSslPoliciesResponse { ssl_policies: page.items, next_marker: page.next_token })
         });
-        answer.await
+        response.await
     }
 }
 
-fn made((name, id): &Subject, view: &State) -> Result<pb::Listener, Error> {
-    let balancer = view.elb().balancers().find(|balancer| balancer.name == *name).ok_or(GONE)?;
-    let found = balancer.listeners.iter().find(|listener| listener.id == *id).ok_or(GONE)?;
-    Ok(shown(balancer, found, view))
+fn find_and_render((name, id): &ListenerKey, view: &State) -> Result<pb::Listener, Error> {
+    let balancer = view.elb().balancers().find(|balancer| balancer.name == *name).ok_or(DELETED_ERROR)?;
+    let found = balancer.listeners.iter().find(|listener| listener.id == *id).ok_or(DELETED_ERROR)?;
+    Ok(render_listener(balancer, found, view))
 }
 
-fn shown(balancer: &LoadBalancer, listener: &Listener, view: &State) -> pb::Listener {
+fn render_listener(balancer: &LoadBalancer, listener: &Listener, view: &State) -> pb::Listener {
     pb::Listener {
         listener_arn: Some(balancer.listener_arn(listener, view.scope())),
         load_balancer_arn: Some(balancer.arn(view.scope())),
         port: Some(listener.port.into()),
-        default_actions: action::shown(&listener.spec.default_actions),
+        default_actions: action::to_api(&listener.spec.default_actions),
         mutual_authentication: (listener.spec.protocol() == "HTTPS").then(|| pb::MutualAuthentication {
             mode: Some("off".to_owned()),
             ..pb::MutualAuthentication::default()

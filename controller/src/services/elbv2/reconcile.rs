@@ -8,7 +8,7 @@ use berth_model::plan::Plan;
 use berth_model::state::State;
 use berth_process::shutdown::Shutdown;
 
-use crate::reconcile::{Context, Everything, Group, once, row};
+use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
 
 /// The interval at which the proxies' target health reports are checked.
 const TRAFFIC_RESYNC: Duration = Duration::from_millis(500);
@@ -17,18 +17,18 @@ const TRAFFIC_RESYNC: Duration = Duration::from_millis(500);
 const ADDRESS_RESYNC: Duration = Duration::from_millis(250);
 
 pub(super) fn start_traffic(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
-    Box::new(row("traffic", TRAFFIC_RESYNC, once, context, plan_traffic).start(shutdown))
+    Box::new(row("traffic", TRAFFIC_RESYNC, whole_region, context, plan_traffic).start(shutdown))
 }
 
 pub(super) fn start_addresses(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
-    Box::new(row("address", ADDRESS_RESYNC, once, context, plan_addresses).start(shutdown))
+    Box::new(row("address", ADDRESS_RESYNC, whole_region, context, plan_addresses).start(shutdown))
 }
 
-fn plan_traffic(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    (context.sight)(view, now)
+fn plan_traffic(context: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
+    (context.target_health)(view, now)
 }
 
-fn plan_addresses(context: &Context, view: &State, _: &Everything, _: Timestamp) -> Plan {
+fn plan_addresses(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {
     if view.elb().addresses().next().is_none() {
         return Plan::default();
     }

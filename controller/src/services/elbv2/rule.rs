@@ -7,35 +7,45 @@ use berth_proto::elb::v2::rules_server::Rules;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Rules for Handlers {
-    async fn create_rule(&self, request: Request<pb::CreateRuleRequest>) -> Answer<pb::CreateRuleResponse> {
-        let answer = self.change(request, validate::create, |arn, view| {
-            Ok(pb::CreateRuleResponse { rules: shown(&[arn], view)? })
+    async fn create_rule(
+        &self,
+        request: Request<pb::CreateRuleRequest>,
+    ) -> RpcResult<pb::CreateRuleResponse> {
+        let response = self.change(request, validate::create, |arn, view| {
+            Ok(pb::CreateRuleResponse { rules: render_rules(&[arn], view)? })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_rules(
         &self,
         request: Request<pb::DescribeRulesRequest>,
-    ) -> Answer<pb::DescribeRulesResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeRulesResponse> {
+        let response = self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
             Ok(pb::DescribeRulesResponse { rules: page.items, next_marker: page.next_token })
         });
-        answer.await
+        response.await
     }
 
-    async fn modify_rule(&self, request: Request<pb::ModifyRuleRequest>) -> Answer<pb::ModifyRuleResponse> {
+    async fn modify_rule(
+        &self,
+        request: Request<pb::ModifyRuleRequest>,
+    ) -> RpcResult<pb::ModifyRuleResponse> {
         let modify = |request: &_, view: &_, _: &mut _| validate::modify(request, view);
-        let answer = self
-            .change(request, modify, |arn, view| Ok(pb::ModifyRuleResponse { rules: shown(&[arn], view)? }));
-        answer.await
+        let response = self.change(request, modify, |arn, view| {
+            Ok(pb::ModifyRuleResponse { rules: render_rules(&[arn], view)? })
+        });
+        response.await
     }
 
-    async fn delete_rule(&self, request: Request<pb::DeleteRuleRequest>) -> Answer<pb::DeleteRuleResponse> {
+    async fn delete_rule(
+        &self,
+        request: Request<pb::DeleteRuleRequest>,
+    ) -> RpcResult<pb::DeleteRuleResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
         self.change(request, delete, |(), _| Ok(pb::DeleteRuleResponse {})).await
     }
@@ -43,15 +53,15 @@ impl Rules for Handlers {
     async fn set_rule_priorities(
         &self,
         request: Request<pb::SetRulePrioritiesRequest>,
-    ) -> Answer<pb::SetRulePrioritiesResponse> {
+    ) -> RpcResult<pb::SetRulePrioritiesResponse> {
         let set = |request: &_, view: &_, _: &mut _| validate::set_priorities(request, view);
-        let answer = self.change(request, set, |arns, view| {
-            Ok(pb::SetRulePrioritiesResponse { rules: shown(&arns, view)? })
+        let response = self.change(request, set, |arns, view| {
+            Ok(pb::SetRulePrioritiesResponse { rules: render_rules(&arns, view)? })
         });
-        answer.await
+        response.await
     }
 }
 
-fn shown(arns: &[String], view: &State) -> Result<Vec<pb::Rule>, Error> {
-    validate::shown_by_arn(arns, view).map_err(|_| super::GONE)
+fn render_rules(arns: &[String], view: &State) -> Result<Vec<pb::Rule>, Error> {
+    validate::describe_by_arn(arns, view).map_err(|_| super::DELETED_ERROR)
 }

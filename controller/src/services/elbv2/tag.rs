@@ -6,14 +6,14 @@ use berth_proto::elb::v2::tags_server::Tags;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult};
+use crate::region::SelectedRegion;
 
 /// A change to the tags of one resource: the tags to set, and the keys to remove.
 type Change = (Vec<pb::Tag>, Vec<String>);
 
 impl Tags for Handlers {
-    async fn add_tags(&self, request: Request<pb::AddTagsRequest>) -> Answer<pb::AddTagsResponse> {
+    async fn add_tags(&self, request: Request<pb::AddTagsRequest>) -> RpcResult<pb::AddTagsResponse> {
         let (metadata, extensions, message) = request.into_parts();
         let change = (message.tags, Vec::new());
         let request = Request::from_parts(metadata, extensions, (message.resource_arns, change));
@@ -21,7 +21,10 @@ impl Tags for Handlers {
         Ok(Response::new(pb::AddTagsResponse {}))
     }
 
-    async fn remove_tags(&self, request: Request<pb::RemoveTagsRequest>) -> Answer<pb::RemoveTagsResponse> {
+    async fn remove_tags(
+        &self,
+        request: Request<pb::RemoveTagsRequest>,
+    ) -> RpcResult<pb::RemoveTagsResponse> {
         let (metadata, extensions, message) = request.into_parts();
         let change = (Vec::new(), message.tag_keys);
         let request = Request::from_parts(metadata, extensions, (message.resource_arns, change));
@@ -32,12 +35,12 @@ impl Tags for Handlers {
     async fn describe_tags(
         &self,
         request: Request<pb::DescribeTagsRequest>,
-    ) -> Answer<pb::DescribeTagsResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeTagsResponse> {
+        let response = self.read(request, |request, view| {
             let tag_descriptions = validate::describe(&request.resource_arns, view)?;
             Ok(pb::DescribeTagsResponse { tag_descriptions })
         });
-        answer.await
+        response.await
     }
 }
 
@@ -45,9 +48,9 @@ impl Tags for Handlers {
 
 impl Handlers {
     /// Changes the tags of several resources, after checking that all of them exist.
-    async fn change_tags(&self, request: Request<(Vec<String>, Change)>) -> Answer<()> {
+    async fn change_tags(&self, request: Request<(Vec<String>, Change)>) -> RpcResult<()> {
         let (metadata, extensions, (arns, change)) = request.into_parts();
-        let view = self.shared().linearized_view(Chosen::of(&extensions)).await?;
+        let view = self.shared().linearized_view(SelectedRegion::of(&extensions)).await?;
         validate::check(&arns, &view).map_err(Error::from)?;
         for arn in arns {
             let one = Request::from_parts(metadata.clone(), extensions.clone(), (arn, change.clone()));

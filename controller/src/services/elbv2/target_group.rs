@@ -7,48 +7,50 @@ use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::target_groups_server::TargetGroups;
 use tonic::Request;
 
-use super::GONE;
+use super::DELETED_ERROR;
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl TargetGroups for Handlers {
     async fn create_target_group(
         &self,
         request: Request<pb::CreateTargetGroupRequest>,
-    ) -> Answer<pb::CreateTargetGroupResponse> {
-        let answer = self.decide(request, validate::create, |done| {
-            Ok(pb::CreateTargetGroupResponse { target_groups: vec![made(&done.subject, &done.view)?] })
+    ) -> RpcResult<pb::CreateTargetGroupResponse> {
+        let response = self.decide(request, validate::create, |done| {
+            Ok(pb::CreateTargetGroupResponse {
+                target_groups: vec![find_and_render(&done.subject, &done.view)?],
+            })
         });
-        answer.await
+        response.await
     }
 
     async fn describe_target_groups(
         &self,
         request: Request<pb::DescribeTargetGroupsRequest>,
-    ) -> Answer<pb::DescribeTargetGroupsResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeTargetGroupsResponse> {
+        let response = self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
-            let target_groups = page.items.into_iter().map(|one| shown(one, view)).collect();
+            let target_groups = page.items.into_iter().map(|one| render_group(one, view)).collect();
             Ok(pb::DescribeTargetGroupsResponse { target_groups, next_marker: page.next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn modify_target_group(
         &self,
         request: Request<pb::ModifyTargetGroupRequest>,
-    ) -> Answer<pb::ModifyTargetGroupResponse> {
+    ) -> RpcResult<pb::ModifyTargetGroupResponse> {
         let modify = |request: &_, view: &_, _: &mut _| validate::modify(request, view);
-        let answer = self.change(request, modify, |name, view| {
-            Ok(pb::ModifyTargetGroupResponse { target_groups: vec![made(&name, view)?] })
+        let response = self.change(request, modify, |name, view| {
+            Ok(pb::ModifyTargetGroupResponse { target_groups: vec![find_and_render(&name, view)?] })
         });
-        answer.await
+        response.await
     }
 
     async fn delete_target_group(
         &self,
         request: Request<pb::DeleteTargetGroupRequest>,
-    ) -> Answer<pb::DeleteTargetGroupResponse> {
+    ) -> RpcResult<pb::DeleteTargetGroupResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
         self.decide(request, delete, |_| Ok(pb::DeleteTargetGroupResponse {})).await
     }
@@ -56,29 +58,29 @@ impl TargetGroups for Handlers {
     async fn describe_target_group_attributes(
         &self,
         request: Request<pb::DescribeTargetGroupAttributesRequest>,
-    ) -> Answer<pb::DescribeTargetGroupAttributesResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeTargetGroupAttributesResponse> {
+        let response = self.read(request, |request, view| {
             let attributes = validate::attributes(request, view)?;
             Ok(pb::DescribeTargetGroupAttributesResponse { attributes })
         });
-        answer.await
+        response.await
     }
 
     async fn modify_target_group_attributes(
         &self,
         request: Request<pb::ModifyTargetGroupAttributesRequest>,
-    ) -> Answer<pb::ModifyTargetGroupAttributesResponse> {
+    ) -> RpcResult<pb::ModifyTargetGroupAttributesResponse> {
         let modify = |request: &_, view: &_, _: &mut _| validate::modify_attributes(request, view);
-        let answer = self.change(request, modify, |attributes, _| {
+        let response = self.change(request, modify, |attributes, _| {
             Ok(pb::ModifyTargetGroupAttributesResponse { attributes })
         });
-        answer.await
+        response.await
     }
 
     async fn register_targets(
         &self,
         request: Request<pb::RegisterTargetsRequest>,
-    ) -> Answer<pb::RegisterTargetsResponse> {
+    ) -> RpcResult<pb::RegisterTargetsResponse> {
         let register = |request: &_, view: &_, _: &mut _| target::register(request, view);
         self.change(request, register, |(), _| Ok(pb::RegisterTargetsResponse {})).await
     }
@@ -86,7 +88,7 @@ impl TargetGroups for Handlers {
     async fn deregister_targets(
         &self,
         request: Request<pb::DeregisterTargetsRequest>,
-    ) -> Answer<pb::DeregisterTargetsResponse> {
+    ) -> RpcResult<pb::DeregisterTargetsResponse> {
         let deregister = |request: &_, view: &_, _: &mut _| target::deregister(request, view);
         self.change(request, deregister, |(), _| Ok(pb::DeregisterTargetsResponse {})).await
     }
@@ -94,25 +96,29 @@ impl TargetGroups for Handlers {
     async fn describe_target_health(
         &self,
         request: Request<pb::DescribeTargetHealthRequest>,
-    ) -> Answer<pb::DescribeTargetHealthResponse> {
+    ) -> RpcResult<pb::DescribeTargetHealthResponse> {
         let reports = self.shared().parts.proxies.reports(request.get_ref().target_group_arn()).await;
-        let answer = self.read(request, |request, view| {
+        let response = self.read(request, |request, view| {
             let descriptions = target::health(request, view, &reports)?;
             Ok(pb::DescribeTargetHealthResponse { descriptions })
         });
-        answer.await
+        response.await
     }
 }
 
-fn made(name: &str, view: &State) -> Result<pb::TargetGroup, Error> {
+fn find_and_render(name: &str, view: &State) -> Result<pb::TargetGroup, Error> {
     let found = view.elb().groups().find(|group| group.name == name);
-    Ok(shown(found.ok_or(GONE)?, view))
+    Ok(render_group(found.ok_or(DELETED_ERROR)?, view))
 }
 
-fn shown(group: &TargetGroup, view: &State) -> pb::TargetGroup {
+fn render_group(group: &TargetGroup, view: &State) -> pb::TargetGroup {
     let arn = group.arn(view.scope());
     pb::TargetGroup {
-        load_balancer_arns: view.elb().users(&arn).map(|balancer| balancer.arn(view.scope())).collect(),
+        load_balancer_arns: view
+            .elb()
+            .balancers_using(&arn)
+            .map(|balancer| balancer.arn(view.scope()))
+            .collect(),
         target_group_arn: Some(arn),
         target_group_name: Some(group.name.clone()),
         ..group.spec.to_owned_message()

@@ -8,9 +8,9 @@ use berth_model::core::arn::fnv128;
 use berth_model::core::error::ApiError;
 use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
-use berth_model::events::inbox::{self, Custom};
-use berth_model::events::input::{Input, Predefined};
-use berth_model::events::outbox::{Attempt, Delivery, Origin, Problem};
+use berth_model::events::inbox::{self, CustomEvent};
+use berth_model::events::input::{Input, PredefinedVariables};
+use berth_model::events::outbox::{Attempt, Delivery, DeliveryError, Origin};
 use berth_model::events::target::{Destination, Retry};
 use berth_model::events::{Command, view};
 use berth_model::logs::{self, Position};
@@ -21,7 +21,7 @@ use serde_json::Value;
 
 use super::limits::{ATTEMPT_TIMEOUT, CAPACITY_WAIT};
 use super::permissions;
-use super::webhook::{self, Tokens};
+use super::webhook::{self, TokenCache};
 use crate::api::authorization::{Resource, resources, service_role};
 use crate::client::{Caller, Failure};
 use crate::job::Job;
@@ -31,9 +31,9 @@ use crate::services::sns;
 const NO_INSTANCES: &str = "NO_CONTAINER_INSTANCES";
 
 /// Makes the attempts to deliver events to their targets.
-pub(super) struct Courier {
+pub(super) struct Deliverer {
     job: Job,
-    tokens: Tokens,
+    tokens: TokenCache,
 }
 
 /// One delivery attempt in progress.
@@ -44,23 +44,23 @@ struct Call<'a> {
     source_arn: String,
     deployment: View,
     /// The region of the target.
-    there: RegionView,
+    target_region: RegionView,
 }
 
 /// A failed delivery attempt, with the constraints on its retry.
-struct Setback {
+struct AttemptFailure {
     failure: Failure,
     /// The minimum delay before a retry, as requested by the target.
-    wait: Duration,
+    min_delay: Duration,
     /// The maximum age of the event at a retry, regardless of the retry policy.
-    horizon: Option<Duration>,
+    max_event_age: Option<Duration>,
 }
 
-// === impl Courier ===
+// === impl Deliverer ===
 
-impl Courier {
+impl Deliverer {
     pub(super) fn new(job: Job) -> Self {
-        Self { job, tokens: Tokens::default() }
+        Self { job, tokens: TokenCache::default() }
     }
 
     /// Attempts one delivery. Never panics, and ends within [`ATTEMPT_TIMEOUT`].
@@ -78,7 +78,7 @@ impl Courier {
             Err(_elapsed) => transient("Timeout", format!("No response within {ATTEMPT_TIMEOUT:?}.")).into(),
         };
         let jitter = self.job.handlers.shared().parts.entropy.below(250);
-        setback.judge(delivery, self.job.now(), jitter)
+        setback.decide_retry(delivery, self.job.now(), jitter)
     }
 
     /// Delivers an event to its target. Returns the ARNs of any tasks that the delivery started.
@@ -87,14 +87,20 @@ impl Courier {
         region: Option<&Region>,
         origin: &Origin,
         delivery: &Delivery,
-    ) -> Result<Vec<String>, Setback> {
+    ) -> Result<Vec<String>, AttemptFailure> {
         let (job, target) = (&self.job, &*delivery.target);
         let deployment = job.feed.view();
         let home = deployment.in_region(region);
-        let there = deployment.where_is(target.destination.arn(), &home);
-        let call =
-            Call { job, origin, delivery, source_arn: origin.source_arn(home.scope()), deployment, there };
-        let predefined = Predefined {
+        let target_region = deployment.region_of_reference(target.destination.arn(), &home);
+        let call = Call {
+            job,
+            origin,
+            delivery,
+            source_arn: origin.source_arn(home.scope()),
+            deployment,
+            target_region,
+        };
+        let predefined = PredefinedVariables {
             rule_arn: &call.source_arn,
             rule_name: call.name(),
             ingested_at: delivery.created_at,
@@ -103,7 +109,7 @@ impl Courier {
             .input
             .render(&delivery.event, predefined)
             .map_err(|reason| permanent("InvalidInput", reason))?;
-        let region = call.there.region();
+        let region = call.target_region.region();
         match &target.destination {
             Destination::Task { cluster, parameters } => {
                 return call.run_task(cluster, parameters, &input).await;
@@ -111,9 +117,12 @@ impl Courier {
             Destination::LogGroup(arn) => call.log(arn, &input).await?,
             Destination::Bus(arn) => call.forward(arn, &input).await?,
             Destination::Api { arn, path, headers, query } => {
-                call.check_role("events:InvokeApiDestination", permissions::destination(arn, &call.there))?;
+                call.check_role(
+                    "events:InvokeApiDestination",
+                    permissions::destination(arn, &call.target_region),
+                )?;
                 let request = webhook::Request { arn, path, headers, query, input: &input, delivery };
-                webhook::send(job, &self.tokens, &call.there, request).await?;
+                webhook::send(job, &self.tokens, &call.target_region, request).await?;
             }
             Destination::Url(url) => {
                 let sent = job.web.notify(url, input.into_owned(), &delivery.token).await;
@@ -144,7 +153,8 @@ impl Call<'_> {
     }
 
     fn assume(&self) -> Result<Caller, Failure> {
-        let (client, service, region) = (&self.job.client, self.origin.principal(), self.there.region());
+        let (client, service, region) =
+            (&self.job.client, self.origin.principal(), self.target_region.region());
         match (&self.delivery.target.role_arn, self.origin, &self.delivery.target.destination) {
             (Some(role), ..) => client.assume(role, service, &self.source_arn, region),
             // A schedule without a role may run its task, because `berth schedule create` checked that the schedule's
@@ -158,11 +168,16 @@ impl Call<'_> {
     fn check_role(&self, action: &str, resource: Resource) -> Result<(), Failure> {
         let Some(role) = &self.delivery.target.role_arn else { return Ok(()) };
         self.assume()?;
-        service_role::check(role, action, resource, &self.there, &self.deployment, self.job.now())
+        service_role::check(role, action, resource, &self.target_region, &self.deployment, self.job.now())
             .map_err(|denial| permanent("AccessDeniedException", denial))
     }
 
-    async fn run_task(&self, cluster: &str, parameters: &str, input: &str) -> Result<Vec<String>, Setback> {
+    async fn run_task(
+        &self,
+        cluster: &str,
+        parameters: &str,
+        input: &str,
+    ) -> Result<Vec<String>, AttemptFailure> {
         let mut request = object("request", parameters)?;
         request["cluster"] = cluster.into();
         request["clientToken"] = self.delivery.token.as_str().into();
@@ -174,7 +189,11 @@ impl Call<'_> {
         if self.delivery.target.input != Input::Event {
             request["overrides"] = object("input", input)?;
         }
-        let no_capacity = |failure| Setback { failure, wait: Duration::ZERO, horizon: Some(CAPACITY_WAIT) };
+        let no_capacity = |failure| AttemptFailure {
+            failure,
+            min_delay: Duration::ZERO,
+            max_event_age: Some(CAPACITY_WAIT),
+        };
         let response = match self.job.client.call(&self.assume()?, "ecs", "RunTask", &request).await {
             Err(failure) if failure.message.starts_with("No Container Instances") => {
                 return Err(no_capacity(transient(NO_INSTANCES, failure.message)));
@@ -202,9 +221,14 @@ impl Call<'_> {
     /// Writes the event to a log group. The event's position in the log stream is derived from the delivery, so a
     /// repeated attempt adds no duplicate.
     async fn log(&self, arn: &str, input: &str) -> Result<(), Failure> {
-        let name = logs::validate::name_of(arn, &self.there).map_err(rejected)?;
-        self.check_role("logs:PutLogEvents", resources::log_stream(name, self.name(), &self.there))?;
-        let group_id = self.there.log_group(name).ok_or_else(logs::validate::no_group).map_err(rejected)?.id;
+        let name = logs::validate::name_of(arn, &self.target_region).map_err(rejected)?;
+        self.check_role("logs:PutLogEvents", resources::log_stream(name, self.name(), &self.target_region))?;
+        let group_id = self
+            .target_region
+            .log_group(name)
+            .ok_or_else(logs::validate::group_not_found)
+            .map_err(rejected)?
+            .id;
         // AWS requires the input transformer of a log group target to produce `timestamp` and `message`.
         let is_transformed = matches!(self.delivery.target.input, Input::Template { .. });
         let fields: Value =
@@ -233,46 +257,50 @@ impl Call<'_> {
             let event = object("event", event)?;
             move |name: &str| event[name].as_str().unwrap_or_default().to_owned()
         };
-        let bus = permissions::bus(arn, &self.there);
+        let bus = permissions::bus(arn, &self.target_region);
         self.check_role(
             "events:PutEvents",
             bus.key("events:source", field("source")).key("events:detail-type", field("detail-type")),
         )?;
-        let bus = view::bus(arn, &self.there).map_err(rejected)?.to_owned();
-        if !self.there.events().rules_of(&bus).any(|rule| rule.is_listening()) {
+        let bus = view::bus(arn, &self.target_region).map_err(rejected)?.to_owned();
+        if !self.target_region.events().rules_of(&bus).any(|rule| rule.is_listening()) {
             return Ok(());
         }
         let is_forwarded = matches!(self.origin, Origin::Rule { .. });
-        let event = Custom { bus, text: event.into(), is_forwarded, hops: self.delivery.hops };
-        let proposed =
-            self.job.proposer.propose(self.there.addressed(Command::PutEvents(vec![event]).into())).await;
+        let event = CustomEvent { bus, text: event.into(), is_forwarded, hops: self.delivery.hops };
+        let proposed = self
+            .job
+            .proposer
+            .propose(self.target_region.addressed(Command::PutEvents(vec![event]).into()))
+            .await;
         proposed.map(drop).map_err(|error| transient("ThrottlingException", error.to_string()))
     }
 }
 
-// === impl Setback ===
+// === impl AttemptFailure ===
 
-impl From<Failure> for Setback {
+impl From<Failure> for AttemptFailure {
     fn from(failure: Failure) -> Self {
-        Self { failure, wait: Duration::ZERO, horizon: None }
+        Self { failure, min_delay: Duration::ZERO, max_event_age: None }
     }
 }
 
-impl From<(Failure, Duration)> for Setback {
-    fn from((failure, wait): (Failure, Duration)) -> Self {
-        Self { failure, wait, horizon: None }
+impl From<(Failure, Duration)> for AttemptFailure {
+    fn from((failure, min_delay): (Failure, Duration)) -> Self {
+        Self { failure, min_delay, max_event_age: None }
     }
 }
 
-impl Setback {
+impl AttemptFailure {
     /// Decides whether and when to retry. The backoff is extended by `jitter` thousandths, so that deliveries that
     /// failed together are not retried together.
-    fn judge(self, delivery: &Delivery, now: Timestamp, jitter: u64) -> Attempt {
-        let problem = Problem::new(&self.failure.code, self.failure.message.trim_end());
+    fn decide_retry(self, delivery: &Delivery, now: Timestamp, jitter: u64) -> Attempt {
+        let problem = DeliveryError::new(&self.failure.code, self.failure.message.trim_end());
         let backoff = Retry::backoff(delivery.attempts + 1);
-        let due_at = now.plus(self.wait.max(backoff + Duration::from_millis(backoff.as_secs() * jitter)));
+        let due_at =
+            now.plus(self.min_delay.max(backoff + Duration::from_millis(backoff.as_secs() * jitter)));
         let is_in_time = due_at <= delivery.expires_at()
-            && self.horizon.is_none_or(|horizon| due_at <= delivery.created_at.plus(horizon));
+            && self.max_event_age.is_none_or(|horizon| due_at <= delivery.created_at.plus(horizon));
         if self.failure.is_transient && is_in_time && delivery.attempts < delivery.target.retry.retries {
             Attempt::Retry(problem, due_at)
         } else {
@@ -326,13 +354,14 @@ mod tests {
             let delivery =
                 Delivery { attempts, ..Delivery::new(String::new(), Arc::clone(&target), "".into(), began) };
             let failure = Failure { is_transient, ..permanent("code", "text") };
-            let setback = Setback { failure, wait: seconds(wait), horizon: horizon.map(seconds) };
-            let problem = Problem::new("code", "text");
+            let setback =
+                AttemptFailure { failure, min_delay: seconds(wait), max_event_age: horizon.map(seconds) };
+            let problem = DeliveryError::new("code", "text");
             let expected = match expected {
                 Some(age) => Attempt::Retry(problem, began.plus(seconds(age))),
                 None => Attempt::Failed(problem),
             };
-            assert_eq!(setback.judge(&delivery, began.plus(seconds(age)), 0), expected);
+            assert_eq!(setback.decide_retry(&delivery, began.plus(seconds(age)), 0), expected);
         }
     }
 }

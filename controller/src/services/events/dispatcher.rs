@@ -10,25 +10,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::core::time::Timestamp;
-use berth_model::events::outbox::{Attempt, Delivery, Origin, Problem, Queue, Slot};
-use berth_model::events::{Command, Settled, view};
+use berth_model::events::outbox::{Attempt, Delivery, DeliveryError, Origin, Queue, Slot};
+use berth_model::events::{AttemptResult, Command, view};
 use berth_model::state::{RegionView, State, View};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::attempt::Courier;
-use super::gate::{Gate, Permit, Priority};
-use super::limits::{ATTEMPTS_PER_QUEUE, GATHER, PAUSE, RESYNC, SETTLE_RESULTS, TICK};
-use crate::job::{self, At, Job, Outcome, Settings, Worker};
+use super::attempt::Deliverer;
+use super::limiter::{Limiter, Permit, Priority};
+use super::limits::{ATTEMPTS_PER_QUEUE, BATCH_DELAY, RESYNC, RETRY_DELAY, SETTLE_RESULTS, TICK};
+use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
 use crate::proposer::ProposeError;
 
 /// The job that delivers the events in the outbox.
 pub(super) struct Dispatcher {
     job: Job,
-    courier: Arc<Courier>,
-    gate: Gate,
+    deliverer: Arc<Deliverer>,
+    limiter: Limiter,
 }
 
 /// Identifies one queue of pending event deliveries.
@@ -37,7 +37,7 @@ pub(super) struct Key(Origin);
 
 /// Decides which deliveries of one queue are attempted during a run of the delivery job. It does no I/O.
 #[derive(Default)]
-struct Lane {
+struct QueueRun {
     /// The deliveries that are being attempted, or whose results are waiting to be recorded.
     taken: BTreeSet<Slot>,
     running: usize,
@@ -45,30 +45,35 @@ struct Lane {
     /// has recovered, and to 0 after an attempt that will be retried.
     limit: usize,
     /// The results of finished delivery attempts, waiting to be proposed to the Raft log.
-    finished: Vec<Settled>,
-    last_problem: Option<Problem>,
+    finished: Vec<AttemptResult>,
+    last_problem: Option<DeliveryError>,
 }
 
 // === impl Dispatcher ===
 
 impl Worker for Dispatcher {
-    type Key = At<Key>;
+    type Key = RegionalKey<Key>;
 
     fn new(job: &Job) -> Self {
-        Self { job: job.clone(), courier: Arc::new(Courier::new(job.clone())), gate: Gate::new() }
+        Self { job: job.clone(), deliverer: Arc::new(Deliverer::new(job.clone())), limiter: Limiter::new() }
     }
 
     fn settings(&self) -> Settings {
-        // Do not limit how many queues are processed at once, because the `Gate` already limits concurrent delivery
+        // Do not limit how many queues are processed at once, because the `Limiter` already limits concurrent delivery
         // attempts. With a limit here, a queue that waits for a permit would block other queues.
         let (concurrency, settings) = (usize::MAX, Settings::new("delivery", RESYNC));
-        Settings { on_change: Some(GATHER), concurrency, backoff: (PAUSE, PAUSE), ..settings }
+        Settings {
+            on_change: Some(BATCH_DELAY),
+            concurrency,
+            backoff: (RETRY_DELAY, RETRY_DELAY),
+            ..settings
+        }
     }
 
     /// Returns the queues with a delivery that is due now or before the next resync. If the delivery is not due yet,
     /// the job run for that queue sets a timer.
     fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
-        self.gate.prune();
+        self.limiter.prune();
         let is_near =
             |queue: &Queue| queue.pending.get_min().is_some_and(|((at, _), _)| *at <= now.plus(RESYNC));
         job::in_regions(view, |state| {
@@ -92,26 +97,31 @@ impl Worker for Dispatcher {
         let (priority, limit) =
             if is_failing { (Priority::Low, 1) } else { (Priority::High, ATTEMPTS_PER_QUEUE) };
         let arn = first.target.destination.arn();
-        let turn = self.gate.admit(arn, rate(arn, &state), priority);
+        let turn = self.limiter.acquire(arn, rate(arn, &state), priority);
         drop(state);
         let permit = job::without_timeout(turn).await;
-        self.drain(&at, Lane { limit, ..Lane::default() }, (arn, permit)).await
+        self.drain(&at, QueueRun { limit, ..QueueRun::default() }, (arn, permit)).await
     }
 }
 
 impl Dispatcher {
-    fn state(&self, at: &At<Key>) -> RegionView {
-        self.job.feed.view().in_region(at.region.as_ref())
+    fn state(&self, regional_key: &RegionalKey<Key>) -> RegionView {
+        self.job.feed.view().in_region(regional_key.region.as_ref())
     }
 
     /// Attempts deliveries and records their results, until no further attempt can be started.
-    async fn drain(&self, at: &At<Key>, mut lane: Lane, first: (&str, Permit)) -> Outcome {
+    async fn drain(
+        &self,
+        regional_key: &RegionalKey<Key>,
+        mut queue_run: QueueRun,
+        first: (&str, Permit),
+    ) -> Outcome {
         let (mut attempts, mut recording) = (JoinSet::new(), FuturesUnordered::new());
         let (mut first, mut commands) = (Some(first), 0);
         loop {
-            self.start_due(at, &mut lane, first.take(), &mut attempts);
-            if recording.is_empty() && !lane.finished.is_empty() {
-                recording.push(self.record(at, std::mem::take(&mut lane.finished)));
+            self.start_due(regional_key, &mut queue_run, first.take(), &mut attempts);
+            if recording.is_empty() && !queue_run.finished.is_empty() {
+                recording.push(self.record(regional_key, std::mem::take(&mut queue_run.finished)));
                 commands += 1;
             }
             if attempts.is_empty() && recording.is_empty() {
@@ -121,23 +131,23 @@ impl Dispatcher {
                 biased;
                 // Cancel-safe: a pending proposal stays in `recording` until it completes.
                 Some(recorded) = recording.next() => match recorded {
-                    Ok(slots) => lane.taken.retain(|slot| !slots.contains(slot)),
+                    Ok(slots) => queue_run.taken.retain(|slot| !slots.contains(slot)),
                     Err(error) => return Outcome::failed(format!("cannot record deliveries: {error}")),
                 },
                 // Cancel-safe: a running attempt stays in `attempts` until it completes.
                 Some(ended) = attempts.join_next() => match ended {
-                    Ok(settled) => lane.finish(settled),
+                    Ok(settled) => queue_run.finish(settled),
                     Err(error) => return Outcome::failed(error),
                 },
                 // Cancel-safe: the timer holds no state.
-                () = sleep(TICK), if lane.running < lane.limit => continue,
+                () = sleep(TICK), if queue_run.running < queue_run.limit => continue,
             }
             job::progress();
         }
-        match lane.last_problem {
-            None => Outcome::done(commands, "delivered").wake_in(GATHER),
-            Some(Problem { code, message }) => {
-                let pause = if lane.limit == 0 { PAUSE } else { Duration::ZERO };
+        match queue_run.last_problem {
+            None => Outcome::done(commands, "delivered").wake_in(BATCH_DELAY),
+            Some(DeliveryError { code, message }) => {
+                let pause = if queue_run.limit == 0 { RETRY_DELAY } else { Duration::ZERO };
                 Outcome { commands, ..Outcome::failed(format!("{code}: {message}")).wake_in(pause) }
             }
         }
@@ -146,42 +156,47 @@ impl Dispatcher {
     /// Starts the attempts of due deliveries. `first` is an already acquired permit, with its destination.
     fn start_due(
         &self,
-        at: &At<Key>,
-        lane: &mut Lane,
+        regional_key: &RegionalKey<Key>,
+        queue_run: &mut QueueRun,
         mut first: Option<(&str, Permit)>,
-        attempts: &mut JoinSet<Settled>,
+        attempts: &mut JoinSet<AttemptResult>,
     ) {
-        let (state, origin) = (self.state(at), &at.key.0);
+        let (state, origin) = (self.state(regional_key), &regional_key.key.0);
         let Some(queue) = state.events().outbox.queues().get(origin) else { return };
         let admit = |arn: &str| match first.take().filter(|(waited_for, _)| *waited_for == arn) {
             Some((_, permit)) => Some(permit),
-            None => self.gate.try_admit(arn, rate(arn, &state)),
+            None => self.limiter.try_acquire(arn, rate(arn, &state)),
         };
-        for (slot, delivery, permit) in lane.take_due(origin, queue, self.job.now(), admit) {
-            let (courier, At { region, key: Key(origin) }) = (Arc::clone(&self.courier), at.clone());
+        for (slot, delivery, permit) in queue_run.take_due(origin, queue, self.job.now(), admit) {
+            let (courier, RegionalKey { region, key: Key(origin) }) =
+                (Arc::clone(&self.deliverer), regional_key.clone());
             attempts.spawn(async move {
                 let attempt = courier.attempt(region.as_ref(), &origin, &delivery).await;
                 drop(permit);
-                Settled { origin, slot, token: delivery.token.clone(), attempt }
+                AttemptResult { origin, slot, token: delivery.token.clone(), attempt }
             });
         }
     }
 
     /// Proposes delivery results until they are in the Raft log, so that no delivery is repeated needlessly. Proposing
     /// a result twice is harmless.
-    async fn record(&self, at: &At<Key>, results: Vec<Settled>) -> Result<BTreeSet<Slot>, ProposeError> {
+    async fn record(
+        &self,
+        regional_key: &RegionalKey<Key>,
+        results: Vec<AttemptResult>,
+    ) -> Result<BTreeSet<Slot>, ProposeError> {
         let slots = results.iter().map(|settled| settled.slot).collect();
-        let command =
-            berth_model::command::Command::from(Command::Settle(results)).in_region(at.region.as_ref());
+        let command = berth_model::command::Command::from(Command::Settle(results))
+            .in_region(regional_key.region.as_ref());
         loop {
             match self.job.proposer.propose(command.clone()).await {
                 Ok(_) => break,
                 Err(error @ ProposeError::Rejected(_)) => return Err(error),
                 Err(error) => tracing::debug!(%error, "cannot record deliveries; retrying"),
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
-        sleep(GATHER).await;
+        sleep(BATCH_DELAY).await;
         Ok(slots)
     }
 }
@@ -202,9 +217,9 @@ impl fmt::Display for Key {
     }
 }
 
-// === impl Lane ===
+// === impl QueueRun ===
 
-impl Lane {
+impl QueueRun {
     /// Returns the deliveries to attempt now, each with its permit from `admit`. Expired deliveries are marked as
     /// failed without an attempt.
     fn take_due<P>(
@@ -225,9 +240,9 @@ impl Lane {
             if now > delivery.expires_at() {
                 let age = delivery.target.retry.max_age_seconds;
                 let text = format!("The event was not delivered within {age} seconds.");
-                let attempt = Attempt::Failed(Problem::new("EventExpired", &text));
+                let attempt = Attempt::Failed(DeliveryError::new("EventExpired", &text));
                 let (origin, token) = (origin.clone(), delivery.token.clone());
-                self.finished.push(Settled { origin, slot: *slot, token, attempt });
+                self.finished.push(AttemptResult { origin, slot: *slot, token, attempt });
             } else {
                 let permit = (self.running < self.limit).then(|| admit(delivery.target.destination.arn()));
                 let Some(permit) = permit.flatten() else { break };
@@ -239,14 +254,14 @@ impl Lane {
         starts
     }
 
-    fn finish(&mut self, settled: Settled) {
+    fn finish(&mut self, attempt_result: AttemptResult) {
         self.running -= 1;
-        (self.limit, self.last_problem) = match &settled.attempt {
+        (self.limit, self.last_problem) = match &attempt_result.attempt {
             Attempt::Delivered(_) => (ATTEMPTS_PER_QUEUE, None),
             Attempt::Failed(problem) => (ATTEMPTS_PER_QUEUE, Some(problem.clone())),
             Attempt::Retry(problem, _) => (0, Some(problem.clone())),
         };
-        self.finished.push(settled);
+        self.finished.push(attempt_result);
     }
 }
 
@@ -267,20 +282,22 @@ mod tests {
             let delivery = Delivery::new(number.to_string(), Arc::clone(&target), "{}".into(), NOW);
             outbox.enqueue(&origin, delivery, NOW).unwrap();
         }
-        let take =
-            |lane: &mut Lane, now| lane.take_due(&origin, &outbox.queues()[&origin], now, |_| Some(()));
-        let settled = |slot, attempt| Settled { origin: origin.clone(), slot, token: String::new(), attempt };
-        let mut lane = Lane { limit: 1, ..Lane::default() };
-        let [(probe, ..)] = take(&mut lane, NOW)[..] else { panic!("one attempt probes") };
-        lane.finish(settled(probe, Attempt::Delivered(Vec::new())));
-        let starts = take(&mut lane, NOW);
+        let take = |queue_run: &mut QueueRun, now| {
+            queue_run.take_due(&origin, &outbox.queues()[&origin], now, |_| Some(()))
+        };
+        let settled =
+            |slot, attempt| AttemptResult { origin: origin.clone(), slot, token: String::new(), attempt };
+        let mut queue_run = QueueRun { limit: 1, ..QueueRun::default() };
+        let [(probe, ..)] = take(&mut queue_run, NOW)[..] else { panic!("one attempt probes") };
+        queue_run.finish(settled(probe, Attempt::Delivered(Vec::new())));
+        let starts = take(&mut queue_run, NOW);
         assert_eq!(starts.len(), ATTEMPTS_PER_QUEUE);
         for (slot, ..) in starts {
-            lane.finish(settled(slot, Attempt::Retry(Problem::new("x", "x"), NOW)));
+            queue_run.finish(settled(slot, Attempt::Retry(DeliveryError::new("x", "x"), NOW)));
         }
-        assert!(take(&mut lane, NOW).is_empty());
-        assert!(take(&mut lane, NOW.plus(Duration::from_secs(86_401))).is_empty());
-        let expired = lane.finished.iter().filter(|it| matches!(it.attempt, Attempt::Failed(_)));
+        assert!(take(&mut queue_run, NOW).is_empty());
+        assert!(take(&mut queue_run, NOW.plus(Duration::from_secs(86_401))).is_empty());
+        let expired = queue_run.finished.iter().filter(|it| matches!(it.attempt, Attempt::Failed(_)));
         assert_eq!(expired.count(), 30 - ATTEMPTS_PER_QUEUE - 1);
     }
 }

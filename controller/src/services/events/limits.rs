@@ -18,13 +18,13 @@ pub(super) const ROUTE_TIME: Duration = Duration::from_millis(100);
 pub(super) const SETTLE_RESULTS: usize = 250;
 /// The pause between two runs of the job that matches events to rules, or of the job that delivers them. It batches
 /// events, so that they need few Raft log entries.
-pub(super) const GATHER: Duration = Duration::from_millis(5);
+pub(super) const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// How often a queue with slow attempts in flight checks for more deliveries to start.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// How often the event router and the event dispatcher check for work when the state has not changed.
 pub(super) const RESYNC: Duration = Duration::from_secs(1);
 /// The pause after a failed proposal, or after a delivery attempt that will be retried.
-pub(super) const PAUSE: Duration = Duration::from_millis(250);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The maximum number of concurrent delivery attempts per queue. The limit drops to one while the queue's attempts
 /// fail.

@@ -1,7 +1,7 @@
 //! The IAM permissions that each EventBridge operation requires.
 
 use berth_model::events::event::{arn, split_arn};
-use berth_model::events::{RuleKey, Tagged, view};
+use berth_model::events::{RuleKey, TaggedResource, view};
 use berth_model::state::State;
 use berth_proto::events::v1 as pb;
 use serde_json::Value;
@@ -127,7 +127,7 @@ fn target(target: &pb::Target, needs: &mut Needs<'_>) {
         }
         Some(("sns", _)) => needs.also("sns:Publish", Resource::new(arn)),
         Some(("events", resource)) if resource.starts_with("event-bus/") => {
-            needs.also("events:PutEvents", bus(arn, &needs.deployment.where_is(arn, view)));
+            needs.also("events:PutEvents", bus(arn, &needs.deployment.region_of_reference(arn, view)));
         }
         Some(("events", _)) => needs.also("events:InvokeApiDestination", destination(arn, view)),
         // Other kinds of target need no permission check here, because the handler rejects them if they have no role.
@@ -161,9 +161,9 @@ fn rule_of(key: &RuleKey, view: &State) -> Resource {
 }
 
 fn tagged(arn: &str, view: &State) -> Resource {
-    match view::tagged(arn, view) {
-        Ok(Tagged::Bus(name)) => bus(&name, view),
-        Ok(Tagged::Rule(key)) => rule_of(&key, view),
+    match view::tagged_resource(arn, view) {
+        Ok(TaggedResource::Bus(name)) => bus(&name, view),
+        Ok(TaggedResource::Rule(key)) => rule_of(&key, view),
         Err(_) => Resource::any(),
     }
 }

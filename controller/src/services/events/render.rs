@@ -5,7 +5,7 @@ use berth_model::core::arn::fnv128;
 use berth_model::core::id::Ids;
 use berth_model::ecs::service::Rollout;
 use berth_model::events::event::Event;
-use berth_model::events::inbox::{Entry, Fact, Kind, Position};
+use berth_model::events::inbox::{Entry, EventPayload, Kind, Position};
 use berth_model::state::State;
 use prost::Message as _;
 use serde_json::{Value, json};
@@ -32,17 +32,17 @@ pub(super) fn event(position: Position, entry: &Entry, view: &State, schema: &dy
         compose(kind, resource.as_slice(), "", &detail.to_string())
     };
     match &entry.fact {
-        Fact::Custom(custom) => custom.text.to_string(),
-        Fact::Notice { detail_type, resources, detail } => {
+        EventPayload::Custom(custom) => custom.text.to_string(),
+        EventPayload::Notice { detail_type, resources, detail } => {
             compose(Kind::Notice, resources, detail_type, detail)
         }
-        Fact::Task(it) => {
+        EventPayload::Task(it) => {
             let message = task::task(it, view, Tags::Hidden);
             let mut detail = schema.json("berth.ecs.v1.Task", &message.encode_to_vec());
             detail["updatedAt"] = time.as_str().into();
             own(Kind::Task, message.task_arn, detail)
         }
-        Fact::Instance { instance, name } => {
+        EventPayload::Instance { instance, name } => {
             let message = container_instance::instance(instance, view, Include::default());
             let mut detail = schema.json("berth.ecs.v1.ContainerInstance", &message.encode_to_vec());
             detail["clusterArn"] = scope.cluster(&instance.cluster).into();
@@ -50,7 +50,7 @@ pub(super) fn event(position: Position, entry: &Entry, view: &State, schema: &dy
             detail["updatedAt"] = time.as_str().into();
             own(Kind::Instance, message.container_instance_arn, detail)
         }
-        Fact::Deployment { service, id, rollout, reason } => {
+        EventPayload::Deployment { service, id, rollout, reason } => {
             let (level, name) = match rollout {
                 Rollout::InProgress => ("INFO", "SERVICE_DEPLOYMENT_IN_PROGRESS"),
                 Rollout::Completed => ("INFO", "SERVICE_DEPLOYMENT_COMPLETED"),
@@ -62,7 +62,7 @@ pub(super) fn event(position: Position, entry: &Entry, view: &State, schema: &dy
             });
             own(Kind::Deployment, Some(scope.service(service)), detail)
         }
-        Fact::Action { service, name, reason } => {
+        EventPayload::Action { service, name, reason } => {
             let level = match name.as_str() {
                 "SERVICE_STEADY_STATE" => "INFO",
                 "SERVICE_TASK_START_IMPAIRED" => "WARN",
@@ -74,7 +74,7 @@ pub(super) fn event(position: Position, entry: &Entry, view: &State, schema: &dy
             });
             own(Kind::Action, Some(scope.service(service)), detail)
         }
-        Fact::Alarm { name, description, previous, state, reason, evidence } => {
+        EventPayload::Alarm { name, description, previous, state, reason, evidence } => {
             let detail = json!({
                 "alarmName": name,
                 "state": {"value": state, "reason": reason, "reasonData": evidence, "timestamp": time},
@@ -83,7 +83,7 @@ pub(super) fn event(position: Position, entry: &Entry, view: &State, schema: &dy
             });
             own(Kind::Alarm, Some(scope.alarm(name)), detail)
         }
-        Fact::Image { repository, digest, tag, media_type } => {
+        EventPayload::Image { repository, digest, tag, media_type } => {
             let detail = json!({
                 "action-type": "PUSH", "result": "SUCCESS", "repository-name": repository,
                 "image-digest": digest, "image-tag": tag, "manifest-media-type": media_type,

@@ -13,16 +13,16 @@ use berth_model::core::time::Timestamp;
 use berth_model::events::inbox::{Entry, Position};
 use berth_model::events::pattern::Fields;
 use berth_model::events::view::Indexes;
-use berth_model::events::{self, Routed};
+use berth_model::events::{self, RoutedEvent};
 use berth_model::state::{State, View};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::limits::{GATHER, PAUSE, RESYNC, ROUTE_BYTES, ROUTE_EVENTS, ROUTE_MATCHES, ROUTE_TIME};
+use super::limits::{BATCH_DELAY, RESYNC, RETRY_DELAY, ROUTE_BYTES, ROUTE_EVENTS, ROUTE_MATCHES, ROUTE_TIME};
 use super::render;
 use crate::api::transport::Transport;
 use crate::compute;
-use crate::job::{self, At, Everything, Job, Outcome, Settings, Worker};
+use crate::job::{self, Job, Outcome, RegionalKey, Settings, WholeRegion, Worker};
 
 /// The background job that matches events against rules and moves them to the outbox.
 pub(super) struct Router {
@@ -31,24 +31,28 @@ pub(super) struct Router {
 }
 
 impl Worker for Router {
-    type Key = At<Everything>;
+    type Key = RegionalKey<WholeRegion>;
 
     fn new(job: &Job) -> Self {
         Self { job: job.clone(), indexes: Mutex::default() }
     }
 
     fn settings(&self) -> Settings {
-        Settings { on_change: Some(GATHER), backoff: (PAUSE, PAUSE), ..Settings::new("event-router", RESYNC) }
+        Settings {
+            on_change: Some(BATCH_DELAY),
+            backoff: (RETRY_DELAY, RETRY_DELAY),
+            ..Settings::new("event-router", RESYNC)
+        }
     }
 
     fn keys(&self, view: &View, _: Timestamp) -> Vec<Self::Key> {
         job::in_regions(
             view,
-            |state| if state.events().inbox.is_empty() { Vec::new() } else { vec![Everything] },
+            |state| if state.events().inbox.is_empty() { Vec::new() } else { vec![WholeRegion] },
         )
     }
 
-    async fn round(&self, At { region, .. }: Self::Key, _: Timestamp) -> Outcome {
+    async fn round(&self, RegionalKey { region, .. }: Self::Key, _: Timestamp) -> Outcome {
         let (state, client) = (self.job.feed.view().in_region(region.as_ref()), self.job.client.clone());
         let mut indexes = self.indexes.lock().remove(&region).unwrap_or_default();
         let (command, indexes) =
@@ -56,7 +60,7 @@ impl Worker for Router {
         self.indexes.lock().insert(region, indexes);
         let Some(command) = command else { return Outcome::quiescent("the inbox is empty") };
         match self.job.proposer.propose(command).await {
-            Ok(_) => Outcome::done(1, "matched events").not_before(GATHER),
+            Ok(_) => Outcome::done(1, "matched events").not_before(BATCH_DELAY),
             Err(error) => Outcome::failed(format!("cannot record matched events: {error}")),
         }
     }
@@ -92,7 +96,7 @@ fn match_one(
     region: &State,
     indexes: &mut Indexes,
     schema: &dyn Transport,
-) -> Option<Routed> {
+) -> Option<RoutedEvent> {
     let text = render::event(position, entry, region, schema);
     let event = serde_json::from_str(&text).ok()?;
     let found = indexes.of(entry.fact.bus(), region).find(&Fields::of(&event));
@@ -100,5 +104,5 @@ fn match_one(
         return None;
     }
     let text = entry.fact.custom().is_none().then(|| Arc::from(text));
-    Some(Routed { position, text, rules: found.matched, undecided: found.undecided })
+    Some(RoutedEvent { position, text, rules: found.matched, undecided: found.undecided })
 }

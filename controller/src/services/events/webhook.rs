@@ -42,11 +42,11 @@ pub(super) struct Request<'a> {
 
 /// The cache of OAuth access tokens and their expiry times, keyed by connection id and generation.
 #[derive(Default)]
-pub(super) struct Tokens(Mutex<BTreeMap<(String, Generation), (String, Instant)>>);
+pub(super) struct TokenCache(Mutex<BTreeMap<(String, Generation), (String, Instant)>>);
 
 /// An HTTP request under construction. If a header or query parameter is set twice, the last value wins.
 #[derive(Default)]
-struct Draft {
+struct RequestBuilder {
     method: String,
     url: String,
     headers: Vec<(String, String)>,
@@ -57,7 +57,7 @@ struct Draft {
 /// Sends one event to an API destination. An error includes the minimum retry delay that the endpoint requested.
 pub(super) async fn send(
     job: &Job,
-    tokens: &Tokens,
+    token_cache: &TokenCache,
     region: &State,
     request: Request<'_>,
 ) -> Result<(), (Failure, Duration)> {
@@ -67,9 +67,10 @@ pub(super) async fn send(
         view::connection(&destination.connection_arn, region).map_err(rejected).map_err(at_once)?;
     // A failure to decrypt the connection's credentials is transient, because another leader may have the encryption
     // key.
-    let opened = connection::open(connection, &**job.handlers.shared());
+    let opened = connection::decrypt_parameters(connection, &**job.handlers.shared());
     let secrets = opened.map_err(|error| at_once(transient("InternalException", error.message)))?;
-    let mut draft = Draft::of(&destination.method, &destination.endpoint, &request).map_err(at_once)?;
+    let mut draft =
+        RequestBuilder::of(&destination.method, &destination.endpoint, &request).map_err(at_once)?;
     if let Some(parameters) = &secrets.invocation_http_parameters {
         draft.add(parameters);
         draft.merge_body(&parameters.body_parameters).map_err(at_once)?;
@@ -79,12 +80,12 @@ pub(super) async fn send(
     } else if let Some(key) = &secrets.api_key_auth_parameters {
         draft.header(key.api_key_name(), key.api_key_value());
     } else if let Some(oauth) = &secrets.oauth_parameters {
-        let token = tokens.get(job, connection, oauth).await?;
+        let token = token_cache.get(job, connection, oauth).await?;
         draft.header("authorization", &format!("Bearer {token}"));
     }
     let (host, response) = draft.exchange(job, web::Body::Ignored).await.map_err(at_once)?;
     if matches!(response.status().as_u16(), 401 | 407) {
-        tokens.0.lock().remove(&(connection.id.clone(), connection.generation));
+        token_cache.0.lock().remove(&(connection.id.clone(), connection.generation));
     }
     // A negative `Retry-After` means that the request must not be retried.
     let seconds =
@@ -115,9 +116,9 @@ fn form<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
         .join("&")
 }
 
-// === impl Tokens ===
+// === impl TokenCache ===
 
-impl Tokens {
+impl TokenCache {
     /// Returns a cached access token, or fetches a new one with the client credentials grant.
     async fn get(
         &self,
@@ -131,7 +132,7 @@ impl Tokens {
             return Ok(token);
         }
         let (method, url) = (oauth.http_method().to_owned(), oauth.authorization_endpoint().to_owned());
-        let mut draft = Draft { method, url, ..Draft::default() };
+        let mut draft = RequestBuilder { method, url, ..RequestBuilder::default() };
         let (client, http) = (
             oauth.client_parameters.clone().unwrap_or_default(),
             oauth.oauth_http_parameters.clone().unwrap_or_default(),
@@ -168,9 +169,9 @@ impl Tokens {
     }
 }
 
-// === impl Draft ===
+// === impl RequestBuilder ===
 
-impl Draft {
+impl RequestBuilder {
     fn of(method: &str, endpoint: &str, request: &Request<'_>) -> Result<Self, Failure> {
         let is_plain = request.path.is_empty() && request.headers.is_empty() && request.query.is_empty();
         let event = if is_plain {
@@ -288,7 +289,7 @@ mod tests {
                 input: "{}",
                 delivery: &delivery,
             };
-            Draft::of("POST", "https://example.com/*/*?k=1", &request)?.build()
+            RequestBuilder::of("POST", "https://example.com/*/*?k=1", &request)?.build()
         };
         assert_eq!(
             build("*/?#&", "").unwrap().uri(),

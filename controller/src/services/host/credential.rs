@@ -16,7 +16,7 @@ use super::render;
 use crate::api::ProposeError;
 use crate::api::auth::Principal;
 use crate::api::error::{Error, Unauthenticated};
-use crate::api::handlers::{Answer, Handlers, Shared};
+use crate::api::handlers::{Handlers, RpcResult, Shared};
 
 /// How many bytes of the host key's digest go into a host id.
 const ID_BYTES: usize = 10;
@@ -39,13 +39,13 @@ impl NewToken {
         let controllers = members.into_iter().map(|member| member.address).collect();
         let generation = shared.installation().await?.hosts().key_generation;
         let ca = &shared.authenticator.keyring().identity().active(generation).authority.certificate_pem;
-        let ca_pin = Pin::of(ca).map_err(|_| Error::Vanished("the CA certificate"))?.to_string();
+        let ca_pin = Pin::of(ca).map_err(|_| Error::DeletedConcurrently("the CA certificate"))?.to_string();
         Ok(Self { hashed: hash(&token), token, controllers, ca_pin })
     }
 }
 
 impl HostCredentials for Handlers {
-    async fn join_host(&self, request: Request<pb::JoinHostRequest>) -> Answer<pb::JoinHostResponse> {
+    async fn join_host(&self, request: Request<pb::JoinHostRequest>) -> RpcResult<pb::JoinHostResponse> {
         let (shared, request) = (self.shared(), request.into_inner());
         let id = format!(
             "{ID_PREFIX}{}",
@@ -57,7 +57,7 @@ impl HostCredentials for Handlers {
             view = commit(shared, join).await?;
             tracing::info!(host = id, name = request.host_name, "a host joined");
         }
-        let host = view.hosts().host(&id).ok_or(Error::Vanished("the host"))?;
+        let host = view.hosts().host(&id).ok_or(Error::DeletedConcurrently("the host"))?;
         Ok(Response::new(pb::JoinHostResponse {
             host: Some(render::host(host, &view)),
             cluster_id: view.cluster_id().to_owned(),
@@ -69,7 +69,7 @@ impl HostCredentials for Handlers {
     async fn refresh_host_credential(
         &self,
         request: Request<pb::RefreshHostCredentialRequest>,
-    ) -> Answer<pb::RefreshHostCredentialResponse> {
+    ) -> RpcResult<pb::RefreshHostCredentialResponse> {
         let principal = request.extensions().get::<Principal>();
         let principal = principal.ok_or_else(|| Error::from(Unauthenticated::NoPrincipal))?;
         let (shared, new_key) = (self.shared(), &request.get_ref().new_public_key);
@@ -102,7 +102,7 @@ fn hash(token: &str) -> HashedToken {
 /// Proposes a command and returns a view of the installation in which the command is applied.
 pub(super) async fn commit(shared: &Shared, command: Command) -> Result<View, Error> {
     match shared.parts.consensus.propose(command).await {
-        Ok((revision, _)) => shared.caught_up(revision).await,
+        Ok((revision, _)) => shared.wait_for_revision(revision).await,
         Err(ProposeError::Rejected(Rejection::Refused(error))) => Err(error.into()),
         Err(error) => Err(error.into()),
     }

@@ -17,7 +17,7 @@ use crate::api::error::Error;
 use crate::api::handlers::Shared;
 
 /// The maximum lifetime of temporary credentials. Source: STS API, `GetSessionToken.DurationSeconds`.
-const LONGEST_SESSION: Duration = Duration::from_secs(129_600);
+const MAX_SESSION_DURATION: Duration = Duration::from_secs(129_600);
 
 /// Collects every controller's report on its keys.
 pub(super) async fn controller_keys(shared: &Shared) -> Vec<pb::ControllerKeys> {
@@ -35,7 +35,7 @@ pub(super) async fn describe(shared: &Arc<Shared>) -> Result<pb::KeyRotation, Er
     let has_old_sessions = rotating.any(|kind| kind == KeyKind::Sealing.name());
     let counting = Arc::clone(shared);
     let counts = tokio::task::spawn_blocking(move || count_outdated(&counting, &view)).await;
-    let (values_to_reseal, unreadable_values) = counts.map_err(|_| Error::Behind)?;
+    let (values_to_reseal, unreadable_values) = counts.map_err(|_| Error::NotYetApplied)?;
     Ok(pb::KeyRotation {
         status: status(&controllers, generation).to_owned(),
         generation,
@@ -45,7 +45,7 @@ pub(super) async fn describe(shared: &Arc<Shared>) -> Result<pb::KeyRotation, Er
         unreadable_values,
         sessions_expire_at: started_at
             .filter(|_| has_old_sessions)
-            .map(|at| at.plus(LONGEST_SESSION).to_message()),
+            .map(|at| at.plus(MAX_SESSION_DURATION).to_message()),
     })
 }
 

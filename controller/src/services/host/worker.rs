@@ -10,7 +10,7 @@ use std::time::Duration;
 use berth_model::command::Command;
 use berth_model::core::time::Timestamp;
 use berth_model::host::view::sealed_values;
-use berth_model::host::{self, Resealed, validate};
+use berth_model::host::{self, ResealedValue, validate};
 use berth_model::iam::access_key::Role;
 use berth_model::state::{State, View};
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ use super::rotation::activate;
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
 use crate::compute;
-use crate::job::{self, Everything, Job, Outcome, Settings, Worker};
+use crate::job::{self, Job, Outcome, Settings, WholeRegion, Worker};
 
 /// The size at which a batch of re-encrypted values is complete. Even with the largest secret added, a batch stays far
 /// below `PROPOSAL_BYTES`.
@@ -52,7 +52,7 @@ struct Pass {
 // === impl Rotation ===
 
 impl Worker for Rotation {
-    type Key = Everything;
+    type Key = WholeRegion;
 
     fn new(job: &Job) -> Self {
         Self(Arc::clone(job.handlers.shared()), Arc::default())
@@ -63,11 +63,11 @@ impl Worker for Rotation {
         Settings { on_change: Some(PAUSE), backoff, ..Settings::new("key-rotation", RETRY_INTERVAL) }
     }
 
-    fn keys(&self, view: &View, _: Timestamp) -> Vec<Everything> {
-        if self.is_due(view) { vec![Everything] } else { Vec::new() }
+    fn keys(&self, view: &View, _: Timestamp) -> Vec<WholeRegion> {
+        if self.is_due(view) { vec![WholeRegion] } else { Vec::new() }
     }
 
-    async fn round(&self, _: Everything, _: Timestamp) -> Outcome {
+    async fn round(&self, _: WholeRegion, _: Timestamp) -> Outcome {
         let view = self.0.parts.consensus.view();
         let (is_due, generation) = (self.is_due(&view), view.hosts().key_generation);
         drop(view);
@@ -95,7 +95,7 @@ impl Rotation {
         let (shared, keyring) = (&self.0, self.0.authenticator.keyring());
         let view = shared.installation().await?;
         if view.cluster_id().is_empty() {
-            return Err(Error::Behind);
+            return Err(Error::NotYetApplied);
         }
         let retired: Vec<_> = view.access_keys().filter(|key| keyring.is_retired(&key.id)).collect();
         if view.hosts().key_generation < keyring.identity().history.generation {
@@ -118,7 +118,7 @@ impl Rotation {
     /// Returns the commands that re-encrypt a region's values. Values that already use the current key are skipped.
     fn reseal(&self, whole: &View, region: &State) -> Vec<Command> {
         let key = self.0.authenticator.sealing_key();
-        let (mut batches, mut bytes) = (Vec::<Vec<Resealed>>::new(), BATCH_BYTES);
+        let (mut batches, mut bytes) = (Vec::<Vec<ResealedValue>>::new(), BATCH_BYTES);
         for value in
             sealed_values(whole, region).filter(|value| !key.is_current(&value.subject, value.sealed))
         {
@@ -129,8 +129,11 @@ impl Rotation {
             }
             bytes += value.sealed.len() + value.subject.len();
             let old_prefix = value.sealed.iter().take(NONCE_LEN).copied().collect();
-            let resealed =
-                Resealed { record: value.record, old_prefix, sealed: self.0.seal(&value.subject, &secret) };
+            let resealed = ResealedValue {
+                record: value.record,
+                old_prefix,
+                sealed: self.0.seal(&value.subject, &secret),
+            };
             batches.last_mut().expect("the first value opens a batch").push(resealed);
         }
         batches

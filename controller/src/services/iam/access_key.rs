@@ -2,7 +2,7 @@
 
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::time::Timestamp;
-use berth_model::iam::validate::access_key::{self as validate, Wanted};
+use berth_model::iam::validate::access_key::{self as validate, GeneratedKey};
 use berth_model::iam::validate::user;
 use berth_process::identity;
 use berth_proto::iam::v1 as pb;
@@ -12,17 +12,17 @@ use tonic::Request;
 
 use super::macros::{changes, paged, reads};
 use super::render;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl AccessKeys for Handlers {
     async fn create_access_key(
         &self,
         request: Request<pb::CreateAccessKeyRequest>,
-    ) -> Answer<pb::CreateAccessKeyResponse> {
+    ) -> RpcResult<pb::CreateAccessKeyResponse> {
         let (authenticator, entropy) = (&self.shared().authenticator, &self.shared().parts.entropy);
         let pair = identity::AccessKey::generate(identity::Role::Admin, entropy);
         let sealed_secret = authenticator.seal(&pair.access_key_id, &pair.secret_access_key, entropy);
-        let wanted = Wanted { id: pair.access_key_id.clone(), sealed_secret };
+        let wanted = GeneratedKey { id: pair.access_key_id.clone(), sealed_secret };
         let created = self.change(
             request,
             |request, view, admission| validate::create_for_user(request, &wanted, view, admission),
@@ -39,9 +39,9 @@ impl AccessKeys for Handlers {
 
     changes! {
         update_access_key(UpdateAccessKeyRequest) -> UpdateAccessKeyResponse =
-            |request, view, admission| validate::update_of_user(request, view, admission);
+            |request, view, admission| validate::update_for_user(request, view, admission);
         delete_access_key(DeleteAccessKeyRequest) -> DeleteAccessKeyResponse =
-            |request, view, admission| validate::delete_of_user(request, view, admission);
+            |request, view, admission| validate::delete_for_user(request, view, admission);
     }
 
     reads! {
@@ -51,7 +51,7 @@ impl AccessKeys for Handlers {
             paged!(ListAccessKeysResponse.access_key_metadata, request, items, |key| key.id.clone(), render::key)
         };
         get_access_key_last_used(GetAccessKeyLastUsedRequest) -> GetAccessKeyLastUsedResponse = |request, view| {
-            let key = validate::of_any_user(request.access_key_id(), view)?;
+            let key = validate::find_for_any_user(request.access_key_id(), view)?;
             // Berth does not record the service and the region in which a key was last used.
             let (service_name, region) = (Some("N/A".to_owned()), Some("N/A".to_owned()));
             let last_used_date = key.last_used_at.map(Timestamp::to_message);

@@ -8,13 +8,13 @@ use tonic::Request;
 
 use super::macros::{changes, paged, reads};
 use super::render;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Groups for Handlers {
     async fn create_group(
         &self,
         request: Request<pb::CreateGroupRequest>,
-    ) -> Answer<pb::CreateGroupResponse> {
+    ) -> RpcResult<pb::CreateGroupResponse> {
         let created = self.change(request, validate::create, |created, view| {
             Ok(pb::CreateGroupResponse { group: Some(render::group(&created, view)) })
         });

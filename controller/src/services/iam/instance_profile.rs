@@ -7,13 +7,13 @@ use tonic::Request;
 
 use super::macros::{changes, paged, reads};
 use super::render;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl InstanceProfiles for Handlers {
     async fn create_instance_profile(
         &self,
         request: Request<pb::CreateInstanceProfileRequest>,
-    ) -> Answer<pb::CreateInstanceProfileResponse> {
+    ) -> RpcResult<pb::CreateInstanceProfileResponse> {
         let created = self.change(request, validate::create, |created, view| {
             Ok(pb::CreateInstanceProfileResponse {
                 instance_profile: Some(render::instance_profile(&created, view)),

@@ -4,7 +4,7 @@
 /// Defines handlers that propose a command and return an empty response.
 macro_rules! changes {
     ($($method:ident($message:ident) -> $response:ident = |$request:ident, $view:ident $(, $admission:ident)?| $body:expr;)+) => {$(
-        async fn $method(&self, request: tonic::Request<pb::$message>) -> Answer<pb::$response> {
+        async fn $method(&self, request: tonic::Request<pb::$message>) -> RpcResult<pb::$response> {
             let changed = self.change(
                 request,
                 |$request, $view, _admission| {
@@ -21,7 +21,7 @@ macro_rules! changes {
 /// Defines read-only handlers, which compute their response from the request and a snapshot of the state.
 macro_rules! reads {
     ($($method:ident($message:ident) -> $response:ident = |$request:ident, $view:ident $(, $admission:ident)?| $body:expr;)+) => {$(
-        async fn $method(&self, request: tonic::Request<pb::$message>) -> Answer<pb::$response> {
+        async fn $method(&self, request: tonic::Request<pb::$message>) -> RpcResult<pb::$response> {
             let read = self.read_as(request, |$request, $view, _admission| {
                 $(let $admission = _admission;)?
                 Ok($body)

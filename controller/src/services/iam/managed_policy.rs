@@ -8,13 +8,13 @@ use tonic::Request;
 
 use super::macros::{changes, paged, reads};
 use super::render;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Policies for Handlers {
     async fn create_policy(
         &self,
         request: Request<pb::CreatePolicyRequest>,
-    ) -> Answer<pb::CreatePolicyResponse> {
+    ) -> RpcResult<pb::CreatePolicyResponse> {
         let created = self.change(request, validate::create, |created, view| {
             Ok(pb::CreatePolicyResponse {
                 policy: Some(render::policy(&created, &render::Usage::of(view), view)),
@@ -26,7 +26,7 @@ impl Policies for Handlers {
     async fn create_policy_version(
         &self,
         request: Request<pb::CreatePolicyVersionRequest>,
-    ) -> Answer<pb::CreatePolicyVersionResponse> {
+    ) -> RpcResult<pb::CreatePolicyVersionResponse> {
         let created = self.change(request, validate::create_version, |policy, _| {
             Ok(pb::CreatePolicyVersionResponse {
                 policy_version: policy.versions.last_key_value().map(|last| render::version(&policy, last)),

@@ -125,7 +125,7 @@ fn users(operations: &mut Operations) {
         let current = user(name, view);
         let path = request.new_path.as_deref().or_else(|| Some(&view.user(name)?.header.path));
         let renamed = named("user", path, request.new_user_name.as_deref().unwrap_or(name), view);
-        needs.on(current.part(renamed.arn));
+        needs.on(current.sub_resource(renamed.arn));
         needs.on(current);
     });
 }
@@ -185,7 +185,7 @@ fn groups(operations: &mut Operations) {
         let current = group(name, view);
         let path = request.new_path.as_deref().or_else(|| Some(&view.group(name)?.header.path));
         let renamed = named("group", path, request.new_group_name.as_deref().unwrap_or(name), view);
-        needs.on(current.part(renamed.arn));
+        needs.on(current.sub_resource(renamed.arn));
         needs.on(current);
     });
 }

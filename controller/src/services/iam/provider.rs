@@ -8,27 +8,28 @@ use tonic::Request;
 use super::macros::{changes, paged, reads};
 use super::render;
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl IdentityProviders for Handlers {
     async fn create_open_id_connect_provider(
         &self,
         request: Request<pb::CreateOpenIdConnectProviderRequest>,
-    ) -> Answer<pb::CreateOpenIdConnectProviderResponse> {
+    ) -> RpcResult<pb::CreateOpenIdConnectProviderResponse> {
         let create = |request: &_, view: &_, admission: &mut _| provider::create(request, view, admission);
-        let answer = self.change(request, create, |place, view| {
-            let provider = view.identity_provider(&place).ok_or(Error::Vanished("the identity provider"))?;
+        let response = self.change(request, create, |place, view| {
+            let provider =
+                view.identity_provider(&place).ok_or(Error::DeletedConcurrently("the identity provider"))?;
             let arn = Some(view.scope().identity_provider(&place));
             Ok(pb::CreateOpenIdConnectProviderResponse { arn, tags: render::tags(&provider.tags) })
         });
-        answer.await
+        response.await
     }
 
     async fn get_open_id_connect_provider(
         &self,
         request: Request<pb::GetOpenIdConnectProviderRequest>,
-    ) -> Answer<pb::GetOpenIdConnectProviderResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::GetOpenIdConnectProviderResponse> {
+        let response = self.read(request, |request, view| {
             let provider = provider::find(request.arn(), view)?;
             Ok(pb::GetOpenIdConnectProviderResponse {
                 url: Some(provider.place.clone()),
@@ -38,20 +39,20 @@ impl IdentityProviders for Handlers {
                 tags: render::tags(&provider.tags),
             })
         });
-        answer.await
+        response.await
     }
 
     async fn list_open_id_connect_providers(
         &self,
         request: Request<pb::ListOpenIdConnectProvidersRequest>,
-    ) -> Answer<pb::ListOpenIdConnectProvidersResponse> {
-        let answer = self.read(request, |_, view| {
+    ) -> RpcResult<pb::ListOpenIdConnectProvidersResponse> {
+        let response = self.read(request, |_, view| {
             let arn = |place: &str| Some(view.scope().identity_provider(place));
             let entries =
                 view.identity_providers().map(|one| pb::OpenIdConnectProviderEntry { arn: arn(&one.place) });
             Ok(pb::ListOpenIdConnectProvidersResponse { providers: entries.collect() })
         });
-        answer.await
+        response.await
     }
 
     changes! {

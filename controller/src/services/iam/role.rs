@@ -10,13 +10,19 @@ use tonic::Request;
 use super::macros::{changes, paged, reads};
 use super::render;
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl Roles for Handlers {
-    async fn create_role(&self, request: Request<pb::CreateRoleRequest>) -> Answer<pb::CreateRoleResponse> {
+    async fn create_role(
+        &self,
+        request: Request<pb::CreateRoleRequest>,
+    ) -> RpcResult<pb::CreateRoleResponse> {
         let created = self.change(request, validate::create_role, |created, view| {
             Ok(pb::CreateRoleResponse {
-                role: Some(render::role(view.role(&created).ok_or(Error::Vanished("the role"))?, view)),
+                role: Some(render::role(
+                    view.role(&created).ok_or(Error::DeletedConcurrently("the role"))?,
+                    view,
+                )),
             })
         });
         created.await
@@ -25,13 +31,16 @@ impl Roles for Handlers {
     async fn update_role_description(
         &self,
         request: Request<pb::UpdateRoleDescriptionRequest>,
-    ) -> Answer<pb::UpdateRoleDescriptionResponse> {
+    ) -> RpcResult<pb::UpdateRoleDescriptionResponse> {
         let updated = self.change(
             request,
             |request, view, _| validate::update_description(request, view),
             |updated, view| {
                 Ok(pb::UpdateRoleDescriptionResponse {
-                    role: Some(render::role(view.role(&updated).ok_or(Error::Vanished("the role"))?, view)),
+                    role: Some(render::role(
+                        view.role(&updated).ok_or(Error::DeletedConcurrently("the role"))?,
+                        view,
+                    )),
                 })
             },
         );
@@ -41,9 +50,9 @@ impl Roles for Handlers {
     async fn create_service_linked_role(
         &self,
         request: Request<pb::CreateServiceLinkedRoleRequest>,
-    ) -> Answer<pb::CreateServiceLinkedRoleResponse> {
+    ) -> RpcResult<pb::CreateServiceLinkedRoleResponse> {
         let created = self.change(request, service_linked::create, |created, view| {
-            let role = view.role(&created).ok_or(Error::Vanished("the role"))?;
+            let role = view.role(&created).ok_or(Error::DeletedConcurrently("the role"))?;
             Ok(pb::CreateServiceLinkedRoleResponse { role: Some(render::role(role, view)) })
         });
         created.await
@@ -52,7 +61,7 @@ impl Roles for Handlers {
     async fn delete_service_linked_role(
         &self,
         request: Request<pb::DeleteServiceLinkedRoleRequest>,
-    ) -> Answer<pb::DeleteServiceLinkedRoleResponse> {
+    ) -> RpcResult<pb::DeleteServiceLinkedRoleResponse> {
         let deleted = self.change(
             request,
             |request, view, _| service_linked::delete(request, view),
@@ -64,7 +73,7 @@ impl Roles for Handlers {
     async fn get_service_linked_role_deletion_status(
         &self,
         request: Request<pb::GetServiceLinkedRoleDeletionStatusRequest>,
-    ) -> Answer<pb::GetServiceLinkedRoleDeletionStatusResponse> {
+    ) -> RpcResult<pb::GetServiceLinkedRoleDeletionStatusResponse> {
         let read = self.read(request, |request, _| {
             let status = service_linked::deletion_status(request.deletion_task_id())?;
             Ok(pb::GetServiceLinkedRoleDeletionStatusResponse { status: Some(status.to_owned()) })

@@ -3,7 +3,7 @@
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::page::Order;
 use berth_model::logs::Position;
-use berth_model::logs::validate::event::{Put, Read, Streams, no_stream};
+use berth_model::logs::validate::event::{EventQuery, StreamQuery, ValidatedPut, stream_not_found};
 use berth_proto::logs::v1 as pb;
 use berth_proto::peer::v1 as peer;
 use tonic::Status;
@@ -26,7 +26,7 @@ impl Shared {
 
     async fn existing_stream(&self, group_id: u64, name: &str) -> Result<peer::LogStreamRecord, Status> {
         let found = self.stream(group_id, name).await?;
-        if is_there(&found) { Ok(found) } else { Err(no_stream().into_status()) }
+        if stream_exists(&found) { Ok(found) } else { Err(stream_not_found().into_status()) }
     }
 
     /// Writes to a log stream in the archive, and creates the stream if it does not exist.
@@ -36,7 +36,7 @@ impl Shared {
 
     pub(super) async fn create_stream(&self, group_id: u64, stream: String) -> Result<(), Status> {
         let known = self.stream(group_id, &stream).await?;
-        if is_there(&known) {
+        if stream_exists(&known) {
             let text = "The specified log stream already exists";
             return Err(ApiError::new(Exception::ResourceAlreadyExists, text).into_status());
         }
@@ -54,13 +54,13 @@ impl Shared {
 
     pub(super) async fn describe_streams(
         &self,
-        asked: Streams,
+        requested: StreamQuery,
         group_arn: &str,
     ) -> Result<pb::DescribeLogStreamsResponse, Status> {
-        let Streams { group, prefix, by_time, descending, bounds } = asked;
+        let StreamQuery { group, prefix, by_time, descending, bounds } = requested;
         let found = self.parts.archive.streams(group.id, &prefix).await.map_err(Error::from)?;
         let order = if descending { Order::Descending } else { Order::Ascending };
-        let page = bounds.cut(found.into_iter().filter(is_there), order, |record| {
+        let page = bounds.paginate(found.into_iter().filter(stream_exists), order, |record| {
             let time = if by_time { record.last_event_ms.unwrap_or(0).max(0) } else { 0 };
             format!("{time:020} {}", record.name)
         });
@@ -70,14 +70,18 @@ impl Shared {
 
     pub(super) async fn put_events(
         &self,
-        put: Put,
+        validated_put: ValidatedPut,
         events: Vec<pb::InputLogEvent>,
     ) -> Result<pb::PutLogEventsResponse, Status> {
-        let known = self.existing_stream(put.group.id, &put.stream).await?;
+        let known = self.existing_stream(validated_put.group.id, &validated_put.stream).await?;
         let at_ms = self.now().unix_ms().max(known.created_at_ms);
         let first = at_ms.unsigned_abs().saturating_mul(NANOS_PER_MILLI);
         let origin = self.parts.entropy.u64();
-        let taken = events.into_iter().enumerate().skip(put.taken.start).take(put.taken.len());
+        let taken = events
+            .into_iter()
+            .enumerate()
+            .skip(validated_put.accepted.start)
+            .take(validated_put.accepted.len());
         let events: Vec<_> = taken
             .map(|(index, event)| {
                 let order = first.saturating_add(u64::try_from(index).unwrap_or(u64::MAX));
@@ -88,30 +92,33 @@ impl Shared {
             .collect();
         let next_sequence_token = events.last().map(|event| position(event.key.as_ref()).next().to_text());
         if !events.is_empty() {
-            let (group_id, stream) = (put.group.id, put.stream);
+            let (group_id, stream) = (validated_put.group.id, validated_put.stream);
             self.archive(peer::StoreLogsRequest { group_id, stream, at_ms, events, ..Default::default() })
                 .await?;
         }
         Ok(pb::PutLogEventsResponse {
             next_sequence_token,
-            rejected_log_events_info: put.rejected,
+            rejected_log_events_info: validated_put.rejected,
             ..Default::default()
         })
     }
 
-    pub(super) async fn get_events(&self, read: Read) -> Result<pb::GetLogEventsResponse, Status> {
-        let found = self.parts.archive.read(read.events.clone()).await.map_err(Error::from)?;
+    pub(super) async fn get_events(
+        &self,
+        event_query: EventQuery,
+    ) -> Result<pb::GetLogEventsResponse, Status> {
+        let found = self.parts.archive.read(event_query.events.clone()).await.map_err(Error::from)?;
         let mut events: Vec<_> = found.events.into_iter().filter_map(|found| found.event).collect();
-        if read.events.descending {
+        if event_query.events.descending {
             events.reverse();
         }
         if events.is_empty() {
-            let names = &read.events.streams;
-            self.existing_stream(read.group.id, names.first().map_or("", String::as_str)).await?;
+            let names = &event_query.events.streams;
+            self.existing_stream(event_query.group.id, names.first().map_or("", String::as_str)).await?;
         }
         let ends = events.first().zip(events.last());
         let seen = ends.map(|(first, last)| (position(first.key.as_ref()), position(last.key.as_ref())));
-        let (forward, backward) = read.tokens(seen);
+        let (forward, backward) = event_query.tokens(seen);
         let event = |event: peer::LogEvent| pb::OutputLogEvent {
             timestamp: Some(position(event.key.as_ref()).timestamp_ms),
             message: Some(event.message),
@@ -124,11 +131,14 @@ impl Shared {
         })
     }
 
-    pub(super) async fn filter_events(&self, read: Read) -> Result<pb::FilterLogEventsResponse, Status> {
-        for name in &read.events.streams {
-            self.existing_stream(read.group.id, name).await?;
+    pub(super) async fn filter_events(
+        &self,
+        event_query: EventQuery,
+    ) -> Result<pb::FilterLogEventsResponse, Status> {
+        for name in &event_query.events.streams {
+            self.existing_stream(event_query.group.id, name).await?;
         }
-        let found = self.parts.archive.read(read.events.clone()).await.map_err(Error::from)?;
+        let found = self.parts.archive.read(event_query.events.clone()).await.map_err(Error::from)?;
         let reached = found.reached.filter(|_| found.is_partial).as_ref().map(Position::from_message);
         let event = |found: peer::FoundLogEvent| {
             let event = found.event.unwrap_or_default();
@@ -144,12 +154,12 @@ impl Shared {
         Ok(pb::FilterLogEventsResponse {
             events: found.events.into_iter().map(event).collect(),
             searched_log_streams: Vec::new(),
-            next_token: reached.map(|at| read.next(at)),
+            next_token: reached.map(|at| event_query.next_token(at)),
         })
     }
 }
 
-fn is_there(record: &peer::LogStreamRecord) -> bool {
+fn stream_exists(record: &peer::LogStreamRecord) -> bool {
     record.created_at_ms > record.deleted_at_ms
 }
 

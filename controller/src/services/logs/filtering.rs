@@ -1,6 +1,6 @@
 //! Applies metric filters to log events on their way into the archive.
 //!
-//! All log writes go through [`Filtering`], on whichever controller they reach. Samples are counted once their events
+//! All log writes go through [`FilteredArchive`], on whichever controller they reach. Samples are counted once their events
 //! are stored. They are summed in memory and published every second, so a slow controller never delays logs. A crash
 //! loses up to one second of samples, and a batch that is sent twice is counted twice.
 
@@ -26,7 +26,7 @@ use crate::api::MetricSource;
 use crate::error::Unavailable;
 use crate::feed::Feed;
 use crate::limits::FILTERED_POINTS;
-use crate::store::logs::{LogArchive, Quorum};
+use crate::store::logs::{LogArchive, ReplicatedArchive};
 use crate::store::metrics::minute;
 
 const PUBLISH_EVERY: Duration = Duration::from_secs(1);
@@ -34,10 +34,10 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// The log archive, with metric filters in front of it. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Filtering(Arc<Inner>);
+pub(crate) struct FilteredArchive(Arc<Inner>);
 
 struct Inner {
-    archive: Quorum,
+    archive: ReplicatedArchive,
     feed: Feed,
     clock: Clock,
     /// The names of log groups, by id.
@@ -58,10 +58,10 @@ struct Points {
     dropped: usize,
 }
 
-// === impl Filtering ===
+// === impl FilteredArchive ===
 
-impl Filtering {
-    pub(crate) fn new(archive: Quorum, feed: Feed, clock: Clock) -> Self {
+impl FilteredArchive {
+    pub(crate) fn new(archive: ReplicatedArchive, feed: Feed, clock: Clock) -> Self {
         let (names, compiled, pending) = Default::default();
         Self(Arc::new(Inner { archive, feed, clock, names, compiled, pending }))
     }
@@ -112,7 +112,7 @@ impl Filtering {
             Some((region, group?))
         })?;
         if name.is_none() {
-            remember(&mut self.0.names.lock(), id, group.name.clone());
+            cache_insert(&mut self.0.names.lock(), id, group.name.clone());
         }
         (!group.metric_filters.is_empty()).then(|| (region.scope().region.clone(), Arc::clone(group)))
     }
@@ -124,7 +124,7 @@ impl Filtering {
         }
         let filters: Arc<[Filter]> =
             group.metric_filters.values().filter_map(|filter| Filter::new(filter).ok()).collect();
-        remember(&mut self.0.compiled.lock(), group.id, (group.generation, Arc::clone(&filters)));
+        cache_insert(&mut self.0.compiled.lock(), group.id, (group.generation, Arc::clone(&filters)));
         filters
     }
 
@@ -147,7 +147,7 @@ impl Filtering {
 }
 
 #[async_trait]
-impl LogArchive for Filtering {
+impl LogArchive for FilteredArchive {
     async fn store(&self, request: peer::StoreLogsRequest) -> Result<(), Unavailable> {
         let group = if request.events.is_empty() { None } else { self.filtered_group(request.group_id) };
         let Some((region, group)) = group else { return self.0.archive.store(request).await };
@@ -169,8 +169,8 @@ impl LogArchive for Filtering {
         self.0.archive.read(request).await
     }
 
-    async fn measure(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable> {
-        self.0.archive.measure(group_ids).await
+    async fn group_sizes(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable> {
+        self.0.archive.group_sizes(group_ids).await
     }
 
     async fn streams(&self, group_id: u64, prefix: &str) -> Result<Vec<peer::LogStreamRecord>, Unavailable> {
@@ -187,12 +187,12 @@ impl Points {
             return;
         }
         let sum = self.sums.entry(key).or_default();
-        *sum = sum.and(stats);
+        *sum = sum.merge(stats);
     }
 }
 
 /// Inserts into a cache. A full cache is cleared first, which also evicts deleted log groups.
-fn remember<T>(cache: &mut BTreeMap<u64, T>, id: u64, value: T) {
+fn cache_insert<T>(cache: &mut BTreeMap<u64, T>, id: u64, value: T) {
     if cache.len() > LOG_GROUPS {
         cache.clear();
     }

@@ -5,31 +5,31 @@ use berth_proto::logs::v1 as pb;
 use berth_proto::logs::v1::metric_filters_server::MetricFilters;
 use tonic::Request;
 
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 
 impl MetricFilters for Handlers {
     async fn put_metric_filter(
         &self,
         request: Request<pb::PutMetricFilterRequest>,
-    ) -> Answer<pb::PutMetricFilterResponse> {
+    ) -> RpcResult<pb::PutMetricFilterResponse> {
         self.change(request, metric_filter::put, |(), _| Ok(pb::PutMetricFilterResponse {})).await
     }
 
     async fn describe_metric_filters(
         &self,
         request: Request<pb::DescribeMetricFiltersRequest>,
-    ) -> Answer<pb::DescribeMetricFiltersResponse> {
-        let answer = self.read(request, |request, view| {
+    ) -> RpcResult<pb::DescribeMetricFiltersResponse> {
+        let response = self.read(request, |request, view| {
             let page = metric_filter::describe(request, view)?;
             Ok(pb::DescribeMetricFiltersResponse { metric_filters: page.items, next_token: page.next_token })
         });
-        answer.await
+        response.await
     }
 
     async fn delete_metric_filter(
         &self,
         request: Request<pb::DeleteMetricFilterRequest>,
-    ) -> Answer<pb::DeleteMetricFilterResponse> {
+    ) -> RpcResult<pb::DeleteMetricFilterResponse> {
         let delete = |request: &_, view: &_, _: &mut _| metric_filter::delete(request, view);
         self.change(request, delete, |(), _| Ok(pb::DeleteMetricFilterResponse {})).await
     }
@@ -37,7 +37,7 @@ impl MetricFilters for Handlers {
     async fn test_metric_filter(
         &self,
         request: Request<pb::TestMetricFilterRequest>,
-    ) -> Answer<pb::TestMetricFilterResponse> {
+    ) -> RpcResult<pb::TestMetricFilterResponse> {
         self.read(request, |request, _| {
             Ok(pb::TestMetricFilterResponse { matches: metric_filter::test(request)? })
         })

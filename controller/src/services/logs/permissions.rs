@@ -85,6 +85,6 @@ fn stream(group: &str, stream: &str, view: &State) -> Resource {
 
 /// Returns the IAM resource of a tagging operation. As on AWS, it is the log group's ARN without `:log-stream:`.
 fn tagged(arn: &str, view: &State) -> Resource {
-    let group = |name| resources::log_stream(name, "", view).part(view.scope().log_group(name));
+    let group = |name| resources::log_stream(name, "", view).sub_resource(view.scope().log_group(name));
     name_of(arn, view).map(group).unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_stream::stream;
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::logs::Position;
-use berth_model::logs::validate::tail::Watched;
+use berth_model::logs::validate::tail::TailQuery;
 use berth_proto::logs::v1 as pb;
 use berth_proto::peer::v1 as peer;
 use futures::StreamExt as _;
@@ -29,38 +29,38 @@ pub(super) type Tail = BoxStream<'static, Result<pb::StartLiveTailResponseStream
 /// events, for three hours.
 const PERIOD: Duration = Duration::from_secs(1);
 const EVENTS: usize = 500;
-const LONGEST: Duration = Duration::from_secs(3 * 60 * 60);
+const MAX_SESSION_DURATION: Duration = Duration::from_secs(3 * 60 * 60);
 
 /// How far each poll overlaps the previous one. An event whose arrival is delayed by up to this time is still shown.
 const OVERLAP_MS: i64 = 10_000;
 
 /// The maximum number of log events that one poll of a live tail session reads for each entry of `Session::watched`.
-const LOOK_EVENTS: u32 = 1_000;
+const EVENTS_PER_POLL: u32 = 1_000;
 
 /// The events that were already sent and that a later poll could find again. Each entry holds the event's position, its
 /// index in `Session::watched`, and its stream name.
 #[derive(Default)]
-struct Shown(BTreeSet<(Position, usize, String)>);
+struct SentEvents(BTreeSet<(Position, usize, String)>);
 
 /// The state of one live tail session.
 struct Session {
     shared: Arc<Shared>,
-    watched: Vec<Watched>,
+    watched: Vec<TailQuery>,
     groups: Vec<String>,
-    shown: Shown,
-    began_ms: i64,
-    looked_ms: i64,
+    sent: SentEvents,
+    started_ms: i64,
+    last_poll_ms: i64,
 }
 
 /// Starts a live tail session, which streams the events that are ingested from now on.
 pub(super) fn begin(
     shared: Arc<Shared>,
     request: pb::StartLiveTailRequest,
-    watched: Vec<Watched>,
+    watched: Vec<TailQuery>,
     groups: Vec<String>,
     slot: impl Send + 'static,
 ) -> Tail {
-    let began_ms = shared.now().unix_ms();
+    let started_ms = shared.now().unix_ms();
     let id = || Some(format!("{:032x}", shared.parts.entropy.u128()));
     let start = pb::LiveTailSessionStart {
         request_id: id(),
@@ -71,12 +71,18 @@ pub(super) fn begin(
         log_event_filter_pattern: request.log_event_filter_pattern,
     };
     let token = shared.parts.shutdown.token().clone();
-    let mut session =
-        Session { shared, watched, groups, shown: Shown::default(), began_ms, looked_ms: began_ms };
+    let mut session = Session {
+        shared,
+        watched,
+        groups,
+        sent: SentEvents::default(),
+        started_ms,
+        last_poll_ms: started_ms,
+    };
     let shown = stream! {
         let _slot = slot;
         yield Ok(pb::StartLiveTailResponseStream { session_start: Some(start), session_update: None });
-        let end = Instant::now() + LONGEST;
+        let end = Instant::now() + MAX_SESSION_DURATION;
         let mut ticks = interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Cancel-safe: cancelling `tick` consumes no tick.
@@ -86,7 +92,7 @@ pub(super) fn begin(
                 yield Err(ApiError::new(Exception::SessionTimeout, text).into_status());
                 return;
             }
-            let update = Some(session.look().await);
+            let update = Some(session.poll_archive().await);
             yield Ok(pb::StartLiveTailResponseStream { session_start: None, session_update: update });
         }
     };
@@ -96,21 +102,21 @@ pub(super) fn begin(
 // === impl Session ===
 
 impl Session {
-    async fn look(&mut self) -> pb::LiveTailSessionUpdate {
+    async fn poll_archive(&mut self) -> pb::LiveTailSessionUpdate {
         let now_ms = self.shared.now().unix_ms();
-        let from_ms = self.looked_ms.saturating_sub(OVERLAP_MS);
+        let from_ms = self.last_poll_ms.saturating_sub(OVERLAP_MS);
         let (mut found, mut sampled, mut is_complete) = (Vec::new(), false, true);
         for (part, watched) in self.watched.iter().enumerate() {
             let request = peer::ReadLogEventsRequest {
                 from: Some(Position::at(from_ms).to_message()),
                 descending: true,
-                limit: LOOK_EVENTS,
+                limit: EVENTS_PER_POLL,
                 ..watched.events.clone()
             };
             match self.shared.parts.archive.read(request).await {
-                Ok(answer) => {
-                    sampled |= answer.is_partial;
-                    let events = answer.events.into_iter();
+                Ok(response) => {
+                    sampled |= response.is_partial;
+                    let events = response.events.into_iter();
                     found.extend(events.filter_map(|event| Some((part, event.stream, event.event?))));
                 }
                 Err(error) => {
@@ -121,9 +127,9 @@ impl Session {
         }
         // If a read failed, do not advance the start time, so that the next poll covers this time range again.
         if is_complete {
-            self.looked_ms = now_ms;
+            self.last_poll_ms = now_ms;
         }
-        let mut news = self.shown.news(found, self.began_ms, from_ms);
+        let mut news = self.sent.filter_unsent(found, self.started_ms, from_ms);
         sampled &= !news.is_empty();
         if news.len() > EVENTS {
             sampled = true;
@@ -149,12 +155,12 @@ impl Session {
     }
 }
 
-// === impl Shown ===
+// === impl SentEvents ===
 
-impl Shown {
+impl SentEvents {
     /// Returns the events in `found` that were ingested since `since_ms` and not sent yet, in time order. Forgets sent
     /// events before `from_ms`, which no poll will find again.
-    fn news(
+    fn filter_unsent(
         &mut self,
         found: Vec<(usize, String, peer::LogEvent)>,
         since_ms: i64,
@@ -186,13 +192,13 @@ mod tests {
 
     #[test]
     fn shows_each_event_once_and_skips_events_from_before_the_session() {
-        let mut shown = Shown::default();
-        let first = shown.news(vec![event(30, 100), event(20, 100), event(10, 99)], 100, 0);
+        let mut shown = SentEvents::default();
+        let first = shown.filter_unsent(vec![event(30, 100), event(20, 100), event(10, 99)], 100, 0);
         assert_eq!(texts(&first), ["20", "30"]);
-        let late = shown.news(vec![event(30, 100), event(25, 101), event(20, 100)], 100, 15);
+        let late = shown.filter_unsent(vec![event(30, 100), event(25, 101), event(20, 100)], 100, 15);
         assert_eq!(texts(&late), ["25"]);
         assert_eq!(shown.0.len(), 3);
-        assert!(shown.news(Vec::new(), 100, 40).is_empty());
+        assert!(shown.filter_unsent(Vec::new(), 100, 40).is_empty());
         assert!(shown.0.is_empty(), "what is not found again is forgotten");
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn declare(operations: &mut Operations) {
     declare!(operations, ChangeResourceRecordSetsRequest, |request, needs| {
         let changes = || request.change_batch.iter().flat_map(|batch| &batch.changes);
         let sets = || changes().filter_map(|change| change.resource_record_set.as_ref());
-        let names = sets().map(|set| record::plain(set.name()).replace('*', "\\052"));
+        let names = sets().map(|set| record::normalize(set.name()).replace('*', "\\052"));
         needs.keys("route53:ChangeResourceRecordSetsActions", changes().map(pb::Change::action));
         needs.keys("route53:ChangeResourceRecordSetsNormalizedRecordNames", names);
         needs.keys("route53:ChangeResourceRecordSetsRecordTypes", sets().map(pb::ResourceRecordSet::r#type));

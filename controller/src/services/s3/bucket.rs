@@ -13,16 +13,16 @@ use pb::buckets_server::Buckets;
 use tonic::Request;
 
 use crate::api::error::IntoStatus as _;
-use crate::api::handlers::{Answer, Handlers};
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult};
+use crate::region::SelectedRegion;
 
 type Put = Request<pb::PutBucketSettingRequest>;
 type Delete = Request<pb::BucketRequest>;
 
 impl Buckets for Handlers {
-    async fn create_bucket(&self, mut request: Request<pb::CreateBucketRequest>) -> Answer<pb::Changed> {
+    async fn create_bucket(&self, mut request: Request<pb::CreateBucketRequest>) -> RpcResult<pb::Changed> {
         let parts = &self.shared().parts;
-        let chosen = Chosen::of(request.extensions()).map(ToString::to_string);
+        let chosen = SelectedRegion::of(request.extensions()).map(ToString::to_string);
         let region = &mut request.get_mut().location_constraint;
         if region.is_empty() {
             *region = chosen.unwrap_or_else(|| parts.consensus.view().scope().region.clone());
@@ -36,14 +36,14 @@ impl Buckets for Handlers {
         self.decide(request, create, |_| Ok(pb::Changed {})).await
     }
 
-    async fn delete_bucket(&self, request: Delete) -> Answer<pb::Changed> {
+    async fn delete_bucket(&self, request: Delete) -> RpcResult<pb::Changed> {
         let delete = |request: &pb::BucketRequest, view: &Installation, _: &mut Admission| {
             bucket::delete(&request.bucket_name, view)
         };
         self.change(request, delete, |(), _| Ok(pb::Changed {})).await
     }
 
-    async fn head_bucket(&self, request: Request<pb::BucketRequest>) -> Answer<pb::Bucket> {
+    async fn head_bucket(&self, request: Request<pb::BucketRequest>) -> RpcResult<pb::Bucket> {
         let found = self.read(request, |request, view| {
             Ok(bucket::describe(&request.bucket_name, view.s3().bucket(&request.bucket_name)?, view))
         });
@@ -53,7 +53,7 @@ impl Buckets for Handlers {
     async fn list_buckets(
         &self,
         request: Request<pb::ListBucketsRequest>,
-    ) -> Answer<pb::ListBucketsResponse> {
+    ) -> RpcResult<pb::ListBucketsResponse> {
         let found = self.read(request, |_, view| {
             let buckets = view.s3().buckets().map(|(name, found)| bucket::describe(name, found, view));
             Ok(pb::ListBucketsResponse { buckets: buckets.collect() })
@@ -64,66 +64,66 @@ impl Buckets for Handlers {
     async fn get_bucket_setting(
         &self,
         request: Request<pb::GetBucketSettingRequest>,
-    ) -> Answer<pb::BucketSettings> {
+    ) -> RpcResult<pb::BucketSettings> {
         self.read(request, |request, view| bucket::setting(request, view)).await
     }
 
-    async fn put_bucket_acl(&self, request: Put) -> Answer<pb::Changed> {
+    async fn put_bucket_acl(&self, request: Put) -> RpcResult<pb::Changed> {
         self.read(request, |request, view| bucket::acl(request, view).map(|()| pb::Changed {})).await
     }
 
-    async fn put_bucket_encryption(&self, request: Put) -> Answer<pb::Changed> {
+    async fn put_bucket_encryption(&self, request: Put) -> RpcResult<pb::Changed> {
         self.put_setting(request, |given| Ok(Setting::BucketKey(given.bucket_key_enabled))).await
     }
 
-    async fn put_bucket_lifecycle(&self, request: Put) -> Answer<pb::Changed> {
+    async fn put_bucket_lifecycle(&self, request: Put) -> RpcResult<pb::Changed> {
         self.put_setting(request, bucket::lifecycle).await
     }
 
-    async fn put_bucket_ownership_controls(&self, request: Put) -> Answer<pb::Changed> {
+    async fn put_bucket_ownership_controls(&self, request: Put) -> RpcResult<pb::Changed> {
         self.put_setting(request, bucket::ownership).await
     }
 
-    async fn put_bucket_policy(&self, request: Put) -> Answer<pb::Changed> {
+    async fn put_bucket_policy(&self, request: Put) -> RpcResult<pb::Changed> {
         self.put_setting(request, bucket::policy).await
     }
 
-    async fn put_bucket_public_access_block(&self, request: Put) -> Answer<pb::Changed> {
+    async fn put_bucket_public_access_block(&self, request: Put) -> RpcResult<pb::Changed> {
         self.put_setting(request, |given| {
             Ok(Setting::PublicAccessBlock(given.public_access_block.map(Wire::new)))
         })
         .await
     }
 
-    async fn put_bucket_tagging(&self, request: Put) -> Answer<pb::Changed> {
+    async fn put_bucket_tagging(&self, request: Put) -> RpcResult<pb::Changed> {
         self.put_setting(request, bucket::tags).await
     }
 
-    async fn put_bucket_versioning(&self, request: Put) -> Answer<pb::Changed> {
+    async fn put_bucket_versioning(&self, request: Put) -> RpcResult<pb::Changed> {
         self.put_setting(request, bucket::versioning).await
     }
 
-    async fn delete_bucket_encryption(&self, request: Delete) -> Answer<pb::Changed> {
+    async fn delete_bucket_encryption(&self, request: Delete) -> RpcResult<pb::Changed> {
         self.reset_setting(request, Setting::BucketKey(false)).await
     }
 
-    async fn delete_bucket_lifecycle(&self, request: Delete) -> Answer<pb::Changed> {
+    async fn delete_bucket_lifecycle(&self, request: Delete) -> RpcResult<pb::Changed> {
         self.reset_setting(request, Setting::Lifecycle(Vec::new())).await
     }
 
-    async fn delete_bucket_ownership_controls(&self, request: Delete) -> Answer<pb::Changed> {
+    async fn delete_bucket_ownership_controls(&self, request: Delete) -> RpcResult<pb::Changed> {
         self.reset_setting(request, Setting::Ownership(String::new())).await
     }
 
-    async fn delete_bucket_policy(&self, request: Delete) -> Answer<pb::Changed> {
+    async fn delete_bucket_policy(&self, request: Delete) -> RpcResult<pb::Changed> {
         self.reset_setting(request, Setting::Policy(None)).await
     }
 
-    async fn delete_bucket_public_access_block(&self, request: Delete) -> Answer<pb::Changed> {
+    async fn delete_bucket_public_access_block(&self, request: Delete) -> RpcResult<pb::Changed> {
         self.reset_setting(request, Setting::PublicAccessBlock(None)).await
     }
 
-    async fn delete_bucket_tagging(&self, request: Delete) -> Answer<pb::Changed> {
+    async fn delete_bucket_tagging(&self, request: Delete) -> RpcResult<pb::Changed> {
         self.reset_setting(request, Setting::Tags(BTreeMap::new())).await
     }
 }
@@ -131,7 +131,7 @@ impl Buckets for Handlers {
 // === impl Handlers ===
 
 impl Handlers {
-    async fn put_setting(&self, request: Put, parse: bucket::Parse) -> Answer<pb::Changed> {
+    async fn put_setting(&self, request: Put, parse: bucket::Parse) -> RpcResult<pb::Changed> {
         let put = |request: &pb::PutBucketSettingRequest, view: &Installation, _: &mut Admission| {
             bucket::configure(
                 &request.bucket_name,
@@ -142,7 +142,7 @@ impl Handlers {
         self.change(request, put, |(), _| Ok(pb::Changed {})).await
     }
 
-    async fn reset_setting(&self, request: Delete, setting: Setting) -> Answer<pb::Changed> {
+    async fn reset_setting(&self, request: Delete, setting: Setting) -> RpcResult<pb::Changed> {
         let reset = |request: &pb::BucketRequest, view: &Installation, _: &mut Admission| {
             bucket::configure(&request.bucket_name, setting.clone(), view)
         };

@@ -42,7 +42,7 @@ fn nonce(salt: u64, index: u64) -> Nonce {
 }
 
 /// Clamps `offset` to the size of one chunk.
-fn within(offset: u64) -> usize {
+fn clamp_to_chunk(offset: u64) -> usize {
     usize::try_from(offset.min(PLAIN)).unwrap_or(CHUNK)
 }
 
@@ -91,7 +91,7 @@ impl DataKey {
             let mut buffer = BytesMut::new();
             for index in bytes.start / PLAIN..bytes.end.div_ceil(PLAIN) {
                 let start = index * PLAIN;
-                let length = within(size.saturating_sub(start)) + TAG;
+                let length = clamp_to_chunk(size.saturating_sub(start)) + TAG;
                 while buffer.len() < length {
                     let more = sealed.try_next().await?;
                     buffer.extend_from_slice(&more.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -99,7 +99,7 @@ impl DataKey {
                 let mut chunk = buffer.split_to(length);
                 let opened = self.0.1.open_in_place(nonce(salt, index), Aad::empty(), &mut chunk).map(drop);
                 opened.map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the stored object is damaged"))?;
-                yield chunk.freeze().slice(within(bytes.start.saturating_sub(start))..within(bytes.end - start));
+                yield chunk.freeze().slice(clamp_to_chunk(bytes.start.saturating_sub(start))..clamp_to_chunk(bytes.end - start));
             }
         };
         plain.boxed()

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use berth_model::core::error::{ApiError, Exception, S3Error};
 use berth_model::core::wire::Wire;
-use berth_model::s3::{Object, Part, Upload, UploadedPart, seal_of};
+use berth_model::s3::{Object, Part, Upload, UploadedPart, associated_data};
 use berth_proto::s3::v1 as pb;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -22,15 +22,15 @@ use tonic::Request;
 
 use super::checksum::{self, Hasher, mismatch};
 use super::cipher::{DataKey, sealed_range};
-use super::limits::{IDLE_TIMEOUT, SLOWEST_BYTES_PER_SECOND, UPLOADS_AT_ONCE};
+use super::limits::{IDLE_TIMEOUT, MAX_CONCURRENT_UPLOADS, MIN_BYTES_PER_SECOND};
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
 use crate::error::Unavailable;
-use crate::store::blobs::{self, Blobs, ByteStream, Stored};
+use crate::store::blobs::{self, BlobInfo, Blobs, ByteStream};
 
 /// Limits concurrent uploads. Each upload counts against the API's limit on concurrent calls, and uploads must leave
 /// room for other calls.
-static UPLOADS: Semaphore = Semaphore::const_new(UPLOADS_AT_ONCE);
+static UPLOADS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_UPLOADS);
 
 /// A request extension that carries the streamed request or response body of an in-process call. Clones share the
 /// bodies.
@@ -62,7 +62,7 @@ type Verdict = Result<(String, Option<String>), ApiError>;
 /// body differs from its declared size or checksums, so that nothing is stored.
 fn verified(incoming: Incoming, expected: pb::Content, verdict: Arc<Mutex<Option<Verdict>>>) -> ByteStream {
     let Incoming { mut body, size, trailer } = incoming;
-    let deadline = Instant::now() + IDLE_TIMEOUT + Duration::from_secs(size / SLOWEST_BYTES_PER_SECOND);
+    let deadline = Instant::now() + IDLE_TIMEOUT + Duration::from_secs(size / MIN_BYTES_PER_SECOND);
     let failed = Arc::clone(&verdict);
     let checked = try_stream! {
         let checksum = expected.checksum.unwrap_or_default();
@@ -130,7 +130,7 @@ fn unreadable(cause: impl std::fmt::Display) -> Error {
 }
 
 async fn open_part(blobs: Blobs, key: DataKey, part: Part, bytes: Range<u64>) -> io::Result<ByteStream> {
-    let stored = Stored { digest: part.blob.clone(), size: part.blob_size };
+    let stored = BlobInfo { digest: part.blob.clone(), size: part.blob_size };
     let sealed = blobs.read(&stored, sealed_range(&part, &bytes)).await.map_err(io::Error::other)?;
     Ok(key.decrypt(&part, bytes, sealed))
 }
@@ -227,7 +227,7 @@ impl Shared {
         }
         let parts: Vec<Part> = parts.iter().map(|it| it.part.clone()).collect();
         let source = Source {
-            subject: seal_of(&named.bucket_name, &named.key),
+            subject: associated_data(&named.bucket_name, &named.key),
             sealed_key: &upload.sealed_key,
             parts: &parts,
         };
@@ -245,7 +245,7 @@ impl Shared {
 
 impl<'a> Source<'a> {
     pub(super) fn of(bucket: &str, key: &str, object: &'a Object) -> Self {
-        Self { subject: seal_of(bucket, key), sealed_key: &object.sealed_key, parts: &object.parts }
+        Self { subject: associated_data(bucket, key), sealed_key: &object.sealed_key, parts: &object.parts }
     }
 }
 

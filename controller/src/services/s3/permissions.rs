@@ -125,7 +125,7 @@ fn uploads(operations: &mut Operations) {
 /// Requires `action` instead of the operation's default action, because most S3 actions are not named after their
 /// operations.
 fn need(action: &str, resource: Resource, needs: &mut Needs<'_>) {
-    needs.nothing();
+    needs.no_permission();
     needs.also(action, resource);
 }
 

@@ -8,16 +8,16 @@ use berth_model::s3;
 use berth_model::state::State;
 use berth_process::shutdown::Shutdown;
 
-use crate::reconcile::{Context, Everything, Group, once, row};
+use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
 
 /// The interval between checks for expired objects. Lifecycle rules count in days, so it need not be short.
 const EXPIRY_RESYNC: Duration = Duration::from_secs(600);
 
 pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
-    Box::new(row("object-expiry", EXPIRY_RESYNC, once, context, plan_expiry).start(shutdown))
+    Box::new(row("object-expiry", EXPIRY_RESYNC, whole_region, context, plan_expiry).start(shutdown))
 }
 
-fn plan_expiry(context: &Context, view: &State, _: &Everything, _: Timestamp) -> Plan {
+fn plan_expiry(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {
     // Buckets are shared by all regions, so only the reconcile run for the home region plans the expiry of their
     // objects.
     if view.region().is_some() {

@@ -46,7 +46,7 @@ pub(super) fn declare(operations: &mut Operations) {
 /// Returns the IAM resource of a schedule, which carries the tags of its schedule group.
 fn schedule(of: &str, name: &str, view: &State) -> Resource {
     let key = JobKey::Schedule(group_name(of).to_owned(), name.to_owned());
-    group(group_name(of), view).part(key.arn(view.scope()))
+    group(group_name(of), view).sub_resource(key.arn(view.scope()))
 }
 
 fn group(name: &str, view: &State) -> Resource {
@@ -54,5 +54,6 @@ fn group(name: &str, view: &State) -> Resource {
 }
 
 fn tagged(arn: &str, view: &State) -> Resource {
-    Resource::new(arn).tags(validate::group::at(arn, view).map(|group| group.tags).unwrap_or_default())
+    Resource::new(arn)
+        .tags(validate::group::find_by_arn(arn, view).map(|group| group.tags).unwrap_or_default())
 }

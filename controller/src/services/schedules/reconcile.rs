@@ -8,13 +8,13 @@ use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
 
-use crate::reconcile::{At, Context, Group, row};
+use crate::reconcile::{Context, Group, RegionalKey, row};
 
 /// Timers are monotonic, so this interval bounds how long a schedule takes to notice a jump of the wall clock.
 const RESYNC: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-struct Jobs(Handle<At<JobKey>>);
+struct Jobs(Handle<RegionalKey<JobKey>>);
 
 pub(super) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
     let keys = |state: &State| view::keys(state).into_iter().collect();
@@ -31,11 +31,11 @@ impl Group for Jobs {
 
     fn wake(&self, state: &State, change: &Change) {
         if let Change::Job(key) = change {
-            self.0.poke(At { region: state.region().cloned(), key: key.clone() });
+            self.0.wake(RegionalKey { region: state.region().cloned(), key: key.clone() });
         }
     }
 
     fn wake_all(&self) {
-        self.0.poke_all();
+        self.0.wake_all();
     }
 }

@@ -10,14 +10,14 @@ use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
 
-use crate::reconcile::{At, Context, Group, row};
+use crate::reconcile::{Context, Group, RegionalKey, row};
 
 /// How often each cluster is checked for tasks to rebalance. State changes do not trigger a check, because rebalancing
 /// is not urgent and checking a large cluster is expensive.
 const REBALANCE_RESYNC: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-struct Rebalance(Handle<At<ClusterName>>);
+struct Rebalance(Handle<RegionalKey<ClusterName>>);
 
 pub(super) fn start_rebalance(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
     Box::new(Rebalance(row("rebalance", REBALANCE_RESYNC, clusters, context, plan_rebalance).start(shutdown)))
@@ -29,7 +29,7 @@ impl Group for Rebalance {
     }
 
     fn wake_all(&self) {
-        self.0.poke_all();
+        self.0.wake_all();
     }
 }
 

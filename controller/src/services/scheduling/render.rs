@@ -3,7 +3,7 @@
 use berth_model::core::id::{ClusterName, InstanceId};
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::placement::refusal::{Reason, Refusal, Refused};
+use berth_model::ecs::placement::rejection::{InstanceRejection, PlacementFailure, Reason};
 use berth_model::ecs::plan::drain::{Blocker, Phase, progress};
 use berth_model::ecs::plan::queue::Position;
 use berth_model::ecs::plan::rebalance::{Move, Proposal};
@@ -16,15 +16,15 @@ use crate::services::ecs::render::task::decision;
 /// Renders the explanation of why a task was placed on its instance, or could not be placed.
 pub(crate) fn explanation(explanation: &Explanation, view: &State) -> pb::ExplainResponse {
     let arn = |id: InstanceId| view.instance_arn(id, &explanation.cluster);
-    let verdict = |refusal: &Refusal| pb::Verdict {
-        container_instance_arn: arn(refusal.instance),
-        availability_zone: zone(view, refusal.instance),
-        reasons: refusal.reasons.iter().map(reason).collect(),
+    let verdict = |rejection: &InstanceRejection| pb::Verdict {
+        container_instance_arn: arn(rejection.instance),
+        availability_zone: zone(view, rejection.instance),
+        reasons: rejection.reasons.iter().map(reason).collect(),
     };
     pb::ExplainResponse {
         summary: explanation.summary.clone(),
         chosen_container_instance_arn: explanation.chosen.map(arn).unwrap_or_default(),
-        verdicts: explanation.answers.iter().map(verdict).collect(),
+        verdicts: explanation.instance_results.iter().map(verdict).collect(),
         groups: groups(&explanation.groups),
         recorded: explanation.recorded.as_ref().map(|refused| recorded(refused, arn)),
         decision: explanation.decision.as_deref().map(decision),
@@ -37,7 +37,7 @@ fn position(position: Position) -> pb::QueuePosition {
     pb::QueuePosition {
         before: count(position.before),
         waiting: count(position.waiting),
-        kept_instances: count(position.kept),
+        kept_instances: count(position.reserved_instances),
     }
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn proposal(proposal: &Proposal, cluster: &ClusterName, view: &State)
     };
     pb::RebalanceResponse {
         moves: proposal.moves.iter().map(one).collect(),
-        held_back: proposal.held_back.iter().map(|(key, why)| format!("{}: {why}", key.name)).collect(),
+        held_back: proposal.skipped.iter().map(|(key, why)| format!("{}: {why}", key.name)).collect(),
     }
 }
 
@@ -90,7 +90,7 @@ fn blocker(blocker: &Blocker, view: &State) -> Option<pb::Blocker> {
 }
 
 fn reason(reason: &Reason) -> pb::Reason {
-    pb::Reason { reason: reason.word().to_owned(), detail: reason.detail() }
+    pb::Reason { reason: reason.failure_code().to_owned(), detail: reason.detail() }
 }
 
 fn groups(groups: &[(String, u32)]) -> Vec<pb::RefusalGroup> {
@@ -101,15 +101,15 @@ fn groups(groups: &[(String, u32)]) -> Vec<pb::RefusalGroup> {
     groups.iter().map(group).collect()
 }
 
-fn recorded(refused: &Refused, arn: impl Fn(InstanceId) -> String) -> pb::RecordedRefusal {
-    let (closest, detail) = match &refused.closest {
+fn recorded(placement_failure: &PlacementFailure, arn: impl Fn(InstanceId) -> String) -> pb::RecordedRefusal {
+    let (closest, detail) = match &placement_failure.closest {
         Some((id, detail)) => (arn(*id), detail.clone()),
         None => (String::new(), String::new()),
     };
     pb::RecordedRefusal {
-        at: Some(refused.at.to_message()),
-        unplaced: refused.unplaced,
-        groups: groups(&refused.groups),
+        at: Some(placement_failure.at.to_message()),
+        unplaced: placement_failure.unplaced,
+        groups: groups(&placement_failure.groups),
         closest_container_instance_arn: closest,
         closest_detail: detail,
     }

@@ -1,6 +1,6 @@
 //! The IAM permissions that each Cloud Map operation requires.
 
-use berth_model::servicediscovery::Name;
+use berth_model::servicediscovery::CloudMapService;
 use berth_model::servicediscovery::validate::{self, instance, name};
 use berth_model::state::State;
 use berth_proto::discovery::v1 as pb;
@@ -81,7 +81,7 @@ fn namespace(reference: &str, view: &State) -> Resource {
     Resource::new(&arn).key(NAMESPACE_ARN, arn).tags(&found.tags)
 }
 
-fn service(found: Option<&Name>, view: &State) -> Resource {
+fn service(found: Option<&CloudMapService>, view: &State) -> Resource {
     let Some(found) = found else { return Resource::any() };
     let (arn, namespace) = (found.arn(view.scope()), namespace(&found.namespace, view).arn);
     Resource::new(&arn)

@@ -78,7 +78,7 @@ pub(crate) async fn send(
 ) -> Result<(), (Failure, Duration)> {
     let (shared, state) = (job.handlers.shared(), job.feed.view().in_region(region));
     let message: Message = serde_json::from_str(payload)
-        .map_err(|error| at_once(failure("InternalError", error.to_string(), false)))?;
+        .map_err(|error| without_retry_delay(failure("InternalError", error.to_string(), false)))?;
     let subscription = state.sns().subscription(subscription_arn);
     let Some(subscription) = subscription.filter(|it| !(it.is_confirmed && message.is_confirmation)) else {
         return Ok(());
@@ -86,7 +86,8 @@ pub(crate) async fn send(
     let sealed = || {
         failure("InternalError", "The endpoint cannot be decrypted with this controller's sealing key.", true)
     };
-    let Secrets { token, endpoint } = shared.open(subscription).ok_or_else(sealed).map_err(at_once)?;
+    let Secrets { token, endpoint } =
+        shared.open(subscription).ok_or_else(sealed).map_err(without_retry_delay)?;
     let (parts, topic_arn) = (&shared.parts, subscription.topic_arn());
     let scheme = if parts.aws_tls { "https" } else { "http" };
     let link = format!(
@@ -121,7 +122,9 @@ pub(crate) async fn send(
     let sender_name = topic.and_then(|topic| topic.attributes.get("DisplayName")).map_or("", String::as_str);
     let mail = Mail { id: &message.id, sender_name, to: &endpoint, subject, body };
     let sent = Box::pin(parts.smtp.send(mail)).await;
-    sent.map_err(|error| at_once(failure("EmailNotSent", error.to_string(), error.is_transient())))
+    sent.map_err(|error| {
+        without_retry_delay(failure("EmailNotSent", error.to_string(), error.is_transient()))
+    })
 }
 
 /// Starts a POST request to `endpoint`, and returns it with the host name. A user and password in the URL become basic
@@ -146,7 +149,8 @@ async fn send_http(
     endpoint: &str,
     body: String,
 ) -> Result<(), (Failure, Duration)> {
-    let invalid = || at_once(failure("InvalidParameter", "The endpoint is not a valid URL.", false));
+    let invalid =
+        || without_retry_delay(failure("InvalidParameter", "The endpoint is not a valid URL.", false));
     let (request, host) = post(endpoint).ok_or_else(invalid)?;
     let request = headers(request, subscription, message).body(Bytes::from(body)).map_err(|_| invalid())?;
     match job.web.send(request, web::Body::Ignored, WEBHOOK_TIMEOUT).await {
@@ -158,10 +162,14 @@ async fn send_http(
                 (format!("HTTP{}", status.as_u16()), format!("{host} responded with {status}."));
             Err((failure(&code, text, is_transient), web::retry_after(&response).unwrap_or_default()))
         }
-        Err(web::Error::Timeout(timeout)) => {
-            Err(at_once(failure("Timeout", format!("{host} did not respond within {timeout:?}."), true)))
+        Err(web::Error::Timeout(timeout)) => Err(without_retry_delay(failure(
+            "Timeout",
+            format!("{host} did not respond within {timeout:?}."),
+            true,
+        ))),
+        Err(error) => {
+            Err(without_retry_delay(failure("ConnectionFailed", format!("{host}: {}", chain(&error)), true)))
         }
-        Err(error) => Err(at_once(failure("ConnectionFailed", format!("{host}: {}", chain(&error)), true))),
     }
 }
 
@@ -182,7 +190,7 @@ fn headers(request: Builder, subscription: &Subscription, message: &Message) -> 
     if subscription.is_raw() { request.header("x-amz-sns-rawdelivery", "true") } else { request }
 }
 
-fn at_once(failure: Failure) -> (Failure, Duration) {
+fn without_retry_delay(failure: Failure) -> (Failure, Duration) {
     (failure, Duration::ZERO)
 }
 

@@ -13,15 +13,15 @@ use berth_proto::ssm::v1::parameters_server::Parameters;
 use tonic::Request;
 
 use super::public;
-use crate::api::handlers::{Answer, Handlers, Shared};
+use crate::api::handlers::{Handlers, RpcResult, Shared};
 
 impl Parameters for Handlers {
     async fn put_parameter(
         &self,
         request: Request<pb::PutParameterRequest>,
-    ) -> Answer<pb::PutParameterResponse> {
+    ) -> RpcResult<pb::PutParameterResponse> {
         let (name, value) = (request.get_ref().name().to_owned(), request.get_ref().value().to_owned());
-        let sealed = self.shared().seal(&Parameter::seal_of(&name), &value);
+        let sealed = self.shared().seal(&Parameter::associated_data(&name), &value);
         self.change(
             request,
             |request, view, admission| validate::put(request, &sealed, view, admission),
@@ -35,7 +35,7 @@ impl Parameters for Handlers {
     async fn get_parameter(
         &self,
         request: Request<pb::GetParameterRequest>,
-    ) -> Answer<pb::GetParameterResponse> {
+    ) -> RpcResult<pb::GetParameterResponse> {
         let shared = self.shared();
         self.read(request, |request, view| {
             let decrypted = request.with_decryption();
@@ -48,19 +48,19 @@ impl Parameters for Handlers {
     async fn get_parameters(
         &self,
         request: Request<pb::GetParametersRequest>,
-    ) -> Answer<pb::GetParametersResponse> {
+    ) -> RpcResult<pb::GetParametersResponse> {
         let shared = self.shared();
         self.read(request, |request, view| {
             validate::check_count(&request.names)?;
-            let mut answer = pb::GetParametersResponse::default();
+            let mut response = pb::GetParametersResponse::default();
             for name in &request.names {
                 match shared.parameter(name, request.with_decryption(), view) {
-                    Ok(parameter) => answer.parameters.push(parameter),
+                    Ok(parameter) => response.parameters.push(parameter),
                     Err(error) if error.exception == Exception::Server => return Err(error),
-                    Err(_) => answer.invalid_parameters.push(name.clone()),
+                    Err(_) => response.invalid_parameters.push(name.clone()),
                 }
             }
-            Ok(answer)
+            Ok(response)
         })
         .await
     }
@@ -68,7 +68,7 @@ impl Parameters for Handlers {
     async fn get_parameters_by_path(
         &self,
         request: Request<pb::GetParametersByPathRequest>,
-    ) -> Answer<pb::GetParametersByPathResponse> {
+    ) -> RpcResult<pb::GetParametersByPathResponse> {
         let shared = self.shared();
         self.read(request, |request, view| {
             if image::public_name(request.path()).is_some() {
@@ -77,7 +77,7 @@ impl Parameters for Handlers {
             let page = validate::by_path(request, view)?;
             let decrypted = request.with_decryption();
             let render = |found: &Arc<Parameter>| {
-                shared.render(found, validate::shown(request, found), None, decrypted, view)
+                shared.render(found, validate::listed_version(request, found), None, decrypted, view)
             };
             let parameters = page.items.iter().map(render).collect::<Result<_, _>>()?;
             Ok(pb::GetParametersByPathResponse { parameters, next_token: page.next_token })
@@ -88,7 +88,7 @@ impl Parameters for Handlers {
     async fn get_parameter_history(
         &self,
         request: Request<pb::GetParameterHistoryRequest>,
-    ) -> Answer<pb::GetParameterHistoryResponse> {
+    ) -> RpcResult<pb::GetParameterHistoryResponse> {
         let shared = self.shared();
         self.read(request, |request, view| {
             let (known, page) = validate::history(request, view)?;
@@ -106,7 +106,7 @@ impl Parameters for Handlers {
     async fn label_parameter_version(
         &self,
         request: Request<pb::LabelParameterVersionRequest>,
-    ) -> Answer<pb::LabelParameterVersionResponse> {
+    ) -> RpcResult<pb::LabelParameterVersionResponse> {
         self.decide(
             request,
             |request, view, _| validate::label::add(request, view),
@@ -123,7 +123,7 @@ impl Parameters for Handlers {
     async fn unlabel_parameter_version(
         &self,
         request: Request<pb::UnlabelParameterVersionRequest>,
-    ) -> Answer<pb::UnlabelParameterVersionResponse> {
+    ) -> RpcResult<pb::UnlabelParameterVersionResponse> {
         self.decide(
             request,
             |request, view, _| validate::label::remove(request, view),
@@ -140,7 +140,7 @@ impl Parameters for Handlers {
     async fn describe_parameters(
         &self,
         request: Request<pb::DescribeParametersRequest>,
-    ) -> Answer<pb::DescribeParametersResponse> {
+    ) -> RpcResult<pb::DescribeParametersResponse> {
         self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
             let parameters = page.items.iter().map(|known| metadata(known, view)).collect();
@@ -152,7 +152,7 @@ impl Parameters for Handlers {
     async fn delete_parameter(
         &self,
         request: Request<pb::DeleteParameterRequest>,
-    ) -> Answer<pb::DeleteParameterResponse> {
+    ) -> RpcResult<pb::DeleteParameterResponse> {
         self.change(
             request,
             |request, view, _| validate::delete(request, view),
@@ -164,7 +164,7 @@ impl Parameters for Handlers {
     async fn delete_parameters(
         &self,
         request: Request<pb::DeleteParametersRequest>,
-    ) -> Answer<pb::DeleteParametersResponse> {
+    ) -> RpcResult<pb::DeleteParametersResponse> {
         self.decide(
             request,
             |request, view, _| validate::delete_many(request, view),
@@ -181,7 +181,7 @@ impl Parameters for Handlers {
     async fn add_tags_to_resource(
         &self,
         request: Request<pb::AddTagsToResourceRequest>,
-    ) -> Answer<pb::AddTagsToResourceResponse> {
+    ) -> RpcResult<pb::AddTagsToResourceResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::tags::add(request, view);
         self.change(request, validate, |(), _| Ok(pb::AddTagsToResourceResponse {})).await
     }
@@ -189,7 +189,7 @@ impl Parameters for Handlers {
     async fn remove_tags_from_resource(
         &self,
         request: Request<pb::RemoveTagsFromResourceRequest>,
-    ) -> Answer<pb::RemoveTagsFromResourceResponse> {
+    ) -> RpcResult<pb::RemoveTagsFromResourceResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::tags::remove(request, view);
         self.change(request, validate, |(), _| Ok(pb::RemoveTagsFromResourceResponse {})).await
     }
@@ -197,7 +197,7 @@ impl Parameters for Handlers {
     async fn list_tags_for_resource(
         &self,
         request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
+    ) -> RpcResult<pb::ListTagsForResourceResponse> {
         self.read(request, |request, view| {
             Ok(pb::ListTagsForResourceResponse { tag_list: validate::tags::list(request, view)? })
         })
@@ -241,7 +241,7 @@ impl Shared {
             // If the request does not ask for decryption, return an empty value rather than the ciphertext.
             return Ok(String::new());
         }
-        self.unseal(&Parameter::seal_of(&known.name), &version.sealed_value)
+        self.unseal(&Parameter::associated_data(&known.name), &version.sealed_value)
     }
 
     fn render(
@@ -265,7 +265,7 @@ impl Shared {
     }
 }
 
-fn given(text: &str) -> Option<String> {
+fn non_empty(text: &str) -> Option<String> {
     Some(text.to_owned()).filter(|text| !text.is_empty())
 }
 
@@ -273,16 +273,16 @@ fn history(known: &Parameter, version: &ParameterVersion, value: String) -> pb::
     pb::ParameterHistory {
         name: Some(known.name.clone()),
         r#type: Some(version.kind.as_str().to_owned()),
-        key_id: given(&version.key_id),
+        key_id: non_empty(&version.key_id),
         last_modified_date: Some(version.written_at.to_message()),
         last_modified_user: Some(version.written_by.clone()),
-        description: given(&version.description),
+        description: non_empty(&version.description),
         value: Some(value),
         version: i64::try_from(version.version).ok(),
         tier: Some(version.tier.clone()),
         data_type: Some(version.data_type.clone()),
         labels: version.labels.clone(),
-        allowed_pattern: given(&version.allowed_pattern),
+        allowed_pattern: non_empty(&version.allowed_pattern),
     }
 }
 
@@ -292,13 +292,13 @@ fn metadata(known: &Parameter, view: &State) -> pb::ParameterMetadata {
         name: Some(known.name.clone()),
         arn: Some(view.scope().parameter(&known.name)),
         r#type: Some(latest.kind.as_str().to_owned()),
-        key_id: given(&latest.key_id),
+        key_id: non_empty(&latest.key_id),
         last_modified_date: Some(latest.written_at.to_message()),
         last_modified_user: Some(latest.written_by.clone()),
-        description: given(&latest.description),
+        description: non_empty(&latest.description),
         version: i64::try_from(latest.version).ok(),
         tier: Some(latest.tier.clone()),
         data_type: Some(latest.data_type.clone()),
-        allowed_pattern: given(&latest.allowed_pattern),
+        allowed_pattern: non_empty(&latest.allowed_pattern),
     }
 }

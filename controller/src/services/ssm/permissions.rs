@@ -23,14 +23,14 @@ pub(super) fn declare(operations: &mut Operations) {
     // them. So callers need no permission for their own sessions.
     declare!(operations, ResumeSessionRequest, |request, needs| {
         if is_own(request.session_id(), needs) {
-            needs.nothing();
+            needs.no_permission();
         } else {
             needs.administrator("resume the session of another principal");
         }
     });
     declare!(operations, TerminateSessionRequest, |request, needs| {
         if is_own(request.session_id(), needs) {
-            needs.nothing();
+            needs.no_permission();
         } else {
             let session = format!("session/{}", request.session_id());
             needs.on(Resource::new(resources::arn("ssm", session, needs.view)));

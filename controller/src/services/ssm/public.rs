@@ -31,7 +31,7 @@ pub(super) fn by_path(
         name.strip_prefix(&prefix).is_some_and(|rest| request.recursive() || !rest.contains('/'))
     });
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, RESULTS)?;
-    let page = bounds.cut(found, Order::Ascending, |(name, _)| name.clone());
+    let page = bounds.paginate(found, Order::Ascending, |(name, _)| name.clone());
     let parameters = page.items.into_iter().map(|(name, value)| render(name, value, view)).collect();
     Ok(pb::GetParametersByPathResponse { parameters, next_token: page.next_token })
 }

@@ -1,40 +1,40 @@
 //! The handlers for StartSession, ResumeSession and TerminateSession.
 
 use berth_model::core::error::ApiError;
-use berth_model::ssm::validate::session::{self, Wanted};
+use berth_model::ssm::validate::session::{self, SessionKind};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ssm::v1 as ssm;
 use berth_proto::ssm::v1::sessions_server::Sessions;
 use tonic::{Request, Response};
 
-use crate::api::auth::grant::{Door, Granted, GrantedCommand, GrantedPort};
+use crate::api::auth::grant::{Grant, GrantedCommand, GrantedPort, WebSocketBaseUrl};
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
-use crate::region::Chosen;
+use crate::api::handlers::{Handlers, RpcResult};
+use crate::region::SelectedRegion;
 use crate::services::ecs::execute_command::principal;
 
 impl Sessions for Handlers {
     async fn start_session(
         &self,
         request: Request<ssm::StartSessionRequest>,
-    ) -> Answer<ssm::StartSessionResponse> {
+    ) -> RpcResult<ssm::StartSessionResponse> {
         let principal = principal(&request)?;
-        let region = Chosen::of(request.extensions()).map(ToString::to_string);
-        let door = request.extensions().get::<Door>().cloned().unwrap_or_default();
+        let region = SelectedRegion::of(request.extensions()).map(ToString::to_string);
+        let door = request.extensions().get::<WebSocketBaseUrl>().cloned().unwrap_or_default();
         let shared = self.shared();
         self.read(request, |request, view| {
             let (cluster, place, wanted) = session::start(request, view)?;
             let (cluster, task, container) = (cluster.to_string(), place.task.to_string(), place.container);
             let (command, port) = match wanted {
-                Wanted::Command(arguments) => {
+                SessionKind::Command(arguments) => {
                     (Some(GrantedCommand { cluster, task, container, arguments }), None)
                 }
-                Wanted::Port { host, port, local, is_single } => {
+                SessionKind::Port { host, port, local, is_single } => {
                     (None, Some(GrantedPort { cluster, task, container, host, port, local, is_single }))
                 }
             };
             let action = Some("ssm:StartSession".to_owned());
-            let granted = Granted { region, command, port, action, ..shared.new_grant(&principal, view) };
+            let granted = Grant { region, command, port, action, ..shared.new_grant(&principal, view) };
             let pb::Session { session_id, stream_url, token_value } = shared.session(&granted, &door);
             Ok(ssm::StartSessionResponse { session_id, stream_url, token_value })
         })
@@ -44,18 +44,18 @@ impl Sessions for Handlers {
     async fn resume_session(
         &self,
         request: Request<ssm::ResumeSessionRequest>,
-    ) -> Answer<ssm::ResumeSessionResponse> {
+    ) -> RpcResult<ssm::ResumeSessionResponse> {
         let principal = principal(&request)?;
-        let door = request.extensions().get::<Door>().cloned().unwrap_or_default();
+        let door = request.extensions().get::<WebSocketBaseUrl>().cloned().unwrap_or_default();
         let session_id = request.into_inner().session_id().to_owned();
         check(&session_id)?;
         let shared = self.shared();
-        let granted = Granted::to(&principal, session_id, shared.token_end());
+        let granted = Grant::for_resume(&principal, session_id, shared.token_expiry());
         let pb::Session { session_id, stream_url, token_value } = shared.session(&granted, &door);
         // Omit the token if no controller has the session. The client then reports that the session timed out, which is
         // accurate.
         let id = &granted.session_id;
-        let goes_on = shared.sessions.has(id) || shared.parts.conduits.has_channel(id).await;
+        let goes_on = shared.sessions.contains(id) || shared.parts.exec_streams.has_channel(id).await;
         let token_value = token_value.filter(|_| goes_on);
         Ok(Response::new(ssm::ResumeSessionResponse { session_id, stream_url, token_value }))
     }
@@ -63,14 +63,14 @@ impl Sessions for Handlers {
     async fn terminate_session(
         &self,
         request: Request<ssm::TerminateSessionRequest>,
-    ) -> Answer<ssm::TerminateSessionResponse> {
+    ) -> RpcResult<ssm::TerminateSessionResponse> {
         principal(&request)?;
         let session_id = request.into_inner().session_id().to_owned();
         check(&session_id)?;
         // Terminating a session that has already ended succeeds. The session's client channel and its exec stream may
         // be on different controllers, so end each separately.
-        self.shared().sessions.end(&session_id);
-        self.shared().parts.conduits.end(&session_id).await;
+        self.shared().sessions.terminate(&session_id);
+        self.shared().parts.exec_streams.terminate(&session_id).await;
         Ok(Response::new(ssm::TerminateSessionResponse { session_id: Some(session_id) }))
     }
 }

@@ -12,9 +12,9 @@ use berth_proto::peer::v1 as peer;
 use tonic::{Code, Request, Status};
 
 use super::Caller;
-use crate::api::error::{Error, IntoStatus, refused_of};
+use crate::api::error::{Error, IntoStatus, aws_exception_of};
 use crate::api::handlers::Handlers;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 
 /// The prefix of Fargate's error message for a log stream that cannot be created.
 const FAILED: &str = "failed to validate logger args: create stream has been retried 1 times: failed to create \
@@ -23,7 +23,7 @@ const FAILED: &str = "failed to validate logger args: create stream has been ret
 /// The log group that receives a container's logs.
 struct Destination {
     group: String,
-    region: Chosen,
+    region: SelectedRegion,
     creates_group: bool,
 }
 
@@ -35,8 +35,8 @@ impl Handlers {
     pub(super) async fn open_log(&self, request: Request<pb::OpenContainerLogRequest>) -> Result<(), Status> {
         let caller = Caller::of(&request);
         let (_, extensions, request) = request.into_parts();
-        let asked = (&*request.container_instance_id, &*request.task_id);
-        let destination = self.destination(&caller, asked, &request.container).await?;
+        let requested = (&*request.container_instance_id, &*request.task_id);
+        let destination = self.destination(&caller, requested, &request.container).await?;
         let shared = self.shared();
         let view = shared.linearized_view(destination.region.0.as_ref()).await?;
         let known = view.log_group(&destination.group).map(|group| group.id);
@@ -82,8 +82,8 @@ impl Handlers {
                 request.events.len()
             )));
         }
-        let asked = (&*request.container_instance_id, &*request.task_id);
-        let destination = match self.destination(&caller, asked, &request.container).await {
+        let requested = (&*request.container_instance_id, &*request.task_id);
+        let destination = match self.destination(&caller, requested, &request.container).await {
             Ok(destination) => destination,
             Err(status) if is_final(&status) => return Ok(Some(status.message().to_owned())),
             Err(status) => return Err(status),
@@ -102,7 +102,7 @@ impl Handlers {
                 view.log_group(&destination.group).map(|group| group.id)
             }
         };
-        let Some(group_id) = known else { return Ok(Some(validate::no_group().message)) };
+        let Some(group_id) = known else { return Ok(Some(validate::group_not_found().message)) };
         let at_ms = shared.now().unix_ms();
         let event = |event: pb::ContainerLogEvent| {
             let at = Position { timestamp_ms: event.timestamp_ms, order: event.order, origin: event.origin };
@@ -126,11 +126,11 @@ impl Handlers {
         caller.proven.check(container_instance)?;
         let (shared, region) = (self.shared(), caller.region.as_ref());
         let newest = shared.parts.consensus.view().in_region(region);
-        let definition = match task_endpoint::find_even_stopped(container_instance, task, &newest) {
+        let definition = match task_endpoint::find_including_stopped(container_instance, task, &newest) {
             Ok((_, definition)) => definition.clone(),
             Err(_) => {
                 let view = shared.linearized_view(region).await?;
-                let found = task_endpoint::find_even_stopped(container_instance, task, &view);
+                let found = task_endpoint::find_including_stopped(container_instance, task, &view);
                 found.map_err(Error::from)?.1.clone()
             }
         };
@@ -144,7 +144,7 @@ impl Handlers {
         let option = |name: &str| log.options.get(name).map(String::as_str).unwrap_or_default();
         // If this installation does not serve `awslogs-region`, the definition was probably copied from elsewhere. Use
         // the task's region.
-        let own = || Chosen(region.cloned());
+        let own = || SelectedRegion(region.cloned());
         Ok(Destination {
             group: option("awslogs-group").to_owned(),
             region: shared.parts.regions.choose(option("awslogs-region")).unwrap_or_else(own),
@@ -163,10 +163,10 @@ fn is_final(status: &Status) -> bool {
 }
 
 fn no_group() -> Status {
-    validate::no_group().into_status()
+    validate::group_not_found().into_status()
 }
 
 fn failed(status: &Status) -> Status {
-    let refused = refused_of(status);
+    let refused = aws_exception_of(status);
     Status::new(Code::FailedPrecondition, format!("{FAILED}: {}: {}", refused.name, refused.message))
 }

@@ -7,11 +7,11 @@ use berth_model::core::digest::Digest;
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::id::{ClusterName, ServiceKey, ServiceName};
 use berth_model::ecr::view::resolve;
-use berth_model::ecr::{Local, Reference};
+use berth_model::ecr::{LocalImage, Reference};
 use berth_model::ecs::container_instance::ContainerInstance;
 use berth_model::ecs::validate::task_endpoint as validate;
 use berth_model::state::RegionView;
-use berth_process::token::proof::Proven;
+use berth_process::token::proof::ProvenId;
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::image_pulls_server::ImagePulls;
 use futures::stream::BoxStream;
@@ -21,9 +21,9 @@ use crate::api::audit::record::CallRecord;
 use crate::api::authorization::Workload;
 use crate::api::authorization::pull::Puller;
 use crate::api::error::Error;
-use crate::api::handlers::{Answer, Handlers};
+use crate::api::handlers::{Handlers, RpcResult};
 use crate::limits::IMAGE_DOWNLOAD_REQUESTS;
-use crate::region::Chosen;
+use crate::region::SelectedRegion;
 use crate::services::ecr::content::Content;
 
 mod download;
@@ -37,7 +37,7 @@ impl ImagePulls for Handlers {
     async fn get_image_digest(
         &self,
         request: Request<pb::GetImageDigestRequest>,
-    ) -> Answer<pb::GetImageDigestResponse> {
+    ) -> RpcResult<pb::GetImageDigestResponse> {
         let (region, image) = self.authorize_pull(&request, request.get_ref().image_use.as_ref()).await?;
         if request.get_ref().authorize_only {
             return Ok(Response::new(pb::GetImageDigestResponse::default()));
@@ -50,7 +50,7 @@ impl ImagePulls for Handlers {
     async fn get_image_manifest(
         &self,
         request: Request<pb::GetImageManifestRequest>,
-    ) -> Answer<pb::GetImageManifestResponse> {
+    ) -> RpcResult<pb::GetImageManifestResponse> {
         let reference = Reference::Digest(parse(&request.get_ref().digest)?);
         let (region, image) = self.authorize_pull(&request, request.get_ref().image_use.as_ref()).await?;
         let manifest = Content::of(self).manifest(&region, &image.repository, &reference).await;
@@ -62,7 +62,7 @@ impl ImagePulls for Handlers {
     async fn get_image_blob(
         &self,
         request: Request<pb::GetImageBlobRequest>,
-    ) -> Answer<Self::GetImageBlobStream> {
+    ) -> RpcResult<Self::GetImageBlobStream> {
         let (digest, offset) = (parse(&request.get_ref().digest)?, request.get_ref().offset);
         let (region, image) = self.authorize_pull(&request, request.get_ref().image_use.as_ref()).await?;
         let shared = self.shared();
@@ -92,10 +92,10 @@ impl Handlers {
         &self,
         request: &Request<Q>,
         image_use: Option<&pb::ImageUse>,
-    ) -> Result<(Chosen, Local), Status> {
+    ) -> Result<(SelectedRegion, LocalImage), Status> {
         let image_use = image_use.ok_or_else(|| Error::from(ApiError::invalid("The image is missing.")))?;
-        Proven::of(request.metadata()).check(&image_use.container_instance_id)?;
-        let region = Chosen::of(request.extensions());
+        ProvenId::of(request.metadata()).check(&image_use.container_instance_id)?;
+        let region = SelectedRegion::of(request.extensions());
         let deployment = self.shared().installation().await?;
         let home = deployment.in_region(region);
         let (now, record) = (self.shared().now(), request.extensions().get::<CallRecord>());
@@ -110,7 +110,7 @@ impl Handlers {
             let puller = Puller { role, cluster, session, instance, home: &home, deployment: &deployment };
             puller.check(&image.repository, now, record).map(|()| image)
         };
-        Ok((Chosen(region.cloned()), authorize().map_err(Error::from)?))
+        Ok((SelectedRegion(region.cloned()), authorize().map_err(Error::from)?))
     }
 }
 
@@ -125,7 +125,8 @@ fn workload<'a>(
     let (candidates, cluster, session) = match &image_use.workload {
         // Accept stopped tasks too: tasks share a download, which continues if the task that started it is stopped.
         Some(pb::image_use::Workload::TaskId(id)) => {
-            let (task, definition) = validate::find_even_stopped(&image_use.container_instance_id, id, home)?;
+            let (task, definition) =
+                validate::find_including_stopped(&image_use.container_instance_id, id, home)?;
             (
                 vec![Workload { definition: &definition.definition, overrides: task.overrides.as_deref() }],
                 &task.cluster,

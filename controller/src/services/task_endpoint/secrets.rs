@@ -26,7 +26,7 @@ const ROUTER_FILE: &str = "unable to download firelens s3 config file";
 
 /// The context for resolving a task definition's references: the snapshots of the replicated state to search, and the
 /// role that reads the values.
-pub(super) struct Places<'a> {
+pub(super) struct ReferenceResolver<'a> {
     /// The region of the task.
     pub(super) home: &'a RegionView,
     /// The state of the whole installation, with all regions.
@@ -36,27 +36,27 @@ pub(super) struct Places<'a> {
     pub(super) record: Option<&'a CallRecord>,
 }
 
-// === impl Places ===
+// === impl ReferenceResolver ===
 
-impl Places<'_> {
+impl ReferenceResolver<'_> {
     fn value(&self, reference: &str) -> Result<Value, String> {
-        let view = self.of(reference, &Source::of_value(reference))?;
+        let view = self.authorized_region(reference, &Source::of_value(reference))?;
         reference::resolve(reference, &view)
     }
 
     fn credentials(&self, reference: &str) -> Result<Value, String> {
-        let view = self.of(reference, &Source::of_credentials(reference))?;
+        let view = self.authorized_region(reference, &Source::of_credentials(reference))?;
         reference::resolve_credentials(reference, &view)
     }
 
     /// Checks that the execution role may read `reference`, and returns the region that holds it.
-    fn of(&self, reference: &str, source: &Source<'_>) -> Result<RegionView, String> {
+    fn authorized_region(&self, reference: &str, source: &Source<'_>) -> Result<RegionView, String> {
         match (&self.role, self.record) {
             (Some(role), _) => role.check(source)?,
             (None, Some(record)) => note_unchecked(source, self.home, self.deployment, record),
             (None, None) => {}
         }
-        Ok(self.deployment.where_is(reference, self.home))
+        Ok(self.deployment.region_of_reference(reference, self.home))
     }
 }
 
@@ -69,59 +69,74 @@ impl Shared {
         &self,
         container: &str,
         (task, definition): (&Task, &TaskDefinition),
-        places: &Places<'_>,
+        reference_resolver: &ReferenceResolver<'_>,
     ) -> Result<pb::GetContainerSecretsResponse, Status> {
         let mut containers = definition.definition.container_definitions.iter();
         let Some(container) = containers.find(|known| known.name() == container) else {
             return Err(failed(&format!("the task has no container {container}")));
         };
         let overrides = task.overrides.as_deref();
-        let mut secrets = self.all(&wanted(container, overrides), places)?;
+        let mut secrets =
+            self.resolve_secrets(&effective_secrets(container, overrides), reference_resolver)?;
         for file in container.docker_options.iter().flat_map(|options| &options.files) {
-            let part = |id: &String| self.open(places.credentials(id));
+            let part = |id: &String| self.open(reference_resolver.credentials(id));
             secrets
                 .insert(file.path().to_owned(), file.secret_ids.iter().map(part).collect::<Result<_, _>>()?);
         }
         let mut texts = Vec::new();
         for file in files(container, overrides) {
-            texts.push(self.file(file.value(), ENVIRONMENT_FILES, places).await?);
+            texts.push(self.file(file.value(), ENVIRONMENT_FILES, reference_resolver).await?);
         }
         let log_router_configuration = match router_file(container) {
-            Some(arn) => Some(self.file(arn, ROUTER_FILE, places).await?),
+            Some(arn) => Some(self.file(arn, ROUTER_FILE, reference_resolver).await?),
             None => None,
         };
         Ok(pb::GetContainerSecretsResponse {
             file_variables: file_variables(&texts),
             log_router_configuration,
             secrets,
-            log_options: self.all(&named(container.log_configuration.as_ref()), places)?,
-            registry: self.registry(container, places)?,
+            log_options: self.resolve_secrets(
+                &secret_log_options(container.log_configuration.as_ref()),
+                reference_resolver,
+            )?,
+            registry: self.registry(container, reference_resolver)?,
         })
     }
 
     /// Reads the file that `reference` names: an S3 object, a parameter or a secret. `step` is the prefix of error
     /// messages.
-    async fn file(&self, reference: &str, step: &str, places: &Places<'_>) -> Result<String, Status> {
+    async fn file(
+        &self,
+        reference: &str,
+        step: &str,
+        reference_resolver: &ReferenceResolver<'_>,
+    ) -> Result<String, Status> {
         let (source, in_step) =
             (Source::of_file(reference), |text: String| text.replace(ENVIRONMENT_FILES, step));
-        let view = places.of(reference, &source).map_err(|text| failed(&in_step(text)))?;
-        let found =
-            s3::view::locate(reference, places.deployment).filter(|_| matches!(source, Source::Object(_)));
+        let view = reference_resolver
+            .authorized_region(reference, &source)
+            .map_err(|text| failed(&in_step(text)))?;
+        let found = s3::view::locate(reference, reference_resolver.deployment)
+            .filter(|_| matches!(source, Source::Object(_)));
         let Some(found) = found else {
             return self.open(reference::resolve_file(reference, &view).map_err(in_step));
         };
         let text =
             Box::pin(self.object_text((found.bucket_name, found.key), found.object, TASK_FILE_BYTES)).await;
         text.map_err(|error| match error {
-            Error::Refused(error) => failed(&format!("{step}: {reference}: {error}")),
+            Error::Api(error) => failed(&format!("{step}: {reference}: {error}")),
             // Other errors are transient, and the agent retries.
             other => other.into(),
         })
     }
 
-    fn all(&self, secrets: &[ecs::Secret], places: &Places<'_>) -> Result<BTreeMap<String, String>, Status> {
+    fn resolve_secrets(
+        &self,
+        secrets: &[ecs::Secret],
+        reference_resolver: &ReferenceResolver<'_>,
+    ) -> Result<BTreeMap<String, String>, Status> {
         let open = |secret: &ecs::Secret| {
-            let value = self.open(places.value(secret.value_from()))?;
+            let value = self.open(reference_resolver.value(secret.value_from()))?;
             Ok((secret.name().to_owned(), value))
         };
         secrets.iter().map(open).collect()
@@ -130,11 +145,11 @@ impl Shared {
     fn registry(
         &self,
         container: &ecs::ContainerDefinition,
-        places: &Places<'_>,
+        reference_resolver: &ReferenceResolver<'_>,
     ) -> Result<Option<pb::RegistryCredentials>, Status> {
         let Some(credentials) = &container.repository_credentials else { return Ok(None) };
         let named = credentials.credentials_parameter();
-        let document = self.open(places.credentials(named))?;
+        let document = self.open(reference_resolver.credentials(named))?;
         let document: serde_json::Value = serde_json::from_str(&document).unwrap_or_default();
         let member = |name: &str| document[name].as_str().map(str::to_owned);
         match (member("username"), member("password")) {
@@ -147,7 +162,8 @@ impl Shared {
 
     fn open(&self, value: Result<Value, String>) -> Result<String, Status> {
         let value = value.map_err(|text| failed(&text))?;
-        let text = self.unseal(&value.seal, &value.sealed).map_err(|error| failed(&error.message))?;
+        let text =
+            self.unseal(&value.associated_data, &value.sealed).map_err(|error| failed(&error.message))?;
         let Some(key) = value.json_key else { return Ok(text) };
         let document: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
         match &document[key.as_str()] {
@@ -160,7 +176,7 @@ impl Shared {
     }
 }
 
-fn change<'a>(
+fn container_override<'a>(
     container: &ecs::ContainerDefinition,
     overrides: Option<&'a ecs::TaskOverride>,
 ) -> Option<&'a ecs::ContainerOverride> {
@@ -169,8 +185,12 @@ fn change<'a>(
 
 /// Returns the container's secrets. A secret is left out if the task's overrides set the same variable, because an
 /// explicit override takes precedence.
-fn wanted(container: &ecs::ContainerDefinition, overrides: Option<&ecs::TaskOverride>) -> Vec<ecs::Secret> {
-    let typed = change(container, overrides).map(|change| &*change.environment).unwrap_or_default();
+fn effective_secrets(
+    container: &ecs::ContainerDefinition,
+    overrides: Option<&ecs::TaskOverride>,
+) -> Vec<ecs::Secret> {
+    let typed =
+        container_override(container, overrides).map(|change| &*change.environment).unwrap_or_default();
     let is_typed = |secret: &&ecs::Secret| typed.iter().any(|pair| pair.name() == secret.name());
     container.secrets.iter().filter(|secret| !is_typed(secret)).cloned().collect()
 }
@@ -180,13 +200,13 @@ fn files<'a>(
     container: &'a ecs::ContainerDefinition,
     overrides: Option<&'a ecs::TaskOverride>,
 ) -> &'a [ecs::EnvironmentFile] {
-    change(container, overrides)
+    container_override(container, overrides)
         .map(|change| &*change.environment_files)
         .filter(|files| !files.is_empty())
         .unwrap_or(&container.environment_files)
 }
 
-fn named(log: Option<&ecs::LogConfiguration>) -> Vec<ecs::Secret> {
+fn secret_log_options(log: Option<&ecs::LogConfiguration>) -> Vec<ecs::Secret> {
     log.map(|log| log.secret_options.clone()).unwrap_or_default()
 }
 
@@ -230,9 +250,9 @@ mod tests {
             }],
             ..Default::default()
         };
-        assert_eq!(wanted(&container, Some(&overrides("web"))), [secret("KEY")]);
-        assert_eq!(wanted(&container, Some(&overrides("other"))).len(), 2);
-        assert_eq!(wanted(&container, None).len(), 2);
+        assert_eq!(effective_secrets(&container, Some(&overrides("web"))), [secret("KEY")]);
+        assert_eq!(effective_secrets(&container, Some(&overrides("other"))).len(), 2);
+        assert_eq!(effective_secrets(&container, None).len(), 2);
     }
 
     #[test]

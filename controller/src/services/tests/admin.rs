@@ -18,12 +18,12 @@ use tokio::sync::mpsc;
 use tonic::{Status, async_trait};
 
 use super::cases;
-use super::controller::{exception, refusal};
+use super::controller::{exception, exception_and_message};
 use super::fixture::{id_of, small_definition};
 use crate::api::dependencies::{ProposeError, RemoveError};
-use crate::api::{ConduitSource, LogSource, Membership, ProxySource, Reconcilers, UsageSource};
+use crate::api::{ExecStreamSource, LogSource, Membership, ProxySource, Reconcilers, UsageSource};
+use crate::client_connection::ClientConnection;
 use crate::error::Unavailable;
-use crate::line::Line;
 use crate::store::logs::LogArchive;
 
 mod events;
@@ -36,19 +36,19 @@ pub(super) use names::COVERED as NAMES;
 pub(super) use security_groups::COVERED as SECURITY_GROUPS;
 
 /// A fake Raft membership of two controllers. Removing `0a` succeeds, and removing `0b` is rejected.
-pub(super) struct Controllers;
+pub(super) struct FakeMembership;
 
 /// A fake that reports the status of one reconciler.
-pub(super) struct Loops;
+pub(super) struct FakeReconcilers;
 
 /// The size that the fake log archive reports for every log group.
 pub(super) const LOG_BYTES: i64 = 77;
 
 /// A fake agent that echoes each request in its response. It also fakes the log archive and the proxies.
-pub(super) struct Output;
+pub(super) struct FakeAgent;
 
 #[async_trait]
-impl Membership for Controllers {
+impl Membership for FakeMembership {
     async fn controllers(&self) -> Result<Vec<pb::Controller>, Unavailable> {
         let controller = |id: &str, leader| pb::Controller {
             controller_id: id.to_owned(),
@@ -66,14 +66,14 @@ impl Membership for Controllers {
     async fn remove(&self, controller_id: u64) -> Result<(), RemoveError> {
         match controller_id {
             0x0a => Ok(()),
-            0x0b => Err(RemoveError::Refused("Too few would be left.".into())),
+            0x0b => Err(RemoveError::Rejected("Too few would be left.".into())),
             other => Err(RemoveError::Unknown(other)),
         }
     }
 }
 
 #[async_trait]
-impl Reconcilers for Loops {
+impl Reconcilers for FakeReconcilers {
     async fn reconcilers(&self) -> Result<Vec<pb::Reconciler>, Unavailable> {
         Ok(vec![pb::Reconciler { name: "service".into(), rounds: 3, ..pb::Reconciler::default() }])
     }
@@ -81,7 +81,7 @@ impl Reconcilers for Loops {
 
 /// A stub log archive that stores nothing. Other tests cover the real log archive, on real disks.
 #[async_trait]
-impl LogArchive for Output {
+impl LogArchive for FakeAgent {
     async fn store(&self, _: peer::StoreLogsRequest) -> Result<(), Unavailable> {
         Err(Unavailable("this controller does not store logs".into()))
     }
@@ -90,7 +90,7 @@ impl LogArchive for Output {
         Err(Unavailable("this controller does not store logs".into()))
     }
 
-    async fn measure(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable> {
+    async fn group_sizes(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable> {
         Ok(vec![LOG_BYTES.unsigned_abs(); group_ids.len()])
     }
 
@@ -100,7 +100,7 @@ impl LogArchive for Output {
 }
 
 #[async_trait]
-impl LogSource for Output {
+impl LogSource for FakeAgent {
     async fn open(
         &self,
         instance: InstanceId,
@@ -123,7 +123,7 @@ impl LogSource for Output {
 
 /// Fakes a command that echoes its input, and exits with 3 at the end of the input.
 #[async_trait]
-impl ConduitSource for Output {
+impl ExecStreamSource for FakeAgent {
     async fn open(
         &self,
         _: InstanceId,
@@ -142,7 +142,7 @@ impl ConduitSource for Output {
         Ok(outputs.boxed())
     }
 
-    async fn end(&self, request_id: &str) -> bool {
+    async fn terminate(&self, request_id: &str) -> bool {
         request_id == "ecs-execute-command-open"
     }
 
@@ -150,7 +150,7 @@ impl ConduitSource for Output {
         session_id == "ecs-execute-command-elsewhere"
     }
 
-    async fn resume_channel(&self, session_id: &str, _: Line) -> bool {
+    async fn resume_channel(&self, session_id: &str, _: ClientConnection) -> bool {
         self.has_channel(session_id).await
     }
 }
@@ -168,27 +168,27 @@ fn start(task: &str, container: &str, command: &[&str]) -> pb::ConduitRequest {
     pb::ConduitRequest { message: Some(Message::Start(start)) }
 }
 
-fn consenting(mut request: pb::ConduitRequest) -> pb::ConduitRequest {
+fn without_force(mut request: pb::ConduitRequest) -> pb::ConduitRequest {
     if let Some(Message::Start(start)) = &mut request.message {
         start.force = false;
     }
     request
 }
 
-fn typed(input: Input) -> pb::ConduitRequest {
+fn input_request(input: Input) -> pb::ConduitRequest {
     let input = ConduitInput { input: Some(input) };
     pb::ConduitRequest { message: Some(Message::Input(input)) }
 }
 
 #[async_trait]
-impl ProxySource for Output {
+impl ProxySource for FakeAgent {
     async fn reports(&self, _: &str) -> Vec<berth_proto::traffic::v1::Report> {
         Vec::new()
     }
 }
 
 #[async_trait]
-impl UsageSource for Output {
+impl UsageSource for FakeAgent {
     async fn read(&self, instance: InstanceId, question: ReadUsage) -> Result<Usage, Unavailable> {
         let sample = UsageSample { cpu_us: question.since_seconds.unwrap_or(0).into(), ..Default::default() };
         let container = ContainerUsage { name: format!("on {instance}"), samples: vec![sample] };
@@ -207,47 +207,50 @@ fn remove(id: &str) -> pb::RemoveControllerRequest {
 
 cases!(
     "admin",
-    (ListControllers, Answered, controllers_are_listed, async |controller| {
+    (ListControllers, Succeeded, controllers_are_listed, async |controller| {
         let answer = controller.admin().list_controllers(pb::ListControllersRequest {}).await.unwrap();
         let answer = answer.into_inner();
         assert_eq!(answer.controllers.len(), 2);
         assert_eq!((answer.aws_address.as_str(), answer.aws_tls), ("127.0.0.1:7402", false));
     }),
-    (RemoveController, Answered, a_controller_is_removed_by_its_id, async |controller| {
+    (RemoveController, Succeeded, a_controller_is_removed_by_its_id, async |controller| {
         controller.admin().remove_controller(remove("0a")).await.unwrap();
     }),
-    (RemoveController, Refused, rejects_removing_a_needed_or_unknown_controller, async |controller| {
+    (RemoveController, Rejected, rejects_removing_a_needed_or_unknown_controller, async |controller| {
         let mut client = controller.admin();
         let message = "Too few would be left.";
         let answer = client.remove_controller(remove("0b")).await;
-        assert_eq!(refusal(answer), ("ClientException".into(), message.into()));
+        assert_eq!(exception_and_message(answer), ("ClientException".into(), message.into()));
         for unknown in ["0c", "no number"] {
             let answer = client.remove_controller(remove(unknown)).await;
             assert_eq!(exception(answer), "InvalidParameterException", "{unknown}");
         }
     }),
-    (ResetClusterTime, Answered, a_reset_returns_both_times, async |controller| {
+    (ResetClusterTime, Succeeded, a_reset_returns_both_times, async |controller| {
         let reset = controller.admin().reset_cluster_time(pb::ResetClusterTimeRequest {}).await.unwrap();
         let reset = reset.into_inner();
         assert_eq!((reset.previous_time.unwrap().seconds, reset.time.unwrap().seconds), (9, 2));
     }),
-    (ListReconcilers, Answered, reconcilers_report_their_rounds, async |controller| {
+    (ListReconcilers, Succeeded, reconcilers_report_their_rounds, async |controller| {
         let answer = controller.admin().list_reconcilers(pb::ListReconcilersRequest {}).await.unwrap();
         assert_eq!(answer.into_inner().reconcilers[0].rounds, 3);
     }),
-    (OpenConduit, Answered, exec_forwards_input_output_and_the_exit_code, async |controller| {
+    (OpenConduit, Succeeded, exec_forwards_input_output_and_the_exit_code, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let task = controller.run("small").await.task_arn.unwrap();
-        let typed =
-            [start(&task, "", &["cat"]), typed(Input::Bytes(b"hello".to_vec())), typed(Input::End(true))];
+        let typed = [
+            start(&task, "", &["cat"]),
+            input_request(Input::Bytes(b"hello".to_vec())),
+            input_request(Input::End(true)),
+        ];
         let outputs =
             controller.admin().open_conduit(futures::stream::iter(typed)).await.unwrap().into_inner();
         let outputs: Vec<ConduitOutput> = outputs.map(Result::unwrap).collect().await;
         assert_eq!((outputs[0].bytes.as_slice(), outputs[1].exit_code), (b"hello".as_slice(), Some(3)));
         assert_eq!(outputs.len(), 2);
     }),
-    (OpenConduit, Refused, exec_rejects_unknown_targets_and_tasks_without_exec, async |controller| {
+    (OpenConduit, Rejected, exec_rejects_unknown_targets_and_tasks_without_exec, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let task = controller.run("small").await.task_arn.unwrap();
@@ -255,16 +258,16 @@ cases!(
             (start(&task, "nobody", &["sh"]), "The container name that you specified doesn't match"),
             (start(&"0".repeat(32), "", &["sh"]), "The referenced task was not found."),
             (start(&task, "", &[]), "Command can not be blank."),
-            (typed(Input::End(true)), "The first message must specify the task and the action."),
-            (consenting(start(&task, "", &["sh"])), "The execute command failed because execute command"),
+            (input_request(Input::End(true)), "The first message must specify the task and the action."),
+            (without_force(start(&task, "", &["sh"])), "The execute command failed because execute command"),
         ];
         for (request, expected) in rows {
             let answer = controller.admin().open_conduit(futures::stream::iter([request])).await;
-            let text = refusal(answer).1;
+            let text = exception_and_message(answer).1;
             assert!(text.starts_with(expected), "{text}");
         }
     }),
-    (ReadLogs, Answered, logs_are_read_from_the_tasks_agent, async |controller| {
+    (ReadLogs, Succeeded, logs_are_read_from_the_tasks_agent, async |controller| {
         controller.define(small_definition("small")).await;
         let instance = controller.join("a").await;
         let task = controller.run("small").await;
@@ -287,7 +290,7 @@ cases!(
         );
         assert_eq!((&chunks[0].task_id, chunks[0].container.as_str()), (&id_of(&task).to_string(), "main"));
     }),
-    (SaveBackup, Answered, a_backup_contains_the_state, async |controller| {
+    (SaveBackup, Succeeded, a_backup_contains_the_state, async |controller| {
         controller.define(small_definition("small")).await;
         let stream =
             controller.admin().save_backup(pb::SaveBackupRequest::default()).await.unwrap().into_inner();
@@ -298,7 +301,7 @@ cases!(
         let state = berth_model::state::Installation::decode_snapshot(state).unwrap();
         assert_eq!(state.task_definitions().count(), 1);
     }),
-    (ReadUsage, Answered, usage_is_read_from_the_tasks_agent, async |controller| {
+    (ReadUsage, Succeeded, usage_is_read_from_the_tasks_agent, async |controller| {
         controller.define(small_definition("small")).await;
         let instance = controller.join("a").await;
         let task = controller.run("small").await;
@@ -314,14 +317,17 @@ cases!(
             (60, &id_of(&task).to_string())
         );
     }),
-    (ReadUsage, Refused, usage_of_an_unknown_task_is_an_error, async |controller| {
+    (ReadUsage, Rejected, usage_of_an_unknown_task_is_an_error, async |controller| {
         let mut client = controller.admin();
         let unknown = pb::ReadUsageRequest { task: "0".repeat(32), ..Default::default() };
-        assert_eq!(refusal(client.read_usage(unknown).await).1, "The referenced task was not found.");
+        assert_eq!(
+            exception_and_message(client.read_usage(unknown).await).1,
+            "The referenced task was not found."
+        );
         let cluster = pb::ReadUsageRequest { cluster: "nowhere".into(), ..Default::default() };
         assert_eq!(exception(client.read_usage(cluster).await), "ClusterNotFoundException");
     }),
-    (DescribeLoad, Answered, load_lists_running_tasks_with_their_reservations, async |controller| {
+    (DescribeLoad, Succeeded, load_lists_running_tasks_with_their_reservations, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let id = id_of(&controller.run("small").await);
@@ -336,20 +342,26 @@ cases!(
         );
         assert!(told.tasks[0].reserved_memory_mib > 0 && told.memory_mib > 0, "{told:?}");
     }),
-    (DescribeLoad, Refused, load_of_an_unknown_cluster_is_an_error, async |controller| {
+    (DescribeLoad, Rejected, load_of_an_unknown_cluster_is_an_error, async |controller| {
         let cluster = pb::DescribeLoadRequest { cluster: "nowhere".into() };
         let answer = controller.admin().describe_load(cluster).await;
         assert_eq!(exception(answer), "ClusterNotFoundException");
     }),
-    (ReadLogs, Refused, logs_of_an_unknown_task_or_container_are_an_error, async |controller| {
+    (ReadLogs, Rejected, logs_of_an_unknown_task_or_container_are_an_error, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let task = controller.run("small").await.task_arn.unwrap();
         let mut client = controller.admin();
         let unknown = pb::ReadLogsRequest { task: "0".repeat(32), ..Default::default() };
-        assert_eq!(refusal(client.read_logs(unknown).await).1, "The referenced task was not found.");
+        assert_eq!(
+            exception_and_message(client.read_logs(unknown).await).1,
+            "The referenced task was not found."
+        );
         let container = pb::ReadLogsRequest { task, container: "nobody".into(), ..Default::default() };
-        assert_eq!(refusal(client.read_logs(container).await).1, "The task has no container \"nobody\".");
+        assert_eq!(
+            exception_and_message(client.read_logs(container).await).1,
+            "The task has no container \"nobody\"."
+        );
         let cluster = pb::ReadLogsRequest { cluster: "nowhere".into(), ..Default::default() };
         assert_eq!(exception(client.read_logs(cluster).await), "ClusterNotFoundException");
     }),

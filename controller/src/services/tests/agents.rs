@@ -8,10 +8,10 @@ use berth_proto::ecs::v1::commands_client::CommandsClient;
 use berth_proto::ecs::v1::state_changes_client::StateChangesClient;
 
 use super::cases;
-use super::controller::{Controller, Signed, exception, refusal};
+use super::controller::{Controller, SignedChannel, exception, exception_and_message};
 use super::fixture::{id_of, running_web, small_definition};
 
-fn client(controller: &Controller) -> StateChangesClient<Signed> {
+fn client(controller: &Controller) -> StateChangesClient<SignedChannel> {
     StateChangesClient::new(controller.signed())
 }
 
@@ -20,12 +20,12 @@ async fn running(controller: &Controller) -> String {
     controller.define(small_definition("web")).await;
     controller.join("a").await;
     let id = id_of(&controller.run("web").await);
-    runs(controller, id, "web");
+    report_running(controller, id, "web");
     id.to_string()
 }
 
 /// Starts a running task with ECS Exec enabled, and returns its id.
-pub(super) async fn enabled(controller: &Controller) -> String {
+pub(super) async fn task_with_exec(controller: &Controller) -> String {
     controller.define(small_definition("web")).await;
     controller.join("a").await;
     let request = pb::RunTaskRequest {
@@ -34,11 +34,11 @@ pub(super) async fn enabled(controller: &Controller) -> String {
         ..pb::RunTaskRequest::default()
     };
     let id = id_of(&controller.tasks().run_task(request).await.unwrap().into_inner().tasks[0]);
-    runs(controller, id, "main");
+    report_running(controller, id, "main");
     id.to_string()
 }
 
-fn runs(controller: &Controller, id: TaskId, container: &str) {
+fn report_running(controller: &Controller, id: TaskId, container: &str) {
     let containers = vec![ContainerObservation { name: container.to_owned(), ..running_web() }];
     controller.report(id, Observed { last_status: TaskStatus::Running, containers, ..Observed::default() });
 }
@@ -72,31 +72,31 @@ fn command(task: &str, container: Option<&str>) -> pb::ExecuteCommandRequest {
 
 cases!(
     "ecs",
-    (DiscoverPollEndpoint, Answered, agents_are_sent_to_a_controller, async |controller| {
+    (DiscoverPollEndpoint, Succeeded, agents_are_sent_to_a_controller, async |controller| {
         let request = pb::DiscoverPollEndpointRequest::default();
         let answer = client(&controller).discover_poll_endpoint(request).await.unwrap().into_inner();
         assert!(answer.endpoint().starts_with("https://"), "{answer:?}");
     }),
-    (DiscoverPollEndpoint, Refused, rejects_an_unknown_instance, async |controller| {
+    (DiscoverPollEndpoint, Rejected, rejects_an_unknown_instance, async |controller| {
         let request = pb::DiscoverPollEndpointRequest {
             container_instance: Some("0".repeat(32)),
             ..pb::DiscoverPollEndpointRequest::default()
         };
         assert_eq!(exception(client(&controller).discover_poll_endpoint(request).await), "ClientException");
     }),
-    (SubmitTaskStateChange, Answered, an_unchanged_task_status_is_acknowledged, async |controller| {
+    (SubmitTaskStateChange, Succeeded, an_unchanged_task_status_is_acknowledged, async |controller| {
         let task = running(&controller).await;
         let answer = client(&controller).submit_task_state_change(of_task(&task, "RUNNING")).await;
         assert_eq!(answer.unwrap().into_inner().acknowledgment(), "ACCEPT");
     }),
-    (SubmitTaskStateChange, Refused, a_new_task_status_is_rejected_outside_a_session, async |controller| {
+    (SubmitTaskStateChange, Rejected, a_new_task_status_is_rejected_outside_a_session, async |controller| {
         let task = running(&controller).await;
         let answer = client(&controller).submit_task_state_change(of_task(&task, "STOPPED")).await;
         assert_eq!(exception(answer), "UnsupportedFeatureException");
     }),
     (
         SubmitContainerStateChange,
-        Answered,
+        Succeeded,
         an_unchanged_container_status_is_acknowledged,
         async |controller| {
             let task = running(&controller).await;
@@ -105,31 +105,31 @@ cases!(
             assert_eq!(answer.unwrap().into_inner().acknowledgment(), "ACCEPT");
         }
     ),
-    (SubmitContainerStateChange, Refused, rejects_an_unknown_task, async |controller| {
+    (SubmitContainerStateChange, Rejected, rejects_an_unknown_task, async |controller| {
         let answer =
             client(&controller).submit_container_state_change(of_container(&"0".repeat(32), "X")).await;
-        assert_eq!(refusal(answer).1, "The referenced task was not found.");
+        assert_eq!(exception_and_message(answer).1, "The referenced task was not found.");
     }),
-    (SubmitAttachmentStateChanges, Refused, nothing_has_attachments_yet, async |controller| {
+    (SubmitAttachmentStateChanges, Rejected, nothing_has_attachments_yet, async |controller| {
         let attachments = vec![pb::AttachmentStateChange::default()];
         let request = pb::SubmitAttachmentStateChangesRequest { attachments, cluster: None };
         let answer = client(&controller).submit_attachment_state_changes(request).await;
         assert_eq!(exception(answer), "UnsupportedFeatureException");
     }),
-    (ExecuteCommand, Refused, a_task_without_exec_gets_the_ecs_error_message, async |controller| {
+    (ExecuteCommand, Rejected, a_task_without_exec_gets_the_ecs_error_message, async |controller| {
         let task = running(&controller).await;
         let mut client = CommandsClient::new(controller.signed());
-        let (name, text) = refusal(client.execute_command(command(&task, None)).await);
+        let (name, text) = exception_and_message(client.execute_command(command(&task, None)).await);
         assert_eq!(name, "InvalidParameterException");
         assert!(
             text.starts_with("The execute command failed because execute command was not enabled"),
             "{text}"
         );
-        let (_, text) = refusal(client.execute_command(command(&task, Some("none"))).await);
+        let (_, text) = exception_and_message(client.execute_command(command(&task, Some("none"))).await);
         assert!(text.starts_with("The container name that you specified doesn't match"), "{text}");
     }),
-    (ExecuteCommand, Answered, a_session_token_is_valid_for_a_minute, async |controller| {
-        let task = enabled(&controller).await;
+    (ExecuteCommand, Succeeded, a_session_token_is_valid_for_a_minute, async |controller| {
+        let task = task_with_exec(&controller).await;
         let described = pb::DescribeTasksRequest { tasks: vec![task.clone()], ..Default::default() };
         let described = controller.tasks().describe_tasks(described).await.unwrap().into_inner();
         let agent = &described.tasks[0].containers[0].managed_agents[0];
@@ -150,7 +150,7 @@ cases!(
             controller
                 .api
                 .authenticator()
-                .granted(session.token_value(), controller.clock.unix_ms() + later_ms)
+                .verify_grant(session.token_value(), controller.clock.unix_ms() + later_ms)
         };
         let (granted_now, principal) = granted(0).unwrap();
         assert_eq!(*principal.access_key_id, *controller.identity.admin_key.access_key_id);
@@ -158,27 +158,27 @@ cases!(
         assert_eq!(granted_now.command.unwrap().arguments, ["sh", "-c", "a b"]);
         assert!(granted(59_999).is_some() && granted(60_000).is_none());
         let other = session.token_value().replace(&session.token_value()[20..24], "AAAA");
-        assert!(controller.api.authenticator().granted(&other, controller.clock.unix_ms()).is_none());
+        assert!(controller.api.authenticator().verify_grant(&other, controller.clock.unix_ms()).is_none());
     }),
-    (ExecuteCommand, Refused, a_disconnected_agent_gives_target_not_connected, async |controller| {
-        let task = enabled(&controller).await;
+    (ExecuteCommand, Rejected, a_disconnected_agent_gives_target_not_connected, async |controller| {
+        let task = task_with_exec(&controller).await;
         let instance = controller.view().task(task.parse().unwrap()).unwrap().instance;
         let away = Command::SetInstanceConnected { id: instance, connected: false };
         controller.consensus.apply(away).unwrap();
         let mut client = CommandsClient::new(controller.signed());
-        let (name, _) = refusal(client.execute_command(command(&task, None)).await);
+        let (name, _) = exception_and_message(client.execute_command(command(&task, None)).await);
         assert_eq!(name, "TargetNotConnectedException");
         let described = pb::DescribeTasksRequest { tasks: vec![task], ..Default::default() };
         let described = controller.tasks().describe_tasks(described).await.unwrap().into_inner();
         assert_eq!(described.tasks[0].containers[0].managed_agents[0].last_status(), "STOPPED");
     }),
-    (UpdateContainerAgent, Refused, no_agent_update_is_ever_available, async |controller| {
+    (UpdateContainerAgent, Rejected, no_agent_update_is_ever_available, async |controller| {
         let instance = controller.join("a").await.to_string();
         let request = pb::UpdateContainerAgentRequest { container_instance: Some(instance), cluster: None };
         let answer = controller.instances().update_container_agent(request).await;
         assert_eq!(exception(answer), "NoUpdateAvailableException");
     }),
-    (ListServicesByNamespace, Answered, services_are_listed_by_namespace, async |controller| {
+    (ListServicesByNamespace, Succeeded, services_are_listed_by_namespace, async |controller| {
         let defaults = pb::ClusterServiceConnectDefaultsRequest { namespace: Some("shop".into()) };
         let request = pb::UpdateClusterRequest {
             cluster: Some("default".into()),
@@ -209,7 +209,7 @@ cases!(
         let [arn] = found.service_arns.as_slice() else { panic!("{found:?}") };
         assert!(arn.ends_with(":service/default/in"), "{arn}");
     }),
-    (ListServicesByNamespace, Refused, rejects_an_unknown_namespace, async |controller| {
+    (ListServicesByNamespace, Rejected, rejects_an_unknown_namespace, async |controller| {
         let request = pb::ListServicesByNamespaceRequest {
             namespace: Some("shop".into()),
             ..pb::ListServicesByNamespaceRequest::default()

@@ -4,9 +4,9 @@ use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::capacity_providers_client::CapacityProvidersClient;
 
 use super::cases;
-use super::controller::{Controller, Signed, exception, refusal};
+use super::controller::{Controller, SignedChannel, exception, exception_and_message};
 
-fn client(controller: &Controller) -> CapacityProvidersClient<Signed> {
+fn client(controller: &Controller) -> CapacityProvidersClient<SignedChannel> {
     CapacityProvidersClient::new(controller.signed())
 }
 
@@ -35,12 +35,12 @@ fn of_cluster(providers: &[&str], strategy: &[(&str, i32)]) -> pb::PutClusterCap
     }
 }
 
-async fn make(controller: &Controller, name: &str) -> pb::CapacityProvider {
-    let answer = client(controller)
+async fn create_provider(controller: &Controller, name: &str) -> pb::CapacityProvider {
+    let response = client(controller)
         .create_capacity_provider(named(name))
         .await
         .expect("CreateCapacityProvider succeeds");
-    answer.into_inner().capacity_provider.expect("the response has the capacity provider")
+    response.into_inner().capacity_provider.expect("the response has the capacity provider")
 }
 
 fn delete(name: &str) -> pb::DeleteCapacityProviderRequest {
@@ -50,16 +50,16 @@ fn delete(name: &str) -> pb::DeleteCapacityProviderRequest {
 
 cases!(
     "ecs",
-    (CreateCapacityProvider, Answered, omitted_settings_get_defaults, async |controller| {
-        let made = make(&controller, "spot").await;
+    (CreateCapacityProvider, Succeeded, omitted_settings_get_defaults, async |controller| {
+        let made = create_provider(&controller, "spot").await;
         let arn = "arn:aws:ecs:us-east-1:000000000000:capacity-provider/spot";
         assert_eq!(made.capacity_provider_arn.as_deref(), Some(arn));
         assert_eq!(made.status(), pb::CapacityProviderStatus::Active);
         let scaling = made.auto_scaling_group_provider.unwrap().managed_scaling.unwrap();
         assert_eq!((scaling.target_capacity(), scaling.instance_warmup_period()), (100, 300));
     }),
-    (CreateCapacityProvider, Refused, rejects_duplicate_reserved_and_invalid_names, async |controller| {
-        make(&controller, "spot").await;
+    (CreateCapacityProvider, Rejected, rejects_duplicate_reserved_and_invalid_names, async |controller| {
+        create_provider(&controller, "spot").await;
         for name in ["spot", "aws-x", "FargateX", "a b", ""] {
             let answer = client(&controller).create_capacity_provider(named(name)).await;
             assert_eq!(exception(answer), "ClientException", "{name}");
@@ -71,8 +71,8 @@ cases!(
         let answer = client(&controller).create_capacity_provider(managed).await;
         assert_eq!(exception(answer), "InvalidParameterException", "it has both kinds of settings");
     }),
-    (DescribeCapacityProviders, Answered, built_in_providers_are_described_too, async |controller| {
-        make(&controller, "spot").await;
+    (DescribeCapacityProviders, Succeeded, built_in_providers_are_described_too, async |controller| {
+        create_provider(&controller, "spot").await;
         let request = pb::DescribeCapacityProvidersRequest::default();
         let answer = client(&controller).describe_capacity_providers(request).await.unwrap().into_inner();
         let names: Vec<_> = answer.capacity_providers.iter().map(pb::CapacityProvider::name).collect();
@@ -85,7 +85,7 @@ cases!(
         assert_eq!((answer.capacity_providers.len(), answer.failures.len()), (1, 1));
         assert_eq!(answer.failures[0].reason(), "MISSING");
     }),
-    (DescribeCapacityProviders, Refused, pages_have_at_most_ten, async |controller| {
+    (DescribeCapacityProviders, Rejected, pages_have_at_most_ten, async |controller| {
         let request = pb::DescribeCapacityProvidersRequest {
             max_results: Some(11),
             ..pb::DescribeCapacityProvidersRequest::default()
@@ -93,8 +93,8 @@ cases!(
         let answer = client(&controller).describe_capacity_providers(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (UpdateCapacityProvider, Answered, omitted_settings_are_unchanged, async |controller| {
-        make(&controller, "spot").await;
+    (UpdateCapacityProvider, Succeeded, omitted_settings_are_unchanged, async |controller| {
+        create_provider(&controller, "spot").await;
         let scaling = pb::ManagedScaling { target_capacity: Some(80), ..pb::ManagedScaling::default() };
         let update = pb::AutoScalingGroupProviderUpdate {
             managed_scaling: Some(scaling),
@@ -111,7 +111,7 @@ cases!(
         let scaling = group.managed_scaling.unwrap();
         assert_eq!((scaling.target_capacity(), scaling.maximum_scaling_step_size()), (80, 10_000));
     }),
-    (UpdateCapacityProvider, Refused, built_in_providers_cannot_be_updated, async |controller| {
+    (UpdateCapacityProvider, Rejected, built_in_providers_cannot_be_updated, async |controller| {
         let request = pb::UpdateCapacityProviderRequest {
             name: Some("FARGATE".into()),
             ..pb::UpdateCapacityProviderRequest::default()
@@ -119,22 +119,23 @@ cases!(
         let answer = client(&controller).update_capacity_provider(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (DeleteCapacityProvider, Answered, delete_returns_the_deleted_provider, async |controller| {
-        make(&controller, "spot").await;
+    (DeleteCapacityProvider, Succeeded, delete_returns_the_deleted_provider, async |controller| {
+        create_provider(&controller, "spot").await;
         let answer = client(&controller).delete_capacity_provider(delete("spot")).await.unwrap().into_inner();
         let shown = answer.capacity_provider.unwrap();
         assert_eq!(shown.update_status(), pb::CapacityProviderUpdateStatus::DeleteInProgress);
         assert!(controller.view().capacity_provider("spot").is_none());
     }),
-    (DeleteCapacityProvider, Refused, a_provider_in_use_cannot_be_deleted, async |controller| {
-        make(&controller, "spot").await;
+    (DeleteCapacityProvider, Rejected, a_provider_in_use_cannot_be_deleted, async |controller| {
+        create_provider(&controller, "spot").await;
         client(&controller).put_cluster_capacity_providers(of_cluster(&["spot"], &[])).await.unwrap();
-        let (name, text) = refusal(client(&controller).delete_capacity_provider(delete("spot")).await);
+        let (name, text) =
+            exception_and_message(client(&controller).delete_capacity_provider(delete("spot")).await);
         assert_eq!(name, "InvalidParameterException");
         assert!(text.contains("associated with cluster: default"), "{text}");
     }),
-    (PutClusterCapacityProviders, Answered, both_lists_are_replaced, async |controller| {
-        make(&controller, "spot").await;
+    (PutClusterCapacityProviders, Succeeded, both_lists_are_replaced, async |controller| {
+        create_provider(&controller, "spot").await;
         let put = of_cluster(&["spot", "FARGATE"], &[("spot", 1)]);
         let answer = client(&controller).put_cluster_capacity_providers(put).await.unwrap().into_inner();
         let cluster = answer.cluster.unwrap();
@@ -147,8 +148,8 @@ cases!(
             cluster.capacity_providers.is_empty() && cluster.default_capacity_provider_strategy.is_empty()
         );
     }),
-    (PutClusterCapacityProviders, Refused, a_strategy_names_providers_of_the_cluster, async |controller| {
-        make(&controller, "spot").await;
+    (PutClusterCapacityProviders, Rejected, a_strategy_names_providers_of_the_cluster, async |controller| {
+        create_provider(&controller, "spot").await;
         for put in [
             of_cluster(&["none"], &[]),
             of_cluster(&["spot"], &[("FARGATE", 1)]),

@@ -5,7 +5,7 @@ use berth_model::ecs::cluster::ClusterStatus;
 use berth_proto::ecs::v1 as pb;
 
 use super::cases;
-use super::controller::{exception, refusal};
+use super::controller::{exception, exception_and_message};
 use super::fixture::{small_definition, tag};
 
 fn named(name: &str) -> pb::CreateClusterRequest {
@@ -32,7 +32,7 @@ fn insights() -> Vec<pb::ClusterSetting> {
 
 cases!(
     "ecs",
-    (CreateCluster, Answered, creating_a_cluster_again_gives_the_same, async |controller| {
+    (CreateCluster, Succeeded, creating_a_cluster_again_gives_the_same, async |controller| {
         let mut client = controller.clusters();
         let request = pb::CreateClusterRequest {
             tags: vec![tag("team", "shop")],
@@ -46,11 +46,11 @@ cases!(
         let again = client.create_cluster(named("prod")).await.unwrap().into_inner().cluster.unwrap();
         assert_eq!(again, made);
     }),
-    (CreateCluster, Refused, a_cluster_needs_a_proper_name, async |controller| {
+    (CreateCluster, Rejected, a_cluster_needs_a_proper_name, async |controller| {
         let answer = controller.clusters().create_cluster(named("a b")).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (DescribeClusters, Answered, no_name_means_default_and_unknown_ones_are_missing, async |controller| {
+    (DescribeClusters, Succeeded, no_name_means_default_and_unknown_ones_are_missing, async |controller| {
         let mut client = controller.clusters();
         let answer = client.describe_clusters(describe(&[], &[])).await.unwrap().into_inner();
         assert_eq!(answer.clusters[0].cluster_name.as_deref(), Some("default"));
@@ -64,7 +64,7 @@ cases!(
         };
         assert_eq!(answer.failures, vec![missing]);
     }),
-    (DescribeClusters, Answered, members_are_shown_when_they_are_asked_for, async |controller| {
+    (DescribeClusters, Succeeded, members_are_shown_when_they_are_asked_for, async |controller| {
         let mut client = controller.clusters();
         let configuration = pb::ClusterConfiguration {
             execute_command_configuration: Some(pb::ExecuteCommandConfiguration {
@@ -91,7 +91,7 @@ cases!(
         assert_eq!(full.configuration, Some(configuration));
         assert_eq!(full.statistics.len(), 8);
     }),
-    (DescribeClusters, Answered, counts_follow_what_is_in_the_cluster, async |controller| {
+    (DescribeClusters, Succeeded, counts_follow_what_is_in_the_cluster, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let running = controller.run("small").await;
@@ -116,7 +116,7 @@ cases!(
         assert_eq!(value("runningEC2TasksCount").as_deref(), Some("1"));
         assert_eq!(value("drainingEC2ServiceCount").as_deref(), Some("0"));
     }),
-    (DescribeClusters, Refused, at_most_a_hundred_clusters_are_described, async |controller| {
+    (DescribeClusters, Rejected, at_most_a_hundred_clusters_are_described, async |controller| {
         let names: Vec<String> = (0..101).map(|number| format!("c{number}")).collect();
         let request = pb::DescribeClustersRequest { clusters: names, include: vec![] };
         assert_eq!(
@@ -124,7 +124,7 @@ cases!(
             "InvalidParameterException"
         );
     }),
-    (ListClusters, Answered, lists_active_clusters_page_by_page, async |controller| {
+    (ListClusters, Succeeded, lists_active_clusters_page_by_page, async |controller| {
         let mut client = controller.clusters();
         for name in ["a", "b", "z"] {
             client.create_cluster(named(name)).await.unwrap();
@@ -143,7 +143,7 @@ cases!(
         }
         assert_eq!(names, ["b", "default", "z"]);
     }),
-    (ListClusters, Refused, a_page_has_at_most_a_hundred_entries, async |controller| {
+    (ListClusters, Rejected, a_page_has_at_most_a_hundred_entries, async |controller| {
         for (next_token, max_results) in [(None, Some(101)), (None, Some(0)), (Some("?".to_owned()), None)] {
             let request = pb::ListClustersRequest { next_token, max_results };
             assert_eq!(
@@ -152,7 +152,7 @@ cases!(
             );
         }
     }),
-    (UpdateCluster, Answered, settings_are_replaced, async |controller| {
+    (UpdateCluster, Succeeded, settings_are_replaced, async |controller| {
         let mut client = controller.clusters();
         let request = pb::UpdateClusterRequest {
             cluster: Some("default".into()),
@@ -164,23 +164,26 @@ cases!(
         let shown = client.describe_clusters(describe(&[], &[pb::ClusterField::Settings])).await.unwrap();
         assert_eq!(shown.into_inner().clusters[0].settings, insights());
     }),
-    (UpdateCluster, Refused, only_a_cluster_that_is_there_is_updated, async |controller| {
+    (UpdateCluster, Rejected, only_a_cluster_that_is_there_is_updated, async |controller| {
         let request = pb::UpdateClusterRequest { cluster: Some("nowhere".into()), ..Default::default() };
         let answer = controller.clusters().update_cluster(request).await;
-        assert_eq!(refusal(answer), ("ClusterNotFoundException".into(), "Cluster not found.".into()));
+        assert_eq!(
+            exception_and_message(answer),
+            ("ClusterNotFoundException".into(), "Cluster not found.".into())
+        );
     }),
-    (UpdateClusterSettings, Answered, settings_that_are_not_given_stay, async |controller| {
+    (UpdateClusterSettings, Succeeded, settings_that_are_not_given_stay, async |controller| {
         let request =
             pb::UpdateClusterSettingsRequest { cluster: Some("default".into()), settings: insights() };
         let answer = controller.clusters().update_cluster_settings(request).await.unwrap().into_inner();
         assert_eq!(answer.cluster.unwrap().settings, insights());
     }),
-    (UpdateClusterSettings, Refused, a_setting_has_to_be_given, async |controller| {
+    (UpdateClusterSettings, Rejected, a_setting_has_to_be_given, async |controller| {
         let request = pb::UpdateClusterSettingsRequest { cluster: Some("default".into()), settings: vec![] };
         let answer = controller.clusters().update_cluster_settings(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (DeleteCluster, Answered, a_deleted_cluster_stays_describable, async |controller| {
+    (DeleteCluster, Succeeded, a_deleted_cluster_stays_describable, async |controller| {
         let mut client = controller.clusters();
         let deleted = client.delete_cluster(delete("default")).await.unwrap().into_inner().cluster.unwrap();
         assert_eq!(deleted.status.as_deref(), Some("INACTIVE"));
@@ -189,11 +192,11 @@ cases!(
         let again = client.create_cluster(named("default")).await.unwrap().into_inner().cluster.unwrap();
         assert_eq!(again.status.as_deref(), Some("ACTIVE"));
     }),
-    (DeleteCluster, Refused, a_cluster_with_something_in_it_stays, async |controller| {
+    (DeleteCluster, Rejected, a_cluster_with_something_in_it_stays, async |controller| {
         let mut client = controller.clusters();
         controller.join("a").await;
         assert_eq!(
-            refusal(client.delete_cluster(delete("default")).await),
+            exception_and_message(client.delete_cluster(delete("default")).await),
             (
                 "ClusterContainsContainerInstancesException".into(),
                 "The Cluster cannot be deleted while Container Instances are active or draining.".into()
@@ -212,9 +215,9 @@ cases!(
         );
         assert_eq!(exception(client.delete_cluster(delete("nowhere")).await), "ClusterNotFoundException");
     }),
-    (DeleteCluster, Refused, a_cluster_deleted_by_another_meanwhile_is_not_found, async |controller| {
+    (DeleteCluster, Rejected, a_cluster_deleted_by_another_meanwhile_is_not_found, async |controller| {
         let name = berth_model::core::id::ClusterName::new("default");
-        controller.consensus.outrun([vec![Command::DeleteCluster(name.clone())]]);
+        controller.consensus.inject_races([vec![Command::DeleteCluster(name.clone())]]);
         let answer = controller.clusters().delete_cluster(delete("default")).await;
         assert_eq!(exception(answer), "ClusterNotFoundException");
         assert_eq!(controller.view().cluster(&name).unwrap().status, ClusterStatus::Inactive);

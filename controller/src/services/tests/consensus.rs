@@ -19,7 +19,7 @@ use crate::error::Unavailable;
 use crate::feed::Views;
 
 /// A single-node fake of [`Consensus`] that holds the log and the state in memory.
-pub(super) struct Single {
+pub(super) struct FakeConsensus {
     clock: Clock,
     views: watch::Sender<View>,
     script: Mutex<Script>,
@@ -38,9 +38,9 @@ struct Script {
     proposed: Vec<Envelope>,
 }
 
-// === impl Single ===
+// === impl FakeConsensus ===
 
-impl Single {
+impl FakeConsensus {
     pub(super) fn new(clock: Clock) -> Arc<Self> {
         let (views, _) = watch::channel(Arc::new(Installation::default()));
         Arc::new(Self { clock, views, script: Mutex::default() })
@@ -64,7 +64,7 @@ impl Single {
 
     /// Simulates concurrent writers. The first list of commands in `rounds` is applied just before the next proposal,
     /// the second list before the proposal after that, and so on.
-    pub(super) fn outrun(&self, rounds: impl IntoIterator<Item = Vec<Command>>) {
+    pub(super) fn inject_races(&self, rounds: impl IntoIterator<Item = Vec<Command>>) {
         self.script.lock().before.extend(rounds);
     }
 
@@ -100,7 +100,7 @@ impl Single {
 }
 
 #[async_trait]
-impl Consensus for Single {
+impl Consensus for FakeConsensus {
     fn views(&self) -> Views {
         self.views.subscribe().into()
     }

@@ -5,7 +5,7 @@ use berth_proto::ecs::v1 as pb;
 
 use super::cases;
 use super::controller::{Controller, exception};
-use super::fixture::{offer, small_definition, web_definition};
+use super::fixture::{instance_registration, small_definition, web_definition};
 
 mod attributes;
 pub(super) use attributes::COVERED as ATTRIBUTES;
@@ -36,8 +36,8 @@ fn deregister(id: &str, force: bool) -> pb::DeregisterContainerInstanceRequest {
 
 async fn described(controller: &Controller, id: &str) -> pb::ContainerInstance {
     let request = describe(&[id.to_owned()], &[]);
-    let answer = controller.instances().describe_container_instances(request).await.unwrap().into_inner();
-    answer.container_instances.into_iter().next().unwrap()
+    let response = controller.instances().describe_container_instances(request).await.unwrap().into_inner();
+    response.container_instances.into_iter().next().unwrap()
 }
 
 fn resource<'a>(resources: &'a [pb::Resource], name: &str) -> &'a pb::Resource {
@@ -46,14 +46,18 @@ fn resource<'a>(resources: &'a [pb::Resource], name: &str) -> &'a pb::Resource {
 
 async fn listed(controller: &Controller, status: Option<pb::ContainerInstanceStatus>) -> usize {
     let request = pb::ListContainerInstancesRequest { status: status.map(Into::into), ..Default::default() };
-    let answer = controller.instances().list_container_instances(request).await.unwrap();
-    answer.into_inner().container_instance_arns.len()
+    let response = controller.instances().list_container_instances(request).await.unwrap();
+    response.into_inner().container_instance_arns.len()
 }
 
 cases!(
     "ecs",
-    (RegisterContainerInstance, Answered, an_instance_offers_what_it_registers, async |controller| {
-        let answer = controller.instances().register_container_instance(offer("zone-a")).await.unwrap();
+    (RegisterContainerInstance, Succeeded, an_instance_offers_what_it_registers, async |controller| {
+        let answer = controller
+            .instances()
+            .register_container_instance(instance_registration("zone-a"))
+            .await
+            .unwrap();
         let instance = answer.into_inner().container_instance.unwrap();
         assert!(
             instance
@@ -82,25 +86,31 @@ cases!(
     }),
     (
         RegisterContainerInstance,
-        Answered,
+        Succeeded,
         registering_again_by_its_arn_is_the_same_instance,
         async |controller| {
             let mut client = controller.instances();
-            let first = client.register_container_instance(offer("a")).await.unwrap().into_inner();
+            let first =
+                client.register_container_instance(instance_registration("a")).await.unwrap().into_inner();
             let arn = first.container_instance.unwrap().container_instance_arn;
-            let request =
-                pb::RegisterContainerInstanceRequest { container_instance_arn: arn.clone(), ..offer("a") };
+            let request = pb::RegisterContainerInstanceRequest {
+                container_instance_arn: arn.clone(),
+                ..instance_registration("a")
+            };
             let again = client.register_container_instance(request).await.unwrap().into_inner();
             assert_eq!(again.container_instance.unwrap().container_instance_arn, arn);
             assert_eq!(controller.view().instances().count(), 1);
         }
     ),
-    (RegisterContainerInstance, Refused, registration_rejects_an_unknown_cluster, async |controller| {
-        let request = pb::RegisterContainerInstanceRequest { cluster: Some("nowhere".into()), ..offer("a") };
+    (RegisterContainerInstance, Rejected, registration_rejects_an_unknown_cluster, async |controller| {
+        let request = pb::RegisterContainerInstanceRequest {
+            cluster: Some("nowhere".into()),
+            ..instance_registration("a")
+        };
         let answer = controller.instances().register_container_instance(request).await;
         assert_eq!(exception(answer), "ClusterNotFoundException");
     }),
-    (DescribeContainerInstances, Answered, tasks_reduce_the_remaining_resources, async |controller| {
+    (DescribeContainerInstances, Succeeded, tasks_reduce_the_remaining_resources, async |controller| {
         controller.define(web_definition()).await;
         let id = controller.join("a").await.to_string();
         controller.run("web").await;
@@ -113,7 +123,7 @@ cases!(
         assert_eq!((instance.running_tasks_count, instance.pending_tasks_count), (Some(0), Some(1)));
         assert_eq!(instance.version, Some(2));
     }),
-    (DescribeContainerInstances, Answered, health_is_included_only_on_request, async |controller| {
+    (DescribeContainerInstances, Succeeded, health_is_included_only_on_request, async |controller| {
         let id = controller.join("a").await;
         controller.consensus.apply(Command::SetInstanceConnected { id, connected: false }).unwrap();
         let unknown = format!("{:032x}", 9);
@@ -127,14 +137,14 @@ cases!(
         assert_eq!(answer.failures[0].reason.as_deref(), Some("MISSING"));
         assert_eq!(described(&controller, &id.to_string()).await.health_status, None);
     }),
-    (DescribeContainerInstances, Refused, between_one_and_a_hundred_are_described, async |controller| {
+    (DescribeContainerInstances, Rejected, between_one_and_a_hundred_are_described, async |controller| {
         for count in [0, 101] {
             let request = describe(&vec![format!("{:032x}", 9); count], &[]);
             let answer = controller.instances().describe_container_instances(request).await;
             assert_eq!(exception(answer), "InvalidParameterException");
         }
     }),
-    (ListContainerInstances, Answered, instances_are_found_by_status, async |controller| {
+    (ListContainerInstances, Succeeded, instances_are_found_by_status, async |controller| {
         let mut ids = vec![];
         for zone in ["a", "b", "c"] {
             ids.push(controller.join(zone).await.to_string());
@@ -151,7 +161,7 @@ cases!(
         let rest = controller.instances().list_container_instances(request).await.unwrap().into_inner();
         assert_eq!((rest.container_instance_arns.len(), rest.next_token), (1, None));
     }),
-    (ListContainerInstances, Refused, rejects_an_invalid_filter_expression, async |controller| {
+    (ListContainerInstances, Rejected, rejects_an_invalid_filter_expression, async |controller| {
         let request = pb::ListContainerInstancesRequest {
             filter: Some("attribute:ecs.availability-zone = a".into()),
             ..Default::default()
@@ -159,7 +169,7 @@ cases!(
         let exception = exception(controller.instances().list_container_instances(request).await);
         assert_eq!(exception, "InvalidParameterException");
     }),
-    (UpdateContainerInstancesState, Answered, instances_drain_and_come_back, async |controller| {
+    (UpdateContainerInstancesState, Succeeded, instances_drain_and_come_back, async |controller| {
         let id = controller.join("a").await.to_string();
         let unknown = format!("{:032x}", 9);
         let mut client = controller.instances();
@@ -174,7 +184,7 @@ cases!(
         let answer = client.update_container_instances_state(request).await.unwrap().into_inner();
         assert_eq!((answer.container_instances.len(), answer.failures.len()), (0, 1));
     }),
-    (UpdateContainerInstancesState, Refused, only_active_and_draining_can_be_set, async |controller| {
+    (UpdateContainerInstancesState, Rejected, only_active_and_draining_can_be_set, async |controller| {
         let id = controller.join("a").await.to_string();
         let mut client = controller.instances();
         let request = set(std::slice::from_ref(&id), pb::ContainerInstanceStatus::Registering);
@@ -190,7 +200,7 @@ cases!(
     }),
     (
         DeregisterContainerInstance,
-        Answered,
+        Succeeded,
         forced_deregistration_stops_the_instances_tasks,
         async |controller| {
             controller.define(small_definition("small")).await;
@@ -210,7 +220,7 @@ cases!(
     ),
     (
         DeregisterContainerInstance,
-        Refused,
+        Rejected,
         deregistering_an_instance_with_tasks_needs_force,
         async |controller| {
             controller.define(small_definition("small")).await;

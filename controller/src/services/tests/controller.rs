@@ -13,8 +13,8 @@ use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
 use berth_process::net::{self, Connector, Listen};
 use berth_process::shutdown::{OnError, Shutdown};
-use berth_process::telemetry::test::{Captured, capture};
-use berth_process::tls::Authority;
+use berth_process::telemetry::test::{CapturedLogs, capture};
+use berth_process::tls::CertificateAuthority;
 use berth_process::token::Signer;
 use berth_proto::admin::v1::admin_client::AdminClient;
 use berth_proto::ecs::v1::clusters_client::ClustersClient;
@@ -34,14 +34,14 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 use tonic_types::StatusExt;
 
-use super::admin::{Controllers, Loops, Output};
-use super::consensus::Single;
+use super::admin::{FakeAgent, FakeMembership, FakeReconcilers};
+use super::consensus::FakeConsensus;
 use super::coverage::Kind;
 use crate::api::auth::SealingKey;
 use crate::api::{Api, Consensus, MetricSource, Parts};
 use crate::region::Regions;
 use crate::services;
-use crate::store::metrics::{MetricStore, OfRegion};
+use crate::store::metrics::{MetricStore, RegionMetrics};
 
 /// The time on the manual clock at the start of each test.
 pub(super) const NOW_MS: i64 = 1_700_000_000_000;
@@ -50,38 +50,40 @@ pub(super) const NOW_MS: i64 = 1_700_000_000_000;
 pub(super) const STATE_BUDGET_MIB: u64 = 4;
 
 /// A gRPC channel that signs its requests.
-pub(super) type Signed = InterceptedService<Channel, Signer>;
+pub(super) type SignedChannel = InterceptedService<Channel, Signer>;
 
 /// A single controller under test, with a fake Raft log and a manual clock.
 pub(super) struct Controller {
-    pub(super) consensus: Arc<Single>,
+    pub(super) consensus: Arc<FakeConsensus>,
     pub(super) identity: ClusterIdentity,
     pub(super) clock: Clock,
-    pub(super) hand: ManualClock,
+    pub(super) manual_clock: ManualClock,
     pub(super) api: Api,
     /// The log output of the test's thread. Every test must capture logs: if `tracing` first meets a span on a thread
     /// that does not capture, it disables that span for all threads.
-    pub(super) logged: Captured,
+    pub(super) logged: CapturedLogs,
     registry: Registry,
     channel: Channel,
     shutdown: Shutdown,
 }
 
 /// The CA that issues the certificates of test identity providers, and a TLS connector that trusts it.
-pub(super) static PROVIDERS: LazyLock<(Authority, berth_process::net::Web)> = LazyLock::new(|| {
-    let authority = Authority::generate("identity providers").expect("generating a CA succeeds");
-    let web =
-        berth_process::net::Web::new(Some(&authority.certificate_pem)).expect("the CA certificate is valid");
-    (authority, web)
-});
+pub(super) static PROVIDERS: LazyLock<(CertificateAuthority, berth_process::net::WebConnector)> =
+    LazyLock::new(|| {
+        let authority =
+            CertificateAuthority::generate("identity providers").expect("generating a CA succeeds");
+        let web = berth_process::net::WebConnector::new(Some(&authority.certificate_pem))
+            .expect("the CA certificate is valid");
+        (authority, web)
+    });
 
 /// A metric source that uses one local store, without replication.
-struct Measured(MetricStore);
+struct LocalMetrics(MetricStore);
 
 #[tonic::async_trait]
-impl MetricSource for Measured {
-    fn of(&self, region: &str) -> OfRegion {
-        self.0.of(region)
+impl MetricSource for LocalMetrics {
+    fn for_region(&self, region: &str) -> RegionMetrics {
+        self.0.for_region(region)
     }
 
     async fn put(&self, request: StoreMetricsRequest) -> usize {
@@ -94,7 +96,7 @@ impl MetricSource for Measured {
 impl Controller {
     /// Starts a bootstrapped controller that has the cluster `default`.
     pub(super) async fn start() -> Self {
-        let controller = Self::unborn().await;
+        let controller = Self::start_without_bootstrap().await;
         controller.bootstrap();
         let client = &mut controller.clusters();
         client
@@ -105,24 +107,24 @@ impl Controller {
     }
 
     /// Starts a controller that has not been bootstrapped, so its state is empty.
-    pub(super) async fn unborn() -> Self {
+    pub(super) async fn start_without_bootstrap() -> Self {
         let logged = capture();
-        let (clock, hand) = Clock::manual(NOW_MS);
+        let (clock, manual_clock) = Clock::manual(NOW_MS);
         let entropy = Entropy::seeded(1);
         let identity = ClusterIdentity::generate(&entropy, "us-east-1", "000000000000", "aws")
             .expect("generating an identity succeeds");
-        let consensus = Single::new(clock.clone());
+        let consensus = FakeConsensus::new(clock.clone());
         let shutdown = Shutdown::new();
         let parts = Parts {
             consensus: consensus.clone(),
-            membership: Arc::new(Controllers),
-            reconcilers: Arc::new(Loops),
-            logs: Arc::new(Output),
-            conduits: Arc::new(Output),
-            usage: Arc::new(Output),
-            proxies: Arc::new(Output),
-            metrics: Arc::new(Measured(MetricStore::open(None))),
-            archive: Arc::new(Output),
+            membership: Arc::new(FakeMembership),
+            reconcilers: Arc::new(FakeReconcilers),
+            logs: Arc::new(FakeAgent),
+            exec_streams: Arc::new(FakeAgent),
+            usage: Arc::new(FakeAgent),
+            proxies: Arc::new(FakeAgent),
+            metrics: Arc::new(LocalMetrics(MetricStore::open(None))),
+            archive: Arc::new(FakeAgent),
             audit: crate::api::audit::Trail::new(None, Default::default(), clock.clone(), entropy.clone()),
             clock: clock.clone(),
             entropy,
@@ -148,7 +150,7 @@ impl Controller {
         let mut registry = Registry::default();
         let api = Api::new(parts, &identity, &mut registry).expect("the API can be built");
         let channel = serve(services::routes(&api, Routes::default()), &shutdown);
-        Self { consensus, identity, clock, hand, api, logged, registry, channel, shutdown }
+        Self { consensus, identity, clock, manual_clock, api, logged, registry, channel, shutdown }
     }
 
     /// Applies the `Bootstrap` command, which is the first command of a new installation.
@@ -185,55 +187,55 @@ impl Controller {
     }
 
     /// Returns a channel that signs its requests with `key`.
-    pub(super) fn signed_by(&self, key: &berth_process::identity::AccessKey) -> Signed {
+    pub(super) fn signed_by(&self, key: &berth_process::identity::AccessKey) -> SignedChannel {
         let signer = Signer::new(&key.access_key_id, &key.secret_access_key, self.clock.clone());
         InterceptedService::new(self.channel(), signer)
     }
 
     /// Returns a channel that signs its requests with the administrator's key.
-    pub(super) fn signed(&self) -> Signed {
+    pub(super) fn signed(&self) -> SignedChannel {
         self.signed_by(&self.identity.admin_key)
     }
 
-    pub(super) fn clusters(&self) -> ClustersClient<Signed> {
+    pub(super) fn clusters(&self) -> ClustersClient<SignedChannel> {
         ClustersClient::new(self.signed())
     }
 
-    pub(super) fn task_definitions(&self) -> TaskDefinitionsClient<Signed> {
+    pub(super) fn task_definitions(&self) -> TaskDefinitionsClient<SignedChannel> {
         TaskDefinitionsClient::new(self.signed())
     }
 
-    pub(super) fn tasks(&self) -> TasksClient<Signed> {
+    pub(super) fn tasks(&self) -> TasksClient<SignedChannel> {
         TasksClient::new(self.signed())
     }
 
-    pub(super) fn services(&self) -> ServicesClient<Signed> {
+    pub(super) fn services(&self) -> ServicesClient<SignedChannel> {
         ServicesClient::new(self.signed())
     }
 
-    pub(super) fn service_deployments(&self) -> ServiceDeploymentsClient<Signed> {
+    pub(super) fn service_deployments(&self) -> ServiceDeploymentsClient<SignedChannel> {
         ServiceDeploymentsClient::new(self.signed())
     }
 
-    pub(super) fn task_sets(&self) -> TaskSetsClient<Signed> {
+    pub(super) fn task_sets(&self) -> TaskSetsClient<SignedChannel> {
         TaskSetsClient::new(self.signed())
     }
 
-    pub(super) fn instances(&self) -> ContainerInstancesClient<Signed> {
+    pub(super) fn instances(&self) -> ContainerInstancesClient<SignedChannel> {
         ContainerInstancesClient::new(self.signed())
     }
 
-    pub(super) fn scheduler(&self) -> SchedulerClient<Signed> {
+    pub(super) fn scheduler(&self) -> SchedulerClient<SignedChannel> {
         SchedulerClient::new(self.signed())
     }
 
-    pub(super) fn admin(&self) -> AdminClient<Signed> {
+    pub(super) fn admin(&self) -> AdminClient<SignedChannel> {
         AdminClient::new(self.signed())
     }
 
     /// Advances the manual clock.
-    pub(super) fn pass(&self, seconds: u64) {
-        self.hand.advance(Duration::from_secs(seconds));
+    pub(super) fn advance_clock(&self, seconds: u64) {
+        self.manual_clock.advance(Duration::from_secs(seconds));
     }
 
     /// Returns the controller's metrics in the Prometheus text format.
@@ -250,7 +252,7 @@ impl Controller {
             .lines()
             .filter(|line| line.starts_with("api_calls_total") && line.contains(&format!("/{operation}\"")));
         let kinds: Vec<Kind> = of_operation
-            .map(|line| if line.contains("code=\"Ok\"") { Kind::Answered } else { Kind::Refused })
+            .map(|line| if line.contains("code=\"Ok\"") { Kind::Succeeded } else { Kind::Rejected })
             .collect();
         assert!(kinds.contains(&kind), "{operation} was not {kind:?}:\n{metrics}");
     }
@@ -276,20 +278,22 @@ fn serve(routes: Routes, shutdown: &Shutdown) -> Channel {
 }
 
 /// Returns the AWS exception name and the message of a failed call. Panics if the call succeeded.
-pub(super) fn refusal<T: std::fmt::Debug>(answer: Result<Response<T>, Status>) -> (String, String) {
-    let status = answer.expect_err("the call is rejected");
+pub(super) fn exception_and_message<T: std::fmt::Debug>(
+    response: Result<Response<T>, Status>,
+) -> (String, String) {
+    let status = response.expect_err("the call is rejected");
     let reason = status.get_details_error_info().expect("every error has a reason");
     assert_eq!(reason.domain, "berth.ecs");
     (reason.reason, status.message().to_owned())
 }
 
 /// Returns the AWS exception name of a failed call. Panics if the call succeeded.
-pub(super) fn exception<T: std::fmt::Debug>(answer: Result<Response<T>, Status>) -> String {
-    refusal(answer).0
+pub(super) fn exception<T: std::fmt::Debug>(response: Result<Response<T>, Status>) -> String {
+    exception_and_message(response).0
 }
 
 /// Returns the gRPC code of a failed call, and whether the error tells the client to retry.
-pub(super) fn code_and_retry<T: std::fmt::Debug>(answer: Result<Response<T>, Status>) -> (Code, bool) {
-    let status = answer.expect_err("the call is rejected");
+pub(super) fn code_and_retry<T: std::fmt::Debug>(response: Result<Response<T>, Status>) -> (Code, bool) {
+    let status = response.expect_err("the call is rejected");
     (status.code(), status.get_details_retry_info().is_some())
 }

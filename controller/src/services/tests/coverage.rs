@@ -9,12 +9,12 @@ use prost_types::FileDescriptorSet;
 /// Whether a call succeeded or was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    Answered,
-    Refused,
+    Succeeded,
+    Rejected,
 }
 
 /// Operations that need no successful test case in this suite.
-const NEVER_ANSWERED: [&str; 14] = [
+const NO_SUCCESS_CASE: [&str; 14] = [
     "ecs.AssociateGatewayWithCluster",
     "ecs.CreateExpressGatewayService",
     "ecs.CreateGateway",
@@ -41,7 +41,7 @@ const PACKAGES: [(&str, &str); 4] = [
 ];
 
 /// Operations that need no test of a rejected request, because they have no input to reject.
-const NEVER_REFUSED: [&str; 6] = [
+const NO_REJECTION_CASE: [&str; 6] = [
     "admin.ListControllers",
     "admin.ResetClusterTime",
     "admin.ListReconcilers",
@@ -77,7 +77,7 @@ fn every_operation_has_a_success_and_a_rejection_case() {
         super::agents::COVERED,
         super::sts::COVERED,
         super::daemon::COVERED,
-        super::unmade::COVERED,
+        super::missing_gateways::COVERED,
     ]
     .into_iter()
     .flatten()
@@ -86,10 +86,10 @@ fn every_operation_has_a_success_and_a_rejection_case() {
     let operations = operations();
     assert!(operations.len() > 80, "the schema was not read: {operations:?}");
     for operation in &operations {
-        let answered = covered.contains(&(operation.as_str(), Kind::Answered));
-        assert!(answered || NEVER_ANSWERED.contains(&operation.as_str()), "{operation} is never answered");
-        let refused = covered.contains(&(operation.as_str(), Kind::Refused));
-        assert!(refused || NEVER_REFUSED.contains(&operation.as_str()), "{operation} is never refused");
+        let answered = covered.contains(&(operation.as_str(), Kind::Succeeded));
+        assert!(answered || NO_SUCCESS_CASE.contains(&operation.as_str()), "{operation} is never answered");
+        let refused = covered.contains(&(operation.as_str(), Kind::Rejected));
+        assert!(refused || NO_REJECTION_CASE.contains(&operation.as_str()), "{operation} is never refused");
     }
     for (operation, _) in covered {
         assert!(operations.contains(operation), "{operation} is not in the schema");

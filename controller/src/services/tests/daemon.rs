@@ -6,11 +6,11 @@ use berth_proto::ecs::v1::capacity_providers_client::CapacityProvidersClient;
 use berth_proto::ecs::v1::daemons_client::DaemonsClient;
 
 use super::cases;
-use super::controller::{Controller, Signed, exception};
+use super::controller::{Controller, SignedChannel, exception};
 
 const DAEMON: &str = "arn:aws:ecs:us-east-1:000000000000:daemon/default/logs";
 
-fn client(controller: &Controller) -> DaemonsClient<Signed> {
+fn client(controller: &Controller) -> DaemonsClient<SignedChannel> {
     DaemonsClient::new(controller.signed())
 }
 
@@ -76,18 +76,18 @@ async fn describe(controller: &Controller) -> pb::DaemonDetail {
 
 cases!(
     "ecs",
-    (RegisterDaemonTaskDefinition, Answered, revisions_count_up, async |controller| {
+    (RegisterDaemonTaskDefinition, Succeeded, revisions_count_up, async |controller| {
         register(&controller).await;
         assert!(register(&controller).await.unwrap().ends_with(":daemon-task-definition/logs:2"));
     }),
-    (RegisterDaemonTaskDefinition, Refused, a_definition_needs_a_container, async |controller| {
+    (RegisterDaemonTaskDefinition, Rejected, a_definition_needs_a_container, async |controller| {
         let request = pb::RegisterDaemonTaskDefinitionRequest { family: text("logs"), ..Default::default() };
         assert_eq!(
             exception(client(&controller).register_daemon_task_definition(request).await),
             "ClientException"
         );
     }),
-    (DescribeDaemonTaskDefinition, Answered, a_family_means_its_latest_revision, async |controller| {
+    (DescribeDaemonTaskDefinition, Succeeded, a_family_means_its_latest_revision, async |controller| {
         register(&controller).await;
         register(&controller).await;
         let request = pb::DescribeDaemonTaskDefinitionRequest { daemon_task_definition: text("logs") };
@@ -98,58 +98,58 @@ cases!(
             ("logs", 2, pb::DaemonPidMode::None)
         );
     }),
-    (DescribeDaemonTaskDefinition, Refused, an_unknown_family_is_not_described, async |controller| {
+    (DescribeDaemonTaskDefinition, Rejected, an_unknown_family_is_not_described, async |controller| {
         let request = pb::DescribeDaemonTaskDefinitionRequest { daemon_task_definition: text("logs") };
         assert_eq!(
             exception(client(&controller).describe_daemon_task_definition(request).await),
             "ClientException"
         );
     }),
-    (DeleteDaemonTaskDefinition, Answered, deleting_returns_the_arn, async |controller| {
+    (DeleteDaemonTaskDefinition, Succeeded, deleting_returns_the_arn, async |controller| {
         let arn = register(&controller).await;
         let request = pb::DeleteDaemonTaskDefinitionRequest { daemon_task_definition: text("logs:1") };
         let response = client(&controller).delete_daemon_task_definition(request).await.unwrap();
         assert_eq!(response.into_inner().daemon_task_definition_arn, arn);
     }),
-    (DeleteDaemonTaskDefinition, Refused, deleting_needs_a_revision, async |controller| {
+    (DeleteDaemonTaskDefinition, Rejected, deleting_needs_a_revision, async |controller| {
         let request = pb::DeleteDaemonTaskDefinitionRequest { daemon_task_definition: text("logs") };
         assert_eq!(
             exception(client(&controller).delete_daemon_task_definition(request).await),
             "ClientException"
         );
     }),
-    (ListDaemonTaskDefinitions, Answered, definitions_are_listed, async |controller| {
+    (ListDaemonTaskDefinitions, Succeeded, definitions_are_listed, async |controller| {
         let arn = register(&controller).await;
         let request = pb::ListDaemonTaskDefinitionsRequest::default();
         let response = client(&controller).list_daemon_task_definitions(request).await.unwrap();
         assert_eq!(response.into_inner().daemon_task_definitions[0].arn, arn);
     }),
-    (ListDaemonTaskDefinitions, Refused, a_token_must_be_valid, async |controller| {
+    (ListDaemonTaskDefinitions, Rejected, a_token_must_be_valid, async |controller| {
         let request =
             pb::ListDaemonTaskDefinitionsRequest { next_token: text("nonsense"), ..Default::default() };
         let response = client(&controller).list_daemon_task_definitions(request).await;
         assert_eq!(exception(response), "InvalidParameterException");
     }),
-    (CreateDaemon, Answered, a_new_daemon_is_active, async |controller| {
+    (CreateDaemon, Succeeded, a_new_daemon_is_active, async |controller| {
         let created = create(&controller).await;
         assert_eq!((created.daemon_arn(), created.status()), (DAEMON, pb::DaemonStatus::Active));
     }),
-    (CreateDaemon, Refused, a_daemon_needs_a_definition, async |controller| {
+    (CreateDaemon, Rejected, a_daemon_needs_a_definition, async |controller| {
         let request = pb::CreateDaemonRequest { daemon_name: text("logs"), ..Default::default() };
         assert_eq!(exception(client(&controller).create_daemon(request).await), "InvalidParameterException");
     }),
-    (DescribeDaemon, Answered, a_provider_without_hosts_is_shown, async |controller| {
+    (DescribeDaemon, Succeeded, a_provider_without_hosts_is_shown, async |controller| {
         create(&controller).await;
         let providers = describe(&controller).await.current_revisions.remove(0).capacity_providers;
         assert!(
             providers[0].arn().ends_with(":capacity-provider/pool") && providers[0].running_count == Some(0)
         );
     }),
-    (DescribeDaemon, Refused, an_unknown_daemon_is_not_described, async |controller| {
+    (DescribeDaemon, Rejected, an_unknown_daemon_is_not_described, async |controller| {
         let request = pb::DescribeDaemonRequest { daemon_arn: text(DAEMON) };
         assert_eq!(exception(client(&controller).describe_daemon(request).await), "DaemonNotFoundException");
     }),
-    (UpdateDaemon, Answered, every_update_starts_a_deployment, async |controller| {
+    (UpdateDaemon, Succeeded, every_update_starts_a_deployment, async |controller| {
         let created = create(&controller).await;
         let request = pb::UpdateDaemonRequest {
             daemon_arn: text(DAEMON),
@@ -160,61 +160,61 @@ cases!(
         let updated = client(&controller).update_daemon(request).await.unwrap().into_inner();
         assert_ne!(updated.deployment_arn, created.deployment_arn);
     }),
-    (UpdateDaemon, Refused, an_unknown_daemon_is_not_updated, async |controller| {
+    (UpdateDaemon, Rejected, an_unknown_daemon_is_not_updated, async |controller| {
         let request = pb::UpdateDaemonRequest { daemon_arn: text(DAEMON), ..Default::default() };
         assert_eq!(exception(client(&controller).update_daemon(request).await), "DaemonNotFoundException");
     }),
-    (DeleteDaemon, Answered, deletion_is_in_progress, async |controller| {
+    (DeleteDaemon, Succeeded, deletion_is_in_progress, async |controller| {
         let request = pb::DeleteDaemonRequest { daemon_arn: create(&controller).await.daemon_arn };
         let deleted = client(&controller).delete_daemon(request).await.unwrap().into_inner();
         assert_eq!(deleted.status(), pb::DaemonStatus::DeleteInProgress);
     }),
-    (DeleteDaemon, Refused, an_unknown_daemon_is_not_deleted, async |controller| {
+    (DeleteDaemon, Rejected, an_unknown_daemon_is_not_deleted, async |controller| {
         let request = pb::DeleteDaemonRequest { daemon_arn: text(DAEMON) };
         assert_eq!(exception(client(&controller).delete_daemon(request).await), "DaemonNotFoundException");
     }),
-    (ListDaemons, Answered, daemons_are_listed, async |controller| {
+    (ListDaemons, Succeeded, daemons_are_listed, async |controller| {
         create(&controller).await;
         let response = client(&controller).list_daemons(pb::ListDaemonsRequest::default()).await.unwrap();
         assert_eq!(response.into_inner().daemon_summaries_list[0].daemon_arn(), DAEMON);
     }),
-    (ListDaemons, Refused, the_cluster_must_exist, async |controller| {
+    (ListDaemons, Rejected, the_cluster_must_exist, async |controller| {
         let request = pb::ListDaemonsRequest { cluster_arn: text("nowhere"), ..Default::default() };
         assert_eq!(exception(client(&controller).list_daemons(request).await), "ClusterNotFoundException");
     }),
-    (DescribeDaemonDeployments, Answered, an_unknown_deployment_is_a_failure, async |controller| {
+    (DescribeDaemonDeployments, Succeeded, an_unknown_deployment_is_a_failure, async |controller| {
         let daemon_deployment_arns = vec![create(&controller).await.deployment_arn.unwrap(), "x".into()];
         let request = pb::DescribeDaemonDeploymentsRequest { daemon_deployment_arns };
         let response = client(&controller).describe_daemon_deployments(request).await.unwrap().into_inner();
         assert_eq!((response.daemon_deployments.len(), response.failures[0].reason()), (1, "MISSING"));
     }),
-    (DescribeDaemonDeployments, Refused, a_deployment_must_be_named, async |controller| {
+    (DescribeDaemonDeployments, Rejected, a_deployment_must_be_named, async |controller| {
         let response = client(&controller)
             .describe_daemon_deployments(pb::DescribeDaemonDeploymentsRequest::default())
             .await;
         assert_eq!(exception(response), "InvalidParameterException");
     }),
-    (ListDaemonDeployments, Answered, the_first_deployment_is_listed, async |controller| {
+    (ListDaemonDeployments, Succeeded, the_first_deployment_is_listed, async |controller| {
         let created = create(&controller).await;
         let request = pb::ListDaemonDeploymentsRequest { daemon_arn: text(DAEMON), ..Default::default() };
         let response = client(&controller).list_daemon_deployments(request).await.unwrap().into_inner();
         assert_eq!(response.daemon_deployments[0].daemon_deployment_arn, created.deployment_arn);
     }),
-    (ListDaemonDeployments, Refused, an_unknown_daemon_has_no_deployments, async |controller| {
+    (ListDaemonDeployments, Rejected, an_unknown_daemon_has_no_deployments, async |controller| {
         let request = pb::ListDaemonDeploymentsRequest { daemon_arn: text(DAEMON), ..Default::default() };
         assert_eq!(
             exception(client(&controller).list_daemon_deployments(request).await),
             "InvalidParameterException"
         );
     }),
-    (DescribeDaemonRevisions, Answered, a_revision_is_critical_by_default, async |controller| {
+    (DescribeDaemonRevisions, Succeeded, a_revision_is_critical_by_default, async |controller| {
         create(&controller).await;
         let daemon_revision_arns = vec![describe(&controller).await.current_revisions[0].arn().to_owned()];
         let request = pb::DescribeDaemonRevisionsRequest { daemon_revision_arns };
         let response = client(&controller).describe_daemon_revisions(request).await.unwrap().into_inner();
         assert_eq!(response.daemon_revisions[0].critical, Some(true));
     }),
-    (DescribeDaemonRevisions, Refused, a_revision_must_be_named, async |controller| {
+    (DescribeDaemonRevisions, Rejected, a_revision_must_be_named, async |controller| {
         let response = client(&controller)
             .describe_daemon_revisions(pb::DescribeDaemonRevisionsRequest::default())
             .await;

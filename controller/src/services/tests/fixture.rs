@@ -73,7 +73,7 @@ pub(super) fn attribute(name: &str, value: &str) -> pb::Attribute {
 }
 
 /// Returns a request that registers an instance with one core and 1 GiB of memory in `zone`.
-pub(super) fn offer(zone: &str) -> pb::RegisterContainerInstanceRequest {
+pub(super) fn instance_registration(zone: &str) -> pb::RegisterContainerInstanceRequest {
     let resource = |name: &str, kind: &str| pb::Resource {
         name: Some(name.to_owned()),
         r#type: Some(kind.to_owned()),
@@ -119,23 +119,24 @@ impl Controller {
 
     /// Registers a task definition and returns its ARN.
     pub(super) async fn define(&self, definition: pb::RegisterTaskDefinitionRequest) -> String {
-        let answer = self
+        let response = self
             .task_definitions()
             .register_task_definition(definition)
             .await
             .expect("RegisterTaskDefinition succeeds");
-        let definition = answer.into_inner().task_definition.expect("the response has the task definition");
+        let definition = response.into_inner().task_definition.expect("the response has the task definition");
         definition.task_definition_arn.expect("the task definition has an ARN")
     }
 
     /// Registers a container instance in the cluster `default` and returns its id.
     pub(super) async fn join(&self, zone: &str) -> InstanceId {
-        let answer = self
+        let response = self
             .instances()
-            .register_container_instance(offer(zone))
+            .register_container_instance(instance_registration(zone))
             .await
             .expect("RegisterContainerInstance succeeds");
-        let arn = answer.into_inner().container_instance.and_then(|instance| instance.container_instance_arn);
+        let arn =
+            response.into_inner().container_instance.and_then(|instance| instance.container_instance_arn);
         let arn = arn.expect("the response has the instance's ARN");
         arn.rsplit('/').next().and_then(|id| id.parse().ok()).expect("the ARN ends with an instance id")
     }
@@ -144,9 +145,9 @@ impl Controller {
     pub(super) async fn run(&self, family: &str) -> pb::Task {
         let request =
             pb::RunTaskRequest { task_definition: Some(family.to_owned()), ..pb::RunTaskRequest::default() };
-        let mut answer = self.tasks().run_task(request).await.expect("RunTask succeeds").into_inner();
-        assert_eq!(answer.failures, vec![]);
-        answer.tasks.pop().expect("the response has one task")
+        let mut response = self.tasks().run_task(request).await.expect("RunTask succeeds").into_inner();
+        assert_eq!(response.failures, vec![]);
+        response.tasks.pop().expect("the response has one task")
     }
 
     /// Creates a service that runs `family` in the cluster `default`.
@@ -157,8 +158,8 @@ impl Controller {
             desired_count: Some(desired_count),
             ..pb::CreateServiceRequest::default()
         };
-        let answer = self.services().create_service(request).await.expect("CreateService succeeds");
-        answer.into_inner().service.expect("the response has the service")
+        let response = self.services().create_service(request).await.expect("CreateService succeeds");
+        response.into_inner().service.expect("the response has the service")
     }
 
     /// Returns the stored service with this name in the cluster `default`.

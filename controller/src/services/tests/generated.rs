@@ -68,7 +68,7 @@ async fn generated_requests_cause_no_panic_and_break_no_invariant() {
         std::env::var("BERTH_RECORD").ok().map(|level| level.parse().expect("BERTH_RECORD is a number"));
     let mut failures = Vec::new();
     for seed in 1..=seeds {
-        let mut run = Run::start(seed, recorded_level.unwrap_or(berth_model::level::KNOWN)).await;
+        let mut run = Run::start(seed, recorded_level.unwrap_or(berth_model::level::SUPPORTED)).await;
         for region in REGIONS {
             run.create_resources(region).await;
             run.check_snapshot_and_log();
@@ -179,7 +179,7 @@ impl Run {
 
     async fn mutate(&mut self, method: &MethodDescriptor, region: &str) {
         // Advance the clock to refill the rate limiter.
-        self.controller.pass(1);
+        self.controller.advance_clock(1);
         for _ in 0..CALLS_PER_OPERATION {
             let corpus = self.corpus.get(&path(method)).map_or(&[][..], Vec::as_slice);
             let request = self.generator.next(&method.input(), corpus);

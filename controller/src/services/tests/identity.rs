@@ -14,8 +14,8 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
 
-use super::controller::{Controller, NOW_MS, exception, refusal};
-use super::fixture::offer;
+use super::controller::{Controller, NOW_MS, exception, exception_and_message};
+use super::fixture::instance_registration;
 use crate::api::auth::SealingKey;
 
 /// Calls ListClusters with this `authorization` metadata value.
@@ -27,8 +27,8 @@ async fn list_with(controller: &Controller, authorization: Option<String>) -> Re
     ClustersClient::new(controller.channel()).list_clusters(request).await.map(|_| ())
 }
 
-fn reason(answer: Result<(), Status>) -> (Code, String) {
-    let status = answer.expect_err("the call is rejected");
+fn reason(response: Result<(), Status>) -> (Code, String) {
+    let status = response.expect_err("the call is rejected");
     let reason = status.get_details_error_info().expect("every error has a reason").reason;
     (status.code(), reason)
 }
@@ -54,8 +54,8 @@ async fn a_call_needs_a_valid_token() {
         (bearer(&admin, NOW_MS + 600_000), "InvalidSignatureException"),
     ];
     for (authorization, expected) in rows {
-        let answer = reason(list_with(&controller, authorization).await);
-        assert_eq!(answer, (Code::Unauthenticated, expected.to_owned()));
+        let response = reason(list_with(&controller, authorization).await);
+        assert_eq!(response, (Code::Unauthenticated, expected.to_owned()));
     }
     list_with(&controller, bearer(&admin, NOW_MS)).await.unwrap();
 }
@@ -65,9 +65,9 @@ async fn a_previously_accepted_token_still_expires() {
     let controller = Controller::start().await;
     let authorization = bearer(&controller.identity.admin_key, NOW_MS);
     list_with(&controller, authorization.clone()).await.unwrap();
-    controller.pass(299);
+    controller.advance_clock(299);
     list_with(&controller, authorization.clone()).await.unwrap();
-    controller.pass(62);
+    controller.advance_clock(62);
     assert_eq!(reason(list_with(&controller, authorization).await).1, "ExpiredTokenException");
 }
 
@@ -108,8 +108,8 @@ async fn a_key_sealed_with_an_unknown_sealing_key_is_a_server_error() {
     };
     controller.consensus.apply(Command::PutAccessKey(key)).unwrap();
     let odd = identity::AccessKey { access_key_id: "BKUODD".into(), secret_access_key: "odd".into() };
-    let answer = reason(list_with(&controller, bearer(&odd, NOW_MS)).await);
-    assert_eq!(answer, (Code::Internal, "ServerException".into()));
+    let response = reason(list_with(&controller, bearer(&odd, NOW_MS)).await);
+    assert_eq!(response, (Code::Internal, "ServerException".into()));
 }
 
 #[tokio::test]
@@ -117,34 +117,34 @@ async fn the_agent_key_may_register_instances_but_not_list_them() {
     let controller = Controller::start().await;
     let agent = controller.identity.agent_key.clone();
     let mut instances = ContainerInstancesClient::new(controller.signed_by(&agent));
-    instances.register_container_instance(offer("a")).await.unwrap();
-    let answer = instances.list_container_instances(pb::ListContainerInstancesRequest::default()).await;
+    instances.register_container_instance(instance_registration("a")).await.unwrap();
+    let response = instances.list_container_instances(pb::ListContainerInstancesRequest::default()).await;
     let message =
         format!("User: {} is not authorized to perform: ecs:ListContainerInstances", agent.access_key_id);
-    assert_eq!(refusal(answer), ("AccessDeniedException".into(), message));
+    assert_eq!(exception_and_message(response), ("AccessDeniedException".into(), message));
 }
 
 #[tokio::test]
 async fn before_bootstrap_peers_authenticate_and_others_get_unavailable() {
-    let controller = Controller::unborn().await;
+    let controller = Controller::start_without_bootstrap().await;
     let peer = controller.identity.peer_key.clone();
     let mut clusters = ClustersClient::new(controller.signed_by(&peer));
-    let answer = clusters.list_clusters(pb::ListClustersRequest::default()).await;
-    assert_eq!(exception(answer), "AccessDeniedException", "it is known, and has no business here");
-    let answer = reason(list_with(&controller, bearer(&controller.identity.admin_key, NOW_MS)).await);
-    assert_eq!(answer, (Code::Unavailable, "ServerException".into()));
+    let response = clusters.list_clusters(pb::ListClustersRequest::default()).await;
+    assert_eq!(exception(response), "AccessDeniedException", "it is known, and has no business here");
+    let response = reason(list_with(&controller, bearer(&controller.identity.admin_key, NOW_MS)).await);
+    assert_eq!(response, (Code::Unavailable, "ServerException".into()));
     let forged = identity::AccessKey { secret_access_key: "guessed".into(), ..peer };
     assert_eq!(reason(list_with(&controller, bearer(&forged, NOW_MS)).await).1, "InvalidSignatureException");
 }
 
 #[tokio::test]
 async fn health_checks_need_no_authentication() {
-    let controller = Controller::unborn().await;
+    let controller = Controller::start_without_bootstrap().await;
     let mut client = HealthClient::new(controller.channel());
-    let answer = client.check(HealthCheckRequest::default()).await.unwrap().into_inner();
-    assert_eq!(answer.status(), tonic_health::pb::health_check_response::ServingStatus::Serving);
+    let response = client.check(HealthCheckRequest::default()).await.unwrap().into_inner();
+    assert_eq!(response.status(), tonic_health::pb::health_check_response::ServingStatus::Serving);
     let reporter = controller.api.health();
     reporter.set_service_status("", tonic_health::ServingStatus::NotServing).await;
-    let answer = client.check(HealthCheckRequest::default()).await.unwrap().into_inner();
-    assert_eq!(answer.status(), tonic_health::pb::health_check_response::ServingStatus::NotServing);
+    let response = client.check(HealthCheckRequest::default()).await.unwrap().into_inner();
+    assert_eq!(response.status(), tonic_health::pb::health_check_response::ServingStatus::NotServing);
 }

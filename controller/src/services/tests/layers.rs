@@ -15,12 +15,12 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_types::StatusExt;
 use tower::layer::layer_fn;
 
-use super::controller::{Controller, code_and_retry, exception, refusal};
+use super::controller::{Controller, code_and_retry, exception, exception_and_message};
 use super::fixture::{small_definition, web_container};
 use crate::api::auth::Principal;
 use crate::api::chain::Next;
 use crate::api::edge::{IsThrottled, RequestId};
-use crate::api::{Consensus as _, ProposeError, load, trace};
+use crate::api::{Consensus as _, ProposeError, concurrency, trace};
 use crate::services;
 
 #[tokio::test]
@@ -45,8 +45,8 @@ async fn grpc_library_errors_get_aws_exception_names() {
     unknown.ready().await.unwrap();
     let codec = tonic_prost::ProstCodec::<pb::ListClustersRequest, pb::ListClustersResponse>::default();
     let path = "/berth.ecs.v1.Clusters/Steal".parse().unwrap();
-    let answer = unknown.unary(Request::new(pb::ListClustersRequest::default()), path, codec).await;
-    assert_eq!(exception(answer), "UnknownOperationException");
+    let response = unknown.unary(Request::new(pb::ListClustersRequest::default()), path, codec).await;
+    assert_eq!(exception(response), "UnknownOperationException");
 
     let mut container = web_container();
     container.command = vec!["x".repeat(5 << 20)];
@@ -54,16 +54,16 @@ async fn grpc_library_errors_get_aws_exception_names() {
         container_definitions: vec![container],
         ..small_definition("big")
     };
-    let answer = controller.task_definitions().register_task_definition(definition).await;
-    assert_eq!(exception(answer), "InvalidParameterException", "more than 4 MiB");
+    let response = controller.task_definitions().register_task_definition(definition).await;
+    assert_eq!(exception(response), "InvalidParameterException", "more than 4 MiB");
 
     let mut misread = tonic::client::Grpc::new(controller.signed_by(&controller.identity.admin_key));
     misread.ready().await.unwrap();
     let codec = tonic_prost::ProstCodec::<pb::Tag, pb::ListClustersResponse>::default();
     let path = "/berth.ecs.v1.Clusters/ListClusters".parse().unwrap();
     let tag = pb::Tag { key: Some("a".into()), value: Some("b".into()) };
-    let answer = misread.unary(Request::new(tag), path, codec).await;
-    assert_eq!(exception(answer), "SerializationException");
+    let response = misread.unary(Request::new(tag), path, codec).await;
+    assert_eq!(exception(response), "SerializationException");
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn proposal_errors_map_to_status_codes_and_retry_hints() {
     let create = || pb::CreateClusterRequest { cluster_name: Some("new".into()), ..Default::default() };
     let mut client = controller.clusters();
     controller.consensus.fail(ProposeError::Unknown);
-    let (reason, message) = refusal(client.create_cluster(create()).await);
+    let (reason, message) = exception_and_message(client.create_cluster(create()).await);
     assert_eq!(reason, "ServerException");
     assert!(message.contains("unknown") && message.contains("clientToken"), "{message}");
     let limited = ApiError::new(Exception::LimitExceeded, "At most one.");
@@ -169,15 +169,15 @@ async fn an_in_process_call_carries_its_principal_and_request_id() {
     });
     request.extensions_mut().insert(Principal::of_key("BKUHTTP", Role::Admin));
     request.extensions_mut().insert(RequestId::new(7));
-    let answer = client.create_cluster(request).await.unwrap();
-    assert_eq!(answer.metadata().get("x-request-id").unwrap(), "00000000-0000-0000-0000-000000000007");
-    let answer = client.list_clusters(pb::ListClustersRequest::default()).await;
-    assert_eq!(exception(answer), "MissingAuthenticationTokenException");
+    let response = client.create_cluster(request).await.unwrap();
+    assert_eq!(response.metadata().get("x-request-id").unwrap(), "00000000-0000-0000-0000-000000000007");
+    let response = client.list_clusters(pb::ListClustersRequest::default()).await;
+    assert_eq!(exception(response), "MissingAuthenticationTokenException");
 }
 
 #[tokio::test]
 async fn calls_and_streams_over_the_limit_are_throttled() {
-    let load = load::Load::bounded(1, 1);
+    let load = concurrency::ConcurrencyLimits::bounded(1, 1);
     let held = load.open_stream().unwrap();
     let refused = load.open_stream().unwrap_err();
     assert_eq!(refused.get_details_error_info().unwrap().reason, "ThrottlingException");
@@ -185,15 +185,15 @@ async fn calls_and_streams_over_the_limit_are_throttled() {
     drop(held);
     drop(load.open_stream().unwrap());
 
-    let none: (_, IsThrottled) = (load::Load::bounded(0, 0), services::is_throttled);
+    let none: (_, IsThrottled) = (concurrency::ConcurrencyLimits::bounded(0, 0), services::is_throttled);
     let router = axum::Router::new()
         .fallback(|| async { "answered" })
-        .layer(layer_fn(move |route| Next::to(route).behind(none.clone(), load::bound)));
+        .layer(layer_fn(move |route| Next::to(route).wrapped_in(none.clone(), concurrency::limit_calls)));
     for (path, expected) in [("/berth.ecs.v1.Tasks/RunTask", Some("8")), ("/berth.peer.v1.Peers/Vote", None)]
     {
         let request = http::Request::get(path).body(axum::body::Body::empty()).unwrap();
-        let answer = tower::ServiceExt::oneshot(router.clone(), request).await.unwrap();
-        let code = answer.headers().get("grpc-status").map(|code| code.to_str().unwrap());
+        let response = tower::ServiceExt::oneshot(router.clone(), request).await.unwrap();
+        let code = response.headers().get("grpc-status").map(|code| code.to_str().unwrap());
         assert_eq!(code, expected, "{path}");
     }
 }
@@ -202,10 +202,10 @@ async fn calls_and_streams_over_the_limit_are_throttled() {
 async fn a_panic_in_a_handler_fails_only_that_call() {
     let router = axum::Router::new()
         .fallback(|| async { panic!("a defect") as &str })
-        .layer(layer_fn(|route| Next::to(route).behind((), trace::trace)));
+        .layer(layer_fn(|route| Next::to(route).wrapped_in((), trace::trace)));
     let request = http::Request::get("/berth.ecs.v1.Tasks/RunTask").body(axum::body::Body::empty()).unwrap();
-    let answer = tower::ServiceExt::oneshot(router, request).await.unwrap();
-    let status = Status::from_header_map(answer.headers()).unwrap();
+    let response = tower::ServiceExt::oneshot(router, request).await.unwrap();
+    let status = Status::from_header_map(response.headers()).unwrap();
     assert_eq!(
         (status.code(), status.get_details_error_info().unwrap().reason),
         (Code::Internal, "ServerException".into())
@@ -242,9 +242,9 @@ async fn grpc_reflection_lists_the_services() {
         host: String::new(),
         message_request: Some(MessageRequest::ListServices(String::new())),
     };
-    let answers = client.server_reflection_info(tokio_stream::iter([request])).await.unwrap();
-    let answer = answers.into_inner().message().await.unwrap().unwrap();
-    let Some(MessageResponse::ListServicesResponse(list)) = answer.message_response else {
+    let responses = client.server_reflection_info(tokio_stream::iter([request])).await.unwrap();
+    let response = responses.into_inner().message().await.unwrap().unwrap();
+    let Some(MessageResponse::ListServicesResponse(list)) = response.message_response else {
         panic!("not a list of services")
     };
     assert!(list.service.iter().any(|service| service.name == "berth.ecs.v1.Tasks"));

@@ -23,7 +23,7 @@ use tonic::{Code, Status};
 use tower::ServiceExt as _;
 
 use super::cases;
-use super::controller::{Controller, Signed, exception, refusal};
+use super::controller::{Controller, SignedChannel, exception, exception_and_message};
 use crate::api::auth::{self, Principal};
 use crate::services;
 
@@ -124,7 +124,7 @@ cases!(
     "admin",
     (
         UpdateAccessMode,
-        Answered,
+        Succeeded,
         roles_of_an_upgraded_cluster_are_audited_until_they_are_enforced,
         async |controller| {
             // Start at feature level 11, which corresponds to data format 2. IAM policies are not enforced at that
@@ -147,7 +147,7 @@ cases!(
             let mode =
                 access.update_access_mode(change(admin::AccessModeChange::Enforce, &[])).await.unwrap();
             assert_eq!(mode.into_inner().audited_role_count, 0);
-            let (_, message) = refusal(old.list_clusters(list()).await);
+            let (_, message) = exception_and_message(old.list_clusters(list()).await);
             assert!(message.contains("ecs:ListClusters on resource: * with an explicit deny"), "{message}");
             // A later upgrade does not put the role back into audit mode.
             controller.consensus.apply(Command::RaiseLevel(LEVEL + 1)).unwrap();
@@ -158,7 +158,7 @@ cases!(
     ),
     (
         UpdateAccessMode,
-        Refused,
+        Rejected,
         audit_mode_is_for_known_roles_of_a_cluster_that_is_not_strict,
         async |controller| {
             deny_all_role(&controller, "web").await;
@@ -170,7 +170,7 @@ cases!(
             assert_eq!(exception(strict), "ClientException");
         }
     ),
-    (DescribeAccessMode, Answered, only_administrators_see_the_names_of_audited_roles, async |controller| {
+    (DescribeAccessMode, Succeeded, only_administrators_see_the_names_of_audited_roles, async |controller| {
         deny_all_role(&controller, "old").await;
         controller.consensus.apply(Command::RaiseLevel(LEVEL)).unwrap();
         deny_all_role(&controller, "new").await;
@@ -184,7 +184,7 @@ cases!(
             assert_eq!(mode.audited_roles, names);
         }
     }),
-    (DescribeAccessMode, Refused, the_access_mode_is_not_for_agents, async |controller| {
+    (DescribeAccessMode, Rejected, the_access_mode_is_not_for_agents, async |controller| {
         let mut access = AccessClient::new(controller.signed_by(&controller.identity.agent_key));
         assert_eq!(
             exception(access.describe_access_mode(admin::DescribeAccessModeRequest {}).await),
@@ -223,7 +223,7 @@ async fn deny_all_role(controller: &Controller, name: &str) {
 }
 
 /// Assumes `role`, and returns a channel that signs requests with the session's credentials.
-async fn assume(controller: &Controller, role: &str) -> Signed {
+async fn assume(controller: &Controller, role: &str) -> SignedChannel {
     let request = sts::AssumeRoleRequest {
         role_arn: Some(format!("arn:aws:iam::000000000000:role/{role}")),
         role_session_name: Some("test".to_owned()),

@@ -5,10 +5,10 @@ use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::task_protections_client::TaskProtectionsClient;
 
 use super::cases;
-use super::controller::{Controller, Signed, exception};
+use super::controller::{Controller, SignedChannel, exception};
 use super::fixture::{id_of, small_definition};
 
-fn client(controller: &Controller) -> TaskProtectionsClient<Signed> {
+fn client(controller: &Controller) -> TaskProtectionsClient<SignedChannel> {
     TaskProtectionsClient::new(controller.signed())
 }
 
@@ -38,18 +38,18 @@ async fn task_of_a_service(controller: &Controller) -> String {
 
 cases!(
     "ecs",
-    (UpdateTaskProtection, Answered, protection_ends_by_itself, async |controller| {
+    (UpdateTaskProtection, Succeeded, protection_ends_by_itself, async |controller| {
         let tasks = [task_of_a_service(&controller).await];
         let answer =
             client(&controller).update_task_protection(protect(&tasks, 1)).await.unwrap().into_inner();
         assert_eq!(answer.protected_tasks[0].protection_enabled, Some(true));
         assert_eq!(get(&controller, &tasks).await.protected_tasks, answer.protected_tasks);
-        controller.pass(60);
+        controller.advance_clock(60);
         let later = get(&controller, &tasks).await.protected_tasks;
         assert_eq!((later[0].protection_enabled, later[0].expiration_date), (Some(false), None));
         assert_eq!(get(&controller, &[]).await.protected_tasks, vec![]);
     }),
-    (UpdateTaskProtection, Refused, only_tasks_of_services_can_be_protected, async |controller| {
+    (UpdateTaskProtection, Rejected, only_tasks_of_services_can_be_protected, async |controller| {
         let _ = task_of_a_service(&controller).await;
         let alone = [id_of(&controller.run("web").await).to_string()];
         let answer =
@@ -60,11 +60,11 @@ cases!(
             assert_eq!(exception(answer), "InvalidParameterException", "{minutes}");
         }
     }),
-    (GetTaskProtection, Answered, an_unknown_task_is_reported_as_missing, async |controller| {
+    (GetTaskProtection, Succeeded, an_unknown_task_is_reported_as_missing, async |controller| {
         let answer = get(&controller, &["0".repeat(32)]).await;
         assert_eq!(answer.failures[0].reason(), "MISSING");
     }),
-    (GetTaskProtection, Refused, the_cluster_has_to_be_named, async |controller| {
+    (GetTaskProtection, Rejected, the_cluster_has_to_be_named, async |controller| {
         let request = pb::GetTaskProtectionRequest::default();
         assert_eq!(
             exception(client(&controller).get_task_protection(request).await),

@@ -13,7 +13,7 @@ use berth_proto::ecr::v1::registries_client::RegistriesClient;
 use tonic::Code;
 
 use super::controller::Controller;
-use super::fixture::{attribute, offer, small_definition};
+use super::fixture::{attribute, instance_registration, small_definition};
 
 #[tokio::test]
 async fn an_agent_reads_only_the_repositories_of_its_tasks_and_its_cluster() {
@@ -30,7 +30,7 @@ async fn an_agent_reads_only_the_repositories_of_its_tasks_and_its_cluster() {
     definition.container_definitions[0].image = Some(web.clone());
     controller.define(definition).await;
     controller.serve("web", "web", 0).await;
-    let mut offer = offer("a");
+    let mut offer = instance_registration("a");
     offer.attributes.push(attribute("com.amazonaws.ecs.capability.ecr-auth", ""));
     let registered = controller.instances().register_container_instance(offer).await.unwrap().into_inner();
     let arn = registered.container_instance.unwrap().container_instance_arn.unwrap();

@@ -37,7 +37,7 @@ fn drain(instance: &str, deadline_seconds: Option<u32>) -> pb::DrainInstancesReq
 
 cases!(
     "scheduler",
-    (Explain, Answered, a_hypothetical_task_is_explained_per_instance, async |controller| {
+    (Explain, Succeeded, a_hypothetical_task_is_explained_per_instance, async |controller| {
         controller.define(small_definition("small")).await;
         let (a, b) = (controller.join("zone-a").await, controller.join("zone-b").await);
         let answer = explained(&controller, run("small", "attribute:ecs.availability-zone == zone-b")).await;
@@ -71,7 +71,7 @@ cases!(
             answer.summary
         );
     }),
-    (Explain, Refused, explain_rejects_a_missing_or_unknown_subject, async |controller| {
+    (Explain, Rejected, explain_rejects_a_missing_or_unknown_subject, async |controller| {
         let ask = async |subject| {
             let request = pb::ExplainRequest { subject, ..Default::default() };
             exception(controller.scheduler().explain(request).await)
@@ -81,7 +81,7 @@ cases!(
         assert_eq!(ask(Some(Subject::Task("0".repeat(32)))).await, "InvalidParameterException");
         assert_eq!(ask(Some(run("gone", "attribute:a exists"))).await, "ClientException");
     }),
-    (InterruptInstances, Answered, an_interruption_is_an_attribute_until_it_is_ended, async |controller| {
+    (InterruptInstances, Succeeded, an_interruption_is_an_attribute_until_it_is_ended, async |controller| {
         let id = controller.join("zone-a").await.to_string();
         for end in [false, true] {
             let request = pb::InterruptInstancesRequest {
@@ -94,14 +94,14 @@ cases!(
             assert_eq!(attributes.iter().any(|one| one.name() == "berth.interrupted"), !end);
         }
     }),
-    (InterruptInstances, Refused, an_interruption_needs_instances, async |controller| {
+    (InterruptInstances, Rejected, an_interruption_needs_instances, async |controller| {
         let request = pb::InterruptInstancesRequest::default();
         assert_eq!(
             exception(controller.scheduler().interrupt_instances(request).await),
             "InvalidParameterException"
         );
     }),
-    (DrainInstances, Answered, a_drain_names_what_it_waits_for, async |controller| {
+    (DrainInstances, Succeeded, a_drain_names_what_it_waits_for, async |controller| {
         controller.define(small_definition("small")).await;
         let id = controller.join("zone-a").await.to_string();
         let task = controller.run("small").await;
@@ -118,7 +118,7 @@ cases!(
     }),
     (
         DrainInstances,
-        Refused,
+        Rejected,
         a_drain_needs_instances_and_stop_standalone_needs_a_deadline,
         async |controller| {
             let request = pb::DrainInstancesRequest::default();
@@ -134,7 +134,7 @@ cases!(
             );
         }
     ),
-    (DescribeDrains, Answered, drains_are_listed_and_other_instances_are_not_draining, async |controller| {
+    (DescribeDrains, Succeeded, drains_are_listed_and_other_instances_are_not_draining, async |controller| {
         let (a, b) =
             (controller.join("zone-a").await.to_string(), controller.join("zone-b").await.to_string());
         controller.scheduler().drain_instances(drain(&a, None)).await.unwrap();
@@ -148,14 +148,14 @@ cases!(
         assert_eq!(named.drains[0].phase(), pb::DrainPhase::NotDraining);
         assert_eq!(named.failures[0].reason(), "MISSING");
     }),
-    (DescribeDrains, Refused, drains_of_an_unknown_cluster, async |controller| {
+    (DescribeDrains, Rejected, drains_of_an_unknown_cluster, async |controller| {
         let request = pb::DescribeDrainsRequest { cluster: "gone".into(), ..Default::default() };
         assert_eq!(
             exception(controller.scheduler().describe_drains(request).await),
             "ClusterNotFoundException"
         );
     }),
-    (Rebalance, Answered, a_service_that_is_not_steady_is_left_alone, async |controller| {
+    (Rebalance, Succeeded, a_service_that_is_not_steady_is_left_alone, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("zone-a").await;
         controller.serve("web", "small", 2).await;
@@ -164,7 +164,7 @@ cases!(
         assert_eq!(answer.moves, vec![]);
         assert_eq!(answer.held_back, ["web: it is not in a steady state"]);
     }),
-    (Rebalance, Refused, an_unknown_service_cannot_be_rebalanced, async |controller| {
+    (Rebalance, Rejected, an_unknown_service_cannot_be_rebalanced, async |controller| {
         let request = pb::RebalanceRequest { service: "gone".into(), ..Default::default() };
         assert_eq!(exception(controller.scheduler().rebalance(request).await), "ServiceNotFoundException");
     }),

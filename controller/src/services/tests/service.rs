@@ -7,7 +7,7 @@ use berth_model::ecs::task::TaskStatus;
 use berth_proto::ecs::v1 as pb;
 
 use super::cases;
-use super::controller::{Controller, code_and_retry, exception, refusal};
+use super::controller::{Controller, code_and_retry, exception, exception_and_message};
 use super::fixture::{deployment_of, small_definition, tag};
 
 fn create(name: &str) -> pb::CreateServiceRequest {
@@ -39,8 +39,8 @@ fn delete(name: &str, force: bool) -> pb::DeleteServiceRequest {
 }
 
 async fn described(controller: &Controller, name: &str) -> pb::Service {
-    let answer = controller.services().describe_services(describe(&[name])).await.unwrap().into_inner();
-    answer.services.into_iter().next().unwrap()
+    let response = controller.services().describe_services(describe(&[name])).await.unwrap().into_inner();
+    response.services.into_iter().next().unwrap()
 }
 
 /// Returns an `AdvanceService` command, as the service planner proposes it, with no changes filled in.
@@ -75,7 +75,7 @@ fn rival_update(controller: &Controller, name: &str, generation: u64) -> Command
 
 cases!(
     "ecs",
-    (CreateService, Answered, a_new_service_has_one_deployment_in_progress, async |controller| {
+    (CreateService, Succeeded, a_new_service_has_one_deployment_in_progress, async |controller| {
         controller.define(small_definition("small")).await;
         let request = pb::CreateServiceRequest { tags: vec![tag("team", "shop")], ..create("web") };
         let answer = controller.services().create_service(request).await.unwrap().into_inner();
@@ -111,7 +111,7 @@ cases!(
         );
         assert!(deployment.id.as_deref().unwrap().starts_with("ecs-svc/"));
     }),
-    (CreateService, Answered, the_same_call_with_the_same_token_makes_one_service, async |controller| {
+    (CreateService, Succeeded, the_same_call_with_the_same_token_makes_one_service, async |controller| {
         controller.define(small_definition("small")).await;
         let request = pb::CreateServiceRequest { client_token: Some("once".into()), ..create("web") };
         let mut client = controller.services();
@@ -119,18 +119,18 @@ cases!(
         let again = client.create_service(request).await.unwrap().into_inner();
         assert_eq!(first, again);
     }),
-    (CreateService, Refused, a_name_in_use_is_not_idempotent, async |controller| {
+    (CreateService, Rejected, a_name_in_use_is_not_idempotent, async |controller| {
         controller.define(small_definition("small")).await;
         let mut client = controller.services();
         client.create_service(create("web")).await.unwrap();
         let expected = ("InvalidParameterException".into(), "Creation of service was not idempotent.".into());
-        assert_eq!(refusal(client.create_service(create("web")).await), expected);
+        assert_eq!(exception_and_message(client.create_service(create("web")).await), expected);
         let unknown = pb::CreateServiceRequest { task_definition: Some("nothing".into()), ..create("api") };
         assert_eq!(exception(client.create_service(unknown).await), "ClientException");
         let nowhere = pb::CreateServiceRequest { cluster: Some("nowhere".into()), ..create("api") };
         assert_eq!(exception(client.create_service(nowhere).await), "ClusterNotFoundException");
     }),
-    (DescribeServices, Answered, tasks_are_counted_by_deployment, async |controller| {
+    (DescribeServices, Succeeded, tasks_are_counted_by_deployment, async |controller| {
         controller.define(small_definition("small")).await;
         let instance = controller.join("a").await;
         let made = controller.serve("web", "small", 3).await;
@@ -158,7 +158,7 @@ cases!(
         assert_eq!(deployment_of(&made).to_string(), service.deployments[1].id.clone().unwrap());
         assert!(service.deployments[0].task_definition.as_deref().unwrap().ends_with("small:2"));
     }),
-    (DescribeServices, Answered, a_lost_task_counts_until_it_has_a_successor, async |controller| {
+    (DescribeServices, Succeeded, a_lost_task_counts_until_it_has_a_successor, async |controller| {
         controller.define(small_definition("small")).await;
         let (lost, other) = (controller.join("a").await, controller.join("b").await);
         controller.serve("web", "small", 1).await;
@@ -193,7 +193,7 @@ cases!(
         connect(true);
         assert_eq!(counts().await, (2, 0, None));
     }),
-    (DescribeServices, Answered, the_newest_of_a_hundred_events_comes_first, async |controller| {
+    (DescribeServices, Succeeded, the_newest_of_a_hundred_events_comes_first, async |controller| {
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 0).await;
         for number in 0..105 {
@@ -209,7 +209,7 @@ cases!(
             events.iter().map(|event| event.id.clone().unwrap()).collect();
         assert_eq!(ids.len(), 100);
     }),
-    (DescribeServices, Answered, unknown_services_are_missing_and_tags_are_opt_in, async |controller| {
+    (DescribeServices, Succeeded, unknown_services_are_missing_and_tags_are_opt_in, async |controller| {
         controller.define(small_definition("small")).await;
         let request = pb::CreateServiceRequest { tags: vec![tag("team", "shop")], ..create("web") };
         controller.services().create_service(request).await.unwrap();
@@ -225,13 +225,13 @@ cases!(
         let answer = controller.services().describe_services(request).await.unwrap().into_inner();
         assert_eq!(answer.services[0].tags, vec![tag("team", "shop")]);
     }),
-    (DescribeServices, Refused, between_one_and_ten_services_are_described, async |controller| {
+    (DescribeServices, Rejected, between_one_and_ten_services_are_described, async |controller| {
         for count in [0, 11] {
             let answer = controller.services().describe_services(describe(&vec!["web"; count])).await;
             assert_eq!(exception(answer), "InvalidParameterException");
         }
     }),
-    (ListServices, Answered, a_page_has_ten_unless_asked_otherwise, async |controller| {
+    (ListServices, Succeeded, a_page_has_ten_unless_asked_otherwise, async |controller| {
         controller.define(small_definition("small")).await;
         let mut client = controller.services();
         for number in 0..12 {
@@ -252,13 +252,13 @@ cases!(
         };
         assert_eq!(client.list_services(request).await.unwrap().into_inner().service_arns.len(), 0);
     }),
-    (ListServices, Refused, listing_rejects_an_unknown_cluster, async |controller| {
+    (ListServices, Rejected, listing_rejects_an_unknown_cluster, async |controller| {
         let request = pb::ListServicesRequest { cluster: Some("nowhere".into()), ..Default::default() };
         assert_eq!(exception(controller.services().list_services(request).await), "ClusterNotFoundException");
     }),
     (
         UpdateService,
-        Answered,
+        Succeeded,
         a_new_definition_starts_a_deployment_and_a_new_count_does_not,
         async |controller| {
             controller.define(small_definition("small")).await;
@@ -277,11 +277,11 @@ cases!(
             assert_ne!(deployment_of(&renewed), deployment_of(&made));
         }
     ),
-    (UpdateService, Answered, an_update_is_retried_after_a_concurrent_update, async |controller| {
+    (UpdateService, Succeeded, an_update_is_retried_after_a_concurrent_update, async |controller| {
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 1).await;
         let generation = controller.service_named("web").generation;
-        controller.consensus.outrun([
+        controller.consensus.inject_races([
             vec![rival_update(&controller, "web", generation)],
             vec![rival_update(&controller, "web", generation + 1)],
         ]);
@@ -289,27 +289,27 @@ cases!(
         assert_eq!(updated.service.unwrap().desired_count, Some(5));
         assert_eq!(controller.service_named("web").generation, generation + 3);
     }),
-    (UpdateService, Refused, losing_every_race_gives_a_retryable_error, async |controller| {
+    (UpdateService, Rejected, losing_every_race_gives_a_retryable_error, async |controller| {
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 1).await;
         let generation = controller.service_named("web").generation;
         let rivals: Vec<_> =
             (0..8).map(|later| vec![rival_update(&controller, "web", generation + later)]).collect();
-        controller.consensus.outrun(rivals);
+        controller.consensus.inject_races(rivals);
         let answer = controller.services().update_service(scale("web", 5)).await;
         assert_eq!(code_and_retry(answer), (tonic::Code::Aborted, true));
     }),
-    (UpdateService, Refused, only_an_active_service_is_updated, async |controller| {
+    (UpdateService, Rejected, only_an_active_service_is_updated, async |controller| {
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 1).await;
         let mut client = controller.services();
         let expected = ("ServiceNotFoundException".into(), "Service not found.".into());
-        assert_eq!(refusal(client.update_service(scale("nothing", 1)).await), expected);
+        assert_eq!(exception_and_message(client.update_service(scale("nothing", 1)).await), expected);
         client.delete_service(delete("web", true)).await.unwrap();
         let expected = ("ServiceNotActiveException".into(), "Service was not ACTIVE.".into());
-        assert_eq!(refusal(client.update_service(scale("web", 1)).await), expected);
+        assert_eq!(exception_and_message(client.update_service(scale("web", 1)).await), expected);
     }),
-    (DeleteService, Answered, a_deleted_service_drains_and_stays_describable, async |controller| {
+    (DeleteService, Succeeded, a_deleted_service_drains_and_stays_describable, async |controller| {
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 0).await;
         let mut client = controller.services();
@@ -325,13 +325,13 @@ cases!(
         let over = described(&controller, "web").await;
         assert_eq!((over.status.as_deref(), over.deployments.len()), (Some("INACTIVE"), 0));
     }),
-    (DeleteService, Refused, a_service_with_tasks_needs_force, async |controller| {
+    (DeleteService, Rejected, a_service_with_tasks_needs_force, async |controller| {
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 2).await;
         let mut client = controller.services();
         let message = "The service cannot be stopped while it is scaled above 0.";
         let answer = client.delete_service(delete("web", false)).await;
-        assert_eq!(refusal(answer), ("InvalidParameterException".into(), message.into()));
+        assert_eq!(exception_and_message(answer), ("InvalidParameterException".into(), message.into()));
         let answer = client.delete_service(delete("nothing", false)).await;
         assert_eq!(exception(answer), "ServiceNotFoundException");
     }),

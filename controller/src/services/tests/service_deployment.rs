@@ -7,7 +7,7 @@ use berth_proto::admin::v1 as admin;
 use berth_proto::ecs::v1 as pb;
 
 use super::cases;
-use super::controller::{Controller, exception, refusal};
+use super::controller::{Controller, exception, exception_and_message};
 use super::fixture::small_definition;
 
 /// Creates the service `web` with two deployments: the first has succeeded, and the second is in progress.
@@ -46,15 +46,15 @@ async fn redeploy(controller: &Controller, configuration: Option<pb::DeploymentC
 
 async fn listed(controller: &Controller) -> Vec<pb::ServiceDeploymentBrief> {
     let request = pb::ListServiceDeploymentsRequest { service: Some("web".into()), ..Default::default() };
-    let answer = controller.service_deployments().list_service_deployments(request).await.unwrap();
-    answer.into_inner().service_deployments
+    let response = controller.service_deployments().list_service_deployments(request).await.unwrap();
+    response.into_inner().service_deployments
 }
 
 async fn newest(controller: &Controller) -> pb::ServiceDeployment {
     let arn = listed(controller).await[0].service_deployment_arn.clone().unwrap();
     let request = pb::DescribeServiceDeploymentsRequest { service_deployment_arns: vec![arn] };
-    let answer = controller.service_deployments().describe_service_deployments(request).await.unwrap();
-    answer.into_inner().service_deployments.into_iter().next().unwrap()
+    let response = controller.service_deployments().describe_service_deployments(request).await.unwrap();
+    response.into_inner().service_deployments.into_iter().next().unwrap()
 }
 
 fn stop(arn: Option<String>) -> pb::StopServiceDeploymentRequest {
@@ -63,7 +63,7 @@ fn stop(arn: Option<String>) -> pb::StopServiceDeploymentRequest {
 
 cases!(
     "ecs",
-    (ListServiceDeployments, Answered, the_newest_service_deployment_comes_first, async |controller| {
+    (ListServiceDeployments, Succeeded, the_newest_service_deployment_comes_first, async |controller| {
         deployed_twice(&controller).await;
         let all = listed(&controller).await;
         let statuses: Vec<_> = all.iter().map(pb::ServiceDeploymentBrief::status).collect();
@@ -81,14 +81,14 @@ cases!(
         let answer = controller.service_deployments().list_service_deployments(request).await.unwrap();
         assert_eq!(answer.into_inner().service_deployments, all[1..]);
     }),
-    (ListServiceDeployments, Refused, service_deployments_are_listed_of_a_service, async |controller| {
+    (ListServiceDeployments, Rejected, service_deployments_are_listed_of_a_service, async |controller| {
         let request = pb::ListServiceDeploymentsRequest { service: Some("web".into()), ..Default::default() };
         let answer = controller.service_deployments().list_service_deployments(request).await;
         assert_eq!(exception(answer), "ServiceNotFoundException");
     }),
     (
         DescribeServiceDeployments,
-        Answered,
+        Succeeded,
         a_deployment_lists_its_source_and_target_revisions,
         async |controller| {
             deployed_twice(&controller).await;
@@ -106,18 +106,18 @@ cases!(
             assert_eq!(breaker.status(), pb::ServiceDeploymentRollbackMonitorsStatus::Disabled);
         }
     ),
-    (DescribeServiceDeployments, Answered, unknown_service_deployments_are_missing, async |controller| {
+    (DescribeServiceDeployments, Succeeded, unknown_service_deployments_are_missing, async |controller| {
         let arn = "arn:aws:ecs:us-east-1:000000000000:service-deployment/default/web/000000000000000000001";
         let request = pb::DescribeServiceDeploymentsRequest { service_deployment_arns: vec![arn.into()] };
         let answer = controller.service_deployments().describe_service_deployments(request).await.unwrap();
         assert_eq!(answer.into_inner().failures[0].reason.as_deref(), Some("MISSING"));
     }),
-    (DescribeServiceDeployments, Refused, service_deployments_are_described_by_arn, async |controller| {
+    (DescribeServiceDeployments, Rejected, service_deployments_are_described_by_arn, async |controller| {
         let request = pb::DescribeServiceDeploymentsRequest { service_deployment_arns: vec!["web".into()] };
         let answer = controller.service_deployments().describe_service_deployments(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (DescribeServiceRevisions, Answered, a_revision_records_its_definition_and_images, async |controller| {
+    (DescribeServiceRevisions, Succeeded, a_revision_records_its_definition_and_images, async |controller| {
         deployed_twice(&controller).await;
         let arns = listed(&controller).await.into_iter().filter_map(|one| one.target_service_revision_arn);
         let request = pb::DescribeServiceRevisionsRequest { service_revision_arns: arns.collect() };
@@ -127,13 +127,13 @@ cases!(
         assert!(revisions.iter().all(|one| one.task_definition().ends_with("task-definition/small:1")));
         assert_eq!(revisions[0].container_images[0].image.as_deref(), Some("example/main:1"));
     }),
-    (DescribeServiceRevisions, Refused, up_to_twenty_revisions_are_described, async |controller| {
+    (DescribeServiceRevisions, Rejected, up_to_twenty_revisions_are_described, async |controller| {
         let arn = "arn:aws:ecs:us-east-1:000000000000:service-revision/default/web/1000000000000000001";
         let request = pb::DescribeServiceRevisionsRequest { service_revision_arns: vec![arn.into(); 21] };
         let answer = controller.service_deployments().describe_service_revisions(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (StopServiceDeployment, Answered, stopping_a_deployment_requests_a_rollback, async |controller| {
+    (StopServiceDeployment, Succeeded, stopping_a_deployment_requests_a_rollback, async |controller| {
         deployed_twice(&controller).await;
         let arn = listed(&controller).await[0].service_deployment_arn.clone();
         let mut client = controller.service_deployments();
@@ -144,7 +144,7 @@ cases!(
     }),
     (
         StopServiceDeployment,
-        Refused,
+        Rejected,
         a_finished_or_unknown_deployment_cannot_be_stopped,
         async |controller| {
             deployed_twice(&controller).await;
@@ -155,10 +155,10 @@ cases!(
                 "arn:aws:ecs:us-east-1:000000000000:service-deployment/default/web/000000000000000000001";
             let answer = client.stop_service_deployment(stop(Some(unknown.into()))).await;
             let message = "The service deployment was not found.".to_owned();
-            assert_eq!(refusal(answer), ("ServiceDeploymentNotFoundException".into(), message));
+            assert_eq!(exception_and_message(answer), ("ServiceDeploymentNotFoundException".into(), message));
         }
     ),
-    (ContinueServiceDeployment, Answered, continuing_a_deployment_ends_its_pause_hook, async |controller| {
+    (ContinueServiceDeployment, Succeeded, continuing_a_deployment_ends_its_pause_hook, async |controller| {
         deployed_twice(&controller).await;
         let pause = pb::DeploymentLifecycleHook {
             target_type: Some(pb::DeploymentLifecycleHookTargetType::Pause.into()),
@@ -181,7 +181,7 @@ cases!(
         let hook = newest(&controller).await.lifecycle_hook_details[0].clone();
         assert_eq!(hook.status(), pb::DeploymentLifecycleHookStatus::Succeeded);
     }),
-    (ContinueServiceDeployment, Refused, only_a_hook_that_waits_is_continued, async |controller| {
+    (ContinueServiceDeployment, Rejected, only_a_hook_that_waits_is_continued, async |controller| {
         deployed_twice(&controller).await;
         let request = pb::ContinueServiceDeploymentRequest {
             service_deployment_arn: listed(&controller).await[0].service_deployment_arn.clone(),
@@ -209,7 +209,7 @@ pub(super) mod back {
 
     cases!(
         "admin",
-        (RollBackService, Answered, an_earlier_revision_is_deployed_again, async |controller| {
+        (RollBackService, Succeeded, an_earlier_revision_is_deployed_again, async |controller| {
             deployed_twice(&controller).await;
             let answer = controller.admin().roll_back_service(roll_back("web", "")).await.unwrap();
             let all = listed(&controller).await;
@@ -218,14 +218,14 @@ pub(super) mod back {
             controller.admin().roll_back_service(roll_back("web", &first)).await.unwrap();
             assert_eq!(listed(&controller).await.len(), 4);
         }),
-        (RollBackService, Answered, rollback_accepts_a_revision_that_never_completed, async |controller| {
+        (RollBackService, Succeeded, rollback_accepts_a_revision_that_never_completed, async |controller| {
             controller.define(super::small_definition("small")).await;
             controller.serve("web", "small", 1).await;
             super::redeploy(&controller, None).await;
             controller.admin().roll_back_service(roll_back("web", "")).await.unwrap();
             assert_eq!(listed(&controller).await.len(), 3);
         }),
-        (RollBackService, Refused, rollback_needs_an_earlier_revision, async |controller| {
+        (RollBackService, Rejected, rollback_needs_an_earlier_revision, async |controller| {
             controller.define(super::small_definition("small")).await;
             controller.serve("web", "small", 1).await;
             let mut client = controller.admin();

@@ -3,8 +3,8 @@
 use berth_proto::ssm::v1 as pb;
 use berth_proto::ssm::v1::sessions_client::SessionsClient;
 
-use super::agents::enabled;
-use super::controller::{Controller, refusal};
+use super::agents::task_with_exec;
+use super::controller::{Controller, exception_and_message};
 use crate::api::auth::grant::GrantedPort;
 
 fn resume(id: &str) -> pb::ResumeSessionRequest {
@@ -20,11 +20,11 @@ async fn a_session_can_be_resumed_through_any_controller() {
     let elsewhere = client.resume_session(resume("ecs-execute-command-elsewhere")).await.unwrap();
     assert!(elsewhere.into_inner().token_value.is_some(), "it is led there from here");
 
-    let held = controller.api.sessions().hold("ecs-execute-command-1").unwrap();
-    assert!(controller.api.sessions().hold("ecs-execute-command-1").is_none(), "it has one channel");
+    let held = controller.api.sessions().register("ecs-execute-command-1").unwrap();
+    assert!(controller.api.sessions().register("ecs-execute-command-1").is_none(), "it has one channel");
     let here = client.resume_session(resume("ecs-execute-command-1")).await.unwrap().into_inner();
     let authenticator = controller.api.authenticator();
-    let (granted, _) = authenticator.granted(here.token_value(), controller.clock.unix_ms()).unwrap();
+    let (granted, _) = authenticator.verify_grant(here.token_value(), controller.clock.unix_ms()).unwrap();
     assert_eq!(granted.session_id, "ecs-execute-command-1");
     assert_eq!(granted.command, None, "it leads back, and begins nothing");
     drop(held);
@@ -38,17 +38,17 @@ async fn a_session_is_terminated_by_its_id() {
     let mut client = SessionsClient::new(controller.signed());
     for id in ["ecs-execute-command-open", "ecs-execute-command-over"] {
         let request = pb::TerminateSessionRequest { session_id: Some(id.to_owned()) };
-        let answer = client.terminate_session(request).await.unwrap().into_inner();
-        assert_eq!(answer.session_id(), id);
+        let response = client.terminate_session(request).await.unwrap().into_inner();
+        assert_eq!(response.session_id(), id);
     }
-    let answer = client.terminate_session(pb::TerminateSessionRequest::default()).await;
-    assert_eq!(refusal(answer).1, "SessionId must have 1 to 96 characters.");
+    let response = client.terminate_session(pb::TerminateSessionRequest::default()).await;
+    assert_eq!(exception_and_message(response).1, "SessionId must have 1 to 96 characters.");
 }
 
 #[tokio::test]
 async fn a_port_forwarding_session_resolves_its_target_container() {
     let controller = Controller::start().await;
-    let task = enabled(&controller).await;
+    let task = task_with_exec(&controller).await;
     let mut client = SessionsClient::new(controller.signed());
     let request = |target: String| {
         let one = |value: &str| pb::ParameterValues { values: vec![value.to_owned()] };
@@ -61,10 +61,11 @@ async fn a_port_forwarding_session_resolves_its_target_container() {
         }
     };
     let target = format!("ecs:default_{task}_0123abcd");
-    let answer = client.start_session(request(target)).await.unwrap().into_inner();
-    assert!(answer.stream_url().contains(answer.session_id()), "{answer:?}");
+    let response = client.start_session(request(target)).await.unwrap().into_inner();
+    assert!(response.stream_url().contains(response.session_id()), "{response:?}");
     let authenticator = controller.api.authenticator();
-    let (granted, _) = authenticator.granted(answer.token_value(), controller.clock.unix_ms()).unwrap();
+    let (granted, _) =
+        authenticator.verify_grant(response.token_value(), controller.clock.unix_ms()).unwrap();
     let expected = GrantedPort {
         cluster: "default".into(),
         task: task.clone(),
@@ -83,7 +84,7 @@ async fn a_port_forwarding_session_resolves_its_target_container() {
         "ecs:default_none_0123abcd".to_owned(),
         "i-0123456789abcdef0".to_owned(),
     ] {
-        let (name, text) = refusal(client.start_session(request(target.clone())).await);
+        let (name, text) = exception_and_message(client.start_session(request(target.clone())).await);
         assert_eq!(
             (name.as_str(), text),
             ("TargetNotConnectedException", format!("{target} is not connected."))

@@ -3,7 +3,7 @@
 
 use berth_proto::ecs::v1 as pb;
 
-use super::controller::{Controller, STATE_BUDGET_MIB, refusal};
+use super::controller::{Controller, STATE_BUDGET_MIB, exception_and_message};
 use super::fixture::small_definition;
 
 const BUDGET_BYTES: u64 = STATE_BUDGET_MIB << 20;
@@ -20,7 +20,7 @@ async fn fill(controller: &Controller) -> (String, String) {
     for _ in 0..200 {
         let response = controller.task_definitions().register_task_definition(large_definition()).await;
         if response.is_err() {
-            return refusal(response);
+            return exception_and_message(response);
         }
     }
     panic!("the state grew to {} bytes", controller.view().stored_bytes());

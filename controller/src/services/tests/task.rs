@@ -12,7 +12,7 @@ use tonic::Code;
 use tonic_types::StatusExt;
 
 use super::cases;
-use super::controller::{NOW_MS, code_and_retry, exception, refusal};
+use super::controller::{NOW_MS, code_and_retry, exception, exception_and_message};
 use super::fixture::{id_of, running_web, small_definition, standalone, tag, web_definition};
 
 mod listing;
@@ -35,7 +35,7 @@ fn describe(tasks: &[&str]) -> pb::DescribeTasksRequest {
 
 cases!(
     "ecs",
-    (RunTask, Answered, a_new_task_is_shown_as_its_definition_says, async |controller| {
+    (RunTask, Succeeded, a_new_task_is_shown_as_its_definition_says, async |controller| {
         controller.define(web_definition()).await;
         let instance = controller.join("zone-a").await;
         let request =
@@ -70,7 +70,7 @@ cases!(
             overrides.container_overrides.iter().map(pb::ContainerOverride::name).collect();
         assert_eq!(names, ["web", "log"]);
     }),
-    (RunTask, Answered, a_task_includes_its_placement_decision, async |controller| {
+    (RunTask, Succeeded, a_task_includes_its_placement_decision, async |controller| {
         controller.define(web_definition()).await;
         controller.join("zone-a").await;
         let task = controller.run("web").await;
@@ -79,7 +79,7 @@ cases!(
         assert_eq!(decision.terms[0].strategy(), "spread:attribute:ecs.availability-zone");
         assert_eq!(decision.summary(), "1 of 1 instances were eligible.");
     }),
-    (RunTask, Answered, a_queued_task_is_shown_as_provisioning, async |controller| {
+    (RunTask, Succeeded, a_queued_task_is_shown_as_provisioning, async |controller| {
         controller.define(web_definition()).await;
         let options = pb::QueueOptions { priority: Some(3), timeout_seconds: Some(600) };
         let request = pb::RunTaskRequest { queue: Some(options), ..run("web") };
@@ -105,7 +105,7 @@ cases!(
             ("STOPPED", pb::TaskStopCode::UserInitiated)
         );
     }),
-    (RunTask, Answered, containers_are_pending_before_the_first_report, async |controller| {
+    (RunTask, Succeeded, containers_are_pending_before_the_first_report, async |controller| {
         controller.define(web_definition()).await;
         controller.join("a").await;
         let task = controller.run("web").await;
@@ -120,7 +120,7 @@ cases!(
         assert_eq!((log.cpu(), &log.memory, log.memory_reservation()), ("0", &None, "64"));
         assert_eq!((&web.runtime_id, web.exit_code, &web.reason), (&None, None, &None));
     }),
-    (RunTask, Answered, overrides_are_echoed_beside_containers_without_any, async |controller| {
+    (RunTask, Succeeded, overrides_are_echoed_beside_containers_without_any, async |controller| {
         controller.define(web_definition()).await;
         controller.join("a").await;
         let change = pb::ContainerOverride {
@@ -137,7 +137,7 @@ cases!(
         assert_eq!(task.overrides.as_ref().unwrap().container_overrides, [web, change]);
         assert_eq!((task.cpu.as_deref(), task.containers[1].cpu()), (Some("138"), "10"));
     }),
-    (RunTask, Answered, a_call_with_the_same_token_starts_its_tasks_once, async |controller| {
+    (RunTask, Succeeded, a_call_with_the_same_token_starts_its_tasks_once, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let mut client = controller.tasks();
@@ -148,7 +148,7 @@ cases!(
         assert_eq!((first.tasks.len(), &first.tasks), (2, &second.tasks));
         assert_eq!(controller.view().task_count(), 2);
     }),
-    (RunTask, Refused, the_same_token_with_other_parameters_is_a_conflict, async |controller| {
+    (RunTask, Rejected, the_same_token_with_other_parameters_is_a_conflict, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let mut client = controller.tasks();
@@ -160,7 +160,7 @@ cases!(
         assert_eq!((status.code(), reason.reason.as_str()), (Code::AlreadyExists, "ConflictException"));
         assert_eq!(reason.metadata.get("resourceIds"), first.into_inner().tasks[0].task_arn.as_ref());
     }),
-    (RunTask, Answered, tasks_that_do_not_fit_are_returned_as_failures, async |controller| {
+    (RunTask, Succeeded, tasks_that_do_not_fit_are_returned_as_failures, async |controller| {
         controller.define(web_definition()).await;
         controller.join("a").await;
         let request = pb::RunTaskRequest { count: Some(2), ..run("web") };
@@ -168,7 +168,7 @@ cases!(
         assert_eq!((answer.tasks.len(), answer.failures.len()), (1, 1));
         assert_eq!(answer.failures[0].reason.as_deref(), Some("RESOURCE:PORTS"));
     }),
-    (RunTask, Answered, placement_is_retried_after_losing_a_race, async |controller| {
+    (RunTask, Succeeded, placement_is_retried_after_losing_a_race, async |controller| {
         controller.define(web_definition()).await;
         let first = controller.join("a").await;
         // Between validation and proposal, a rival task takes the host port and a second instance joins.
@@ -179,23 +179,26 @@ cases!(
             needs: view.task_definition(&"web:1".parse().unwrap()).unwrap().facts.requirements(),
             ..standalone(TaskId::new(7), first)
         };
-        controller.consensus.outrun([vec![
+        controller.consensus.inject_races([vec![
             Command::StartTasks(StartTasks { service: None, tasks: vec![rival] }),
             Command::RegisterInstance(Box::new(second)),
         ]]);
         let task = controller.run("web").await;
         assert!(task.container_instance_arn().ends_with(&InstanceId::new(7).to_string()));
     }),
-    (RunTask, Refused, rejects_an_unknown_definition_or_cluster, async |controller| {
+    (RunTask, Rejected, rejects_an_unknown_definition_or_cluster, async |controller| {
         controller.join("a").await;
         let answer = controller.tasks().run_task(run("nothing")).await;
-        assert_eq!(refusal(answer), ("ClientException".into(), "TaskDefinition not found.".into()));
+        assert_eq!(
+            exception_and_message(answer),
+            ("ClientException".into(), "TaskDefinition not found.".into())
+        );
         let request = pb::RunTaskRequest { count: Some(11), ..run("nothing") };
         assert_eq!(exception(controller.tasks().run_task(request).await), "InvalidParameterException");
         let request = pb::RunTaskRequest { cluster: Some("nowhere".into()), ..run("nothing") };
         assert_eq!(exception(controller.tasks().run_task(request).await), "ClusterNotFoundException");
     }),
-    (StartTask, Answered, tasks_start_on_the_instances_that_are_named, async |controller| {
+    (StartTask, Succeeded, tasks_start_on_the_instances_that_are_named, async |controller| {
         controller.define(small_definition("small")).await;
         let (a, b) = (controller.join("a").await, controller.join("b").await);
         let request = pb::StartTaskRequest {
@@ -208,18 +211,18 @@ cases!(
         assert!(on[0].ends_with(&a.to_string()) && on[1].ends_with(&b.to_string()), "{on:?}");
         assert_eq!(answer.failures.len(), 1);
     }),
-    (StartTask, Refused, an_instance_must_be_named, async |controller| {
+    (StartTask, Rejected, an_instance_must_be_named, async |controller| {
         controller.define(small_definition("small")).await;
         let request =
             pb::StartTaskRequest { task_definition: Some("small".into()), ..pb::StartTaskRequest::default() };
         assert_eq!(exception(controller.tasks().start_task(request).await), "InvalidParameterException");
     }),
-    (StopTask, Answered, stopping_twice_keeps_the_first_reason, async |controller| {
+    (StopTask, Succeeded, stopping_twice_keeps_the_first_reason, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let task = controller.run("small").await;
         let arn = task.task_arn.as_deref().unwrap();
-        controller.pass(5);
+        controller.advance_clock(5);
         let request = pb::StopTaskRequest { reason: Some("no longer needed".into()), ..stop(arn) };
         let first = controller.tasks().stop_task(request).await.unwrap().into_inner().task.unwrap();
         let again = controller.tasks().stop_task(stop(arn)).await.unwrap().into_inner().task.unwrap();
@@ -233,17 +236,17 @@ cases!(
         assert_eq!(first.stopping_at, Some(Timestamp::from_unix_ms(NOW_MS + 5_000).to_message()));
         assert_eq!(first.stopped_at, None);
     }),
-    (StopTask, Refused, an_unknown_task_is_not_found, async |controller| {
+    (StopTask, Rejected, an_unknown_task_is_not_found, async |controller| {
         let answer = controller.tasks().stop_task(stop(&"0".repeat(32))).await;
         let expected = ("InvalidParameterException".into(), "The referenced task was not found.".into());
-        assert_eq!(refusal(answer), expected);
+        assert_eq!(exception_and_message(answer), expected);
     }),
-    (StopTask, Refused, without_a_leader_the_caller_may_try_again, async |controller| {
+    (StopTask, Rejected, without_a_leader_the_caller_may_try_again, async |controller| {
         controller.consensus.lose_leader();
         let answer = controller.tasks().stop_task(stop(&"0".repeat(32))).await;
         assert_eq!(code_and_retry(answer), (Code::Unavailable, true));
     }),
-    (DescribeTasks, Answered, a_task_shows_the_agents_report, async |controller| {
+    (DescribeTasks, Succeeded, a_task_shows_the_agents_report, async |controller| {
         controller.define(web_definition()).await;
         controller.join("a").await;
         let id = id_of(&controller.run("web").await);
@@ -274,7 +277,7 @@ cases!(
         assert_eq!(task.containers[1].last_status(), "PENDING");
         assert_eq!(task.tags, vec![], "tags are shown when they are asked for");
     }),
-    (DescribeTasks, Answered, a_stopped_task_says_why, async |controller| {
+    (DescribeTasks, Succeeded, a_stopped_task_says_why, async |controller| {
         controller.define(web_definition()).await;
         controller.join("a").await;
         let id = id_of(&controller.run("web").await);
@@ -307,7 +310,7 @@ cases!(
         assert!(task.containers[0].reason().starts_with("OutOfMemoryError"));
         assert_eq!(task.containers[1].last_status(), "STOPPED", "of a task that is over, everything is");
     }),
-    (DescribeTasks, Answered, unknown_tasks_are_missing, async |controller| {
+    (DescribeTasks, Succeeded, unknown_tasks_are_missing, async |controller| {
         let unknown = "0".repeat(32);
         let answer = controller.tasks().describe_tasks(describe(&[&unknown])).await.unwrap().into_inner();
         let missing = pb::Failure {
@@ -317,7 +320,7 @@ cases!(
         };
         assert_eq!((answer.tasks, answer.failures), (vec![], vec![missing]));
     }),
-    (DescribeTasks, Refused, between_one_and_a_hundred_tasks_are_described, async |controller| {
+    (DescribeTasks, Rejected, between_one_and_a_hundred_tasks_are_described, async |controller| {
         let id = "0".repeat(32);
         for count in [0, 101] {
             let answer = controller.tasks().describe_tasks(describe(&vec![id.as_str(); count])).await;

@@ -4,7 +4,7 @@ use berth_model::command::Command;
 use berth_proto::ecs::v1 as pb;
 
 use super::cases;
-use super::controller::{code_and_retry, exception, refusal};
+use super::controller::{code_and_retry, exception, exception_and_message};
 use super::fixture::{small_definition, tag, web_definition};
 
 fn describe(reference: &str, include: &[pb::TaskDefinitionField]) -> pb::DescribeTaskDefinitionRequest {
@@ -40,7 +40,7 @@ cases!(
     "ecs",
     (
         RegisterTaskDefinition,
-        Answered,
+        Succeeded,
         revisions_count_up_and_tags_are_returned_separately,
         async |controller| {
             let mut client = controller.task_definitions();
@@ -63,24 +63,24 @@ cases!(
             }
         }
     ),
-    (RegisterTaskDefinition, Answered, a_concurrently_registered_revision_is_skipped, async |controller| {
+    (RegisterTaskDefinition, Succeeded, a_concurrently_registered_revision_is_skipped, async |controller| {
         controller.define(web_definition()).await;
-        controller.consensus.outrun([2, 3].map(|revision| vec![registration(&controller, revision)]));
+        controller.consensus.inject_races([2, 3].map(|revision| vec![registration(&controller, revision)]));
         let arn = controller.define(web_definition()).await;
         assert!(arn.ends_with("web:4"), "{arn}");
     }),
-    (RegisterTaskDefinition, Refused, losing_every_race_gives_a_retryable_error, async |controller| {
+    (RegisterTaskDefinition, Rejected, losing_every_race_gives_a_retryable_error, async |controller| {
         controller.define(web_definition()).await;
-        controller.consensus.outrun((2..60).map(|revision| vec![registration(&controller, revision)]));
+        controller.consensus.inject_races((2..60).map(|revision| vec![registration(&controller, revision)]));
         let answer = controller.task_definitions().register_task_definition(web_definition()).await;
         assert_eq!(code_and_retry(answer), (tonic::Code::Aborted, true));
     }),
-    (RegisterTaskDefinition, Refused, a_definition_needs_containers, async |controller| {
+    (RegisterTaskDefinition, Rejected, a_definition_needs_containers, async |controller| {
         let request = pb::RegisterTaskDefinitionRequest { container_definitions: vec![], ..web_definition() };
         let answer = controller.task_definitions().register_task_definition(request).await;
         assert_eq!(exception(answer), "ClientException");
     }),
-    (DescribeTaskDefinition, Answered, a_family_means_its_latest_active_revision, async |controller| {
+    (DescribeTaskDefinition, Succeeded, a_family_means_its_latest_active_revision, async |controller| {
         controller.define(web_definition()).await;
         let latest = controller.define(web_definition()).await;
         let mut client = controller.task_definitions();
@@ -98,7 +98,7 @@ cases!(
     }),
     (
         DescribeTaskDefinition,
-        Answered,
+        Succeeded,
         a_described_definition_registers_again_unchanged,
         async |controller| {
             controller.define(web_definition()).await;
@@ -127,11 +127,14 @@ cases!(
             assert_eq!(again, expected);
         }
     ),
-    (DescribeTaskDefinition, Refused, an_unknown_definition_cannot_be_described, async |controller| {
+    (DescribeTaskDefinition, Rejected, an_unknown_definition_cannot_be_described, async |controller| {
         let answer = controller.task_definitions().describe_task_definition(describe("nothing", &[])).await;
-        assert_eq!(refusal(answer), ("ClientException".into(), "Unable to describe task definition.".into()));
+        assert_eq!(
+            exception_and_message(answer),
+            ("ClientException".into(), "Unable to describe task definition.".into())
+        );
     }),
-    (ListTaskDefinitionFamilies, Answered, families_are_found_by_prefix_and_status, async |controller| {
+    (ListTaskDefinitionFamilies, Succeeded, families_are_found_by_prefix_and_status, async |controller| {
         for family in ["shop-web", "shop-api", "blog"] {
             controller.define(small_definition(family)).await;
         }
@@ -154,13 +157,13 @@ cases!(
             assert_eq!(answer.families, expected, "{prefix:?} {status:?}");
         }
     }),
-    (ListTaskDefinitionFamilies, Refused, families_come_in_pages, async |controller| {
+    (ListTaskDefinitionFamilies, Rejected, families_come_in_pages, async |controller| {
         let request =
             pb::ListTaskDefinitionFamiliesRequest { max_results: Some(1_000), ..Default::default() };
         let answer = controller.task_definitions().list_task_definition_families(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (ListTaskDefinitions, Answered, revisions_are_sorted_as_numbers_in_either_order, async |controller| {
+    (ListTaskDefinitions, Succeeded, revisions_are_sorted_as_numbers_in_either_order, async |controller| {
         for _ in 0..11 {
             controller.define(small_definition("web")).await;
         }
@@ -193,7 +196,7 @@ cases!(
         let inactive = client.list_task_definitions(request).await.unwrap().into_inner();
         assert_eq!(short(&inactive.task_definition_arns), ["web:3"]);
     }),
-    (ListTaskDefinitions, Refused, rejects_an_invalid_page_token, async |controller| {
+    (ListTaskDefinitions, Rejected, rejects_an_invalid_page_token, async |controller| {
         let request =
             pb::ListTaskDefinitionsRequest { next_token: Some("made up".into()), ..Default::default() };
         let answer = controller.task_definitions().list_task_definitions(request).await;
@@ -201,7 +204,7 @@ cases!(
     }),
     (
         DeregisterTaskDefinition,
-        Answered,
+        Succeeded,
         a_deregistered_definition_is_inactive_and_describable,
         async |controller| {
             controller.define(web_definition()).await;
@@ -217,7 +220,7 @@ cases!(
             );
         }
     ),
-    (DeregisterTaskDefinition, Refused, deregistering_needs_a_revision, async |controller| {
+    (DeregisterTaskDefinition, Rejected, deregistering_needs_a_revision, async |controller| {
         controller.define(web_definition()).await;
         for reference in ["web", "web:7"] {
             let answer =
@@ -229,7 +232,7 @@ cases!(
             );
         }
     }),
-    (DeleteTaskDefinitions, Answered, only_inactive_revisions_are_deleted, async |controller| {
+    (DeleteTaskDefinitions, Succeeded, only_inactive_revisions_are_deleted, async |controller| {
         for _ in 0..2 {
             controller.define(web_definition()).await;
         }
@@ -245,7 +248,7 @@ cases!(
         let none = client.delete_task_definitions(delete(&["web:2"])).await.unwrap().into_inner();
         assert_eq!((none.task_definitions.len(), none.failures.len()), (0, 1));
     }),
-    (DeleteTaskDefinitions, Refused, at_most_ten_are_deleted_at_a_time, async |controller| {
+    (DeleteTaskDefinitions, Rejected, at_most_ten_are_deleted_at_a_time, async |controller| {
         let answer = controller.task_definitions().delete_task_definitions(delete(&["web:1"; 11])).await;
         assert_eq!(exception(answer), "InvalidParameterException");
         let answer = controller.task_definitions().delete_task_definitions(delete(&[])).await;

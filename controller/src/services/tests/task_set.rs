@@ -3,7 +3,7 @@
 use berth_proto::ecs::v1 as pb;
 
 use super::cases;
-use super::controller::{Controller, exception, refusal};
+use super::controller::{Controller, exception, exception_and_message};
 use super::fixture::small_definition;
 
 async fn external(controller: &Controller) {
@@ -58,7 +58,7 @@ fn promotion(set: &str) -> pb::UpdateServicePrimaryTaskSetRequest {
 
 cases!(
     "ecs",
-    (CreateTaskSet, Answered, a_task_set_has_its_share_of_the_desired_count, async |controller| {
+    (CreateTaskSet, Succeeded, a_task_set_has_its_share_of_the_desired_count, async |controller| {
         external(&controller).await;
         let set = add(&controller, 50.0).await;
         assert_eq!((set.computed_desired_count(), set.status()), (2, "ACTIVE"));
@@ -67,20 +67,20 @@ cases!(
         assert!(set.task_set_arn().starts_with(prefix), "{}", set.task_set_arn());
         assert_eq!(set.external_id.as_deref(), Some("build-7"));
     }),
-    (CreateTaskSet, Answered, a_repeated_call_with_its_token_makes_one, async |controller| {
+    (CreateTaskSet, Succeeded, a_repeated_call_with_its_token_makes_one, async |controller| {
         external(&controller).await;
         let request = pb::CreateTaskSetRequest { client_token: Some("t".into()), ..creation() };
         let mut client = controller.task_sets();
         let first = client.create_task_set(request.clone()).await.unwrap().into_inner();
         assert_eq!(client.create_task_set(request).await.unwrap().into_inner(), first);
     }),
-    (CreateTaskSet, Refused, only_a_service_of_others_has_task_sets, async |controller| {
+    (CreateTaskSet, Rejected, only_a_service_of_others_has_task_sets, async |controller| {
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 1).await;
         let answer = controller.task_sets().create_task_set(creation()).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (DescribeTaskSets, Answered, all_task_sets_are_described_unless_some_are_named, async |controller| {
+    (DescribeTaskSets, Succeeded, all_task_sets_are_described_unless_some_are_named, async |controller| {
         external(&controller).await;
         let (one, two) = (add(&controller, 100.0).await, add(&controller, 0.0).await);
         let describe = |task_sets: Vec<String>| pb::DescribeTaskSetsRequest {
@@ -96,12 +96,12 @@ cases!(
         let some = client.describe_task_sets(describe(named)).await.unwrap().into_inner();
         assert_eq!((some.task_sets.len(), some.failures[0].reason.as_deref()), (1, Some("MISSING")));
     }),
-    (DescribeTaskSets, Refused, the_cluster_of_task_sets_is_named, async |controller| {
+    (DescribeTaskSets, Rejected, the_cluster_of_task_sets_is_named, async |controller| {
         let request = pb::DescribeTaskSetsRequest { service: Some("web".into()), ..Default::default() };
         let answer = controller.task_sets().describe_task_sets(request).await;
-        assert_eq!(refusal(answer).1, "Cluster can not be blank.");
+        assert_eq!(exception_and_message(answer).1, "Cluster can not be blank.");
     }),
-    (UpdateTaskSet, Answered, the_share_of_a_task_set_is_changed, async |controller| {
+    (UpdateTaskSet, Succeeded, the_share_of_a_task_set_is_changed, async |controller| {
         external(&controller).await;
         let set = add(&controller, 0.0).await;
         let request = pb::UpdateTaskSetRequest {
@@ -114,7 +114,7 @@ cases!(
         let set = answer.task_set.unwrap();
         assert_eq!((set.computed_desired_count(), set.scale.unwrap().value()), (2, 33.4));
     }),
-    (UpdateTaskSet, Refused, a_share_is_between_nothing_and_all, async |controller| {
+    (UpdateTaskSet, Rejected, a_share_is_between_nothing_and_all, async |controller| {
         external(&controller).await;
         let set = add(&controller, 0.0).await;
         let request = pb::UpdateTaskSetRequest {
@@ -126,7 +126,7 @@ cases!(
         let answer = controller.task_sets().update_task_set(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (UpdateServicePrimaryTaskSet, Answered, the_primary_task_set_lends_its_definition, async |controller| {
+    (UpdateServicePrimaryTaskSet, Succeeded, the_primary_task_set_lends_its_definition, async |controller| {
         external(&controller).await;
         let set = add(&controller, 100.0).await;
         let answer =
@@ -135,13 +135,13 @@ cases!(
         let service = controller.service_named("web");
         assert_eq!(service.task_definition.to_string(), "small:1");
     }),
-    (UpdateServicePrimaryTaskSet, Refused, the_primary_task_set_has_to_be_there, async |controller| {
+    (UpdateServicePrimaryTaskSet, Rejected, the_primary_task_set_has_to_be_there, async |controller| {
         external(&controller).await;
         let promotion = promotion("ecs-svc/1000000000000000009");
         let answer = controller.task_sets().update_service_primary_task_set(promotion).await;
         assert_eq!(exception(answer), "TaskSetNotFoundException");
     }),
-    (DeleteTaskSet, Answered, a_deleted_task_set_drains, async |controller| {
+    (DeleteTaskSet, Succeeded, a_deleted_task_set_drains, async |controller| {
         external(&controller).await;
         let set = add(&controller, 100.0).await;
         let answer = controller.task_sets().delete_task_set(deletion(&set, true)).await.unwrap().into_inner();
@@ -149,7 +149,7 @@ cases!(
         let told = (set.status(), set.stability_status(), set.computed_desired_count());
         assert_eq!(told, ("DRAINING", pb::StabilityStatus::Stabilizing, 0));
     }),
-    (DeleteTaskSet, Refused, a_task_set_that_is_scaled_up_needs_force, async |controller| {
+    (DeleteTaskSet, Rejected, a_task_set_that_is_scaled_up_needs_force, async |controller| {
         external(&controller).await;
         let set = add(&controller, 100.0).await;
         let answer = controller.task_sets().delete_task_set(deletion(&set, false)).await;

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::api::handlers::Shared;
-use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
+use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
 
 /// How long an agent or a client may send nothing during a volume transfer. A busy agent sends a heartbeat every few
 /// seconds.
@@ -45,16 +45,16 @@ pub(super) fn open(
     action: Action,
     input: Bytes,
 ) -> Bytes {
-    let (conduits, request) = (Arc::clone(&shared.parts.conduits), request(shared, volume, action));
+    let (exec_streams, request) = (Arc::clone(&shared.parts.exec_streams), request(shared, volume, action));
     let subject = format!("Volume {} on container instance {host}", volume.name);
     let output = async_stream::try_stream! {
         let temporary = |why: &str| Failure::Temporary(format!("{subject}: {why}"));
-        let (sender, receiver) = mpsc::channel(CONDUIT_CHUNKS_IN_FLIGHT);
-        let opened = timeout(TIMEOUT, conduits.open(host, request, receiver)).await;
+        let (sender, receiver) = mpsc::channel(EXEC_CHUNKS_IN_FLIGHT);
+        let opened = timeout(TIMEOUT, exec_streams.open(host, request, receiver)).await;
         let outputs = opened.ok().and_then(Result::ok).ok_or_else(|| temporary("the agent is not connected"))?;
         let outputs = outputs.chain(stream::iter([Err(tonic::Status::unavailable("the connection was closed"))]));
         let outputs = outputs.map(|output| output.map_err(|status| temporary(status.message())));
-        let mut outputs = std::pin::pin!(stream::select(outputs, stream::once(feed(input, sender)).map(Err)));
+        let mut outputs = std::pin::pin!(stream::select(outputs, stream::once(forward_input(input, sender)).map(Err)));
         let mut errors = Vec::new();
         loop {
             let output = timeout(TIMEOUT, outputs.next()).await.ok().flatten();
@@ -81,7 +81,7 @@ pub(super) fn open(
 
 /// Forwards `input` to the agent, and returns only if the input fails. It holds the sender after the input ends,
 /// because dropping it would signal to the agent that the request was abandoned.
-async fn feed(mut input: Bytes, sender: mpsc::Sender<agent::ConduitInput>) -> Failure {
+async fn forward_input(mut input: Bytes, sender: mpsc::Sender<agent::ConduitInput>) -> Failure {
     loop {
         let next = match input.next().await {
             Some(Ok(bytes)) => Input::Bytes(bytes),

@@ -216,7 +216,7 @@ impl Job {
         let deadline = Instant::now() + STOP_TIMEOUT;
         loop {
             let view = self.view();
-            if self.volumes(&view).all(|volume| view::is_quiet(&view, volume)) {
+            if self.volumes(&view).all(|volume| view::is_ready_to_copy(&view, volume)) {
                 return self.record(Step::Copy).await;
             }
             let is_lost =
@@ -245,7 +245,7 @@ impl Job {
             match self.shared.parts.consensus.propose(command.clone().in_region(self.region.as_ref())).await {
                 Ok((revision, _)) => self
                     .shared
-                    .caught_up(revision)
+                    .wait_for_revision(revision)
                     .await
                     .map(drop)
                     .map_err(|error| Failure::Temporary(error.to_string())),

@@ -13,7 +13,7 @@ use berth_model::volume::{Kind, Operation, Volume};
 
 use super::operation;
 use crate::api::handlers::Shared;
-use crate::job::{self, At, Job, Outcome, Settings, Worker};
+use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
 
 const PERIOD: Duration = Duration::from_millis(500);
 /// A backup or restore is abandoned after this long without a heartbeat, so that the services that use the volume start
@@ -36,7 +36,7 @@ pub(super) struct Key(ClusterName, u64);
 // === impl Operations ===
 
 impl<const ABANDONED: bool> Worker for Operations<ABANDONED> {
-    type Key = At<Key>;
+    type Key = RegionalKey<Key>;
 
     fn new(job: &Job) -> Self {
         Self(Arc::clone(job.handlers.shared()))
@@ -54,7 +54,7 @@ impl<const ABANDONED: bool> Worker for Operations<ABANDONED> {
         })
     }
 
-    async fn round(&self, At { region, key }: Self::Key, now: Timestamp) -> Outcome {
+    async fn round(&self, RegionalKey { region, key }: Self::Key, now: Timestamp) -> Outcome {
         let state = self.0.parts.consensus.view().in_region(region.as_ref());
         let volume = state.volumes_in(&key.0).find(|volume| Self::due(volume, now).as_ref() == Some(&key));
         let Some(work) = volume.and_then(|volume| operation::Job::of(&self.0, &state, volume)) else {

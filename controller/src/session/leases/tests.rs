@@ -16,7 +16,7 @@ fn fleet(count: u8) -> (Installation, Vec<InstanceId>) {
 /// that any instance has been silent, in seconds.
 async fn second(leases: &Leases, state: &Installation, live: &[InstanceId]) -> u64 {
     tokio::time::advance(SECOND).await;
-    leases.vouch(live.iter().copied());
+    leases.renew(live.iter().copied());
     leases.silent(state, WINDOW).into_values().max().unwrap_or_default().as_secs()
 }
 
@@ -29,8 +29,8 @@ async fn a_new_leader_gives_every_lease_its_full_time() {
     assert_eq!(second(&leases, &state, &ids[..1]).await, 10);
     leases.reset();
     assert_eq!(second(&leases, &state, &[]).await, 0);
-    leases.vouch([InstanceId::new(1)]);
-    assert!(leases.returned(&state, WINDOW).is_empty(), "an instance nobody registered is no news");
+    leases.renew([InstanceId::new(1)]);
+    assert!(leases.reconnected(&state, WINDOW).is_empty(), "an instance nobody registered is no news");
 }
 
 #[tokio::test(start_paused = true)]

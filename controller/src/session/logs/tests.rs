@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::*;
 use crate::session::registry::Entry;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A fake agent's session, with the messages that the controller sends on it.
 struct Agent {
@@ -31,7 +31,7 @@ impl Agent {
     }
 
     /// Opens a log stream. Returns the stream and the request id that the agent receives.
-    fn asked(&mut self) -> (LogStream, String) {
+    fn open_stream(&mut self) -> (LogStream, String) {
         let stream = self.logs.open(self.instance, pb::OpenLogs::default()).unwrap();
         let message = self.sent.try_recv().unwrap().message;
         let Some(pb::controller_message::Message::OpenLogs(open)) = message else { panic!("{message:?}") };
@@ -48,13 +48,13 @@ fn chunk(request_id: &str, text: &str) -> pb::LogChunk {
 }
 
 async fn next(stream: &mut LogStream) -> Option<Result<pb::LogChunk, SessionEnded>> {
-    timeout(PATIENCE, stream.next()).await.expect("a chunk or the end of the log arrives before the timeout")
+    timeout(TIMEOUT, stream.next()).await.expect("a chunk or the end of the log arrives before the timeout")
 }
 
 #[tokio::test]
 async fn the_end_of_an_empty_log_reaches_its_reader() {
     let mut agent = Agent::connected();
-    let (mut stream, id) = agent.asked();
+    let (mut stream, id) = agent.open_stream();
     agent.push(vec![chunk(&id, "")]).await;
     assert_eq!(next(&mut stream).await, None);
 }
@@ -62,7 +62,7 @@ async fn the_end_of_an_empty_log_reaches_its_reader() {
 #[tokio::test]
 async fn chunks_are_forwarded_in_order_without_the_empty_first_chunk() {
     let mut agent = Agent::connected();
-    let (mut stream, id) = agent.asked();
+    let (mut stream, id) = agent.open_stream();
     agent.push(vec![chunk(&id, ""), chunk(&id, "one"), chunk(&id, "two")]).await;
     assert_eq!(next(&mut stream).await, Some(Ok(chunk(&id, "one"))));
     assert_eq!(next(&mut stream).await, Some(Ok(chunk(&id, "two"))));
@@ -72,7 +72,7 @@ async fn chunks_are_forwarded_in_order_without_the_empty_first_chunk() {
 #[tokio::test]
 async fn a_reader_gets_an_error_when_the_agent_disconnects() {
     let mut agent = Agent::connected();
-    let (mut stream, _id) = agent.asked();
+    let (mut stream, _id) = agent.open_stream();
     agent.end.cancel();
     assert_eq!(next(&mut stream).await, Some(Err(SessionEnded)));
     assert_eq!(next(&mut stream).await, None);

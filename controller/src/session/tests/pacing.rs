@@ -13,24 +13,24 @@ use tonic::codec::Codec as _;
 use super::*;
 use crate::keyring::Keyring;
 
-async fn sessions(turns: Turns) -> Sessions {
+async fn sessions(turn_queue: TurnQueue) -> Sessions {
     let shutdown = Shutdown::new();
     let consensus = harness::Cluster::new(72).in_memory(&shutdown).await;
     consensus.bootstrap().await.unwrap();
-    consensus.proposer().propose(Command::RaiseLevel(berth_model::level::KNOWN)).await.unwrap();
+    consensus.proposer().propose(Command::RaiseLevel(berth_model::level::SUPPORTED)).await.unwrap();
     consensus.proposer().propose(Command::CreateCluster(cluster())).await.unwrap();
-    Sessions::new(consensus, Addressing::DEFAULT, turns, Entropy::seeded(1), shutdown)
+    Sessions::new(consensus, Addressing::DEFAULT, turn_queue, Entropy::seeded(1), shutdown)
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_sends_its_first_manifest_only_in_its_turn() {
-    let (turns, mut queue) = Turns::manual();
+    let (turns, mut queue) = TurnQueue::manual();
     let sessions = Box::pin(sessions(turns)).await;
     let instance = sessions.register(None, &hello()).await.unwrap();
     let identity = ClusterIdentity::generate(&Entropy::seeded(1), "home", "000000000000", "aws").unwrap();
     let credential = Keyring::new(&identity).credential(identity.agent_key.access_key_id.as_str().into());
     let (outbound, mut sent) = mpsc::channel(SESSION_QUEUE);
-    let place = Place { region: None, instance, credential };
+    let place = AgentIdentity { region: None, instance, credential };
     let connection = Connection::new(sessions, place, CancellationToken::new(), Arc::default(), outbound);
     let silence = axum::body::Body::from_stream(futures::stream::pending::<Result<Vec<u8>, Infallible>>());
     let decoder = tonic_prost::ProstCodec::<pb::AgentMessage, pb::AgentMessage>::default().decoder();
@@ -47,7 +47,7 @@ async fn a_session_sends_its_first_manifest_only_in_its_turn() {
 
 #[tokio::test(start_paused = true)]
 async fn only_an_actual_name_change_delays_the_next_names_update() {
-    let sessions = Box::pin(sessions(Turns::manual().0)).await;
+    let sessions = Box::pin(sessions(TurnQueue::manual().0)).await;
     // Register so many sessions that the pause between broadcast updates reaches its maximum.
     for number in 0..1_000 {
         let entry = Entry {
@@ -66,8 +66,8 @@ async fn only_an_actual_name_change_delays_the_next_names_update() {
     let other = Cluster { name: ClusterName::new("other"), ..cluster() };
     sessions.proposer.propose(Command::CreateCluster(other)).await.unwrap();
     sleep(Duration::from_millis(1)).await;
-    assert!(publish_namespace(&sessions, 1).await <= NETWORK_PAUSE);
-    assert!(publish_namespace(&sessions, 2).await >= BROADCAST_PAUSE - NETWORK_PAUSE);
+    assert!(publish_namespace(&sessions, 1).await <= NETWORK_DEBOUNCE);
+    assert!(publish_namespace(&sessions, 2).await >= BROADCAST_MAX_INTERVAL - NETWORK_DEBOUNCE);
 }
 
 /// Creates a DNS namespace, and returns how long it took until sessions could send it to their agents.

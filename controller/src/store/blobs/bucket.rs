@@ -18,10 +18,10 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tracing::warn;
 
-use super::hash::{digest_of, verified_and};
-use super::limits::{BUCKET_UPLOADS, PARTS};
+use super::hash::{digest_of, verified_with};
+use super::limits::{BUCKET_UPLOADS, MAX_BUFFERED_PARTS};
 use super::metrics::Metrics;
-use super::{ByteStream, Error, Stored};
+use super::{BlobInfo, ByteStream, Error};
 
 mod settings;
 mod write;
@@ -83,12 +83,12 @@ impl Bucket {
             root: Path::from(prefix).join(cluster_id),
             keys: Arc::default(),
             uploads: Arc::new(Semaphore::new(BUCKET_UPLOADS)),
-            parts: Arc::new(Semaphore::new(PARTS)),
+            parts: Arc::new(Semaphore::new(MAX_BUFFERED_PARTS)),
             metrics,
         }
     }
 
-    pub(super) async fn has(&self, blob: &Stored) -> Result<bool, Error> {
+    pub(super) async fn has(&self, blob: &BlobInfo) -> Result<bool, Error> {
         if let Some(key) = self.cached(&blob.digest) {
             match self.client.head(&key).await {
                 Ok(found) if found.size == blob.size => return Ok(true),
@@ -100,7 +100,7 @@ impl Bucket {
     }
 
     /// Streams a range of a blob from the bucket. A read of the whole blob also verifies its digest.
-    pub(super) async fn read(&self, blob: &Stored, range: Range<u64>) -> Result<ByteStream, Error> {
+    pub(super) async fn read(&self, blob: &BlobInfo, range: Range<u64>) -> Result<ByteStream, Error> {
         let mut opened = None;
         if let Some(key) = self.cached(&blob.digest) {
             opened = self.get(&key, range.clone()).await?.map(|content| (key, content));
@@ -115,7 +115,7 @@ impl Bucket {
             return Ok(content);
         }
         let (bucket, blob) = (self.clone(), blob.clone());
-        Ok(verified_and(content, blob.digest.clone(), move |is_intact| async move {
+        Ok(verified_with(content, blob.digest.clone(), move |is_intact| async move {
             if !is_intact {
                 // If the deletion fails, the next read of the blob tries again.
                 let _ = Box::pin(bucket.delete_if_damaged(&blob, &key)).await;
@@ -155,7 +155,7 @@ impl Bucket {
 
     /// Reads a blob from the bucket a second time, and deletes it if its digest is still wrong. The first read may have
     /// been corrupted in transit.
-    async fn delete_if_damaged(&self, blob: &Stored, key: &Path) -> Result<(), Error> {
+    async fn delete_if_damaged(&self, blob: &BlobInfo, key: &Path) -> Result<(), Error> {
         let Some(content) = self.get(key, 0..blob.size).await? else { return Ok(()) };
         if digest_of(content, blob.digest.algorithm()).await.is_ok_and(|actual| actual != blob.digest) {
             self.delete(key).await?;
@@ -174,12 +174,12 @@ impl Bucket {
         }
     }
 
-    async fn find(&self, blob: &Stored) -> Result<Option<Path>, Error> {
+    async fn find(&self, blob: &BlobInfo) -> Result<Option<Path>, Error> {
         let found = self.client.list(Some(&self.directory(&blob.digest)));
         let found: Vec<ObjectMeta> = found.try_collect().await.map_err(unavailable)?;
         let copies: Vec<Object> = found.iter().filter_map(|found| Some(self.parse(found)?.1)).collect();
         let key = newest(&copies, blob.size).map(|copy| copy.key.clone());
-        self.remember(&blob.digest, key.clone());
+        self.cache_key(&blob.digest, key.clone());
         Ok(key)
     }
 
@@ -187,7 +187,7 @@ impl Bucket {
         self.keys.lock().get(digest).cloned()
     }
 
-    fn remember(&self, digest: &Digest, key: Option<Path>) {
+    fn cache_key(&self, digest: &Digest, key: Option<Path>) {
         let mut keys = self.keys.lock();
         if keys.len() >= CACHED_KEYS {
             keys.clear();

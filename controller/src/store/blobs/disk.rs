@@ -24,10 +24,10 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::hash::digest_of;
-use super::limits::{CHUNK_BYTES, SCRUB_BYTES_PER_SECOND, VERIFIED_FOR, VERIFY_TURN};
+use super::limits::{CHUNK_BYTES, SCRUB_BYTES_PER_SECOND, VERIFIED_FOR, VERIFY_CLAIM_WINDOW};
 use super::metrics::{Metrics, signed};
 use super::{blocking, file};
-use crate::budget::Space;
+use crate::disk_budget::DiskSpace;
 
 const ROOT: &str = "blobs";
 const UPLOADS: &str = "uploads";
@@ -40,9 +40,9 @@ pub(super) struct Disk {
     max_bytes: Option<u64>,
     clock: Clock,
     metrics: Metrics,
-    next_draft: AtomicU64,
+    next_staged_id: AtomicU64,
     /// The lock for changing a blob file's name or modification time. Only blocking threads take it.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
     /// The in-memory index of the blobs on disk. Its lock is never held during I/O.
     index: Mutex<BTreeMap<Digest, Entry>>,
     /// The blobs that were deleted because they were damaged, and are not replaced yet.
@@ -53,11 +53,11 @@ pub(super) struct Disk {
 
 /// A blob file that is open for reading.
 #[derive(Clone)]
-pub(super) struct Opened {
+pub(super) struct OpenBlob {
     pub(super) file: Arc<File>,
     pub(super) size: u64,
     pub(super) trust: Trust,
-    stamp: Stamp,
+    stamp: FileStamp,
 }
 
 /// Whether a blob file's content is known to match its digest.
@@ -80,14 +80,14 @@ pub(super) enum Speed {
 #[derive(Default)]
 struct Entry {
     size: u64,
-    verified: Option<(Stamp, Instant)>,
+    verified: Option<(FileStamp, Instant)>,
     /// When a read last started to verify this blob.
     claimed: Option<Instant>,
 }
 
 /// A file's inode and time of last change, which reveal whether it was replaced or modified.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Stamp(u64, i64, i64);
+struct FileStamp(u64, i64, i64);
 
 // === impl Disk ===
 
@@ -103,8 +103,8 @@ impl Disk {
             max_bytes,
             clock,
             metrics,
-            next_draft: AtomicU64::new(0),
-            changing: Mutex::new(()),
+            next_staged_id: AtomicU64::new(0),
+            change_lock: Mutex::new(()),
             index: Mutex::default(),
             damaged: Mutex::default(),
             lost: Notify::new(),
@@ -133,10 +133,10 @@ impl Disk {
     }
 
     /// Fails with `StorageFull` unless `bytes` more bytes fit into the disk budget.
-    pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
+    pub(super) fn check_space(&self, bytes: u64) -> io::Result<()> {
         let used = (self.metrics.bytes.get() + self.metrics.upload_bytes.get()).unsigned_abs();
         let is_within_limit = self.max_bytes.is_none_or(|most| used.saturating_add(bytes) <= most);
-        if is_within_limit && Space::of(&self.data_dir)?.has_room_for_blobs(bytes) {
+        if is_within_limit && DiskSpace::of(&self.data_dir)?.has_room_for_blobs(bytes) {
             Ok(())
         } else {
             Err(io::ErrorKind::StorageFull.into())
@@ -147,8 +147,8 @@ impl Disk {
     pub(super) fn stage(&self) -> io::Result<(PathBuf, File)> {
         let uploads = self.data_dir.join(ROOT).join(UPLOADS);
         fs::create_dir_all(&uploads)?;
-        self.check_room(0)?;
-        let path = uploads.join(self.next_draft.fetch_add(1, Ordering::Relaxed).to_string());
+        self.check_space(0)?;
+        let path = uploads.join(self.next_staged_id.fetch_add(1, Ordering::Relaxed).to_string());
         let file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
         Ok((path, file))
     }
@@ -160,7 +160,7 @@ impl Disk {
         // Hold the earlier copy open, so that its disk blocks are freed on close, outside the lock.
         let _replaced = File::open(&path);
         {
-            let _changing = self.changing.lock();
+            let _changing = self.change_lock.lock();
             if !directory.exists() {
                 fs::create_dir_all(directory)?;
                 let mut above = directory.ancestors().skip(1).take(3);
@@ -170,7 +170,7 @@ impl Disk {
             fs::rename(from, &path)?;
             let metadata = file.metadata()?;
             self.record(digest, Some(&metadata));
-            self.set_verified(digest, Stamp::of(&metadata));
+            self.set_verified(digest, FileStamp::of(&metadata));
         }
         File::open(directory)?.sync_all()?;
         if self.damaged.lock().remove(digest) {
@@ -182,17 +182,17 @@ impl Disk {
 
     /// Marks a verified blob as newly stored, which restarts the grace period before it can be deleted. Returns `false`
     /// if its file was deleted or replaced meanwhile.
-    pub(super) fn refresh(&self, digest: &Digest, opened: &Opened) -> io::Result<bool> {
+    pub(super) fn refresh(&self, digest: &Digest, open_blob: &OpenBlob) -> io::Result<bool> {
         let path = self.path(digest);
         {
-            let _changing = self.changing.lock();
-            if if_found(fs::metadata(&path))?.is_none_or(|now| now.ino() != opened.stamp.0) {
+            let _changing = self.change_lock.lock();
+            if if_found(fs::metadata(&path))?.is_none_or(|now| now.ino() != open_blob.stamp.0) {
                 return Ok(false);
             }
-            self.set_modified(&opened.file, self.clock.unix_ms())?;
-            self.set_verified(digest, Stamp::of(&opened.file.metadata()?));
+            self.set_modified(&open_blob.file, self.clock.unix_ms())?;
+            self.set_verified(digest, FileStamp::of(&open_blob.file.metadata()?));
         }
-        opened.file.sync_all()?;
+        open_blob.file.sync_all()?;
         // Sync the directory, because the write that first stored the blob may not have synced it yet.
         File::open(path.parent().expect("a blob's path has a parent directory"))?.sync_all().map(|()| true)
     }
@@ -223,44 +223,44 @@ impl Disk {
 
     /// Returns the size of a blob's file, or `None` if the file does not exist.
     pub(super) fn size(&self, digest: &Digest) -> io::Result<Option<u64>> {
-        let _changing = self.changing.lock();
+        let _changing = self.change_lock.lock();
         let metadata = if_found(fs::metadata(self.path(digest)))?;
         self.record(digest, metadata.as_ref());
         Ok(metadata.map(|metadata| metadata.len()))
     }
 
-    pub(super) async fn open_blob(self: &Arc<Self>, digest: &Digest) -> io::Result<Option<Opened>> {
+    pub(super) async fn open_blob(self: &Arc<Self>, digest: &Digest) -> io::Result<Option<OpenBlob>> {
         let (disk, digest) = (Arc::clone(self), digest.clone());
         blocking(move || {
-            let _changing = disk.changing.lock();
+            let _changing = disk.change_lock.lock();
             let Some(file) = if_found(File::open(disk.path(&digest)))? else {
                 disk.record(&digest, None);
                 return Ok(None);
             };
             let metadata = file.metadata()?;
             disk.record(&digest, Some(&metadata));
-            let stamp = Stamp::of(&metadata);
+            let stamp = FileStamp::of(&metadata);
             let trust = match disk.index.lock().get(&digest).and_then(|entry| entry.verified) {
                 Some((verified, _)) if verified != stamp => Trust::Suspect,
                 Some((_, at)) if at.elapsed() < VERIFIED_FOR => Trust::Verified,
                 _ => Trust::Unknown,
             };
-            Ok(Some(Opened { file: Arc::new(file), size: metadata.len(), trust, stamp }))
+            Ok(Some(OpenBlob { file: Arc::new(file), size: metadata.len(), trust, stamp }))
         })
         .await
     }
 
     /// Returns whether the caller should verify a blob's digest while serving it. For each blob, only one caller gets
-    /// `true` within the interval `VERIFY_TURN`. Does not block.
+    /// `true` within the interval `VERIFY_CLAIM_WINDOW`. Does not block.
     pub(super) fn claim_verification(&self, digest: &Digest) -> bool {
         let mut index = self.index.lock();
-        let is_free = |entry: &&mut Entry| entry.claimed.is_none_or(|at| at.elapsed() >= VERIFY_TURN);
+        let is_free = |entry: &&mut Entry| entry.claimed.is_none_or(|at| at.elapsed() >= VERIFY_CLAIM_WINDOW);
         index.get_mut(digest).filter(is_free).map(|entry| entry.claimed = Some(Instant::now())).is_some()
     }
 
     /// Records that an open blob matched its digest. Does not block.
-    pub(super) fn confirm(&self, digest: &Digest, opened: &Opened) {
-        self.set_verified(digest, opened.stamp);
+    pub(super) fn confirm(&self, digest: &Digest, open_blob: &OpenBlob) {
+        self.set_verified(digest, open_blob.stamp);
     }
 
     /// Returns whether a blob was verified at or after `since`. Does not block.
@@ -272,25 +272,25 @@ impl Disk {
     pub(super) async fn verify(
         self: &Arc<Self>,
         digest: &Digest,
-        opened: &Opened,
+        open_blob: &OpenBlob,
         speed: Speed,
     ) -> io::Result<bool> {
         for _ in 0..2 {
-            let mut content = file::stream(Arc::clone(&opened.file), 0..opened.size);
+            let mut content = file::stream(Arc::clone(&open_blob.file), 0..open_blob.size);
             if speed == Speed::Background {
                 let pause = Duration::from_micros(CHUNK_BYTES as u64 * 1_000_000 / SCRUB_BYTES_PER_SECOND);
                 content = tokio_stream::StreamExt::throttle(content, pause).boxed();
             }
             match digest_of(content, digest.algorithm()).await {
                 Ok(actual) if actual == *digest => {
-                    self.confirm(digest, opened);
+                    self.confirm(digest, open_blob);
                     return Ok(true);
                 }
-                Err(error) if !is_damage(&error) => return Err(error),
+                Err(error) if !is_corruption(&error) => return Err(error),
                 Ok(_) | Err(_) => {}
             }
         }
-        let (disk, digest, inode) = (Arc::clone(self), digest.clone(), opened.stamp.0);
+        let (disk, digest, inode) = (Arc::clone(self), digest.clone(), open_blob.stamp.0);
         blocking(move || {
             let remove = |now: &Metadata| {
                 // Mark the blob as damaged while holding the lock, so that a commit that repairs the blob knows about
@@ -324,7 +324,7 @@ impl Disk {
         let path = self.path(digest);
         // Hold the file open, so that its disk blocks are freed on close, outside the lock.
         let _removed = File::open(&path);
-        let _changing = self.changing.lock();
+        let _changing = self.change_lock.lock();
         if !if_found(fs::metadata(&path))?.as_ref().is_some_and(is_due) {
             return Ok(false);
         }
@@ -353,16 +353,16 @@ impl Disk {
         }
     }
 
-    fn set_verified(&self, digest: &Digest, stamp: Stamp) {
+    fn set_verified(&self, digest: &Digest, file_stamp: FileStamp) {
         if let Some(entry) = self.index.lock().get_mut(digest) {
-            entry.verified = Some((stamp, Instant::now()));
+            entry.verified = Some((file_stamp, Instant::now()));
         }
     }
 }
 
-// === impl Stamp ===
+// === impl FileStamp ===
 
-impl Stamp {
+impl FileStamp {
     fn of(metadata: &Metadata) -> Self {
         Self(metadata.ino(), metadata.ctime(), metadata.ctime_nsec())
     }
@@ -373,7 +373,7 @@ fn modified_ms(metadata: &Metadata) -> i64 {
 }
 
 /// Returns whether a read error means that the file is damaged, rather than a problem in this process.
-fn is_damage(error: &io::Error) -> bool {
+fn is_corruption(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::UnexpectedEof
         || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }

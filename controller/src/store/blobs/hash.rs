@@ -21,12 +21,12 @@ pub(super) struct Hasher {
 /// Passes `content` through. If it does not match `digest`, the stream yields an `InvalidData` error instead of the
 /// last chunk.
 pub(crate) fn verified(content: ByteStream, digest: Digest) -> ByteStream {
-    verified_and(content, digest, |_| std::future::ready(()))
+    verified_with(content, digest, |_| std::future::ready(()))
 }
 
-/// Verifies `content` as [`verified`] does, and calls `report` with whether the digest matched, before yielding the
+/// Verifies `content` as [`token_cache`] does, and calls `report` with whether the digest matched, before yielding the
 /// last chunk or the error.
-pub(super) fn verified_and<F: Future<Output = ()> + Send + 'static>(
+pub(super) fn verified_with<F: Future<Output = ()> + Send + 'static>(
     content: ByteStream,
     digest: Digest,
     report: impl FnOnce(bool) -> F + Send + 'static,
@@ -36,7 +36,7 @@ pub(super) fn verified_and<F: Future<Output = ()> + Send + 'static>(
         let mut withheld = None;
         while let Some(chunks) = content.next().await {
             let chunks = chunks.into_iter().collect::<io::Result<Vec<Bytes>>>()?;
-            hasher = hasher.fed(chunks.clone()).await?;
+            hasher = hasher.update_blocking(chunks.clone()).await?;
             for chunk in chunks.into_iter().filter(|chunk| !chunk.is_empty()) {
                 if let Some(earlier) = withheld.replace(chunk) {
                     yield earlier;
@@ -58,7 +58,7 @@ pub(super) fn verified_and<F: Future<Output = ()> + Send + 'static>(
 pub(super) async fn digest_of(mut content: ByteStream, algorithm: Algorithm) -> io::Result<Digest> {
     let mut hasher = Hasher::new(algorithm);
     while let Some(chunk) = content.next().await {
-        hasher = hasher.fed(vec![chunk?]).await?;
+        hasher = hasher.update_blocking(vec![chunk?]).await?;
     }
     Ok(hasher.finish())
 }
@@ -87,7 +87,7 @@ impl Hasher {
         Digest::new(self.algorithm, self.context.finish().as_ref())
     }
 
-    async fn fed(mut self, chunks: Vec<Bytes>) -> io::Result<Self> {
+    async fn update_blocking(mut self, chunks: Vec<Bytes>) -> io::Result<Self> {
         blocking(move || {
             chunks.iter().for_each(|chunk| self.update(chunk));
             Ok(self)

@@ -8,12 +8,12 @@ pub const MAX_BLOB_BYTES: u64 = 52_000 << 20;
 
 // Manual section: Blob store.
 /// The maximum number of uploads in progress on one controller. Further uploads are rejected.
-pub(super) const UPLOADS: usize = 1_024;
+pub(super) const MAX_UPLOADS: usize = 1_024;
 // Manual section: Blob store.
 /// The maximum number of uploads in progress per owner, such as a repository, on one controller.
 ///
 /// It keeps one owner from locking out the others.
-pub(super) const UPLOADS_PER_OWNER: usize = 256;
+pub(super) const MAX_UPLOADS_PER_OWNER: usize = 256;
 // Manual section: Blob store.
 /// How long an upload may be unused before it is discarded.
 pub(super) const UPLOAD_IDLE: Duration = Duration::from_secs(30 * 60);
@@ -23,7 +23,7 @@ pub(super) const UPLOAD_IDLE: Duration = Duration::from_secs(30 * 60);
 pub(super) const BODY_STALL: Duration = Duration::from_secs(60);
 /// How long a request waits for another request on the same upload. It is longer than `BODY_STALL`, so it outlasts a
 /// stalled body.
-pub(super) const TURN_TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const WRITE_LOCK_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// An upload writes one batch of this size while it receives the next.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
@@ -42,7 +42,7 @@ pub(super) const VERIFY_FIRST_BYTES: u64 = 4 << 20;
 /// For this long after a verification, reads of an unchanged blob file do not hash it again.
 pub(super) const VERIFIED_FOR: Duration = Duration::from_secs(3_600);
 /// If several reads of a large blob start within this time, only the first read verifies the blob's digest.
-pub(super) const VERIFY_TURN: Duration = Duration::from_secs(60);
+pub(super) const VERIFY_CLAIM_WINDOW: Duration = Duration::from_secs(60);
 /// The maximum read rate of the scrub, which verifies all blobs in the background.
 pub(super) const SCRUB_BYTES_PER_SECOND: u64 = 32 << 20;
 
@@ -55,7 +55,7 @@ pub(super) const READ_ATTEMPTS: u32 = 3;
 /// The maximum number of blobs in one `HasBlobs` call to a peer.
 pub(super) const BLOBS_PER_CALL: usize = 1_000;
 /// The maximum number of blobs that a controller copies concurrently while it catches up.
-pub(super) const COPIES: usize = 4;
+pub(super) const MAX_CONCURRENT_COPIES: usize = 4;
 
 /// How long blobs from before a restore are retained, in case the wrong backup was restored.
 pub(super) const RESTORE_HOLD: Duration = Duration::from_secs(7 * 24 * 3_600);
@@ -63,7 +63,7 @@ pub(super) const RESTORE_HOLD: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// The part size of uploads to S3. The largest blob stays within S3's 10,000 parts.
 pub(super) const PART_BYTES: u64 = 8 << 20;
 /// The maximum number of parts in memory across all uploads to S3. Further parts wait.
-pub(super) const PARTS: usize = 4;
+pub(super) const MAX_BUFFERED_PARTS: usize = 4;
 /// The maximum number of parts that one upload to S3 may hold in memory.
 pub(super) const PARTS_PER_UPLOAD: usize = 2;
 /// The maximum number of concurrent uploads to S3, each on its own thread. Further uploads wait.

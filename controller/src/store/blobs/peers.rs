@@ -22,9 +22,11 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::limits::{BODY_STALL, CHUNK_BYTES, PEER_TIMEOUT, READ_STALL, TURN_TIMEOUT, transfer_timeout};
+use super::limits::{
+    BODY_STALL, CHUNK_BYTES, PEER_TIMEOUT, READ_STALL, WRITE_LOCK_TIMEOUT, transfer_timeout,
+};
 use super::wire::{from_outcome, stored, to_blob};
-use super::{ByteStream, Error, Stored, UploadId};
+use super::{BlobInfo, ByteStream, Error, UploadId};
 use crate::raft::Consensus;
 
 type Client = BlobPeersClient<InterceptedService<Channel, Signer>>;
@@ -37,7 +39,7 @@ pub(super) struct Peers {
 }
 
 /// A snapshot of the Raft membership, from this controller's point of view.
-pub(super) struct Group {
+pub(super) struct PeerGroup {
     pub(super) others: Vec<Peer>,
     is_voter: bool,
 }
@@ -78,23 +80,25 @@ impl Peers {
         self.consensus.as_ref().map_or(0, |consensus| super::epoch_ms(&consensus.view()))
     }
 
-    pub(super) fn group(&self) -> Group {
-        let Some(consensus) = &self.consensus else { return Group { others: Vec::new(), is_voter: true } };
+    pub(super) fn group(&self) -> PeerGroup {
+        let Some(consensus) = &self.consensus else {
+            return PeerGroup { others: Vec::new(), is_voter: true };
+        };
         let (own, others): (Vec<_>, Vec<_>) =
             consensus.members().into_iter().partition(|member| member.id == consensus.id());
         let mut clients = self.clients.lock();
         clients.retain(|address, _| others.iter().any(|member| member.address == *address));
         let others = others.into_iter().map(|member| {
-            let connect = || Client::new(consensus.channel_apart(&member.address));
+            let connect = || Client::new(consensus.dedicated_channel(&member.address));
             let client = clients.entry(member.address.clone()).or_insert_with(connect).clone();
             let consensus = consensus.clone();
             Peer { id: member.id.get(), is_voter: member.voter, address: member.address, client, consensus }
         });
-        Group { others: others.collect(), is_voter: own.iter().any(|own| own.voter) }
+        PeerGroup { others: others.collect(), is_voter: own.iter().any(|own| own.voter) }
     }
 
     /// Returns the controller that holds an upload, or `None` if this controller holds it.
-    pub(super) fn staging(&self, id: UploadId) -> Result<Option<Peer>, Error> {
+    pub(super) fn upload_host(&self, id: UploadId) -> Result<Option<Peer>, Error> {
         if id.controller == self.own_id() {
             return Ok(None);
         }
@@ -103,9 +107,9 @@ impl Peers {
     }
 }
 
-// === impl Group ===
+// === impl PeerGroup ===
 
-impl Group {
+impl PeerGroup {
     pub(super) fn other_voters(&self) -> usize {
         self.others.iter().filter(|peer| peer.is_voter).count()
     }
@@ -121,7 +125,7 @@ impl Group {
 
 impl Peer {
     /// Returns which of these blobs the peer has. A peer whose version predates the blob service has none of them.
-    pub(super) async fn has(&self, blobs: &[Stored]) -> Result<Vec<bool>, Error> {
+    pub(super) async fn has(&self, blobs: &[BlobInfo]) -> Result<Vec<bool>, Error> {
         let mut client = self.client.clone();
         let call = client.has_blobs(pb::HasBlobsRequest { blobs: blobs.iter().map(to_blob).collect() });
         let call = async {
@@ -133,10 +137,10 @@ impl Peer {
                 response => response,
             }
         };
-        Ok(self.within(PEER_TIMEOUT, call).await?.present)
+        Ok(self.with_timeout(PEER_TIMEOUT, call).await?.present)
     }
 
-    pub(super) async fn read(&self, blob: &Stored, range: Range<u64>) -> Result<ByteStream, Error> {
+    pub(super) async fn read(&self, blob: &BlobInfo, range: Range<u64>) -> Result<ByteStream, Error> {
         let is_short = range.end - range.start <= CHUNK_BYTES as u64;
         let mut client = if is_short { self.client.clone() } else { self.connect() };
         let request = pb::ReadBlobRequest { blob: Some(to_blob(blob)), start: range.start, end: range.end };
@@ -156,17 +160,18 @@ impl Peer {
         }))
     }
 
-    pub(super) async fn replicate(&self, blob: &Stored, source_id: u64) -> Result<(), Error> {
+    pub(super) async fn replicate(&self, blob: &BlobInfo, source_id: u64) -> Result<(), Error> {
         let request =
             pb::ReplicateBlobRequest { blob: Some(to_blob(blob)), controller_id: self.id, source_id };
         let mut client = self.client.clone();
-        from_outcome(self.within(transfer_timeout(blob.size), client.replicate_blob(request)).await?)
+        from_outcome(self.with_timeout(transfer_timeout(blob.size), client.replicate_blob(request)).await?)
             .map(drop)
     }
 
     pub(super) async fn offset(&self, owner: &str, id: UploadId) -> Result<u64, Error> {
         let mut client = self.client.clone();
-        Ok(from_outcome(self.within(PEER_TIMEOUT, client.describe_upload(upload(owner, id))).await?)?.size)
+        Ok(from_outcome(self.with_timeout(PEER_TIMEOUT, client.describe_upload(upload(owner, id))).await?)?
+            .size)
     }
 
     pub(super) async fn append(
@@ -181,7 +186,7 @@ impl Peer {
         let messages = append_messages(first, body, Arc::clone(&progress), Arc::clone(&broken));
         let mut client = self.connect();
         let stalled =
-            async { while timeout(TURN_TIMEOUT + BODY_STALL, progress.notified()).await.is_ok() {} };
+            async { while timeout(WRITE_LOCK_TIMEOUT + BODY_STALL, progress.notified()).await.is_ok() {} };
         let response = tokio::select! {
             // Not cancel-safe: if cancelled, the other controller sees an interrupted body.
             response = client.append_to_upload(messages) => response,
@@ -200,23 +205,23 @@ impl Peer {
         owner: &str,
         id: UploadId,
         expected: Option<&Digest>,
-    ) -> Result<Stored, Error> {
-        let time = TURN_TIMEOUT + 2 * transfer_timeout(self.offset(owner, id).await?);
+    ) -> Result<BlobInfo, Error> {
+        let time = WRITE_LOCK_TIMEOUT + 2 * transfer_timeout(self.offset(owner, id).await?);
         let request = pb::UploadRequest { digest: expected.map(Digest::to_string), ..upload(owner, id) };
         let mut client = self.client.clone();
-        stored(&from_outcome(self.within(time, client.commit_upload(request)).await?)?)
+        stored(&from_outcome(self.with_timeout(time, client.commit_upload(request)).await?)?)
     }
 
     pub(super) async fn abort(&self, owner: &str, id: UploadId) -> Result<(), Error> {
         let mut client = self.client.clone();
-        from_outcome(self.within(PEER_TIMEOUT, client.abort_upload(upload(owner, id))).await?).map(drop)
+        from_outcome(self.with_timeout(PEER_TIMEOUT, client.abort_upload(upload(owner, id))).await?).map(drop)
     }
 
     fn connect(&self) -> Client {
-        Client::new(self.consensus.channel_apart(&self.address))
+        Client::new(self.consensus.dedicated_channel(&self.address))
     }
 
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         time: Duration,
         call: impl Future<Output = Result<Response<T>, Status>>,

@@ -8,19 +8,19 @@ use berth_process::shutdown::OnError;
 use futures::{StreamExt as _, stream};
 use tokio::sync::mpsc;
 
-use super::disk::{Disk, Opened, Speed, Trust};
-use super::hash::verified_and;
+use super::disk::{Disk, OpenBlob, Speed, Trust};
+use super::hash::verified_with;
 use super::limits::{READ_ATTEMPTS, VERIFY_FIRST_BYTES};
 use super::peers::Peer;
-use super::{ByteStream, Error, Store, Stored, blocking, file};
+use super::{BlobInfo, ByteStream, Error, Store, blocking, file};
 
 /// The sources that a blob read may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
+pub(super) enum ReadScope {
     Everywhere,
     /// Read only from this controller's disk and the S3 bucket. Used when another controller requests a blob, so that
     /// the request is not forwarded again.
-    Here,
+    Local,
     Peers {
         first: Option<u64>,
     },
@@ -38,9 +38,9 @@ enum Source {
 impl Store {
     pub(super) async fn read(
         self: &Arc<Self>,
-        blob: &Stored,
+        blob: &BlobInfo,
         range: Range<u64>,
-        reach: Reach,
+        read_scope: ReadScope,
     ) -> Result<ByteStream, Error> {
         if range.start > range.end || range.end > blob.size {
             return Err(Error::Unavailable(format!("the range {range:?} is outside the blob")));
@@ -48,7 +48,7 @@ impl Store {
         if range.is_empty() {
             return Ok(stream::empty().boxed());
         }
-        let (mut source, mut content) = self.open(blob, range.clone(), reach, None).await?;
+        let (mut source, mut content) = self.open(blob, range.clone(), read_scope, None).await?;
         let (store, blob) = (Arc::clone(self), blob.clone());
         Ok(Box::pin(async_stream::try_stream! {
             let (mut at, mut attempts) = (range.start, 0);
@@ -68,18 +68,18 @@ impl Store {
                 if attempts >= READ_ATTEMPTS || (error.kind() == io::ErrorKind::InvalidData && at > range.start) {
                     Err(error)?;
                 }
-                (source, content) = store.reopen(&blob, at..range.end, reach, source).await?;
+                (source, content) = store.reopen(&blob, at..range.end, read_scope, source).await?;
             }
         }))
     }
 
-    pub(super) async fn is_available(&self, blob: &Stored) -> bool {
+    pub(super) async fn is_available(&self, blob: &BlobInfo) -> bool {
         if blob.size == 0 || self.has(std::slice::from_ref(blob)).await.map_or(true, |has| has == [true]) {
             return true;
         }
         let group = self.peers.group();
         let needed = group.others_needed();
-        let (mut responses, mut denials) = (self.ask(group.others, blob), 0);
+        let (mut responses, mut denials) = (self.query_peers(group.others, blob), 0);
         while let Some((peer, has)) = responses.recv().await {
             match has {
                 Ok(true) => return true,
@@ -93,7 +93,7 @@ impl Store {
     }
 
     /// Returns which of these blobs this controller can read without its peers.
-    pub(super) async fn has(&self, blobs: &[Stored]) -> Result<Vec<bool>, Error> {
+    pub(super) async fn has(&self, blobs: &[BlobInfo]) -> Result<Vec<bool>, Error> {
         let (disk, wanted) = (Arc::clone(self.disk()?), blobs.to_vec());
         let look =
             move || wanted.iter().map(|blob| Ok(disk.size(&blob.digest)? == Some(blob.size))).collect();
@@ -109,28 +109,28 @@ impl Store {
     /// Reopens a blob after a failed read, preferring any other source to the one that failed.
     async fn reopen(
         self: &Arc<Self>,
-        blob: &Stored,
+        blob: &BlobInfo,
         range: Range<u64>,
-        reach: Reach,
+        read_scope: ReadScope,
         failed: Source,
     ) -> io::Result<(Source, ByteStream)> {
-        match Box::pin(self.open(blob, range.clone(), reach, Some(failed))).await {
+        match Box::pin(self.open(blob, range.clone(), read_scope, Some(failed))).await {
             Ok(opened) => Ok(opened),
-            Err(_) => Box::pin(self.open(blob, range, reach, None)).await.map_err(io::Error::other),
+            Err(_) => Box::pin(self.open(blob, range, read_scope, None)).await.map_err(io::Error::other),
         }
     }
 
     async fn open(
         self: &Arc<Self>,
-        blob: &Stored,
+        blob: &BlobInfo,
         range: Range<u64>,
-        reach: Reach,
+        read_scope: ReadScope,
         avoided: Option<Source>,
     ) -> Result<(Source, ByteStream), Error> {
-        let may_use = |source| Some(source) != avoided && !matches!(reach, Reach::Peers { .. });
+        let may_use = |source| Some(source) != avoided && !matches!(read_scope, ReadScope::Peers { .. });
         let mut failure = Error::Missing(blob.digest.clone());
         if may_use(Source::Disk) {
-            match self.open_here(self.disk()?, blob, range.clone()).await {
+            match self.open_local(self.disk()?, blob, range.clone()).await {
                 Ok(Some(content)) => return Ok((Source::Disk, content)),
                 Ok(None) => {}
                 Err(error) => failure = Error::Unavailable(format!("disk error: {error}")),
@@ -143,10 +143,10 @@ impl Store {
                 Err(error) => failure = error,
             }
         }
-        let first = match reach {
-            Reach::Here => return Err(failure),
-            Reach::Everywhere => None,
-            Reach::Peers { first } => first,
+        let first = match read_scope {
+            ReadScope::Local => return Err(failure),
+            ReadScope::Everywhere => None,
+            ReadScope::Peers { first } => first,
         };
         let mut others = self.peers.group().others;
         others.retain(|peer| Some(Source::Peer(peer.id)) != avoided);
@@ -158,7 +158,7 @@ impl Store {
             }
         }
         // Read from the first peer that reports having the blob, since that peer is neither down nor frozen.
-        let mut responses = self.ask(others, blob);
+        let mut responses = self.query_peers(others, blob);
         while let Some((peer, has)) = responses.recv().await {
             let opened = match has {
                 Ok(true) => peer.read(blob, range.clone()).await,
@@ -177,7 +177,7 @@ impl Store {
 
     /// Queries each peer for whether it has `blob`, and yields the results as they arrive. The calls are never
     /// cancelled, because a server closes a connection that has many cancelled calls.
-    fn ask(&self, peers: Vec<Peer>, blob: &Stored) -> mpsc::Receiver<(Peer, Result<bool, Error>)> {
+    fn query_peers(&self, peers: Vec<Peer>, blob: &BlobInfo) -> mpsc::Receiver<(Peer, Result<bool, Error>)> {
         let (sender, responses) = mpsc::channel(peers.len().max(1));
         for peer in peers {
             let (sender, blob) = (sender.clone(), blob.clone());
@@ -189,13 +189,13 @@ impl Store {
         responses
     }
 
-    async fn open_here(
+    async fn open_local(
         self: &Arc<Self>,
         disk: &Arc<Disk>,
-        blob: &Stored,
+        blob: &BlobInfo,
         range: Range<u64>,
     ) -> io::Result<Option<ByteStream>> {
-        if let Some(draft) = self.copying.offered(blob) {
+        if let Some(draft) = self.transfers.offered(blob) {
             return Ok(Some(file::stream(draft, range)));
         }
         let Some(opened) = disk.open_blob(&blob.digest).await? else { return Ok(None) };
@@ -221,19 +221,19 @@ impl Store {
         self: &Arc<Self>,
         content: ByteStream,
         disk: &Arc<Disk>,
-        blob: &Stored,
-        opened: Opened,
+        blob: &BlobInfo,
+        open_blob: OpenBlob,
     ) -> ByteStream {
         let (store, disk, digest) = (Arc::clone(self), Arc::clone(disk), blob.digest.clone());
-        verified_and(content, digest.clone(), move |is_intact| async move {
+        verified_with(content, digest.clone(), move |is_intact| async move {
             if is_intact {
-                return disk.confirm(&digest, &opened);
+                return disk.confirm(&digest, &open_blob);
             }
             // Check and delete the file in a separate task, which survives a client disconnect. Wait for it, so that
             // the client's retry does not find the damaged file.
             let (done, deleted) = tokio::sync::oneshot::channel();
             store.spawn("blob verification", OnError::Log, async move {
-                let _ = done.send(disk.verify(&digest, &opened, Speed::Full).await);
+                let _ = done.send(disk.verify(&digest, &open_blob, Speed::Full).await);
             });
             let _ = deleted.await;
         })

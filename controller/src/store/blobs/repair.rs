@@ -16,9 +16,9 @@ use tracing::{debug, info, warn};
 
 use super::bucket::Bucket;
 use super::disk::{Disk, Speed};
-use super::limits::{BLOBS_PER_CALL, COPIES};
+use super::limits::{BLOBS_PER_CALL, MAX_CONCURRENT_COPIES};
 use super::metrics::signed;
-use super::{Error, Store, Stored, blocking};
+use super::{BlobInfo, Error, Store, blocking};
 use crate::raft::Consensus;
 
 /// The minimum time between two comparisons of the referenced blobs with the disk. Committing an upload does not wait
@@ -34,7 +34,7 @@ const SCRUB_POLL: Duration = Duration::from_secs(600);
 
 /// The problems that were last logged, so that a lasting problem is logged only once.
 #[derive(Default)]
-struct Reported {
+struct LoggedProblems {
     lost: usize,
     is_full: bool,
     cannot_move: bool,
@@ -48,7 +48,7 @@ pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensu
         warn!(%error, "cannot list the blobs on the disk");
     }
     let (mut views, mut reported, mut moved) =
-        (consensus.feed().views(), Reported::default(), BTreeSet::new());
+        (consensus.feed().views(), LoggedProblems::default(), BTreeSet::new());
     let mut backoff = Backoff::new(PAUSE, RETRY_CAP, store.entropy.clone());
     loop {
         let (began, view) = (Instant::now(), views.latest());
@@ -63,7 +63,7 @@ pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensu
             store.move_to_bucket(&disk, bucket, work, &mut moved, &mut reported).await
         } else if work.is_empty() {
             store.metrics.missing.set(0);
-            reported = Reported::default();
+            reported = LoggedProblems::default();
             true
         } else {
             store.metrics.missing.set(signed(work.len()));
@@ -131,13 +131,13 @@ pub(super) async fn scrub_once(disk: &Arc<Disk>, since: Option<Instant>) -> std:
 
 /// If `on_disk` is set, returns the referenced blobs that are on the disk. Otherwise returns those that are missing
 /// from it. Empty blobs are never read, so they do not count as missing.
-async fn referenced_blobs(view: View, disk: &Arc<Disk>, on_disk: bool) -> Vec<Stored> {
+async fn referenced_blobs(view: View, disk: &Arc<Disk>, on_disk: bool) -> Vec<BlobInfo> {
     if on_disk && disk.is_empty() {
         return Vec::new();
     }
     let disk = Arc::clone(disk);
     let compare = move || {
-        let blobs = referenced(&view).into_iter().map(|(digest, size)| Stored { digest, size });
+        let blobs = referenced(&view).into_iter().map(|(digest, size)| BlobInfo { digest, size });
         Ok(blobs
             .filter(|blob| {
                 if on_disk {
@@ -154,7 +154,7 @@ async fn referenced_blobs(view: View, disk: &Arc<Disk>, on_disk: bool) -> Vec<St
 // === impl Store ===
 
 impl Store {
-    pub(super) async fn only_on(&self, controller_id: u64, view: View) -> usize {
+    pub(super) async fn count_only_on(&self, controller_id: u64, view: View) -> usize {
         let Some(disk) = self.disk.as_ref().filter(|_| self.bucket.is_none()) else { return 0 };
         let is_own = controller_id == self.peers.own_id();
         let (candidates, peers) = (referenced_blobs(view, disk, is_own).await, self.peers.group().others);
@@ -175,7 +175,11 @@ impl Store {
 
     /// Copies the `missing` blobs from the controllers that have them. Returns whether this controller now has all of
     /// them.
-    async fn catch_up(self: &Arc<Self>, missing: Vec<Stored>, reported: &mut Reported) -> bool {
+    async fn catch_up(
+        self: &Arc<Self>,
+        missing: Vec<BlobInfo>,
+        logged_problems: &mut LoggedProblems,
+    ) -> bool {
         let (peers, mut left) = (self.peers.group().others, missing.len());
         let (mut lost, mut is_full) = (Vec::new(), false);
         for blobs in missing.chunks(BLOBS_PER_CALL) {
@@ -190,11 +194,11 @@ impl Store {
                 }
             }
             let store = Arc::clone(self);
-            let copy = move |blob: Stored| {
+            let copy = move |blob: BlobInfo| {
                 let store = Arc::clone(&store);
-                Box::pin(async move { store.copy_here(&blob, None).await })
+                Box::pin(async move { store.ensure_local_copy(&blob, None).await })
             };
-            let mut copies = stream::iter(available).map(copy).buffer_unordered(COPIES);
+            let mut copies = stream::iter(available).map(copy).buffer_unordered(MAX_CONCURRENT_COPIES);
             while let Some(copied) = copies.next().await {
                 match copied {
                     Ok(()) => left -= 1,
@@ -204,13 +208,13 @@ impl Store {
                 self.metrics.missing.set(signed(left));
             }
         }
-        if let Some(example) = lost.first().filter(|_| lost.len() > reported.lost) {
+        if let Some(example) = lost.first().filter(|_| lost.len() > logged_problems.lost) {
             warn!(blobs = lost.len(), %example, "no controller has some blobs; push their images again");
         }
-        if is_full && !reported.is_full {
+        if is_full && !logged_problems.is_full {
             warn!(blobs = left, "the blob store is full; this controller cannot copy all blobs");
         }
-        (reported.lost, reported.is_full) = (reported.lost.max(lost.len()), is_full);
+        (logged_problems.lost, logged_problems.is_full) = (logged_problems.lost.max(lost.len()), is_full);
         self.metrics.missing.set(signed(left));
         left == 0
     }
@@ -221,9 +225,9 @@ impl Store {
         &self,
         disk: &Arc<Disk>,
         bucket: &Bucket,
-        mut blobs: Vec<Stored>,
+        mut blobs: Vec<BlobInfo>,
         moved: &mut BTreeSet<Digest>,
-        reported: &mut Reported,
+        logged_problems: &mut LoggedProblems,
     ) -> bool {
         // Start at a random blob, so that the controllers share the work of uploading to the bucket.
         let start = self.entropy.below(blobs.len() as u64);
@@ -233,7 +237,7 @@ impl Store {
             match Box::pin(self.move_one(disk, bucket, &blob)).await {
                 Ok(was_uploaded) => uploaded += u64::from(was_uploaded),
                 Err(error) => {
-                    if !std::mem::replace(&mut reported.cannot_move, true) {
+                    if !std::mem::replace(&mut logged_problems.cannot_move, true) {
                         warn!(digest = %blob.digest, %error, "cannot move a blob to the bucket; retrying");
                     }
                     return false;
@@ -244,11 +248,11 @@ impl Store {
         if uploaded > 0 {
             info!(blobs = uploaded, "moved blobs from the disk to the bucket");
         }
-        reported.cannot_move = false;
+        logged_problems.cannot_move = false;
         true
     }
 
-    async fn move_one(&self, disk: &Arc<Disk>, bucket: &Bucket, blob: &Stored) -> Result<bool, Error> {
+    async fn move_one(&self, disk: &Arc<Disk>, bucket: &Bucket, blob: &BlobInfo) -> Result<bool, Error> {
         if bucket.has(blob).await? {
             return Ok(false);
         }

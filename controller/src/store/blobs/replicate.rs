@@ -14,33 +14,33 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::disk::{Disk, Speed, Trust};
-use super::draft::{Draft, Turn};
-use super::read::Reach;
-use super::{ByteStream, Error, Store, Stored, blocking};
+use super::read::ReadScope;
+use super::staged::{StagedFile, WriteGuard};
+use super::{BlobInfo, ByteStream, Error, Store, blocking};
 
 /// The blob transfers in progress between this controller and its peers.
 #[derive(Default)]
-pub(super) struct Copying {
+pub(super) struct Transfers {
     /// The uploads being committed, whose files other controllers may read to make their copies.
-    offered: Mutex<Vec<(Stored, Arc<File>)>>,
+    offered: Mutex<Vec<(BlobInfo, Arc<File>)>>,
     /// One lock for each blob that is being copied to this disk.
     incoming: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 /// A guard that stops offering an upload's file to other controllers when it is dropped.
-struct Offer<'a>(&'a Copying, Arc<File>);
+struct Offer<'a>(&'a Transfers, Arc<File>);
 
 /// Writes a blob to this controller's disk, without replicating it.
-pub(super) async fn store_here(disk: &Arc<Disk>, digest: &Digest, body: ByteStream) -> Result<(), Error> {
-    let turn = Draft::create(disk, digest.algorithm()).await?.turn().await?;
+pub(super) async fn store_local(disk: &Arc<Disk>, digest: &Digest, body: ByteStream) -> Result<(), Error> {
+    let turn = StagedFile::create(disk, digest.algorithm()).await?.write_lock().await?;
     turn.append(body).await?;
-    turn.identify(Some(digest)).await?;
+    turn.finish_digest(Some(digest)).await?;
     turn.sync().await?;
     turn.install(digest).await
 }
 
 /// Waits until `needed` of the `voters` have stored the blob. Returns an error as soon as that becomes impossible.
-pub(super) async fn majority(
+pub(super) async fn await_majority(
     results: &mut mpsc::Receiver<Result<(), Error>>,
     voters: usize,
     needed: usize,
@@ -68,14 +68,14 @@ pub(super) async fn majority(
     Err(Error::Unavailable(format!("no majority of controllers stored the blob: {}", reasons.join("; "))))
 }
 
-// === impl Copying ===
+// === impl Transfers ===
 
-impl Copying {
-    pub(super) fn offered(&self, blob: &Stored) -> Option<Arc<File>> {
+impl Transfers {
+    pub(super) fn offered(&self, blob: &BlobInfo) -> Option<Arc<File>> {
         self.offered.lock().iter().find(|(offered, _)| offered == blob).map(|(_, file)| Arc::clone(file))
     }
 
-    fn offer(&self, blob: &Stored, file: &Arc<File>) -> Offer<'_> {
+    fn offer(&self, blob: &BlobInfo, file: &Arc<File>) -> Offer<'_> {
         self.offered.lock().push((blob.clone(), Arc::clone(file)));
         Offer(self, Arc::clone(file))
     }
@@ -100,9 +100,9 @@ impl Drop for Offer<'_> {
 impl Store {
     /// Replicates an upload as a blob, and returns once the blob is durable on this controller and on a majority of the
     /// voters. Copying to the other controllers continues in the background.
-    pub(super) async fn replicate(&self, turn: &Turn, blob: &Stored) -> Result<(), Error> {
+    pub(super) async fn replicate(&self, write_guard: &WriteGuard, blob: &BlobInfo) -> Result<(), Error> {
         let group = self.peers.group();
-        let _offer = self.copying.offer(blob, turn.draft().file());
+        let _offer = self.transfers.offer(blob, write_guard.staged().file());
         let (voters, needed) = (group.other_voters(), group.others_needed());
         let (sender, mut results) = mpsc::channel(voters.max(1));
         for peer in group.others {
@@ -116,15 +116,19 @@ impl Store {
             });
         }
         drop(sender);
-        try_join(turn.sync(), majority(&mut results, voters, needed)).await?;
-        turn.install(&blob.digest).await
+        try_join(write_guard.sync(), await_majority(&mut results, voters, needed)).await?;
+        write_guard.install(&blob.digest).await
     }
 
     /// Ensures that this controller's disk has an intact, durable copy of `blob`, and restarts the grace period that
     /// protects it from deletion. If the blob must be fetched, the controller `source` is tried first.
-    pub(super) async fn copy_here(self: &Arc<Self>, blob: &Stored, source: Option<u64>) -> Result<(), Error> {
+    pub(super) async fn ensure_local_copy(
+        self: &Arc<Self>,
+        blob: &BlobInfo,
+        source: Option<u64>,
+    ) -> Result<(), Error> {
         let (disk, digest) = (self.disk()?, &blob.digest);
-        let _only_copy = self.copying.lock_of(digest).lock_owned().await;
+        let _only_copy = self.transfers.lock_of(digest).lock_owned().await;
         if let Some(opened) = disk.open_blob(digest).await.map_err(Error::disk)? {
             let is_intact = opened.trust == Trust::Verified
                 || disk.verify(digest, &opened, Speed::Full).await.map_err(Error::disk)?;
@@ -134,9 +138,9 @@ impl Store {
             }
         }
         let (checked, size) = (Arc::clone(disk), blob.size);
-        blocking(move || checked.check_room(size)).await.map_err(Error::disk)?;
-        let content = self.read(blob, 0..blob.size, Reach::Peers { first: source }).await?;
-        store_here(disk, digest, content).await.map_err(|error| match error {
+        blocking(move || checked.check_space(size)).await.map_err(Error::disk)?;
+        let content = self.read(blob, 0..blob.size, ReadScope::Peers { first: source }).await?;
+        store_local(disk, digest, content).await.map_err(|error| match error {
             Error::Body(error) => Error::Unavailable(format!("the copy broke off: {error}")),
             other => other,
         })

@@ -12,7 +12,7 @@ use futures::stream::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::limits::BLOBS_PER_CALL;
-use super::read::Reach;
+use super::read::ReadScope;
 use super::wire::{from_blob, sized, to_outcome};
 use super::{ByteStream, Error, Store, UploadId, peers};
 
@@ -31,7 +31,7 @@ impl BlobPeers for Service {
         request: Request<pb::ReadBlobRequest>,
     ) -> Result<Response<Self::ReadBlobStream>, Status> {
         let pb::ReadBlobRequest { blob, start, end } = request.into_inner();
-        let content = self.0.read(&from_blob(blob)?, start..end, Reach::Here).await.map_err(status)?;
+        let content = self.0.read(&from_blob(blob)?, start..end, ReadScope::Local).await.map_err(status)?;
         let chunks = peers::in_chunks(content).map(|chunk| match chunk {
             Ok(chunk) => Ok(pb::BlobChunk { data: chunk.to_vec() }),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -62,7 +62,7 @@ impl BlobPeers for Service {
             return Err(Status::failed_precondition("the request is for a different controller"));
         }
         let blob = from_blob(request.blob)?;
-        respond(self.0.copy_here(&blob, Some(request.source_id)).await.map(|()| sized(blob.size)))
+        respond(self.0.ensure_local_copy(&blob, Some(request.source_id)).await.map(|()| sized(blob.size)))
     }
 
     async fn describe_upload(&self, request: Request<pb::UploadRequest>) -> Outcome {

@@ -21,12 +21,12 @@ use super::bucket::{Bucket, Listing, Object, newest};
 use super::disk::Disk;
 use super::limits::RESTORE_HOLD;
 use super::metrics::signed;
-use super::{Blobs, Error, Store, Stored, blocking, epoch_ms};
+use super::{BlobInfo, Blobs, Error, Store, blocking, epoch_ms};
 use crate::raft::Consensus;
 
 /// The inputs from which one garbage collection pass decides which blobs to delete.
 #[derive(Clone, Debug)]
-pub(super) struct Basis {
+pub(super) struct SweepInputs {
     /// The current time. It must be read before the cluster state from which `referenced` is computed.
     pub(super) now_ms: i64,
     pub(super) grace: Duration,
@@ -60,7 +60,7 @@ pub(super) async fn run(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensus
         }
         let now_ms = consensus.expiry_clock().unix_ms();
         let Ok(view) = consensus.linearize().await else { continue };
-        let Some(basis) = Basis::of(&store, now_ms, view).await else { continue };
+        let Some(basis) = SweepInputs::of(&store, now_ms, view).await else { continue };
         let swept = sweeper.sweep_disk(&store, &disk, &basis).await;
         if let Some(error) = swept.as_ref().err().filter(|_| !is_failing) {
             warn!(%error, "cannot sweep unreferenced blobs");
@@ -85,7 +85,7 @@ impl BucketSweeper {
     /// Makes one pass over the S3 bucket, deleting unreferenced blobs. `now_ms` must come from the clock that ignores
     /// long forward jumps, and must be read before the linearizable read that produced `view`.
     pub(crate) async fn sweep(&mut self, now_ms: i64, view: View) -> Result<(), Error> {
-        match (&self.store.bucket, Basis::of(&self.store, now_ms, view).await) {
+        match (&self.store.bucket, SweepInputs::of(&self.store, now_ms, view).await) {
             (Some(bucket), Some(basis)) => self.sweeper.sweep_bucket(&self.store, bucket, &basis).await,
             _ => Ok(()),
         }
@@ -99,9 +99,9 @@ impl Drop for BucketSweeper {
     }
 }
 
-// === impl Basis ===
+// === impl SweepInputs ===
 
-impl Basis {
+impl SweepInputs {
     /// Returns `None` before the installation is bootstrapped, when every blob would look unreferenced.
     async fn of(store: &Store, now_ms: i64, view: View) -> Option<Self> {
         if view.cluster_id().is_empty() {
@@ -153,23 +153,26 @@ impl Sweeper {
         &mut self,
         store: &Store,
         disk: &Arc<Disk>,
-        basis: &Basis,
+        sweep_inputs: &SweepInputs,
     ) -> Result<(), Error> {
         let (unreferenced, moved) = (std::mem::take(&mut self.unreferenced), std::mem::take(&mut self.moved));
         let scanned = Arc::clone(disk);
         let (mut count, mut bytes) = (0, 0);
         for (digest, size) in blocking(move || scanned.scan()).await.map_err(Error::disk)? {
-            let (disk, basis) = (Arc::clone(disk), basis.clone());
-            if !basis.referenced.contains_key(&digest) {
+            let (disk, sweep_inputs) = (Arc::clone(disk), sweep_inputs.clone());
+            if !sweep_inputs.referenced.contains_key(&digest) {
                 self.unreferenced.insert(digest.clone());
                 if unreferenced.contains(&digest) {
-                    let remove = move || disk.remove_if(&digest, |committed| basis.is_expired(committed));
+                    let remove =
+                        move || disk.remove_if(&digest, |committed| sweep_inputs.is_expired(committed));
                     if blocking(remove).await.map_err(Error::disk)? {
                         (count, bytes) = (count + 1, bytes + size);
                     }
                 }
             } else if let Some(bucket) = &store.bucket
-                && bucket.has(&Stored { digest: digest.clone(), size: basis.referenced[&digest] }).await?
+                && bucket
+                    .has(&BlobInfo { digest: digest.clone(), size: sweep_inputs.referenced[&digest] })
+                    .await?
             {
                 // Delete the local file only in the next garbage collection. A collection of the bucket that started
                 // from an older cluster state may be about to delete the bucket's copy.
@@ -190,14 +193,14 @@ impl Sweeper {
         &mut self,
         store: &Store,
         bucket: &Bucket,
-        basis: &Basis,
+        sweep_inputs: &SweepInputs,
     ) -> Result<(), Error> {
         let before = std::mem::take(&mut self.surplus);
         let listing = bucket.list().await?;
         let is_missing = |(digest, size): &(&Digest, &u64)| {
             **size > 0 && listing.blobs.get(*digest).and_then(|copies| newest(copies, **size)).is_none()
         };
-        store.metrics.missing.set(signed(basis.referenced.iter().filter(is_missing).count()));
+        store.metrics.missing.set(signed(sweep_inputs.referenced.iter().filter(is_missing).count()));
         store
             .metrics
             .bucket_bytes
@@ -205,8 +208,8 @@ impl Sweeper {
         if listing.blobs.is_empty() {
             return Ok(());
         }
-        bucket.mark_epoch(basis.epoch_ms).await?;
-        let surplus = basis.surplus(&listing);
+        bucket.mark_epoch(sweep_inputs.epoch_ms).await?;
+        let surplus = sweep_inputs.surplus(&listing);
         let due: Vec<&Path> = surplus.intersection(&before).collect();
         for key in &due {
             bucket.delete(key).await?;

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use super::bucket::{Listing, Object};
 use super::hash::Hasher;
 use super::limits::{
-    PART_BYTES, RESTORE_HOLD, SYNC_BYTES, UPLOAD_IDLE, UPLOADS_PER_OWNER, VERIFY_FIRST_BYTES,
+    MAX_UPLOADS_PER_OWNER, PART_BYTES, RESTORE_HOLD, SYNC_BYTES, UPLOAD_IDLE, VERIFY_FIRST_BYTES,
 };
-use super::sweep::{Basis, Sweeper};
+use super::sweep::{SweepInputs, Sweeper};
 use super::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -29,28 +29,28 @@ const NOW_MS: i64 = 4_000_000_000_000;
 
 struct Fixture {
     blobs: Blobs,
-    hand: ManualClock,
+    manual_clock: ManualClock,
     objects: Arc<InMemory>,
 }
 
 impl Fixture {
     fn new(max_bytes: Option<u64>, has_bucket: bool) -> Self {
-        let ((clock, hand), objects) = (Clock::manual(NOW_MS), Arc::new(InMemory::new()));
+        let ((clock, manual_clock), objects) = (Clock::manual(NOW_MS), Arc::new(InMemory::new()));
         let mut store = Store::temporary(&Settings { max_bytes, ..Settings::default() }, clock);
         store.bucket =
             has_bucket.then(|| Bucket::new(objects.clone(), "a/b", "cluster", store.metrics.clone()));
-        Self { blobs: Blobs(Arc::new(store)), hand, objects }
+        Self { blobs: Blobs(Arc::new(store)), manual_clock, objects }
     }
 
     fn disk(&self) -> &Arc<Disk> {
         self.blobs.0.disk().unwrap()
     }
 
-    async fn put(&self, content: &[u8]) -> Stored {
+    async fn put(&self, content: &[u8]) -> BlobInfo {
         self.blobs.put(body(content), None).await.unwrap()
     }
 
-    async fn read(&self, blob: &Stored) -> io::Result<Vec<u8>> {
+    async fn read(&self, blob: &BlobInfo) -> io::Result<Vec<u8>> {
         let content = self.blobs.read(blob, 0..blob.size).await.map_err(io::Error::other)?;
         Ok(content.try_collect::<Vec<_>>().await?.concat())
     }
@@ -60,20 +60,20 @@ impl Fixture {
         std::fs::read_dir(directory).unwrap().count()
     }
 
-    fn basis(&self, referenced: &[&Stored]) -> Basis {
+    fn sweep_inputs(&self, referenced: &[&BlobInfo]) -> SweepInputs {
         let referenced = Arc::new(referenced.iter().map(|blob| (blob.digest.clone(), blob.size)).collect());
-        Basis { now_ms: self.blobs.0.clock.unix_ms(), grace: HOUR, epoch_ms: 0, referenced }
+        SweepInputs { now_ms: self.blobs.0.clock.unix_ms(), grace: HOUR, epoch_ms: 0, referenced }
     }
 
-    async fn sweep(&self, sweeper: &mut Sweeper, basis: &Basis) {
+    async fn sweep(&self, sweeper: &mut Sweeper, sweep_inputs: &SweepInputs) {
         let store = &self.blobs.0;
-        sweeper.sweep_disk(store, self.disk(), basis).await.unwrap();
+        sweeper.sweep_disk(store, self.disk(), sweep_inputs).await.unwrap();
         if let Some(bucket) = &store.bucket {
-            sweeper.sweep_bucket(store, bucket, basis).await.unwrap();
+            sweeper.sweep_bucket(store, bucket, sweep_inputs).await.unwrap();
         }
     }
 
-    fn damage(&self, blob: &Stored) {
+    fn damage(&self, blob: &BlobInfo) {
         let file = std::fs::File::options().write(true).open(self.disk().path(&blob.digest)).unwrap();
         file.write_all_at(b"damage", 0).unwrap();
     }
@@ -115,7 +115,7 @@ async fn an_upload_resumes_after_a_broken_body_and_is_read_in_ranges() {
 
         let expected = digest(if has_bucket { Algorithm::Sha256 } else { Algorithm::Sha512 }, &whole);
         let blob = blobs.commit("owner", id, Some(&expected)).await.unwrap();
-        assert_eq!(blob, Stored { digest: expected, size: whole.len() as u64 });
+        assert_eq!(blob, BlobInfo { digest: expected, size: whole.len() as u64 });
         assert!(matches!(blobs.append("owner", id, None, body(b"late")).await, Err(Error::UnknownUpload)));
         assert!(fixture.read(&blob).await.unwrap() == whole);
         let part: Vec<_> = blobs.read(&blob, 5..400_000).await.unwrap().try_collect().await.unwrap();
@@ -138,7 +138,7 @@ async fn a_failed_upload_leaves_nothing_behind() {
     blobs.abort("owner", id).await.unwrap();
     assert!(matches!(blobs.commit("owner", id, None).await, Err(Error::UnknownUpload)));
     assert!(fixture.staged() == 0 && fixture.disk().scan().unwrap().is_empty());
-    assert!(!blobs.is_available(&Stored { digest: other, size: 5 }).await);
+    assert!(!blobs.is_available(&BlobInfo { digest: other, size: 5 }).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -157,7 +157,7 @@ async fn uploads_are_bounded_and_a_stalled_or_idle_one_ends() {
     let id = blobs.begin("owner").await.unwrap();
     let stalled = blobs.append("owner", id, None, body(b"some").chain(stream::pending()).boxed()).await;
     assert!(matches!(stalled, Err(Error::Body(error)) if error.kind() == io::ErrorKind::TimedOut));
-    for _ in 1..UPLOADS_PER_OWNER {
+    for _ in 1..MAX_UPLOADS_PER_OWNER {
         blobs.begin("owner").await.unwrap();
     }
     assert!(matches!(blobs.begin("owner").await, Err(Error::TooManyUploads)));
@@ -183,9 +183,9 @@ async fn a_commit_that_races_the_sweep_wins() {
         let (fixture, mut sweeper) = (Fixture::new(None, has_bucket), Sweeper::default());
         let (again, gone, used) =
             (fixture.put(b"again").await, fixture.put(b"gone").await, fixture.put(b"used").await);
-        fixture.hand.advance(2 * HOUR);
+        fixture.manual_clock.advance(2 * HOUR);
         let young = fixture.put(b"young").await;
-        let basis = fixture.basis(&[&used]);
+        let basis = fixture.sweep_inputs(&[&used]);
         fixture.sweep(&mut sweeper, &basis).await;
         assert!(fixture.blobs.is_available(&gone).await, "one sweep deletes nothing");
         // Garbage collection has already read the replicated state and marked the blob as unreferenced. So it does not
@@ -204,8 +204,9 @@ async fn no_interleaving_of_a_commit_and_a_deletion_loses_the_blob() {
     let fixture = Fixture::new(None, false);
     let blob = fixture.put(b"layer").await;
     for _ in 0..20 {
-        fixture.hand.advance(2 * HOUR);
-        let (basis, disk, digest) = (fixture.basis(&[]), Arc::clone(fixture.disk()), blob.digest.clone());
+        fixture.manual_clock.advance(2 * HOUR);
+        let (basis, disk, digest) =
+            (fixture.sweep_inputs(&[]), Arc::clone(fixture.disk()), blob.digest.clone());
         let (done, is_done) = std::sync::mpsc::channel::<()>();
         // The deletion checks the blob's age while it holds the lock. It pauses there briefly, so that the concurrent
         // commit of the blob arrives during the deletion.
@@ -226,7 +227,7 @@ async fn no_interleaving_of_a_commit_and_a_deletion_loses_the_blob() {
 
 #[test]
 fn blobs_from_before_a_restore_and_of_another_running_cluster_are_retained() {
-    let basis = |now_ms| Basis { now_ms, grace: HOUR, epoch_ms: NOW_MS, referenced: Arc::default() };
+    let basis = |now_ms| SweepInputs { now_ms, grace: HOUR, epoch_ms: NOW_MS, referenced: Arc::default() };
     let (soon, later) = (basis(NOW_MS + 3 * HOUR_MS), basis(NOW_MS + WEEK_MS + 1));
     assert!(!soon.is_expired(NOW_MS - WEEK_MS) && soon.is_expired(NOW_MS + 1));
     assert!(later.is_expired(NOW_MS - 1));
@@ -237,10 +238,11 @@ fn blobs_from_before_a_restore_and_of_another_running_cluster_are_retained() {
         vec![copy("ours", NOW_MS, NOW_MS), copy("replaced", 1, written_ms), copy("running", 2, NOW_MS + 5)];
     let epochs = BTreeMap::from([(1, written_ms), (2, later.now_ms)]);
     let listing = Listing { blobs: BTreeMap::from([(digest.clone(), copies)]), epochs };
-    let surplus = |basis: &Basis| basis.surplus(&listing).iter().map(ToString::to_string).collect::<Vec<_>>();
+    let surplus =
+        |basis: &SweepInputs| basis.surplus(&listing).iter().map(ToString::to_string).collect::<Vec<_>>();
     assert_eq!(surplus(&soon), ["ours"]);
     assert_eq!(surplus(&later), ["ours", "replaced"]);
-    let referenced = Basis { referenced: Arc::new(BTreeMap::from([(digest, 1)])), ..later };
+    let referenced = SweepInputs { referenced: Arc::new(BTreeMap::from([(digest, 1)])), ..later };
     assert_eq!(surplus(&referenced), ["replaced"], "the other cluster may delete its newer copy at any time");
 }
 
@@ -263,8 +265,11 @@ async fn a_corrupt_blob_is_never_served_in_full_and_a_new_upload_repairs_it() {
     let (directory, store) = (fixture.blobs.0.directory.as_ref().unwrap().path(), &fixture.blobs.0);
     let restarted =
         Store::new(&store.settings, Some(directory), store.clock.clone(), Entropy::system(), Shutdown::new());
-    let restarted =
-        Fixture { blobs: Blobs(Arc::new(restarted)), hand: fixture.hand.clone(), objects: Arc::default() };
+    let restarted = Fixture {
+        blobs: Blobs(Arc::new(restarted)),
+        manual_clock: fixture.manual_clock.clone(),
+        objects: Arc::default(),
+    };
 
     assert!(matches!(restarted.blobs.read(&small_blob, 10..20).await, Err(Error::Missing(_))));
     assert_eq!(restarted.read(&large_blob).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
@@ -297,7 +302,7 @@ async fn a_commit_waits_for_a_majority_and_no_longer() {
     let outcome = async |results: Vec<Result<(), Error>>, voters, needed| {
         let (sender, mut receiver) = mpsc::channel(voters);
         results.into_iter().for_each(|result| sender.try_send(result).unwrap());
-        replicate::majority(&mut receiver, voters, needed).await
+        replicate::await_majority(&mut receiver, voters, needed).await
     };
     let down = || Err(Error::Unavailable("down".into()));
     assert!(outcome(vec![Ok(())], 2, 1).await.is_ok());

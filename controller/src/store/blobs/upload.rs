@@ -14,15 +14,15 @@ use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 use uuid::fmt::Hyphenated;
 
-use super::draft::{Draft, Turn};
-use super::limits::{UPLOAD_IDLE, UPLOADS, UPLOADS_PER_OWNER};
-use super::{ByteStream, Error, Store, Stored};
+use super::limits::{MAX_UPLOADS, MAX_UPLOADS_PER_OWNER, UPLOAD_IDLE};
+use super::staged::{StagedFile, WriteGuard};
+use super::{BlobInfo, ByteStream, Error, Store};
 
 /// The interval between checks for idle uploads.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(60);
 
 /// How long a request for an upload's offset waits for an interrupted append to finish.
-const SETTLE: Duration = Duration::from_secs(5);
+const APPEND_WAIT: Duration = Duration::from_secs(5);
 
 /// Identifies an upload and the controller that holds it. Formatted like a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -42,7 +42,7 @@ pub(super) struct Table {
 
 struct Upload {
     owner: String,
-    draft: Arc<Draft>,
+    staged: Arc<StagedFile>,
     used: Instant,
     _slot: OwnedSemaphorePermit,
 }
@@ -77,17 +77,17 @@ impl FromStr for UploadId {
 
 impl Default for Table {
     fn default() -> Self {
-        Self { uploads: Mutex::default(), slots: Arc::new(Semaphore::new(UPLOADS)) }
+        Self { uploads: Mutex::default(), slots: Arc::new(Semaphore::new(MAX_UPLOADS)) }
     }
 }
 
 impl Table {
     pub(super) fn expire(&self, now: Instant) {
         self.uploads.lock().retain(|_, upload| {
-            if upload.draft.is_busy() {
+            if upload.staged.is_busy() {
                 upload.used = now;
             }
-            !upload.draft.is_closed() && now.saturating_duration_since(upload.used) < UPLOAD_IDLE
+            !upload.staged.is_closed() && now.saturating_duration_since(upload.used) < UPLOAD_IDLE
         });
     }
 
@@ -95,17 +95,18 @@ impl Table {
         Arc::clone(&self.slots).try_acquire_owned().map_err(|_| Error::TooManyUploads)
     }
 
-    fn get(&self, owner: &str, id: UploadId) -> Result<Arc<Draft>, Error> {
+    fn get(&self, owner: &str, id: UploadId) -> Result<Arc<StagedFile>, Error> {
         let mut uploads = self.uploads.lock();
-        let upload = uploads.get_mut(&id).filter(|upload| upload.owner == owner && !upload.draft.is_closed());
+        let upload =
+            uploads.get_mut(&id).filter(|upload| upload.owner == owner && !upload.staged.is_closed());
         let upload = upload.ok_or(Error::UnknownUpload)?;
         upload.used = Instant::now();
-        Ok(Arc::clone(&upload.draft))
+        Ok(Arc::clone(&upload.staged))
     }
 
     /// Removes an upload from the table if its file was installed as a blob or discarded.
-    fn release(&self, id: UploadId, draft: &Draft) {
-        if draft.is_closed() {
+    fn release(&self, id: UploadId, staged_file: &StagedFile) {
+        if staged_file.is_closed() {
             self.uploads.lock().remove(&id);
         }
     }
@@ -116,19 +117,19 @@ impl Table {
 impl Store {
     pub(super) async fn begin(&self, owner: &str) -> Result<UploadId, Error> {
         let slot = self.uploads.slot()?;
-        let draft = Draft::create(self.disk()?, Algorithm::Sha256).await?;
+        let staged = StagedFile::create(self.disk()?, Algorithm::Sha256).await?;
         let id = UploadId { controller: self.peers.own_id(), number: self.entropy.u64() };
         let mut uploads = self.uploads.uploads.lock();
-        if uploads.values().filter(|upload| upload.owner == owner).count() >= UPLOADS_PER_OWNER {
+        if uploads.values().filter(|upload| upload.owner == owner).count() >= MAX_UPLOADS_PER_OWNER {
             return Err(Error::TooManyUploads);
         }
-        uploads.insert(id, Upload { owner: owner.to_owned(), draft, used: Instant::now(), _slot: slot });
+        uploads.insert(id, Upload { owner: owner.to_owned(), staged, used: Instant::now(), _slot: slot });
         Ok(id)
     }
 
     pub(super) async fn offset(&self, owner: &str, id: UploadId) -> Result<u64, Error> {
         let draft = self.uploads.get(owner, id)?;
-        match timeout(SETTLE, draft.turn()).await {
+        match timeout(APPEND_WAIT, draft.write_lock()).await {
             Ok(Err(error)) => Err(error),
             Ok(Ok(_)) | Err(_) => Ok(draft.length()),
         }
@@ -142,7 +143,7 @@ impl Store {
         body: ByteStream,
     ) -> Result<u64, Error> {
         let draft = self.uploads.get(owner, id)?;
-        let turn = draft.turn().await?;
+        let turn = draft.write_lock().await?;
         if at.is_some_and(|at| at != draft.length()) {
             return Err(Error::Offset { expected: draft.length() });
         }
@@ -156,9 +157,9 @@ impl Store {
         owner: &str,
         id: UploadId,
         expected: Option<&Digest>,
-    ) -> Result<Stored, Error> {
+    ) -> Result<BlobInfo, Error> {
         let draft = self.uploads.get(owner, id)?;
-        let stored = self.finish(&draft.turn().await?, expected).await;
+        let stored = self.finish(&draft.write_lock().await?, expected).await;
         self.uploads.release(id, &draft);
         stored
     }
@@ -170,11 +171,11 @@ impl Store {
         Ok(())
     }
 
-    pub(super) async fn put(&self, body: ByteStream, expected: Option<&Digest>) -> Result<Stored, Error> {
+    pub(super) async fn put(&self, body: ByteStream, expected: Option<&Digest>) -> Result<BlobInfo, Error> {
         let _slot = self.uploads.slot()?;
         let draft =
-            Draft::create(self.disk()?, expected.map_or(Algorithm::Sha256, Digest::algorithm)).await?;
-        let turn = draft.turn().await?;
+            StagedFile::create(self.disk()?, expected.map_or(Algorithm::Sha256, Digest::algorithm)).await?;
+        let turn = draft.write_lock().await?;
         let stored = match turn.append(body).await {
             Ok(_) => self.finish(&turn, expected).await,
             Err(error) => Err(error),
@@ -186,11 +187,11 @@ impl Store {
     }
 
     /// Stores an upload as a durable blob. The upload stays open only after a failure that can be retried.
-    async fn finish(&self, turn: &Turn, expected: Option<&Digest>) -> Result<Stored, Error> {
-        let (blob, draft) = (turn.identify(expected).await?, turn.draft());
+    async fn finish(&self, write_guard: &WriteGuard, expected: Option<&Digest>) -> Result<BlobInfo, Error> {
+        let (blob, draft) = (write_guard.finish_digest(expected).await?, write_guard.staged());
         let stored = match &self.bucket {
             Some(bucket) => self.upload(bucket, &blob, Arc::clone(draft.file())).await,
-            None => self.replicate(turn, &blob).await,
+            None => self.replicate(write_guard, &blob).await,
         };
         if !draft.is_closed() && matches!(stored, Ok(()) | Err(Error::Full)) {
             draft.discard().await;

@@ -5,16 +5,16 @@ use std::io;
 use berth_proto::blob::v1::{self as pb, Failure};
 use tonic::Status;
 
-use super::{Error, Stored};
+use super::{BlobInfo, Error};
 
-pub(super) fn to_blob(blob: &Stored) -> pb::Blob {
+pub(super) fn to_blob(blob: &BlobInfo) -> pb::Blob {
     pb::Blob { digest: blob.digest.to_string(), size: blob.size }
 }
 
-pub(super) fn from_blob(blob: Option<pb::Blob>) -> Result<Stored, Status> {
+pub(super) fn from_blob(blob: Option<pb::Blob>) -> Result<BlobInfo, Status> {
     let blob = blob.unwrap_or_default();
     let digest = blob.digest.parse().map_err(|_| Status::invalid_argument("not a digest"))?;
-    Ok(Stored { digest, size: blob.size })
+    Ok(BlobInfo { digest, size: blob.size })
 }
 
 /// Encodes a result as an `Outcome` message. An `Ok` value is returned unchanged, and an error sets the `failure`
@@ -59,8 +59,8 @@ pub(super) fn sized(size: u64) -> pb::Outcome {
     pb::Outcome { size, ..pb::Outcome::default() }
 }
 
-pub(super) fn stored(outcome: &pb::Outcome) -> Result<Stored, Error> {
+pub(super) fn stored(outcome: &pb::Outcome) -> Result<BlobInfo, Error> {
     let digest =
         outcome.digest.parse().map_err(|_| Error::Unavailable("a peer sent an invalid digest".into()))?;
-    Ok(Stored { digest, size: outcome.size })
+    Ok(BlobInfo { digest, size: outcome.size })
 }

@@ -14,24 +14,28 @@ use berth_proto::peer::v1 as pb;
 use pb::LogArchiveMark as Mark;
 
 /// Returns how many of `voters` voters can miss an acknowledged write.
-const fn most_without(voters: u32) -> u32 {
+const fn max_missing_voters(voters: u32) -> u32 {
     voters.saturating_sub(1) / 2
 }
 
 /// Returns whether the responding disks together hold every acknowledged event. `heard` has each disk's completeness
 /// status, `voters` is the current number of voters, and `silent` is the number of voters that did not respond.
-pub(super) fn is_enough<'a>(heard: impl IntoIterator<Item = &'a Mark>, voters: usize, silent: usize) -> bool {
+pub(super) fn is_read_quorum<'a>(
+    heard: impl IntoIterator<Item = &'a Mark>,
+    voters: usize,
+    silent: usize,
+) -> bool {
     let (mut whole, mut most) = (0, u32::try_from(voters).unwrap_or(u32::MAX));
     for mark in heard.into_iter().filter(|mark| mark.is_whole) {
         whole += 1;
         most = most.max(mark.voters);
     }
-    silent == 0 || whole > most_without(most)
+    silent == 0 || whole > max_missing_voters(most)
 }
 
 /// Raises the voter counts that a log archive disk has recorded to at least `voters`. Returns the updated record, or
 /// `None` if nothing changes.
-pub(super) fn seen(mark: &Mark, voters: usize) -> Option<Mark> {
+pub(super) fn updated_mark(mark: &Mark, voters: usize) -> Option<Mark> {
     let voters = u32::try_from(voters).unwrap_or(u32::MAX);
     let since = if mark.voters_since == 0 { 0 } else { mark.voters_since.max(voters) };
     let seen = Mark { voters: mark.voters.max(voters), voters_since: since, ..*mark };

@@ -27,12 +27,12 @@ pub(super) struct Page {
 /// Reads the page of the archive that starts at the cursor `from`, or the first page if `from` is `None`.
 pub(super) fn page(inner: &Inner, from: Option<Cursor>) -> Result<pb::CopyLogsResponse, fjall::Error> {
     let mark = Some(inner.mark());
-    let mut page = Filling { inner, streams: Vec::new(), bytes: 0, looked_at: 0 };
+    let mut page = PageBuilder { inner, streams: Vec::new(), bytes: 0, scanned: 0 };
     let mut at = from.unwrap_or_default();
     let next = loop {
         let slice = match at.slice {
             0 => None,
-            number => match inner.slices.from(number) {
+            number => match inner.slices.first_from(number) {
                 None => break None,
                 Some((found, slice)) => {
                     // The slice (arrival-time partition) that the cursor points into has been dropped as the oldest.
@@ -54,8 +54,8 @@ pub(super) fn page(inner: &Inner, from: Option<Cursor>) -> Result<pb::CopyLogsRe
 
 /// Returns the progress of copying another controller's log archive, after receiving the page `answer`. The source
 /// archive counts as complete only if it was already complete when copying began.
-pub(super) fn progress(before: Option<&Progress>, answer: &pb::CopyLogsResponse) -> Progress {
-    let mark = answer.mark.unwrap_or_default();
+pub(super) fn progress(before: Option<&Progress>, response: &pb::CopyLogsResponse) -> Progress {
+    let mark = response.mark.unwrap_or_default();
     let mark = match before.and_then(|before| before.mark) {
         None => mark,
         Some(first) => Mark {
@@ -64,19 +64,19 @@ pub(super) fn progress(before: Option<&Progress>, answer: &pb::CopyLogsResponse)
             voters_since: 0,
         },
     };
-    Progress { next: answer.next.clone(), mark: Some(mark) }
+    Progress { next: response.next.clone(), mark: Some(mark) }
 }
 
-struct Filling<'a> {
+struct PageBuilder<'a> {
     inner: &'a Inner,
     streams: Vec<pb::CopiedLogStream>,
     bytes: usize,
-    looked_at: usize,
+    scanned: usize,
 }
 
-// === impl Filling ===
+// === impl PageBuilder ===
 
-impl Filling<'_> {
+impl PageBuilder<'_> {
     /// Fills the page with the log events of the archive partition `slice`, or with log stream records if `slice` is
     /// `None`. If the page fills up, returns the cursor to resume from.
     fn fill(&mut self, at: &Cursor, slice: Option<&Keyspace>) -> Result<Option<Cursor>, fjall::Error> {
@@ -86,10 +86,10 @@ impl Filling<'_> {
             let record: pb::LogStreamRecord = decode(&value)?;
             let group_id = key::group(&key).unwrap_or_default();
             let here = Cursor { slice: at.slice, group_id, stream: record.name.clone(), after: None };
-            if self.bytes >= ARCHIVE_PAGE_BYTES || self.looked_at >= ARCHIVE_PAGE_STREAMS {
+            if self.bytes >= ARCHIVE_PAGE_BYTES || self.scanned >= ARCHIVE_PAGE_STREAMS {
                 return Ok(Some(here));
             }
-            self.looked_at += 1;
+            self.scanned += 1;
             let Some(slice) = slice else {
                 self.bytes += value.len();
                 self.streams.push(pb::CopiedLogStream { group_id, record: Some(record), events: Vec::new() });
@@ -97,7 +97,7 @@ impl Filling<'_> {
             };
             if (record.first_slice..=record.last_slice).contains(&at.slice) {
                 let after = at.after.as_ref().filter(|_| *key == *first).map(Position::from_message);
-                let stopped = self.events(group_id, record, slice, after)?;
+                let stopped = self.add_events(group_id, record, slice, after)?;
                 if let Some(after) = stopped {
                     return Ok(Some(Cursor { after: Some(after.to_message()), ..here }));
                 }
@@ -108,7 +108,7 @@ impl Filling<'_> {
 
     /// Adds a stream's events after the position `after` to the page. If the page fills up, returns the position to
     /// resume after.
-    fn events(
+    fn add_events(
         &mut self,
         group_id: u64,
         record: pb::LogStreamRecord,

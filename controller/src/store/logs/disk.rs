@@ -13,9 +13,9 @@ use parking_lot::RwLock;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::slices::Slices;
-use super::writer::{Change, Order, WriteError, Writer};
+use super::writer::{Change, QueuedChange, WriteError, Writer};
 use super::{Kind, copy, key, read};
-use crate::budget::Space;
+use crate::disk_budget::DiskSpace;
 use crate::limits::{ARCHIVE_CACHE_BYTES, ARCHIVE_READS, ARCHIVE_WRITES};
 
 /// The maximum journal size. This is the smallest value that fjall accepts, and twice what the memtables of a few of
@@ -26,18 +26,18 @@ const JOURNAL_BYTES: u64 = 64 << 20;
 #[derive(Clone)]
 pub struct Disk {
     files: Arc<Files>,
-    orders: mpsc::Sender<Order>,
+    queue: mpsc::Sender<QueuedChange>,
 }
 
 /// The archive's database files. They must be reopened after a failed write, because fjall rejects all further writes.
 pub(super) struct Files {
     pub(super) kind: Kind,
     path: PathBuf,
-    most_bytes: u64,
+    max_bytes: u64,
     opened: RwLock<Option<Arc<Inner>>>,
     /// The metadata of this disk's log archive, such as whether it is complete and how far copying from other
     /// controllers has got.
-    pub(super) known: Arc<RwLock<Known>>,
+    pub(super) metadata: Arc<RwLock<DiskMetadata>>,
     reads: Semaphore,
 }
 
@@ -49,19 +49,19 @@ pub(super) struct Inner {
     pub(super) garbage: Keyspace,
     pub(super) slices: Slices,
     /// The stored copy of the disk's metadata (`known`), keyed by field name.
-    pub(super) facts: Keyspace,
+    pub(super) metadata_store: Keyspace,
     /// The disk's metadata, shared with [`Files`].
-    pub(super) known: Arc<RwLock<Known>>,
+    pub(super) metadata: Arc<RwLock<DiskMetadata>>,
 }
 
 /// A disk's metadata: its completeness status, the oldest Raft membership that it accepts writes for, copy progress and
 /// log group sizes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known {
+pub(super) struct DiskMetadata {
     pub(super) mark: pb::LogArchiveMark,
     /// The number of the oldest Raft membership (set of voters) that this disk accepts. Writes sent under an older
     /// membership are rejected.
-    pub(super) least_membership: u64,
+    pub(super) min_membership: u64,
     /// The progress of the copy from each other controller, keyed by controller id.
     pub(super) copied: BTreeMap<u64, pb::LogCopyProgress>,
     /// The bytes stored on this disk for each log group, as measured by the last periodic cleanup. `None` before the
@@ -69,9 +69,9 @@ pub(super) struct Known {
     pub(super) bytes_by_group: Option<Arc<BTreeMap<u64, u64>>>,
 }
 
-/// The storage keys of the disk's metadata ([`Known`]). `COPIED` is a prefix, followed by a controller id.
+/// The storage keys of the disk's metadata ([`DiskMetadata`]). `COPIED` is a prefix, followed by a controller id.
 pub(super) const MARK: &str = "mark";
-pub(super) const LEAST_MEMBERSHIP: &str = "least-membership";
+pub(super) const MIN_MEMBERSHIP: &str = "least-membership";
 pub(super) const COPIED: &str = "copied-";
 
 #[derive(Debug, thiserror::Error)]
@@ -93,18 +93,18 @@ impl Disk {
 
     /// Opens or creates the archive of the given `kind` under `data_dir`. Writes make no progress until the returned
     /// [`Writer`] runs.
-    pub fn open_as(kind: Kind, data_dir: &Path, most_bytes: u64) -> Result<(Self, Writer), OpenError> {
+    pub fn open_as(kind: Kind, data_dir: &Path, max_bytes: u64) -> Result<(Self, Writer), OpenError> {
         let path = data_dir.join(kind.name());
         let files = Files {
             kind,
             path: path.clone(),
-            most_bytes,
+            max_bytes,
             opened: RwLock::default(),
-            known: Arc::default(),
+            metadata: Arc::default(),
             reads: Semaphore::new(ARCHIVE_READS),
         };
         if let Err(source) = files.open() {
-            if !is_damage(&source) {
+            if !is_corruption(&source) {
                 return Err(OpenError { path, source });
             }
             // Move the corrupt archive aside and start with an empty one, which is refilled from the other controllers.
@@ -122,18 +122,18 @@ impl Disk {
         }
         let files = Arc::new(files);
         let (orders, queue) = mpsc::channel(ARCHIVE_WRITES);
-        Ok((Self { files: Arc::clone(&files), orders }, Writer::new(files, queue)))
+        Ok((Self { files: Arc::clone(&files), queue: orders }, Writer::new(files, queue)))
     }
 
     /// Stores log events, and returns once they are on disk.
     pub async fn store(&self, request: pb::StoreLogsRequest) -> Result<(), WriteError> {
-        self.order(Change::Store(request)).await
+        self.submit(Change::Store(request)).await
     }
 
-    pub(super) async fn order(&self, change: Change) -> Result<(), WriteError> {
-        let (done, answer) = oneshot::channel();
-        self.orders.send(Order { change, done }).await.map_err(|_| WriteError::Stopping)?;
-        answer.await.unwrap_or(Err(WriteError::Stopping))
+    pub(super) async fn submit(&self, change: Change) -> Result<(), WriteError> {
+        let (done, response) = oneshot::channel();
+        self.queue.send(QueuedChange { change, done }).await.map_err(|_| WriteError::Stopping)?;
+        response.await.unwrap_or(Err(WriteError::Stopping))
     }
 
     /// Returns the requested log events that this disk holds.
@@ -141,7 +141,7 @@ impl Disk {
         &self,
         request: pb::ReadLogEventsRequest,
     ) -> Result<pb::ReadLogEventsResponse, fjall::Error> {
-        self.look(move |inner| {
+        self.read_blocking(move |inner| {
             // Check whether this disk's archive is complete before reading from it. If it only becomes complete during
             // the read, the result may still lack events.
             let mark = Some(inner.mark());
@@ -155,7 +155,7 @@ impl Disk {
         &self,
         request: pb::ListLogStreamsRequest,
     ) -> Result<pb::ListLogStreamsResponse, fjall::Error> {
-        self.look(move |inner| {
+        self.read_blocking(move |inner| {
             let mark = Some(inner.mark());
             Ok(pb::ListLogStreamsResponse { mark, ..read::streams(inner, &request)? })
         })
@@ -163,8 +163,8 @@ impl Disk {
     }
 
     /// Returns the bytes that this disk stores for each requested log group, as measured by the last periodic cleanup.
-    pub fn measure(&self, request: &pb::MeasureLogGroupsRequest) -> pb::MeasureLogGroupsResponse {
-        let known = self.files.known.read();
+    pub fn group_sizes(&self, request: &pb::MeasureLogGroupsRequest) -> pb::MeasureLogGroupsResponse {
+        let known = self.files.metadata.read();
         let bytes_of = |sizes: &Arc<BTreeMap<u64, u64>>| {
             request.group_ids.iter().map(|group| sizes.get(group).copied().unwrap_or_default()).collect()
         };
@@ -174,11 +174,11 @@ impl Disk {
 
     /// Returns one page of this disk's contents, for a controller that is copying the archive.
     pub async fn page(&self, request: pb::CopyLogsRequest) -> Result<pb::CopyLogsResponse, WriteError> {
-        if request.membership > self.files.known.read().least_membership {
+        if request.membership > self.files.metadata.read().min_membership {
             // The writer works in order, so this returns only after all previously accepted writes are on disk.
-            self.order(Change::LeastMembership(request.membership)).await?;
+            self.submit(Change::MinMembership(request.membership)).await?;
         }
-        let page = self.look(move |inner| copy::page(inner, request.from)).await;
+        let page = self.read_blocking(move |inner| copy::page(inner, request.from)).await;
         page.map_err(|error| WriteError::Disk(Arc::new(error)))
     }
 
@@ -189,12 +189,12 @@ impl Disk {
 
     /// Returns the disk's completeness status, which describes the events that this disk may lack.
     pub fn mark(&self) -> pb::LogArchiveMark {
-        self.files.known.read().mark
+        self.files.metadata.read().mark
     }
 
     /// Returns the progress of the copy from each other controller, keyed by controller id.
     pub(super) fn copied(&self) -> BTreeMap<u64, pb::LogCopyProgress> {
-        self.files.known.read().copied.clone()
+        self.files.metadata.read().copied.clone()
     }
 
     /// Returns the disk space that the archive's events use.
@@ -219,7 +219,7 @@ impl Disk {
         events.all(|event| key::group(&event).is_some_and(|stream| known.contains(&stream)))
     }
 
-    async fn look<T: Send + 'static>(
+    async fn read_blocking<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Inner) -> Result<T, fjall::Error> + Send + 'static,
     ) -> Result<T, fjall::Error> {
@@ -251,7 +251,7 @@ impl Files {
         if let Some(inner) = &*opened {
             return Ok(Arc::clone(inner));
         }
-        let inner = Arc::new(Inner::open(&self.path, self.most_bytes, Arc::clone(&self.known))?);
+        let inner = Arc::new(Inner::open(&self.path, self.max_bytes, Arc::clone(&self.metadata))?);
         *opened = Some(Arc::clone(&inner));
         Ok(inner)
     }
@@ -262,18 +262,18 @@ impl Files {
     }
 
     /// Returns the total and free space of the file system that holds the archive.
-    pub(super) fn space(&self) -> std::io::Result<Space> {
-        Space::of(&self.path)
+    pub(super) fn space(&self) -> std::io::Result<DiskSpace> {
+        DiskSpace::of(&self.path)
     }
 
     /// Returns how many bytes the archive's events may currently use.
-    pub(super) fn allowance(&self, space: Space, used: u64) -> u64 {
-        self.kind.allowance(space, used, self.most_bytes)
+    pub(super) fn allowance(&self, disk_space: DiskSpace, used: u64) -> u64 {
+        self.kind.allowance(disk_space, used, self.max_bytes)
     }
 }
 
 /// Returns whether an error means that the data is corrupt, rather than just inaccessible.
-fn is_damage(error: &fjall::Error) -> bool {
+fn is_corruption(error: &fjall::Error) -> bool {
     match error {
         fjall::Error::Io(error) => matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof),
         fjall::Error::Locked | fjall::Error::InvalidVersion(_) | fjall::Error::Poisoned => false,
@@ -292,10 +292,10 @@ fn clear(path: &Path) -> std::io::Result<()> {
 
 impl Inner {
     pub(super) fn mark(&self) -> pb::LogArchiveMark {
-        self.known.read().mark
+        self.metadata.read().mark
     }
 
-    fn open(path: &Path, most_bytes: u64, known: Arc<RwLock<Known>>) -> Result<Self, fjall::Error> {
+    fn open(path: &Path, most_bytes: u64, metadata: Arc<RwLock<DiskMetadata>>) -> Result<Self, fjall::Error> {
         let database = Database::builder(path)
             .cache_size(ARCHIVE_CACHE_BYTES)
             .max_journaling_size(JOURNAL_BYTES)
@@ -304,12 +304,12 @@ impl Inner {
             .manual_journal_persist(true)
             .open()?;
         let is_new = !database.list_keyspace_names().iter().any(|name| **name == *"streams");
-        let facts = database.keyspace("facts", KeyspaceCreateOptions::default)?;
-        let bytes_by_group = known.read().bytes_by_group.clone();
-        *known.write() = Known { bytes_by_group, ..Known::read(&facts, is_new)? };
+        let metadata_store = database.keyspace("facts", KeyspaceCreateOptions::default)?;
+        let bytes_by_group = metadata.read().bytes_by_group.clone();
+        *metadata.write() = DiskMetadata { bytes_by_group, ..DiskMetadata::read(&metadata_store, is_new)? };
         Ok(Self {
-            known,
-            facts,
+            metadata,
+            metadata_store,
             streams: database.keyspace("streams", KeyspaceCreateOptions::default)?,
             garbage: database.keyspace("garbage", KeyspaceCreateOptions::default)?,
             slices: Slices::open(&database, most_bytes)?,
@@ -341,9 +341,9 @@ impl Inner {
     }
 }
 
-// === impl Known ===
+// === impl DiskMetadata ===
 
-impl Known {
+impl DiskMetadata {
     /// Loads a disk's metadata. An existing archive without a completeness status was written by a release that did not
     /// record one. Such an archive belonged to a voter and was never the target of a copy, so it counts as complete.
     fn read(facts: &Keyspace, is_new: bool) -> Result<Self, fjall::Error> {
@@ -354,8 +354,8 @@ impl Known {
             let name = String::from_utf8_lossy(&name);
             if name == MARK {
                 known.mark = decode(&value)?;
-            } else if name == LEAST_MEMBERSHIP {
-                known.least_membership = key::group(&value).unwrap_or_default();
+            } else if name == MIN_MEMBERSHIP {
+                known.min_membership = key::group(&value).unwrap_or_default();
             } else if let Some(id) = name.strip_prefix(COPIED).and_then(|id| id.parse().ok()) {
                 known.copied.insert(id, decode(&value)?);
             }

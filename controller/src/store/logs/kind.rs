@@ -3,7 +3,7 @@
 use berth_proto::peer::v1 as pb;
 use tonic::{Code, Request, Response, Status};
 
-use crate::budget::Space;
+use crate::disk_budget::DiskSpace;
 use crate::raft::PeerClient;
 
 /// The kind of data that an archive stores.
@@ -27,18 +27,20 @@ impl Kind {
     }
 
     /// Returns how many bytes of the file system this archive must leave free.
-    pub(super) fn floor(self, space: Space) -> u64 {
+    pub(super) fn min_free_bytes(self, disk_space: DiskSpace) -> u64 {
         match self {
-            Self::Logs => space.reserve() + space.audit_headroom(),
-            Self::Audit => space.reserve(),
+            Self::Logs => disk_space.reserve() + disk_space.audit_headroom(),
+            Self::Audit => disk_space.reserve(),
         }
     }
 
     /// Returns how many bytes this archive may use, given its current size `used` and its configured maximum `most`.
-    pub(super) fn allowance(self, space: Space, used: u64, most: u64) -> u64 {
+    pub(super) fn allowance(self, disk_space: DiskSpace, used: u64, most: u64) -> u64 {
         match self {
-            Self::Logs => space.allowance(used, u64::MAX).saturating_sub(space.audit_headroom()).min(most),
-            Self::Audit => space.allowance(used, most.min(space.audit_share())),
+            Self::Logs => {
+                disk_space.allowance(used, u64::MAX).saturating_sub(disk_space.audit_headroom()).min(most)
+            }
+            Self::Audit => disk_space.allowance(used, most.min(disk_space.audit_share())),
         }
     }
 
@@ -100,11 +102,11 @@ mod tests {
     #[test]
     fn container_logs_give_way_to_the_audit_trail() {
         let (total, most) = (100 * GIB, u64::MAX);
-        let empty = Space { total, free: total };
+        let empty = DiskSpace { total, free: total };
         // Container logs first use their whole allowance. Then the audit trail grows step by step, and the logs shrink.
         let (mut logs, mut audit) = (Kind::Logs.allowance(empty, 0, most), 0);
         for _ in 0..100 {
-            let space = |logs, audit| Space { total, free: total - logs - audit };
+            let space = |logs, audit| DiskSpace { total, free: total - logs - audit };
             let allowed = Kind::Audit.allowance(space(logs, audit), audit, 2 * GIB);
             assert!(allowed >= audit, "the trail never has to shrink");
             audit = allowed;

@@ -3,28 +3,30 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use berth_model::core::limits::LOG_BYTES_PER_ANSWER;
+use berth_model::core::limits::LOG_BYTES_PER_RESPONSE;
 use berth_model::logs::Position;
 use berth_proto::peer::v1 as pb;
 
 /// Merges the events that a majority of the controllers returned, and removes duplicates.
 pub(super) fn events(
     request: &pb::ReadLogEventsRequest,
-    answers: Vec<pb::ReadLogEventsResponse>,
+    responses: Vec<pb::ReadLogEventsResponse>,
 ) -> pb::ReadLogEventsResponse {
     let compare = |a: &Position, b: &Position| if request.descending { b.cmp(a) } else { a.cmp(b) };
     // Cut the result at the earliest position where a partial response ended: that controller's later events are
     // unknown.
-    let stopped =
-        answers.iter().filter(|answer| answer.is_partial).filter_map(|answer| answer.reached.as_ref());
+    let stopped = responses
+        .iter()
+        .filter(|response| response.is_partial)
+        .filter_map(|response| response.reached.as_ref());
     let mut reached = stopped.map(Position::from_message).min_by(compare);
     let mut deleted: BTreeMap<String, i64> = BTreeMap::new();
-    for gone in answers.iter().flat_map(|answer| &answer.deleted) {
+    for gone in responses.iter().flat_map(|response| &response.deleted) {
         let at = deleted.entry(gone.stream.clone()).or_default();
         *at = gone.deleted_at_ms.max(*at);
     }
     let mut found: Vec<(Position, pb::FoundLogEvent)> = Vec::new();
-    for event in answers.into_iter().flat_map(|answer| answer.events) {
+    for event in responses.into_iter().flat_map(|response| response.events) {
         let Some(inner) = &event.event else { continue };
         let at = inner.key.as_ref().map(Position::from_message).unwrap_or_default();
         let is_known = reached.as_ref().is_none_or(|reached| compare(&at, reached) != Ordering::Greater);
@@ -35,7 +37,7 @@ pub(super) fn events(
     found.sort_by(|(a, one), (b, other)| compare(a, b).then_with(|| one.stream.cmp(&other.stream)));
     found.dedup_by(|(a, one), (b, other)| a == b && one.stream == other.stream);
     let mut is_partial = reached.is_some();
-    let kept = fitting(&found, request.limit);
+    let kept = count_that_fit(&found, request.limit);
     if kept < found.len() {
         found.truncate(kept);
         reached = found.last().map(|(at, _)| *at);
@@ -51,13 +53,13 @@ pub(super) fn events(
 }
 
 /// Returns how many of the `found` events fit in one response. The first event is exempt from the byte limit.
-fn fitting(found: &[(Position, pb::FoundLogEvent)], limit: u32) -> usize {
+fn count_that_fit(found: &[(Position, pb::FoundLogEvent)], limit: u32) -> usize {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let mut bytes = 0;
     let fits = found.iter().take(limit).take_while(|(_, event)| {
         let is_first = bytes == 0;
         bytes += event.event.as_ref().map_or(0, |event| event.message.len());
-        is_first || bytes <= LOG_BYTES_PER_ANSWER
+        is_first || bytes <= LOG_BYTES_PER_RESPONSE
     });
     fits.count()
 }
@@ -78,8 +80,8 @@ pub(super) fn streams(lists: Vec<Vec<pb::LogStreamRecord>>) -> Vec<pb::LogStream
 
 /// Returns the largest reported size of each log group, because a controller that was down lacks some events. Returns
 /// `None` if no controller has measured the groups yet.
-pub(super) fn sizes(answers: Vec<pb::MeasureLogGroupsResponse>) -> Option<Vec<u64>> {
-    let known = answers.into_iter().map(|answer| answer.bytes).filter(|bytes| !bytes.is_empty());
+pub(super) fn sizes(responses: Vec<pb::MeasureLogGroupsResponse>) -> Option<Vec<u64>> {
+    let known = responses.into_iter().map(|response| response.bytes).filter(|bytes| !bytes.is_empty());
     known.reduce(|most, other| most.into_iter().zip(other).map(|(a, b)| a.max(b)).collect())
 }
 
@@ -91,7 +93,7 @@ fn join(known: &mut pb::LogStreamRecord, other: &pb::LogStreamRecord) {
     match (is_of_now(known), is_of_now(other)) {
         (true, true) => {
             known.created_at_ms = known.created_at_ms.min(other.created_at_ms);
-            known.first_event_ms = least(known.first_event_ms, other.first_event_ms);
+            known.first_event_ms = min_present(known.first_event_ms, other.first_event_ms);
             known.last_event_ms = known.last_event_ms.max(other.last_event_ms);
             known.last_ingestion_ms = known.last_ingestion_ms.max(other.last_ingestion_ms);
             known.stored_bytes = known.stored_bytes.max(other.stored_bytes);
@@ -102,7 +104,7 @@ fn join(known: &mut pb::LogStreamRecord, other: &pb::LogStreamRecord) {
     known.deleted_at_ms = deleted_at_ms;
 }
 
-fn least(a: Option<i64>, b: Option<i64>) -> Option<i64> {
+fn min_present(a: Option<i64>, b: Option<i64>) -> Option<i64> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.min(b)),
         (one, other) => one.or(other),

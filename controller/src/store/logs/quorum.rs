@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::{Response, async_trait};
 
-use super::fill::{Others, Voters};
+use super::backfill::{ArchivePeers, Voters};
 use super::{Disk, Kind, completeness, merge};
 use crate::error::Unavailable;
 use crate::limits::{ARCHIVE_COPIES, ARCHIVE_STREAMS_PER_LIST};
@@ -28,18 +28,18 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read waits for the remaining controllers once a majority has given a complete result. They may hold
 /// events that only a minority stored.
-const STRAGGLERS: Duration = Duration::from_millis(200);
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How long a log read waits for the remaining controllers when a majority has responded but may be missing some
 /// events.
-const COMPLETION: Duration = Duration::from_secs(5);
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(5);
 
 const INCOMPLETE: &str = "Older events may be missing: a new controller has not copied them yet, and another \
                           controller is not responding.";
 
 /// A log archive that is replicated across all controllers. Cheap to clone.
 #[derive(Clone)]
-pub struct Quorum {
+pub struct ReplicatedArchive {
     kind: Kind,
     consensus: Consensus,
     /// This controller's replica. `None` in simulations, which store no logs.
@@ -49,9 +49,9 @@ pub struct Quorum {
     shutdown: Shutdown,
 }
 
-// === impl Quorum ===
+// === impl ReplicatedArchive ===
 
-impl Quorum {
+impl ReplicatedArchive {
     /// Creates the container log archive of the controllers in `consensus`. `disk` is this controller's replica.
     pub fn new(consensus: Consensus, disk: Option<Disk>, shutdown: Shutdown) -> Self {
         Self { kind: Kind::Logs, consensus, disk, copies: Arc::default(), shutdown }
@@ -59,7 +59,7 @@ impl Quorum {
 
     /// Sets the kind of archive, which defaults to container logs.
     #[must_use]
-    pub fn of(self, kind: Kind) -> Self {
+    pub fn with_kind(self, kind: Kind) -> Self {
         Self { kind, ..self }
     }
 
@@ -69,14 +69,14 @@ impl Quorum {
     }
 
     /// Returns the number of the current Raft membership, and its voters.
-    fn voting(&self) -> (u64, Vec<Member>) {
-        let (number, members) = self.consensus.numbered_members();
+    fn current_voters(&self) -> (u64, Vec<Member>) {
+        let (number, members) = self.consensus.versioned_members();
         (number, members.into_iter().filter(|member| member.voter).collect())
     }
 
     /// Stores events on one controller, local or remote. Yields `false` if that controller's version does not support
     /// this kind of archive.
-    fn copy(
+    fn store_on(
         &self,
         member: &Member,
         request: pb::StoreLogsRequest,
@@ -111,64 +111,64 @@ impl Quorum {
 
     /// Queries all voters. Returns the responses of a majority, plus any others that arrive in time. Also returns
     /// whether they cover every acknowledged log event; if not, adds a warning for the client.
-    async fn ask<A: Marked + Send + 'static>(
+    async fn query_voters<A: HasMark + Send + 'static>(
         &self,
         here: impl Fn(Disk) -> BoxFuture<'static, Result<A, Unavailable>>,
         there: impl Fn(PeerClient) -> BoxFuture<'static, Result<A, Unavailable>>,
     ) -> Result<(Vec<A>, bool), Unavailable> {
-        let (_, voters) = self.voting();
+        let (_, voters) = self.current_voters();
         let majority = voters.len() / 2 + 1;
-        let mut asked = FuturesUnordered::new();
+        let mut requested = FuturesUnordered::new();
         for member in &voters {
-            asked.push(if member.id == self.consensus.id() {
+            requested.push(if member.id == self.consensus.id() {
                 here(self.disk()?.clone())
             } else {
                 there(self.consensus.peer_at(&member.address))
             });
         }
-        let (mut answers, mut failure) = (Vec::<A>::new(), None);
-        let is_enough = |answers: &[A]| {
-            let marks: Vec<_> = answers.iter().map(Marked::mark).collect();
-            answers.len() >= majority
-                && completeness::is_enough(&marks, voters.len(), voters.len() - answers.len())
+        let (mut responses, mut failure) = (Vec::<A>::new(), None);
+        let is_enough = |responses: &[A]| {
+            let marks: Vec<_> = responses.iter().map(HasMark::mark).collect();
+            responses.len() >= majority
+                && completeness::is_read_quorum(&marks, voters.len(), voters.len() - responses.len())
         };
         let mut deadline = Instant::now() + READ_TIMEOUT;
         loop {
-            if is_enough(&answers) {
-                deadline = deadline.min(Instant::now() + STRAGGLERS);
-            } else if answers.len() >= majority {
-                deadline = deadline.min(Instant::now() + COMPLETION);
+            if is_enough(&responses) {
+                deadline = deadline.min(Instant::now() + STRAGGLER_TIMEOUT);
+            } else if responses.len() >= majority {
+                deadline = deadline.min(Instant::now() + COMPLETION_TIMEOUT);
             }
-            match tokio::time::timeout_at(deadline, asked.next()).await {
-                Ok(Some(Ok(answer))) => answers.push(answer),
+            match tokio::time::timeout_at(deadline, requested.next()).await {
+                Ok(Some(Ok(response))) => responses.push(response),
                 Ok(Some(Err(error))) => failure = Some(error),
                 Ok(None) | Err(_) => break,
             }
         }
-        if answers.len() < majority {
-            let (count, all) = (answers.len(), voters.len());
+        if responses.len() < majority {
+            let (count, all) = (responses.len(), voters.len());
             let cause = failure.map_or_else(|| "the others timed out".to_owned(), |failure| failure.0);
             return Err(Unavailable(format!(
                 "only {count} of {all} controllers could read their archive: {cause}"
             )));
         }
-        let is_complete = is_enough(&answers);
+        let is_complete = is_enough(&responses);
         if !is_complete {
             crate::warning::add(INCOMPLETE);
         }
-        Ok((answers, is_complete))
+        Ok((responses, is_complete))
     }
 }
 
 #[async_trait]
-impl LogArchive for Quorum {
+impl LogArchive for ReplicatedArchive {
     async fn store(&self, request: pb::StoreLogsRequest) -> Result<(), Unavailable> {
-        let (membership, voters) = self.voting();
+        let (membership, voters) = self.current_voters();
         let request = pb::StoreLogsRequest { membership, ..request };
         let majority = voters.len() / 2 + 1;
-        let (sender, mut answers) = mpsc::channel(voters.len().max(1));
+        let (sender, mut responses) = mpsc::channel(voters.len().max(1));
         for member in &voters {
-            let (copy, sender) = (self.copy(member, request.clone()), sender.clone());
+            let (copy, sender) = (self.store_on(member, request.clone()), sender.clone());
             // Write in a background task, so that slower controllers still get the events after a majority has
             // acknowledged them.
             self.shutdown.spawn("log copy", OnError::Log, async move {
@@ -182,8 +182,8 @@ impl LogArchive for Quorum {
         // A controller that is too old to support this archive still counts towards the majority, provided that another
         // controller stored the events. The old controller copies them once it is upgraded.
         let mut is_on_disk = false;
-        while let Some(answer) = answers.recv().await {
-            match answer {
+        while let Some(response) = responses.recv().await {
+            match response {
                 Ok(is_stored) => (kept, is_on_disk) = (kept + 1, is_on_disk || is_stored),
                 Err(error) => failure = error,
             }
@@ -204,25 +204,25 @@ impl LogArchive for Quorum {
         };
         let there = |peer: PeerClient| {
             let (kind, request) = (self.kind, request.clone());
-            async move { kind.read(peer, request).await.map_err(refused) }.boxed()
+            async move { kind.read(peer, request).await.map_err(from_status) }.boxed()
         };
-        let (answers, is_whole) = self.ask(here, there).await?;
+        let (responses, is_whole) = self.query_voters(here, there).await?;
         let mark = Some(pb::LogArchiveMark { is_whole, ..Default::default() });
-        Ok(pb::ReadLogEventsResponse { mark, ..merge::events(&request, answers) })
+        Ok(pb::ReadLogEventsResponse { mark, ..merge::events(&request, responses) })
     }
 
-    async fn measure(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable> {
+    async fn group_sizes(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable> {
         let request = pb::MeasureLogGroupsRequest { group_ids: group_ids.to_vec() };
         let here = |disk: Disk| {
-            let answer = disk.measure(&request);
-            async move { Ok(answer) }.boxed()
+            let response = disk.group_sizes(&request);
+            async move { Ok(response) }.boxed()
         };
         let there = |mut peer: PeerClient| {
             let request = request.clone();
-            async move { peer.measure_log_groups(request).await.map(Response::into_inner).map_err(refused) }
+            async move { peer.measure_log_groups(request).await.map(Response::into_inner).map_err(from_status) }
                 .boxed()
         };
-        merge::sizes(self.ask(here, there).await?.0)
+        merge::sizes(self.query_voters(here, there).await?.0)
             .ok_or_else(|| Unavailable("log group sizes are not available yet".into()))
     }
 
@@ -242,15 +242,15 @@ impl LogArchive for Quorum {
             };
             let there = |mut peer: PeerClient| {
                 let request = request.clone();
-                async move { peer.list_log_streams(request).await.map(Response::into_inner).map_err(refused) }
+                async move { peer.list_log_streams(request).await.map(Response::into_inner).map_err(from_status) }
                     .boxed()
             };
-            let (answers, _) = self.ask(here, there).await?;
+            let (responses, _) = self.query_voters(here, there).await?;
             // If some controllers returned partial lists, drop the streams after the point where the first of those
             // lists ends. They are requested again in the next iteration.
-            let ends = answers.iter().filter(|answer| answer.is_partial);
-            let end = ends.filter_map(|answer| answer.streams.last().map(|last| last.name.clone())).min();
-            found.extend(merge::streams(answers.into_iter().map(|answer| answer.streams).collect()));
+            let ends = responses.iter().filter(|response| response.is_partial);
+            let end = ends.filter_map(|response| response.streams.last().map(|last| last.name.clone())).min();
+            found.extend(merge::streams(responses.into_iter().map(|response| response.streams).collect()));
             match end {
                 Some(end) => {
                     found.retain(|record| record.name <= end);
@@ -266,14 +266,14 @@ impl LogArchive for Quorum {
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[async_trait]
-impl Others for Quorum {
+impl ArchivePeers for ReplicatedArchive {
     fn voters(&self) -> Voters {
-        let (number, voters) = self.voting();
+        let (number, voters) = self.current_voters();
         let this = self.consensus.id();
-        let has_this = voters.iter().any(|voter| voter.id == this);
+        let includes_self = voters.iter().any(|voter| voter.id == this);
         let others = voters.into_iter().filter(|voter| voter.id != this);
         let others = others.map(|voter| (voter.id.get(), voter.address)).collect();
-        Voters { number, has_this, others }
+        Voters { number, includes_self, others }
     }
 
     async fn page(
@@ -283,33 +283,33 @@ impl Others for Quorum {
     ) -> Result<pb::CopyLogsResponse, Unavailable> {
         let peer = self.consensus.peer_at(address);
         match tokio::time::timeout(PAGE_TIMEOUT, self.kind.page(peer, request)).await {
-            Ok(answer) => answer.map_err(refused),
+            Ok(response) => response.map_err(from_status),
             Err(late) => Err(unavailable(late)),
         }
     }
 }
 
 /// A response that carries the completeness status of the disk that it was read from.
-trait Marked {
+trait HasMark {
     /// Returns the responding disk's completeness status, which describes the events that it may lack.
     fn mark(&self) -> pb::LogArchiveMark;
 }
 
-// === impl Marked ===
+// === impl HasMark ===
 
-impl Marked for pb::ReadLogEventsResponse {
+impl HasMark for pb::ReadLogEventsResponse {
     fn mark(&self) -> pb::LogArchiveMark {
         self.mark.unwrap_or(UNMARKED)
     }
 }
 
-impl Marked for pb::ListLogStreamsResponse {
+impl HasMark for pb::ListLogStreamsResponse {
     fn mark(&self) -> pb::LogArchiveMark {
         self.mark.unwrap_or(UNMARKED)
     }
 }
 
-impl Marked for pb::MeasureLogGroupsResponse {
+impl HasMark for pb::MeasureLogGroupsResponse {
     fn mark(&self) -> pb::LogArchiveMark {
         self.mark.unwrap_or(UNMARKED)
     }
@@ -322,6 +322,6 @@ fn unavailable(error: impl std::fmt::Display) -> Unavailable {
     Unavailable(error.to_string())
 }
 
-fn refused(status: tonic::Status) -> Unavailable {
+fn from_status(status: tonic::Status) -> Unavailable {
     Unavailable(status.message().to_owned())
 }

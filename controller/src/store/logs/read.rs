@@ -3,7 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
-use berth_model::core::limits::LOG_BYTES_PER_ANSWER;
+use berth_model::core::limits::LOG_BYTES_PER_RESPONSE;
 use berth_model::logs::Position;
 use berth_model::logs::pattern::Pattern;
 use berth_proto::peer::v1 as pb;
@@ -12,7 +12,7 @@ use super::disk::Inner;
 use super::key;
 use tokio::time::Instant;
 
-use crate::limits::{ARCHIVE_LOOKED_AT_BYTES, ARCHIVE_LOOKED_FOR, ARCHIVE_STREAMS_PER_LIST};
+use crate::limits::{ARCHIVE_SCAN_BYTES, ARCHIVE_SCAN_TIME, ARCHIVE_STREAMS_PER_LIST};
 
 /// One input of the merge: the events of one stream in one slice (arrival-time partition) of the archive.
 struct Source {
@@ -49,12 +49,12 @@ pub(super) fn events(
     let position = |key: &Option<pb::LogEventKey>| key.as_ref().map(Position::from_message);
     let from = position(&request.from).unwrap_or(Position::at(i64::MIN));
     let until = position(&request.until).unwrap_or(Position::at(i64::MAX));
-    let mut answer = pb::ReadLogEventsResponse::default();
+    let mut response = pb::ReadLogEventsResponse::default();
     // The filter pattern was validated before the request was sent, so parsing should not fail.
-    let Ok(pattern) = Pattern::parse(&request.filter_pattern) else { return Ok(answer) };
-    let records = wanted(inner, request)?;
+    let Ok(pattern) = Pattern::parse(&request.filter_pattern) else { return Ok(response) };
+    let records = requested_streams(inner, request)?;
     let deleted = records.iter().filter(|record| record.deleted_at_ms > 0);
-    answer.deleted = deleted
+    response.deleted = deleted
         .map(|record| pb::DeletedLogStream {
             stream: record.name.clone(),
             deleted_at_ms: record.deleted_at_ms,
@@ -76,10 +76,10 @@ pub(super) fn events(
     while let Some(head) = merge.next()? {
         let Some((ingested_at_ms, message)) = split(&head.value) else { continue };
         let is_full =
-            answer.events.len() >= limit || bytes > 0 && bytes + message.len() > LOG_BYTES_PER_ANSWER;
-        let is_long = looked_at > ARCHIVE_LOOKED_AT_BYTES || began.elapsed() > ARCHIVE_LOOKED_FOR;
-        if is_full || is_long && answer.reached.is_some() {
-            answer.is_partial = true;
+            response.events.len() >= limit || bytes > 0 && bytes + message.len() > LOG_BYTES_PER_RESPONSE;
+        let is_long = looked_at > ARCHIVE_SCAN_BYTES || began.elapsed() > ARCHIVE_SCAN_TIME;
+        if is_full || is_long && response.reached.is_some() {
+            response.is_partial = true;
             break;
         }
         // Skip a duplicate. If an event is resent after a new slice of the archive was started, it is stored in both
@@ -88,19 +88,19 @@ pub(super) fn events(
             continue;
         }
         looked_at += head.value.len();
-        answer.reached = Some(head.at.to_message());
+        response.reached = Some(head.at.to_message());
         if pattern.matches(&message) {
             bytes += message.len();
             let event = pb::LogEvent { key: Some(head.at.to_message()), ingested_at_ms, message };
-            answer
+            response
                 .events
                 .push(pb::FoundLogEvent { stream: records[head.stream].name.clone(), event: Some(event) });
         }
     }
-    Ok(answer)
+    Ok(response)
 }
 
-fn wanted(
+fn requested_streams(
     inner: &Inner,
     request: &pb::ReadLogEventsRequest,
 ) -> Result<Vec<pb::LogStreamRecord>, fjall::Error> {

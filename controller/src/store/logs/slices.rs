@@ -11,13 +11,13 @@ use parking_lot::RwLock;
 const SLICES: u64 = 16;
 
 /// The minimum size at which a partition of the log archive counts as full, however little space the archive has.
-const LEAST_BYTES: u64 = 1 << 20;
+const MIN_SLICE_BYTES: u64 = 1 << 20;
 
 /// The archive's maximum size is divided by this number, and clamped to the bounds below, to give the memtable size of
 /// each partition. The memtable buffers the newest events in memory.
-const MEMTABLE_PART: u64 = 64;
-const MOST_MEMTABLE_BYTES: u64 = 8 << 20;
-const LEAST_MEMTABLE_BYTES: u64 = 256 << 10;
+const MEMTABLE_DIVISOR: u64 = 64;
+const MAX_MEMTABLE_BYTES: u64 = 8 << 20;
+const MIN_MEMTABLE_BYTES: u64 = 256 << 10;
 
 const PREFIX: &str = "events-";
 
@@ -25,20 +25,20 @@ const PREFIX: &str = "events-";
 pub(super) struct Slices {
     database: Database,
     by_number: RwLock<BTreeMap<u64, Keyspace>>,
-    most_bytes: u64,
+    max_bytes: u64,
 }
 
 // === impl Slices ===
 
 impl Slices {
-    pub(super) fn open(database: &Database, most_bytes: u64) -> Result<Self, fjall::Error> {
+    pub(super) fn open(database: &Database, max_bytes: u64) -> Result<Self, fjall::Error> {
         let mut by_number = BTreeMap::new();
         for name in database.list_keyspace_names() {
             if let Some(number) = name.strip_prefix(PREFIX).and_then(|digits| digits.parse().ok()) {
-                by_number.insert(number, database.keyspace(&name, || options(most_bytes))?);
+                by_number.insert(number, database.keyspace(&name, || options(max_bytes))?);
             }
         }
-        let slices = Self { database: database.clone(), by_number: RwLock::new(by_number), most_bytes };
+        let slices = Self { database: database.clone(), by_number: RwLock::new(by_number), max_bytes };
         if slices.by_number.read().is_empty() {
             slices.begin(1)?;
         }
@@ -66,7 +66,7 @@ impl Slices {
     }
 
     /// Returns the first time partition (slice) of the log archive whose number is at least `number`.
-    pub(super) fn from(&self, number: u64) -> Option<(u64, Keyspace)> {
+    pub(super) fn first_from(&self, number: u64) -> Option<(u64, Keyspace)> {
         self.by_number.read().range(number..).next().map(|(number, slice)| (*number, slice.clone()))
     }
 
@@ -79,7 +79,7 @@ impl Slices {
     /// archive exceeds `allowed` bytes. Returns how many were dropped.
     pub(super) fn make_room(&self, allowed: u64) -> Result<usize, fjall::Error> {
         let (number, newest) = self.newest();
-        if newest.disk_space() >= (allowed / SLICES).max(LEAST_BYTES) {
+        if newest.disk_space() >= (allowed / SLICES).max(MIN_SLICE_BYTES) {
             self.begin(number + 1)?;
         }
         let mut gone = 0;
@@ -105,13 +105,13 @@ impl Slices {
     }
 
     fn begin(&self, number: u64) -> Result<(), fjall::Error> {
-        let slice = self.database.keyspace(&format!("{PREFIX}{number}"), || options(self.most_bytes))?;
+        let slice = self.database.keyspace(&format!("{PREFIX}{number}"), || options(self.max_bytes))?;
         self.by_number.write().insert(number, slice);
         Ok(())
     }
 }
 
 fn options(most_bytes: u64) -> KeyspaceCreateOptions {
-    let memtable = (most_bytes / MEMTABLE_PART).clamp(LEAST_MEMTABLE_BYTES, MOST_MEMTABLE_BYTES);
+    let memtable = (most_bytes / MEMTABLE_DIVISOR).clamp(MIN_MEMTABLE_BYTES, MAX_MEMTABLE_BYTES);
     KeyspaceCreateOptions::default().max_memtable_size(memtable)
 }

@@ -54,9 +54,9 @@ pub async fn sweep(disk: Disk, consensus: Consensus) {
 impl Disk {
     /// Removes the events of each listed log group that are older than its cutoff, and all events of unlisted groups.
     pub(crate) async fn expire(&self, groups: impl IntoIterator<Item = (u64, Option<Timestamp>)>) {
-        for change in [Change::Expire(Expiry::new(groups)), Change::Collect] {
+        for change in [Change::Expire(Expiry::new(groups)), Change::CollectGarbage] {
             // Ignore the result, because the archive's writer has already logged any error.
-            let _ = self.order(change).await;
+            let _ = self.submit(change).await;
         }
     }
 }

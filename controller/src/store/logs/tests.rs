@@ -20,12 +20,12 @@ pub(super) const GROUP: u64 = 7;
 pub(super) const MIB: u64 = 1 << 20;
 
 /// A test disk whose writer task is running.
-pub(super) struct Running {
+pub(super) struct RunningDisk {
     pub(super) disk: Disk,
     shutdown: Shutdown,
 }
 
-impl Running {
+impl RunningDisk {
     pub(super) fn open(dir: &Path, most_bytes: u64) -> Self {
         let (disk, writer) = Disk::open(dir, most_bytes).expect("the archive opens");
         let shutdown = Shutdown::new();
@@ -66,14 +66,19 @@ pub(super) fn all() -> pb::ReadLogEventsRequest {
     pb::ReadLogEventsRequest { group_id: GROUP, limit: 10_000, ..Default::default() }
 }
 
-pub(super) fn texts(answer: &pb::ReadLogEventsResponse) -> Vec<String> {
-    answer.events.iter().filter_map(|found| found.event.as_ref()).map(|event| event.message.clone()).collect()
+pub(super) fn texts(response: &pb::ReadLogEventsResponse) -> Vec<String> {
+    response
+        .events
+        .iter()
+        .filter_map(|found| found.event.as_ref())
+        .map(|event| event.message.clone())
+        .collect()
 }
 
 #[tokio::test]
 async fn events_are_read_in_timestamp_order_whatever_their_arrival_order() {
     let dir = tempfile::tempdir().unwrap();
-    let running = Running::open(dir.path(), 64 * MIB);
+    let running = RunningDisk::open(dir.path(), 64 * MIB);
     running.put("a", &[(30, "three"), (10, "one")]).await;
     running.put("b", &[(20, "two ERROR")]).await;
     running.put("a", &[(30, "three"), (10, "one")]).await;
@@ -106,7 +111,7 @@ async fn events_are_read_in_timestamp_order_whatever_their_arrival_order() {
 async fn acknowledged_events_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     for round in 0..3 {
-        let running = Running::open(dir.path(), 64 * MIB);
+        let running = RunningDisk::open(dir.path(), 64 * MIB);
         assert_eq!(running.messages(all()).await.len(), round);
         running.put("a", &[(i64::try_from(round).unwrap(), "kept")]).await;
         running.close().await;
@@ -116,7 +121,7 @@ async fn acknowledged_events_survive_a_restart() {
 #[tokio::test]
 async fn a_full_archive_drops_the_oldest_events_and_stays_within_its_limit() {
     let dir = tempfile::tempdir().unwrap();
-    let running = Running::open(dir.path(), 16 * MIB);
+    let running = RunningDisk::open(dir.path(), 16 * MIB);
     let entropy = Entropy::seeded(2);
     let most = 24 * MIB;
     let mut last = 0;
@@ -147,7 +152,7 @@ async fn a_full_archive_drops_the_oldest_events_and_stays_within_its_limit() {
 #[tokio::test]
 async fn expired_events_and_events_of_deleted_groups_are_removed() {
     let dir = tempfile::tempdir().unwrap();
-    let running = Running::open(dir.path(), 64 * MIB);
+    let running = RunningDisk::open(dir.path(), 64 * MIB);
     running.put("a", &[(10, "old"), (1_000, "new")]).await;
     running.put("gone", &[(10, "old")]).await;
     running
@@ -156,8 +161,8 @@ async fn expired_events_and_events_of_deleted_groups_are_removed() {
         .await
         .unwrap();
     let expiry = Expiry::new([(GROUP, Some(Timestamp::from_unix_ms(500)))]);
-    for change in [Change::Expire(expiry), Change::Collect] {
-        running.disk.order(change).await.unwrap();
+    for change in [Change::Expire(expiry), Change::CollectGarbage] {
+        running.disk.submit(change).await.unwrap();
     }
     assert_eq!(running.messages(all()).await, ["new"]);
     let list = |group_id| pb::ListLogStreamsRequest { group_id, limit: 10, ..Default::default() };
@@ -166,14 +171,14 @@ async fn expired_events_and_events_of_deleted_groups_are_removed() {
     assert_eq!(left[0].first_event_ms, Some(500));
     assert!(running.disk.streams(list(8)).await.unwrap().streams.is_empty());
     assert!(running.disk.inner_is_clean(), "the events themselves are gone as well");
-    let measured = running.disk.measure(&pb::MeasureLogGroupsRequest { group_ids: vec![GROUP, 8] });
+    let measured = running.disk.group_sizes(&pb::MeasureLogGroupsRequest { group_ids: vec![GROUP, 8] });
     assert_eq!(measured.bytes, ["new".len() as u64, 0], "and what is told is what is left");
 }
 
 #[tokio::test]
 async fn a_recreated_stream_is_empty() {
     let dir = tempfile::tempdir().unwrap();
-    let running = Running::open(dir.path(), 64 * MIB);
+    let running = RunningDisk::open(dir.path(), 64 * MIB);
     running.put("a", &[(10, "before")]).await;
     let delete = pb::StoreLogsRequest { deleted: true, at_ms: 150, ..batch("a", &[]) };
     running.disk.store(delete).await.unwrap();
@@ -188,14 +193,14 @@ fn found(stream: &str, at: i64, text: &str) -> pb::FoundLogEvent {
     pb::FoundLogEvent { stream: stream.to_owned(), event: Some(event) }
 }
 
-fn answer(events: Vec<pb::FoundLogEvent>) -> pb::ReadLogEventsResponse {
+fn response(events: Vec<pb::FoundLogEvent>) -> pb::ReadLogEventsResponse {
     pb::ReadLogEventsResponse { events, ..Default::default() }
 }
 
 #[test]
 fn merging_incomplete_responses_yields_all_events() {
-    let one = answer(vec![found("a", 1, "1"), found("a", 3, "3")]);
-    let other = answer(vec![found("a", 1, "1"), found("b", 2, "2")]);
+    let one = response(vec![found("a", 1, "1"), found("a", 3, "3")]);
+    let other = response(vec![found("a", 1, "1"), found("b", 2, "2")]);
     assert_eq!(texts(&merge::events(&all(), vec![one.clone(), other.clone()])), ["1", "2", "3"]);
     let limited = pb::ReadLogEventsRequest { limit: 2, ..all() };
     let cut = merge::events(&limited, vec![one, other]);
@@ -205,17 +210,18 @@ fn merging_incomplete_responses_yields_all_events() {
 
 #[test]
 fn the_size_of_a_group_is_the_largest_reported_size() {
-    let answer = |bytes: &[u64]| pb::MeasureLogGroupsResponse { bytes: bytes.to_vec(), mark: None };
-    let answers = vec![answer(&[5, 1]), answer(&[]), answer(&[3, 2])];
-    assert_eq!(merge::sizes(answers), Some(vec![5, 2]));
-    assert_eq!(merge::sizes(vec![answer(&[])]), None, "nobody has looked yet");
+    let response = |bytes: &[u64]| pb::MeasureLogGroupsResponse { bytes: bytes.to_vec(), mark: None };
+    let responses = vec![response(&[5, 1]), response(&[]), response(&[3, 2])];
+    assert_eq!(merge::sizes(responses), Some(vec![5, 2]));
+    assert_eq!(merge::sizes(vec![response(&[])]), None, "nobody has looked yet");
 }
 
 #[test]
 fn a_merge_ends_where_a_partial_response_ended() {
     let reached = found("a", 2, "").event.and_then(|event| event.key);
-    let stopped = pb::ReadLogEventsResponse { is_partial: true, reached, ..answer(vec![found("a", 1, "1")]) };
-    let whole = answer(vec![found("a", 1, "1"), found("b", 5, "5")]);
+    let stopped =
+        pb::ReadLogEventsResponse { is_partial: true, reached, ..response(vec![found("a", 1, "1")]) };
+    let whole = response(vec![found("a", 1, "1"), found("b", 5, "5")]);
     let merged = merge::events(&all(), vec![stopped, whole]);
     assert_eq!((texts(&merged), merged.is_partial, merged.reached), (vec!["1".to_owned()], true, reached));
 }
@@ -224,7 +230,7 @@ fn a_merge_ends_where_a_partial_response_ended() {
 fn a_deletion_known_to_one_disk_applies_to_the_merged_result() {
     let deleted = vec![pb::DeletedLogStream { stream: "a".into(), deleted_at_ms: 100 }];
     let knows = pb::ReadLogEventsResponse { deleted, ..Default::default() };
-    let does_not = answer(vec![found("a", 1, "gone"), found("b", 2, "there")]);
+    let does_not = response(vec![found("a", 1, "gone"), found("b", 2, "there")]);
     assert_eq!(texts(&merge::events(&all(), vec![knows, does_not])), ["there"]);
     let record = |created_at_ms, deleted_at_ms| pb::LogStreamRecord {
         name: "a".into(),

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::copy::Page;
-use super::disk::{COPIED, Files, Inner, Known, LEAST_MEMBERSHIP, MARK, decode};
+use super::disk::{COPIED, DiskMetadata, Files, Inner, MARK, MIN_MEMBERSHIP, decode};
 use super::key;
 use super::sweep::Expiry;
 use crate::limits::ARCHIVE_WRITES;
@@ -60,18 +60,18 @@ pub(super) enum Change {
     Copy(Page),
     /// Raises the minimum version of the Raft membership that writes must be based on. Writes based on an older version
     /// are then rejected.
-    LeastMembership(u64),
+    MinMembership(u64),
     /// Records how complete this disk's log archive is. Also clears the progress of copying from other controllers,
     /// unless the new status shows that a copy is under way.
     Mark(pb::LogArchiveMark),
     /// Removes expired events and streams.
     Expire(Expiry),
     /// Removes a batch of the events that deleted streams left behind.
-    Collect,
+    CollectGarbage,
 }
 
 /// A queued change, and the channel that reports its result to the caller.
-pub(super) struct Order {
+pub(super) struct QueuedChange {
     pub(super) change: Change,
     pub(super) done: oneshot::Sender<Result<(), WriteError>>,
 }
@@ -79,21 +79,21 @@ pub(super) struct Order {
 /// The task that applies all queued changes to a disk.
 pub struct Writer {
     files: Arc<Files>,
-    queue: mpsc::Receiver<Order>,
+    queue: mpsc::Receiver<QueuedChange>,
     /// When a write error was last logged.
-    told: Option<Instant>,
+    last_logged: Option<Instant>,
 }
 
 /// The minimum interval between log messages about failed writes.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The maximum number of events that one batch removes.
-const COLLECTED: usize = 20_000;
+const MAX_REMOVALS_PER_BATCH: usize = 20_000;
 /// The length of the ingestion time that precedes each stored message.
 const INGESTION_BYTES: u64 = 8;
 
 /// The result of removing events from a stream.
-struct Removed {
+struct Removal {
     bytes: u64,
     /// Whether all events in the range were removed. `false` if the batch limit was reached first.
     is_all: bool,
@@ -110,8 +110,8 @@ impl From<fjall::Error> for WriteError {
 // === impl Writer ===
 
 impl Writer {
-    pub(super) fn new(files: Arc<Files>, queue: mpsc::Receiver<Order>) -> Self {
-        Self { files, queue, told: None }
+    pub(super) fn new(files: Arc<Files>, queue: mpsc::Receiver<QueuedChange>) -> Self {
+        Self { files, queue, last_logged: None }
     }
 
     /// Applies queued changes in batches until shutdown.
@@ -129,42 +129,45 @@ impl Writer {
                 // Cancel-safe: changes that were not received stay in the channel.
                 count = self.queue.recv_many(&mut orders, ARCHIVE_WRITES) => if count == 0 { return Ok(()) },
             }
-            let (changes, waiting) = self.taken(&mut orders);
+            let (changes, waiting) = self.drain_changes(&mut orders);
             let (files, entropy) = (Arc::clone(&self.files), entropy.clone());
             let written = tokio::task::spawn_blocking(move || write(&files, changes, &entropy)).await;
-            let answer =
+            let response =
                 written.unwrap_or_else(|ended| Err(fjall::Error::Io(std::io::Error::other(ended)).into()));
-            if let Err(error) = &answer {
-                self.tell(error);
+            if let Err(error) = &response {
+                self.log_error(error);
             }
             for done in waiting {
                 // The caller may have stopped waiting.
-                let _ = done.send(answer.clone());
+                let _ = done.send(response.clone());
             }
         }
     }
 }
 
 impl Writer {
-    fn tell(&mut self, error: &WriteError) {
-        if self.told.is_none_or(|told| told.elapsed() >= TOLD_EVERY) {
+    fn log_error(&mut self, error: &WriteError) {
+        if self.last_logged.is_none_or(|reported| reported.elapsed() >= ERROR_LOG_INTERVAL) {
             tracing::error!(
                 archive = self.files.kind.name(),
                 error = %berth_process::telemetry::chain(error),
                 "cannot store logs on this controller; other functions are not affected"
             );
-            self.told = Some(Instant::now());
+            self.last_logged = Some(Instant::now());
         }
     }
 
     /// Drains `orders` into the changes to write and their result channels. Rejects writes for an outdated membership
     /// immediately.
-    fn taken(&self, orders: &mut Vec<Order>) -> (Vec<Change>, Vec<oneshot::Sender<Result<(), WriteError>>>) {
-        let mut least = self.files.known.read().least_membership;
+    fn drain_changes(
+        &self,
+        orders: &mut Vec<QueuedChange>,
+    ) -> (Vec<Change>, Vec<oneshot::Sender<Result<(), WriteError>>>) {
+        let mut least = self.files.metadata.read().min_membership;
         let (mut changes, mut waiting) = (Vec::new(), Vec::new());
-        for Order { change, done } in orders.drain(..) {
+        for QueuedChange { change, done } in orders.drain(..) {
             match &change {
-                Change::LeastMembership(membership) => least = least.max(*membership),
+                Change::MinMembership(membership) => least = least.max(*membership),
                 Change::Store(pb::StoreLogsRequest { membership, .. }) if *membership < least => {
                     // The caller may have stopped waiting.
                     let _ = done.send(Err(WriteError::Outdated { membership: *membership, least }));
@@ -211,7 +214,7 @@ fn make_room(files: &Files, inner: &Inner) -> Result<(), WriteError> {
         );
     }
     let space = if gone > 0 { files.space().map_err(failed)? } else { space };
-    let reserve = files.kind.floor(space);
+    let reserve = files.kind.min_free_bytes(space);
     if space.free < reserve { Err(WriteError::Full { free: space.free, reserve }) } else { Ok(()) }
 }
 
@@ -224,7 +227,7 @@ struct Batch<'a> {
     /// The updated records of the streams that this batch changes.
     streams: BTreeMap<Vec<u8>, pb::LogStreamRecord>,
     /// The disk's metadata as it will be after this batch commits.
-    known: Known,
+    metadata: DiskMetadata,
 }
 
 // === impl Batch ===
@@ -237,23 +240,23 @@ impl<'a> Batch<'a> {
             writes: inner.database.batch().durability(Some(PersistMode::SyncData)),
             slice: inner.slices.newest(),
             streams: BTreeMap::new(),
-            known: inner.known.read().clone(),
+            metadata: inner.metadata.read().clone(),
         };
         for change in changes {
             match change {
                 Change::Store(request) => batch.store(request)?,
                 Change::Copy(page) => batch.copy(page)?,
-                Change::LeastMembership(membership) => batch.raise(membership),
+                Change::MinMembership(membership) => batch.raise_min_membership(membership),
                 Change::Mark(mark) => batch.mark(mark),
                 Change::Expire(expiry) => batch.expire(&expiry)?,
-                Change::Collect => batch.collect()?,
+                Change::CollectGarbage => batch.collect_garbage()?,
             }
         }
         for (key, record) in batch.streams {
             batch.writes.insert(&inner.streams, key, record.encode_to_vec());
         }
         batch.writes.commit()?;
-        *inner.known.write() = batch.known;
+        *inner.metadata.write() = batch.metadata;
         Ok(())
     }
 
@@ -320,8 +323,8 @@ impl<'a> Batch<'a> {
             self.streams.insert(key, record);
         }
         let name = format!("{COPIED}{}", page.source);
-        self.writes.insert(&self.inner.facts, name, page.progress.encode_to_vec());
-        self.known.copied.insert(page.source, page.progress);
+        self.writes.insert(&self.inner.metadata_store, name, page.progress.encode_to_vec());
+        self.metadata.copied.insert(page.source, page.progress);
         Ok(())
     }
 
@@ -336,19 +339,19 @@ impl<'a> Batch<'a> {
         Ok(false)
     }
 
-    fn raise(&mut self, membership: u64) {
-        self.known.least_membership = self.known.least_membership.max(membership);
-        let least = self.known.least_membership.to_be_bytes();
-        self.writes.insert(&self.inner.facts, LEAST_MEMBERSHIP, least);
+    fn raise_min_membership(&mut self, membership: u64) {
+        self.metadata.min_membership = self.metadata.min_membership.max(membership);
+        let least = self.metadata.min_membership.to_be_bytes();
+        self.writes.insert(&self.inner.metadata_store, MIN_MEMBERSHIP, least);
     }
 
     fn mark(&mut self, mark: pb::LogArchiveMark) {
-        self.writes.insert(&self.inner.facts, MARK, mark.encode_to_vec());
-        self.known.mark = mark;
+        self.writes.insert(&self.inner.metadata_store, MARK, mark.encode_to_vec());
+        self.metadata.mark = mark;
         // The log archive is not being copied from other controllers, so discard the stored progress of earlier copies.
         if mark.voters_since == 0 {
-            for (id, _) in std::mem::take(&mut self.known.copied) {
-                self.writes.remove(&self.inner.facts, format!("{COPIED}{id}"));
+            for (id, _) in std::mem::take(&mut self.metadata.copied) {
+                self.writes.remove(&self.inner.metadata_store, format!("{COPIED}{id}"));
             }
         }
     }
@@ -388,7 +391,7 @@ impl<'a> Batch<'a> {
             let Some(group) = key::group(&key) else { continue };
             let mut record: pb::LogStreamRecord = decode(&value)?;
             let Some(before_ms) = expiry.before(group) else {
-                *sizes.entry(group).or_default() += held(&record, oldest);
+                *sizes.entry(group).or_default() += estimated_bytes(&record, oldest);
                 continue;
             };
             let last_sign = record.last_event_ms.unwrap_or(record.created_at_ms).max(record.deleted_at_ms);
@@ -407,13 +410,13 @@ impl<'a> Batch<'a> {
                 }
                 record = changed.clone();
             }
-            *sizes.entry(group).or_default() += held(&record, oldest);
+            *sizes.entry(group).or_default() += estimated_bytes(&record, oldest);
         }
-        self.known.bytes_by_group = Some(Arc::new(sizes));
+        self.metadata.bytes_by_group = Some(Arc::new(sizes));
         Ok(())
     }
 
-    fn collect(&mut self) -> Result<(), fjall::Error> {
+    fn collect_garbage(&mut self) -> Result<(), fjall::Error> {
         for found in self.inner.garbage.iter() {
             let key = found.key()?;
             let Some(number) = key::group(&key) else { continue };
@@ -426,13 +429,13 @@ impl<'a> Batch<'a> {
     }
 
     /// Removes a stream's events before the position `until`, up to the limit for one batch.
-    fn remove(&mut self, stream: u64, until: Position) -> Result<Removed, fjall::Error> {
-        let mut removed = Removed { bytes: 0, is_all: true };
+    fn remove(&mut self, stream: u64, until: Position) -> Result<Removal, fjall::Error> {
+        let mut removed = Removal { bytes: 0, is_all: true };
         let range = || key::event(stream, Position::at(i64::MIN))..key::event(stream, until);
         for slice in self.inner.slices.all() {
             for found in slice.range(range()) {
-                if self.writes.len() >= COLLECTED {
-                    return Ok(Removed { is_all: false, ..removed });
+                if self.writes.len() >= MAX_REMOVALS_PER_BATCH {
+                    return Ok(Removal { is_all: false, ..removed });
                 }
                 let (key, value) = found.into_inner()?;
                 removed.bytes += u64::try_from(value.len()).unwrap_or(0).saturating_sub(INGESTION_BYTES);
@@ -445,7 +448,7 @@ impl<'a> Batch<'a> {
 
 /// Estimates how many bytes of a log stream remain on disk. Assumes that each deleted time partition of the archive
 /// held an equal share of the stream.
-fn held(record: &pb::LogStreamRecord, oldest: u64) -> u64 {
+fn estimated_bytes(record: &pb::LogStreamRecord, oldest: u64) -> u64 {
     let slices = record.last_slice.saturating_sub(record.first_slice) + 1;
     let left = (record.last_slice + 1).saturating_sub(oldest.max(record.first_slice));
     record.stored_bytes.saturating_mul(left) / slices

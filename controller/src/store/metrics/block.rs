@@ -13,11 +13,11 @@ use super::chunk::{self, Minutes};
 use super::key::Key;
 
 const MAGIC: [u8; 9] = *b"berthmet\x01";
-const HEAD: u64 = 13;
+const HEADER_BYTES: u64 = 13;
 /// The size of an index entry: a 16-byte hash and three 4-byte numbers.
-const ENTRY: usize = 28;
+const ENTRY_BYTES: usize = 28;
 /// The maximum size in bytes of one metric's key and data in a block file.
-const LONGEST: u32 = 1 << 20;
+const MAX_PART_BYTES: u32 = 1 << 20;
 
 /// An open block file.
 pub(super) struct Block {
@@ -28,7 +28,7 @@ pub(super) struct Block {
 #[derive(Clone, Copy)]
 struct Entry {
     hash: u128,
-    place: u32,
+    offset: u32,
     length: u32,
     checksum: u32,
 }
@@ -45,7 +45,7 @@ pub(super) fn write(path: &Path, metrics: &[(Key, Minutes)]) -> io::Result<()> {
     let count = u32::try_from(parts.len()).map_err(io::Error::other)?;
     let draft = path.with_extension("tmp");
     let mut bytes = [&MAGIC[..], &count.to_le_bytes()].concat();
-    let mut place = bytes.len() + parts.len() * ENTRY;
+    let mut place = bytes.len() + parts.len() * ENTRY_BYTES;
     for (hash, part) in &parts {
         bytes.extend_from_slice(&hash.to_le_bytes());
         for number in [place, part.len()] {
@@ -76,7 +76,7 @@ impl Block {
         file.read_exact_at(&mut head, 0)?;
         let (magic, count) = head.split_at(MAGIC.len());
         let count = u32::from_le_bytes(count.try_into().map_err(|_| damaged())?);
-        if magic != MAGIC || file.metadata()?.len() < HEAD + u64::from(count) * ENTRY as u64 {
+        if magic != MAGIC || file.metadata()?.len() < HEADER_BYTES + u64::from(count) * ENTRY_BYTES as u64 {
             return Err(damaged());
         }
         Ok(Self { file, count })
@@ -110,21 +110,21 @@ impl Block {
     }
 
     fn entry(&self, number: u32) -> io::Result<Entry> {
-        let mut bytes = [0; ENTRY];
-        self.file.read_exact_at(&mut bytes, HEAD + u64::from(number) * ENTRY as u64)?;
+        let mut bytes = [0; ENTRY_BYTES];
+        self.file.read_exact_at(&mut bytes, HEADER_BYTES + u64::from(number) * ENTRY_BYTES as u64)?;
         let (hash, numbers) = bytes.split_at(16);
         let number =
             |at: usize| numbers[at..at + 4].try_into().map(u32::from_le_bytes).map_err(|_| damaged());
         let hash = hash.try_into().map(u128::from_le_bytes).map_err(|_| damaged())?;
-        Ok(Entry { hash, place: number(0)?, length: number(4)?, checksum: number(8)? })
+        Ok(Entry { hash, offset: number(0)?, length: number(4)?, checksum: number(8)? })
     }
 
     fn part(&self, entry: Entry) -> io::Result<(Key, Minutes)> {
-        if entry.length > LONGEST {
+        if entry.length > MAX_PART_BYTES {
             return Err(damaged());
         }
         let mut part = vec![0; usize::try_from(entry.length).map_err(io::Error::other)?];
-        self.file.read_exact_at(&mut part, entry.place.into())?;
+        self.file.read_exact_at(&mut part, entry.offset.into())?;
         if crc32fast::hash(&part) != entry.checksum {
             return Err(damaged());
         }
@@ -143,8 +143,8 @@ mod tests {
 
     #[test]
     fn a_block_round_trips_and_detects_corruption() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("1");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("1");
         let key = |number: u32| Key {
             region: "us-east-1".into(),
             metric: Metric::new("Shop", &format!("m{number}"), [("a", "b")]),

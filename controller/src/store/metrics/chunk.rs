@@ -15,8 +15,8 @@ use flate2::write::DeflateEncoder;
 pub(super) const MINUTES: u32 = 120;
 const MAP_BYTES: usize = 15;
 /// The number of values stored per minute: count, sum, minimum and maximum.
-const FIGURES: usize = 4;
-const LONGEST: u64 = 4_096;
+const VALUES_PER_MINUTE: usize = 4;
+const MAX_DECODED_BYTES: u64 = 4_096;
 
 /// A metric's data points in one block, each with its minute relative to the start of the block.
 pub(super) type Minutes = Vec<(u32, Stats)>;
@@ -29,11 +29,11 @@ pub(super) fn encode(minutes: &[(u32, Stats)]) -> io::Result<Vec<u8>> {
     }
     let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
     encoder.write_all(&map)?;
-    let figures: [fn(&Stats) -> f64; FIGURES] =
+    let figures: [fn(&Stats) -> f64; VALUES_PER_MINUTE] =
         [|stats| stats.count, |stats| stats.sum, |stats| stats.min, |stats| stats.max];
     for figure in figures {
         let values: Vec<[u8; 4]> =
-            minutes.iter().map(|(_, stats)| single(figure(stats)).to_le_bytes()).collect();
+            minutes.iter().map(|(_, stats)| to_f32(figure(stats)).to_le_bytes()).collect();
         // Write byte 0 of every value, then byte 1, and so on. Bytes in the same position are similar, so they compress
         // better together.
         for byte in 0..4 {
@@ -47,14 +47,14 @@ pub(super) fn encode(minutes: &[(u32, Stats)]) -> io::Result<Vec<u8>> {
 /// are not a valid chunk.
 pub(super) fn decode(bytes: &[u8]) -> io::Result<Minutes> {
     let mut plain = Vec::new();
-    DeflateDecoder::new(bytes).take(LONGEST).read_to_end(&mut plain)?;
+    DeflateDecoder::new(bytes).take(MAX_DECODED_BYTES).read_to_end(&mut plain)?;
     let wrong = || io::Error::new(io::ErrorKind::InvalidData, "a metric chunk has the wrong length");
     let (map, figures) = plain.split_at_checked(MAP_BYTES).ok_or_else(wrong)?;
     let minutes: Vec<u32> = (0..MINUTES)
         .filter(|minute| map[usize::try_from(minute / 8).unwrap_or(0)] & 1 << (minute % 8) != 0)
         .collect();
     let count = minutes.len();
-    if figures.len() != count * 4 * FIGURES {
+    if figures.len() != count * 4 * VALUES_PER_MINUTE {
         return Err(wrong());
     }
     let figure = |which: usize, at: usize| {
@@ -68,7 +68,7 @@ pub(super) fn decode(bytes: &[u8]) -> io::Result<Minutes> {
 
 /// Rounds a value and converts it to `f32`, clamping values that are out of range.
 #[expect(clippy::cast_possible_truncation, reason = "it is clamped")]
-fn single(value: f64) -> f32 {
+fn to_f32(value: f64) -> f32 {
     rounded(value).clamp(f64::from(f32::MIN), f64::from(f32::MAX)) as f32
 }
 

@@ -9,23 +9,24 @@ use tokio::time::{sleep, timeout};
 
 use super::chunk::{self, MINUTES, Minutes};
 use super::key::Key;
-use super::{KEPT, MetricStore, Mode, minute};
+use super::{METRIC_RETENTION, MetricStore, Mode, minute};
 use crate::limits::COPIED_METRICS;
 use crate::raft::Consensus;
 
 /// The interval at which the newest block of metrics is fetched again, because a controller that was briefly
 /// unreachable lacks part of that block.
 const PERIOD: Duration = Duration::from_secs(300);
-const PATIENCE: Duration = Duration::from_secs(10);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before a retry when no other controller responds.
 const RETRY: Duration = Duration::from_secs(15);
 
 /// Copies all metrics that this controller lacks from the other controllers, and then periodically fetches the newest
 /// block.
-pub async fn fill(store: MetricStore, consensus: Consensus, clock: Clock) {
+pub async fn backfill(store: MetricStore, consensus: Consensus, clock: Clock) {
     let block = || minute(Timestamp::from_unix_ms(clock.unix_ms())) / MINUTES;
-    let oldest = block().saturating_sub(u32::try_from(KEPT.as_secs() / 60).unwrap_or(u32::MAX) / MINUTES);
-    let mut next = store.lacks_from().unwrap_or(oldest).max(oldest);
+    let oldest =
+        block().saturating_sub(u32::try_from(METRIC_RETENTION.as_secs() / 60).unwrap_or(u32::MAX) / MINUTES);
+    let mut next = store.first_incomplete_block().unwrap_or(oldest).max(oldest);
     store.0.head.lock().is_copying = true;
     loop {
         let others: Vec<_> =
@@ -53,7 +54,7 @@ pub async fn fill(store: MetricStore, consensus: Consensus, clock: Clock) {
 impl MetricStore {
     /// Returns the number of the first block that may be incomplete: the oldest corrupt block, or else the latest
     /// block. Returns `None` if the store is empty.
-    pub(super) fn lacks_from(&self) -> Option<u32> {
+    pub(super) fn first_incomplete_block(&self) -> Option<u32> {
         let head = self.0.head.lock();
         let last = head.known.values().max().map(|last| last / MINUTES);
         head.damaged.into_iter().chain(last).min()
@@ -64,12 +65,13 @@ impl MetricStore {
         let mut request = peer::CopyMetricsRequest { block, after: Vec::new() };
         loop {
             let mut client = consensus.peer_at(address);
-            let page = timeout(PATIENCE, client.copy_metrics(request.clone())).await.ok()?.ok()?.into_inner();
+            let page =
+                timeout(PAGE_TIMEOUT, client.copy_metrics(request.clone())).await.ok()?.ok()?.into_inner();
             let last = page.chunks.last().map(|chunk| chunk.key.clone());
             for taken in &page.chunks {
                 let minutes = chunk::decode(&taken.minutes).ok();
                 if let Some((key, minutes)) = Key::decode(&taken.key).zip(minutes) {
-                    self.complete(&key, block, minutes);
+                    self.merge_copied(&key, block, minutes);
                 }
             }
             match last.filter(|_| page.is_partial) {
@@ -81,7 +83,7 @@ impl MetricStore {
 
     /// Merges data points copied from another controller into the store. A copied point is used only if this store
     /// lacks its minute, or has fewer samples for it.
-    pub(super) fn complete(&self, key: &Key, block: u32, minutes: Minutes) {
+    pub(super) fn merge_copied(&self, key: &Key, block: u32, minutes: Minutes) {
         let first = block * MINUTES;
         let known = self.minutes(key, first, first + MINUTES);
         let mut head = self.0.head.lock();

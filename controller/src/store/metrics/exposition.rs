@@ -19,29 +19,29 @@ use crate::prometheus::NAMESPACE;
 /// The name of the Prometheus metric family that holds all CloudWatch metrics.
 pub(super) const FAMILY: &str = "berth_metric";
 /// A metric with no data point for this many minutes is left out of `/metrics`.
-const FRESH: u32 = 3;
+const STALE_AFTER_MINUTES: u32 = 3;
 pub(super) const STATISTICS: [Statistic; 5] =
     [Statistic::Average, Statistic::Sum, Statistic::Minimum, Statistic::Maximum, Statistic::SampleCount];
 /// The names of the fixed labels, which do not come from a metric's dimensions.
-const OWN: [&str; 5] = ["region", "namespace", "metric", "unit", "statistic"];
+const FIXED_LABELS: [&str; 5] = ["region", "namespace", "metric", "unit", "statistic"];
 
 #[derive(Debug)]
-struct Exposed {
+struct StoreCollector {
     store: MetricStore,
     clock: Clock,
 }
 
 /// Registers a collector that exposes all stored metrics as one Prometheus metric family.
 pub fn register(registry: &mut Registry, store: MetricStore, clock: Clock) {
-    registry.register_collector(Box::new(Exposed { store, clock }));
+    registry.register_collector(Box::new(StoreCollector { store, clock }));
 }
 
-// === impl Exposed ===
+// === impl StoreCollector ===
 
-impl Collector for Exposed {
+impl Collector for StoreCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let now = minute(Timestamp::from_unix_ms(self.clock.unix_ms()));
-        let latest = self.store.latest(now.saturating_sub(FRESH), now);
+        let latest = self.store.latest(now.saturating_sub(STALE_AFTER_MINUTES), now);
         if latest.is_empty() {
             return Ok(());
         }
@@ -79,7 +79,7 @@ impl MetricStore {
 pub(super) fn labels(key: &Key) -> Vec<(String, String)> {
     let metric = &key.metric;
     let own = [&key.region, &metric.namespace, &metric.name, &key.unit];
-    let own = OWN.iter().zip(own).map(|(label, value)| ((*label).to_owned(), value.clone()));
+    let own = FIXED_LABELS.iter().zip(own).map(|(label, value)| ((*label).to_owned(), value.clone()));
     own.chain(metric.dimensions.iter().map(|(name, value)| (label(name), value.clone()))).collect()
 }
 
@@ -90,7 +90,10 @@ fn label(dimension: &str) -> String {
         letter.is_ascii_alphabetic() || letter == '_' || (at > 0 && letter.is_ascii_digit())
     };
     let is_plain = dimension.char_indices().all(|(at, letter)| is_taken(at, letter));
-    if is_plain && !OWN.contains(&dimension) && !dimension.starts_with("U__") && !dimension.starts_with("__")
+    if is_plain
+        && !FIXED_LABELS.contains(&dimension)
+        && !dimension.starts_with("U__")
+        && !dimension.starts_with("__")
     {
         return dimension.to_owned();
     }

@@ -10,9 +10,9 @@ use berth_model::cloudwatch::metric::Stats;
 use super::key::Key;
 
 /// The size of a record's header, which holds its length and checksum.
-const HEAD: usize = 8;
+const HEADER_BYTES: usize = 8;
 /// The maximum length of a journal record, in bytes.
-const LONGEST: u32 = 1 << 17;
+const MAX_RECORD_BYTES: u32 = 1 << 17;
 
 /// The journal file, opened for appending.
 pub(super) struct Journal(File);
@@ -67,9 +67,9 @@ pub(super) fn read(mut from: impl io::Read, mut take: impl FnMut(Record)) -> io:
     let (mut whole, mut bytes) = (0, Vec::new());
     loop {
         bytes.clear();
-        from.by_ref().take(HEAD as u64).read_to_end(&mut bytes)?;
+        from.by_ref().take(HEADER_BYTES as u64).read_to_end(&mut bytes)?;
         let Some(length) = bytes.first_chunk().map(|length| u32::from_le_bytes(*length)) else { break };
-        if bytes.len() < HEAD || length > LONGEST {
+        if bytes.len() < HEADER_BYTES || length > MAX_RECORD_BYTES {
             break;
         }
         from.by_ref().take(length.into()).read_to_end(&mut bytes)?;
@@ -82,7 +82,7 @@ pub(super) fn read(mut from: impl io::Read, mut take: impl FnMut(Record)) -> io:
 
 /// Decodes a record with its header. Returns `None` if the length, checksum or content is invalid.
 fn decode(bytes: &[u8]) -> Option<Record> {
-    let (head, record) = bytes.split_at_checked(HEAD)?;
+    let (head, record) = bytes.split_at_checked(HEADER_BYTES)?;
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u32::from_le_bytes);
     let is_whole = number(&head[..4]) == u32::try_from(record.len()).ok();
     let record = Some(record).filter(|_| is_whole && Some(crc32fast::hash(record)) == number(&head[4..]))?;

@@ -13,7 +13,7 @@ pub(super) struct Key {
 }
 
 /// The separator between the strings of an encoded key. Names never contain it.
-const END: char = '\u{0}';
+const SEPARATOR: char = '\u{0}';
 
 /// The prefix of the pseudo-unit under which a histogram bucket's sample count is stored. No real unit starts with it.
 const BUCKET: char = '~';
@@ -32,7 +32,7 @@ impl Key {
     }
 
     /// Returns whether the metric belongs to a single task, and so stops when the task does.
-    pub(super) fn is_of_task(&self) -> bool {
+    pub(super) fn is_per_task(&self) -> bool {
         self.metric.dimensions.contains_key(TASK)
     }
 
@@ -46,12 +46,12 @@ impl Key {
         let own = [&self.region, &self.unit, &self.metric.namespace, &self.metric.name];
         let dimensions = self.metric.dimensions.iter().flat_map(|(name, value)| [name, value]);
         let texts: Vec<&str> = own.into_iter().chain(dimensions).map(String::as_str).collect();
-        texts.join(&END.to_string()).into_bytes()
+        texts.join(&SEPARATOR.to_string()).into_bytes()
     }
 
     /// Decodes a key written by [`Self::encode`]. Returns `None` if the bytes are malformed.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut texts = std::str::from_utf8(bytes).ok()?.split(END).map(str::to_owned);
+        let mut texts = std::str::from_utf8(bytes).ok()?.split(SEPARATOR).map(str::to_owned);
         let (region, unit, namespace, name) = (texts.next()?, texts.next()?, texts.next()?, texts.next()?);
         let mut dimensions = std::collections::BTreeMap::new();
         while let Some(name) = texts.next() {

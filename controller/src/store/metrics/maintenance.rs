@@ -14,25 +14,25 @@ use super::block::{self, Block};
 use super::chunk::{MINUTES, Minutes};
 use super::journal::{Journal, Record};
 use super::key::Key;
-use super::{Head, KEPT, MetricStore, Mode, minute};
-use crate::budget::Space;
+use super::{Head, METRIC_RETENTION, MetricStore, Mode, minute};
+use crate::disk_budget::DiskSpace;
 
 /// The interval at which new data points are written to disk. A crash loses this much data locally, but the other
 /// controllers still have it.
 const PERIOD: Duration = Duration::from_secs(10);
 /// How many minutes after its end a block file is written. A data point that arrives even later causes the file to be
 /// rewritten.
-const LATE: u32 = 60;
+const MAX_LATE_MINUTES: u32 = 60;
 /// The minimum interval between log messages about failed disk writes.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 const JOURNAL: &str = "journal";
 
 /// Loads the blocks and the journal of a directory into `head`, and returns the open journal. Corrupt blocks are moved
 /// aside.
-pub(super) fn load(folder: &Path, head: &mut Head) -> io::Result<Journal> {
-    std::fs::create_dir_all(folder)?;
-    for (number, path) in blocks(folder)? {
+pub(super) fn load(dir: &Path, head: &mut Head) -> io::Result<Journal> {
+    std::fs::create_dir_all(dir)?;
+    for (number, path) in blocks(dir)? {
         let all = Block::open(&path).and_then(|block| block.all().collect::<io::Result<Vec<_>>>());
         let Ok(all) = all else {
             tracing::warn!(
@@ -49,54 +49,54 @@ pub(super) fn load(folder: &Path, head: &mut Head) -> io::Result<Journal> {
             *known = (*known).max(last);
         }
     }
-    Journal::open(&folder.join(JOURNAL), |(key, minute, stats)| {
+    Journal::open(&dir.join(JOURNAL), |(key, minute, stats)| {
         head.put(&key, minute, stats, Mode::Replace);
     })
 }
 
 /// Returns the block files in a directory, keyed by block number, oldest first.
-pub(super) fn blocks(folder: &Path) -> io::Result<BTreeMap<u32, PathBuf>> {
-    let files = std::fs::read_dir(folder)?.flatten().map(|file| file.path());
+pub(super) fn blocks(dir: &Path) -> io::Result<BTreeMap<u32, PathBuf>> {
+    let files = std::fs::read_dir(dir)?.flatten().map(|file| file.path());
     let numbered = files.filter_map(|path| Some((path.file_name()?.to_str()?.parse().ok()?, path)));
     Ok(numbered.collect())
 }
 
 /// Runs the metric store's periodic maintenance until the future is dropped.
-pub async fn keep(store: MetricStore, clock: Clock) {
+pub async fn maintain(store: MetricStore, clock: Clock) {
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut told: Option<Instant> = None;
+    let mut reported: Option<Instant> = None;
     loop {
         ticks.tick().await;
         let now = minute(berth_model::core::time::Timestamp::from_unix_ms(clock.unix_ms()));
         let round = store.clone();
-        let done = crate::compute::run_now(move || round.tidy(now)).await;
+        let done = crate::compute::run_now(move || round.maintain_once(now)).await;
         if let Err(error) = done
-            && told.is_none_or(|told| told.elapsed() >= TOLD_EVERY)
+            && reported.is_none_or(|reported| reported.elapsed() >= ERROR_LOG_INTERVAL)
         {
             tracing::warn!(%error, "cannot write metrics to disk; recent data points are only in memory");
-            told = Some(Instant::now());
+            reported = Some(Instant::now());
         }
     }
 }
 
 /// The data points to be written to block files, keyed by block number, metric and minute.
-type Closing = BTreeMap<u32, BTreeMap<Key, BTreeMap<u32, Stats>>>;
+type PendingBlocks = BTreeMap<u32, BTreeMap<Key, BTreeMap<u32, Stats>>>;
 
 // === impl MetricStore ===
 
 impl MetricStore {
     /// Runs the maintenance once, at the minute `now`: journals new data points, moves older ones into blocks, and
     /// deletes expired data.
-    pub fn tidy(&self, now: u32) -> io::Result<()> {
-        let oldest = now.saturating_sub(u32::try_from(KEPT.as_secs() / 60).unwrap_or(u32::MAX));
-        let Some(folder) = &self.0.folder else {
-            self.0.head.lock().forget(oldest);
+    pub fn maintain_once(&self, now: u32) -> io::Result<()> {
+        let oldest = now.saturating_sub(u32::try_from(METRIC_RETENTION.as_secs() / 60).unwrap_or(u32::MAX));
+        let Some(dir) = &self.0.dir else {
+            self.0.head.lock().drop_before(oldest);
             return Ok(());
         };
         // When the disk is full, metrics are the first data to be sacrificed, so delete the oldest block file.
-        if Space::of(folder)?.is_used_up() {
-            if let Some((_, path)) = blocks(folder)?.pop_first() {
+        if DiskSpace::of(dir)?.is_below_reserve() {
+            if let Some((_, path)) = blocks(dir)?.pop_first() {
                 std::fs::remove_file(path)?;
             }
             return Err(io::Error::other("not enough disk space"));
@@ -115,19 +115,19 @@ impl MetricStore {
             head.unwritten.extend(newer);
             return Err(error);
         }
-        let open = now.saturating_sub(LATE) / MINUTES;
-        let closing = self.0.head.lock().closing(open);
+        let open = now.saturating_sub(MAX_LATE_MINUTES) / MINUTES;
+        let closing = self.0.head.lock().pending_blocks(open);
         if !closing.is_empty() {
-            close(folder, closing)?;
+            write_blocks(dir, closing)?;
             let left = {
                 let mut blocks_end = self.0.blocks_end.write();
                 *blocks_end = (*blocks_end).max(open * MINUTES);
-                self.0.head.lock().after(open)
+                self.0.head.lock().truncate_before(open)
             };
-            *journal = Some(Journal::replace(&folder.join(JOURNAL), &left)?);
+            *journal = Some(Journal::replace(&dir.join(JOURNAL), &left)?);
         }
         self.0.head.lock().expire(oldest);
-        for (number, path) in blocks(folder)? {
+        for (number, path) in blocks(dir)? {
             if (number + 1) * MINUTES < oldest {
                 std::fs::remove_file(path)?;
             }
@@ -137,9 +137,9 @@ impl MetricStore {
 }
 
 /// Writes data points to their block files, merged with the files' existing contents.
-fn close(folder: &Path, closing: Closing) -> io::Result<()> {
-    for (number, mut metrics) in closing {
-        let path = folder.join(number.to_string());
+fn write_blocks(dir: &Path, pending_blocks: PendingBlocks) -> io::Result<()> {
+    for (number, mut metrics) in pending_blocks {
+        let path = dir.join(number.to_string());
         if let Ok(before) = Block::open(&path) {
             for (key, minutes) in before.all().flatten() {
                 let now = metrics.entry(key).or_default();
@@ -159,8 +159,8 @@ fn close(folder: &Path, closing: Closing) -> io::Result<()> {
 
 impl Head {
     /// Returns the in-memory data points that belong to two-hour blocks earlier than block number `open`.
-    fn closing(&self, open: u32) -> Closing {
-        let mut closing = Closing::new();
+    fn pending_blocks(&self, open: u32) -> PendingBlocks {
+        let mut closing = PendingBlocks::new();
         for (key, minutes) in &self.recent {
             for (minute, stats) in minutes.range(..open * MINUTES) {
                 let block = closing.entry(minute / MINUTES).or_default();
@@ -173,7 +173,7 @@ impl Head {
     /// Drops the in-memory data points that are older than the block with number `open`, and returns the rest as
     /// journal records. Data points that arrived while the block files were being written are kept, because the files
     /// may lack them.
-    fn after(&mut self, open: u32) -> Vec<Record> {
+    fn truncate_before(&mut self, open: u32) -> Vec<Record> {
         self.recent.values_mut().for_each(|minutes| *minutes = minutes.split_off(&(open * MINUTES)));
         for (key, minute, stats) in self.unwritten.iter().filter(|(_, minute, _)| *minute < open * MINUTES) {
             self.recent.entry(key.clone()).or_default().insert(*minute, *stats);
@@ -186,7 +186,7 @@ impl Head {
     }
 
     /// Drops the data older than the minute `oldest`, for a store that has no directory and lives only in memory.
-    fn forget(&mut self, oldest: u32) {
+    fn drop_before(&mut self, oldest: u32) {
         self.unwritten.clear();
         self.expire(oldest);
         self.recent.values_mut().for_each(|minutes| minutes.retain(|minute, _| *minute >= oldest));
@@ -206,14 +206,14 @@ mod tests {
         let point = MetricPoint { minute: 5, count: 1.0, ..MetricPoint::default() };
         let request = StoreMetricsRequest { points: vec![point], is_whole: false };
         let counts = || -> Vec<f64> {
-            let metrics = store.0.head.lock().closing(1).into_values().flat_map(BTreeMap::into_values);
+            let metrics = store.0.head.lock().pending_blocks(1).into_values().flat_map(BTreeMap::into_values);
             metrics.flat_map(BTreeMap::into_values).map(|stats| stats.count).collect()
         };
         store.store(&request);
         store.0.head.lock().unwritten.clear();
         assert_eq!(counts(), [1.0]);
         store.store(&request);
-        store.0.head.lock().after(1);
+        store.0.head.lock().truncate_before(1);
         assert_eq!(counts(), [2.0]);
     }
 }

@@ -35,7 +35,7 @@ impl Quotas {
     /// the quota for built-in metrics, or half of a namespace's quota.
     pub(super) fn excess(&self, key: &Key) -> usize {
         let over = |used: usize, limit: usize| (used + weight(key)).saturating_sub(limit);
-        let share = if key.is_of_task() { 2 } else { 1 };
+        let share = if key.is_per_task() { 2 } else { 1 };
         if key.is_built_in() {
             return over(self.built_in, METRICS / share);
         }

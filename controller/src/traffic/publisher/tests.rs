@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
-use berth_process::net::Web;
+use berth_process::net::WebConnector;
 use berth_process::shutdown::Shutdown;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -14,23 +14,23 @@ use tonic::codec::Codec as _;
 
 use super::*;
 use crate::keyring::Keyring;
+use crate::pacing::TurnQueue;
 use crate::raft::tests::harness::Cluster;
-use crate::store::logs::Quorum;
+use crate::store::logs::ReplicatedArchive;
 use crate::traffic::connection::Connection;
-use crate::turns::Turns;
 
-async fn proxies(turns: Turns) -> Proxies {
+async fn proxies(turn_queue: TurnQueue) -> Proxies {
     let (shutdown, entropy) = (Shutdown::new(), Entropy::seeded(1));
     let consensus = Cluster::new(73).in_memory(&shutdown).await;
     let identity = ClusterIdentity::generate(&entropy, "home", "000000000000", "aws").unwrap();
-    let archive = Arc::new(Quorum::new(consensus.clone(), None, shutdown.child()));
-    let web = crate::web::Client::new(Web::new(None).unwrap(), Clock::simulated(0), None).unwrap();
-    Proxies::new(consensus, &identity, (archive, web), turns, entropy, shutdown).unwrap()
+    let archive = Arc::new(ReplicatedArchive::new(consensus.clone(), None, shutdown.child()));
+    let web = crate::web::Client::new(WebConnector::new(None).unwrap(), Clock::simulated(0), None).unwrap();
+    Proxies::new(consensus, &identity, (archive, web), turn_queue, entropy, shutdown).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_table_outlives_its_last_session_by_a_minute() {
-    let proxies = Box::pin(proxies(Turns::manual().0)).await;
+    let proxies = Box::pin(proxies(TurnQueue::manual().0)).await;
     let mut regions = Publications::from([(None, Publication::default())]);
     for (seconds, retained) in [(0, 1), (59, 1), (2, 0)] {
         sleep(Duration::from_secs(seconds)).await;
@@ -41,13 +41,13 @@ async fn a_table_outlives_its_last_session_by_a_minute() {
 
 #[tokio::test(start_paused = true)]
 async fn a_session_sends_a_table_only_in_its_turn() {
-    let (turns, mut queue) = Turns::manual();
+    let (turns, mut queue) = TurnQueue::manual();
     let proxies = Box::pin(proxies(turns)).await;
     let credential = Keyring::new(&proxies.identity).credential("shared".into());
     let (id, host, progress) = ("proxy".to_owned(), "host".to_owned(), Arc::default());
     let connection = Connection { proxies, id, host, level: 0, credential, progress };
     let ((desired, updates), (tables, mut sent)) = (watch::channel(None), mpsc::channel(1));
-    desired.send_replace(Some(Desired {
+    desired.send_replace(Some(DesiredRouting {
         revision: 1,
         table: Routes::default().table().clone(),
         proxy: Arc::default(),

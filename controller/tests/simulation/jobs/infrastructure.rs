@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{Fault, GLOBAL_JOBS, IS_REPAIRED, JOBS, STARTED, plant, quarantined};
+use super::{Fault, GLOBAL_JOBS, IS_REPAIRED, JOBS, STARTED, inject, quarantined};
 use crate::agent::Agent;
 use crate::api::{Api, items};
+use crate::external::HEALTHY;
 use crate::isolation::{run_each, seeds};
-use crate::outside::HEALTHY;
 use crate::world::{HOME, SECOND_REGION, Setup, World, simulate, until};
 
 pub(super) const FAULTY_DRIVER: &str = "faulty";
@@ -44,7 +44,7 @@ const PLANNERS: [&str; 14] = [
 
 /// The longest timeout among the tested jobs. It belongs to the machine jobs, and is the sum of the timeouts of all
 /// calls to a driver.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(1440);
+const MAX_JOB_TIMEOUT: Duration = Duration::from_secs(1440);
 
 /// A machine driver whose machines start at once, and never join.
 #[derive(Default)]
@@ -57,7 +57,7 @@ fn a_panic_in_an_infrastructure_job_quarantines_one_key() {
 
 #[test]
 fn a_hang_in_an_infrastructure_job_quarantines_one_key() {
-    run(Fault::Hang, LONGEST_TIMEOUT, "made no progress");
+    run(Fault::Hang, MAX_JOB_TIMEOUT, "made no progress");
 }
 
 fn run(fault: Fault, delay: Duration, error: &'static str) {
@@ -72,7 +72,7 @@ fn run(fault: Fault, delay: Duration, error: &'static str) {
         let clouds = ["cloud", FAULTY_DRIVER]
             .map(|name| (name.to_owned(), Arc::new(Cloud::default()) as Arc<dyn Backend>));
         let (config, drivers) = (serde_json::from_value(config).unwrap(), Drivers::in_process(clouds.into()));
-        plant(fault);
+        inject(fault);
         simulate(seed, Setup { config, drivers, is_rotating: true, ..Setup::new(1) }, async move |world| {
             check(&world, delay, error).await
         });
@@ -104,8 +104,8 @@ async fn check(world: &World, delay: Duration, error: &str) {
     })
     .await;
     // Despite the failing jobs, the rest of the cluster keeps working.
-    home.must("ecs.RunTask", json!({"task_definition": "saved"})).await;
-    for listed in items(&home.must("admin.ListReconcilers", json!({})).await["reconcilers"]) {
+    home.must_call("ecs.RunTask", json!({"task_definition": "saved"})).await;
+    for listed in items(&home.must_call("admin.ListReconcilers", json!({})).await["reconcilers"]) {
         let name = listed["name"].as_str().unwrap();
         assert!([&jobs[..], &JOBS, &PLANNERS].concat().contains(&name), "no fault is planted in {name}");
     }
@@ -128,11 +128,11 @@ async fn await_rounds(jobs: &[&str], is_target: bool) {
 }
 
 async fn create_work(world: &World, api: &Api, region: &str, host: u8) {
-    api.must("ecs.CreateCluster", json!({"cluster_name": "default"})).await;
-    api.must("acm.RequestCertificate", json!({"domain_name": "shop.example"})).await;
+    api.must_call("ecs.CreateCluster", json!({"cluster_name": "default"})).await;
+    api.must_call("acm.RequestCertificate", json!({"domain_name": "shop.example"})).await;
     let template =
         json!({"launch_template_name": "hosts", "launch_template_data": {"instance_type": "small"}});
-    api.must("ec2.CreateLaunchTemplate", template).await;
+    api.must_call("ec2.CreateLaunchTemplate", template).await;
     let group = json!({"auto_scaling_group_name": "hosts", "launch_template": {"launch_template_name": "hosts"}, "min_size": 1, "max_size": 1});
     until("the group exists", async || Ok(api.call("asg.CreateAutoScalingGroup", group.clone()).await?))
         .await;
@@ -142,7 +142,7 @@ async fn create_work(world: &World, api: &Api, region: &str, host: u8) {
             json!({"scope": "SCOPE_SHARED", "autoprovision": true, "labels": {"berth.volume": name}});
         let container = json!({"name": "main", "image": "db", "memory": 16, "mount_points": [{"source_volume": name, "container_path": "/data"}]});
         let definition = json!({"family": name, "container_definitions": [container], "volumes": [{"name": name, "docker_volume_configuration": docker}]});
-        api.must("ecs.RegisterTaskDefinition", definition).await;
+        api.must_call("ecs.RegisterTaskDefinition", definition).await;
         until("a task has created the volume", async || {
             let run = api.call("ecs.RunTask", json!({"task_definition": name})).await?;
             ensure!(run["tasks"].is_array(), "{run}");

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::agent::EXITING_IMAGE;
 use crate::api::Api;
-use crate::outside::{FAULTY, HEALTHY, Outside};
+use crate::external::{ExternalServers, FAULTY, HEALTHY};
 use crate::world::until;
 
 /// A CloudFormation template with two resources, of which the second depends on the first.
@@ -19,25 +19,29 @@ pub(crate) async fn definition(api: &Api, family: &str, image: &str) -> Value {
     let container =
         json!({"name": "main", "image": image, "memory": 16, "port_mappings": [{"container_port": 80}]});
     let request = json!({"family": family, "container_definitions": [container]});
-    api.must("ecs.RegisterTaskDefinition", request).await["task_definition"]["task_definition_arn"].take()
+    api.must_call("ecs.RegisterTaskDefinition", request).await["task_definition"]["task_definition_arn"]
+        .take()
 }
 
 /// Creates a target group and a load balancer that forwards a port to it. Returns the ARN of the group.
 pub(crate) async fn target_group(api: &Api, name: &str, port: u16) -> Value {
-    let balancer = api.must("elb.CreateLoadBalancer", json!({"name": name})).await;
+    let balancer = api.must_call("elb.CreateLoadBalancer", json!({"name": name})).await;
     let request = json!({"name": name, "protocol": "HTTP", "port": 80, "target_type": "instance"});
     let group =
-        api.must("elb.CreateTargetGroup", request).await["target_groups"][0]["target_group_arn"].take();
+        api.must_call("elb.CreateTargetGroup", request).await["target_groups"][0]["target_group_arn"].take();
     let delay = json!({"key": "deregistration_delay.timeout_seconds", "value": "1"});
-    api.must("elb.ModifyTargetGroupAttributes", json!({"target_group_arn": group, "attributes": [delay]}))
-        .await;
+    api.must_call(
+        "elb.ModifyTargetGroupAttributes",
+        json!({"target_group_arn": group, "attributes": [delay]}),
+    )
+    .await;
     let listener = json!({
         "load_balancer_arn": balancer["load_balancers"][0]["load_balancer_arn"],
         "protocol": "HTTP",
         "port": port,
         "default_actions": [{"type": "forward", "target_group_arn": group}],
     });
-    api.must("elb.CreateListener", listener).await;
+    api.must_call("elb.CreateListener", listener).await;
     group
 }
 
@@ -56,20 +60,21 @@ pub(crate) async fn balanced_service(api: &Api) -> Value {
         "load_balancers": [{"target_group_arn": group, "container_name": "main", "container_port": 80}],
         "deployment_configuration": {"lifecycle_hooks": [hook]},
     });
-    api.must("ecs.CreateService", service).await;
+    api.must_call("ecs.CreateService", service).await;
     group
 }
 
 /// Creates an SNS topic with a confirmed subscription for each outside server, and returns its ARN.
-pub(crate) async fn topic(api: &Api, outside: &Outside) -> Value {
-    let topic = api.must("sns.CreateTopic", json!({"name": "news"})).await["topic_arn"].take();
+pub(crate) async fn topic(api: &Api, external_servers: &ExternalServers) -> Value {
+    let topic = api.must_call("sns.CreateTopic", json!({"name": "news"})).await["topic_arn"].take();
     for url in [FAULTY, HEALTHY].map(|server| format!("{server}/sns")) {
-        api.must("sns.Subscribe", json!({"topic_arn": topic, "protocol": "http", "endpoint": url})).await;
+        api.must_call("sns.Subscribe", json!({"topic_arn": topic, "protocol": "http", "endpoint": url}))
+            .await;
         let confirmation: Value = until("the subscriber gets a token", async || {
-            Ok(serde_json::from_str(&outside.accepted(&url, "Token").pop().context("it has none")?)?)
+            Ok(serde_json::from_str(&external_servers.accepted(&url, "Token").pop().context("it has none")?)?)
         })
         .await;
-        api.must("sns.ConfirmSubscription", json!({"topic_arn": topic, "token": confirmation["Token"]}))
+        api.must_call("sns.ConfirmSubscription", json!({"topic_arn": topic, "token": confirmation["Token"]}))
             .await;
     }
     topic
@@ -79,10 +84,11 @@ pub(crate) async fn topic(api: &Api, outside: &Outside) -> Value {
 pub(crate) async fn role(api: &Api, service: &str) -> Value {
     let principal = json!({"Service": format!("{service}.amazonaws.com")});
     let trust = policy(&json!({"Effect": "Allow", "Principal": principal, "Action": "sts:AssumeRole"}));
-    let mut role =
-        api.must("iam.CreateRole", json!({"role_name": service, "assume_role_policy_document": trust})).await;
+    let mut role = api
+        .must_call("iam.CreateRole", json!({"role_name": service, "assume_role_policy_document": trust}))
+        .await;
     let request = json!({"role_name": service, "policy_name": "all", "policy_document": allow(&["*"])});
-    api.must("iam.PutRolePolicy", request).await;
+    api.must_call("iam.PutRolePolicy", request).await;
     role["role"]["arn"].take()
 }
 
@@ -96,14 +102,15 @@ pub(crate) async fn rule(api: &Api) {
     let role = role(api, "events").await;
     let key = json!({"api_key_auth_parameters": {"api_key_name": "key", "api_key_value": "value"}});
     let request = json!({"name": "shop", "authorization_type": "API_KEY", "auth_parameters": key});
-    let connection = api.must("events.CreateConnection", request).await["connection_arn"].take();
-    api.must("events.PutRule", json!({"name": "shop", "event_pattern": r#"{"source": ["shop"]}"#})).await;
+    let connection = api.must_call("events.CreateConnection", request).await["connection_arn"].take();
+    api.must_call("events.PutRule", json!({"name": "shop", "event_pattern": r#"{"source": ["shop"]}"#}))
+        .await;
     for (name, server) in [("faulty", FAULTY), ("healthy", HEALTHY)] {
         let url = format!("{server}/events");
         let request = json!({"name": name, "connection_arn": connection, "invocation_endpoint": url, "http_method": "POST"});
-        let arn = api.must("events.CreateApiDestination", request).await["api_destination_arn"].take();
+        let arn = api.must_call("events.CreateApiDestination", request).await["api_destination_arn"].take();
         let target = json!({"id": name, "arn": arn, "role_arn": role});
-        api.must("events.PutTargets", json!({"rule": "shop", "targets": [target]})).await;
+        api.must_call("events.PutTargets", json!({"rule": "shop", "targets": [target]})).await;
     }
 }
 
@@ -121,7 +128,7 @@ pub(crate) async fn alarm(api: &Api) {
         "treat_missing_data": "ignore",
         "alarm_actions": [format!("{FAULTY}/alarm"), format!("{HEALTHY}/alarm")],
     });
-    api.must("cloudwatch.PutMetricAlarm", request).await;
+    api.must_call("cloudwatch.PutMetricAlarm", request).await;
 }
 
 /// Creates the schedule `tick`. The command of each task is its fire time.
@@ -133,14 +140,17 @@ pub(crate) async fn schedule(api: &Api, cron: &str) {
         "task": {"task_definition": "tick", "command": ["<aws.scheduler.scheduled-time>"]},
         "policy": {"overlap": "allow"},
     });
-    api.must("jobs.PutJob", request).await;
+    api.must_call("jobs.PutJob", request).await;
 }
 
 /// Creates the secret `deleted`, and deletes it with the shortest recovery window.
 pub(crate) async fn deleted_secret(api: &Api) {
-    api.must("secretsmanager.CreateSecret", json!({"name": "deleted", "secret_string": "value"})).await;
-    api.must("secretsmanager.DeleteSecret", json!({"secret_id": "deleted", "recovery_window_in_days": 7}))
-        .await;
+    api.must_call("secretsmanager.CreateSecret", json!({"name": "deleted", "secret_string": "value"})).await;
+    api.must_call(
+        "secretsmanager.DeleteSecret",
+        json!({"secret_id": "deleted", "recovery_window_in_days": 7}),
+    )
+    .await;
 }
 
 fn policy(statement: &Value) -> String {

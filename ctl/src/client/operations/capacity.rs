@@ -9,8 +9,8 @@ use berth_proto::ec2::v1::launch_templates_client::LaunchTemplatesClient;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::ecs::v1::capacity_providers_client::CapacityProvidersClient;
 
-use super::{Answer, MAX_ANSWER_BYTES, Operation, Repeat, Signed, never, safe};
-use crate::json::Described;
+use super::{MAX_RESPONSE_BYTES, Operation, ResponseFuture, RetrySafety, SignedChannel, never, safe};
+use crate::json::HasDescriptor;
 
 operations! { capacity, CapacityClient:
     DescribeMachineDriversRequest => DescribeMachineDriversResponse by describe_machine_drivers, safe;

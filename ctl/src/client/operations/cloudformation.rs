@@ -3,8 +3,8 @@
 use berth_proto::cloudformation::v1 as cloudformation;
 use berth_proto::cloudformation::v1::stacks_client::StacksClient;
 
-use super::{Answer, MAX_ANSWER_BYTES, Operation, Repeat, Signed, never, safe};
-use crate::json::Described;
+use super::{MAX_RESPONSE_BYTES, Operation, ResponseFuture, RetrySafety, SignedChannel, never, safe};
+use crate::json::HasDescriptor;
 
 operations! { cloudformation, StacksClient:
     CreateStackRequest => CreateStackResponse by create_stack, never;

@@ -3,8 +3,8 @@
 use berth_proto::ecr::v1 as ecr;
 use berth_proto::ecr::v1::registries_client::RegistriesClient;
 
-use super::{Answer, MAX_ANSWER_BYTES, Operation, Repeat, Signed, never, safe};
-use crate::json::Described;
+use super::{MAX_RESPONSE_BYTES, Operation, ResponseFuture, RetrySafety, SignedChannel, never, safe};
+use crate::json::HasDescriptor;
 
 // The push operations are safe to retry: a duplicate request gets an exception that the `image` module recognises.
 operations! { ecr, RegistriesClient:

@@ -4,8 +4,8 @@ use berth_proto::host::v1 as host;
 use berth_proto::host::v1::host_credentials_client::HostCredentialsClient;
 use berth_proto::host::v1::hosts_client::HostsClient;
 
-use super::{Answer, MAX_ANSWER_BYTES, Operation, Repeat, Signed, never, safe};
-use crate::json::Described;
+use super::{MAX_RESPONSE_BYTES, Operation, ResponseFuture, RetrySafety, SignedChannel, never, safe};
+use crate::json::HasDescriptor;
 
 operations! { host, HostsClient:
     CreateJoinTokenRequest => CreateJoinTokenResponse by create_join_token, never;

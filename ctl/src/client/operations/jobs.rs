@@ -3,8 +3,8 @@
 use berth_proto::jobs::v1 as jobs;
 use berth_proto::jobs::v1::jobs_client::JobsClient;
 
-use super::{Answer, MAX_ANSWER_BYTES, Operation, Repeat, Signed, never, safe};
-use crate::json::Described;
+use super::{MAX_RESPONSE_BYTES, Operation, ResponseFuture, RetrySafety, SignedChannel, never, safe};
+use crate::json::HasDescriptor;
 
 operations! { jobs, JobsClient:
     ListJobsRequest => ListJobsResponse by list_jobs, safe;

@@ -5,8 +5,8 @@ use berth_proto::events::v1::event_bridge_client::EventBridgeClient;
 use berth_proto::sns::v1 as sns;
 use berth_proto::sns::v1::topics_client::TopicsClient;
 
-use super::{Answer, MAX_ANSWER_BYTES, Operation, Repeat, Signed, never, safe};
-use crate::json::Described;
+use super::{MAX_RESPONSE_BYTES, Operation, ResponseFuture, RetrySafety, SignedChannel, never, safe};
+use crate::json::HasDescriptor;
 
 operations! { sns, TopicsClient:
     CreateTopicRequest => CreateTopicResponse by create_topic, safe;

@@ -3,8 +3,8 @@
 use berth_proto::events::v1 as events;
 use berth_proto::events::v1::event_bridge_client::EventBridgeClient;
 
-use super::{Answer, MAX_ANSWER_BYTES, Operation, Repeat, Signed, safe};
-use crate::json::Described;
+use super::{MAX_RESPONSE_BYTES, Operation, ResponseFuture, RetrySafety, SignedChannel, safe};
+use crate::json::HasDescriptor;
 
 operations! { events, EventBridgeClient:
     ListRulesRequest => ListRulesResponse by list_rules, safe;

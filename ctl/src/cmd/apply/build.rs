@@ -3,7 +3,7 @@
 use berth_proto::ecs::v1 as ecs;
 
 use super::change::{Kind, Resource, Step};
-use super::manifest::{Buildable, Manifest};
+use super::manifest::{ImageBuild, Manifest};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::image::{self, Architecture, Mode};
@@ -13,7 +13,7 @@ pub(super) fn check(manifest: &Manifest) -> Result<(), Failure> {
     manifest
         .builds
         .iter()
-        .try_for_each(|one| one.build.check().map_err(|problem| about(one, Failure::usage(problem))))
+        .try_for_each(|one| one.build.check().map_err(|problem| with_context(one, Failure::usage(problem))))
 }
 
 /// Builds the project's images, and returns a plan step for each. Nothing is deployed unless every build succeeds.
@@ -26,14 +26,14 @@ pub(super) async fn run(
     let mut steps = Vec::new();
     for one in &manifest.builds {
         let built = image::build(context, session, &one.service, &one.build, mode).await;
-        let built = built.map_err(|failure| about(one, failure))?;
+        let built = built.map_err(|failure| with_context(one, failure))?;
         let uses = |definition: &&mut ecs::RegisterTaskDefinitionRequest| {
             one.families.iter().any(|family| family == definition.family())
         };
         for definition in manifest.definitions.iter_mut().filter(uses) {
             set_image(definition, &built.pushed.image_uri, built.architecture);
         }
-        let kind = if built.pushed.is_new { Kind::New } else { Kind::Same };
+        let kind = if built.pushed.is_new { Kind::New } else { Kind::Unchanged };
         steps.push(Step { kind, resource: Resource::Image, name: built.pushed.repository_name });
     }
     Ok(steps)
@@ -61,7 +61,7 @@ fn set_image(
     }
 }
 
-fn about(one: &Buildable, failure: Failure) -> Failure {
+fn with_context(one: &ImageBuild, failure: Failure) -> Failure {
     let other_way = one.has_image.then(|| "`--no-build` deploys the service's `image` instead".to_owned());
     Failure {
         message: format!("{}: {}", one.service, failure.message),

@@ -7,9 +7,9 @@ use berth_proto::ecs::v1 as ecs;
 use serde_json::{Value, json};
 
 use super::deployed::{self, CHECKSUM, OWNER, tag};
-use super::manifest::{Manifest, Wanted, checksum};
+use super::manifest::{DesiredService, Manifest, checksum};
 use super::ports::Ports;
-use super::scaling::Scaled;
+use super::scaling::CurrentScaling;
 use super::{network, secret, service};
 use crate::api;
 use crate::context::Session;
@@ -21,8 +21,8 @@ use crate::json::to_value;
 pub(super) enum Kind {
     New,
     Changed,
-    Gone,
-    Same,
+    Removed,
+    Unchanged,
 }
 
 /// The type of a resource.
@@ -67,16 +67,16 @@ pub(super) async fn plan(session: &Session, wanted: &Manifest, prune: bool) -> R
         plan.add(secret::compare(session, name, value).await?, Resource::Secret, name);
     }
     if let Some(name) = &wanted.namespace {
-        let all = api::every(&session.client, ListNamespacesRequest::default()).await?;
+        let all = api::list_all(&session.client, ListNamespacesRequest::default()).await?;
         let exists = all.iter().any(|namespace| namespace.name() == name);
-        plan.add(if exists { Kind::Same } else { Kind::New }, Resource::Namespace, name);
+        plan.add(if exists { Kind::Unchanged } else { Kind::New }, Resource::Namespace, name);
     }
     for one in &wanted.networks {
         plan.add(network::compare(session, one).await?, Resource::Network, &one.group);
     }
     let running = deployed::services(session).await?;
     let running_as =
-        |one: &Wanted| running.iter().find(|known| known.service_name == one.request.service_name);
+        |one: &DesiredService| running.iter().find(|known| known.service_name == one.request.service_name);
     for definition in &wanted.definitions {
         let user = wanted.services.iter().find(|one| one.request.task_definition == definition.family);
         let kind = plan.compare_definition(session, definition, user.and_then(running_as)).await?;
@@ -89,7 +89,7 @@ pub(super) async fn plan(session: &Session, wanted: &Manifest, prune: bool) -> R
     for known in running.iter().filter(|known| prune && tag(&known.tags, OWNER) == Some(&wanted.name)) {
         let name = known.service_name();
         if plan.kind(Resource::Service, name).is_none() && !wanted.inactive.iter().any(|one| one == name) {
-            plan.add(Kind::Gone, Resource::Service, name);
+            plan.add(Kind::Removed, Resource::Service, name);
         }
     }
     Ok(plan)
@@ -103,7 +103,7 @@ impl Plan {
     }
 
     pub(super) fn changes(&self, resource: Resource, name: &str) -> bool {
-        self.kind(resource, name).is_some_and(|kind| kind != Kind::Same)
+        self.kind(resource, name).is_some_and(|kind| kind != Kind::Unchanged)
     }
 
     /// Returns the task definition revision that a service should run. Call this after the file's task definitions are
@@ -111,9 +111,9 @@ impl Plan {
     pub(super) async fn definition(
         &self,
         session: &Session,
-        wanted: &Wanted,
+        desired_service: &DesiredService,
     ) -> Result<ecs::TaskDefinition, Failure> {
-        let reference = wanted.request.task_definition();
+        let reference = desired_service.request.task_definition();
         match self.definitions.get(reference) {
             Some(known) => Ok(known.clone()),
             None => Ok(deployed::definition(session, reference).await?.0),
@@ -142,7 +142,7 @@ impl Plan {
             if tag(&tags, CHECKSUM) == Some(&sum) && definition.status() == ecs::TaskDefinitionStatus::Active
             {
                 self.definitions.insert(wanted.family().to_owned(), definition);
-                return Ok(Kind::Same);
+                return Ok(Kind::Unchanged);
             }
         }
         Ok(Kind::Changed)
@@ -152,32 +152,33 @@ impl Plan {
         &mut self,
         session: &Session,
         manifest: &Manifest,
-        wanted: &Wanted,
+        desired_service: &DesiredService,
         known: Option<&ecs::Service>,
     ) -> Result<Kind, Failure> {
-        let name = wanted.request.service_name();
-        let ports = Ports::load(session, name, &wanted.exposed, known).await?;
+        let name = desired_service.request.service_name();
+        let ports = Ports::load(session, name, &desired_service.exposed, known).await?;
         let Some(known) = known else { return Ok(Kind::New) };
-        service::check_updatable(manifest, wanted, known)?;
-        let family = wanted.request.task_definition().split(':').next().unwrap_or_default();
+        service::check_updatable(manifest, desired_service, known)?;
+        let family = desired_service.request.task_definition().split(':').next().unwrap_or_default();
         let definition = if self.changes(Resource::Definition, family) {
             None
         } else {
-            Some(self.definition(session, wanted).await?)
+            Some(self.definition(session, desired_service).await?)
         };
         let Some(definition) = definition.filter(|it| it.task_definition_arn == known.task_definition) else {
             self.redefined.insert(name.to_owned());
             return Ok(Kind::Changed);
         };
-        if wanted.depends_on.iter().any(|one| one.restarts && self.redefined.contains(&one.service)) {
+        if desired_service.depends_on.iter().any(|one| one.restarts && self.redefined.contains(&one.service))
+        {
             self.restarted.insert(name.to_owned());
             return Ok(Kind::Changed);
         }
-        let scaled = Scaled::load(session, name).await?;
+        let scaled = CurrentScaling::load(session, name).await?;
         let is_same = ports
             .attachments(&definition)
-            .is_some_and(|attached| service::matches(wanted, attached, known, scaled.is_on()));
-        Ok(if is_same && scaled.matches(wanted.scaling) { Kind::Same } else { Kind::Changed })
+            .is_some_and(|attached| service::matches(desired_service, attached, known, scaled.is_enabled()));
+        Ok(if is_same && scaled.matches(desired_service.scaling) { Kind::Unchanged } else { Kind::Changed })
     }
 }
 
@@ -204,8 +205,8 @@ impl Step {
         let change = match self.kind {
             Kind::New => "create",
             Kind::Changed => "update",
-            Kind::Gone => "delete",
-            Kind::Same => "none",
+            Kind::Removed => "delete",
+            Kind::Unchanged => "none",
         };
         json!({"kind": self.noun(), "name": self.name, "change": change})
     }

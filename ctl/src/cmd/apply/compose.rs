@@ -9,7 +9,7 @@ use std::fmt::Display;
 use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
-use super::manifest::{Manifest, Wanted, plain_name};
+use super::manifest::{DesiredService, Manifest, plain_name};
 
 mod build;
 mod container;
@@ -87,7 +87,7 @@ pub(super) fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<S
     };
     let mut scope =
         Scope { project, target, kind: "project", key: &project.name, value: model, report: &mut report };
-    scope.keys("", model, TOP_KEYS, &[]);
+    scope.check_keys("", model, TOP_KEYS, &[]);
     if target.prefix != plain_name(&project.given_name) {
         scope.note(format!("it is already deployed as {}, and its services keep their names", target.prefix));
     }
@@ -116,16 +116,17 @@ fn service(scope: &mut Scope<'_>, manifest: &mut Manifest) {
     if manifest.services.iter().any(|other| other.request.service_name() == name) {
         scope.error(format!("another service is also deployed as {name}"));
     }
-    scope.keys("", scope.value, &[SERVICE_KEYS, container::KEYS].concat(), &[]);
+    scope.check_keys("", scope.value, &[SERVICE_KEYS, container::KEYS].concat(), &[]);
     manifest.builds.extend(build::map(scope));
-    let container::Mapped { mut definition, secrets } =
+    let container::MappedDefinition { mut definition, secrets } =
         container::definition(scope.project, scope.key, &name, scope.report);
     let request = ecs::CreateServiceRequest {
         service_name: Some(name.clone()),
         task_definition: Some(name),
         ..Default::default()
     };
-    let mut wanted = Wanted { request, depends_on: dependencies::of(scope), ..Wanted::default() };
+    let mut wanted =
+        DesiredService { request, depends_on: dependencies::of(scope), ..DesiredService::default() };
     deploy::map(scope, &mut wanted);
     let mode = networks::attach(scope, &mut wanted.request, &mut manifest.networks);
     definition.network_mode = Some(mode.into());
@@ -195,7 +196,7 @@ impl<'a> Scope<'a> {
 
     /// Checks the keys of a YAML mapping. Keys in `obeyed` are accepted, keys in `no_effect` get a note, and all others
     /// are rejected.
-    fn keys(&mut self, path: &str, value: &Value, obeyed: &[&str], no_effect: &[&str]) {
+    fn check_keys(&mut self, path: &str, value: &Value, obeyed: &[&str], no_effect: &[&str]) {
         for (key, value) in entries(value).filter(|(key, _)| !obeyed.contains(key) && !key.starts_with("x-"))
         {
             if !no_effect.contains(&key) {

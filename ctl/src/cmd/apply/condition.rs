@@ -15,7 +15,7 @@ use crate::progress::Progress;
 use crate::time::unix_ms;
 use crate::view::service::primary;
 use crate::wait::POLL;
-use crate::wait::machines::Machines;
+use crate::wait::machines::ScalingProgress;
 
 /// If it is unclear whether a service is a one-off job or a server, it is assumed to be a server once it has run this
 /// long.
@@ -36,7 +36,7 @@ pub(super) struct Waiter<'a> {
 
 impl<'a> Waiter<'a> {
     pub(super) fn new(context: &'a Context, session: &Session, timeout: Duration) -> Self {
-        Self { context, session: session.patient(), deadline: Instant::now() + timeout }
+        Self { context, session: session.for_waits(), deadline: Instant::now() + timeout }
     }
 
     pub(super) fn remaining(&self) -> Duration {
@@ -65,10 +65,10 @@ impl<'a> Waiter<'a> {
         };
         let first = deployed::service(&self.session, name).await?.unwrap_or_default();
         let (definition, _) = deployed::definition(&self.session, first.task_definition()).await?;
-        let is_checked = definition.container_definitions.iter().any(|one| one.health_check.is_some());
+        let has_health_check = definition.container_definitions.iter().any(|one| one.health_check.is_some());
         let waiting = format!("waiting for {name} to {goal}");
         let mut progress = Progress::start(&self.context.output, &waiting);
-        let (mut seen, mut machines) = (BTreeSet::new(), Machines::default());
+        let (mut seen, mut machines) = (BTreeSet::new(), ScalingProgress::default());
         loop {
             let service = deployed::service(&self.session, name).await?.unwrap_or_default();
             let is_current = service.status() == "ACTIVE" && service.task_definition == first.task_definition;
@@ -79,8 +79,9 @@ impl<'a> Waiter<'a> {
             let arns = api::task_arns(&self.session, filter, false).await?;
             let tasks = api::tasks(&self.session, &arns).await?.tasks;
             seen.extend(arns);
-            let status = Status { deployment, tasks: &tasks, is_checked, now_ms: self.context.now_unix_ms() };
-            if let Some(outcome) = status.judge(condition).map_err(failed)? {
+            let status =
+                Status { deployment, tasks: &tasks, has_health_check, now_ms: self.context.now_unix_ms() };
+            if let Some(outcome) = status.evaluate(condition).map_err(failed)? {
                 progress.done(&format!("{name} {outcome}"));
                 return Ok(());
             }
@@ -114,7 +115,7 @@ impl<'a> Waiter<'a> {
 struct Status<'a> {
     deployment: &'a ecs::Deployment,
     tasks: &'a [ecs::Task],
-    is_checked: bool,
+    has_health_check: bool,
     now_ms: i64,
 }
 
@@ -123,7 +124,7 @@ struct Status<'a> {
 impl Status<'_> {
     /// Evaluates a `depends_on` condition. Returns a description of how it was met, or `None` if it is not met yet. If
     /// it can never be met, returns an error with the reason.
-    fn judge(&self, condition: Condition) -> Result<Option<&'static str>, &str> {
+    fn evaluate(&self, condition: Condition) -> Result<Option<&'static str>, &str> {
         let deployment = self.deployment;
         if deployment.rollout_state() == ecs::DeploymentRolloutState::Failed {
             return Err(deployment.rollout_state_reason());
@@ -153,7 +154,7 @@ impl Status<'_> {
             {
                 Err("its health check fails")
             }
-            Condition::Healthy if self.is_checked => {
+            Condition::Healthy if self.has_health_check => {
                 Ok(all(&|task| task.health_status() == ecs::HealthStatus::Healthy).then_some("is healthy"))
             }
             Condition::Healthy => Ok(have_run(HEALTHY_MS).then_some("is running")),
@@ -185,9 +186,10 @@ mod tests {
                 health_status: Some(health.into()),
                 ..Default::default()
             };
-            let status = Status { deployment: &deployment, tasks: &[task], is_checked: true, now_ms: 0 };
+            let status =
+                Status { deployment: &deployment, tasks: &[task], has_health_check: true, now_ms: 0 };
             assert_eq!(
-                status.judge(condition).ok().map(|it| it.is_some()),
+                status.evaluate(condition).ok().map(|it| it.is_some()),
                 expected,
                 "{health:?} {condition:?}"
             );

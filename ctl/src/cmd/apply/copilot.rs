@@ -20,9 +20,11 @@ mod stack;
 mod template;
 mod workspace;
 
-use stack::{Stacks, Wanted, output, tag};
-use template::{APPLICATION_TAG, BAND, ENVIRONMENT_TAG, Job, SERVICE_TAG, Side, Target, Workload};
-use workspace::Loaded;
+use stack::{DesiredStack, Stacks, output, tag};
+use template::{
+    APPLICATION_TAG, ENVIRONMENT_TAG, Job, PRIORITY_RANGE_SIZE, SERVICE_TAG, Scheme, Target, Workload,
+};
+use workspace::Manifests;
 pub(super) use workspace::Workspace;
 
 /// The name of the stack output that marks an environment as deployed from a manifest.
@@ -30,7 +32,7 @@ const FROM_MANIFEST: &str = "FromManifest";
 /// The placeholder expression of a disabled schedule.
 const UNUSED_EXPRESSION: &str = "rate(1 day)";
 
-type Known = BTreeMap<String, Stack>;
+type StacksByName = BTreeMap<String, Stack>;
 
 /// One run that deploys a Copilot workspace to an environment.
 struct Run<'a> {
@@ -38,7 +40,7 @@ struct Run<'a> {
     /// The API session, with the environment's cluster selected.
     session: Session,
     stacks: Stacks<'a>,
-    known: Known,
+    existing: StacksByName,
 }
 
 pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspace) -> Result<Exit, Failure> {
@@ -58,9 +60,9 @@ pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspac
         context.output.note(&note);
     }
     if options.print_config {
-        let all = [environment(&loaded, &Known::new())?]
+        let all = [environment(&loaded, &StacksByName::new())?]
             .into_iter()
-            .chain(loaded.workloads.iter().map(|one| wanted(&loaded, one)));
+            .chain(loaded.workloads.iter().map(|one| desired_stack(&loaded, one)));
         return super::print(context, &all.map(|stack| (stack.name, stack.template)).collect::<Value>());
     }
     let session = context.connect()?;
@@ -68,29 +70,29 @@ pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspac
     let mut steps = build(context, &session, (workspace, &mut loaded), mode).await?;
     let stacks = Stacks::new(context, &session, options.wait.timeout);
     let is_own = |stack: &&Stack| tags(&loaded).iter().all(|(key, value)| tag(stack, key) == Some(value));
-    let mut known = stacks.all().await?;
-    if !options.dry_run && known.values().filter(is_own).any(stack::is_busy) {
-        for busy in known.values().filter(is_own).filter(|stack| stack::is_busy(stack)) {
-            stacks.settle(busy.stack_id()).await?;
+    let mut existing = stacks.all().await?;
+    if !options.dry_run && existing.values().filter(is_own).any(stack::is_busy) {
+        for busy in existing.values().filter(is_own).filter(|stack| stack::is_busy(stack)) {
+            stacks.wait_until_idle(busy.stack_id()).await?;
         }
-        known = stacks.all().await?;
+        existing = stacks.all().await?;
     }
-    let shared = environment(&loaded, &known)?;
-    let workloads: Vec<(&Workload, Wanted)> =
-        loaded.workloads.iter().map(|one| (one, wanted(&loaded, one))).collect();
+    let shared = environment(&loaded, &existing)?;
+    let workloads: Vec<(&Workload, DesiredStack)> =
+        loaded.workloads.iter().map(|one| (one, desired_stack(&loaded, one))).collect();
     let is_gone = |stack: &&Stack| {
         tag(stack, SERVICE_TAG).is_some_and(|name| workloads.iter().all(|(one, _)| one.name != name))
     };
     let gone: Vec<Stack> =
-        known.values().filter(is_own).filter(is_gone).filter(|_| options.prune).cloned().collect();
+        existing.values().filter(is_own).filter(is_gone).filter(|_| options.prune).cloned().collect();
     let step = |kind, name: &str| Step { kind, resource: Resource::Stack, name: name.to_owned() };
     for stack in [&shared].into_iter().chain(workloads.iter().map(|(_, stack)| stack)) {
-        steps.push(step(stack.compare(known.get(&stack.name))?, &stack.name));
+        steps.push(step(stack.compare(existing.get(&stack.name))?, &stack.name));
     }
-    steps.extend(gone.iter().map(|stack| step(Kind::Gone, stack.stack_name())));
+    steps.extend(gone.iter().map(|stack| step(Kind::Removed, stack.stack_name())));
     super::show(context, &steps, &[])?;
     if !options.dry_run {
-        let run = Run { context, session: session.in_cluster(&shared.name), stacks, known };
+        let run = Run { context, session: session.in_cluster(&shared.name), stacks, existing };
         Box::pin(run.deploy(&shared, &workloads, &gone)).await?;
     }
     Ok(Exit::Success)
@@ -106,49 +108,57 @@ fn check_options(options: &Apply, workspace: &Workspace) -> Result<(), Failure> 
     if let Some((_, flag)) = given.iter().find(|(is_given, _)| *is_given) {
         return Err(Failure::usage(format!("{flag} is not supported for a Copilot workspace")));
     }
-    if options.prune && !workspace.is_whole() {
+    if options.prune && !workspace.selects_all() {
         return Err(Failure::usage("--prune needs the whole workspace, not single manifests"));
     }
     Ok(())
 }
 
-fn tags(loaded: &Loaded) -> Vec<(&'static str, String)> {
-    vec![(APPLICATION_TAG, loaded.application.clone()), (ENVIRONMENT_TAG, loaded.environment_name.clone())]
+fn tags(manifests: &Manifests) -> Vec<(&'static str, String)> {
+    vec![
+        (APPLICATION_TAG, manifests.application.clone()),
+        (ENVIRONMENT_TAG, manifests.environment_name.clone()),
+    ]
 }
 
 /// Returns the desired stack of the environment. Existing load balancers are retained, because workloads of other
 /// workspaces may use them.
-fn environment(loaded: &Loaded, known: &Known) -> Result<Wanted, Failure> {
+fn environment(manifests: &Manifests, stacks_by_name: &StacksByName) -> Result<DesiredStack, Failure> {
     let (variables, read) = (&BTreeMap::new(), &|_: &str| Ok(String::new()));
-    let target =
-        Target { application: &loaded.application, environment: &loaded.environment_name, variables, read };
+    let target = Target {
+        application: &manifests.application,
+        environment: &manifests.environment_name,
+        variables,
+        read,
+    };
     let name = target.stack();
-    let has = |key: &str| known.get(&name).is_some_and(|stack| output(stack, key).is_some());
-    if has(FROM_MANIFEST) && !loaded.has_environment {
+    let has = |key: &str| stacks_by_name.get(&name).is_some_and(|stack| output(stack, key).is_some());
+    if has(FROM_MANIFEST) && !manifests.has_environment {
         let message = format!(
             "the environment {} was deployed from a manifest that this workspace lacks",
-            loaded.environment_name
+            manifests.environment_name
         );
-        return Err(Failure::refused(message).hint("copy it to copilot/environments"));
+        return Err(Failure::rejected(message).hint("copy it to copilot/environments"));
     }
-    if let Some(service) = known.get(&name).and_then(|stack| tag(stack, SERVICE_TAG)) {
-        return Err(Failure::refused(format!(
+    if let Some(service) = stacks_by_name.get(&name).and_then(|stack| tag(stack, SERVICE_TAG)) {
+        return Err(Failure::rejected(format!(
             "the stack {name} belongs to the workload {service} of another environment"
         )));
     }
-    let existing = Side::ALL.into_iter().filter(|side| has(&format!("{}LoadBalancerDNS", side.prefix())));
-    let sides: BTreeSet<Side> = loaded.workloads.iter().filter_map(|one| one.side).chain(existing).collect();
-    let mut template = loaded.environment.template(target, &sides);
-    if loaded.has_environment {
+    let existing = Scheme::ALL.into_iter().filter(|side| has(&format!("{}LoadBalancerDNS", side.prefix())));
+    let sides: BTreeSet<Scheme> =
+        manifests.workloads.iter().filter_map(|one| one.scheme).chain(existing).collect();
+    let mut template = manifests.environment.template(target, &sides);
+    if manifests.has_environment {
         template["Outputs"][FROM_MANIFEST]["Value"] = "true".into();
     }
-    Ok(Wanted::new(name, template, tags(loaded), ""))
+    Ok(DesiredStack::new(name, template, tags(manifests), ""))
 }
 
-fn wanted(loaded: &Loaded, workload: &Workload) -> Wanted {
-    let name = format!("{}-{}-{}", loaded.application, loaded.environment_name, workload.name);
-    let tags = [tags(loaded), vec![(SERVICE_TAG, workload.name.clone())]].concat();
-    Wanted::new(
+fn desired_stack(manifests: &Manifests, workload: &Workload) -> DesiredStack {
+    let name = format!("{}-{}-{}", manifests.application, manifests.environment_name, workload.name);
+    let tags = [tags(manifests), vec![(SERVICE_TAG, workload.name.clone())]].concat();
+    DesiredStack::new(
         name,
         workload.template.clone(),
         tags,
@@ -160,7 +170,7 @@ fn wanted(loaded: &Loaded, workload: &Workload) -> Wanted {
 async fn build(
     context: &Context,
     session: &Session,
-    (workspace, loaded): (&Workspace, &mut Loaded),
+    (workspace, loaded): (&Workspace, &mut Manifests),
     mode: Mode,
 ) -> Result<Vec<Step>, Failure> {
     let mut all = Vec::new();
@@ -192,7 +202,7 @@ async fn build(
         let architecture =
             built.architecture.map(|it| if it == Architecture::Arm64 { "ARM64" } else { "X86_64" });
         loaded.workloads[index].set_image(&container, &built.pushed.image_uri, architecture);
-        let kind = if built.pushed.is_new { Kind::New } else { Kind::Same };
+        let kind = if built.pushed.is_new { Kind::New } else { Kind::Unchanged };
         steps.push(Step { kind, resource: Resource::Image, name: built.pushed.repository_name });
     }
     Ok(steps)
@@ -204,8 +214,8 @@ impl Run<'_> {
     /// Deploys the stacks. Workloads are deployed concurrently, and a failed workload does not block the others.
     async fn deploy(
         &self,
-        shared: &Wanted,
-        workloads: &[(&Workload, Wanted)],
+        shared: &DesiredStack,
+        workloads: &[(&Workload, DesiredStack)],
         gone: &[Stack],
     ) -> Result<(), Failure> {
         for stack in gone {
@@ -216,7 +226,7 @@ impl Run<'_> {
         let environment = self.finish(shared, id).await?;
         let (mut taken, mut started) = (self.priorities(&environment).await?, Vec::new());
         for (workload, stack) in workloads {
-            let parameters = self.parameters(workload, self.known.get(&stack.name), &mut taken).await?;
+            let parameters = self.parameters(workload, self.existing.get(&stack.name), &mut taken).await?;
             started.push(self.start(stack, parameters).await);
         }
         let mut failures = Vec::new();
@@ -236,20 +246,20 @@ impl Run<'_> {
     /// Starts creating or updating a stack. Returns its id, or `None` if it needs no change.
     async fn start(
         &self,
-        stack: &Wanted,
+        stack: &DesiredStack,
         parameters: BTreeMap<String, String>,
     ) -> Result<Option<String>, Failure> {
-        let known = self.known.get(&stack.name);
-        if stack.compare(known)? == Kind::Same {
+        let known = self.existing.get(&stack.name);
+        if stack.compare(known)? == Kind::Unchanged {
             return Ok(None);
         }
         self.stacks.start(stack, parameters, known).await.map(Some)
     }
 
-    async fn finish(&self, stack: &Wanted, id: Option<String>) -> Result<Stack, Failure> {
+    async fn finish(&self, stack: &DesiredStack, id: Option<String>) -> Result<Stack, Failure> {
         match id {
             Some(id) => self.stacks.finish(&id).await,
-            None => Ok(self.known.get(&stack.name).cloned().unwrap_or_default()),
+            None => Ok(self.existing.get(&stack.name).cloned().unwrap_or_default()),
         }
     }
 
@@ -280,7 +290,7 @@ impl Run<'_> {
             .filter(|known| !stack::was_never_created(known))
             .map_or(&[][..], |known| known.parameters.as_slice());
         for (name, first) in &workload.priorities {
-            let mut band = *first..first + BAND;
+            let mut band = *first..first + PRIORITY_RANGE_SIZE;
             let own = previous
                 .iter()
                 .find(|one| one.parameter_key() == name)
@@ -304,7 +314,7 @@ impl Run<'_> {
         for address in ["Url", "NetworkLoadBalancerDNS"].iter().filter_map(|key| output(stack, key)) {
             self.context.output.note(&format!("{} is published at {address}", workload.name));
         }
-        match (&workload.job, self.known.get(stack.stack_name())) {
+        match (&workload.job, self.existing.get(stack.stack_name())) {
             (Some(job), _) => self.put_job(job, stack).await,
             (None, Some(before)) => self.delete_job(before).await,
             (None, None) => Ok(()),

@@ -10,9 +10,9 @@ use berth_proto::volume::v1::DescribeVolumesRequest;
 use super::change::{Kind, Plan, Resource, definition_checksum};
 use super::condition::Waiter;
 use super::deployed::{self, CHECKSUM, OWNER, new_tag};
-use super::manifest::{Condition, Manifest, Wanted};
+use super::manifest::{Condition, DesiredService, Manifest};
 use super::ports::Ports;
-use super::scaling::Scaled;
+use super::scaling::CurrentScaling;
 use super::{network, secret, service};
 use crate::cmd::service::{Autoscale, GRACE_PERIOD_SECONDS, complete_pairs, refresh_pairs};
 use crate::context::{Context, Session};
@@ -54,7 +54,8 @@ pub(super) async fn run(
             }
         }
         let name = wanted.request.service_name();
-        deployments.insert(name, Box::pin(run.put(wanted)).await.map_err(|failure| about(name, failure))?);
+        deployments
+            .insert(name, Box::pin(run.put(wanted)).await.map_err(|failure| with_context(name, failure))?);
     }
     let mut servers = Vec::new();
     for wanted in &manifest.services {
@@ -85,7 +86,7 @@ pub(super) async fn run(
 // === impl Run ===
 
 impl Run<'_> {
-    fn changed(&self) -> impl Iterator<Item = &Wanted> {
+    fn changed(&self) -> impl Iterator<Item = &DesiredService> {
         self.manifest
             .services
             .iter()
@@ -116,7 +117,7 @@ impl Run<'_> {
                     new_tag(CHECKSUM, &definition_checksum(definition)),
                 ]);
                 let response =
-                    session.client.call(request).await.map_err(|failure| about(family, failure))?;
+                    session.client.call(request).await.map_err(|failure| with_context(family, failure))?;
                 self.plan.definitions.insert(family.to_owned(), response.task_definition.unwrap_or_default());
             }
         }
@@ -138,7 +139,9 @@ impl Run<'_> {
     async fn put_secrets(&self, kind: Kind) -> Result<(), Failure> {
         for (name, value) in &self.manifest.secrets {
             if self.plan.kind(Resource::Secret, name) == Some(kind) {
-                secret::put(self.session, name, value).await.map_err(|failure| about(name, failure))?;
+                secret::put(self.session, name, value)
+                    .await
+                    .map_err(|failure| with_context(name, failure))?;
             }
         }
         Ok(())
@@ -147,11 +150,11 @@ impl Run<'_> {
     /// Frees the ports and volumes that another service in the applied file may take over.
     async fn release(&self) -> Result<(), Failure> {
         let session = self.session;
-        let gone = || self.plan.steps.iter().filter(|step| step.kind == Kind::Gone).map(|step| &step.name);
+        let gone = || self.plan.steps.iter().filter(|step| step.kind == Kind::Removed).map(|step| &step.name);
         for name in gone() {
             let known = deployed::service(session, name).await?;
             Ports::load(session, name, &[], known.as_ref()).await?.release(session, |_| true).await?;
-            Scaled::load(session, name).await?.reduce_to(session, None).await?;
+            CurrentScaling::load(session, name).await?.reduce_to(session, None).await?;
             let request = ecs::DeleteServiceRequest {
                 cluster: session.cluster(),
                 service: Some(name.clone()),
@@ -182,17 +185,17 @@ impl Run<'_> {
     }
 
     /// Creates or updates a service, and returns its primary deployment.
-    async fn put(&self, wanted: &Wanted) -> Result<Option<ecs::Deployment>, Failure> {
-        let (session, name) = (self.session, wanted.request.service_name());
+    async fn put(&self, desired_service: &DesiredService) -> Result<Option<ecs::Deployment>, Failure> {
+        let (session, name) = (self.session, desired_service.request.service_name());
         let known = self.waiter.until_not_draining(name).await?;
-        let definition = self.plan.definition(session, wanted).await?;
+        let definition = self.plan.definition(session, desired_service).await?;
         let mut request = ecs::CreateServiceRequest {
             cluster: session.cluster(),
             task_definition: definition.task_definition_arn.clone(),
-            tags: service::tags(self.manifest, wanted),
-            ..wanted.request.clone()
+            tags: service::tags(self.manifest, desired_service),
+            ..desired_service.request.clone()
         };
-        let ports = Ports::load(session, name, &wanted.exposed, known.as_ref()).await?;
+        let ports = Ports::load(session, name, &desired_service.exposed, known.as_ref()).await?;
         let mut attached = ports.publish(self.context, session, &definition).await?;
         refresh_pairs(session, &mut attached).await?;
         let strategy = |it: &Option<ecs::DeploymentConfiguration>| it.as_ref()?.strategy;
@@ -207,13 +210,13 @@ impl Run<'_> {
         }
         request.load_balancers.extend(attached);
         let result = match &known {
-            Some(known) => self.update(wanted, request, known).await?,
+            Some(known) => self.update(desired_service, request, known).await?,
             None => {
                 request.client_token = Some(crate::cmd::task::client_token());
                 session.client.call(request).await?.service
             }
         };
-        if let Some(it) = wanted.scaling {
+        if let Some(it) = desired_service.scaling {
             Autoscale::new(name, (it.min, it.max), [it.cpu, it.memory, it.requests])
                 .set(self.context, session)
                 .await?;
@@ -223,21 +226,21 @@ impl Run<'_> {
 
     async fn update(
         &self,
-        wanted: &Wanted,
+        desired_service: &DesiredService,
         request: ecs::CreateServiceRequest,
         known: &ecs::Service,
     ) -> Result<Option<ecs::Service>, Failure> {
         let (session, name) = (self.session, known.service_name());
-        let mut scaled = Scaled::load(session, name).await?;
-        if wanted.scaling.is_some() || service::had(known, "scaling") {
-            scaled.reduce_to(session, wanted.scaling).await?;
-        } else if scaled.is_on() {
+        let mut scaled = CurrentScaling::load(session, name).await?;
+        if desired_service.scaling.is_some() || service::had_setting(known, "scaling") {
+            scaled.reduce_to(session, desired_service.scaling).await?;
+        } else if scaled.is_enabled() {
             self.context.output.note(&format!(
                 "{name} keeps its auto scaling. `berth service autoscale {name} --off` removes it."
             ));
         }
         let mut update = service::update(&request, known)?;
-        if scaled.is_on() {
+        if scaled.is_enabled() {
             update.desired_count = None;
         }
         let moves = service::changes_capacity(&request, known);
@@ -253,6 +256,6 @@ impl Run<'_> {
     }
 }
 
-fn about(name: &str, failure: Failure) -> Failure {
+fn with_context(name: &str, failure: Failure) -> Failure {
     Failure { message: format!("{name}: {}", failure.message), ..failure }
 }

@@ -17,12 +17,12 @@ pub(super) struct Manifest {
     pub(super) namespace: Option<String>,
     pub(super) definitions: Vec<RegisterTaskDefinitionRequest>,
     /// The services, in the order in which they are deployed.
-    pub(super) services: Vec<Wanted>,
+    pub(super) services: Vec<DesiredService>,
     /// The names and values of the secrets to store in Secrets Manager.
     pub(super) secrets: Vec<(String, String)>,
     pub(super) networks: Vec<Network>,
     /// The images to build. The task definitions that use them have no image yet.
-    pub(super) builds: Vec<Buildable>,
+    pub(super) builds: Vec<ImageBuild>,
     /// The Compose project name, or `None` for a manifest of AWS requests.
     pub(super) project: Option<String>,
     /// Services of inactive profiles, which are neither deployed nor pruned.
@@ -33,7 +33,7 @@ pub(super) struct Manifest {
 
 /// An image that a Compose service builds.
 #[derive(Debug)]
-pub(super) struct Buildable {
+pub(super) struct ImageBuild {
     /// The name of the Compose service whose `build` section defines the image.
     pub(super) service: String,
     /// The families of the task definitions that run the image.
@@ -45,9 +45,9 @@ pub(super) struct Buildable {
 
 /// The desired state of a service, with its published ports, auto scaling and dependencies.
 #[derive(Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct DesiredService {
     pub(super) request: CreateServiceRequest,
-    pub(super) exposed: Vec<Exposed>,
+    pub(super) exposed: Vec<ExposedPort>,
     pub(super) scaling: Option<Scaling>,
     pub(super) depends_on: Vec<Dependency>,
     /// Whether the service is expected to exit, and is not run again once it has completed.
@@ -96,7 +96,7 @@ pub(super) enum Transport {
 /// A port of a service that a load balancer publishes.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(super) struct Exposed {
+pub(super) struct ExposedPort {
     /// The container port.
     pub(super) port: u16,
     /// The port on which the load balancer listens.
@@ -200,7 +200,7 @@ pub(super) fn read(document: &Value, name: &str, path: &str) -> Result<Manifest,
 }
 
 /// Parses a service in a manifest: a `CreateService` request with the extra fields `expose` and `scaling`.
-fn service(document: &Value, path: &str) -> Result<Wanted, Failure> {
+fn service(document: &Value, path: &str) -> Result<DesiredService, Failure> {
     let mut request = document.clone();
     let mut own = |member: &str| request.as_object_mut().and_then(|members| members.remove(member));
     let (exposed, scaling) = (own("expose"), own("scaling"));
@@ -215,11 +215,11 @@ fn service(document: &Value, path: &str) -> Result<Wanted, Failure> {
     if request.service_name().is_empty() || request.task_definition().is_empty() {
         return Err(Failure::usage(format!("{path}: a service needs a serviceName and a taskDefinition")));
     }
-    Ok(Wanted {
+    Ok(DesiredService {
         request,
         exposed: exposed.map_err(|error| wrong("expose", error))?,
         scaling: scaling.map(serde_json::from_value).transpose().map_err(|error| wrong("scaling", error))?,
-        ..Wanted::default()
+        ..DesiredService::default()
     })
 }
 

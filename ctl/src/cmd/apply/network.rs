@@ -14,7 +14,7 @@ use crate::owner;
 
 pub(super) async fn compare(session: &Session, network: &Network) -> Result<Kind, Failure> {
     let Some(group) = find(session, network).await? else { return Ok(Kind::New) };
-    Ok(if correction(network, &group).is_some() { Kind::Changed } else { Kind::Same })
+    Ok(if correction(network, &group).is_some() { Kind::Changed } else { Kind::Unchanged })
 }
 
 pub(super) async fn put(session: &Session, network: &Network) -> Result<(), Failure> {

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2 as elb;
 
-use super::manifest::{Exposed, checksum};
+use super::manifest::{ExposedPort, checksum};
 use crate::cmd::load_balancer;
-use crate::cmd::service::own_name;
+use crate::cmd::service::unique_name;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::names::short;
@@ -24,18 +24,18 @@ use group::Group;
 const SERVICE: &str = "berth:service";
 /// The number of a service's ports that get their own load balancer. Further TCP and UDP ports share load balancers,
 /// because a region allows only a few.
-const SEPARATE: usize = 5;
+const MAX_DEDICATED_BALANCERS: usize = 5;
 /// The maximum number of listeners on a shared load balancer. Source: ELB quotas, "Listeners per Network Load
 /// Balancer".
-const LISTENERS: usize = 50;
+const MAX_LISTENERS: usize = 50;
 /// The maximum number of resources in one `DescribeTags` call. Source: ELB API, `DescribeTags`.
-const TAGS_AT_ONCE: usize = 20;
+const RESOURCES_PER_DESCRIBE_TAGS: usize = 20;
 
 /// The desired published ports of a service, and its existing load balancers.
 pub(super) struct Ports<'a> {
     service: &'a str,
     /// The desired ports, each with the name of its load balancer.
-    wanted: Vec<(String, &'a Exposed)>,
+    desired: Vec<(String, &'a ExposedPort)>,
     attached: &'a [ecs::LoadBalancer],
     balancers: Vec<Balancer>,
 }
@@ -52,19 +52,21 @@ impl<'a> Ports<'a> {
     pub(super) async fn load(
         session: &Session,
         service: &'a str,
-        exposed: &'a [Exposed],
+        exposed: &'a [ExposedPort],
         known: Option<&'a ecs::Service>,
     ) -> Result<Self, Failure> {
         let attached = known.map(|known| known.load_balancers.as_slice()).unwrap_or_default();
-        let mut ports = Self { service, wanted: assign(service, exposed), attached, balancers: Vec::new() };
+        let mut ports = Self { service, desired: assign(service, exposed), attached, balancers: Vec::new() };
         let own = ports.owner(session);
         for (message, owner) in with_owners(session).await? {
             let name = message.load_balancer_name();
-            let is_wanted = ports.wanted.iter().any(|(wanted, _)| wanted == name);
+            let is_wanted = ports.desired.iter().any(|(wanted, _)| wanted == name);
             if let Some(other) = owner.as_ref().filter(|owner| **owner != own) {
                 if is_wanted {
-                    return Err(Failure::refused(format!("load balancer {name} belongs to service {other}"))
-                        .hint("choose another project name or port"));
+                    return Err(Failure::rejected(format!(
+                        "load balancer {name} belongs to service {other}"
+                    ))
+                    .hint("choose another project name or port"));
                 }
                 continue;
             }
@@ -95,12 +97,12 @@ impl<'a> Ports<'a> {
         if !self.balancers.iter().all(|balancer| self.keeps(balancer)) {
             return None;
         }
-        let attachment = |(name, port): &(String, &Exposed)| {
+        let attachment = |(name, port): &(String, &ExposedPort)| {
             let wanted = Group::new(self.service, port, definition).ok()?;
-            let found = self.served(name, &wanted).filter(|found| wanted.has_health_path(found))?;
+            let found = self.serving_group(name, &wanted).filter(|found| wanted.has_health_path(found))?;
             Some(wanted.attachment(found, self.attached))
         };
-        self.wanted.iter().map(attachment).collect()
+        self.desired.iter().map(attachment).collect()
     }
 
     /// Deletes the obsolete load balancers that listen on a port selected by the predicate `ports`, or that have no
@@ -126,15 +128,15 @@ impl<'a> Ports<'a> {
         session: &Session,
         definition: &ecs::TaskDefinition,
     ) -> Result<Vec<ecs::LoadBalancer>, Failure> {
-        let groups = self.wanted.iter().map(|(_, port)| Group::new(self.service, port, definition));
+        let groups = self.desired.iter().map(|(_, port)| Group::new(self.service, port, definition));
         let groups = groups.collect::<Result<Vec<_>, _>>()?;
         // Release only the old ports that are reused. The other old ports stay open until the new ports are open, in
         // case a new port is already taken.
-        let is_reused = |at: i32| self.wanted.iter().any(|(_, port)| i32::from(port.at) == at);
+        let is_reused = |at: i32| self.desired.iter().any(|(_, port)| i32::from(port.at) == at);
         self.release(session, is_reused).await?;
         let mut attachments = Vec::new();
-        for ((name, _), wanted) in self.wanted.iter().zip(&groups) {
-            let (group, before) = match self.served(name, wanted) {
+        for ((name, _), wanted) in self.desired.iter().zip(&groups) {
+            let (group, before) = match self.serving_group(name, wanted) {
                 Some(group) => (group.clone(), self.attached),
                 None => {
                     let group = wanted.create(session).await?;
@@ -159,7 +161,7 @@ impl<'a> Ports<'a> {
     }
 
     fn keeps(&self, Balancer { message, .. }: &Balancer) -> bool {
-        self.wanted.iter().any(|(name, port)| {
+        self.desired.iter().any(|(name, port)| {
             name == message.load_balancer_name()
                 && port.is_plain == (message.r#type() == "network")
                 && port.host_addresses == message.host_addresses
@@ -171,13 +173,17 @@ impl<'a> Ports<'a> {
     }
 
     /// Returns the existing target group that already serves a port, if any.
-    fn served(&self, name: &str, wanted: &Group<'_>) -> Option<&elb::TargetGroup> {
+    fn serving_group(&self, name: &str, wanted: &Group<'_>) -> Option<&elb::TargetGroup> {
         let balancer = self.balancer(name)?;
         balancer.listeners.iter().find(|one| one.port() == i32::from(wanted.port.at))?;
         let is_attached = |group: &&elb::TargetGroup| {
             self.attached.iter().any(|one| one.target_group_arn == group.target_group_arn)
         };
-        balancer.groups.iter().filter(|group| wanted.is_named(group) && wanted.suits(group)).find(is_attached)
+        balancer
+            .groups
+            .iter()
+            .filter(|group| wanted.is_named(group) && wanted.is_compatible(group))
+            .find(is_attached)
     }
 
     /// Makes a listener forward a port to a target group. Returns the address that clients connect to.
@@ -209,7 +215,7 @@ impl<'a> Ports<'a> {
             client.call(request).await?.load_balancers.pop().unwrap_or_default()
         };
         if balancer.host_addresses != port.host_addresses {
-            return Err(Failure::refused("the controllers do not support host addresses in ports")
+            return Err(Failure::rejected("the controllers do not support host addresses in ports")
                 .hint("upgrade them, then apply again"));
         }
         let listener = known.and_then(|it| it.listeners.iter().find(|one| one.port() == i32::from(port.at)));
@@ -262,7 +268,7 @@ impl<'a> Ports<'a> {
 async fn with_owners(session: &Session) -> Result<Vec<(elb::LoadBalancer, Option<String>)>, Failure> {
     let all = session.client.call(elb::DescribeLoadBalancersRequest::default()).await?.load_balancers;
     let mut owners = BTreeMap::new();
-    for some in all.chunks(TAGS_AT_ONCE) {
+    for some in all.chunks(RESOURCES_PER_DESCRIBE_TAGS) {
         let resource_arns = some.iter().map(|one| one.load_balancer_arn().to_owned()).collect();
         for found in session.client.call(elb::DescribeTagsRequest { resource_arns }).await?.tag_descriptions {
             let owner = found.tags.into_iter().find(|tag| tag.key() == SERVICE).and_then(|tag| tag.value);
@@ -286,22 +292,22 @@ fn port_name(service: &str, at: i32) -> String {
 
 /// Converts `text` to a valid ELB name, avoiding the prefix `internal-`, which ELB reserves.
 fn elb_name(text: &str) -> String {
-    let name = own_name(text);
-    if name.starts_with("internal-") { own_name(&format!("lb_{text}")) } else { name }
+    let name = unique_name(text);
+    if name.starts_with("internal-") { unique_name(&format!("lb_{text}")) } else { name }
 }
 
 /// Assigns each port to a load balancer. The name of a shared load balancer is derived from its set of ports, so a
 /// changed set gets a new load balancer and no unused listener remains.
-fn assign<'a>(service: &str, exposed: &'a [Exposed]) -> Vec<(String, &'a Exposed)> {
-    let (mut assigned, mut shared) = (Vec::new(), BTreeMap::<_, Vec<&Exposed>>::new());
+fn assign<'a>(service: &str, exposed: &'a [ExposedPort]) -> Vec<(String, &'a ExposedPort)> {
+    let (mut assigned, mut shared) = (Vec::new(), BTreeMap::<_, Vec<&ExposedPort>>::new());
     for (index, port) in exposed.iter().enumerate() {
-        if index < SEPARATE || !port.is_plain {
+        if index < MAX_DEDICATED_BALANCERS || !port.is_plain {
             assigned.push((port_name(service, port.at.into()), port));
         } else {
             shared.entry(&port.host_addresses).or_default().push(port);
         }
     }
-    for ports in shared.values().flat_map(|ports| ports.chunks(LISTENERS)) {
+    for ports in shared.values().flat_map(|ports| ports.chunks(MAX_LISTENERS)) {
         let numbers: Vec<String> = ports.iter().map(|port| port.at.to_string()).collect();
         let name = elb_name(&format!("{service}-{}", &checksum(&numbers.join(" "))[..8]));
         assigned.extend(ports.iter().map(|port| (name.clone(), *port)));

@@ -7,14 +7,14 @@ use crate::context::Session;
 use crate::failure::Failure;
 
 /// A service's scalable target and policies.
-pub(super) struct Scaled {
+pub(super) struct CurrentScaling {
     target: Option<pb::ScalableTarget>,
     policies: Vec<pb::ScalingPolicy>,
 }
 
-// === impl Scaled ===
+// === impl CurrentScaling ===
 
-impl Scaled {
+impl CurrentScaling {
     pub(super) async fn load(session: &Session, service: &str) -> Result<Self, Failure> {
         let id = format!("service/{}/{service}", crate::names::short(&session.cluster));
         let namespace = || Some("ecs".to_owned());
@@ -34,7 +34,7 @@ impl Scaled {
         })
     }
 
-    pub(super) fn is_on(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         self.target.is_some()
     }
 

@@ -18,7 +18,7 @@ pub(super) async fn compare(session: &Session, name: &str, value: &str) -> Resul
     }
     let request = GetSecretValueRequest { secret_id: Some(name.to_owned()), ..Default::default() };
     let Some(stored) = deployed::find(session, request).await? else { return Ok(Kind::New) };
-    Ok(if stored.secret_string() == value { Kind::Same } else { Kind::Changed })
+    Ok(if stored.secret_string() == value { Kind::Unchanged } else { Kind::Changed })
 }
 
 pub(super) async fn put(session: &Session, name: &str, value: &str) -> Result<(), Failure> {

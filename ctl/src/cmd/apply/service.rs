@@ -7,7 +7,7 @@ use berth_proto::ecs::v1 as ecs;
 use serde_json::{Value, json};
 
 use super::deployed::{CHECKSUM, OWNER, PROJECT, SETTINGS, new_tag, tag};
-use super::manifest::{Manifest, Wanted, checksum};
+use super::manifest::{DesiredService, Manifest, checksum};
 use crate::failure::Failure;
 use crate::json::{from_value, to_value};
 use crate::view::service::primary;
@@ -47,14 +47,15 @@ fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 14] {
 }
 
 /// Returns the tags that record on a service which settings were applied.
-pub(super) fn tags(manifest: &Manifest, wanted: &Wanted) -> Vec<ecs::Tag> {
-    let given = given(&wanted.request);
+pub(super) fn tags(manifest: &Manifest, desired_service: &DesiredService) -> Vec<ecs::Tag> {
+    let given = updatable_settings(&desired_service.request);
     let set = defaults(false).into_iter().filter(|(_, path, _)| given.pointer(path).is_some());
-    let settings: Vec<&str> = set.map(|(name, ..)| name).chain(wanted.scaling.map(|_| "scaling")).collect();
-    let mut tags = wanted.request.tags.clone();
+    let settings: Vec<&str> =
+        set.map(|(name, ..)| name).chain(desired_service.scaling.map(|_| "scaling")).collect();
+    let mut tags = desired_service.request.tags.clone();
     tags.extend([
         new_tag(OWNER, &manifest.name),
-        new_tag(CHECKSUM, &sum(wanted)),
+        new_tag(CHECKSUM, &settings_checksum(desired_service)),
         new_tag(SETTINGS, &settings.join(" ")),
     ]);
     tags.extend(manifest.project.as_deref().map(|name| new_tag(PROJECT, name)));
@@ -62,13 +63,13 @@ pub(super) fn tags(manifest: &Manifest, wanted: &Wanted) -> Vec<ecs::Tag> {
 }
 
 /// Returns whether the manifest file contained `setting` when it was last applied to the service.
-pub(super) fn had(known: &ecs::Service, setting: &str) -> bool {
+pub(super) fn had_setting(known: &ecs::Service, setting: &str) -> bool {
     tag(&known.tags, SETTINGS).is_some_and(|all| all.split(' ').any(|one| one == setting))
 }
 
 pub(super) fn check_updatable(
     manifest: &Manifest,
-    wanted: &Wanted,
+    desired_service: &DesiredService,
     known: &ecs::Service,
 ) -> Result<(), Failure> {
     let (name, owner) = (known.service_name(), tag(&known.tags, OWNER));
@@ -79,14 +80,17 @@ pub(super) fn check_updatable(
             || "delete it, or rename the service in the file".to_owned(),
             |owner| format!("it belongs to {owner}: use `--name {owner}` if that is this project"),
         );
-        return Err(Failure::refused(format!(
+        return Err(Failure::rejected(format!(
             "service {name} already exists and does not belong to this project"
         ))
         .hint(hint));
     }
-    if is_daemon(known) != (wanted.request.scheduling_strategy() == ecs::SchedulingStrategy::Daemon) {
-        return Err(Failure::refused(format!("the scheduling strategy of service {name} cannot be changed"))
-            .hint(format!("run `berth service delete {name} --force`, then apply again")));
+    if is_daemon(known) != (desired_service.request.scheduling_strategy() == ecs::SchedulingStrategy::Daemon)
+    {
+        return Err(Failure::rejected(format!(
+            "the scheduling strategy of service {name} cannot be changed"
+        ))
+        .hint(format!("run `berth service delete {name} --force`, then apply again")));
     }
     Ok(())
 }
@@ -94,12 +98,12 @@ pub(super) fn check_updatable(
 /// Returns whether a service that already runs the right task definition needs no update. `attached` are the target
 /// groups of its published ports.
 pub(super) fn matches(
-    wanted: &Wanted,
+    desired_service: &DesiredService,
     attached: Vec<ecs::LoadBalancer>,
     known: &ecs::Service,
     is_scaled: bool,
 ) -> bool {
-    let mut request = wanted.request.clone();
+    let mut request = desired_service.request.clone();
     request.load_balancers.extend(attached);
     if let Some(connect) = &mut request.service_connect_configuration {
         connect.namespace = None;
@@ -110,14 +114,15 @@ pub(super) fn matches(
     let is_met = |(key, value): (&String, &Value)| {
         NOT_COMPARED.contains(&key.as_str()) || running.get(key).is_none_or(|has| contains(has, value))
     };
-    let has_count =
-        request.desired_count.is_none_or(|count| count == known.desired_count() + completed(wanted, known));
-    tag(&known.tags, CHECKSUM) == Some(&sum(wanted))
+    let has_count = request
+        .desired_count
+        .is_none_or(|count| count == known.desired_count() + completed(desired_service, known));
+    tag(&known.tags, CHECKSUM) == Some(&settings_checksum(desired_service))
         && request.tags.iter().all(|one| tag(&known.tags, one.key()) == Some(one.value()))
         && request.restart_policy.filter(|policy| policy.only_on_failure()) == known.restart_policy
         && (has_count || is_scaled || is_daemon(known))
         && !has_failed(known)
-        && given(&request).as_object().into_iter().flatten().all(is_met)
+        && updatable_settings(&request).as_object().into_iter().flatten().all(is_met)
 }
 
 /// Returns whether a service needs a new deployment to run its tasks, even if nothing else changes.
@@ -140,10 +145,10 @@ pub(super) fn update(
     request: &ecs::CreateServiceRequest,
     known: &ecs::Service,
 ) -> Result<ecs::UpdateServiceRequest, Failure> {
-    let mut document = given(request);
+    let mut document = updatable_settings(request);
     document["service"] = json!(known.service_name());
     for (name, path, default) in defaults(is_daemon(known)) {
-        if had(known, name) && document.pointer(path).is_none() {
+        if had_setting(known, name) && document.pointer(path).is_none() {
             *path.split('/').skip(1).fold(&mut document, |parent, key| &mut parent[key]) = default;
         }
     }
@@ -157,15 +162,19 @@ pub(super) fn update(
     {
         document["deploymentConfiguration"]["strategy"] = json!("ROLLING");
     }
-    from_value(&document).map_err(|mistakes| Failure::usage(mistakes.to_string()))
+    from_value(&document).map_err(|errors| Failure::usage(errors.to_string()))
 }
 
-fn sum(wanted: &Wanted) -> String {
-    checksum(&format!("{} {}", given(&wanted.request), wanted.scaling.is_some()))
+fn settings_checksum(desired_service: &DesiredService) -> String {
+    checksum(&format!(
+        "{} {}",
+        updatable_settings(&desired_service.request),
+        desired_service.scaling.is_some()
+    ))
 }
 
 /// Returns the updatable settings of a request, as JSON.
-fn given(request: &ecs::CreateServiceRequest) -> Value {
+fn updatable_settings(request: &ecs::CreateServiceRequest) -> Value {
     let mut document = to_value(request);
     if let Some(members) = document.as_object_mut() {
         members.retain(|key, value| {
@@ -189,8 +198,8 @@ fn contains(running: &Value, wanted: &Value) -> bool {
     }
 }
 
-fn completed(wanted: &Wanted, known: &ecs::Service) -> i32 {
-    primary(known).filter(|_| wanted.is_one_shot).map_or(0, ecs::Deployment::completed_count)
+fn completed(desired_service: &DesiredService, known: &ecs::Service) -> i32 {
+    primary(known).filter(|_| desired_service.is_one_shot).map_or(0, ecs::Deployment::completed_count)
 }
 
 fn has_failed(known: &ecs::Service) -> bool {
@@ -207,9 +216,9 @@ fn is_daemon(known: &ecs::Service) -> bool {
 mod tests {
     use super::*;
 
-    fn applied() -> (Wanted, ecs::Service) {
+    fn applied() -> (DesiredService, ecs::Service) {
         let settings = json!({"desiredCount": 2, "deploymentConfiguration": {"maximumPercent": 150}});
-        let wanted = Wanted { request: from_value(&settings).unwrap(), ..Wanted::default() };
+        let wanted = DesiredService { request: from_value(&settings).unwrap(), ..DesiredService::default() };
         let known =
             ecs::Service { tags: tags(&Manifest::default(), &wanted), ..from_value(&settings).unwrap() };
         (wanted, known)

@@ -6,7 +6,7 @@ use berth_proto::audit::v1::{AccessActivity, ListAccessActivityRequest, ListAcce
 use super::printable;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::table::{Keep, Table};
+use crate::table::{Table, Visibility};
 use crate::time::age;
 
 /// Returns the calls that succeeded only because their role is in audit mode, for one role or for all roles.
@@ -24,11 +24,11 @@ pub(crate) async fn would_deny(
 /// Builds a table with one row for each principal, action and resource.
 pub(crate) fn table(activities: &[AccessActivity], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
-        ("PRINCIPAL", Keep::Always),
-        ("ACTION", Keep::Always),
-        ("RESOURCE", Keep::Always),
-        ("LAST SEEN", Keep::IfRoom(1)),
-        ("REASON", Keep::Sentence(2)),
+        ("PRINCIPAL", Visibility::Always),
+        ("ACTION", Visibility::Always),
+        ("RESOURCE", Visibility::Always),
+        ("LAST SEEN", Visibility::IfRoom(1)),
+        ("REASON", Visibility::Wrapped(2)),
     ]);
     for activity in activities {
         table.row([

@@ -67,7 +67,7 @@ impl Suggest {
         }
         if used.is_empty() {
             let text = format!("{principal} made no successful calls in the last {} days", self.days);
-            return Err(Failure::refused(text).hint("Check the name, or run its workload first."));
+            return Err(Failure::rejected(text).hint("Check the name, or run its workload first."));
         }
         if found.is_truncated {
             context.output.note(

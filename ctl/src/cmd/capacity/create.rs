@@ -20,7 +20,7 @@ use crate::wait::WaitArgs;
 /// The maximum length of a group's name. The launch template's name adds a prefix, and is limited to 128 characters.
 const NAME_LENGTH: usize = 100;
 /// How long a rollback waits to delete the machines that a new group has already started.
-const UNDO_TIMEOUT: Duration = Duration::from_secs(60);
+const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Create a group with its launch template and capacity provider
 #[derive(Debug, Args)]
@@ -50,7 +50,7 @@ pub(crate) struct Create {
 
 /// A resource that this run has created, and deletes again on rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum CreatedResource {
     Template,
     Group,
     Provider,
@@ -65,7 +65,7 @@ impl Create {
         }
         let mut created = Vec::new();
         if let Err(failure) = self.create(context, session, &mut created).await {
-            return Err(self.undo(context, session, created, failure).await);
+            return Err(self.roll_back(context, session, created, failure).await);
         }
         if self.wait.wait {
             super::until_stable(context, session, &self.name, self.wait.timeout).await?;
@@ -77,7 +77,7 @@ impl Create {
         &self,
         context: &Context,
         session: &Session,
-        created: &mut Vec<Part>,
+        created: &mut Vec<CreatedResource>,
     ) -> Result<(), Failure> {
         let name = self.name.as_str();
         // Read the cluster before the group, so that a machine of this group that joins meanwhile is not counted as an
@@ -92,7 +92,7 @@ impl Create {
         let (group, _) = super::existing(session, name).await?;
         if group.provider.is_none() {
             provider::create(session, name, &group.arn, self.settings.target_capacity.unwrap_or(100)).await?;
-            created.push(Part::Provider);
+            created.push(CreatedResource::Provider);
         }
         let provider =
             group.provider.unwrap_or_else(|| pb::Provider { name: name.to_owned(), ..Default::default() });
@@ -127,7 +127,7 @@ impl Create {
 
     fn check_same(&self, group: &pb::Group, cluster: &str) -> Result<(), Failure> {
         let name = &self.name;
-        let exists = |how: String| Failure::refused(format!("group {name} already exists {how}"));
+        let exists = |how: String| Failure::rejected(format!("group {name} already exists {how}"));
         if group.status == "DELETING" {
             return Err(exists("and is being deleted".to_owned())
                 .hint(format!("`berth capacity delete {name}` waits until it is gone")));
@@ -154,11 +154,11 @@ impl Create {
         session: &Session,
         cluster: &str,
         is_first: bool,
-        created: &mut Vec<Part>,
+        created: &mut Vec<CreatedResource>,
     ) -> Result<(), Failure> {
         let driver = settings::driver(session, self.driver.as_deref()).await?;
         if template::put(session, &self.name, cluster, self.settings.image_id(&driver)?).await? {
-            created.push(Part::Template);
+            created.push(CreatedResource::Template);
         }
         let template = asg::LaunchTemplateSpecification {
             launch_template_id: None,
@@ -180,30 +180,30 @@ impl Create {
             ..Default::default()
         };
         session.client.call(request).await?;
-        created.push(Part::Group);
+        created.push(CreatedResource::Group);
         Ok(())
     }
 
     /// Deletes the resources in `created` if a request was rejected. Returns `failure`, extended with any resources
     /// that could not be deleted.
-    async fn undo(
+    async fn roll_back(
         &self,
         context: &Context,
         session: &Session,
-        mut created: Vec<Part>,
+        mut created: Vec<CreatedResource>,
         failure: Failure,
     ) -> Failure {
         let name = self.name.as_str();
         // Roll back only after a rejection. After any other failure, the request may have taken effect.
-        let is_rejected = failure.exit == Exit::Refused;
-        if is_rejected && created.contains(&Part::Group) {
+        let is_rejected = failure.exit == Exit::Rejected;
+        if is_rejected && created.contains(&CreatedResource::Group) {
             context.output.note("A request was rejected. Deleting what was created.");
         }
         while let Some(part) = created.last().filter(|_| is_rejected) {
             let deleted = match part {
-                Part::Provider => provider::delete(session, name).await,
-                Part::Group => delete::group(context, session, name, UNDO_TIMEOUT).await,
-                Part::Template => template::delete(session, name).await,
+                CreatedResource::Provider => provider::delete(session, name).await,
+                CreatedResource::Group => delete::group(context, session, name, ROLLBACK_TIMEOUT).await,
+                CreatedResource::Template => template::delete(session, name).await,
             };
             if let Err(second) = deleted {
                 context.output.note(&format!("What was created could not be deleted: {second}"));
@@ -214,10 +214,10 @@ impl Create {
         if created.is_empty() {
             return failure;
         }
-        let part = |part: &Part| match part {
-            Part::Template => format!("launch template {}", template::name(name)),
-            Part::Group => format!("group {name}"),
-            Part::Provider => format!("capacity provider {name}"),
+        let part = |part: &CreatedResource| match part {
+            CreatedResource::Template => format!("launch template {}", template::name(name)),
+            CreatedResource::Group => format!("group {name}"),
+            CreatedResource::Provider => format!("capacity provider {name}"),
         };
         let left = created.iter().map(part).collect::<Vec<_>>().join(", ");
         failure.hint(format!(

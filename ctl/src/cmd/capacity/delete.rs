@@ -44,7 +44,7 @@ pub(super) async fn group(
         .client
         .call(asg::DeleteAutoScalingGroupRequest { auto_scaling_group_name, force_delete: Some(true) })
         .await?;
-    until_gone(context, session, name, timeout).await
+    until_deleted(context, session, name, timeout).await
 }
 
 // === impl Delete ===
@@ -55,7 +55,7 @@ impl Delete {
         let known = super::describe(session, name).await?;
         match &known.group {
             Some(found) if found.status == "DELETING" => {
-                until_gone(context, session, name, self.timeout).await?
+                until_deleted(context, session, name, self.timeout).await?
             }
             Some(found) => {
                 self.check(session, found, &known.machines).await?;
@@ -104,7 +104,7 @@ impl Delete {
     ) -> Result<(), Failure> {
         let (name, provider) = (&self.name, group.provider.clone().unwrap_or_default());
         if provider.managed_instances {
-            return Err(Failure::refused(format!(
+            return Err(Failure::rejected(format!(
                 "group {name} belongs to the managed instances provider {}",
                 provider.name
             ))
@@ -115,18 +115,18 @@ impl Delete {
             let session = session.in_cluster(&provider.cluster);
             services = api::services(&session, &api::service_arns(&session).await?).await?.services;
         }
-        let obstacles = self.obstacles(group, machines, &services);
+        let obstacles = self.blockers(group, machines, &services);
         if obstacles.is_empty() {
             return Ok(());
         }
-        Err(Failure::refused(format!(
+        Err(Failure::rejected(format!(
             "group {name} is in use, and nothing was deleted:\n  {}",
             obstacles.join("\n  ")
         )))
     }
 
     /// Returns the reasons why the group cannot be deleted, each with its remedy.
-    fn obstacles(
+    fn blockers(
         &self,
         group: &pb::Group,
         machines: &[pb::Machine],
@@ -172,7 +172,7 @@ async fn stop_tasks(session: &Session, provider: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn until_gone(
+async fn until_deleted(
     context: &Context,
     session: &Session,
     name: &str,
@@ -209,7 +209,7 @@ mod tests {
         ];
         let obstacles = |force| {
             Delete { name: "pool".to_owned(), force, timeout: Duration::ZERO }
-                .obstacles(&group, &machines, &services)
+                .blockers(&group, &machines, &services)
         };
         let (plain, forced) = (obstacles(false), obstacles(true));
         assert!(plain[0].starts_with("Service web ") && plain[2].starts_with("It has 3 tasks."), "{plain:?}");

@@ -55,7 +55,7 @@ pub(super) async fn delete(session: &Session, name: &str) -> Result<(), Failure>
 pub(super) async fn cluster(session: &Session) -> Result<ecs::Cluster, Failure> {
     let found = api::clusters(&session.client, std::slice::from_ref(&session.cluster)).await?.clusters;
     found.into_iter().find(|cluster| cluster.status() == "ACTIVE").ok_or_else(|| {
-        Failure::refused(format!("cluster {} does not exist", session.cluster))
+        Failure::rejected(format!("cluster {} does not exist", session.cluster))
             .hint("`berth cluster list` shows the clusters, and `berth cluster create NAME` creates one")
     })
 }

@@ -68,11 +68,11 @@ pub(super) async fn driver(session: &Session, name: Option<&str>) -> Result<pb::
     let is_meant =
         |driver: &pb::Driver| name.map_or(driver.is_default || is_only, |name| driver.name == name);
     drivers.into_iter().find(is_meant).ok_or_else(|| match name {
-        _ if names.is_empty() => Failure::refused(NO_DRIVER).hint("see docs/drivers.md"),
+        _ if names.is_empty() => Failure::rejected(NO_DRIVER).hint("see docs/drivers.md"),
         Some(name) => {
-            Failure::refused(format!("there is no machine driver {name}; the drivers are: {names}"))
+            Failure::rejected(format!("there is no machine driver {name}; the drivers are: {names}"))
         }
-        None => Failure::refused(format!("no driver is the default; add `--driver` with one of: {names}")),
+        None => Failure::rejected(format!("no driver is the default; add `--driver` with one of: {names}")),
     })
 }
 
@@ -109,7 +109,7 @@ impl Settings {
     pub(super) fn image_id(&self, driver: &pb::Driver) -> Result<Option<String>, Failure> {
         let Some(wanted) = &self.image else { return Ok(None) };
         let found = driver.images.iter().find(|image| image.name == *wanted).ok_or_else(|| {
-            Failure::refused(format!("driver {} has no image {wanted}", driver.name))
+            Failure::rejected(format!("driver {} has no image {wanted}", driver.name))
                 .hint("`berth capacity drivers` shows the images")
         })?;
         Ok(Some(found.image_id.clone()))

@@ -85,15 +85,15 @@ impl Update {
     fn check(&self, group: &pb::Group) -> Result<(), Failure> {
         let (name, settings) = (&self.name, &self.settings);
         if group.provider.is_none() && (settings.target_capacity.is_some() || settings.default.is_some()) {
-            return Err(Failure::refused(format!("group {name} has no capacity provider")));
+            return Err(Failure::rejected(format!("group {name} has no capacity provider")));
         }
         match &group.launch_template {
             None if settings.image.is_some() || !settings.shapes.is_empty() => {
-                Err(Failure::refused(format!("group {name} belongs to a managed instances provider"))
+                Err(Failure::rejected(format!("group {name} belongs to a managed instances provider"))
                     .hint("change it with `aws ecs update-capacity-provider`"))
             }
             Some(own) if settings.image.is_some() && own.version != template::LATEST => {
-                Err(Failure::refused(format!("group {name} uses version {} of launch template {}", own.version, own.name))
+                Err(Failure::rejected(format!("group {name} uses version {} of launch template {}", own.version, own.name))
                     .hint("--image needs a group that uses $Latest; add a version with `aws ec2 create-launch-template-version`"))
             }
             None | Some(_) => Ok(()),

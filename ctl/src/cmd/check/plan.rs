@@ -44,7 +44,7 @@ pub(super) fn review(document: &Value) -> Result<Vec<Finding>, &'static str> {
     }
     let mut found = BTreeMap::new();
     let mut add = |resource: &Value, values: &Value| {
-        let finding = judge(resource, values);
+        let finding = classify(resource, values);
         found.insert(finding.address.clone(), finding);
     };
     // Data sources that were read while planning are only in the prior state.
@@ -93,7 +93,7 @@ fn resources(values: &Value) -> Vec<&Value> {
     all
 }
 
-fn judge(resource: &Value, values: &Value) -> Finding {
+fn classify(resource: &Value, values: &Value) -> Finding {
     let (name, mode) = (
         resource["type"].as_str().unwrap_or_default(),
         if resource["mode"] == "data" { "data." } else { "" },

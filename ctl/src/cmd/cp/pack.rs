@@ -5,11 +5,11 @@ use std::path::Path;
 
 use tokio::sync::mpsc;
 
-use crate::conduit::CHUNK_BYTES;
+use crate::exec_stream::CHUNK_BYTES;
 use crate::failure::{Failure, OrUsage as _};
 
 /// A writer that sends its bytes to a channel, and blocks while the channel is full.
-struct Chunks(mpsc::Sender<Vec<u8>>);
+struct ChunkWriter(mpsc::Sender<Vec<u8>>);
 
 /// Packs the file or directory tree at `local`, naming it `name` in the archive. Symbolic links are not followed.
 pub(super) fn pack(local: &Path, name: &Path, sender: mpsc::Sender<Vec<u8>>) -> Result<(), Failure> {
@@ -22,7 +22,7 @@ pub(super) fn pack(local: &Path, name: &Path, sender: mpsc::Sender<Vec<u8>>) -> 
 }
 
 fn write(local: &Path, name: &Path, sender: mpsc::Sender<Vec<u8>>) -> io::Result<()> {
-    let mut archive = tar::Builder::new(BufWriter::with_capacity(CHUNK_BYTES, Chunks(sender)));
+    let mut archive = tar::Builder::new(BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender)));
     archive.follow_symlinks(false);
     if std::fs::symlink_metadata(local)?.is_dir() {
         archive.append_dir_all(name, local)?;
@@ -32,7 +32,7 @@ fn write(local: &Path, name: &Path, sender: mpsc::Sender<Vec<u8>>) -> io::Result
     archive.into_inner()?.flush()
 }
 
-impl Write for Chunks {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let taken = self.0.blocking_send(bytes.to_vec());
         taken.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())

@@ -85,7 +85,7 @@ fn entries(reader: Reader, root: &Path) -> io::Result<(Option<PathBuf>, Vec<Path
     }
     for (path, mut symlink) in symlinks {
         check_parents(root, &path)?;
-        if leads_out(root, &path, symlink.link_name()?.as_deref()) {
+        if link_escapes(root, &path, symlink.link_name()?.as_deref()) {
             left_out.push(path);
         } else {
             symlink.unpack_in(root)?;
@@ -118,7 +118,7 @@ fn has_symlink(root: &Path, path: &Path) -> bool {
 }
 
 /// Returns whether a symbolic link at `link` could point outside the copied tree.
-fn leads_out(root: &Path, link: &Path, target: Option<&Path>) -> bool {
+fn link_escapes(root: &Path, link: &Path, target: Option<&Path>) -> bool {
     let (Some(target), Some(parent)) = (target, link.parent()) else { return true };
     // `dir/..` leads back to the parent only if `dir` is a real directory. Any other name may be, or later become, a
     // symbolic link.
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn unpacks_modes_and_links_but_skips_escaping_links() {
         use std::os::unix::fs::PermissionsExt as _;
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let chunks = archive(|builder| {
             directory(builder, "top/", 0o750);
             file(builder, "top/run", 0o751);
@@ -203,30 +203,30 @@ mod tests {
             link(builder, "top/root", "/etc/passwd");
             link(builder, "top/beside", "../other");
         });
-        let left_out = unpack(chunks, folder.path()).unwrap();
-        let mode = |path: &str| folder.path().join(path).metadata().unwrap().permissions().mode() & 0o777;
+        let left_out = unpack(chunks, dir.path()).unwrap();
+        let mode = |path: &str| dir.path().join(path).metadata().unwrap().permissions().mode() & 0o777;
         assert_eq!((mode("top"), mode("top/run"), mode("top/inside")), (0o750, 0o751, 0o751));
         assert_eq!(left_out, ["top/outside", "top/root", "top/beside"].map(PathBuf::from));
-        assert!(!folder.path().join("top/outside").is_symlink());
+        assert!(!dir.path().join("top/outside").is_symlink());
     }
 
     #[test]
     fn setuid_and_setgid_bits_are_cleared() {
         use std::os::unix::fs::PermissionsExt as _;
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let chunks = archive(|builder| {
             directory(builder, "top/", 0o3777);
             file(builder, "top/run", 0o6755);
         });
-        unpack(chunks, folder.path()).unwrap();
-        let mode = |path: &str| folder.path().join(path).metadata().unwrap().permissions().mode() & 0o7777;
+        unpack(chunks, dir.path()).unwrap();
+        let mode = |path: &str| dir.path().join(path).metadata().unwrap().permissions().mode() & 0o7777;
         assert_eq!((mode("top"), mode("top/run")), (0o1777, 0o755));
     }
 
     #[test]
     fn links_that_leave_the_copy_through_other_links_are_skipped() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("local"), "mine").unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("local"), "mine").unwrap();
         let chunks = archive(|builder| {
             link(builder, "top/early", "sub/up/../local");
             link(builder, "top/sub/up", "..");
@@ -243,17 +243,17 @@ mod tests {
                 builder.append_link(&mut header, path, source).unwrap();
             }
         });
-        let left_out = unpack(chunks, folder.path()).unwrap();
+        let left_out = unpack(chunks, dir.path()).unwrap();
         assert_eq!(left_out, ["top/moved", "top/taken", "top/early", "top/late"].map(PathBuf::from));
         for path in ["top/inside", "top/same", "top/sub/up/run"] {
-            assert_eq!(std::fs::read(folder.path().join(path)).unwrap(), b"text", "{path}");
+            assert_eq!(std::fs::read(dir.path().join(path)).unwrap(), b"text", "{path}");
         }
     }
 
     #[test]
     fn nothing_is_written_through_a_symlink_of_the_archive() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::create_dir(folder.path().join("local")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("local")).unwrap();
         let with_file = archive(|builder| {
             link(builder, "one", "local");
             file(builder, "one/run", 0o644);
@@ -263,31 +263,31 @@ mod tests {
             link(builder, "two/link", "run");
         });
         for chunks in [with_file, with_link] {
-            assert!(unpack(chunks, folder.path()).is_err());
-            assert_eq!(std::fs::read_dir(folder.path().join("local")).unwrap().count(), 0);
+            assert!(unpack(chunks, dir.path()).is_err());
+            assert_eq!(std::fs::read_dir(dir.path().join("local")).unwrap().count(), 0);
         }
     }
 
     #[test]
     fn nothing_is_written_through_an_existing_symlink() {
-        let (folder, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        std::os::unix::fs::symlink(elsewhere.path(), folder.path().join("top")).unwrap();
+        let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        std::os::unix::fs::symlink(elsewhere.path(), dir.path().join("top")).unwrap();
         let chunks = archive(|builder| file(builder, "top/run", 0o644));
-        assert!(unpack(chunks, folder.path()).is_err());
+        assert!(unpack(chunks, dir.path()).is_err());
         assert!(!elsewhere.path().join("run").exists());
     }
 
     #[test]
     fn unpacking_under_a_new_name_is_atomic() {
-        let folder = tempfile::tempdir().unwrap();
-        let target = folder.path().join("renamed");
+        let dir = tempfile::tempdir().unwrap();
+        let target = dir.path().join("renamed");
         unpack(archive(|builder| file(builder, "top", 0o644)), &target).unwrap();
         assert_eq!(std::fs::read(&target).unwrap(), b"text");
         let (sender, chunks) = mpsc::channel(2);
         sender.try_send(Err(io::ErrorKind::UnexpectedEof.into())).unwrap();
-        assert!(unpack(chunks, &folder.path().join("half")).is_err());
+        assert!(unpack(chunks, &dir.path().join("half")).is_err());
         let left: Vec<_> =
-            std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+            std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(left, ["renamed"]);
     }
 }

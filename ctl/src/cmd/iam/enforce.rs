@@ -124,7 +124,7 @@ impl Enforce {
         )?;
         match obstacle {
             None => Ok(Exit::Success),
-            Some(obstacle) => Err(Failure::refused(format!("nothing was changed: {obstacle}"))
+            Some(obstacle) => Err(Failure::rejected(format!("nothing was changed: {obstacle}"))
                 .hint("correct the policies (`berth iam suggest ROLE` writes one), then add --force")),
         }
     }

@@ -11,7 +11,7 @@ use clap::Args;
 
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
-use crate::table::{Keep, Table};
+use crate::table::{Table, Visibility};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -63,7 +63,7 @@ impl Simulate {
         let decisions = || results.iter().map(|result| result.eval_decision().to_owned()).collect();
         context.output.result(&all, decisions, || context.output.table(&table(results), "No results."))?;
         let is_allowed = results.iter().all(|result| result.eval_decision() == "allowed");
-        Ok(if is_allowed { Exit::Success } else { Exit::Refused })
+        Ok(if is_allowed { Exit::Success } else { Exit::Rejected })
     }
 
     async fn entries(&self, session: &Session) -> Vec<ContextEntry> {
@@ -108,10 +108,10 @@ fn key_and_value(text: &str) -> Result<(String, String), String> {
 
 fn table(results: &[EvaluationResult]) -> Table {
     let mut table = Table::new(&[
-        ("ACTION", Keep::Always),
-        ("RESOURCE", Keep::Always),
-        ("DECISION", Keep::Always),
-        ("REASON", Keep::Always),
+        ("ACTION", Visibility::Always),
+        ("RESOURCE", Visibility::Always),
+        ("DECISION", Visibility::Always),
+        ("REASON", Visibility::Always),
     ]);
     for result in results {
         let is_allowed = result.eval_decision() == "allowed";

@@ -94,13 +94,13 @@ impl Delete {
         if name.reference.is_some() && found.len() != 1 {
             let problem = if found.is_empty() { "there is no image" } else { "several images match" };
             let hint = format!("`berth image list {}` shows the images", name.repository);
-            return Err(Failure::refused(format!("{problem} {name}")).hint(hint));
+            return Err(Failure::rejected(format!("{problem} {name}")).hint(hint));
         }
         let used: BTreeSet<String> =
             found.iter().map(|image| users(image)).filter(|users| !users.is_empty()).collect();
         if !used.is_empty() && !self.force {
             let users = Vec::from_iter(used).join(", ");
-            return Err(Failure::refused(format!("{name} is in use by {users}"))
+            return Err(Failure::rejected(format!("{name} is in use by {users}"))
                 .hint("add `--force` to delete it anyway; tasks that name it by tag can then not start"));
         }
         Ok(match &name.reference {
@@ -130,7 +130,7 @@ impl Delete {
                     failures.iter().find(|failure| failure.failure_code() != "ImageNotFound")
                 {
                     let (reason, code) = (failure.failure_reason(), failure.failure_code());
-                    return Err(Failure::refused(format!("cannot delete {name}: {reason} ({code})")));
+                    return Err(Failure::rejected(format!("cannot delete {name}: {reason} ({code})")));
                 }
                 for reference in batch {
                     let one =

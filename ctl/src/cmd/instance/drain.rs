@@ -61,7 +61,7 @@ pub(super) async fn list(context: &Context, session: &Session) -> Result<(), Fai
 
 impl Drain {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
-        let ids = api::whole_instance_ids(session, &self.instances).await?;
+        let ids = api::expand_instance_ids(session, &self.instances).await?;
         let volumes = match volume::on_instances(session, &ids).await {
             // Older controller releases do not support persistent volumes, so ignore the error.
             Err(_) if !self.move_volumes => Vec::new(),
@@ -75,7 +75,7 @@ impl Drain {
             move_volumes: self.move_volumes,
         };
         let response = session.client.call(request).await?;
-        found(&response.failures)?;
+        check_all_found(&response.failures)?;
         if self.move_volumes {
             volume::wait(context, session, &volumes, self.timeout).await?;
         } else if !volumes.is_empty() {
@@ -85,7 +85,7 @@ impl Drain {
             ));
         }
         if self.wait {
-            return self.until_empty(context, &session.patient(), &ids).await;
+            return self.until_empty(context, &session.for_waits(), &ids).await;
         }
         show(context, &response, &response.drains)
     }
@@ -95,7 +95,7 @@ impl Drain {
         let mut progress = Progress::start(&context.output, "draining");
         loop {
             let response = drains(session, ids.to_vec()).await?;
-            found(&response.failures)?;
+            check_all_found(&response.failures)?;
             let is_open = |drain: &&Progressing| drain.phase() == DrainPhase::Draining;
             if response.drains.iter().any(|drain| drain.phase() == DrainPhase::NotDraining) {
                 return Err(Failure::wait_failed("the instance was set to ACTIVE again"));
@@ -120,13 +120,17 @@ async fn drains(session: &Session, instances: Vec<String>) -> Result<DescribeDra
     session.client.call(request).await
 }
 
-fn found(missing: &[Missing]) -> Result<(), Failure> {
-    api::all_found(missing, "container instance", "`berth instance list` shows the instances of the cluster")
+fn check_all_found(missing: &[Missing]) -> Result<(), Failure> {
+    api::ensure_all_found(
+        missing,
+        "container instance",
+        "`berth instance list` shows the instances of the cluster",
+    )
 }
 
 fn show(
     context: &Context,
-    response: &impl crate::json::Described,
+    response: &impl crate::json::HasDescriptor,
     drains: &[Progressing],
 ) -> Result<(), Failure> {
     let ids = || drains.iter().map(|drain| short(&drain.container_instance_arn).to_owned()).collect();

@@ -35,13 +35,17 @@ impl Interrupt {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let request = InterruptInstancesRequest {
             cluster: session.cluster.clone(),
-            container_instances: api::whole_instance_ids(session, &self.instances).await?,
+            container_instances: api::expand_instance_ids(session, &self.instances).await?,
             end: self.end,
         };
         let response = session.client.call(request).await?;
         let table = view::instance::table(&response.container_instances, context.now_unix_ms());
         let names = || ids(&response.container_instances);
         context.output.result(&response, names, || context.output.table(&table, ""))?;
-        api::all_found(&response.failures, "container instance", "`berth instance list` shows all instances")
+        api::ensure_all_found(
+            &response.failures,
+            "container instance",
+            "`berth instance list` shows all instances",
+        )
     }
 }

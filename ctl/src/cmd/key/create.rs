@@ -60,10 +60,10 @@ impl Create {
             && key.expires_at.is_some() == request.lifetime_s.is_some();
         if !is_as_requested {
             client.call(DeleteAccessKeyRequest { access_key_id: id }).await?;
-            return Err(Failure::refused("this controller does not support --role or --expires")
+            return Err(Failure::rejected("this controller does not support --role or --expires")
                 .hint("upgrade the controllers"));
         }
-        let table = view::key::made(&id, &made.secret_access_key);
+        let table = view::key::created(&id, &made.secret_access_key);
         context.output.result(
             &made,
             || vec![id.clone()],

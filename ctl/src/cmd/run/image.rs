@@ -49,7 +49,7 @@ fn name_of(image: &str) -> String {
 }
 
 /// Returns the family's latest revision if it matches `wanted`, and otherwise registers a new revision.
-pub(super) async fn registered(
+pub(super) async fn ensure_registered(
     session: &Session,
     wanted: RegisterTaskDefinitionRequest,
 ) -> Result<TaskDefinition, Failure> {
@@ -61,7 +61,7 @@ pub(super) async fn registered(
             }
         }
         // The family has no revision yet.
-        Err(failure) if failure.exit == Exit::Refused => {}
+        Err(failure) if failure.exit == Exit::Rejected => {}
         Err(failure) => return Err(failure),
     }
     Ok(session.client.call(wanted).await?.task_definition.unwrap_or_default())

@@ -104,7 +104,11 @@ impl Autoscale {
         let (resource_id, service_namespace) = (resource_id(session, &name), Some(NAMESPACE.to_owned()));
         let scalable_dimension = Some(DIMENSION.to_owned());
         let found = api::services(session, slice::from_ref(&name)).await?;
-        api::all_found(&found.failures, "service", "`berth service list` shows the services of the cluster")?;
+        api::ensure_all_found(
+            &found.failures,
+            "service",
+            "`berth service list` shows the services of the cluster",
+        )?;
         let Some(service) = found.services.first() else { return Ok(None) };
         session
             .client
@@ -148,14 +152,14 @@ impl Autoscale {
             session.client.call(request).await?;
         }
         let target = target(session, &name).await?;
-        bring_in(context, session, service, &target).await?;
+        clamp_desired_count(context, session, service, &target).await?;
         Ok(Some(target))
     }
 }
 
 /// Clamps the service's desired count to the scalable target's bounds. Scaling policies would leave the count outside
 /// the bounds, but a user who sets bounds expects them to apply immediately.
-async fn bring_in(
+async fn clamp_desired_count(
     context: &Context,
     session: &Session,
     service: &Service,
@@ -254,7 +258,7 @@ async fn show(
         || vec![name.to_owned()],
         || {
             let details = view::details(name, target, &policies, &actions, &activities.scaling_activities);
-            render_all(&[details], context.output.surface())
+            render_all(&[details], context.output.render_options())
         },
     )
 }

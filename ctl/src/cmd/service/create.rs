@@ -6,8 +6,8 @@ use berth_proto::ecs::v1::{
 };
 use clap::Args;
 
+use super::alternate_group;
 use super::expose::Expose;
-use super::pair;
 use super::settings::Settings;
 use crate::api;
 use crate::cmd::task::{client_token, launch_type};
@@ -62,22 +62,22 @@ impl Create {
         let session = session.in_cluster(request.cluster());
         let exposed = expose.prepare(&session, &mut request).await?;
         if moves_traffic {
-            pair::complete(&session, &mut request.load_balancers).await?;
+            alternate_group::create_missing(&session, &mut request.load_balancers).await?;
         }
         let response = match session.client.call(request).await {
             Ok(response) => response,
             Err(failure) => {
                 if let Some(exposed) = exposed {
-                    exposed.undo(&session).await;
+                    exposed.roll_back(&session).await;
                 }
                 return Err(failure);
             }
         };
         super::show_changed(context, &session, &response, response.service.as_ref(), &wait).await?;
         if is_connected {
-            for name in api::names_of(&session, response.service.iter()).await {
-                let told = name.name.unwrap_or_default().name;
-                context.output.note(&format!("Tasks reach it at {told}:{}", name.port));
+            for name in api::discovery_names(&session, response.service.iter()).await {
+                let reported = name.name.unwrap_or_default().name;
+                context.output.note(&format!("Tasks reach it at {reported}:{}", name.port));
             }
         }
         if let Some(exposed) = exposed {
@@ -123,7 +123,7 @@ impl Create {
         if !settings.placement_constraint.is_empty() {
             request.placement_constraints.clone_from(&settings.placement_constraint);
         }
-        request.network_configuration = settings.network.over(request.network_configuration.take());
+        request.network_configuration = settings.network.apply_to(request.network_configuration.take());
         if let Some(port_name) = self.connect.take() {
             request.service_connect_configuration = Some(connect(port_name, request.service_name.clone()));
         }

@@ -38,11 +38,11 @@ impl Delete {
             let response = session.client.call(request).await?;
             super::show(context, &response, response.service.as_slice(), "")?;
         }
-        if self.wait.wait { self.until_gone(context, &session.patient(), &names).await } else { Ok(()) }
+        if self.wait.wait { self.until_deleted(context, &session.for_waits(), &names).await } else { Ok(()) }
     }
 
     /// Waits until each service is `INACTIVE` or not found, which means that it has no tasks left.
-    async fn until_gone(
+    async fn until_deleted(
         &self,
         context: &Context,
         session: &Session,

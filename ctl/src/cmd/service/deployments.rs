@@ -16,7 +16,7 @@ use crate::context::{Context, Session};
 use crate::details::render_all;
 use crate::failure::Failure;
 use crate::names::short;
-use crate::shift;
+use crate::traffic_shift;
 use crate::view::service_deployment as view;
 use crate::wait::{POLL, WaitArgs, service as wait};
 
@@ -76,14 +76,16 @@ impl Deployments {
         if self.details {
             for one in all {
                 // Show the deployment even if its request metrics cannot be read.
-                let answers = shift::answers(session, one, context.now_unix_ms()).await.unwrap_or_default();
-                details.push(view::details(one, &answers));
+                let responses = traffic_shift::request_counts(session, one, context.now_unix_ms())
+                    .await
+                    .unwrap_or_default();
+                details.push(view::details(one, &responses));
             }
         }
         let names = || all.iter().map(|one| short(one.service_deployment_arn()).to_owned()).collect();
         context.output.result(&response, names, || {
             if self.details {
-                return render_all(&details, context.output.surface());
+                return render_all(&details, context.output.render_options());
             }
             context.output.table(&view::table(all, context.now_unix_ms()), "No deployments found.")
         })
@@ -132,7 +134,7 @@ impl Rollback {
         };
         context.output.note(&format!("service {name} is rolling back: service deployment {}", short(&arn)));
         if self.wait.wait {
-            until_rolled_back(context, &session.patient(), (&name, &arn), expected, self.wait.timeout)
+            until_rolled_back(context, &session.for_waits(), (&name, &arn), expected, self.wait.timeout)
                 .await?;
         }
         Ok(())
@@ -161,7 +163,7 @@ async fn until_rolled_back(
         tokio::time::sleep(POLL).await;
     }
     let left = timeout.saturating_sub(Duration::from_secs(began.elapsed().as_secs()));
-    wait::until_stable(context, session, &[name.to_owned()], left, wait::Story::Rollback).await?;
+    wait::until_stable(context, session, &[name.to_owned()], left, wait::EventScope::Rollback).await?;
     let ended = describe().await?;
     if ended.status() == expected {
         return Ok(());
@@ -177,13 +179,13 @@ impl Continue {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let newest = api::service_deployments(session, &self.name, 1).await?.into_iter().next();
         let newest =
-            newest.ok_or_else(|| Failure::refused(format!("service {} was never deployed", self.name)))?;
+            newest.ok_or_else(|| Failure::rejected(format!("service {} was never deployed", self.name)))?;
         let waits = DeploymentLifecycleHookStatus::AwaitingAction;
         let hook = newest.lifecycle_hook_details.iter().find(|hook| hook.status() == waits);
         let Some(hook) = hook else {
             let message = format!("the deployment of {} is not awaiting approval", self.name);
             return Err(
-                Failure::refused(message).hint("`berth service deployments --details` shows its hooks")
+                Failure::rejected(message).hint("`berth service deployments --details` shows its hooks")
             );
         };
         let action = match self.rollback {

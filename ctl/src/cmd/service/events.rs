@@ -9,7 +9,7 @@ use clap::Args;
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
-use crate::output::Ink;
+use crate::output::TextStyle;
 use crate::time::date_time;
 
 /// Show service events
@@ -28,18 +28,18 @@ pub(crate) struct Events {
 }
 
 /// The poll interval of `--follow`. People read these events, so a delay of a second is acceptable.
-const FOLLOW: Duration = Duration::from_secs(1);
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
 // === impl Events ===
 
 impl Events {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
-        let session = if self.follow { session.patient() } else { session.clone() };
+        let session = if self.follow { session.for_waits() } else { session.clone() };
         let mut seen = BTreeSet::new();
         let mut skip = self.tail;
         loop {
             let response = api::services(&session, &self.names).await?;
-            api::all_found(
+            api::ensure_all_found(
                 &response.failures,
                 "service",
                 "`berth service list` shows the services of the cluster",
@@ -55,13 +55,13 @@ impl Events {
             news.sort_by_key(|event| event.created_at.map(|at| (at.seconds, at.nanos)));
             let hidden = skip.take().map_or(0, |tail| news.len().saturating_sub(tail));
             for event in &news[hidden..] {
-                let time = context.output.ink(Ink::Dim, &date_time(event.created_at.as_ref()));
+                let time = context.output.styled(TextStyle::Dim, &date_time(event.created_at.as_ref()));
                 context.output.record(*event, || format!("{time}  {}", event.message()))?;
             }
             if !self.follow {
                 return Ok(());
             }
-            tokio::time::sleep(FOLLOW).await;
+            tokio::time::sleep(FOLLOW_INTERVAL).await;
         }
     }
 }

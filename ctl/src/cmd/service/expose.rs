@@ -51,11 +51,11 @@ impl Expose {
         request: &mut CreateServiceRequest,
     ) -> Result<Option<Exposed>, Failure> {
         let (Some(port), Some(expose)) = (self.port, self.expose) else { return Ok(None) };
-        let asked = DescribeTaskDefinitionRequest {
+        let requested = DescribeTaskDefinitionRequest {
             task_definition: request.task_definition.clone(),
             ..DescribeTaskDefinitionRequest::default()
         };
-        let definition = session.client.call(asked).await?.task_definition.unwrap_or_default();
+        let definition = session.client.call(requested).await?.task_definition.unwrap_or_default();
         let container = container(&definition, port)?;
         let has_address = definition.network_mode() == NetworkMode::Awsvpc;
         let name = name(request.service_name());
@@ -87,9 +87,9 @@ impl Expose {
             ..Action::default()
         };
         let arn = balancer.load_balancer_arn.clone();
-        let asked = DescribeListenersRequest { load_balancer_arn: arn.clone(), ..Default::default() };
+        let requested = DescribeListenersRequest { load_balancer_arn: arn.clone(), ..Default::default() };
         // A load balancer that already has listeners existed before, so `undo` must not delete it.
-        let is_new = session.client.call(asked).await?.listeners.is_empty();
+        let is_new = session.client.call(requested).await?.listeners.is_empty();
         let made = Exposed { balancer, is_new, address: String::new() };
         let listener = CreateListenerRequest {
             load_balancer_arn: arn.clone(),
@@ -102,7 +102,7 @@ impl Expose {
         if let Err(failure) = session.client.call(listener).await {
             // Creating the listener failed, most likely because the port is already in use. Undo what was created so
             // far.
-            made.undo(session).await;
+            made.roll_back(session).await;
             return Err(failure);
         }
         request.health_check_grace_period_seconds.get_or_insert(GRACE_PERIOD_SECONDS);
@@ -113,11 +113,11 @@ impl Expose {
             ..Behind::default()
         });
         // Describe the load balancer again: adding the listener may have given it a virtual IP.
-        let asked = DescribeLoadBalancersRequest {
+        let requested = DescribeLoadBalancersRequest {
             load_balancer_arns: arn.into_iter().collect(),
             ..DescribeLoadBalancersRequest::default()
         };
-        let found = session.client.call(asked).await?.load_balancers;
+        let found = session.client.call(requested).await?.load_balancers;
         let port = if expose == 80 { String::new() } else { format!(":{expose}") };
         let host = found.first().map(address).unwrap_or_default();
         let address = format!("http://{host}{port}/");
@@ -129,7 +129,7 @@ impl Expose {
 
 impl Exposed {
     /// Deletes the load balancer after the service could not be created, unless the load balancer existed before.
-    pub(super) async fn undo(&self, session: &Session) {
+    pub(super) async fn roll_back(&self, session: &Session) {
         if self.is_new {
             let _ = delete(&session.client, &self.balancer).await;
         }
@@ -154,7 +154,7 @@ const NAME_LENGTH: usize = 32;
 /// Converts a service name to a valid load balancer name: letters, digits and hyphens, with no hyphen at either end.
 fn name(service: &str) -> String {
     if service.len() > NAME_LENGTH {
-        return own_name(service);
+        return unique_name(service);
     }
     plain(service).trim_matches('-').to_owned()
 }
@@ -165,7 +165,7 @@ fn plain(text: &str) -> String {
 
 /// Converts any text to a valid load balancer name. A text that is too long or invalid gets a hash suffix, so that
 /// different texts get different names.
-pub(in crate::cmd) fn own_name(text: &str) -> String {
+pub(in crate::cmd) fn unique_name(text: &str) -> String {
     let plain = plain(text);
     if plain == text && text.len() <= NAME_LENGTH && text.trim_matches('-') == text {
         return plain;

@@ -12,16 +12,17 @@ use serde_json::Value;
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
-use crate::json::{Described, to_value};
+use crate::json::{HasDescriptor, to_value};
 use crate::names::short;
-use crate::output::Ink;
+use crate::output::TextStyle;
 use crate::view::service_deployment as view;
 
 /// The maximum number of revisions in one `DescribeServiceRevisions` call.
-const AT_ONCE: usize = 20;
+const DESCRIBE_BATCH_SIZE: usize = 20;
 
 /// Fields that the diff ignores, because they differ between any two revisions.
-const NOISE: [&str; 5] = ["serviceRevisionArn", "createdAt", "taskDefinitionArn", "registeredAt", "revision"];
+const IGNORED_FIELDS: [&str; 5] =
+    ["serviceRevisionArn", "createdAt", "taskDefinitionArn", "registeredAt", "revision"];
 
 /// Show the revisions of a service, newest first
 #[derive(Debug, Args)]
@@ -57,14 +58,14 @@ async fn all(session: &Session, name: &str) -> Result<Vec<ServiceRevision>, Fail
         ..ListServiceDeploymentsRequest::default()
     };
     let mut arns: Vec<String> = Vec::new();
-    for brief in api::every(&session.client, request).await? {
+    for brief in api::list_all(&session.client, request).await? {
         let arn = brief.target_service_revision_arn.unwrap_or_default();
         if !arns.contains(&arn) {
             arns.push(arn);
         }
     }
     let mut revisions = Vec::new();
-    for arns in arns.chunks(AT_ONCE) {
+    for arns in arns.chunks(DESCRIBE_BATCH_SIZE) {
         let request = DescribeServiceRevisionsRequest { service_revision_arns: arns.to_vec() };
         revisions.extend(session.client.call(request).await?.service_revisions);
     }
@@ -102,7 +103,7 @@ impl Diff {
         let find = |text: &str| {
             let found = revisions.iter().find(|revision| number(revision) == short(text));
             found.ok_or_else(|| {
-                Failure::refused(format!("service {} has no revision {text}", self.name))
+                Failure::rejected(format!("service {} has no revision {text}", self.name))
                     .hint(format!("`berth service revisions {}` shows them", self.name))
             })
         };
@@ -110,25 +111,28 @@ impl Diff {
             (Some(from), Some(to), _) => (find(from)?, find(to)?),
             (_, _, [to, from, ..]) => (from, to),
             (_, _, _) => {
-                return Err(Failure::refused(format!(
+                return Err(Failure::rejected(format!(
                     "service {} has fewer than two revisions to compare",
                     self.name
                 )));
             }
         };
-        let (before, after) = (whole(session, from).await?, whole(session, to).await?);
+        let (before, after) =
+            (flattened_revision(session, from).await?, flattened_revision(session, to).await?);
         let changes = changes(&before, &after);
         let names = || changes.iter().map(|change| change.path.clone()).collect();
         context.output.document(&documents(&changes), names, || {
             let mut text = format!("--- {} {}\n", number(from), short(from.task_definition()));
             text.push_str(&format!("+++ {} {}\n", number(to), short(to.task_definition())));
             for Change { path, before, after } in &changes {
-                let line = |sign: &str, ink: Ink, value: &Option<Value>| match value {
-                    Some(value) => context.output.ink(ink, &format!("{sign} {path}: {value}")) + "\n",
+                let line = |sign: &str, text_style: TextStyle, value: &Option<Value>| match value {
+                    Some(value) => {
+                        context.output.styled(text_style, &format!("{sign} {path}: {value}")) + "\n"
+                    }
                     None => String::new(),
                 };
-                text.push_str(&line("-", Ink::Red, before));
-                text.push_str(&line("+", Ink::Green, after));
+                text.push_str(&line("-", TextStyle::Red, before));
+                text.push_str(&line("+", TextStyle::Green, after));
             }
             text
         })
@@ -149,7 +153,10 @@ fn documents(changes: &[Change]) -> Vec<Value> {
 }
 
 /// Returns the fields of a service revision and of its task definition, keyed by path.
-async fn whole(session: &Session, revision: &ServiceRevision) -> Result<BTreeMap<String, Value>, Failure> {
+async fn flattened_revision(
+    session: &Session,
+    revision: &ServiceRevision,
+) -> Result<BTreeMap<String, Value>, Failure> {
     let mut members = BTreeMap::new();
     flatten("", &json(revision), &mut members);
     let request = DescribeTaskDefinitionRequest {
@@ -162,7 +169,7 @@ async fn whole(session: &Session, revision: &ServiceRevision) -> Result<BTreeMap
     Ok(members)
 }
 
-fn json<M: Described>(message: &M) -> Value {
+fn json<M: HasDescriptor>(message: &M) -> Value {
     to_value(message)
 }
 
@@ -170,7 +177,7 @@ fn json<M: Described>(message: &M) -> Value {
 fn flatten(path: &str, value: &Value, members: &mut BTreeMap<String, Value>) {
     match value {
         Value::Object(object) => {
-            for (name, value) in object.iter().filter(|(name, _)| !NOISE.contains(&name.as_str())) {
+            for (name, value) in object.iter().filter(|(name, _)| !IGNORED_FIELDS.contains(&name.as_str())) {
                 let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
                 flatten(&path, value, members);
             }

@@ -7,7 +7,7 @@ use berth_proto::ecs::v1::{
 use clap::{ArgGroup, Args};
 use serde_json::Value;
 
-use super::pair;
+use super::alternate_group;
 use super::settings::Settings;
 use crate::api;
 use crate::context::{Context, Session};
@@ -76,8 +76,8 @@ impl Update {
             }
             if lacks_pairs {
                 let mut items = known.load_balancers;
-                pair::refresh(session, &mut items).await?;
-                pair::complete(session, &mut items).await?;
+                alternate_group::refresh(session, &mut items).await?;
+                alternate_group::create_missing(session, &mut items).await?;
                 request.load_balancers = Some(LoadBalancerList { items });
             }
             if lacks_network {
@@ -98,7 +98,7 @@ impl Update {
         request.desired_count = settings.desired_count.or(request.desired_count);
         request.health_check_grace_period_seconds =
             settings.health_check_grace_period.or(request.health_check_grace_period_seconds);
-        request.network_configuration = settings.network.over(request.network_configuration.take());
+        request.network_configuration = settings.network.apply_to(request.network_configuration.take());
         request.propagate_tags = settings.propagate_tags.map(i32::from).or(request.propagate_tags);
         request.enable_ecs_managed_tags =
             settings.enable_ecs_managed_tags.or(request.enable_ecs_managed_tags);

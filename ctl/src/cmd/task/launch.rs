@@ -21,7 +21,7 @@ use crate::time::parse_duration;
 use crate::view;
 
 /// The maximum number of tasks in one `RunTask` call.
-const RUN_AT_ONCE: u32 = 10;
+const RUN_BATCH_SIZE: u32 = 10;
 
 /// Overrides of a container's environment and command
 #[derive(Clone, Debug, Default, Args)]
@@ -191,7 +191,7 @@ impl Run {
         let mut all = RunTaskResponse::default();
         let mut left = self.count;
         while left > 0 && all.failures.is_empty() {
-            let count = left.min(RUN_AT_ONCE);
+            let count = left.min(RUN_BATCH_SIZE);
             left -= count;
             let request = RunTaskRequest {
                 cluster: session.cluster(),
@@ -208,7 +208,7 @@ impl Run {
                 client_token: Some(client_token()),
                 queue: self.queue.message(),
                 enable_execute_command: self.enable_execute_command.then_some(true),
-                network_configuration: self.network.over(None),
+                network_configuration: self.network.apply_to(None),
                 ..RunTaskRequest::default()
             };
             let page = session.client.call(request).await?;
@@ -217,7 +217,7 @@ impl Run {
         }
         let table = view::task::table(&all.tasks, context.now_unix_ms());
         context.output.result(&all, || super::ids(&all.tasks), || context.output.table(&table, ""))?;
-        placed(&all.failures)
+        check_placed(&all.failures)
     }
 }
 
@@ -227,14 +227,14 @@ impl Start {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let request = StartTaskRequest {
             cluster: session.cluster(),
-            container_instances: api::whole_instance_ids(session, &self.instances).await?,
+            container_instances: api::expand_instance_ids(session, &self.instances).await?,
             overrides: self.overrides.message(session, &self.task_definition).await?,
             task_definition: Some(self.task_definition),
             group: self.group,
             started_by: self.started_by,
             tags: self.tags,
             enable_execute_command: self.enable_execute_command.then_some(true),
-            network_configuration: self.network.over(None),
+            network_configuration: self.network.apply_to(None),
             ..StartTaskRequest::default()
         };
         let response = session.client.call(request).await?;
@@ -244,12 +244,12 @@ impl Start {
             || super::ids(&response.tasks),
             || context.output.table(&table, ""),
         )?;
-        placed(&response.failures)
+        check_placed(&response.failures)
     }
 }
 
 /// Returns an error, with the reasons and a hint, if any task could not be placed.
-pub(crate) fn placed(unplaced: &[Unplaced]) -> Result<(), Failure> {
+pub(crate) fn check_placed(unplaced: &[Unplaced]) -> Result<(), Failure> {
     let Some(first) = unplaced.first() else {
         return Ok(());
     };
@@ -268,7 +268,7 @@ pub(crate) fn placed(unplaced: &[Unplaced]) -> Result<(), Failure> {
         }
         _ => "`berth instance list` shows the hosts of the cluster",
     };
-    Err(Failure::refused(format!("{} not placed: {}", tasks(unplaced.len()), reasons.join("; "))).hint(hint))
+    Err(Failure::rejected(format!("{} not placed: {}", tasks(unplaced.len()), reasons.join("; "))).hint(hint))
 }
 
 fn tasks(count: usize) -> String {
@@ -294,10 +294,10 @@ mod tests {
     #[test]
     fn an_unplaced_task_is_an_error_with_a_hint() {
         let unplaced = Unplaced { reason: Some("RESOURCE:MEMORY".to_owned()), ..Unplaced::default() };
-        let failure = placed(&[unplaced.clone(), unplaced]).expect_err("the tasks were not placed");
+        let failure = check_placed(&[unplaced.clone(), unplaced]).expect_err("the tasks were not placed");
         assert_eq!(failure.message, "2 tasks were not placed: RESOURCE:MEMORY");
         assert!(failure.hint.expect("the failure has a hint").contains("berth instance list"));
-        assert!(placed(&[]).is_ok());
+        assert!(check_placed(&[]).is_ok());
     }
 
     #[test]

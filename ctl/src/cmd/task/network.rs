@@ -26,7 +26,7 @@ impl Network {
     }
 
     /// Applies the flags to the network configuration `before`. Settings without a flag are unchanged.
-    pub(crate) fn over(&self, before: Option<NetworkConfiguration>) -> Option<NetworkConfiguration> {
+    pub(crate) fn apply_to(&self, before: Option<NetworkConfiguration>) -> Option<NetworkConfiguration> {
         if !self.is_given() {
             return before;
         }
@@ -54,7 +54,7 @@ mod tests {
         Network { subnets: texts(subnets), security_groups: texts(groups) }
     }
 
-    fn told(configuration: Option<NetworkConfiguration>) -> (Vec<String>, Vec<String>) {
+    fn subnets_and_groups(configuration: Option<NetworkConfiguration>) -> (Vec<String>, Vec<String>) {
         let own = configuration
             .and_then(|network| network.awsvpc_configuration)
             .expect("the awsvpc configuration is set");
@@ -63,17 +63,20 @@ mod tests {
 
     #[test]
     fn flags_change_only_what_they_name() {
-        let before = given(&["here"], &["front"]).over(None);
+        let before = given(&["here"], &["front"]).apply_to(None);
         assert_eq!(
-            told(given(&[], &["back"]).over(before.clone())),
+            subnets_and_groups(given(&[], &["back"]).apply_to(before.clone())),
             (vec!["here".into()], vec!["back".into()])
         );
         assert_eq!(
-            told(given(&["there"], &[]).over(before.clone())),
+            subnets_and_groups(given(&["there"], &[]).apply_to(before.clone())),
             (vec!["there".into()], vec!["front".into()])
         );
-        assert_eq!(given(&[], &[]).over(before.clone()), before);
-        assert_eq!(told(given(&[], &["back"]).over(None)), (vec!["default".into()], vec!["back".into()]));
-        assert_eq!(given(&[], &[]).over(None), None);
+        assert_eq!(given(&[], &[]).apply_to(before.clone()), before);
+        assert_eq!(
+            subnets_and_groups(given(&[], &["back"]).apply_to(None)),
+            (vec!["default".into()], vec!["back".into()])
+        );
+        assert_eq!(given(&[], &[]).apply_to(None), None);
     }
 }

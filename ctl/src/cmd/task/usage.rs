@@ -54,7 +54,7 @@ pub(crate) async fn of_task(
     task: &str,
     since_seconds: Option<u32>,
 ) -> Result<ReadUsageResponse, Failure> {
-    let task = api::whole_task_ids(session, &[task.to_owned()]).await?.pop().unwrap_or_default();
+    let task = api::expand_task_ids(session, &[task.to_owned()]).await?.pop().unwrap_or_default();
     let cluster = session.cluster.clone();
     session.client.call(ReadUsageRequest { cluster, task, since_seconds }).await
 }

@@ -43,13 +43,17 @@ enum Goal {
 
 impl Wait {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
-        let session = session.patient();
-        let ids = api::whole_task_ids(&session, &self.tasks).await?;
+        let session = session.for_waits();
+        let ids = api::expand_task_ids(&session, &self.tasks).await?;
         let deadline = Instant::now() + self.timeout;
         let mut progress = Progress::start(&context.output, "looking");
         loop {
             let response = api::tasks(&session, &ids).await?;
-            api::all_found(&response.failures, "task", "`berth ps --all` shows the tasks of the cluster")?;
+            api::ensure_all_found(
+                &response.failures,
+                "task",
+                "`berth ps --all` shows the tasks of the cluster",
+            )?;
             let waiting: Vec<&Task> = response.tasks.iter().filter(|task| !self.goal.is_met(task)).collect();
             if let Some(task) = waiting.iter().find(|task| task.last_status() == "STOPPED") {
                 return Err(Failure::wait_failed(format!(

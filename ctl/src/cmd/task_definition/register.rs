@@ -36,7 +36,7 @@ pub(crate) struct Register {
 
 /// The read-only fields that the API adds to a registered task definition. `RegisterTaskDefinition` does not accept
 /// them.
-const MADE_BY_THE_API: &[&str] = &[
+const READ_ONLY_FIELDS: &[&str] = &[
     "taskDefinitionArn",
     "revision",
     "status",
@@ -104,7 +104,7 @@ pub(crate) fn registrable(document: Value) -> (Value, Vec<&'static str>) {
         }
     }
     let made = |name: &&&str| members.contains_key(**name);
-    let dropped: Vec<&'static str> = MADE_BY_THE_API.iter().filter(made).copied().collect();
+    let dropped: Vec<&'static str> = READ_ONLY_FIELDS.iter().filter(made).copied().collect();
     for name in &dropped {
         members.remove(*name);
     }

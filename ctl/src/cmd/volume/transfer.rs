@@ -10,8 +10,8 @@ use berth_proto::volume::v1 as pb;
 use indicatif::HumanBytes;
 use tokio::time::Instant;
 
-use crate::conduit::CHUNK_BYTES;
 use crate::context::{Context, Session};
+use crate::exec_stream::CHUNK_BYTES;
 use crate::failure::{Failure, OrUsage as _, from_status};
 use crate::progress::Progress;
 
@@ -116,7 +116,7 @@ async fn or_cancel<T>(
             .call(pb::CancelVolumeOperationRequest { cluster: session.cluster.clone(), name })
             .await?;
     }
-    Err(Failure::refused("interrupted"))
+    Err(Failure::rejected("interrupted"))
 }
 
 // === impl Meter ===

@@ -14,8 +14,8 @@ use super::Server;
 
 /// Fixed responses to the scheduling calls. Each is returned every time it is requested.
 #[derive(Clone, Default)]
-pub(crate) struct Answers {
-    pub(crate) explained: ExplainResponse,
+pub(crate) struct Responses {
+    pub(crate) explanation: ExplainResponse,
     pub(crate) drains: Vec<Drain>,
     pub(crate) rebalance: RebalanceResponse,
     /// The deployments of the mock server's only service, newest first.
@@ -24,8 +24,8 @@ pub(crate) struct Answers {
 
 impl Scheduler for Server {
     async fn explain(&self, request: Request<ExplainRequest>) -> Result<Response<ExplainResponse>, Status> {
-        let script = self.called(format!("Explain {:?}", request.into_inner().subject)).await?;
-        Ok(Response::new(script.scheduling.explained.clone()))
+        let script = self.record_call(format!("Explain {:?}", request.into_inner().subject)).await?;
+        Ok(Response::new(script.scheduling.explanation.clone()))
     }
 
     async fn drain_instances(
@@ -34,7 +34,7 @@ impl Scheduler for Server {
     ) -> Result<Response<DrainInstancesResponse>, Status> {
         let request = request.into_inner();
         let (deadline, standalone) = (request.deadline_seconds, request.stop_standalone);
-        let script = self.called(format!("DrainInstances {deadline:?} {standalone}")).await?;
+        let script = self.record_call(format!("DrainInstances {deadline:?} {standalone}")).await?;
         let drains = script.scheduling.drains.clone();
         Ok(Response::new(DrainInstancesResponse { drains, failures: Vec::new() }))
     }
@@ -43,7 +43,7 @@ impl Scheduler for Server {
         &self,
         _request: Request<DescribeDrainsRequest>,
     ) -> Result<Response<DescribeDrainsResponse>, Status> {
-        let script = self.called("DescribeDrains".to_owned()).await?;
+        let script = self.record_call("DescribeDrains".to_owned()).await?;
         let drains = script.scheduling.drains.clone();
         Ok(Response::new(DescribeDrainsResponse { drains, failures: Vec::new() }))
     }
@@ -52,7 +52,7 @@ impl Scheduler for Server {
         &self,
         request: Request<InterruptInstancesRequest>,
     ) -> Result<Response<InterruptInstancesResponse>, Status> {
-        drop(self.called(format!("InterruptInstances end {}", request.into_inner().end)).await?);
+        drop(self.record_call(format!("InterruptInstances end {}", request.into_inner().end)).await?);
         Ok(Response::new(InterruptInstancesResponse::default()))
     }
 
@@ -60,7 +60,7 @@ impl Scheduler for Server {
         &self,
         request: Request<RebalanceRequest>,
     ) -> Result<Response<RebalanceResponse>, Status> {
-        let script = self.called(format!("Rebalance dry run {}", request.into_inner().dry_run)).await?;
+        let script = self.record_call(format!("Rebalance dry run {}", request.into_inner().dry_run)).await?;
         Ok(Response::new(script.scheduling.rebalance.clone()))
     }
 }
@@ -70,7 +70,7 @@ impl ServiceDeployments for Server {
         &self,
         _request: Request<ListServiceDeploymentsRequest>,
     ) -> Result<Response<ListServiceDeploymentsResponse>, Status> {
-        let script = self.called("ListServiceDeployments".to_owned()).await?;
+        let script = self.record_call("ListServiceDeployments".to_owned()).await?;
         let brief = |one: &ServiceDeployment| ServiceDeploymentBrief {
             service_deployment_arn: one.service_deployment_arn.clone(),
             ..ServiceDeploymentBrief::default()
@@ -83,7 +83,7 @@ impl ServiceDeployments for Server {
         &self,
         _request: Request<DescribeServiceDeploymentsRequest>,
     ) -> Result<Response<DescribeServiceDeploymentsResponse>, Status> {
-        let script = self.called("DescribeServiceDeployments".to_owned()).await?;
+        let script = self.record_call("DescribeServiceDeployments".to_owned()).await?;
         let service_deployments = script.scheduling.deployments.clone();
         Ok(Response::new(DescribeServiceDeploymentsResponse { service_deployments, failures: Vec::new() }))
     }
@@ -94,7 +94,7 @@ impl ServiceDeployments for Server {
     ) -> Result<Response<ContinueServiceDeploymentResponse>, Status> {
         let request = request.into_inner();
         let call = format!("ContinueServiceDeployment {} {:?}", request.hook_id(), request.action());
-        drop(self.called(call).await?);
+        drop(self.record_call(call).await?);
         Ok(Response::new(ContinueServiceDeploymentResponse::default()))
     }
 
@@ -103,7 +103,7 @@ impl ServiceDeployments for Server {
         request: Request<StopServiceDeploymentRequest>,
     ) -> Result<Response<StopServiceDeploymentResponse>, Status> {
         let request = request.into_inner();
-        drop(self.called(format!("StopServiceDeployment {:?}", request.stop_type())).await?);
+        drop(self.record_call(format!("StopServiceDeployment {:?}", request.stop_type())).await?);
         let service_deployment_arn = request.service_deployment_arn;
         Ok(Response::new(StopServiceDeploymentResponse { service_deployment_arn }))
     }

@@ -6,7 +6,7 @@ use crate::acm::{Command, validate};
 use crate::command::{self, Rejection};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
-use crate::elbv2::validate::tests::make;
+use crate::elbv2::validate::tests::commit;
 use crate::validate::tests::world::{World, verdict};
 
 fn request(name: &str) -> pb::RequestCertificateRequest {
@@ -21,7 +21,9 @@ fn request(name: &str) -> pb::RequestCertificateRequest {
 fn a_repeated_request_creates_one_certificate_that_is_renewed_early() {
     let mut world = World::new();
     world.has_issuer = true;
-    make(&mut world, |state, admission| validate::request(&request("shop.example"), "1", state, &*admission));
+    commit(&mut world, |state, admission| {
+        validate::request(&request("shop.example"), "1", state, &*admission)
+    });
     let admission = world.admission();
     let again = validate::request(&request("SHOP.example"), "2", &world.state, &admission)
         .expect("the repeated request is accepted");
@@ -44,7 +46,9 @@ fn a_repeated_request_creates_one_certificate_that_is_renewed_early() {
 fn only_one_of_two_concurrent_changes_is_applied() {
     let mut world = World::new();
     world.has_issuer = true;
-    make(&mut world, |state, admission| validate::request(&request("shop.example"), "1", state, &*admission));
+    commit(&mut world, |state, admission| {
+        validate::request(&request("shop.example"), "1", state, &*admission)
+    });
     let known = world.state.certificates().next().expect("the certificate was created").clone();
     let put = |generation| {
         let next = crate::acm::Certificate { generation, ..known.clone() };
@@ -75,7 +79,7 @@ fn without_an_acme_server_a_name_and_its_wildcard_share_a_token_record() {
         subject_alternative_names: vec!["*.shop.example".into()],
         ..request("shop.example")
     };
-    make(&mut world, |state, admission| validate::request(&both, "1", state, &*admission));
+    commit(&mut world, |state, admission| validate::request(&both, "1", state, &*admission));
     let certificate = world.state.certificates().next().expect("the certificate was created");
     let options = validate::validations(certificate, certificate.created_at);
     assert!(certificate.is_private());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::plan;
 use crate::application_autoscaling::sample::{Load, Sample};
 use crate::application_autoscaling::{
-    Bounds, Command as Change, Metric, Policy, Rule, ScheduledAction, Suspended, Target, Tracking,
+    Bounds, Command as Change, Metric, Policy, Rule, ScheduledAction, Suspended, Target, TargetTracking,
 };
 use crate::cloudwatch::metric::{Metric as Watched, Point, Source};
 use crate::command::Command;
@@ -25,7 +25,7 @@ fn policy(only_out: bool) -> Policy {
         id: "1".to_owned(),
         created_at: START,
         spec: Wire::default(),
-        rule: Rule::Track(Tracking {
+        rule: Rule::Track(TargetTracking {
             metric: Metric::Cpu,
             target: 60.0,
             out_cooldown: cooldown,
@@ -60,7 +60,7 @@ fn machine(target: Target) -> Machine {
     let web = definition(WEB, 1, 100, 100);
     machine.define(&web);
     machine.create(&service(WEB, 4, &web.key));
-    machine.must(Command::AdvanceService(AdvanceService {
+    machine.must_apply(Command::AdvanceService(AdvanceService {
         key: service_key(WEB),
         generation: 1,
         rollouts: vec![(DeploymentId::new(1), Rollout::Completed, String::new())],
@@ -71,14 +71,14 @@ fn machine(target: Target) -> Machine {
         desired_count: None,
         steps: Vec::new(),
     }));
-    machine.must(put(target));
+    machine.must_apply(put(target));
     machine
 }
 
 /// A metric source with no data.
-struct Nothing;
+struct NoMetrics;
 
-impl Source for Nothing {
+impl Source for NoMetrics {
     fn points(&self, _: &Watched, _: &str, _: Timestamp, _: Timestamp) -> Vec<Point> {
         Vec::new()
     }
@@ -90,7 +90,7 @@ impl Source for Nothing {
 
 /// Returns five minutes of samples in which four tasks used `percent` of their reserved CPU.
 fn samples(percent: f64, now: Timestamp) -> Vec<Sample> {
-    let cpu = Load { reserved: 400.0, used: 4.0 * percent, unheard: 0.0 };
+    let cpu = Load { reserved: 400.0, used: 4.0 * percent, unreported: 0.0 };
     let at = |ago: i64| Timestamp::from_unix_ms(now.unix_ms() - 2_500 * ago);
     (0..120).rev().map(|ago| Sample { at: at(ago), ready: 4, cpu, ..Sample::default() }).collect()
 }
@@ -102,11 +102,11 @@ fn settle(machine: &mut Machine, percent: f64) -> u32 {
         let plan = plan(
             &machine.state,
             &service_key(WEB),
-            (&samples, &Nothing),
+            (&samples, &NoMetrics),
             machine.now,
             &mut Ids::from_seed(1),
         );
-        plan.commands.into_iter().for_each(|command| drop(machine.must(command)));
+        plan.commands.into_iter().for_each(|command| drop(machine.must_apply(command)));
     }
     machine.state.service(&service_key(WEB)).unwrap().desired_count
 }
@@ -147,7 +147,7 @@ fn scale_in_is_blocked_when_suspended_disabled_or_deploying() {
     let mut deploying = machine(target(20));
     let rollouts = vec![(DeploymentId::new(1), Rollout::InProgress, String::new())];
     let (key, generation) = (service_key(WEB), 1);
-    deploying.must(Command::AdvanceService(AdvanceService {
+    deploying.must_apply(Command::AdvanceService(AdvanceService {
         key,
         generation,
         rollouts,
@@ -193,6 +193,6 @@ fn scheduled_actions_change_the_bounds_and_clamp_the_count() {
     let mut machine = machine(Target { schedules, suspended, ..target(20) });
     machine.now = START.plus(hour);
     assert_eq!(settle(&mut machine, 60.0), 4);
-    machine.must(put(Target { suspended: Suspended::default(), generation: 3, ..target(20) }));
+    machine.must_apply(put(Target { suspended: Suspended::default(), generation: 3, ..target(20) }));
     assert_eq!(settle(&mut machine, 60.0), 4, "its time is lost");
 }

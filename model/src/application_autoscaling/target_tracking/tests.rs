@@ -6,9 +6,9 @@ use super::*;
 
 const NONE: f64 = f64::NAN;
 
-fn tracking(metric: &Metric) -> Tracking {
+fn tracking(metric: &Metric) -> TargetTracking {
     let cooldown = Duration::from_secs(300);
-    Tracking {
+    TargetTracking {
         metric: metric.clone(),
         target: 60.0,
         out_cooldown: cooldown,
@@ -21,7 +21,7 @@ fn tracking(metric: &Metric) -> Tracking {
 fn settled(metric: &Metric, (running, desired): (u32, u32), value: f64) -> Vote {
     let now = Timestamp::from_unix_ms(1_000_000);
     let reserved = 100.0 * f64::from(running);
-    let cpu = Load { reserved, used: f64::from(running) * value, unheard: 0.0 };
+    let cpu = Load { reserved, used: f64::from(running) * value, unreported: 0.0 };
     let samples = (0..120_u32).rev().filter(|_| !value.is_nan()).map(|ago| Sample {
         at: Timestamp::from_unix_ms(now.unix_ms() - 2_500 * i64::from(ago)),
         ready: running,
@@ -30,11 +30,13 @@ fn settled(metric: &Metric, (running, desired): (u32, u32), value: f64) -> Vote 
         ..Sample::default()
     });
     let samples: Vec<Sample> = samples.collect();
-    tracking(metric).judge(&Situation { samples: &samples, desired, last_out: None, last_in: None, now }).0
+    tracking(metric)
+        .evaluate(&PolicyInputs { samples: &samples, desired, last_out: None, last_in: None, now })
+        .0
 }
 
 fn count(votes: &[(Vote, bool)], desired: u32, bounds: (u32, u32)) -> u32 {
-    match agree(votes, desired, Bounds { min: bounds.0, max: bounds.1 }) {
+    match combine_votes(votes, desired, Bounds { min: bounds.0, max: bounds.1 }) {
         Outcome::To(count, _) => count,
         Outcome::AtMaximum(_) | Outcome::Stay => desired,
     }
@@ -92,13 +94,13 @@ fn any_policy_can_scale_out_but_all_must_agree_to_scale_in() {
         assert_eq!(count(votes, 10, (1, 20)), expected, "{votes:?}");
     }
     let most = Bounds { min: 1, max: 10 };
-    assert_eq!(agree(&[(Out(12), false)], 10, most), Outcome::AtMaximum(0), "who asks is told");
+    assert_eq!(combine_votes(&[(Out(12), false)], 10, most), Outcome::AtMaximum(0), "who asks is told");
 }
 
 /// A simulated service with a CPU target of 60 %. Its load is measured as the number of tasks that it would keep fully
 /// busy.
 struct Service {
-    tracking: Tracking,
+    tracking: TargetTracking,
     desired: u32,
     /// When each task finishes warming up.
     ready_at: Vec<Timestamp>,
@@ -120,23 +122,23 @@ impl Service {
     }
 
     /// Advances the simulation by one sample period under this load, and applies the policy's decision.
-    fn go_on(&mut self, load: f64) {
+    fn advance(&mut self, load: f64) {
         self.now = self.now.plus(PERIOD);
         let ready = self.ready_at.iter().filter(|at| **at <= self.now).count();
         let ready = u32::try_from(ready).unwrap();
         let reserved = 1_024.0 * f64::from(ready);
-        let cpu = Load { reserved, used: (load * 1_024.0).min(reserved), unheard: 0.0 };
+        let cpu = Load { reserved, used: (load * 1_024.0).min(reserved), unreported: 0.0 };
         self.samples.push(Sample { at: self.now, ready, cpu, ..Sample::default() });
         self.samples.retain(|sample| self.now.since(sample.at) < WINDOW);
         let last = |is_out: bool| self.activities.iter().rev().find(|one| (one.to > one.from) == is_out);
-        let situation = Situation {
+        let situation = PolicyInputs {
             samples: &self.samples,
             desired: self.desired,
             last_out: last(true),
             last_in: last(false),
             now: self.now,
         };
-        let vote = self.tracking.judge(&situation).0;
+        let vote = self.tracking.evaluate(&situation).0;
         let count = count(&[(vote, false)], self.desired, (1, 100));
         if count == self.desired {
             return;
@@ -169,17 +171,17 @@ fn noise(seed: u64) -> impl FnMut() -> f64 {
 fn a_tripled_load_causes_one_scale_out_within_seconds() {
     let mut service = Service::new(4);
     for _ in 0..60 {
-        service.go_on(1.0);
+        service.advance(1.0);
     }
     assert!(service.activities.is_empty(), "all is well");
     let begun = service.now;
     while service.activities.is_empty() {
-        service.go_on(3.0);
+        service.advance(3.0);
     }
     assert!(service.now.since(begun) <= Duration::from_secs(15), "{:?}", service.now.since(begun));
     assert_eq!(service.counts(), [5]);
     for _ in 0..240 {
-        service.go_on(3.0);
+        service.advance(3.0);
     }
     assert_eq!(service.counts(), [5], "tasks that still start are no reason for more");
 }
@@ -194,7 +196,7 @@ fn an_hour_of_noise_changes_the_count_at_most_twice() {
                 if tick == 700 {
                     service.samples.clear();
                 }
-                service.go_on(0.58 * f64::from(tasks) * (1.0 + 0.3 * noise()));
+                service.advance(0.58 * f64::from(tasks) * (1.0 + 0.3 * noise()));
             }
             assert!(service.activities.len() <= 2, "seed {seed}: {tasks} became {:?}", service.counts());
         }
@@ -205,11 +207,11 @@ fn an_hour_of_noise_changes_the_count_at_most_twice() {
 fn a_drop_in_load_causes_scale_in_after_five_minutes() {
     let mut service = Service::new(10);
     for _ in 0..120 {
-        service.go_on(6.0);
+        service.advance(6.0);
     }
     let begun = service.now;
     while service.activities.is_empty() {
-        service.go_on(1.2);
+        service.advance(1.2);
         assert!(service.now.since(begun) < Duration::from_secs(400));
     }
     assert!(service.now.since(begun) > Duration::from_secs(280), "{:?}", service.now.since(begun));
@@ -218,16 +220,16 @@ fn a_drop_in_load_causes_scale_in_after_five_minutes() {
 
 #[test]
 fn tasks_without_usage_reports_cause_no_scaling() {
-    let load = |unheard| Load { reserved: 1_000.0, used: 900.0, unheard };
-    let judged = |unheard, desired| {
+    let load = |unreported| Load { reserved: 1_000.0, used: 900.0, unreported };
+    let judged = |unreported, desired| {
         let now = Timestamp::from_unix_ms(1_000_000);
         let samples = (0..121_u32).rev().map(|ago| {
             let at = Timestamp::from_unix_ms(now.unix_ms() - 2_500 * i64::from(ago));
-            Sample { at, ready: 10, cpu: load(unheard), ..Sample::default() }
+            Sample { at, ready: 10, cpu: load(unreported), ..Sample::default() }
         });
         let samples: Vec<Sample> = samples.collect();
-        let situation = Situation { samples: &samples, desired, last_out: None, last_in: None, now };
-        tracking(&Metric::Cpu).judge(&situation).0
+        let situation = PolicyInputs { samples: &samples, desired, last_out: None, last_in: None, now };
+        tracking(&Metric::Cpu).evaluate(&situation).0
     };
     assert_eq!(judged(0.0, 10), Vote::Out(15));
     assert_eq!(judged(1_000.0, 10), Vote::Stay, "it may be 45 % or 95 %");

@@ -5,10 +5,10 @@ use std::time::Duration;
 use berth_proto::autoscaling::v1 as pb;
 use berth_proto::cloudwatch::v1 as watch;
 
-use super::{cut, find, here, invalid, missing, next_of, put};
+use super::{find, invalid, matching_targets, missing, next_generation, paginate, put};
 use crate::application_autoscaling::limits::{POLICIES_PER_TARGET, STEPS_PER_POLICY};
-use crate::application_autoscaling::step::{self, Adjustment, Aggregation, Step, Steps};
-use crate::application_autoscaling::{DIMENSION, Metric, NAMESPACE, Policy, Rule, Target, Tracking};
+use crate::application_autoscaling::step::{self, Adjustment, Aggregation, Step, StepScaling};
+use crate::application_autoscaling::{DIMENSION, Metric, NAMESPACE, Policy, Rule, Target, TargetTracking};
 use crate::cloudwatch::query;
 use crate::core::arn::uuid;
 use crate::core::error::{ApiError, Exception};
@@ -21,8 +21,8 @@ use crate::validate::{Accepted, Admission};
 const COOLDOWN_S: i32 = 300;
 /// The maximum length of a policy name. Source: Application Auto Scaling API, `PolicyName`.
 const NAME_LENGTH: usize = 256;
-const TRACKING: &str = "TargetTrackingScaling";
-const STEPS: &str = "StepScaling";
+const TARGET_TRACKING: &str = "TargetTrackingScaling";
+const STEP_SCALING: &str = "StepScaling";
 
 /// Validates PutScalingPolicy. An existing policy with the same name is replaced and retains its ARN.
 pub fn put_policy(
@@ -44,7 +44,7 @@ pub fn put_policy(
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
     let rule = rule(request, target, view)?;
-    let kind = if matches!(rule, Rule::Step(_)) { STEPS } else { TRACKING };
+    let kind = if matches!(rule, Rule::Step(_)) { STEP_SCALING } else { TARGET_TRACKING };
     let policy = Policy {
         id: known.map_or_else(|| uuid(admission.ids.number()), |known| known.id.clone()),
         created_at: known.map_or(admission.now, |known| known.created_at),
@@ -58,25 +58,29 @@ pub fn put_policy(
         }),
         rule,
     };
-    let answer = pb::PutScalingPolicyResponse {
+    let response = pb::PutScalingPolicyResponse {
         policy_arn: Some(target.policy_arn(name, &policy, view.scope())),
         alarms: alarms(target, &policy, view),
     };
-    let mut next = next_of(target);
+    let mut next = next_generation(target);
     next.policies.insert(name.to_owned(), policy);
-    Ok((answer, put(next)))
+    Ok((response, put(next)))
 }
 
 fn rule(request: &pb::PutScalingPolicyRequest, target: &Target, view: &State) -> Result<Rule, ApiError> {
     let tracking = request.target_tracking_scaling_policy_configuration.as_ref();
     match (request.policy_type(), tracking, &request.step_scaling_policy_configuration) {
-        ("" | TRACKING, Some(tracking), None) => self::tracking(tracking, target, view).map(Rule::Track),
-        ("" | STEPS, None, Some(given)) => steps(given).map(Rule::Step),
-        (TRACKING | STEPS | "", ..) => Err(invalid(format!(
-            "A {TRACKING} policy requires a TargetTrackingScalingPolicyConfiguration, and a {STEPS} policy \
+        ("" | TARGET_TRACKING, Some(tracking), None) => {
+            self::tracking(tracking, target, view).map(Rule::Track)
+        }
+        ("" | STEP_SCALING, None, Some(given)) => steps(given).map(Rule::Step),
+        (TARGET_TRACKING | STEP_SCALING | "", ..) => Err(invalid(format!(
+            "A {TARGET_TRACKING} policy requires a TargetTrackingScalingPolicyConfiguration, and a {STEP_SCALING} policy \
              a StepScalingPolicyConfiguration."
         ))),
-        (other, ..) => Err(invalid(format!("PolicyType must be {TRACKING} or {STEPS}, not {other:?}."))),
+        (other, ..) => {
+            Err(invalid(format!("PolicyType must be {TARGET_TRACKING} or {STEP_SCALING}, not {other:?}.")))
+        }
     }
 }
 
@@ -84,12 +88,12 @@ fn tracking(
     given: &pb::TargetTrackingScalingPolicyConfiguration,
     target: &Target,
     view: &State,
-) -> Result<Tracking, ApiError> {
+) -> Result<TargetTracking, ApiError> {
     let value = given.target_value();
     if !(value.is_finite() && value > 0.0) {
         return Err(invalid(format!("TargetValue must be a positive number, is {value}.")));
     }
-    Ok(Tracking {
+    Ok(TargetTracking {
         metric: metric(given, target, view)?,
         target: value,
         out_cooldown: cooldown("ScaleOutCooldown", given.scale_out_cooldown)?,
@@ -98,7 +102,7 @@ fn tracking(
     })
 }
 
-pub(crate) fn steps(given: &pb::StepScalingPolicyConfiguration) -> Result<Steps, ApiError> {
+pub(crate) fn steps(given: &pb::StepScalingPolicyConfiguration) -> Result<StepScaling, ApiError> {
     let adjustment = match given.adjustment_type() {
         "ChangeInCapacity" => Adjustment::Change,
         "PercentChangeInCapacity" => Adjustment::Percent,
@@ -127,15 +131,15 @@ pub(crate) fn steps(given: &pb::StepScalingPolicyConfiguration) -> Result<Steps,
         let (lower, upper) = (step.metric_interval_lower_bound, step.metric_interval_upper_bound);
         Ok(Step { lower, upper, adjustment })
     });
-    let steps = step::order(steps.collect::<Result<_, ApiError>>()?)
-        .map_err(|mistake| invalid(mistake.to_string()))?;
+    let steps = step::sort_and_check(steps.collect::<Result<_, ApiError>>()?)
+        .map_err(|error| invalid(error.to_string()))?;
     let least = u32::try_from(given.min_adjustment_magnitude());
     let least = least.map_err(|_| invalid("MinAdjustmentMagnitude can not be negative."))?;
     if least > 0 && adjustment != Adjustment::Percent {
         return Err(invalid("MinAdjustmentMagnitude requires the AdjustmentType PercentChangeInCapacity."));
     }
     let cooldown = cooldown("Cooldown", given.cooldown)?;
-    Ok(Steps { adjustment, steps, least, cooldown, aggregation })
+    Ok(StepScaling { adjustment, steps, least, cooldown, aggregation })
 }
 
 fn cooldown(name: &str, given: Option<i32>) -> Result<Duration, ApiError> {
@@ -285,7 +289,7 @@ fn alarms(target: &Target, policy: &Policy, view: &State) -> Vec<pb::Alarm> {
 pub fn delete_policy(request: &pb::DeleteScalingPolicyRequest, view: &State) -> Accepted<()> {
     let place = (request.service_namespace.as_deref(), request.resource_id.as_deref());
     let target = find((place.0, place.1, request.scalable_dimension.as_deref()), view)?;
-    let mut next = next_of(target);
+    let mut next = next_generation(target);
     let name = request.policy_name();
     let gone = || missing("scaling policy found", &target.service, &format!(", policy name: {name}"));
     next.policies.remove(name).ok_or_else(gone)?;
@@ -297,7 +301,8 @@ pub fn describe_policies(
     request: &pb::DescribeScalingPoliciesRequest,
     view: &State,
 ) -> Result<Page<pb::ScalingPolicy>, ApiError> {
-    let targets = here(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view)?;
+    let targets =
+        matching_targets(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view)?;
     let targets = targets.filter(|target| match &request.resource_id {
         Some(id) => *id == target.resource_id(),
         None => true,
@@ -317,5 +322,5 @@ pub fn describe_policies(
         ..policy.spec.to_owned_message()
     });
     let key = |one: &pb::ScalingPolicy| format!("{} {}", one.resource_id(), one.policy_name());
-    cut(shown, (request.next_token.as_deref(), request.max_results), key)
+    paginate(shown, (request.next_token.as_deref(), request.max_results), key)
 }

@@ -3,7 +3,7 @@
 
 use berth_proto::autoscaling::v1 as pb;
 
-use super::{capacity, cut, find, here, invalid, missing, next_of, put};
+use super::{capacity, find, invalid, matching_targets, missing, next_generation, paginate, put};
 use crate::application_autoscaling::limits::SCHEDULED_ACTIONS_PER_TARGET;
 use crate::application_autoscaling::{DIMENSION, NAMESPACE, ScheduledAction};
 use crate::core::arn::uuid;
@@ -39,7 +39,7 @@ pub fn put_action(
     let schedule = schedule.ok_or_else(|| invalid("Schedule is required for a new scheduled action."))?;
     let timezone = request.timezone.clone().or_else(|| known.map(|known| known.timezone.clone()));
     let timezone = timezone.unwrap_or_default();
-    Schedule::parse(&schedule, &timezone).map_err(|mistake| invalid(mistake.to_string()))?;
+    Schedule::parse(&schedule, &timezone).map_err(|error| invalid(error.to_string()))?;
     let (min, max) = match (&request.scalable_target_action, known) {
         (Some(action), _) => bounds(action)?,
         (None, Some(known)) => (known.min, known.max),
@@ -55,7 +55,7 @@ pub fn put_action(
     let id = known.map_or_else(|| uuid(admission.ids.number()), |known| known.id.clone());
     let created_at = admission.now;
     let action = ScheduledAction { id, created_at, schedule, timezone, start, end, min, max, fired_at: None };
-    let mut next = next_of(target);
+    let mut next = next_generation(target);
     next.schedules.insert(name.to_owned(), action);
     Ok(((), put(next)))
 }
@@ -88,7 +88,7 @@ fn bounds(action: &pb::ScalableTargetAction) -> Result<(Option<u32>, Option<u32>
 pub fn delete_action(request: &pb::DeleteScheduledActionRequest, view: &State) -> Accepted<()> {
     let place = (request.service_namespace.as_deref(), request.resource_id.as_deref());
     let target = find((place.0, place.1, request.scalable_dimension.as_deref()), view)?;
-    let mut next = next_of(target);
+    let mut next = next_generation(target);
     let name = request.scheduled_action_name();
     let gone =
         || missing("scheduled action found", &target.service, &format!(", scheduled action name: {name}"));
@@ -101,7 +101,8 @@ pub fn describe_actions(
     request: &pb::DescribeScheduledActionsRequest,
     view: &State,
 ) -> Result<Page<pb::ScheduledAction>, ApiError> {
-    let targets = here(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view)?;
+    let targets =
+        matching_targets(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view)?;
     let targets = targets.filter(|target| match &request.resource_id {
         Some(id) => *id == target.resource_id(),
         None => true,
@@ -128,5 +129,5 @@ pub fn describe_actions(
         creation_time: Some(action.created_at.to_message()),
     });
     let key = |one: &pb::ScheduledAction| format!("{} {}", one.resource_id(), one.scheduled_action_name());
-    cut(shown, (request.next_token.as_deref(), request.max_results), key)
+    paginate(shown, (request.next_token.as_deref(), request.max_results), key)
 }

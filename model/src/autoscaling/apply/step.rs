@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{end_activity, find, last_activity, note, put_machine, status, store};
+use super::{end_activity, find, last_activity, put_machine, record_event, status, store};
 use crate::apply::{APPLIED, Context, UNCHANGED};
 use crate::autoscaling::Step;
 use crate::autoscaling::activity::ActivityStatus;
@@ -55,7 +55,7 @@ pub(super) fn apply(context: &mut Context<'_>, group: &str, id: &str, step: &Ste
             (machine.instance, machine.joined_at) = (Some(*instance), Some(now));
             enter(&mut machine, Phase::Joined, now);
             assign(context, &machine, provider.as_deref());
-            learn(context, &machine);
+            record_profile(context, &machine);
             if machine.is_active() {
                 status(context, group).failures = 0;
                 end_activity(context, &machine, ActivityStatus::Successful, None);
@@ -64,10 +64,10 @@ pub(super) fn apply(context: &mut Context<'_>, group: &str, id: &str, step: &Ste
         Step::Assign(provider) => assign(context, &machine, provider.as_deref()),
         Step::Drain { deadline } => {
             set_status(context, &machine, Some(*deadline))?;
-            learn(context, &machine);
+            record_profile(context, &machine);
             enter(&mut machine, Phase::Draining, now);
         }
-        Step::Keep(reason) => keep(context, &mut machine, ActivityStatus::Cancelled, reason)?,
+        Step::Keep(reason) => return_to_service(context, &mut machine, ActivityStatus::Cancelled, reason)?,
         Step::Delete => enter(&mut machine, Phase::Deleting, now),
         Step::DeleteFailed(failure) => delete_failed(context, &mut machine, failure)?,
         Step::Gone => return gone(context, &machine),
@@ -107,15 +107,15 @@ fn enter(machine: &mut Machine, phase: Phase, now: Timestamp) {
 
 /// Returns the backoff delay after `count` earlier failures. It doubles from `first` up to `longest`, unless the driver
 /// requested a longer delay.
-fn wait((first, longest): (Duration, Duration), count: u32, failure: Option<&Failure>) -> Duration {
-    let asked = failure.and_then(|failure| failure.retry_after_s).unwrap_or(0);
+fn backoff_delay((first, longest): (Duration, Duration), count: u32, failure: Option<&Failure>) -> Duration {
+    let requested = failure.and_then(|failure| failure.retry_after_s).unwrap_or(0);
     let doubled = exponential(first, longest, count);
-    doubled.max(Duration::from_secs(asked.into()).min(PAUSE.1))
+    doubled.max(Duration::from_secs(requested.into()).min(PAUSE.1))
 }
 
 /// Schedules a retry of the machine's failed driver call, and records the reason.
 fn retry(context: &mut Context<'_>, machine: &mut Machine, failure: &Failure, reason: &str) {
-    machine.retry_at = Some(context.now.plus(wait(RETRY, machine.failed_calls, Some(failure))));
+    machine.retry_at = Some(context.now.plus(backoff_delay(RETRY, machine.failed_calls, Some(failure))));
     machine.failed_calls += 1;
     if let Some(activity) = last_activity(context, machine).filter(|activity| activity.ended_at.is_none()) {
         activity.message = Some(reason.to_owned());
@@ -123,7 +123,7 @@ fn retry(context: &mut Context<'_>, machine: &mut Machine, failure: &Failure, re
     // Record an event only when the failure count is a power of two, so that a broken driver does not push everything
     // else out of the event history.
     if machine.failed_calls.is_power_of_two() {
-        note(context, &machine.group, &format!("backs off. {reason}"));
+        record_event(context, &machine.group, &format!("backs off. {reason}"));
     }
 }
 
@@ -138,13 +138,13 @@ fn create_failed(
     let backoff =
         |until| Backoff { code, reason: reason.clone(), until, template: machine.spec.template.clone() };
     let status = status(context, &machine.group);
-    let is_paused = status.launch_backoff.as_ref().is_some_and(|known| known.lasts_at(now));
-    let until = now.plus(wait(PAUSE, status.failures, Some(failure)));
+    let is_paused = status.launch_backoff.as_ref().is_some_and(|known| known.is_active_at(now));
+    let until = now.plus(backoff_delay(PAUSE, status.failures, Some(failure)));
     match code {
         // The machine may have been created, so retry `create` with the same idempotency token.
         ErrorCode::Unknown | ErrorCode::Throttled | ErrorCode::Conflict => {
             if !is_paused {
-                let until = now.plus(wait(RETRY, machine.failed_calls, Some(failure)));
+                let until = now.plus(backoff_delay(RETRY, machine.failed_calls, Some(failure)));
                 status.launch_backoff = Some(backoff(Some(until)));
             }
             retry(context, machine, failure, &reason);
@@ -152,7 +152,7 @@ fn create_failed(
         }
         ErrorCode::Capacity => {
             let place = (machine.spec.shape.clone(), machine.spec.zone.clone());
-            if status.sold_out.get(&place).is_none_or(|known| !known.lasts_at(now)) {
+            if status.sold_out.get(&place).is_none_or(|known| !known.is_active_at(now)) {
                 status.sold_out.insert(place, backoff(Some(until)));
                 status.failures += 1;
             }
@@ -169,33 +169,33 @@ fn create_failed(
             status.failures += 1;
         }
     }
-    give_up(context, machine, &reason)
+    abandon_launch(context, machine, &reason)
 }
 
 fn launch_failed(context: &mut Context<'_>, machine: &mut Machine, reason: &str) -> Result<(), Rejection> {
     let now = context.now;
     let status = status(context, &machine.group);
-    if status.launch_backoff.as_ref().is_none_or(|known| !known.lasts_at(now)) {
+    if status.launch_backoff.as_ref().is_none_or(|known| !known.is_active_at(now)) {
         status.failures += 1;
         if let Some(more) = status.failures.checked_sub(FAILED_LAUNCHES) {
             status.launch_backoff = Some(Backoff {
                 code: ErrorCode::Unknown,
                 reason: format!("{} launches in a row have failed. {reason}", status.failures),
-                until: Some(now.plus(wait(PAUSE, more, None))),
+                until: Some(now.plus(backoff_delay(PAUSE, more, None))),
                 template: machine.spec.template.clone(),
             });
         }
     }
-    give_up(context, machine, reason)
+    abandon_launch(context, machine, reason)
 }
 
 /// Abandons a launch, and marks the machine for removal so that anything the driver created for it is deleted.
-fn give_up(context: &mut Context<'_>, machine: &mut Machine, reason: &str) -> Result<(), Rejection> {
+fn abandon_launch(context: &mut Context<'_>, machine: &mut Machine, reason: &str) -> Result<(), Rejection> {
     let group = find(context, &machine.group, None)?;
     machine.retirement =
         Some(Retirement { cause: Cause::FailedLaunch, reason: reason.to_owned(), at: context.now });
     end_activity(context, machine, ActivityStatus::Failed, Some(reason));
-    note(context, &machine.group, &format!("failed to launch a machine. {reason}"));
+    record_event(context, &machine.group, &format!("failed to launch a machine. {reason}"));
     store(context, group);
     Ok(())
 }
@@ -225,11 +225,11 @@ fn delete_failed(
     let until = Some(context.now.plus(DELETE_PAUSE));
     status(context, &machine.group).delete_backoff =
         Some(Backoff { code: failure.code, reason: reason.clone(), until, template: None });
-    keep(context, machine, ActivityStatus::Failed, &reason)
+    return_to_service(context, machine, ActivityStatus::Failed, &reason)
 }
 
 /// Returns a machine to service.
-fn keep(
+fn return_to_service(
     context: &mut Context<'_>,
     machine: &mut Machine,
     outcome: ActivityStatus,
@@ -242,7 +242,7 @@ fn keep(
     machine.retirement = None;
     enter(machine, Phase::Joined, context.now);
     end_activity(context, machine, outcome, Some(reason));
-    note(context, &machine.group, &format!("keeps machine {}. {reason}", machine.id));
+    record_event(context, &machine.group, &format!("keeps machine {}. {reason}", machine.id));
     store(context, group);
     Ok(())
 }
@@ -289,7 +289,7 @@ fn assign(context: &mut Context<'_>, machine: &Machine, provider: Option<&str>) 
 
 /// Records the resources and attributes that a machine actually registered. The planner then stops launching this
 /// machine type for tasks that do not fit on it.
-fn learn(context: &mut Context<'_>, machine: &Machine) {
+fn record_profile(context: &mut Context<'_>, machine: &Machine) {
     let Some(instance) = host(context.state, machine) else { return };
     let profile = Profile {
         template: machine.spec.template.clone(),

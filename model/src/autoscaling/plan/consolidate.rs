@@ -1,11 +1,11 @@
 //! Consolidation: removes a machine whose tasks fit on the other machines with room to spare.
 //!
 //! It never adds machines, and removes one at a time. Machines are added only when tasks do not fit at all, and removed
-//! only if the remaining hosts stay below [`FULLEST_PERCENT`], so a steady load causes no changes.
+//! only if the remaining hosts stay below [`MAX_RESERVED_PERCENT`], so a steady load causes no changes.
 
 use std::collections::BTreeSet;
 
-use super::Round;
+use super::Planner;
 use super::pack::{self, Bin, Packer};
 use crate::autoscaling::machine::{Cause, Machine};
 use crate::autoscaling::view::{host, tasks};
@@ -13,17 +13,17 @@ use crate::core::id::InstanceId;
 use crate::ecs::task::Task;
 
 /// The maximum CPU and memory reservation of the remaining hosts after consolidation, in percent.
-const FULLEST_PERCENT: u32 = 85;
+const MAX_RESERVED_PERCENT: u32 = 85;
 /// How many of the least loaded machines one planner run considers for removal.
-const TRIES: usize = 10;
+const MAX_CANDIDATES: usize = 10;
 
-impl<'a> Round<'a> {
+impl<'a> Planner<'a> {
     pub(super) fn consolidate(&mut self) {
         let off = "Every machine has tasks, and consolidation is off.";
-        let Some(delay) = self.group.tuning.consolidation.filter(|_| self.settings.drains) else {
+        let Some(delay) = self.group.tuning.consolidation.filter(|_| self.settings.drains_instances) else {
             return self.not_smaller(off.to_owned());
         };
-        if self.why.waiting_tasks > 0 {
+        if self.explanation.waiting_tasks > 0 {
             return self.not_smaller(self.waiting());
         }
         if self.settings.target_percent < 100 {
@@ -34,21 +34,21 @@ impl<'a> Round<'a> {
         let is_known = |machine: &Machine| known.is_some_and(|(id, _)| *id == machine.id);
         let mut machines: Vec<&Machine> = self.active().collect();
         machines.sort_by_key(|it| (!is_known(it), host(view, it).map(|instance| pack::size(&instance.held))));
-        let (hosts, mut tries) = (self.staying_hosts(), 0);
+        let (hosts, mut tries) = (self.remaining_hosts(), 0);
         for machine in machines {
-            if tries == TRIES {
+            if tries == MAX_CANDIDATES {
                 break;
             }
             if self.removable(vec![machine]).is_empty() || !self.has_settled(machine) {
                 continue;
             }
-            if let Some(reason) = self.obstacle_to_move(machine, &hosts, &mut tries) {
+            if let Some(reason) = self.move_blocker(machine, &hosts, &mut tries) {
                 self.not_smaller(reason);
                 continue;
             }
             let since = known.filter(|_| is_known(machine)).map_or(self.now, |(_, since)| *since);
             let at = since.plus(delay);
-            if self.has_come(at) {
+            if self.is_due_or_wake(at) {
                 let reason = "Its tasks fit on the other machines.".to_owned();
                 return self.retire(&[machine], false, Cause::ScaleIn, reason);
             }
@@ -58,22 +58,22 @@ impl<'a> Round<'a> {
                 "The tasks of machine {} fit on the others. It will be drained in {seconds} s.",
                 machine.id
             );
-            return self.why.not_smaller.insert(0, text);
+            return self.explanation.not_smaller.insert(0, text);
         }
     }
 
     /// Returns the hosts that can take over the tasks of a removed machine.
-    fn staying_hosts(&self) -> Vec<Bin<'a>> {
+    fn remaining_hosts(&self) -> Vec<Bin<'a>> {
         let view = self.view;
         let leaving = view.asg().machines().filter(|machine| !machine.is_active());
         let leaving: BTreeSet<InstanceId> = leaving.filter_map(|machine| machine.instance).collect();
         let clusters: BTreeSet<_> = self.active().map(|machine| &machine.spec.cluster).collect();
         let hosts = clusters.into_iter().flat_map(|cluster| view.instances_in(cluster));
         let hosts = hosts.filter(|instance| instance.takes_tasks() && !leaving.contains(&instance.id));
-        hosts.map(|instance| Bin::new(view, instance).up_to(FULLEST_PERCENT)).collect()
+        hosts.map(|instance| Bin::new(view, instance).up_to(MAX_RESERVED_PERCENT)).collect()
     }
 
-    fn obstacle_to_move(&self, machine: &Machine, hosts: &[Bin<'_>], tries: &mut usize) -> Option<String> {
+    fn move_blocker(&self, machine: &Machine, hosts: &[Bin<'_>], tries: &mut usize) -> Option<String> {
         let (view, id) = (self.view, &machine.id);
         let Some(own) = host(view, machine).filter(|instance| instance.has_agent()) else {
             return Some(format!("The agent of machine {id} is not connected."));
@@ -101,7 +101,7 @@ impl<'a> Round<'a> {
             }
         }
         Some(format!(
-            "The tasks of machine {id} do not fit on the other hosts at {FULLEST_PERCENT} % of their capacity."
+            "The tasks of machine {id} do not fit on the other hosts at {MAX_RESERVED_PERCENT} % of their capacity."
         ))
     }
 }

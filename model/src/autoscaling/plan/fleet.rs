@@ -3,23 +3,23 @@
 
 use std::collections::BTreeMap;
 
-use super::Round;
+use super::Planner;
 use crate::autoscaling::GROUP_ATTRIBUTE;
 use crate::autoscaling::driver::{ErrorCode, Shape};
 use crate::autoscaling::group::Backoff;
 use crate::autoscaling::machine::Spec;
-use crate::autoscaling::view::launch::{self, Resolved};
+use crate::autoscaling::view::launch::{self, ResolvedTemplate};
 use crate::autoscaling::view::zone;
 use crate::core::id::ClusterName;
 use crate::core::time::Timestamp;
 use crate::ecs::view::capacity_provider::used_by;
 
 /// One launch option: a machine type in a zone.
-pub(super) struct Choice<'a> {
+pub(super) struct LaunchOption<'a> {
     pub(super) spec: Spec,
     pub(super) shape: &'a Shape,
     /// The active backoff, if the driver has no capacity for this machine type in this zone.
-    pub(super) sold_out: Option<&'a Backoff>,
+    pub(super) capacity_backoff: Option<&'a Backoff>,
 }
 
 /// The launch options of a group (machine types in zones), with the machine counts needed to choose between them.
@@ -27,7 +27,7 @@ pub(super) struct Fleet<'a> {
     /// The cluster that new machines join.
     pub(super) cluster: ClusterName,
     /// The launch options, in the order of the group's instance types.
-    pub(super) choices: Vec<Choice<'a>>,
+    pub(super) choices: Vec<LaunchOption<'a>>,
     /// The active launch backoff that applies to the whole group.
     pub(super) backoff: Option<&'a Backoff>,
     /// The number of the group's active machines in each zone.
@@ -36,18 +36,24 @@ pub(super) struct Fleet<'a> {
     shapes: BTreeMap<String, u32>,
 }
 
-fn spec(round: &Round<'_>, resolved: &Resolved<'_>, cluster: &ClusterName, at: usize, zone: &str) -> Spec {
-    let (group, offer) = (round.group, &resolved.offers[at]);
-    let mut attributes = resolved.attributes.clone();
+fn spec(
+    planner: &Planner<'_>,
+    resolved_template: &ResolvedTemplate<'_>,
+    cluster: &ClusterName,
+    at: usize,
+    zone: &str,
+) -> Spec {
+    let (group, offer) = (planner.group, &resolved_template.offers[at]);
+    let mut attributes = resolved_template.attributes.clone();
     attributes.put("ecs.instance-type", Some(&offer.instance_type));
-    attributes.put("ecs.ami-id", Some(&resolved.image_id));
+    attributes.put("ecs.ami-id", Some(&resolved_template.image_id));
     // Set the attribute that names the host's group only if the group name is a valid attribute value. Group names
     // allow more characters than attribute values do.
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     if group.name.len() <= 128 && group.name.chars().all(plain) {
         attributes.put(GROUP_ATTRIBUTE, Some(&group.name));
     }
-    let mut tags = resolved.tags.clone();
+    let mut tags = resolved_template.tags.clone();
     let propagated = group.tags.iter().filter(|(key, tag)| tag.propagates && !key.starts_with("berth:"));
     tags.extend(propagated.map(|(key, tag)| (key.clone(), tag.value.clone())));
     Spec {
@@ -56,16 +62,16 @@ fn spec(round: &Round<'_>, resolved: &Resolved<'_>, cluster: &ClusterName, at: u
         zone: zone.to_owned(),
         instance_type: offer.instance_type.clone(),
         shape: offer.shape.name.clone(),
-        image_id: resolved.image_id.clone(),
-        image: resolved.image.clone(),
-        template: resolved.template.clone(),
+        image_id: resolved_template.image_id.clone(),
+        image: resolved_template.image.clone(),
+        template: resolved_template.template.clone(),
         attributes,
         tags,
     }
 }
 
 /// Describes a backoff for users: its reason, and when the next attempt happens.
-pub(super) fn paused(backoff: &Backoff, now: Timestamp) -> String {
+pub(super) fn describe_backoff(backoff: &Backoff, now: Timestamp) -> String {
     match backoff.until {
         Some(until) => format!("{} Retrying in {} s.", sentence(&backoff.reason), until.since(now).as_secs()),
         None => format!("{} Change the group or its launch template to retry.", sentence(&backoff.reason)),
@@ -80,32 +86,37 @@ fn sentence(text: &str) -> String {
 
 impl<'a> Fleet<'a> {
     /// Computes the group's launch options. Returns an error message if the group cannot launch anything.
-    pub(super) fn new(round: &Round<'a>) -> Result<Self, String> {
-        let (view, group, now) = (round.view, round.group, round.now);
-        let resolved = launch::resolve(group, view, round.drivers)?;
-        let of_provider = round
+    pub(super) fn new(planner: &Planner<'a>) -> Result<Self, String> {
+        let (view, group, now) = (planner.view, planner.group, planner.now);
+        let resolved = launch::resolve(group, view, planner.drivers)?;
+        let of_provider = planner
             .provider
             .and_then(|provider| provider.cluster.clone().or_else(|| used_by(view, &provider.name).cloned()));
         let cluster = resolved.cluster.clone().or(of_provider).unwrap_or_else(|| ClusterName::new("default"));
         if view.active_cluster(&cluster).is_none() {
             return Err(format!("Its machines would join cluster {cluster}, which does not exist."));
         }
-        let zones = zone::of_machines(group, view, round.drivers).into_iter();
+        let zones = zone::machine_zones(group, view, planner.drivers).into_iter();
         let mut zones: BTreeMap<String, u32> = zones.map(|zone| (zone, 0)).collect();
-        let holds = |backoff: &&Backoff| backoff.lasts_at(now) && backoff.template == resolved.template;
+        let holds = |backoff: &&Backoff| backoff.is_active_at(now) && backoff.template == resolved.template;
         let mut choices = Vec::new();
         for (at, offer) in resolved.offers.iter().enumerate() {
             let shape = offer.shape;
             for zone in zones.keys().filter(|zone| shape.zones.is_empty() || shape.zones.contains(zone)) {
-                let sold_out = round.status.sold_out.get(&(shape.name.clone(), zone.clone())).filter(holds);
-                choices.push(Choice { spec: spec(round, &resolved, &cluster, at, zone), shape, sold_out });
+                let capacity_backoff =
+                    planner.status.sold_out.get(&(shape.name.clone(), zone.clone())).filter(holds);
+                choices.push(LaunchOption {
+                    spec: spec(planner, &resolved, &cluster, at, zone),
+                    shape,
+                    capacity_backoff,
+                });
             }
         }
         if choices.is_empty() {
             let zones = group.zones.join(", ");
             return Err(format!("Driver {} offers none of its instance types in {zones}.", group.driver));
         }
-        for machine in round.active() {
+        for machine in planner.active() {
             zones.get_mut(&machine.spec.zone).into_iter().for_each(|machines| *machines += 1);
         }
         let mut shapes: BTreeMap<String, u32> = BTreeMap::new();
@@ -114,7 +125,7 @@ impl<'a> Fleet<'a> {
                 *shapes.entry(machine.spec.shape.clone()).or_default() += 1;
             }
         }
-        let backoff = round.status.launch_backoff.as_ref().filter(holds);
+        let backoff = planner.status.launch_backoff.as_ref().filter(holds);
         Ok(Self { cluster, choices, backoff, zones, shapes })
     }
 
@@ -136,9 +147,9 @@ impl<'a> Fleet<'a> {
     pub(super) fn exhaustion(&self, now: Timestamp) -> Option<String> {
         let choice = self.choices.iter().find(|choice| !self.is_available(choice))?;
         let (shape, max) = (&choice.shape.name, choice.shape.max.unwrap_or_default());
-        Some(choice.sold_out.map_or_else(
+        Some(choice.capacity_backoff.map_or_else(
             || format!("Driver {} allows at most {max} machines of shape {shape}.", choice.spec.driver),
-            |backoff| paused(backoff, now),
+            |backoff| describe_backoff(backoff, now),
         ))
     }
 
@@ -175,12 +186,12 @@ impl<'a> Fleet<'a> {
 
     /// Returns the earliest time at which one of the active backoffs ends.
     pub(super) fn changes_at(&self) -> Option<Timestamp> {
-        let all = self.choices.iter().filter_map(|choice| choice.sold_out).chain(self.backoff);
+        let all = self.choices.iter().filter_map(|choice| choice.capacity_backoff).chain(self.backoff);
         all.filter_map(|backoff| backoff.until).min()
     }
 
-    fn is_available(&self, choice: &Choice<'_>) -> bool {
-        let exist = self.shapes.get(&choice.shape.name).copied().unwrap_or(0);
-        choice.sold_out.is_none() && choice.shape.max.is_none_or(|max| exist < max)
+    fn is_available(&self, launch_option: &LaunchOption<'_>) -> bool {
+        let exist = self.shapes.get(&launch_option.shape.name).copied().unwrap_or(0);
+        launch_option.capacity_backoff.is_none() && launch_option.shape.max.is_none_or(|max| exist < max)
     }
 }

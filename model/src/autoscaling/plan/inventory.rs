@@ -21,11 +21,11 @@ const LIST_DELAY: Duration = Duration::from_secs(30);
 
 /// The state of a machine according to its driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum ReportedState {
     /// The machine is starting or running.
     Alive,
     /// The machine will be interrupted at this time.
-    Noticed(Timestamp),
+    Interrupting(Timestamp),
     /// The machine is stopping or stopped.
     Stopped,
     /// The machine does not exist.
@@ -42,8 +42,8 @@ pub struct Findings<'a> {
     /// The tokens of the orphaned machines that are old enough to delete.
     pub expired: Vec<String>,
     /// The machines that the driver did not list as alive, with their regions. Confirm each with the driver's `get`
-    /// before calling [`observed`].
-    pub doubtful: Vec<(&'a State, &'a Machine)>,
+    /// before calling [`collected_metrics`].
+    pub unconfirmed: Vec<(&'a State, &'a Machine)>,
 }
 
 /// Returns the machines of a driver in all regions.
@@ -60,7 +60,7 @@ pub fn machines<'a>(
 pub fn compare<'a>(
     whole: &'a Installation,
     driver: &'a Driver,
-    listed: &BTreeMap<String, Seen>,
+    listed: &BTreeMap<String, ReportedState>,
     listed_at: Timestamp,
 ) -> Findings<'a> {
     let is_expected = |machine: &Machine| match machine.phase {
@@ -79,7 +79,7 @@ pub fn compare<'a>(
     // Two drivers may share a hypervisor, so a machine that belongs to another driver is not an orphan.
     let is_known = |token: &str| whole.every_region().any(|region| region.asg().machine(token).is_some());
     let orphans =
-        listed.iter().filter(|(token, seen)| **seen != Seen::Gone && !is_known(token)).take(ORPHANS);
+        listed.iter().filter(|(token, seen)| **seen != ReportedState::Gone && !is_known(token)).take(ORPHANS);
     let since = |token: &String| driver.orphans.get(token).copied().unwrap_or(listed_at);
     let orphans: BTreeMap<String, Timestamp> =
         orphans.map(|(token, _)| (token.clone(), since(token))).collect();
@@ -89,17 +89,22 @@ pub fn compare<'a>(
     let expired =
         orphans.iter().filter(|(_, since)| is_expired(**since)).map(|(token, _)| token.clone()).collect();
     let is_doubtful = |machine: &Machine| match listed.get(&machine.id) {
-        Some(seen) => *seen != Seen::Alive && machine.phase >= Phase::Running,
+        Some(seen) => *seen != ReportedState::Alive && machine.phase >= Phase::Running,
         None => is_expected(machine),
     };
-    let doubtful =
+    let unconfirmed =
         machines(whole, &driver.name).filter(|(_, it)| it.is_active() && is_doubtful(it)).collect();
-    Findings { problem: None, orphans, expired, doubtful }
+    Findings { problem: None, orphans, expired, unconfirmed }
 }
 
 /// Returns the command, if any, to propose once the driver has confirmed a machine's state. `view` is the state of the
 /// machine's region.
-pub fn observed(view: &State, machine: &Machine, seen: Seen, now: Timestamp) -> Option<Command> {
+pub fn observed(
+    view: &State,
+    machine: &Machine,
+    reported_state: ReportedState,
+    now: Timestamp,
+) -> Option<Command> {
     let group = view.asg().group(&machine.group).filter(|_| machine.is_active())?;
     let step = |step| {
         Command::from(autoscaling::Command::Step {
@@ -118,16 +123,16 @@ pub fn observed(view: &State, machine: &Machine, seen: Seen, now: Timestamp) -> 
             reason: reason.to_owned(),
         }))
     };
-    let (cause, state) = match seen {
-        Seen::Alive => return None,
-        Seen::Noticed(deadline) => {
+    let (cause, state) = match reported_state {
+        ReportedState::Alive => return None,
+        ReportedState::Interrupting(deadline) => {
             let retire = retire(Cause::Notice, "Its driver has announced an interruption.", true);
             let deadline = deadline.min(now.plus(group.tuning.drain));
             let both = Command::Together(vec![retire, step(Step::Drain { deadline })]);
             return pinned_by(view, machine, now).is_none().then_some(both);
         }
-        Seen::Stopped => (Cause::Unhealthy, "stopped"),
-        Seen::Gone => (Cause::Gone, "gone"),
+        ReportedState::Stopped => (Cause::Unhealthy, "stopped"),
+        ReportedState::Gone => (Cause::Gone, "gone"),
     };
     if machine.is_starting() {
         return Some(step(Step::LaunchFailed(format!(

@@ -6,20 +6,20 @@ use std::collections::BTreeMap;
 use crate::core::id::TaskDefinitionKey;
 use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::placement::PlacementRules;
-use crate::ecs::placement::refusal::Reason;
+use crate::ecs::placement::rejection::Reason;
 use crate::ecs::resource::Requirements;
 use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
 use crate::ecs::task_definition::Facts;
 use crate::ecs::view::capacity_provider::rules_of;
-use crate::ecs::view::fit::{Conditions, Situation};
+use crate::ecs::view::fit::{Conditions, InstanceLoad};
 use crate::state::State;
 
 /// The maximum number of task kinds (sets of identical tasks) considered when filling one new machine. The limit bounds
 /// the cost when every task is different.
-const SAMPLE: usize = 256;
+const MAX_KINDS_PER_FILL: usize = 256;
 
 /// A set of tasks that are identical for the purposes of placement.
-pub(super) struct Kind<'a> {
+pub(super) struct TaskKind<'a> {
     /// A representative of this set of identical tasks.
     pub(super) task: &'a Task,
     pub(super) facts: &'a Facts,
@@ -31,7 +31,7 @@ pub(super) struct Kind<'a> {
 /// are still unplaced.
 pub(super) struct Packer<'a> {
     view: &'a State,
-    pub(super) kinds: &'a [Kind<'a>],
+    pub(super) kinds: &'a [TaskKind<'a>],
     conditions: Vec<Conditions<'a>>,
     pub(super) left: Vec<u32>,
 }
@@ -47,18 +47,18 @@ pub(super) struct Bin<'a> {
 }
 
 /// Groups tasks into kinds that are identical for the purposes of placement.
-pub(super) fn kinds<'a>(view: &'a State, tasks: impl IntoIterator<Item = &'a Task>) -> Vec<Kind<'a>> {
-    let mut known: BTreeMap<(&TaskDefinitionKey, &str, u32, u32), Vec<Kind<'a>>> = BTreeMap::new();
+pub(super) fn kinds<'a>(view: &'a State, tasks: impl IntoIterator<Item = &'a Task>) -> Vec<TaskKind<'a>> {
+    let mut known: BTreeMap<(&TaskDefinitionKey, &str, u32, u32), Vec<TaskKind<'a>>> = BTreeMap::new();
     for task in tasks {
         let Some(definition) = view.task_definition(&task.definition) else { continue };
         let key = (&task.definition, &*task.group, task.needs.cpu_units, task.needs.memory_mib);
         let (similar, rules) = (known.entry(key).or_default(), rules_of(task, view));
         match similar.iter_mut().find(|kind| kind.task.needs == task.needs && kind.rules == rules) {
             Some(kind) => kind.count += 1,
-            None => similar.push(Kind { task, facts: &definition.facts, rules, count: 1 }),
+            None => similar.push(TaskKind { task, facts: &definition.facts, rules, count: 1 }),
         }
     }
-    let mut kinds: Vec<Kind<'a>> = known.into_values().flatten().collect();
+    let mut kinds: Vec<TaskKind<'a>> = known.into_values().flatten().collect();
     kinds.sort_by_key(|kind| std::cmp::Reverse(size(&kind.task.needs)));
     kinds
 }
@@ -138,8 +138,8 @@ impl<'a> Bin<'a> {
 // === impl Packer ===
 
 impl<'a> Packer<'a> {
-    pub(super) fn new(view: &'a State, kinds: &'a [Kind<'a>]) -> Self {
-        let conditions = |kind: &'a Kind<'a>| {
+    pub(super) fn new(view: &'a State, kinds: &'a [TaskKind<'a>]) -> Self {
+        let conditions = |kind: &'a TaskKind<'a>| {
             let service = kind.task.service().and_then(|key| view.service(&key)).map(AsRef::as_ref);
             let conditions = Conditions::new(kind.facts, &kind.rules.constraints);
             conditions.in_state(view, &kind.task.cluster, service, kind.facts)
@@ -171,7 +171,7 @@ impl<'a> Packer<'a> {
     /// Tentatively fills an empty machine, repeatedly adding the task that best suits its remaining space.
     pub(super) fn fill<'b>(&self, mut bin: Bin<'b>, admissible: &mut Vec<usize>) -> Bin<'b> {
         admissible.retain(|kind| self.left[*kind] > 0);
-        let stride = admissible.len().div_ceil(SAMPLE).max(1);
+        let stride = admissible.len().div_ceil(MAX_KINDS_PER_FILL).max(1);
         let sampled = admissible.iter().step_by(stride);
         let mut open: Vec<(usize, u32)> = sampled.map(|kind| (*kind, self.left[*kind])).collect();
         let needs = |kind: usize| &self.kinds[kind].task.needs;
@@ -205,7 +205,7 @@ impl<'a> Packer<'a> {
     }
 
     /// Returns why a task of this kind cannot be placed on the host, or `None` if it can.
-    pub(super) fn obstacle(&self, bin: &Bin<'_>, kind: usize) -> Option<Reason> {
+    pub(super) fn blocker(&self, bin: &Bin<'_>, kind: usize) -> Option<Reason> {
         let task = self.kinds[kind].task;
         let in_group = |other: &Task| other.group == task.group && other.cluster == task.cluster;
         let packed = bin.taken.iter().filter(|(other, _)| in_group(self.kinds[**other].task));
@@ -215,9 +215,9 @@ impl<'a> Packer<'a> {
                 .view
                 .tasks_on(bin.instance.id)
                 .any(|other| !other.is_stopped() && !is_ending(other) && in_group(other));
-        let known = Situation::of(self.view, bin.instance);
-        let situation = Situation {
-            held: &bin.held,
+        let known = InstanceLoad::of(self.view, bin.instance);
+        let situation = InstanceLoad {
+            reserved: &bin.held,
             tasks: known.tasks + bin.tasks,
             group: packed + u32::from(has_one),
             placed_group: (packed > 0).then_some(&*task.group),
@@ -227,6 +227,6 @@ impl<'a> Packer<'a> {
     }
 
     fn admits(&self, bin: &Bin<'_>, kind: usize) -> bool {
-        bin.has_room(&self.kinds[kind].task.needs) && self.obstacle(bin, kind).is_none()
+        bin.has_room(&self.kinds[kind].task.needs) && self.blocker(bin, kind).is_none()
     }
 }

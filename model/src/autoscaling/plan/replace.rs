@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::fleet::Fleet;
-use super::{Round, count};
+use super::{Planner, count};
 use crate::autoscaling::Command;
 use crate::autoscaling::limits::FAILED_LAUNCHES;
 use crate::autoscaling::machine::{Cause, Machine, Phase};
@@ -11,9 +11,9 @@ use crate::autoscaling::refresh::{Outcome, Refresh};
 use crate::autoscaling::view::{host, is_protected, pinned_by};
 
 /// How long an instance refresh waits for protected machines. Source: EC2 Auto Scaling, `ScaleInProtectedInstances`.
-const PROTECTION_LIMIT: Duration = Duration::from_secs(3600);
+const PROTECTION_TIMEOUT: Duration = Duration::from_secs(3600);
 
-impl<'a> Round<'a> {
+impl<'a> Planner<'a> {
     pub(super) fn replace_unhealthy(&mut self) {
         if ["HealthCheck", "ReplaceUnhealthy", "Terminate"].iter().any(|name| self.group.is_suspended(name)) {
             return;
@@ -37,7 +37,7 @@ impl<'a> Round<'a> {
         }
         let (limit, grace) = (self.group.tuning.unhealthy, Duration::from_secs(self.group.grace_s.into()));
         let due = lost.into_iter().filter(|(machine, instance)| {
-            self.has_come(instance.connected_at.plus(limit).max(machine.since.plus(grace)))
+            self.is_due_or_wake(instance.connected_at.plus(limit).max(machine.since.plus(grace)))
         });
         let due: Vec<&Machine> = due.map(|(machine, _)| machine).collect();
         let reason = format!("Its host has been lost for more than {} s.", limit.as_secs());
@@ -54,7 +54,8 @@ impl<'a> Round<'a> {
         for machine in self.active().collect::<Vec<_>>() {
             if !fleet.has_zone(&machine.spec.zone) && !self.group.is_suspended("AZRebalance") {
                 outdated.push((machine, "The group no longer has its zone."));
-            } else if lifetime.is_some_and(|lifetime| self.has_come(machine.created_at.plus(lifetime))) {
+            } else if lifetime.is_some_and(|lifetime| self.is_due_or_wake(machine.created_at.plus(lifetime)))
+            {
                 outdated.push((machine, "It has reached the maximum instance lifetime."));
             }
         }
@@ -69,32 +70,31 @@ impl<'a> Round<'a> {
     }
 
     /// Returns whether the desired number of machines is in service and warmed up.
-    pub(super) fn is_at_rest(&mut self) -> bool {
+    pub(super) fn is_stable(&mut self) -> bool {
         let joined = self.active().filter(|machine| machine.phase == Phase::Joined).count();
         if count(joined) < self.group.desired {
             return false;
         }
         let refresh = self.view.asg().active_refresh(&self.group.name);
         let newest = self.active().filter_map(|machine| machine.joined_at).max();
-        refresh
-            .zip(newest)
-            .filter(|(refresh, at)| *at >= refresh.started_at)
-            .is_none_or(|(refresh, at)| self.has_come(at.plus(Duration::from_secs(refresh.warmup_s.into()))))
+        refresh.zip(newest).filter(|(refresh, at)| *at >= refresh.started_at).is_none_or(|(refresh, at)| {
+            self.is_due_or_wake(at.plus(Duration::from_secs(refresh.warmup_s.into())))
+        })
     }
 
     fn may_replace(&mut self) -> bool {
         let is_open = |machine: &&Machine| matches!(machine.cause(), Some(Cause::Refresh | Cause::Outdated));
         !["Launch", "Terminate"].iter().any(|name| self.group.is_suspended(name))
-            && self.status.delete_backoff.as_ref().is_none_or(|backoff| !backoff.lasts_at(self.now))
+            && self.status.delete_backoff.as_ref().is_none_or(|backoff| !backoff.is_active_at(self.now))
             && !self.machines.iter().any(is_open)
-            && self.is_at_rest()
+            && self.is_stable()
     }
 
     fn refresh(&mut self, refresh: &Refresh, fleet: &Result<Fleet<'a>, String>) {
         let (view, now) = (self.view, self.now);
         let left: Vec<&Machine> = self.machines.iter().copied().filter(|it| refresh.covers(it)).collect();
         if left.iter().all(|machine| machine.cause().is_some_and(|cause| cause != Cause::Refresh))
-            && self.is_at_rest()
+            && self.is_stable()
         {
             return self.end_refresh(refresh, Outcome::Successful, None);
         }
@@ -113,7 +113,7 @@ impl<'a> Round<'a> {
         let (free, held): (Vec<&Machine>, Vec<&Machine>) =
             left.into_iter().filter(|it| it.is_active()).partition(|machine| obstacle(machine).is_none());
         if let Some(reason) = held.first().and_then(|machine| obstacle(machine)).filter(|_| free.is_empty()) {
-            if self.has_come(refresh.started_at.plus(PROTECTION_LIMIT)) {
+            if self.is_due_or_wake(refresh.started_at.plus(PROTECTION_TIMEOUT)) {
                 return self.end_refresh(refresh, Outcome::Failed, Some(reason));
             }
             return self.not_smaller(format!("The instance refresh is waiting. {reason}"));
@@ -131,7 +131,7 @@ impl<'a> Round<'a> {
         };
         let is_hopeless = self.status.failures >= FAILED_LAUNCHES;
         let launch = fleet.backoff.filter(|backoff| is_hopeless || backoff.until.is_none());
-        let delete = self.status.delete_backoff.as_ref().filter(|backoff| backoff.lasts_at(self.now));
+        let delete = self.status.delete_backoff.as_ref().filter(|backoff| backoff.is_active_at(self.now));
         launch.or(delete).map(|backoff| backoff.reason.clone())
     }
 

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use crate::application_autoscaling::sample::{Load, Sample};
-use crate::application_autoscaling::step::Steps;
-use crate::application_autoscaling::target_tracking::{Outcome, Situation, Vote, agree};
-use crate::application_autoscaling::{Activity, Bounds, Cause, Metric, Tracking, custom};
+use crate::application_autoscaling::step::StepScaling;
+use crate::application_autoscaling::target_tracking::{Outcome, PolicyInputs, Vote, combine_votes};
+use crate::application_autoscaling::{Activity, Bounds, Cause, Metric, TargetTracking, custom};
 use crate::autoscaling::machine::Phase;
 use crate::autoscaling::scaling::{Action, Command, Policy, Rule, Scaling};
 use crate::autoscaling::{self, Group, Machine, SetDesired, view};
@@ -60,7 +60,7 @@ pub fn sample(
     let warmup = view.asg().scaling.of(&group.name)?.tracking_warmup(group)?;
     let add = |load: &mut Load, percent: Option<f64>| match percent {
         Some(percent) => (load.reserved, load.used) = (load.reserved + 100.0, load.used + percent),
-        None => load.unheard += 100.0,
+        None => load.unreported += 100.0,
     };
     let mut sample = Sample { at: now, ..Sample::default() };
     for machine in view.asg().machines_of(&group.name).filter(|machine| is_warm(machine, warmup, now)) {
@@ -81,12 +81,12 @@ fn is_warm(machine: &Machine, warmup: Duration, now: Timestamp) -> bool {
 
 impl Scaler<'_> {
     /// Returns the capacity that a step policy requests when its metric is `distance` from the alarm threshold.
-    pub(crate) fn stepped(&self, policy: &Policy, steps: &Steps, distance: f64) -> u32 {
+    pub(crate) fn stepped(&self, policy: &Policy, step_scaling: &StepScaling, distance: f64) -> u32 {
         let (desired, warmup) = (self.group.desired, policy.pause(self.group));
-        let wanted = steps.apply(desired, distance);
+        let wanted = step_scaling.apply(desired, distance);
         if wanted > desired {
             let warm = self.machines().filter(|machine| is_warm(machine, warmup, self.now)).count();
-            steps.apply(desired.min(super::count(warm)), distance).max(desired)
+            step_scaling.apply(desired.min(super::count(warm)), distance).max(desired)
         } else if self.is_settled(warmup) {
             wanted
         } else {
@@ -139,7 +139,8 @@ impl Scaler<'_> {
     fn by_schedule(&self) -> Option<Command> {
         let due = self.scaling.actions.iter().filter(|(_, action)| action.next <= self.now);
         let (name, action) = due.min_by_key(|(_, action)| self.last_due(action))?;
-        let next = action.schedule().ok().flatten().and_then(|schedule| action.after(&schedule, self.now));
+        let next =
+            action.schedule().ok().flatten().and_then(|schedule| action.next_after(&schedule, self.now));
         let set = (!self.group.is_suspended("ScheduledActions")).then(|| self.scheduled_sizes(name, action));
         let (group, seen) = (self.group.name.clone(), Box::new(action.clone()));
         Some(Command::Run { group, name: name.clone(), seen, next, set })
@@ -149,7 +150,7 @@ impl Scaler<'_> {
     /// long outage.
     fn last_due(&self, action: &Action) -> Timestamp {
         let Ok(Some(schedule)) = action.schedule() else { return action.next };
-        let after = |time: &Timestamp| action.after(&schedule, *time).filter(|next| *next <= self.now);
+        let after = |time: &Timestamp| action.next_after(&schedule, *time).filter(|next| *next <= self.now);
         let end = action.spec.end_time.as_ref().map_or(self.now, Timestamp::from_message).min(self.now);
         let starts = (0..32).map(|doublings| end.minus(Duration::from_secs(60 << doublings)));
         let first = starts.take_while(|start| *start > action.next).find_map(|start| after(&start));
@@ -184,11 +185,12 @@ impl Scaler<'_> {
         let mut wishes = Vec::new();
         for alarm in tables.alarms().filter(|alarm| alarm.is_enabled && self.is_due(alarm)) {
             let actions = alarm.actions(alarm.standing.state).iter();
-            let policies = actions.filter_map(|arn| self.view.asg().scaling.policy_at(arn, scope));
+            let policies = actions.filter_map(|arn| self.view.asg().scaling.policy_by_arn(arn, scope));
             let own =
                 policies.filter(|(group, _, policy)| *group == self.group.name && policy.spec.enabled());
-            wishes
-                .extend(own.filter_map(|(_, name, policy)| Some((self.wanted(policy, alarm)?, name, alarm))));
+            wishes.extend(own.filter_map(|(_, name, policy)| {
+                Some((self.requested_capacity(policy, alarm)?, name, alarm))
+            }));
         }
         if wishes.is_empty() {
             return None;
@@ -214,7 +216,7 @@ impl Scaler<'_> {
 
     /// Returns the capacity that a policy requests for an alarm. A simple scaling policy that is cooling down requests
     /// the current capacity. This prevents another policy from scaling in meanwhile.
-    fn wanted(&self, policy: &Policy, alarm: &Alarm) -> Option<u32> {
+    fn requested_capacity(&self, policy: &Policy, alarm: &Alarm) -> Option<u32> {
         let desired = self.group.desired;
         match &policy.rule {
             Rule::Step(steps) => Some(self.stepped(policy, steps, steps.distance(alarm)?)),
@@ -229,10 +231,11 @@ impl Scaler<'_> {
     fn by_tracking(&self, samples: &[Sample], source: &dyn Source) -> Option<Command> {
         let may_shrink = self.is_settled(self.scaling.tracking_warmup(self.group)?);
         let (last_out, last_in) = (self.scaling.last_out.as_ref(), self.scaling.last_in.as_ref());
-        let situation = Situation { samples, desired: self.group.desired, last_out, last_in, now: self.now };
-        let judge = |tracking: &Tracking| match &tracking.metric {
-            Metric::Custom { queries } => custom::judge(tracking, queries, source, &situation),
-            Metric::Cpu | Metric::Memory | Metric::Requests { .. } => tracking.judge(&situation),
+        let situation =
+            PolicyInputs { samples, desired: self.group.desired, last_out, last_in, now: self.now };
+        let judge = |tracking: &TargetTracking| match &tracking.metric {
+            Metric::Custom { queries } => custom::evaluate_policy(tracking, queries, source, &situation),
+            Metric::Cpu | Metric::Memory | Metric::Requests { .. } => tracking.evaluate(&situation),
         };
         let (mut votes, mut inputs) = (Vec::new(), Vec::new());
         for (name, policy) in self.scaling.policies.iter().filter(|(_, policy)| policy.spec.enabled()) {
@@ -242,8 +245,10 @@ impl Scaler<'_> {
             votes.push((if is_held { Vote::Stay } else { vote }, tracking.only_out));
             inputs.push((name, tracking, value));
         }
-        let Outcome::To(wanted, at) = agree(&votes, self.group.desired, self.bounds()) else { return None };
-        let (name, Tracking { metric, target, .. }, value) = inputs[at];
+        let Outcome::To(wanted, at) = combine_votes(&votes, self.group.desired, self.bounds()) else {
+            return None;
+        };
+        let (name, TargetTracking { metric, target, .. }, value) = inputs[at];
         self.scale(name, wanted, &format!("A value of {value:.1} for {metric}, with a target of {target},"))
     }
 

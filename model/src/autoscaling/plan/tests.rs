@@ -25,8 +25,8 @@ use crate::state::invariant;
 use crate::{fixture, host};
 
 mod faults;
-mod grow;
-mod shrink;
+mod scale_in;
+mod scale_out;
 
 const GROUP: &str = "pool";
 
@@ -44,7 +44,7 @@ struct World {
     /// The memory that each host reserves for itself and does not offer to tasks.
     reserved_mib: u32,
     /// The lowest number of healthy tasks that the service `web` has had since this field was reset.
-    fewest: usize,
+    min_healthy: usize,
 }
 
 fn shape(name: &str, cpu_units: u32, memory_mib: u32, price: f64) -> Shape {
@@ -64,7 +64,7 @@ impl World {
             delete_error: None,
             joins: true,
             reserved_mib: 0,
-            fewest: usize::MAX,
+            min_healthy: usize::MAX,
         };
         world.offer(vec![shape("small", 1000, 1000, 1.0)]);
         let zones = vec!["a".to_owned(), "b".to_owned()];
@@ -84,7 +84,7 @@ impl World {
     }
 
     fn must(&mut self, command: impl Into<Command>) {
-        self.cluster.must(command.into());
+        self.cluster.must_apply(command.into());
     }
 
     fn offer(&mut self, shapes: Vec<Shape>) {
@@ -171,7 +171,7 @@ impl World {
         autoscaling::view::tasks(&self.cluster.state, machine).next().unwrap().id
     }
 
-    fn why(&self) -> Explanation {
+    fn explanation(&self) -> Explanation {
         let state = &self.cluster.state;
         explain(state, &state.asg().drivers, self.group(), self.cluster.now)
     }
@@ -201,7 +201,7 @@ impl World {
                 Some(_) => plan(state, state, GROUP, now, ids),
             };
             for command in plan.commands {
-                has_changed |= self.cluster.must(command) != Outcome::Unchanged;
+                has_changed |= self.cluster.must_apply(command) != Outcome::Unchanged;
             }
         }
         has_changed
@@ -262,12 +262,13 @@ impl World {
     }
 
     /// Simulates agents starting and stopping their assigned tasks. Returns whether anything changed.
-    fn obey(&mut self) -> bool {
+    fn run_agents(&mut self) -> bool {
         let state = &self.cluster.state;
-        let told = state.tasks().filter(|task| !task.is_stopped() && state.is_reachable(task));
-        let told: Vec<_> = told.map(|task| (task.id, task.desired, task.observed.last_status)).collect();
+        let reported = state.tasks().filter(|task| !task.is_stopped() && state.is_reachable(task));
+        let reported: Vec<_> =
+            reported.map(|task| (task.id, task.desired, task.observed.last_status)).collect();
         let revision = self.cluster.revision;
-        for (id, desired, status) in told {
+        for (id, desired, status) in reported {
             match desired {
                 DesiredStatus::Stopped => self.cluster.end(id),
                 DesiredStatus::Running if status < TaskStatus::Running => self.cluster.run(id),
@@ -280,8 +281,8 @@ impl World {
     /// Runs the planners, the driver and the agents until nothing changes, without advancing the clock.
     fn settle(&mut self) {
         for _ in 0..200 {
-            let has_changed = self.plan() | self.drive() | self.obey();
-            self.fewest = self.fewest.min(self.running());
+            let has_changed = self.plan() | self.drive() | self.run_agents();
+            self.min_healthy = self.min_healthy.min(self.running());
             if !has_changed {
                 return assert_eq!(invariant::check(&self.cluster.state), Vec::<String>::new());
             }
@@ -290,7 +291,7 @@ impl World {
     }
 
     /// Advances the simulation by `seconds`, in steps of ten seconds.
-    fn pass(&mut self, seconds: u64) {
+    fn advance(&mut self, seconds: u64) {
         self.settle();
         for _ in 0..seconds.div_ceil(10) {
             self.cluster.now = self.cluster.now.plus(Duration::from_secs(10));
@@ -306,6 +307,6 @@ impl World {
 }
 
 #[track_caller]
-fn says(reasons: &[String], part: &str) {
+fn assert_mentions(reasons: &[String], part: &str) {
     assert!(reasons.iter().any(|reason| reason.contains(part)), "{part:?} is not in {reasons:#?}");
 }

@@ -9,7 +9,7 @@ use crate::state::State;
 use crate::validate::Accepted;
 
 /// The maximum number of load balancers, and of target groups, attached to a group. Source: EC2 Auto Scaling quotas.
-const ATTACHED: usize = 50;
+const MAX_ATTACHED: usize = 50;
 /// The maximum length of a load balancer name or target group ARN. Source: EC2 Auto Scaling API, `TargetGroupARNs`.
 const LENGTH: usize = 511;
 
@@ -45,9 +45,10 @@ pub(super) fn edit(group: &mut Group, list: List, add: &[String], remove: &[Stri
     attached.extend_from_slice(add);
     attached.sort();
     attached.dedup();
-    if attached.len() > ATTACHED {
-        let text =
-            format!("A group can have at most {ATTACHED} load balancers and {ATTACHED} target groups.");
+    if attached.len() > MAX_ATTACHED {
+        let text = format!(
+            "A group can have at most {MAX_ATTACHED} load balancers and {MAX_ATTACHED} target groups."
+        );
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
     group.spec = Wire::new(spec);

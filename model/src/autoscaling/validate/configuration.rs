@@ -15,7 +15,7 @@ use crate::ec2::launch_template::{self, LaunchTemplate};
 use crate::ec2::validate::launch_template::new_template;
 use crate::ec2::view::launch_template::users;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Listed};
+use crate::validate::{Accepted, Admission, ListResult};
 
 /// The maximum length of a launch configuration's name. Source: EC2 Auto Scaling API, `CreateLaunchConfiguration`.
 const NAME_LENGTH: usize = 255;
@@ -62,7 +62,7 @@ pub fn create(
             view.scope().autoscaling(format_args!("launchConfiguration:{id}:launchConfigurationName/{name}")),
         ),
         created_time: Some(admission.now.to_message()),
-        ..echo(request.clone())
+        ..to_response(request.clone())
     };
     if shown.written().len() > BYTES {
         return Err(ApiError::invalid(format!(
@@ -92,7 +92,7 @@ pub fn create(
 pub fn describe(
     request: &pb::DescribeLaunchConfigurationsRequest,
     view: &State,
-) -> Listed<pb::LaunchConfiguration> {
+) -> ListResult<pb::LaunchConfiguration> {
     let (bounds, names) =
         (bounds(request.next_token.as_deref(), request.max_records)?, &request.launch_configuration_names);
     let all = view
@@ -102,7 +102,7 @@ pub fn describe(
     let named = all.filter(|(_, shown)| {
         names.is_empty() || names.iter().any(|name| name == shown.launch_configuration_name())
     });
-    let page = bounds.cut(named, Order::Ascending, |(template, _)| template.name.clone());
+    let page = bounds.paginate(named, Order::Ascending, |(template, _)| template.name.clone());
     let items = page.items.into_iter().map(|(template, shown)| pb::LaunchConfiguration {
         user_data: template.version("1").and_then(|version| version.data.user_data.clone()),
         ..shown.to_owned_message()
@@ -130,7 +130,7 @@ fn stored_name(name: &str) -> String {
 
 /// Converts the request into the launch configuration to return in responses, with AWS's defaults and without the user
 /// data.
-fn echo(request: pb::CreateLaunchConfigurationRequest) -> pb::LaunchConfiguration {
+fn to_response(request: pb::CreateLaunchConfigurationRequest) -> pb::LaunchConfiguration {
     pb::LaunchConfiguration {
         launch_configuration_name: request.launch_configuration_name,
         image_id: request.image_id,

@@ -11,7 +11,7 @@ use crate::core::error::ApiError;
 use crate::core::page::{MAX_RESULTS, Order};
 use crate::core::time::Timestamp;
 use crate::state::State;
-use crate::validate::Listed;
+use crate::validate::ListResult;
 
 /// The maximum number of names or ids in a request, and of values over all its filters.
 const SELECTORS: usize = 100;
@@ -20,7 +20,7 @@ const FROM: &str = "StartTimeLowerBound";
 const UNTIL: &str = "StartTimeUpperBound";
 
 /// Returns a page of groups for `DescribeAutoScalingGroups`.
-pub fn groups<'a>(request: &pb::DescribeAutoScalingGroupsRequest, view: &'a State) -> Listed<&'a Group> {
+pub fn groups<'a>(request: &pb::DescribeAutoScalingGroupsRequest, view: &'a State) -> ListResult<&'a Group> {
     let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
     let is_named = selector("AutoScalingGroupNames", &request.auto_scaling_group_names)?;
     let general = request.filters.iter().filter(|filter| !filter.name().starts_with("tag:"));
@@ -33,26 +33,26 @@ pub fn groups<'a>(request: &pb::DescribeAutoScalingGroupsRequest, view: &'a Stat
     let groups = view.asg().groups().map(AsRef::as_ref).filter(|group: &&Group| {
         is_named(&group.name) && request.filters.iter().all(|filter| passes(group, filter))
     });
-    Ok(bounds.cut(groups, Order::Ascending, |group| group.name.clone()))
+    Ok(bounds.paginate(groups, Order::Ascending, |group| group.name.clone()))
 }
 
 /// Returns a page of machines for `DescribeAutoScalingInstances`.
 pub fn instances<'a>(
     request: &pb::DescribeAutoScalingInstancesRequest,
     view: &'a State,
-) -> Listed<&'a Machine> {
+) -> ListResult<&'a Machine> {
     let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
     let is_named = selector("InstanceIds", &request.instance_ids)?;
     let machines =
         view.asg().machines().map(AsRef::as_ref).filter(|machine: &&Machine| is_named(&machine.id));
-    Ok(bounds.cut(machines, Order::Ascending, |machine| machine.id.clone()))
+    Ok(bounds.paginate(machines, Order::Ascending, |machine| machine.id.clone()))
 }
 
 /// Returns a page of tags for `DescribeTags`. Each item is the group's name, the tag's key and the tag.
 pub fn tags<'a>(
     request: &pb::DescribeTagsRequest,
     view: &'a State,
-) -> Listed<(&'a str, &'a str, &'a GroupTag)> {
+) -> ListResult<(&'a str, &'a str, &'a GroupTag)> {
     let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
     let names = ["auto-scaling-group", "key", "value", "propagate-at-launch"];
     check_filters(&request.filters, request.filters.iter(), &names)?;
@@ -69,14 +69,14 @@ pub fn tags<'a>(
         })
     });
     // A space is a safe separator in the page key, because group names contain no spaces.
-    Ok(bounds.cut(tags, Order::Ascending, |(group, key, _)| format!("{group} {key}")))
+    Ok(bounds.paginate(tags, Order::Ascending, |(group, key, _)| format!("{group} {key}")))
 }
 
 /// Returns a page of activities for `DescribeScalingActivities`, newest first.
 pub fn activities<'a>(
     request: &pb::DescribeScalingActivitiesRequest,
     view: &'a State,
-) -> Listed<(&'a Group, &'a Activity)> {
+) -> ListResult<(&'a Group, &'a Activity)> {
     let bounds = bounds(request.next_token.as_deref(), request.max_records.or(Some(MAX_RESULTS)))?;
     let is_named = selector("ActivityIds", &request.activity_ids)?;
     check_filters(&request.filters, request.filters.iter(), &[FROM, UNTIL, "Status"])?;
@@ -96,16 +96,20 @@ pub fn activities<'a>(
             && until.is_none_or(|until| activity.started_at <= until)
             && named("Status").all(|filter| allows(filter, activity.status.as_str()))
     });
-    Ok(bounds.cut(activities, Order::Descending, |(_, activity)| by_time(activity.started_at, &activity.id)))
+    Ok(bounds
+        .paginate(activities, Order::Descending, |(_, activity)| by_time(activity.started_at, &activity.id)))
 }
 
 /// Returns a page of refreshes for `DescribeInstanceRefreshes`, newest first.
-pub fn refreshes<'a>(request: &pb::DescribeInstanceRefreshesRequest, view: &'a State) -> Listed<&'a Refresh> {
+pub fn refreshes<'a>(
+    request: &pb::DescribeInstanceRefreshesRequest,
+    view: &'a State,
+) -> ListResult<&'a Refresh> {
     let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
     let is_named = selector("InstanceRefreshIds", &request.instance_refresh_ids)?;
     let group = find(request.auto_scaling_group_name(), view)?;
     let refreshes = view.asg().refreshes(&group.name).filter(|refresh| is_named(&refresh.id));
-    Ok(bounds.cut(refreshes, Order::Descending, |refresh| by_time(refresh.started_at, &refresh.id)))
+    Ok(bounds.paginate(refreshes, Order::Descending, |refresh| by_time(refresh.started_at, &refresh.id)))
 }
 
 fn by_time(time: Timestamp, id: &str) -> String {

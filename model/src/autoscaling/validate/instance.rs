@@ -10,7 +10,7 @@ use crate::autoscaling::machine::Cause;
 use crate::autoscaling::{Command, Group, Machine, Retire};
 use crate::core::error::ApiError;
 use crate::state::State;
-use crate::validate::{Admission, Decided, check_names};
+use crate::validate::{Admission, MaybeAccepted, check_names};
 
 /// The maximum number of instances per request. Source: EC2 Auto Scaling API, `SetInstanceProtection`.
 const PROTECTED_PER_CALL: usize = 50;
@@ -19,7 +19,7 @@ const TERMINATED_PER_CALL: usize = 100;
 
 /// The instances that a request terminates.
 #[derive(Debug)]
-pub struct Terminated {
+pub struct TerminatedInstances {
     /// The name of the instances' Auto Scaling group.
     pub group: String,
     /// The ids of the terminated instances.
@@ -29,7 +29,7 @@ pub struct Terminated {
 }
 
 /// Validates `SetInstanceProtection`.
-pub fn protect(request: &pb::SetInstanceProtectionRequest, view: &State) -> Decided<()> {
+pub fn protect(request: &pb::SetInstanceProtectionRequest, view: &State) -> MaybeAccepted<()> {
     let group = find(request.auto_scaling_group_name(), view)?;
     let is_protected = required("ProtectedFromScaleIn", request.protected_from_scale_in)?;
     check_names("InstanceIds", &request.instance_ids, PROTECTED_PER_CALL)?;
@@ -53,7 +53,7 @@ pub fn set_health(
     request: &pb::SetInstanceHealthRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     one_of("HealthStatus", request.health_status(), &["Healthy", "Unhealthy"])?;
     let machine = machine(request.instance_id(), view)?;
     let (id, group) = (&machine.id, find(&machine.group, view)?);
@@ -87,7 +87,7 @@ pub fn terminate(
     request: &pb::TerminateInstanceInAutoScalingGroupRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<Terminated> {
+) -> MaybeAccepted<TerminatedInstances> {
     let decrements = required("ShouldDecrementDesiredCapacity", request.should_decrement_desired_capacity)?;
     let is_batch = !request.instance_ids.is_empty();
     if is_batch == request.instance_id.is_some() {
@@ -114,7 +114,7 @@ pub fn terminate(
     }
     let reason = "An instance was taken out of service in response to a user request.";
     let command = (!machines.is_empty()).then(|| retire(group, &machines, desired, Cause::Requested, reason));
-    Ok((Terminated { group: group.name.clone(), machines: ids, is_batch }, command))
+    Ok((TerminatedInstances { group: group.name.clone(), machines: ids, is_batch }, command))
 }
 
 fn retire(

@@ -7,7 +7,7 @@ use berth_proto::asg::v1 as pb;
 use super::{configuration, number, one_of, required};
 use crate::autoscaling::group::TemplateRef;
 use crate::autoscaling::limits::GROUP_SIZE;
-use crate::autoscaling::view::launch::Resolved;
+use crate::autoscaling::view::launch::ResolvedTemplate;
 use crate::autoscaling::view::zone::{self, ZONES};
 use crate::autoscaling::{Drivers, Group};
 use crate::core::error::ApiError;
@@ -19,7 +19,7 @@ use crate::state::State;
 
 /// The maximum number of overrides in a mixed instances policy. Source: EC2 Auto Scaling API,
 /// `LaunchTemplateOverrides`.
-const OVERRIDES: usize = 40;
+const MAX_OVERRIDES: usize = 40;
 /// The maximum length of a zone name, which must fit in an attribute value. Source: ECS API, `Attribute`.
 const ZONE_LENGTH: usize = 128;
 
@@ -59,7 +59,7 @@ pub(super) fn set_template(
                 group.name
             )));
         }
-        (Some(template), None) => (Some(completed(template, view)?), None),
+        (Some(template), None) => (Some(resolve_reference(template, view)?), None),
         (None, Some(policy)) => (None, Some(merged(policy, spec.mixed_instances_policy.take(), view)?)),
     };
     spec.launch_configuration_name = None;
@@ -138,12 +138,12 @@ pub(super) fn set_zones(
 /// Rejects a group if its driver offers none of its instance types in any of its zones.
 pub(super) fn check_offered(
     group: &Group,
-    resolved: &Resolved<'_>,
+    resolved_template: &ResolvedTemplate<'_>,
     view: &State,
     drivers: &Drivers,
 ) -> Result<(), ApiError> {
-    let zones = zone::of_machines(group, view, drivers);
-    let places = || resolved.offers.iter().map(|offer| &offer.shape.zones);
+    let zones = zone::machine_zones(group, view, drivers);
+    let places = || resolved_template.offers.iter().map(|offer| &offer.shape.zones);
     if places().any(|offered| offered.is_empty() || offered.iter().any(|zone| zones.contains(zone))) {
         return Ok(());
     }
@@ -164,7 +164,7 @@ fn check_zone(zone: &str) -> Result<(), ApiError> {
 }
 
 /// Resolves a launch template reference, and fills in the template's id, name and version.
-fn completed(
+fn resolve_reference(
     reference: &pb::LaunchTemplateSpecification,
     view: &State,
 ) -> Result<pb::LaunchTemplateSpecification, ApiError> {
@@ -202,7 +202,7 @@ fn merged(
     let mut template = current.launch_template.unwrap_or_default();
     if let Some(given) = &policy.launch_template {
         if let Some(reference) = &given.launch_template_specification {
-            template.launch_template_specification = Some(completed(reference, view)?);
+            template.launch_template_specification = Some(resolve_reference(reference, view)?);
         }
         check_overrides(&given.overrides)?;
         template.overrides.clone_from(&given.overrides);
@@ -217,9 +217,9 @@ fn merged(
 }
 
 fn check_overrides(overrides: &[pb::LaunchTemplateOverrides]) -> Result<(), ApiError> {
-    if overrides.len() > OVERRIDES {
+    if overrides.len() > MAX_OVERRIDES {
         return Err(ApiError::invalid(format!(
-            "A mixed instances policy can have at most {OVERRIDES} overrides."
+            "A mixed instances policy can have at most {MAX_OVERRIDES} overrides."
         )));
     }
     let mut seen = BTreeSet::new();

@@ -5,7 +5,7 @@ use berth_proto::asg::v1 as pb;
 
 use super::{changeable, check_removable, find, launch, number, one_of, put, seconds, settings, unsupported};
 use crate::autoscaling::refresh::Outcome;
-use crate::autoscaling::view::launch::{Resolved, resolve};
+use crate::autoscaling::view::launch::{ResolvedTemplate, resolve};
 use crate::autoscaling::{self, Drivers, Group, Machine, Refresh, view};
 use crate::command::Command;
 use crate::core::arn::uuid;
@@ -29,7 +29,7 @@ pub fn start(
     if request.strategy.as_ref().is_some_and(|strategy| strategy != ROLLING) {
         return Err(unsupported("A Strategy other than Rolling"));
     }
-    let preferences = completed(request.preferences.clone().unwrap_or_default(), old)?;
+    let preferences = with_defaults(request.preferences.clone().unwrap_or_default(), old)?;
     let (min_healthy_percent, max_healthy_percent) =
         settings::healthy_range(preferences.min_healthy_percentage(), preferences.max_healthy_percentage())?;
     let warmup_s = seconds("InstanceWarmup", preferences.instance_warmup())?;
@@ -88,7 +88,10 @@ pub fn cancel(request: &pb::CancelInstanceRefreshRequest, view: &State) -> Accep
 }
 
 /// Validates the refresh preferences and fills in their defaults.
-fn completed(mut given: pb::RefreshPreferences, group: &Group) -> Result<pb::RefreshPreferences, ApiError> {
+fn with_defaults(
+    mut given: pb::RefreshPreferences,
+    group: &Group,
+) -> Result<pb::RefreshPreferences, ApiError> {
     let rejected = [
         ("CheckpointPercentages", given.checkpoint_percentages.iter().any(|percent| *percent != 100)),
         ("AutoRollback", given.auto_rollback()),
@@ -119,14 +122,15 @@ fn completed(mut given: pb::RefreshPreferences, group: &Group) -> Result<pb::Ref
 /// Selects the machines to replace, ordered by id: the active machines that the preferences do not skip.
 fn to_replace<'a>(
     group: &'a Group,
-    resolved: &Resolved<'_>,
+    resolved_template: &ResolvedTemplate<'_>,
     preferences: &pb::RefreshPreferences,
     view: &'a State,
 ) -> Vec<&'a Machine> {
     let matches = |machine: &Machine| {
         let spec = &machine.spec;
-        let is_offered = resolved.offers.iter().any(|offer| offer.instance_type == spec.instance_type);
-        is_offered && spec.template == resolved.template && spec.image == resolved.image
+        let is_offered =
+            resolved_template.offers.iter().any(|offer| offer.instance_type == spec.instance_type);
+        is_offered && spec.template == resolved_template.template && spec.image == resolved_template.image
     };
     let ignores_protected = preferences.scale_in_protected_instances() == "Ignore";
     let is_skipped = |machine: &Machine| {

@@ -11,7 +11,7 @@ pub mod schedule;
 /// The maximum length of a policy or action name. Source: EC2 Auto Scaling API, `PolicyName` and `ScheduledActionName`.
 const NAME_LENGTH: usize = 255;
 
-fn logged(command: Command) -> crate::command::Command {
+fn log_command(command: Command) -> crate::command::Command {
     crate::autoscaling::Command::Scaling(command).into()
 }
 

@@ -4,7 +4,7 @@ use berth_proto::asg::v1 as pb;
 
 use super::{number, one_of, seconds, unsupported};
 use crate::autoscaling::Group;
-use crate::autoscaling::group::Termination;
+use crate::autoscaling::group::TerminationPolicy;
 use crate::core::error::ApiError;
 use crate::core::wire::Wire;
 
@@ -19,11 +19,11 @@ const CLEAR: i32 = -1;
 
 const HEALTH_CHECKS: [&str; 4] = ["EC2", "EBS", "ELB", "VPC_LATTICE"];
 const PROTECTIONS: [&str; 3] = ["none", "prevent-force-deletion", "prevent-all-deletion"];
-const TERMINATION_POLICIES: [(&str, Option<Termination>); 7] = [
+const TERMINATION_POLICIES: [(&str, Option<TerminationPolicy>); 7] = [
     ("Default", None),
-    ("OldestInstance", Some(Termination::Oldest)),
-    ("NewestInstance", Some(Termination::Newest)),
-    ("OldestLaunchTemplate", Some(Termination::OldestTemplate)),
+    ("OldestInstance", Some(TerminationPolicy::Oldest)),
+    ("NewestInstance", Some(TerminationPolicy::Newest)),
+    ("OldestLaunchTemplate", Some(TerminationPolicy::OldestTemplate)),
     ("OldestLaunchConfiguration", None),
     ("AllocationStrategy", None),
     ("ClosestToNextInstanceHour", None),
@@ -68,7 +68,7 @@ pub(super) fn check_deletable(group: &Group, is_forced: bool) -> Result<(), ApiE
     Ok(())
 }
 
-fn termination(policies: &[String]) -> Result<Vec<Termination>, ApiError> {
+fn termination(policies: &[String]) -> Result<Vec<TerminationPolicy>, ApiError> {
     let mut order = Vec::new();
     for (index, policy) in policies.iter().enumerate() {
         if policy.starts_with("arn:") {

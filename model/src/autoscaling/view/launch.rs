@@ -16,7 +16,7 @@ pub use crate::ec2::image::id as image_id;
 
 /// A group's launch template, resolved to the machine types and image of its driver.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Resolved<'a> {
+pub struct ResolvedTemplate<'a> {
     /// The launch template's id and version number.
     pub template: Option<(String, u32)>,
     /// The cluster named by `ECS_CLUSTER` in the user data.
@@ -46,7 +46,11 @@ pub struct Offer<'a> {
 ///
 /// A driver may stop offering a machine type. So an instance type without a matching machine type is skipped, as long
 /// as another instance type has a match.
-pub fn resolve<'a>(group: &Group, view: &State, drivers: &'a Drivers) -> Result<Resolved<'a>, String> {
+pub fn resolve<'a>(
+    group: &Group,
+    view: &State,
+    drivers: &'a Drivers,
+) -> Result<ResolvedTemplate<'a>, String> {
     let driver = select(drivers, Some(&group.driver))?;
     if driver.shapes.is_empty() {
         let problem = driver.problem.as_ref().map(|problem| format!(": {}", problem.trim_end_matches('.')));
@@ -57,7 +61,7 @@ pub fn resolve<'a>(group: &Group, view: &State, drivers: &'a Drivers) -> Result<
     let (image_id, image) = image(version.and_then(|version| version.image_id.as_deref()), driver)?;
     let settings = version.map(|version| &version.settings);
     let attributes = settings.into_iter().flat_map(|settings| &settings.attributes);
-    Ok(Resolved {
+    Ok(ResolvedTemplate {
         template: group
             .template
             .as_ref()
@@ -176,7 +180,9 @@ fn image(given: Option<&str>, driver: &Driver) -> Result<(String, String), Strin
     let Some(given) = given else { return Ok((image_id(&driver.name, &default), default)) };
     match driver.images.iter().find(|name| *name == given || image_id(&driver.name, name) == given) {
         Some(name) => Ok((image_id(&driver.name, name), name.clone())),
-        None if given == image_id(&driver.name, "") || (image::is_id(given) && !image::is_own(given)) => {
+        None if given == image_id(&driver.name, "")
+            || (image::is_id(given) && !image::is_driver_image(given)) =>
+        {
             Ok((given.to_owned(), default))
         }
         None => Err(format!(

@@ -30,7 +30,7 @@ pub(crate) fn defaults(group: &Group, view: &State, drivers: &Drivers) -> Vec<St
 ///
 /// `us-east-1b` means the region's second zone. If that zone does not exist, or the driver does not offer one of the
 /// group's zones, the letters are mapped round-robin onto the available zones.
-pub(crate) fn of_machines(group: &Group, view: &State, drivers: &Drivers) -> Vec<String> {
+pub(crate) fn machine_zones(group: &Group, view: &State, drivers: &Drivers) -> Vec<String> {
     let region = &view.scope().region;
     if group.zones.iter().all(|zone| letter(zone, region).is_none()) {
         return group.zones.clone();

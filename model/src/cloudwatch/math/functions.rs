@@ -3,11 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Expression, Mistake, Named, Scope, Series, Value, series_of};
+use super::{EvaluationError, Expression, LabelledSeries, Scope, Series, Value, series_of};
 use crate::core::time::Timestamp;
 
 /// Evaluates the metric math function `name` with these arguments.
-pub(super) fn call(name: &str, arguments: &[Expression], scope: &Scope<'_>) -> Result<Value, Mistake> {
+pub(super) fn call(
+    name: &str,
+    arguments: &[Expression],
+    scope: &Scope<'_>,
+) -> Result<Value, EvaluationError> {
     match (name, arguments) {
         ("SEARCH", [Expression::Text(what), Expression::Text(statistic), rest @ ..]) => {
             let period = match rest {
@@ -16,66 +20,66 @@ pub(super) fn call(name: &str, arguments: &[Expression], scope: &Scope<'_>) -> R
                 }
                 _ => scope.period,
             };
-            (scope.search)(what, statistic, period).map(Value::List).map_err(Mistake)
+            (scope.search)(what, statistic, period).map(Value::List).map_err(EvaluationError)
         }
         ("METRICS", rest) => metrics(rest, scope),
         ("FILL", [series, with]) => fill(&series.value(scope)?, with, scope),
         ("IF", [condition, yes, rest @ ..]) => {
             let no = rest.first().map(|no| no.value(scope)).transpose()?;
-            choose(&condition.value(scope)?, &yes.value(scope)?, no.as_ref())
+            if_else(&condition.value(scope)?, &yes.value(scope)?, no.as_ref())
         }
         ("SLICE", [list, from, rest @ ..]) => {
             let until = rest.first().map(|until| number(until, scope)).transpose()?;
             let list = series_of(list.value(scope)?);
-            let from = place(number(from, scope)?);
+            let from = to_index(number(from, scope)?);
             let taken = list.into_iter().skip(from);
             Ok(Value::List(match until {
-                Some(until) => taken.take(place(until).saturating_sub(from)).collect(),
+                Some(until) => taken.take(to_index(until).saturating_sub(from)).collect(),
                 None => taken.collect(),
             }))
         }
         ("SORT", [list, Expression::Name(by), Expression::Name(order), rest @ ..]) => {
             scope.needs_whole_range.set(true);
             let list = series_of(list.value(scope)?);
-            let key = |named: &Named| {
+            let key = |named: &LabelledSeries| {
                 aggregate(by, &mut named.series.values().copied()).unwrap_or(f64::NEG_INFINITY)
             };
             let mut keyed: Vec<_> = list.into_iter().map(|named| (key(&named), named)).collect();
             keyed.sort_by(|a, b| a.0.total_cmp(&b.0));
-            let mut list: Vec<Named> = keyed.into_iter().map(|(_, named)| named).collect();
+            let mut list: Vec<LabelledSeries> = keyed.into_iter().map(|(_, named)| named).collect();
             if order.eq_ignore_ascii_case("DESC") {
                 list.reverse();
             }
             if let Some(most) = rest.first() {
-                list.truncate(place(number(most, scope)?));
+                list.truncate(to_index(number(most, scope)?));
             }
             Ok(Value::List(list))
         }
-        (_, [argument]) => of_one(name, argument.value(scope)?, scope),
+        (_, [argument]) => call_unary(name, argument.value(scope)?, scope),
         _ => Err(unknown(name)),
     }
 }
 
-fn unknown(name: &str) -> Mistake {
-    Mistake(format!("The function {name} is not supported with these arguments."))
+fn unknown(name: &str) -> EvaluationError {
+    EvaluationError(format!("The function {name} is not supported with these arguments."))
 }
 
-fn number(expression: &Expression, scope: &Scope<'_>) -> Result<f64, Mistake> {
+fn number(expression: &Expression, scope: &Scope<'_>) -> Result<f64, EvaluationError> {
     match expression.value(scope)? {
         Value::Number(number) => Ok(number),
         Value::Text(_) | Value::Series(_) | Value::List(_) => {
-            Err(Mistake("A number was expected.".to_owned()))
+            Err(EvaluationError("A number was expected.".to_owned()))
         }
     }
 }
 
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is clamped")]
-fn place(number: f64) -> usize {
+fn to_index(number: f64) -> usize {
     number.clamp(0.0, 1e6) as usize
 }
 
 /// Implements `METRICS`: returns all metrics of the request, or the metrics whose ids contain the given string.
-fn metrics(arguments: &[Expression], scope: &Scope<'_>) -> Result<Value, Mistake> {
+fn metrics(arguments: &[Expression], scope: &Scope<'_>) -> Result<Value, EvaluationError> {
     let part = match arguments {
         [] => "",
         [Expression::Text(part)] => part,
@@ -83,7 +87,7 @@ fn metrics(arguments: &[Expression], scope: &Scope<'_>) -> Result<Value, Mistake
     };
     scope.budget.charge(scope.metrics.len())?;
     let ids = scope.metrics.iter().filter(|id| id.contains(part));
-    Ok(Value::List(ids.filter_map(|id| scope.known.get(id).cloned()).flat_map(series_of).collect()))
+    Ok(Value::List(ids.filter_map(|id| scope.results.get(id).cloned()).flat_map(series_of).collect()))
 }
 
 /// Returns whether a function's result at a timestamp depends only on its argument at that timestamp.
@@ -96,12 +100,13 @@ fn is_pointwise(name: &str, argument: &Value) -> bool {
 }
 
 /// Evaluates a function that takes a single argument.
-fn of_one(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, Mistake> {
+fn call_unary(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, EvaluationError> {
     if !is_pointwise(name, &value) {
         scope.needs_whole_range.set(true);
     }
     let each = |compute: &dyn Fn(&Series) -> Series| {
-        let map = |named: Named| Named { series: compute(&named.series), label: named.label };
+        let map =
+            |named: LabelledSeries| LabelledSeries { series: compute(&named.series), label: named.label };
         Ok(match value.clone() {
             Value::Series(series) => Value::Series(map(series)),
             Value::List(list) => Value::List(list.into_iter().map(map).collect()),
@@ -116,9 +121,10 @@ fn of_one(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, Mistake>
     };
     match name {
         "SUM" | "AVG" | "MIN" | "MAX" | "STDDEV" => match &value {
-            Value::List(list) => {
-                Ok(Value::Series(Named { label: name.to_owned(), series: across(name, list) }))
-            }
+            Value::List(list) => Ok(Value::Series(LabelledSeries {
+                label: name.to_owned(),
+                series: aggregate_series(name, list),
+            })),
             Value::Series(one) => {
                 Ok(Value::Number(aggregate(name, &mut one.series.values().copied()).unwrap_or(0.0)))
             }
@@ -148,9 +154,9 @@ fn of_one(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, Mistake>
             }
             Value::Number(_) | Value::Text(_) => Err(unknown(name)),
         },
-        "RATE" => each(&|series| steps(series, |change, time| Some(change / time.as_secs_f64()))),
-        "DIFF" => each(&|series| steps(series, |change, _| Some(change))),
-        "DIFF_TIME" => each(&|series| steps(series, |_, time| Some(time.as_secs_f64()))),
+        "RATE" => each(&|series| differences(series, |change, time| Some(change / time.as_secs_f64()))),
+        "DIFF" => each(&|series| differences(series, |change, _| Some(change))),
+        "DIFF_TIME" => each(&|series| differences(series, |_, time| Some(time.as_secs_f64()))),
         "RUNNING_SUM" => each(&|series| {
             let mut sum = 0.0;
             let mut next = |value: f64| {
@@ -169,7 +175,7 @@ fn of_one(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, Mistake>
             Value::Number(number) => {
                 require_full(1, scope)?;
                 let series = times(scope).map(|at| (at, *number)).collect();
-                Ok(Value::Series(Named { label: String::new(), series }))
+                Ok(Value::Series(LabelledSeries { label: String::new(), series }))
             }
             Value::Series(_) | Value::List(_) | Value::Text(_) => Err(unknown(name)),
         },
@@ -178,7 +184,7 @@ fn of_one(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, Mistake>
 }
 
 /// Checks that the evaluation's budget of data points covers `count` series without gaps.
-fn require_full(count: usize, scope: &Scope<'_>) -> Result<(), Mistake> {
+fn require_full(count: usize, scope: &Scope<'_>) -> Result<(), EvaluationError> {
     let (from, until) = scope.range;
     let points = until.since(from).as_secs() / scope.period.as_secs().max(1);
     Ok(scope.budget.require(usize::try_from(points).unwrap_or(usize::MAX).saturating_mul(count))?)
@@ -193,7 +199,7 @@ fn times(scope: &Scope<'_>) -> impl Iterator<Item = Timestamp> {
 
 /// Builds a series from each pair of consecutive data points, by calling `compute` with their differences in value and
 /// in time.
-fn steps(series: &Series, compute: impl Fn(f64, Duration) -> Option<f64>) -> Series {
+fn differences(series: &Series, compute: impl Fn(f64, Duration) -> Option<f64>) -> Series {
     let pairs = series.iter().zip(series.iter().skip(1));
     pairs
         .filter_map(|((before, old), (at, new))| Some((*at, compute(new - old, at.since(*before))?)))
@@ -201,7 +207,7 @@ fn steps(series: &Series, compute: impl Fn(f64, Duration) -> Option<f64>) -> Ser
 }
 
 /// Aggregates several series into one, timestamp by timestamp. Missing data points are skipped.
-fn across(name: &str, list: &[Named]) -> Series {
+fn aggregate_series(name: &str, list: &[LabelledSeries]) -> Series {
     let mut by_time: BTreeMap<Timestamp, Vec<f64>> = BTreeMap::new();
     for (at, value) in list.iter().flat_map(|named| &named.series) {
         by_time.entry(*at).or_default().push(*value);
@@ -227,7 +233,7 @@ fn aggregate(name: &str, figures: &mut dyn Iterator<Item = f64>) -> Option<f64> 
 }
 
 /// Implements `FILL`: fills the gaps in time series.
-fn fill(value: &Value, with: &Expression, scope: &Scope<'_>) -> Result<Value, Mistake> {
+fn fill(value: &Value, with: &Expression, scope: &Scope<'_>) -> Result<Value, EvaluationError> {
     let word = if let Expression::Name(word) = with { word.as_str() } else { "" };
     // The fill value is evaluated once. An error from that evaluation is returned only if there is a gap to fill.
     let constant = (!matches!(word, "REPEAT" | "LINEAR")).then(|| number(with, scope));
@@ -235,8 +241,8 @@ fn fill(value: &Value, with: &Expression, scope: &Scope<'_>) -> Result<Value, Mi
         scope.needs_whole_range.set(true);
     }
     require_full(value.series().len(), scope)?;
-    let fill_one = |named: &Named| -> Result<Named, Mistake> {
-        let filled = |at: Timestamp| -> Result<Option<f64>, Mistake> {
+    let fill_one = |named: &LabelledSeries| -> Result<LabelledSeries, EvaluationError> {
+        let filled = |at: Timestamp| -> Result<Option<f64>, EvaluationError> {
             if let Some(known) = named.series.get(&at) {
                 return Ok(Some(*known));
             }
@@ -261,7 +267,7 @@ fn fill(value: &Value, with: &Expression, scope: &Scope<'_>) -> Result<Value, Mi
                 None => scope.budget.charge(1)?,
             }
         }
-        Ok(Named { label: named.label.clone(), series: series.into_iter().collect() })
+        Ok(LabelledSeries { label: named.label.clone(), series: series.into_iter().collect() })
     };
     Ok(match value {
         Value::Series(series) => Value::Series(fill_one(series)?),
@@ -272,9 +278,9 @@ fn fill(value: &Value, with: &Expression, scope: &Scope<'_>) -> Result<Value, Mi
 
 /// Implements `IF`: chooses `yes` or `no` at each timestamp. Without `no`, there is no data point where the condition
 /// is false.
-fn choose(condition: &Value, yes: &Value, no: Option<&Value>) -> Result<Value, Mistake> {
+fn if_else(condition: &Value, yes: &Value, no: Option<&Value>) -> Result<Value, EvaluationError> {
     if let Value::Number(condition) = condition {
-        let empty = Value::Series(Named::default());
+        let empty = Value::Series(LabelledSeries::default());
         return Ok(if *condition == 0.0 { no.unwrap_or(&empty).clone() } else { yes.clone() });
     }
     let Value::Series(condition) = condition else { return Err(unknown("IF")) };
@@ -288,5 +294,5 @@ fn choose(condition: &Value, yes: &Value, no: Option<&Value>) -> Result<Value, M
         Some((*time, at(chosen?, time)?))
     };
     let series = condition.series.iter().filter_map(of_time).collect();
-    Ok(Value::Series(Named { label: condition.label.clone(), series }))
+    Ok(Value::Series(LabelledSeries { label: condition.label.clone(), series }))
 }

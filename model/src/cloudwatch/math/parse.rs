@@ -1,7 +1,7 @@
 //! The parser of metric math expressions.
 
 /// The maximum nesting depth of an expression.
-const DEPTH: usize = 32;
+const MAX_DEPTH: usize = 32;
 /// The maximum length of a stored expression. The API accepts only 2,048 characters, but earlier Berth releases stored
 /// longer expressions, which keep working up to this length.
 const STORED_LENGTH: usize = 8_192;
@@ -41,15 +41,15 @@ pub enum Operator {
     /// The equality operator, `==`.
     Equal,
     /// `!=`
-    Unequal,
+    NotEqual,
     /// `<=`
-    AtMost,
+    LessOrEqual,
     /// The greater-than-or-equal operator, `>=`.
-    AtLeast,
+    GreaterOrEqual,
     /// The less-than operator, `<`.
-    Below,
+    Less,
     /// The greater-than operator, `>`.
-    Above,
+    Greater,
     /// The logical `AND` operator.
     And,
     /// The logical `OR` operator.
@@ -58,12 +58,12 @@ pub enum Operator {
 
 /// An error in parsing a metric math expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoExpression {
+pub enum ParseExpressionError {
     /// A syntax error, with the input that starts at the error.
     #[error("Error in expression at {0:?}")]
     Syntax(String),
     /// Too many nested parentheses, signs or functions.
-    #[error("Error in expression: it is nested more than {DEPTH} levels deep")]
+    #[error("Error in expression: it is nested more than {MAX_DEPTH} levels deep")]
     TooDeep,
     #[error("Error in expression: it has {0} characters, and the limit is 2048")]
     TooLong(usize),
@@ -75,11 +75,11 @@ const LEVELS: [&[(&str, Operator)]; 6] = [
     &[("&&", Operator::And), ("AND", Operator::And)],
     &[
         ("==", Operator::Equal),
-        ("!=", Operator::Unequal),
-        ("<=", Operator::AtMost),
-        (">=", Operator::AtLeast),
-        ("<", Operator::Below),
-        (">", Operator::Above),
+        ("!=", Operator::NotEqual),
+        ("<=", Operator::LessOrEqual),
+        (">=", Operator::GreaterOrEqual),
+        ("<", Operator::Less),
+        (">", Operator::Greater),
     ],
     &[("+", Operator::Add), ("-", Operator::Subtract)],
     &[("*", Operator::Multiply), ("/", Operator::Divide)],
@@ -106,11 +106,11 @@ impl Operator {
             #[expect(clippy::float_cmp, reason = "that is what it asks")]
             Self::Equal => truth(one == other),
             #[expect(clippy::float_cmp, reason = "as above")]
-            Self::Unequal => truth(one != other),
-            Self::AtMost => truth(one <= other),
-            Self::AtLeast => truth(one >= other),
-            Self::Below => truth(one < other),
-            Self::Above => truth(one > other),
+            Self::NotEqual => truth(one != other),
+            Self::LessOrEqual => truth(one <= other),
+            Self::GreaterOrEqual => truth(one >= other),
+            Self::Less => truth(one < other),
+            Self::Greater => truth(one > other),
             Self::And => truth(one != 0.0 && other != 0.0),
             Self::Or => truth(one != 0.0 || other != 0.0),
         };
@@ -122,14 +122,14 @@ impl Operator {
 
 impl Expression {
     /// Parses a metric math expression.
-    pub fn parse(text: &str) -> Result<Self, NoExpression> {
+    pub fn parse(text: &str) -> Result<Self, ParseExpressionError> {
         let length = text.chars().count();
         if length > STORED_LENGTH {
-            return Err(NoExpression::TooLong(length));
+            return Err(ParseExpressionError::TooLong(length));
         }
         let mut parser = Parser { rest: text, depth: 0 };
         let expression = parser.level(0)?;
-        if parser.rest.trim().is_empty() { Ok(expression) } else { parser.wrong() }
+        if parser.rest.trim().is_empty() { Ok(expression) } else { parser.syntax_error() }
     }
 
     /// Returns the query ids that the expression refers to, including duplicates.
@@ -158,23 +158,23 @@ impl Expression {
 // === impl Parser ===
 
 impl<'a> Parser<'a> {
-    fn wrong<T>(&self) -> Result<T, NoExpression> {
-        Err(NoExpression::Syntax(self.rest.trim().chars().take(40).collect()))
+    fn syntax_error<T>(&self) -> Result<T, ParseExpressionError> {
+        Err(ParseExpressionError::Syntax(self.rest.trim().chars().take(40).collect()))
     }
 
     /// Consumes the symbol or keyword `sign` if it comes next, and returns whether it did.
     fn take(&mut self, sign: &str) -> bool {
         let Some(after) = self.rest.trim_start().strip_prefix(sign) else { return false };
         let is_word = sign.starts_with(char::is_alphabetic);
-        if is_word && after.starts_with(is_of_name) {
+        if is_word && after.starts_with(is_identifier_char) {
             return false;
         }
         self.rest = after;
         true
     }
 
-    fn level(&mut self, level: usize) -> Result<Expression, NoExpression> {
-        let Some(operators) = LEVELS.get(level) else { return self.signed() };
+    fn level(&mut self, level: usize) -> Result<Expression, ParseExpressionError> {
+        let Some(operators) = LEVELS.get(level) else { return self.unary() };
         let (first, mut rest) = (self.level(level + 1)?, Vec::new());
         while let Some((_, operator)) = operators.iter().find(|(sign, _)| self.take(sign)) {
             rest.push((*operator, self.level(level + 1)?));
@@ -182,38 +182,38 @@ impl<'a> Parser<'a> {
         Ok(if rest.is_empty() { first } else { Expression::Chain(Box::new(first), rest) })
     }
 
-    fn signed(&mut self) -> Result<Expression, NoExpression> {
+    fn unary(&mut self) -> Result<Expression, ParseExpressionError> {
         self.depth += 1;
-        if self.depth > DEPTH {
-            return Err(NoExpression::TooDeep);
+        if self.depth > MAX_DEPTH {
+            return Err(ParseExpressionError::TooDeep);
         }
         let expression = if self.take("-") {
-            self.signed().map(|inner| Expression::Minus(Box::new(inner)))
+            self.unary().map(|inner| Expression::Minus(Box::new(inner)))
         } else {
-            self.part()
+            self.primary()
         };
         self.depth -= 1;
         expression
     }
 
-    fn part(&mut self) -> Result<Expression, NoExpression> {
+    fn primary(&mut self) -> Result<Expression, ParseExpressionError> {
         if self.take("(") {
             let inner = self.level(0)?;
-            return if self.take(")") { Ok(inner) } else { self.wrong() };
+            return if self.take(")") { Ok(inner) } else { self.syntax_error() };
         }
         if self.take("[") {
             return self.items("]").map(Expression::List);
         }
         for quote in ["'", "\""] {
             if self.take(quote) {
-                let Some((text, after)) = self.rest.split_once(quote) else { return self.wrong() };
+                let Some((text, after)) = self.rest.split_once(quote) else { return self.syntax_error() };
                 self.rest = after;
                 return Ok(Expression::Text(text.to_owned()));
             }
         }
         let word = self.word();
         if word.is_empty() {
-            return self.wrong();
+            return self.syntax_error();
         }
         if let Some(number) = word
             .parse()
@@ -230,18 +230,18 @@ impl<'a> Parser<'a> {
 
     fn word(&mut self) -> &'a str {
         let rest = self.rest.trim_start();
-        let end = rest.find(|char: char| !is_of_name(char) && char != '.').unwrap_or(rest.len());
+        let end = rest.find(|char: char| !is_identifier_char(char) && char != '.').unwrap_or(rest.len());
         let (word, after) = rest.split_at(end);
         self.rest = after;
         word
     }
 
     /// Parses comma-separated expressions up to the closing symbol `end`.
-    fn items(&mut self, end: &str) -> Result<Vec<Expression>, NoExpression> {
+    fn items(&mut self, end: &str) -> Result<Vec<Expression>, ParseExpressionError> {
         let mut items = Vec::new();
         while !self.take(end) {
             if !items.is_empty() && !self.take(",") {
-                return self.wrong();
+                return self.syntax_error();
             }
             items.push(self.level(0)?);
         }
@@ -249,6 +249,6 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn is_of_name(char: char) -> bool {
+fn is_identifier_char(char: char) -> bool {
     char.is_alphanumeric() || char == '_'
 }

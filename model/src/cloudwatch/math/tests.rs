@@ -8,7 +8,7 @@ fn at(minute: i64) -> Timestamp {
 
 fn series(values: &[(i64, f64)]) -> Value {
     let series = values.iter().map(|(minute, value)| (at(*minute), *value)).collect();
-    Value::Series(Named { label: "m".to_owned(), series })
+    Value::Series(LabelledSeries { label: "m".to_owned(), series })
 }
 
 fn compute(text: &str) -> Result<Value, String> {
@@ -18,10 +18,14 @@ fn compute(text: &str) -> Result<Value, String> {
     ]);
     let metrics = ["m1".to_owned(), "m2".to_owned()];
     let search = |what: &str, _: &str, _| {
-        if what.is_empty() { Err("nothing to look for".to_owned()) } else { Ok(vec![Named::default()]) }
+        if what.is_empty() {
+            Err("nothing to look for".to_owned())
+        } else {
+            Ok(vec![LabelledSeries::default()])
+        }
     };
     let scope = Scope {
-        known: &known,
+        results: &known,
         metrics: &metrics,
         range: (at(0), at(4)),
         period: Duration::from_secs(60),
@@ -34,7 +38,7 @@ fn compute(text: &str) -> Result<Value, String> {
 }
 
 /// Evaluates an expression and returns its values at minutes 0 to 3, with `-` for a missing data point.
-fn figures(text: &str) -> Vec<String> {
+fn rendered_values(text: &str) -> Vec<String> {
     match compute(text).unwrap_or_else(|error| panic!("{text}: {error}")) {
         Value::Series(named) => (0..4)
             .map(|minute| named.series.get(&at(minute)).map_or_else(|| "-".into(), f64::to_string))
@@ -71,7 +75,7 @@ fn expression_results_match_the_user_guide() {
         ("m1 > 1 AND m2 == 0", &["0", "1", "0", "0"]),
     ];
     for (text, expected) in rows {
-        assert_eq!(figures(text), expected, "{text}");
+        assert_eq!(rendered_values(text), expected, "{text}");
     }
 }
 

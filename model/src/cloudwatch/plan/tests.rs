@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::plan;
-use crate::application_autoscaling::step::{Adjustment, Aggregation, Step, Steps};
+use crate::application_autoscaling::step::{Adjustment, Aggregation, Step, StepScaling};
 use crate::application_autoscaling::{Bounds, Command as Scale, Policy, Rule as Kind, Suspended, Target};
-use crate::cloudwatch::evaluate::{AlarmState, Comparison, Missing, Need};
+use crate::cloudwatch::evaluate::{AlarmState, Comparison, DatapointsToAlarm, TreatMissingData};
 use crate::cloudwatch::metric::{Metric, Point, Source, Statistic, Stats};
 use crate::cloudwatch::mute::MuteRule;
 use crate::cloudwatch::suppress::Suppressor;
-use crate::cloudwatch::{Alarm, Command as Change, Figures, Standing, Subject, Watch};
+use crate::cloudwatch::{Alarm, AlarmInput, AlarmStatus, Command as Change, MetricCondition, MetricInput};
 use crate::command::Command;
 use crate::core::id::Ids;
 use crate::core::time::Timestamp;
@@ -18,9 +18,9 @@ use crate::core::wire::Wire;
 use crate::fixture::{Machine, START, definition, service, service_key};
 
 /// A metric source with the same value in every minute, or no data if the value is NaN.
-struct Always(f64);
+struct ConstantSource(f64);
 
-impl Source for Always {
+impl Source for ConstantSource {
     fn points(&self, _: &Metric, _: &str, from: Timestamp, until: Timestamp) -> Vec<Point> {
         let minutes = std::iter::successors(Some(from), |at| Some(at.plus(super::MINUTE)));
         let point = |at| Point { at, stats: Stats::of(self.0, 1.0) };
@@ -32,7 +32,7 @@ impl Source for Always {
     }
 }
 
-fn alarm(name: &str, subject: Subject, action: Option<String>) -> Command {
+fn alarm(name: &str, subject: AlarmInput, action: Option<String>) -> Command {
     let spec = berth_proto::cloudwatch::v1::MetricAlarm {
         alarm_actions: action.into_iter().collect(),
         ..Default::default()
@@ -45,27 +45,27 @@ fn alarm(name: &str, subject: Subject, action: Option<String>) -> Command {
         updated_at: START,
         tags: BTreeMap::new(),
         generation: 1,
-        standing: Standing::default(),
+        standing: AlarmStatus::default(),
         suppressor: None,
     }))))
 }
 
-fn queue_is_long() -> Subject {
+fn queue_is_long() -> AlarmInput {
     let (metric, statistic) = (Metric::new("Shop", "queue", []), Statistic::Average);
-    Subject::Figures(Watch {
-        of: Figures::Metric { metric, statistic, unit: String::new() },
+    AlarmInput::Figures(MetricCondition {
+        of: MetricInput::Metric { metric, statistic, unit: String::new() },
         period: Duration::from_secs(60),
-        need: Need { breaching: 2, of: 3 },
+        need: DatapointsToAlarm { breaching: 2, of: 3 },
         threshold: 50.0,
         comparison: Comparison::Above,
-        missing: Missing::Missing,
+        missing: TreatMissingData::Missing,
     })
 }
 
 fn settle(machine: &mut Machine, value: f64) {
     for _ in 0..5 {
-        let plan = plan(&machine.state, &Always(value), machine.now, &mut Ids::from_seed(1));
-        plan.commands.into_iter().for_each(|command| drop(machine.must(command)));
+        let plan = plan(&machine.state, &ConstantSource(value), machine.now, &mut Ids::from_seed(1));
+        plan.commands.into_iter().for_each(|command| drop(machine.must_apply(command)));
     }
 }
 
@@ -77,8 +77,8 @@ fn states(machine: &Machine) -> Vec<AlarmState> {
 fn metric_alarms_follow_data_and_composite_alarms_follow_them() {
     use crate::cloudwatch::evaluate::AlarmState::{Alarm, InsufficientData, Ok};
     let mut machine = Machine::new();
-    machine.must(alarm("long", queue_is_long(), None));
-    machine.must(alarm("page", Subject::Alarms("ALARM(long) AND NOT FALSE".to_owned()), None));
+    machine.must_apply(alarm("long", queue_is_long(), None));
+    machine.must_apply(alarm("page", AlarmInput::Alarms("ALARM(long) AND NOT FALSE".to_owned()), None));
     for (value, expected) in
         [(f64::NAN, [InsufficientData, Ok]), (40.0, [Ok, Ok]), (60.0, [Alarm, Alarm]), (50.0, [Ok, Ok])]
     {
@@ -104,7 +104,7 @@ fn an_alarm_scales_a_service_one_step_per_cooldown() {
         id: "1".to_owned(),
         created_at: START,
         spec: Wire::default(),
-        rule: Kind::Step(Steps {
+        rule: Kind::Step(StepScaling {
             adjustment: Adjustment::Change,
             steps: vec![step(0.0, Some(20.0), 2), step(20.0, None, 3)],
             least: 0,
@@ -125,8 +125,8 @@ fn an_alarm_scales_a_service_one_step_per_cooldown() {
         generation: 1,
     };
     let arn = target.policy_arn("queue", &policy, machine.state.scope());
-    machine.must(Command::Autoscaling(Box::new(Scale::PutTarget(Box::new(target)))));
-    machine.must(alarm("long", queue_is_long(), Some(arn)));
+    machine.must_apply(Command::Autoscaling(Box::new(Scale::PutTarget(Box::new(target)))));
+    machine.must_apply(alarm("long", queue_is_long(), Some(arn)));
     let count = |machine: &Machine| machine.state.service(&service_key("web")).unwrap().desired_count;
     settle(&mut machine, 60.0);
     assert_eq!(count(&machine), 6, "one breach is one step");
@@ -150,21 +150,21 @@ fn an_alarm_scales_a_service_one_step_per_cooldown() {
         updated_at: START,
         tags: BTreeMap::new(),
     };
-    machine.must(Command::Cloudwatch(Box::new(Change::PutMute(Box::new(rule)))));
+    machine.must_apply(Command::Cloudwatch(Box::new(Change::PutMute(Box::new(rule)))));
     machine.now = machine.now.plus(Duration::from_secs(310));
     settle(&mut machine, 60.0);
     assert_eq!(count(&machine), 8, "it is muted");
-    machine.must(Command::Cloudwatch(Box::new(Change::DeleteMute("work".into()))));
+    machine.must_apply(Command::Cloudwatch(Box::new(Change::DeleteMute("work".into()))));
     let known = machine.state.cloudwatch().alarm("long").unwrap().clone();
     let enabled = |is_enabled, generation| {
         let alarm = Alarm { is_enabled, generation, ..known.clone() };
         Command::Cloudwatch(Box::new(Change::PutAlarm(Box::new(alarm))))
     };
-    machine.must(enabled(false, 2));
+    machine.must_apply(enabled(false, 2));
     settle(&mut machine, 40.0);
     settle(&mut machine, 60.0);
     assert_eq!(count(&machine), 8, "its actions are off");
-    machine.must(enabled(true, 3));
+    machine.must_apply(enabled(true, 3));
     settle(&mut machine, 60.0);
     assert_eq!(count(&machine), 10, "it rings on");
 }
@@ -185,9 +185,9 @@ fn actions_wait_for_the_suppressor_alarm() {
     ];
     for (turns, well, expected) in rows {
         let mut machine = Machine::new();
-        let quiet = Subject::Alarms("FALSE".to_owned());
-        machine.must(alarm("other", quiet.clone(), None));
-        machine.must(alarm("page", quiet, None));
+        let quiet = AlarmInput::Alarms("FALSE".to_owned());
+        machine.must_apply(alarm("other", quiet.clone(), None));
+        machine.must_apply(alarm("page", quiet, None));
         let (mut page, begin) =
             (machine.state.cloudwatch().alarm("page").unwrap().clone(), machine.now.plus(super::MINUTE));
         page.spec = Wire::new(berth_proto::cloudwatch::v1::MetricAlarm {
@@ -201,9 +201,9 @@ fn actions_wait_for_the_suppressor_alarm() {
         let put = |machine: &mut Machine, alarm: &Alarm, is_ringing: bool| {
             let rule = if is_ringing { "TRUE" } else { "FALSE" };
             let known = machine.state.cloudwatch().alarm(&alarm.name).unwrap().generation;
-            let subject = Subject::Alarms(rule.to_owned());
+            let subject = AlarmInput::Alarms(rule.to_owned());
             let next = Alarm { subject, generation: known + 1, ..alarm.clone() };
-            machine.must(Command::Cloudwatch(Box::new(Change::PutAlarm(Box::new(next)))));
+            machine.must_apply(Command::Cloudwatch(Box::new(Change::PutAlarm(Box::new(next)))));
         };
         let other = machine.state.cloudwatch().alarm("other").unwrap().clone();
         let mut acted = None;
@@ -228,18 +228,18 @@ fn actions_wait_for_the_suppressor_alarm() {
     }
 }
 
-fn with_expression(text: &str) -> Subject {
-    let Subject::Figures(watch) = queue_is_long() else { unreachable!() };
+fn with_expression(text: &str) -> AlarmInput {
+    let AlarmInput::Figures(watch) = queue_is_long() else { unreachable!() };
     let query = berth_proto::cloudwatch::v1::MetricDataQuery {
         id: Some("e".to_owned()),
         expression: Some(text.to_owned()),
         period: Some(60),
         ..Default::default()
     };
-    Subject::Figures(Watch { of: Figures::Math(vec![Wire::new(query)]), ..watch })
+    AlarmInput::Figures(MetricCondition { of: MetricInput::Math(vec![Wire::new(query)]), ..watch })
 }
 
-fn standing<'a>(machine: &'a Machine, name: &str) -> &'a Standing {
+fn status_of<'a>(machine: &'a Machine, name: &str) -> &'a AlarmStatus {
     &machine.state.cloudwatch().alarm(name).unwrap().standing
 }
 
@@ -247,18 +247,20 @@ fn standing<'a>(machine: &'a Machine, name: &str) -> &'a Standing {
 fn an_unevaluable_alarm_reports_why_and_does_not_block_others() {
     let mut machine = Machine::new();
     let sum = |terms| with_expression(&format!("TIME_SERIES(0){}", "+1".repeat(terms)));
-    machine.must(alarm("huge", sum(10_000), None));
-    machine.must(alarm("large", sum(2_000), None));
-    machine.must(alarm("one", Subject::Alarms("NOT ALARM(other)".to_owned()), None));
-    machine.must(alarm("other", Subject::Alarms("ALARM(one)".to_owned()), None));
+    machine.must_apply(alarm("huge", sum(10_000), None));
+    machine.must_apply(alarm("large", sum(2_000), None));
+    machine.must_apply(alarm("one", AlarmInput::Alarms("NOT ALARM(other)".to_owned()), None));
+    machine.must_apply(alarm("other", AlarmInput::Alarms("ALARM(one)".to_owned()), None));
     settle(&mut machine, 0.0);
-    assert_eq!(standing(&machine, "large").state, AlarmState::Alarm);
+    assert_eq!(status_of(&machine, "large").state, AlarmState::Alarm);
     for (name, cause) in [("huge", "20014 characters, and the limit is 2048"), ("one", "a cycle")] {
-        let Standing { state, reason, .. } = standing(&machine, name);
+        let AlarmStatus { state, reason, .. } = status_of(&machine, name);
         assert_eq!(*state, AlarmState::InsufficientData);
         assert!(reason.starts_with("The alarm is not evaluated.") && reason.contains(cause), "{reason}");
     }
-    assert!(plan(&machine.state, &Always(0.0), machine.now, &mut Ids::from_seed(1)).is_quiet());
+    assert!(
+        plan(&machine.state, &ConstantSource(0.0), machine.now, &mut Ids::from_seed(1)).has_no_commands()
+    );
 }
 
 #[test]
@@ -274,25 +276,25 @@ fn a_panic_affects_one_alarm_until_it_can_be_evaluated_again() {
         }
     }
     let mut machine = Machine::new();
-    machine.must(alarm("broken", queue_is_long(), None));
-    machine.must(alarm("fine", with_expression("TIME_SERIES(60)"), None));
+    machine.must_apply(alarm("broken", queue_is_long(), None));
+    machine.must_apply(alarm("fine", with_expression("TIME_SERIES(60)"), None));
     for command in plan(&machine.state, &Broken, machine.now, &mut Ids::from_seed(1)).commands {
-        machine.must(command);
+        machine.must_apply(command);
     }
     assert_eq!(states(&machine), [AlarmState::InsufficientData, AlarmState::Alarm]);
-    assert!(standing(&machine, "broken").reason.contains("Internal error"));
+    assert!(status_of(&machine, "broken").reason.contains("Internal error"));
     settle(&mut machine, f64::NAN);
-    assert!(standing(&machine, "broken").reason.starts_with("Insufficient Data"));
+    assert!(status_of(&machine, "broken").reason.starts_with("Insufficient Data"));
 }
 
 #[test]
 fn a_long_chain_of_composite_alarms_is_walked_once() {
     let mut machine = Machine::new();
-    machine.must(alarm("0", Subject::Alarms("TRUE".to_owned()), None));
+    machine.must_apply(alarm("0", AlarmInput::Alarms("TRUE".to_owned()), None));
     // There are 2^150 paths from the last alarm to the first.
     for below in 0..150 {
         let rule = format!("ALARM({below}) AND NOT OK({below})");
-        machine.must(alarm(&(below + 1).to_string(), Subject::Alarms(rule), None));
+        machine.must_apply(alarm(&(below + 1).to_string(), AlarmInput::Alarms(rule), None));
     }
     settle(&mut machine, 0.0);
     assert_eq!(states(&machine), [AlarmState::Alarm; 151]);
@@ -303,25 +305,26 @@ fn a_long_chain_of_composite_alarms_is_walked_once() {
 #[test]
 fn a_url_action_is_delivered_once_and_its_result_is_recorded() {
     use crate::cloudwatch::Notification;
-    use crate::events::outbox::{Attempt, Origin, Problem};
-    use crate::events::{self, Settled};
+    use crate::events::outbox::{Attempt, DeliveryError, Origin};
+    use crate::events::{self, AttemptResult};
 
     let (mut machine, url) = (Machine::new(), "https://example.com/alarm".to_owned());
-    machine.must(alarm("long", queue_is_long(), Some(url.clone())));
+    machine.must_apply(alarm("long", queue_is_long(), Some(url.clone())));
     settle(&mut machine, 1_000.0);
-    let since = standing(&machine, "long").since.unwrap();
+    let since = status_of(&machine, "long").since.unwrap();
     for token in ["first", "repeated"] {
         let (alarm, url, body) = ("long".into(), url.clone(), "{}".into());
         let notification = Notification { alarm, since, url, token: token.into(), body };
-        machine.must(Command::Cloudwatch(Box::new(Change::Notify(notification))));
+        machine.must_apply(Command::Cloudwatch(Box::new(Change::Notify(notification))));
     }
     let origin = Origin::Alarm { name: "long".into(), url: url.clone() };
     let pending = Vec::from_iter(machine.state.events().outbox.queues()[&origin].pending.clone());
     let [(slot, delivery)] = &pending[..] else { panic!("{pending:?}") };
     assert_eq!(delivery.token, "first");
-    let attempt = Attempt::Failed(Problem::new("NotDelivered", "it responded with 500"));
-    machine.must(
-        events::Command::Settle(vec![Settled { origin, slot: *slot, token: "first".into(), attempt }]).into(),
+    let attempt = Attempt::Failed(DeliveryError::new("NotDelivered", "it responded with 500"));
+    machine.must_apply(
+        events::Command::Settle(vec![AttemptResult { origin, slot: *slot, token: "first".into(), attempt }])
+            .into(),
     );
     let actions = machine.state.cloudwatch().history().filter(|item| item.kind == "Action");
     let summaries = Vec::from_iter(actions.map(|item| item.summary.clone()));

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::cloudwatch::{Alarm, Command as Change, Deed, Figures, Subject, Watch};
+use crate::cloudwatch::{ActionOutcome, Alarm, AlarmInput, Command as Change, MetricCondition, MetricInput};
 use crate::command::Command;
 use crate::core::id::Ids;
 use crate::core::time::Timestamp;
@@ -30,7 +30,7 @@ pub(super) fn notify(
         topic(action, view).and_then(|topic| check_service(topic, ALARMS, &alarm.arn(view.scope()), view));
     let send =
         allowed.is_ok().then(|| fan_out(action, &message(alarm, since, view, now, ids), view)).flatten();
-    let deed = Deed {
+    let deed = ActionOutcome {
         alarm: alarm.name.clone(),
         since,
         action: action.clone(),
@@ -64,24 +64,24 @@ fn message(alarm: &Alarm, since: Timestamp, view: &State, now: Timestamp, ids: &
         "InsufficientDataActions": spec.insufficient_data_actions,
     });
     match &alarm.subject {
-        Subject::Figures(watch) => text["Trigger"] = trigger(alarm, watch),
-        Subject::Alarms(rule) => text["AlarmRule"] = json!(rule),
+        AlarmInput::Figures(watch) => text["Trigger"] = trigger(alarm, watch),
+        AlarmInput::Alarms(rule) => text["AlarmRule"] = json!(rule),
     }
     let subject =
         format!("{state}: \"{}\" in {}", alarm.name, scope.region).chars().take(SUBJECT_LENGTH).collect();
     Message { subject, ..Message::new(ids.number(), text.to_string(), now) }
 }
 
-fn trigger(alarm: &Alarm, watch: &Watch) -> Value {
+fn trigger(alarm: &Alarm, metric_condition: &MetricCondition) -> Value {
     let spec = &alarm.spec;
     let mut trigger = json!({
-        "Period": watch.period.as_secs(),
-        "EvaluationPeriods": watch.need.of,
+        "Period": metric_condition.period.as_secs(),
+        "EvaluationPeriods": metric_condition.need.of,
         "ComparisonOperator": spec.comparison_operator,
-        "Threshold": watch.threshold,
+        "Threshold": metric_condition.threshold,
         "TreatMissingData": spec.treat_missing_data,
     });
-    if let Figures::Metric { .. } = watch.of {
+    if let MetricInput::Metric { .. } = metric_condition.of {
         trigger["MetricName"] = json!(spec.metric_name);
         trigger["Namespace"] = json!(spec.namespace);
         trigger["Statistic"] =

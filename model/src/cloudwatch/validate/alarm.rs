@@ -6,16 +6,17 @@ use std::time::Duration;
 use berth_proto::cloudwatch::v1 as pb;
 
 use super::mute::put_rule;
-use super::{check_names, check_unit, combination, invalid, missing, tags};
+use super::{check_names, check_unit, invalid, invalid_combination, missing, tags};
 use crate::cloudwatch::dashboard::{self, Dashboard};
-use crate::cloudwatch::evaluate::{AlarmState, Comparison, Missing, Need};
+use crate::cloudwatch::evaluate::{AlarmState, Comparison, DatapointsToAlarm, TreatMissingData};
 use crate::cloudwatch::limits::ALARMS;
-use crate::cloudwatch::metric::{Metric, NoStatistic, Statistic};
+use crate::cloudwatch::metric::{Metric, ParseStatisticError, Statistic};
 use crate::cloudwatch::mute::MuteRule;
 use crate::cloudwatch::rule::Rule;
 use crate::cloudwatch::suppress::Suppressor;
 use crate::cloudwatch::{
-    Alarm, Command as Change, Figures, Standing, Subject, Transition, Watch, name_in, query,
+    Alarm, AlarmInput, AlarmStatus, Command as Change, MetricCondition, MetricInput, Transition,
+    parse_alarm_name, query,
 };
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
@@ -64,8 +65,8 @@ pub fn put(request: &pb::PutMetricAlarmRequest, view: &State, admission: &mut Ad
         metrics: request.metrics.clone(),
         ..pb::MetricAlarm::default()
     };
-    refuse_unsupported(request)?;
-    let subject = (Subject::Figures(watch(request)?), None);
+    reject_unsupported(request)?;
+    let subject = (AlarmInput::Figures(metric_condition(request)?), None);
     accept(spec, subject, (request.actions_enabled, &request.tags), view, admission)
 }
 
@@ -102,7 +103,7 @@ pub fn put_composite(
         insufficient_data_actions: request.insufficient_data_actions.clone(),
         ..pb::MetricAlarm::default()
     };
-    let subject = (Subject::Alarms(text.to_owned()), suppressor);
+    let subject = (AlarmInput::Alarms(text.to_owned()), suppressor);
     accept(spec, subject, (request.actions_enabled, &request.tags), view, admission)
 }
 
@@ -117,7 +118,7 @@ fn suppressor(request: &pb::PutCompositeAlarmRequest, view: &State) -> Result<Op
     match (request.actions_suppressor.as_deref(), wait, extension) {
         (None | Some(""), None, None) => Ok(None),
         (Some(text), Some(wait), Some(extension)) if !text.is_empty() => {
-            let alarm = name_in(text, view.scope()).and_then(|name| view.cloudwatch().alarm(name));
+            let alarm = parse_alarm_name(text, view.scope()).and_then(|name| view.cloudwatch().alarm(name));
             if alarm.is_none_or(|alarm| alarm.name == request.alarm_name()) {
                 return Err(invalid(format!(
                     "ActionsSuppressor {text} must be another alarm in this region."
@@ -125,7 +126,7 @@ fn suppressor(request: &pb::PutCompositeAlarmRequest, view: &State) -> Result<Op
             }
             Ok(Some(Suppressor { alarm: text.to_owned(), wait, extension }))
         }
-        _ => Err(combination(
+        _ => Err(invalid_combination(
             "ActionsSuppressor, ActionsSuppressorWaitPeriod and ActionsSuppressorExtensionPeriod must be \
              specified together.",
         )),
@@ -134,7 +135,7 @@ fn suppressor(request: &pb::PutCompositeAlarmRequest, view: &State) -> Result<Op
 
 fn accept(
     spec: pb::MetricAlarm,
-    (subject, suppressor): (Subject, Option<Suppressor>),
+    (subject, suppressor): (AlarmInput, Option<Suppressor>),
     (is_enabled, given): (Option<bool>, &[pb::Tag]),
     view: &State,
     admission: &Admission,
@@ -161,7 +162,7 @@ fn accept(
         let text = format!("The limit of {ALARMS} alarms is reached.");
         return Err(ApiError::new(Exception::AlarmLimitExceeded, text));
     }
-    if known.is_some_and(|known| known.is_composite() != matches!(subject, Subject::Alarms(_))) {
+    if known.is_some_and(|known| known.is_composite() != matches!(subject, AlarmInput::Alarms(_))) {
         return Err(invalid(format!("An alarm {name} of another type already exists.")));
     }
     // The request's tags are ignored for an existing alarm. Only TagResource and UntagResource change them.
@@ -177,7 +178,7 @@ fn accept(
         updated_at: admission.now,
         tags,
         generation: known.map_or(0, |known| known.generation) + 1,
-        standing: Standing::default(),
+        standing: AlarmStatus::default(),
         suppressor,
     };
     Ok(((), put_alarm(alarm)))
@@ -187,9 +188,9 @@ fn put_alarm(alarm: Alarm) -> Command {
     Command::Cloudwatch(Box::new(Change::PutAlarm(Box::new(alarm))))
 }
 
-fn refuse_unsupported(request: &pb::PutMetricAlarmRequest) -> Result<(), ApiError> {
+fn reject_unsupported(request: &pb::PutMetricAlarmRequest) -> Result<(), ApiError> {
     let window = request.evaluation_window.as_ref();
-    let asked = [
+    let requested = [
         (request.threshold_metric_id.is_some(), "ThresholdMetricId"),
         (window.is_some_and(|window| window.wall_clock_window.is_some()), "A WallClockWindow"),
         (request.warm_up_configuration.is_some(), "WarmUpConfiguration"),
@@ -197,13 +198,13 @@ fn refuse_unsupported(request: &pb::PutMetricAlarmRequest) -> Result<(), ApiErro
         (request.evaluation_interval.is_some(), "EvaluationInterval"),
         (request.action_configuration.is_some(), "ActionConfiguration"),
     ];
-    match asked.into_iter().find(|(asked, _)| *asked) {
+    match requested.into_iter().find(|(requested, _)| *requested) {
         Some((_, what)) => Err(invalid(format!("{what} is not supported yet for alarms."))),
         None => Ok(()),
     }
 }
 
-fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
+fn metric_condition(request: &pb::PutMetricAlarmRequest) -> Result<MetricCondition, ApiError> {
     let (of, period_s) = if request.metrics.is_empty() { metric(request)? } else { math(request)? };
     let period = query::period(period_s).map_err(invalid)?;
     let count = |name: &str, given: Option<i32>| {
@@ -223,7 +224,7 @@ fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
     let seconds = i64::from(period_s);
     let longest = if seconds >= 3_600 { 7 * DAY_S } else { DAY_S };
     if seconds.saturating_mul(i64::from(of_count)) > longest {
-        return Err(combination(
+        return Err(invalid_combination(
             "Metrics cannot be checked across more than a day (EvaluationPeriods * Period must be <= \
              86400), or more than a week with periods of an hour or more.",
         ));
@@ -239,7 +240,7 @@ fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
         ))
     })?;
     let text = request.treat_missing_data();
-    let missing = Missing::parse(text).ok_or_else(|| {
+    let missing = TreatMissingData::parse(text).ok_or_else(|| {
         invalid(format!("TreatMissingData must be breaching, notBreaching, ignore or missing, not {text:?}."))
     })?;
     let threshold = request
@@ -249,21 +250,23 @@ fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
     // Metrics have one data point per minute. If the alarm's period is shorter than a minute, convert its "M out of N"
     // counts from periods to minutes.
     let per_minute = (60 / period_s.unsigned_abs()).max(1);
-    let need = Need { breaching: breaching.div_ceil(per_minute), of: of_count.div_ceil(per_minute) };
-    Ok(Watch { of, period, need, threshold, comparison, missing })
+    let need =
+        DatapointsToAlarm { breaching: breaching.div_ceil(per_minute), of: of_count.div_ceil(per_minute) };
+    Ok(MetricCondition { of, period, need, threshold, comparison, missing })
 }
 
-fn metric(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, i32), ApiError> {
+fn metric(request: &pb::PutMetricAlarmRequest) -> Result<(MetricInput, i32), ApiError> {
     check_names(request.namespace(), request.metric_name(), &request.dimensions)?;
     check_unit(request.unit())?;
     let given = match (request.statistic.as_deref(), request.extended_statistic.as_deref()) {
         (Some(given), None) | (None, Some(given)) => given,
         (None, None) => return Err(missing("Statistic")),
         (Some(_), Some(_)) => {
-            return Err(combination("An alarm must have either Statistic or ExtendedStatistic."));
+            return Err(invalid_combination("An alarm must have either Statistic or ExtendedStatistic."));
         }
     };
-    let statistic: Statistic = given.parse().map_err(|error: NoStatistic| invalid(error.to_string()))?;
+    let statistic: Statistic =
+        given.parse().map_err(|error: ParseStatisticError| invalid(error.to_string()))?;
     if statistic.percent().is_some() != request.extended_statistic.is_some() {
         return Err(invalid(format!(
             "Use ExtendedStatistic for percentiles and Statistic for other statistics: {given}."
@@ -271,10 +274,10 @@ fn metric(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, i32), ApiErro
     }
     let period = request.period.ok_or_else(|| missing("Period"))?;
     let metric = Metric::of(request.namespace(), request.metric_name(), &request.dimensions);
-    Ok((Figures::Metric { metric, statistic, unit: request.unit().to_owned() }, period))
+    Ok((MetricInput::Metric { metric, statistic, unit: request.unit().to_owned() }, period))
 }
 
-fn math(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, i32), ApiError> {
+fn math(request: &pb::PutMetricAlarmRequest) -> Result<(MetricInput, i32), ApiError> {
     let is_given = request.metric_name.is_some()
         || request.namespace.is_some()
         || request.statistic.is_some()
@@ -283,7 +286,7 @@ fn math(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, i32), ApiError>
         || request.unit.is_some()
         || !request.dimensions.is_empty();
     if is_given {
-        return Err(combination(
+        return Err(invalid_combination(
             "An alarm must have either Metrics, or MetricName, Namespace, Dimensions, Period, Unit and \
              Statistic.",
         ));
@@ -299,19 +302,19 @@ fn math(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, i32), ApiError>
         request.metrics.iter().filter_map(|query| query.metric_stat.as_ref()?.period.or(query.period));
     let seconds = periods.max().ok_or_else(|| invalid("Metrics must contain at least one metric."))?;
     let queries = request.metrics.iter().cloned().map(Wire::new).collect();
-    Ok((Figures::Math(queries), seconds))
+    Ok((MetricInput::Math(queries), seconds))
 }
 
 /// Validates DeleteAlarms. Unknown alarm names are ignored.
 pub fn delete(request: &pb::DeleteAlarmsRequest, view: &State) -> Result<((), Option<Command>), ApiError> {
-    let found = found(&request.alarm_names, view)?;
+    let found = find_all(&request.alarm_names, view)?;
     if found.iter().filter(|alarm| alarm.is_composite()).count() > 1 {
         return Err(invalid("One request can delete at most one composite alarm."));
     }
     let names: Vec<String> = found.iter().map(|alarm| alarm.name.clone()).collect();
     let parents = view.cloudwatch().alarms().filter(|alarm| !names.contains(&alarm.name));
     for parent in parents {
-        let Subject::Alarms(rule) = &parent.subject else { continue };
+        let AlarmInput::Alarms(rule) = &parent.subject else { continue };
         let rule = Rule::parse(rule, view.scope()).map_err(|error| invalid(error.to_string()))?;
         if let Some(child) = rule.alarms().into_iter().find(|child| names.iter().any(|name| name == child)) {
             let text = format!("The alarm {child} is in the rule of the composite alarm {}.", parent.name);
@@ -322,7 +325,7 @@ pub fn delete(request: &pb::DeleteAlarmsRequest, view: &State) -> Result<((), Op
     Ok(((), command))
 }
 
-fn found<'a>(names: &[String], view: &'a State) -> Result<Vec<&'a Alarm>, ApiError> {
+fn find_all<'a>(names: &[String], view: &'a State) -> Result<Vec<&'a Alarm>, ApiError> {
     if names.is_empty() || names.len() > NAMES {
         return Err(invalid(format!("AlarmNames must have 1 to {NAMES} elements.")));
     }
@@ -331,13 +334,13 @@ fn found<'a>(names: &[String], view: &'a State) -> Result<Vec<&'a Alarm>, ApiErr
 
 /// Validates EnableAlarmActions and DisableAlarmActions.
 pub fn enable(names: &[String], is_enabled: bool, view: &State) -> Result<((), Option<Command>), ApiError> {
-    let changed = found(names, view)?.into_iter().filter(|alarm| alarm.is_enabled != is_enabled);
+    let changed = find_all(names, view)?.into_iter().filter(|alarm| alarm.is_enabled != is_enabled);
     let commands: Vec<Command> =
-        changed.map(|alarm| put_alarm(Alarm { is_enabled, ..next_of(alarm) })).collect();
+        changed.map(|alarm| put_alarm(Alarm { is_enabled, ..next_generation(alarm) })).collect();
     Ok(((), (!commands.is_empty()).then_some(Command::Together(commands))))
 }
 
-fn next_of(alarm: &Alarm) -> Alarm {
+fn next_generation(alarm: &Alarm) -> Alarm {
     Alarm { generation: alarm.generation + 1, ..alarm.clone() }
 }
 
@@ -362,7 +365,7 @@ pub fn set_state(
     };
     let recent =
         evidence["recentDatapoints"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_f64);
-    let standing = Standing {
+    let standing = AlarmStatus {
         state,
         reason: request.state_reason().to_owned(),
         evidence: request.state_reason_data().to_owned(),
@@ -385,7 +388,7 @@ pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) 
         invalid(format!("An alarm can have at most {TAGS_PER_RESOURCE} tags."))
     })?;
     let command = match known {
-        Tagged::Alarm(known) => put_alarm(Alarm { tags: changed, ..next_of(known) }),
+        Tagged::Alarm(known) => put_alarm(Alarm { tags: changed, ..next_generation(known) }),
         Tagged::Mute(known) => put_rule(MuteRule { tags: changed, ..known.clone() }),
         Tagged::Dashboard(known) => super::dashboard::store(Dashboard { tags: changed, ..known.clone() }),
     };

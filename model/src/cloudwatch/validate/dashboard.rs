@@ -11,11 +11,11 @@ use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::page::Order;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Listed};
+use crate::validate::{Accepted, Admission, ListResult};
 
 /// Limits on dashboard requests. Source: CloudWatch API, `PutDashboard.DashboardName` and `DeleteDashboards`.
 const NAME_LENGTH: usize = 255;
-const DELETED_AT_ONCE: usize = 100;
+const NAMES_PER_DELETE: usize = 100;
 
 /// Validates PutDashboard. The tags of an existing dashboard are not changed.
 pub fn put(request: &pb::PutDashboardRequest, view: &State, admission: &mut Admission) -> Accepted<()> {
@@ -60,7 +60,7 @@ pub fn get(name: &str, view: &State) -> Result<pb::GetDashboardResponse, ApiErro
 }
 
 /// Implements ListDashboards.
-pub fn list(request: &pb::ListDashboardsRequest, view: &State) -> Listed<pb::DashboardEntry> {
+pub fn list(request: &pb::ListDashboardsRequest, view: &State) -> ListResult<pb::DashboardEntry> {
     let found =
         view.cloudwatch().dashboards().filter(|one| one.name.starts_with(request.dashboard_name_prefix()));
     let entries = found.map(|dashboard| pb::DashboardEntry {
@@ -70,7 +70,7 @@ pub fn list(request: &pb::ListDashboardsRequest, view: &State) -> Listed<pb::Das
         size: i64::try_from(dashboard.body.len()).ok(),
     });
     let bounds = bounds(request.next_token.as_deref(), None, DASHBOARDS)?;
-    Ok(bounds.cut(entries, Order::Ascending, |entry| entry.dashboard_name().to_owned()))
+    Ok(bounds.paginate(entries, Order::Ascending, |entry| entry.dashboard_name().to_owned()))
 }
 
 /// Validates DeleteDashboards. Unknown dashboard names are ignored.
@@ -78,8 +78,8 @@ pub fn delete(names: &[String]) -> Accepted<()> {
     if names.is_empty() {
         return Err(missing("DashboardNames"));
     }
-    if names.len() > DELETED_AT_ONCE {
-        return Err(invalid(format!("DashboardNames can have at most {DELETED_AT_ONCE} elements.")));
+    if names.len() > NAMES_PER_DELETE {
+        return Err(invalid(format!("DashboardNames can have at most {NAMES_PER_DELETE} elements.")));
     }
     Ok(((), Command::Cloudwatch(Box::new(Change::DeleteDashboards(names.to_vec())))))
 }

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use berth_proto::cloudwatch::v1 as pb;
 
-use super::{cut, invalid};
-use crate::application_autoscaling::{self, Rule, Target, Tracking, custom};
-use crate::cloudwatch::evaluate::{AlarmState, Comparison, Missing, Need};
+use super::{invalid, paginate};
+use crate::application_autoscaling::{self, Rule, Target, TargetTracking, custom};
+use crate::cloudwatch::evaluate::{AlarmState, Comparison, DatapointsToAlarm, TreatMissingData};
 use crate::cloudwatch::metric::{Metric, Source, Statistic};
 use crate::cloudwatch::suppress::Cause;
-use crate::cloudwatch::{Alarm, Figures, HistoryItem, Standing, Subject, Watch, plan, rule};
+use crate::cloudwatch::{
+    Alarm, AlarmInput, AlarmStatus, HistoryItem, MetricCondition, MetricInput, plan, rule,
+};
 use crate::core::error::ApiError;
 use crate::core::page::{Order, Page};
 use crate::core::time::Timestamp;
@@ -17,7 +19,7 @@ use crate::core::wire::Wire;
 use crate::state::State;
 
 /// The maximum age of the alarm history entries that are returned. Source: CloudWatch API, DescribeAlarmHistory.
-const MEMORY: Duration = Duration::from_secs(14 * 24 * 3_600);
+const HISTORY_RETENTION: Duration = Duration::from_secs(14 * 24 * 3_600);
 
 /// Implements DescribeAlarms.
 pub fn alarms(
@@ -32,7 +34,7 @@ pub fn alarms(
         let kind = if alarm.is_composite() { "CompositeAlarm" } else { "MetricAlarm" };
         if kinds.is_empty() { !alarm.is_composite() } else { kinds.iter().any(|wanted| wanted == kind) }
     };
-    let family = family(request, view)?;
+    let family = related_alarms(request, view)?;
     let names = &request.alarm_names;
     let state = match request.state_value() {
         "" => None,
@@ -56,12 +58,12 @@ pub fn alarms(
             && has_action(alarm)
     });
     let page = (request.next_token.as_deref(), request.max_records);
-    let page = cut(found, page, Order::Ascending, |alarm| alarm.name.clone())?;
+    let page = paginate(found, page, Order::Ascending, |alarm| alarm.name.clone())?;
     let mut response = pb::DescribeAlarmsResponse { next_token: page.next_token, ..Default::default() };
     for alarm in page.items {
         match &alarm.subject {
-            Subject::Figures(_) => response.metric_alarms.push(metric_alarm(&alarm, view)),
-            Subject::Alarms(rule) => response.composite_alarms.push(composite(&alarm, rule, view, now)),
+            AlarmInput::Figures(_) => response.metric_alarms.push(metric_alarm(&alarm, view)),
+            AlarmInput::Alarms(rule) => response.composite_alarms.push(composite(&alarm, rule, view, now)),
         }
     }
     Ok(response)
@@ -69,13 +71,16 @@ pub fn alarms(
 
 /// Returns the alarm names that `ChildrenOfAlarmName` or `ParentsOfAlarmName` selects, or `None` if the request has
 /// neither.
-fn family(request: &pb::DescribeAlarmsRequest, view: &State) -> Result<Option<Vec<String>>, ApiError> {
+fn related_alarms(
+    request: &pb::DescribeAlarmsRequest,
+    view: &State,
+) -> Result<Option<Vec<String>>, ApiError> {
     let children = |alarm: &Alarm| match &alarm.subject {
-        Subject::Alarms(text) => {
+        AlarmInput::Alarms(text) => {
             let rule = rule::Rule::parse(text, view.scope());
             rule.map(|rule| rule.alarms().into_iter().map(str::to_owned).collect()).unwrap_or_default()
         }
-        Subject::Figures(_) => Vec::new(),
+        AlarmInput::Figures(_) => Vec::new(),
     };
     match (request.children_of_alarm_name(), request.parents_of_alarm_name()) {
         ("", "") => Ok(None),
@@ -98,14 +103,18 @@ pub fn for_metric(
 ) -> Vec<pb::MetricAlarm> {
     let wanted = Metric::of(request.namespace(), request.metric_name(), &request.dimensions);
     let is_it = |alarm: &Alarm| match &alarm.subject {
-        Subject::Figures(Watch { of: Figures::Metric { metric, statistic, unit }, period, .. }) => {
+        AlarmInput::Figures(MetricCondition {
+            of: MetricInput::Metric { metric, statistic, unit },
+            period,
+            ..
+        }) => {
             *metric == wanted
                 && request.statistic.as_deref().is_none_or(|name| name == statistic.to_string())
                 && request.extended_statistic.as_deref().is_none_or(|name| name == statistic.to_string())
                 && request.unit.as_deref().is_none_or(|name| name == unit)
                 && request.period.is_none_or(|seconds| u64::try_from(seconds) == Ok(period.as_secs()))
         }
-        Subject::Figures(_) | Subject::Alarms(_) => false,
+        AlarmInput::Figures(_) | AlarmInput::Alarms(_) => false,
     };
     all(view, source, now)
         .iter()
@@ -116,30 +125,30 @@ pub fn for_metric(
 
 fn all(view: &State, source: &dyn Source, now: Timestamp) -> Vec<Alarm> {
     let made = view.cloudwatch().alarms().cloned();
-    made.chain(view.autoscaling().targets().flat_map(|target| standing_for(target, view, source, now)))
+    made.chain(view.autoscaling().targets().flat_map(|target| tracking_alarms(target, view, source, now)))
         .collect()
 }
 
 /// Returns the synthetic alarms that tools expect for each target tracking policy of `target`. Scaling does not depend
 /// on these alarms.
-fn standing_for(target: &Target, view: &State, source: &dyn Source, now: Timestamp) -> Vec<Alarm> {
+fn tracking_alarms(target: &Target, view: &State, source: &dyn Source, now: Timestamp) -> Vec<Alarm> {
     let mut alarms = Vec::new();
     for (name, policy) in &target.policies {
         let Rule::Track(tracking) = &policy.rule else { continue };
         let arn = target.policy_arn(name, policy, view.scope());
         for is_high in [true, false].into_iter().filter(|is_high| *is_high || !tracking.only_out) {
             let made = (target.alarm(policy, is_high), arn.as_str());
-            let mut alarm = stands_for(target, tracking, made, is_high, policy.created_at);
-            alarm.standing = plan::look(&alarm, source, now).unwrap_or_default();
+            let mut alarm = tracking_alarm(target, tracking, made, is_high, policy.created_at);
+            alarm.standing = plan::evaluate_unstored(&alarm, source, now).unwrap_or_default();
             alarms.push(alarm);
         }
     }
     alarms
 }
 
-fn stands_for(
+fn tracking_alarm(
     target: &Target,
-    tracking: &Tracking,
+    target_tracking: &TargetTracking,
     (name, arn): (String, &str),
     is_high: bool,
     updated_at: Timestamp,
@@ -147,7 +156,7 @@ fn stands_for(
     let service =
         [("ClusterName", target.service.cluster.as_str()), ("ServiceName", target.service.name.as_str())];
     let average = |name: &str| (Metric::new("AWS/ECS", name, service), Statistic::Average);
-    let figures = match &tracking.metric {
+    let figures = match &target_tracking.metric {
         application_autoscaling::Metric::Cpu => Some(average("CPUUtilization")),
         application_autoscaling::Metric::Memory => Some(average("MemoryUtilization")),
         application_autoscaling::Metric::Requests { target_group } => {
@@ -158,7 +167,7 @@ fn stands_for(
         }
         application_autoscaling::Metric::Custom { .. } => None,
     };
-    let queries = match &tracking.metric {
+    let queries = match &target_tracking.metric {
         application_autoscaling::Metric::Custom { queries } => queries.as_slice(),
         application_autoscaling::Metric::Cpu
         | application_autoscaling::Metric::Memory
@@ -166,9 +175,9 @@ fn stands_for(
     };
     let shown = figures.as_ref().map(|(metric, statistic)| (metric.to_message(), statistic.to_string()));
     let (of, threshold, comparison, operator) = if is_high {
-        (custom::HIGH, tracking.target, Comparison::Above, "GreaterThanThreshold")
+        (custom::SCALE_OUT_MINUTES, target_tracking.target, Comparison::Above, "GreaterThanThreshold")
     } else {
-        (custom::LOW, tracking.target * 0.9, Comparison::Below, "LessThanThreshold")
+        (custom::SCALE_IN_MINUTES, target_tracking.target * 0.9, Comparison::Below, "LessThanThreshold")
     };
     let spec = pb::MetricAlarm {
         alarm_name: Some(name.clone()),
@@ -186,20 +195,27 @@ fn stands_for(
         ..pb::MetricAlarm::default()
     };
     let figures = match figures {
-        Some((metric, statistic)) => Figures::Metric { metric, statistic, unit: String::new() },
-        None => Figures::Math(queries.to_vec()),
+        Some((metric, statistic)) => MetricInput::Metric { metric, statistic, unit: String::new() },
+        None => MetricInput::Math(queries.to_vec()),
     };
-    let (period, need) = (Duration::from_secs(60), Need { breaching: of, of });
-    let watch = Watch { of: figures, period, need, threshold, comparison, missing: Missing::Missing };
+    let (period, need) = (Duration::from_secs(60), DatapointsToAlarm { breaching: of, of });
+    let watch = MetricCondition {
+        of: figures,
+        period,
+        need,
+        threshold,
+        comparison,
+        missing: TreatMissingData::Missing,
+    };
     Alarm {
         name,
         spec: Wire::new(spec),
-        subject: Subject::Figures(watch),
+        subject: AlarmInput::Figures(watch),
         is_enabled: true,
         updated_at,
         tags: Default::default(),
         generation: 1,
-        standing: Standing::default(),
+        standing: AlarmStatus::default(),
         suppressor: None,
     }
 }
@@ -252,11 +268,11 @@ fn composite(alarm: &Alarm, rule: &str, view: &State, now: Timestamp) -> pb::Com
     }
 }
 
-fn reason(standing: &Standing) -> String {
-    if standing.reason.is_empty() {
+fn reason(alarm_status: &AlarmStatus) -> String {
+    if alarm_status.reason.is_empty() {
         "Unchecked: Initial alarm creation".to_owned()
     } else {
-        standing.reason.clone()
+        alarm_status.reason.clone()
     }
 }
 
@@ -283,7 +299,7 @@ pub fn history(
     let (from, until) = (time(&request.start_date), time(&request.end_date));
     let is_asked = |item: &HistoryItem| {
         let kind = if item.is_composite { "CompositeAlarm" } else { "MetricAlarm" };
-        now.since(item.at) < MEMORY
+        now.since(item.at) < HISTORY_RETENTION
             && (request.alarm_name().is_empty() || item.alarm == request.alarm_name())
             && (request.history_item_type().is_empty() || item.kind == request.history_item_type())
             && (request.alarm_types.is_empty() || request.alarm_types.iter().any(|wanted| wanted == kind))
@@ -296,7 +312,7 @@ pub fn history(
     let key = |(number, item): &(usize, &HistoryItem)| {
         format!("{:020} {:08}", item.at.unix_ms(), 99_999_999 - number)
     };
-    let page = cut(numbered, (request.next_token.as_deref(), request.max_records), order, key)?;
+    let page = paginate(numbered, (request.next_token.as_deref(), request.max_records), order, key)?;
     let shown = |(_, item): (usize, &HistoryItem)| pb::AlarmHistoryItem {
         alarm_name: Some(item.alarm.clone()),
         alarm_type: Some(if item.is_composite { "CompositeAlarm" } else { "MetricAlarm" }.to_owned()),

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use berth_proto::cloudwatch::v1 as pb;
 
-use super::{cut, invalid, missing, tags};
+use super::{invalid, missing, paginate, tags};
 use crate::cloudwatch::Command as Change;
 use crate::cloudwatch::limits::MUTE_RULES;
-use crate::cloudwatch::mute::{MuteRule, length};
+use crate::cloudwatch::mute::{MuteRule, parse_duration};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::page::{Order, Page};
@@ -19,8 +19,8 @@ use crate::validate::{Accepted, Admission};
 /// Limits on a mute rule. Source: CloudWatch API, `PutAlarmMuteRule`.
 const NAME_LENGTH: usize = 255;
 const DESCRIPTION_LENGTH: usize = 1_024;
-const ALARMS_OF_A_RULE: usize = 100;
-const LONGEST: Duration = Duration::from_secs(15 * 24 * 3_600);
+const ALARMS_PER_RULE: usize = 100;
+const MAX_DURATION: Duration = Duration::from_secs(15 * 24 * 3_600);
 
 /// Validates PutAlarmMuteRule.
 pub fn put(request: &pb::PutAlarmMuteRuleRequest, view: &State, admission: &mut Admission) -> Accepted<()> {
@@ -34,16 +34,16 @@ pub fn put(request: &pb::PutAlarmMuteRuleRequest, view: &State, admission: &mut 
     let schedule = request.rule.as_ref().and_then(|rule| rule.schedule.as_ref());
     let schedule = schedule.ok_or_else(|| missing("Rule.Schedule"))?;
     Schedule::parse_mute(schedule.expression(), schedule.timezone())
-        .map_err(|mistake| invalid(mistake.to_string()))?;
-    length(schedule.duration()).filter(|length| *length <= LONGEST).ok_or_else(|| {
+        .map_err(|error| invalid(error.to_string()))?;
+    parse_duration(schedule.duration()).filter(|length| *length <= MAX_DURATION).ok_or_else(|| {
         invalid(format!(
             "Duration must be between PT1M and P15D, such as P2DT12H, not {:?}.",
             schedule.duration()
         ))
     })?;
     let alarms = request.mute_targets.as_ref().map(|targets| targets.alarm_names.clone()).unwrap_or_default();
-    if alarms.len() > ALARMS_OF_A_RULE {
-        return Err(invalid(format!("A rule can mute at most {ALARMS_OF_A_RULE} alarms.")));
+    if alarms.len() > ALARMS_PER_RULE {
+        return Err(invalid(format!("A rule can mute at most {ALARMS_PER_RULE} alarms.")));
     }
     if let Some(unknown) = alarms.iter().find(|alarm| view.cloudwatch().alarm(alarm).is_none()) {
         return Err(invalid(format!("The alarm {unknown} in MuteTargets does not exist.")));
@@ -126,7 +126,7 @@ pub fn list(
     };
     let rules = view.cloudwatch().mutes().filter(is_asked);
     let key = |rule: &&MuteRule| rule.name.clone();
-    let page = cut(rules, (request.next_token.as_deref(), request.max_records), Order::Ascending, key)?;
+    let page = paginate(rules, (request.next_token.as_deref(), request.max_records), Order::Ascending, key)?;
     let summary = |rule: &MuteRule| pb::AlarmMuteRuleSummary {
         alarm_mute_rule_arn: Some(rule.arn(view.scope())),
         expire_date: rule.end.map(Timestamp::to_message),
@@ -138,5 +138,5 @@ pub fn list(
 }
 
 fn kind(rule: &MuteRule) -> &'static str {
-    if rule.is_once() { "ONE_TIME" } else { "RECURRING" }
+    if rule.is_one_time() { "ONE_TIME" } else { "RECURRING" }
 }

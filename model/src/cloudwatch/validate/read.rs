@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use berth_proto::cloudwatch::v1 as pb;
 
-use super::{check_names, combination, invalid, missing};
+use super::{check_names, invalid, invalid_combination, missing};
 use crate::cloudwatch::limits::{METRIC_QUERIES, POINTS_PER_REQUEST};
-use crate::cloudwatch::metric::{KEPT, Metric, Point, Source, Statistic, floor, fold};
-use crate::cloudwatch::page::{Cursor, Pages, Part, Scan};
+use crate::cloudwatch::metric::{METRIC_RETENTION, Metric, Point, Source, Statistic, floor, fold};
+use crate::cloudwatch::page::{Cursor, Paginator, Part, Scan};
 use crate::cloudwatch::query::{self, Range};
-use crate::cloudwatch::search::MOST;
+use crate::cloudwatch::search::MAX_SEARCH_RESULTS;
 use crate::core::error::{ApiError, Exception};
 use crate::core::time::Timestamp;
 
 /// The default and maximum number of data points in a page of GetMetricData.
-const FIGURES: usize = 100_800;
+const POINTS_PER_PAGE: usize = 100_800;
 /// The maximum number of data points that GetMetricStatistics may request.
 const DATAPOINTS: u128 = 1_440;
 
@@ -31,7 +31,7 @@ fn range(
 }
 
 /// Implements GetMetricData.
-pub fn figures(
+pub fn metric_data(
     request: &pb::GetMetricDataRequest,
     source: &dyn Source,
     now: Timestamp,
@@ -39,8 +39,8 @@ pub fn figures(
     let mut range = range(request.start_time.as_ref(), request.end_time.as_ref())?;
     // Clamp the range: no data exists outside it, but functions such as `FILL` would still generate a data point for
     // every minute.
-    range.from = range.from.max(now.minus(KEPT));
-    range.until = range.until.min(now.plus(KEPT));
+    range.from = range.from.max(now.minus(METRIC_RETENTION));
+    range.until = range.until.min(now.plus(METRIC_RETENTION));
     if request.metric_data_queries.is_empty() || request.metric_data_queries.len() > METRIC_QUERIES {
         return Err(invalid(format!("MetricDataQueries must have 1 to {METRIC_QUERIES} elements.")));
     }
@@ -57,8 +57,8 @@ pub fn figures(
     let size = request
         .max_datapoints
         .and_then(|most| usize::try_from(most).ok())
-        .unwrap_or(FIGURES)
-        .clamp(1, FIGURES);
+        .unwrap_or(POINTS_PER_PAGE)
+        .clamp(1, POINTS_PER_PAGE);
     let cursor = match request.next_token() {
         "" => None,
         token => Some(Cursor::parse(token).ok_or_else(|| {
@@ -68,12 +68,13 @@ pub fn figures(
             )
         })?),
     };
-    let pages = Pages { queries: &queries, source, range, scan, size, budget: POINTS_PER_REQUEST };
+    let pages = Paginator { queries: &queries, source, range, scan, size, budget: POINTS_PER_REQUEST };
     let page = pages.page(cursor).map_err(invalid)?;
     let mut messages = Vec::new();
-    for id in page.cut {
-        let text =
-            format!("The search of {id} found more than {MOST} metrics: only the first {MOST} are used.");
+    for id in page.truncated {
+        let text = format!(
+            "The search of {id} found more than {MAX_SEARCH_RESULTS} metrics: only the first {MAX_SEARCH_RESULTS} are used."
+        );
         messages.push(message("MaxMetricsExceeded", text));
     }
     Ok(pb::GetMetricDataResponse {
@@ -110,14 +111,14 @@ pub fn statistics(
     if request.statistics.is_empty() && request.extended_statistics.is_empty() {
         return Err(missing("Statistics"));
     }
-    let asked = request.statistics.iter().chain(&request.extended_statistics);
-    let asked: Vec<Statistic> = asked
+    let requested = request.statistics.iter().chain(&request.extended_statistics);
+    let requested: Vec<Statistic> = requested
         .map(|name| name.parse())
         .collect::<Result<_, _>>()
-        .map_err(|error: crate::cloudwatch::metric::NoStatistic| invalid(error.to_string()))?;
+        .map_err(|error: crate::cloudwatch::metric::ParseStatisticError| invalid(error.to_string()))?;
     let count = range.until.since(range.from).as_millis() / period.max(Duration::from_secs(1)).as_millis();
     if count > DATAPOINTS {
-        return Err(combination(format!(
+        return Err(invalid_combination(format!(
             "You have requested up to {count} datapoints, which exceeds the limit of {DATAPOINTS}. You may reduce the \
              datapoints requested by increasing Period, or decreasing the time range."
         )));
@@ -128,14 +129,14 @@ pub fn statistics(
     let units =
         if request.unit().is_empty() { source.units(&metric) } else { vec![request.unit().to_owned()] };
     let mut percentiles = Vec::new();
-    for statistic in asked.iter().filter(|statistic| statistic.percent().is_some()) {
+    for statistic in requested.iter().filter(|statistic| statistic.percent().is_some()) {
         for unit in &units {
             let series = query::series(&metric, (*statistic, unit), period, source, range);
             percentiles.push((unit.as_str(), statistic.to_string(), series));
         }
     }
     let datapoint = |point: &Point, unit: &str| {
-        let figure = |statistic| asked.contains(&statistic).then(|| point.stats.get(statistic));
+        let figure = |statistic| requested.contains(&statistic).then(|| point.stats.get(statistic));
         let extended = percentiles.iter().filter(|(of, ..)| *of == unit);
         let extended = extended.filter_map(|(_, name, series)| Some((name.clone(), *series.get(&point.at)?)));
         pb::Datapoint {
@@ -162,9 +163,9 @@ mod tests {
     use super::*;
 
     /// A metric source that has the given number of metrics, and no data points.
-    struct Silent(usize);
+    struct EmptyMetrics(usize);
 
-    impl Source for Silent {
+    impl Source for EmptyMetrics {
         fn points(&self, _: &Metric, _: &str, _: Timestamp, _: Timestamp) -> Vec<Point> {
             Vec::new()
         }
@@ -187,9 +188,11 @@ mod tests {
             end_time: Some(now.to_message()),
             ..pb::GetMetricDataRequest::default()
         };
-        for (metrics, expected) in [(MOST, None), (MOST + 1, Some("MaxMetricsExceeded"))] {
-            let answer = figures(&request, &Silent(metrics), now).unwrap();
-            assert_eq!(answer.messages.first().map(pb::MessageData::code), expected, "{metrics}");
+        for (metrics, expected) in
+            [(MAX_SEARCH_RESULTS, None), (MAX_SEARCH_RESULTS + 1, Some("MaxMetricsExceeded"))]
+        {
+            let response = metric_data(&request, &EmptyMetrics(metrics), now).unwrap();
+            assert_eq!(response.messages.first().map(pb::MessageData::code), expected, "{metrics}");
         }
     }
 }

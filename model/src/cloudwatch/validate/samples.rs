@@ -4,24 +4,24 @@ use std::time::Duration;
 
 use berth_proto::cloudwatch::v1 as pb;
 
-use super::{bounds, check_names, check_unit, combination, invalid, missing};
+use super::{bounds, check_names, check_unit, invalid, invalid_combination, missing};
 use crate::cloudwatch::metric::{Metric, Point, RESOLUTION, Source, Stats, floor};
 use crate::core::error::ApiError;
 use crate::core::page::{Order, Page};
 use crate::core::time::Timestamp;
 
 /// The maximum number of `MetricData` items in a request, and of `Values` in an item.
-const MOST: usize = 1_000;
+const DATA_PER_REQUEST: usize = 1_000;
 const VALUES: usize = 150;
 /// The page size of ListMetrics. Source: CloudWatch API, `ListMetrics`.
 const METRICS_PER_PAGE: usize = 500;
 /// How far in the past and in the future a sample's timestamp may be.
-const OLDEST: Duration = Duration::from_secs(14 * 24 * 3_600);
-const NEWEST: Duration = Duration::from_secs(2 * 3_600);
+const MAX_PAST: Duration = Duration::from_secs(14 * 24 * 3_600);
+const MAX_FUTURE: Duration = Duration::from_secs(2 * 3_600);
 /// The largest allowed magnitude of a value, 2³⁶⁰.
-const HIGHEST: f64 = 2.348_542_582_773_833_4e108;
+const MAX_MAGNITUDE: f64 = 2.348_542_582_773_833_4e108;
 /// The prefixes of the namespaces that are reserved for Berth's built-in metrics.
-const OWN: [&str; 2] = ["AWS/", "ECS/"];
+const RESERVED_PREFIXES: [&str; 2] = ["AWS/", "ECS/"];
 
 /// The validated samples of one `MetricDatum`.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,13 +35,13 @@ pub struct Datum {
 
 /// Returns whether a namespace is reserved for Berth's built-in metrics.
 pub fn is_built_in(namespace: &str) -> bool {
-    OWN.iter().any(|own| namespace.starts_with(own))
+    RESERVED_PREFIXES.iter().any(|own| namespace.starts_with(own))
 }
 
 /// Returns whether samples with timestamp `at` are accepted: at most two weeks old, and at most two hours in the
 /// future.
 pub fn is_in_range(at: Timestamp, now: Timestamp) -> bool {
-    now.since(at) <= OLDEST && at.since(now) <= NEWEST
+    now.since(at) <= MAX_PAST && at.since(now) <= MAX_FUTURE
 }
 
 /// Validates PutMetricData. One invalid item fails the whole call, unless the request sets `keep_valid`: then the first
@@ -65,9 +65,9 @@ pub fn put(
     if request.metric_data.is_empty() {
         return Err(missing("MetricData"));
     }
-    if request.metric_data.len() > MOST {
+    if request.metric_data.len() > DATA_PER_REQUEST {
         return Err(invalid(format!(
-            "MetricData can have at most {MOST} elements, not {}.",
+            "MetricData can have at most {DATA_PER_REQUEST} elements, not {}.",
             request.metric_data.len()
         )));
     }
@@ -119,16 +119,16 @@ fn stats(datum: &pb::MetricDatum) -> Result<Stats, ApiError> {
             }
             let count = |at: usize| datum.counts.get(at).copied().unwrap_or(1.0);
             let each = values.iter().enumerate().map(|(at, value)| Stats::of(*value, count(at)));
-            each.reduce(Stats::and).unwrap_or_default()
+            each.reduce(Stats::merge).unwrap_or_default()
         }
         (None, None, []) => return Err(missing("Value, StatisticValues or Values")),
         _ => {
-            return Err(combination(format!(
+            return Err(invalid_combination(format!(
                 "{name} cannot have Value together with StatisticValues or Values."
             )));
         }
     };
-    let is_allowed = |value: f64| value.is_finite() && value.abs() <= HIGHEST;
+    let is_allowed = |value: f64| value.is_finite() && value.abs() <= MAX_MAGNITUDE;
     if ![stats.count, stats.sum, stats.min, stats.max].into_iter().all(is_allowed) || stats.count <= 0.0 {
         return Err(invalid(format!(
             "A value of {name} is not a number, is out of range, or has no positive sample count."
@@ -157,7 +157,7 @@ pub fn list(request: &pb::ListMetricsRequest, source: &dyn Source) -> Result<Pag
         format!("{}\u{1}{}{}", metric.namespace, metric.name, dimensions.collect::<String>())
     };
     let page =
-        bounds(request.next_token.as_deref(), None, METRICS_PER_PAGE)?.cut(found, Order::Ascending, key);
+        bounds(request.next_token.as_deref(), None, METRICS_PER_PAGE)?.paginate(found, Order::Ascending, key);
     let items = page.items.iter().map(Metric::to_message).collect();
     Ok(Page { items, next_token: page.next_token })
 }

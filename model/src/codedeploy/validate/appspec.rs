@@ -30,7 +30,7 @@ const EVENTS: [(&str, Stage); 5] = [
     ("afterallowtraffic", Stage::PostProductionTrafficShift),
 ];
 
-fn wrong(text: impl std::fmt::Display) -> ApiError {
+fn invalid_revision(text: impl std::fmt::Display) -> ApiError {
     ApiError::new(
         crate::core::error::Exception::InvalidRevision,
         format!("The AppSpec file is not valid: {text}."),
@@ -47,7 +47,7 @@ fn get<'a>(members: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
 
 fn text(members: &Map<String, Value>, name: &str) -> Result<String, ApiError> {
     let found = get(members, name).and_then(Value::as_str).filter(|text| !text.is_empty());
-    found.map(str::to_owned).ok_or_else(|| wrong(format_args!("{name} is missing")))
+    found.map(str::to_owned).ok_or_else(|| invalid_revision(format_args!("{name} is missing")))
 }
 
 fn number(members: &Map<String, Value>, name: &str) -> Result<Option<i32>, ApiError> {
@@ -55,7 +55,7 @@ fn number(members: &Map<String, Value>, name: &str) -> Result<Option<i32>, ApiEr
         let number = value.as_i64().or_else(|| value.as_str()?.parse().ok());
         number
             .and_then(|number| i32::try_from(number).ok())
-            .ok_or_else(|| wrong(format_args!("{name} must be a number")))
+            .ok_or_else(|| invalid_revision(format_args!("{name} must be a number")))
     };
     get(members, name).map(parse).transpose()
 }
@@ -64,15 +64,16 @@ fn texts(members: &Map<String, Value>, name: &str) -> Result<Vec<String>, ApiErr
     let Some(list) = get(members, name) else { return Ok(Vec::new()) };
     let texts =
         list.as_array().and_then(|items| items.iter().map(|item| item.as_str().map(str::to_owned)).collect());
-    texts.ok_or_else(|| wrong(format_args!("{name} must be a list of strings")))
+    texts.ok_or_else(|| invalid_revision(format_args!("{name} must be a list of strings")))
 }
 
 fn network(given: &Value) -> Result<ecs::NetworkConfiguration, ApiError> {
     let awsvpc = given.as_object().and_then(|given| get(given, "AwsvpcConfiguration")?.as_object());
-    let awsvpc = awsvpc.ok_or_else(|| wrong("NetworkConfiguration needs an AwsvpcConfiguration"))?;
+    let awsvpc =
+        awsvpc.ok_or_else(|| invalid_revision("NetworkConfiguration needs an AwsvpcConfiguration"))?;
     let public_ip = get(awsvpc, "AssignPublicIp").map(|value| {
         let known = value.as_str().and_then(ecs::AssignPublicIp::from_aws_name);
-        known.map(i32::from).ok_or_else(|| wrong("AssignPublicIp must be ENABLED or DISABLED"))
+        known.map(i32::from).ok_or_else(|| invalid_revision("AssignPublicIp must be ENABLED or DISABLED"))
     });
     Ok(ecs::NetworkConfiguration {
         awsvpc_configuration: Some(ecs::AwsVpcConfiguration {
@@ -84,7 +85,7 @@ fn network(given: &Value) -> Result<ecs::NetworkConfiguration, ApiError> {
 }
 
 fn providers(given: &Value) -> Result<Vec<ecs::CapacityProviderStrategyItem>, ApiError> {
-    let not_a_list = || wrong("CapacityProviderStrategy must be a list of objects");
+    let not_a_list = || invalid_revision("CapacityProviderStrategy must be a list of objects");
     let item = |item: &Value| {
         let item = item.as_object().ok_or_else(not_a_list)?;
         Ok(ecs::CapacityProviderStrategyItem {
@@ -98,8 +99,8 @@ fn providers(given: &Value) -> Result<Vec<ecs::CapacityProviderStrategyItem>, Ap
 
 /// Parses an AppSpec file in JSON format.
 pub(super) fn parse(content: &str) -> Result<AppSpec, ApiError> {
-    let document: Value = serde_json::from_str(content).map_err(wrong)?;
-    let document = document.as_object().ok_or_else(|| wrong("it is not an object"))?;
+    let document: Value = serde_json::from_str(content).map_err(invalid_revision)?;
+    let document = document.as_object().ok_or_else(|| invalid_revision("it is not an object"))?;
     let resources = get(document, "Resources").and_then(Value::as_array).map(Vec::as_slice);
     let resource = match resources {
         Some([Value::Object(resource)]) if resource.len() == 1 => resource.values().next(),
@@ -107,13 +108,13 @@ pub(super) fn parse(content: &str) -> Result<AppSpec, ApiError> {
     };
     let resource = resource
         .and_then(Value::as_object)
-        .ok_or_else(|| wrong("Resources must have exactly one service"))?;
+        .ok_or_else(|| invalid_revision("Resources must have exactly one service"))?;
     if text(resource, "Type")? != "AWS::ECS::Service" {
-        return Err(wrong("the Type of its resource must be AWS::ECS::Service"));
+        return Err(invalid_revision("the Type of its resource must be AWS::ECS::Service"));
     }
     let properties = get(resource, "Properties")
         .and_then(Value::as_object)
-        .ok_or_else(|| wrong("Properties are missing"))?;
+        .ok_or_else(|| invalid_revision("Properties are missing"))?;
     let known = [
         "taskdefinition",
         "loadbalancerinfo",
@@ -122,26 +123,26 @@ pub(super) fn parse(content: &str) -> Result<AppSpec, ApiError> {
         "capacityproviderstrategy",
     ];
     if let Some(other) = properties.keys().find(|key| !known.contains(&key.to_lowercase().as_str())) {
-        return Err(wrong(format_args!("{other} is not a property of a service")));
+        return Err(invalid_revision(format_args!("{other} is not a property of a service")));
     }
     let behind = get(properties, "LoadBalancerInfo").and_then(Value::as_object);
-    let behind = behind.ok_or_else(|| wrong("LoadBalancerInfo is missing"))?;
+    let behind = behind.ok_or_else(|| invalid_revision("LoadBalancerInfo is missing"))?;
     let mut hooks = Vec::new();
     for hook in get(document, "Hooks").and_then(Value::as_array).into_iter().flatten() {
         for (event, function) in hook.as_object().into_iter().flatten() {
             let stage = EVENTS.iter().find(|(name, _)| event.eq_ignore_ascii_case(name));
-            let (_, stage) =
-                stage.ok_or_else(|| wrong(format_args!("{event} is not an ECS lifecycle event")))?;
+            let (_, stage) = stage
+                .ok_or_else(|| invalid_revision(format_args!("{event} is not an ECS lifecycle event")))?;
             let function = function
                 .as_str()
-                .ok_or_else(|| wrong(format_args!("the hook for {event} must be a string")))?;
+                .ok_or_else(|| invalid_revision(format_args!("the hook for {event} must be a string")))?;
             hooks.push((*stage, function.to_owned()));
         }
     }
     Ok(AppSpec {
         task_definition: text(properties, "TaskDefinition")?,
         container: text(behind, "ContainerName")?,
-        port: number(behind, "ContainerPort")?.ok_or_else(|| wrong("ContainerPort is missing"))?,
+        port: number(behind, "ContainerPort")?.ok_or_else(|| invalid_revision("ContainerPort is missing"))?,
         network: get(properties, "NetworkConfiguration").map(network).transpose()?,
         providers: get(properties, "CapacityProviderStrategy").map(providers).transpose()?,
         platform_version: get(properties, "PlatformVersion").and_then(Value::as_str).map(str::to_owned),

@@ -3,7 +3,7 @@
 use berth_proto::codedeploy::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
 
-use super::{PLATFORM, check_platform, error, plain};
+use super::{PLATFORM, check_name, check_platform, error};
 use crate::codedeploy::Command as Change;
 use crate::codedeploy::limits::DEPLOYMENT_CONFIGS;
 use crate::command::Command;
@@ -11,16 +11,16 @@ use crate::core::arn::{fnv128, uuid};
 use crate::core::error::{ApiError, CodeDeployError, Exception};
 use crate::core::wire::Wire;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided};
+use crate::validate::{Accepted, Admission, MaybeAccepted};
 
 /// The default deployment configuration of a deployment group.
-pub(super) const AT_ONCE: &str = "CodeDeployDefault.ECSAllAtOnce";
+pub(super) const DEFAULT_CONFIG: &str = "CodeDeployDefault.ECSAllAtOnce";
 const RESERVED: &str = "CodeDeployDefault.";
 
 /// The predefined configurations: name, routing type and interval in minutes. Each step shifts 10 % of the traffic.
 /// Source: CodeDeploy user guide, "Predefined deployment configurations".
 const PREDEFINED: [(&str, &str, i32); 5] = [
-    (AT_ONCE, ALL_AT_ONCE, 0),
+    (DEFAULT_CONFIG, ALL_AT_ONCE, 0),
     ("CodeDeployDefault.ECSLinear10PercentEvery1Minutes", LINEAR, 1),
     ("CodeDeployDefault.ECSLinear10PercentEvery3Minutes", LINEAR, 3),
     ("CodeDeployDefault.ECSCanary10Percent5Minutes", CANARY, 5),
@@ -31,8 +31,8 @@ const LINEAR: &str = "TimeBasedLinear";
 const CANARY: &str = "TimeBasedCanary";
 
 /// ECS's limits on `stepPercent` and bake times. They apply because a deployment configuration runs as an ECS strategy.
-const LEAST_LINEAR_PERCENT: i32 = 3;
-const MOST_MINUTES: i32 = 1_440;
+const MIN_LINEAR_PERCENT: i32 = 3;
+const MAX_MINUTES: i32 = 1_440;
 
 /// Implements GetDeploymentConfig.
 pub fn find(name: &str, view: &State) -> Result<pb::DeploymentConfigInfo, ApiError> {
@@ -54,7 +54,7 @@ pub fn create(
     view: &State,
     admission: &mut Admission,
 ) -> Accepted<String> {
-    let name = plain("deploymentConfigName", request.deployment_config_name())?;
+    let name = check_name("deploymentConfigName", request.deployment_config_name())?;
     if name.starts_with(RESERVED) {
         return Err(error(
             CodeDeployError::InvalidDeploymentConfigName.into(),
@@ -89,7 +89,7 @@ pub fn create(
 }
 
 /// Validates DeleteDeploymentConfig. Deleting a configuration that does not exist succeeds.
-pub fn delete(request: &pb::DeleteDeploymentConfigRequest, view: &State) -> Decided<()> {
+pub fn delete(request: &pb::DeleteDeploymentConfigRequest, view: &State) -> MaybeAccepted<()> {
     let name = request.deployment_config_name();
     if predefined(name).is_some() {
         return Err(error(
@@ -97,7 +97,7 @@ pub fn delete(request: &pb::DeleteDeploymentConfigRequest, view: &State) -> Deci
             format!("The predefined configuration {name} cannot be deleted."),
         ));
     }
-    if let Some(group) = view.codedeploy().user_of(name) {
+    if let Some(group) = view.codedeploy().group_using_config(name) {
         let text = format!(
             "The deployment group {} uses the configuration {name}.",
             group.spec.deployment_group_name()
@@ -157,7 +157,7 @@ fn check_routing(routing: &pb::TrafficRoutingConfig) -> Result<(), String> {
         ("" | ALL_AT_ONCE, None, None) => return Ok(()),
         (CANARY, Some(canary), None) => (canary.canary_percentage(), 1, canary.canary_interval()),
         (LINEAR, None, Some(linear)) => {
-            (linear.linear_percentage(), LEAST_LINEAR_PERCENT, linear.linear_interval())
+            (linear.linear_percentage(), MIN_LINEAR_PERCENT, linear.linear_interval())
         }
         _ => {
             return Err(format!(
@@ -165,9 +165,9 @@ fn check_routing(routing: &pb::TrafficRoutingConfig) -> Result<(), String> {
             ));
         }
     };
-    if !(least..=99).contains(&percent) || !(0..=MOST_MINUTES).contains(&minutes) {
+    if !(least..=99).contains(&percent) || !(0..=MAX_MINUTES).contains(&minutes) {
         return Err(format!(
-            "The percentage must be between {least} and 99, and the interval between 0 and {MOST_MINUTES} minutes."
+            "The percentage must be between {least} and 99, and the interval between 0 and {MAX_MINUTES} minutes."
         ));
     }
     Ok(())

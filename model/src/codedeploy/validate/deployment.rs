@@ -19,11 +19,11 @@ use crate::state::{Installation, State};
 use crate::validate::{Accepted, Admission, unsupported};
 
 /// The characters that deployment ids consist of.
-const LETTERS: &[u8; 32] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
+const ID_ALPHABET: &[u8; 32] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 
 /// Resolves a deployment group's pair of target groups. Returns the ARN of the first target group, and an ECS
 /// configuration with the second target group and the listener rules.
-pub(super) fn pair(
+pub(super) fn target_group_pair(
     spec: &pb::DeploymentGroupInfo,
     view: &State,
 ) -> Result<(String, ecs::AdvancedConfiguration), ApiError> {
@@ -75,13 +75,13 @@ pub fn create(
     let group = group(request.application_name(), request.deployment_group_name(), view)?;
     let spec = &group.spec;
     let file = app_spec(request)?;
-    let (target_group_arn, advanced) = pair(spec, view)?;
+    let (target_group_arn, advanced) = target_group_pair(spec, view)?;
     let name = request.deployment_config_name.as_deref().unwrap_or_else(|| spec.deployment_config_name());
     let mut configuration = config::strategy(&config::find(name, view)?);
-    let (bake, patience) = times(spec.blue_green_deployment_configuration.clone().unwrap_or_default());
+    let (bake, timeout) = wait_times(spec.blue_green_deployment_configuration.clone().unwrap_or_default());
     configuration.bake_time_in_minutes = Some(bake);
     configuration.lifecycle_hooks = file.hooks.iter().map(hook).collect();
-    if let Some(minutes) = patience {
+    if let Some(minutes) = timeout {
         // Pause before production traffic shifts, until a user calls ContinueDeployment.
         configuration.lifecycle_hooks.push(pause(minutes));
     }
@@ -123,19 +123,20 @@ pub fn create(
         ..Default::default()
     };
     let (key, command) = service::deploy(&update, view, admission)?;
-    let record = begun(&command).ok_or_else(|| ApiError::client("The service was not deployed."))?;
+    let record =
+        started_deployment(&command).ok_or_else(|| ApiError::client("The service was not deployed."))?;
     let mut number = admission.ids.number();
     let mut id = "d-".to_owned();
     for _ in 0..9 {
         let letter = usize::try_from(number % 32).unwrap_or(0);
-        id.push(char::from(LETTERS[letter]));
+        id.push(char::from(ID_ALPHABET[letter]));
         number /= 32;
     }
     let deployment = Deployment {
         id: id.clone(),
         spec: Wire::new(pb::CreateDeploymentRequest {
             deployment_config_name: Some(name.to_owned()),
-            revision: request.revision.clone().map(as_given),
+            revision: request.revision.clone().map(without_s3_content),
             ..request.clone()
         }),
         service: key,
@@ -147,9 +148,9 @@ pub fn create(
 }
 
 /// Returns the id of the ECS service deployment that `command` starts.
-fn begun(command: &Command) -> Option<ServiceDeploymentId> {
+fn started_deployment(command: &Command) -> Option<ServiceDeploymentId> {
     if let Command::Together(commands) = command {
-        return commands.iter().find_map(begun);
+        return commands.iter().find_map(started_deployment);
     }
     let Command::UpdateService(update) = command else { return None };
     update.deployment.as_ref()?.record.as_ref().map(|record| record.id)
@@ -177,7 +178,7 @@ fn pause(minutes: i32) -> ecs::DeploymentLifecycleHook {
 
 /// Returns the bake time, during which the old and the new tasks both run. If the traffic shift needs manual approval,
 /// also returns the timeout for that approval. Both are in minutes.
-fn times(given: pb::BlueGreenDeploymentConfiguration) -> (i32, Option<i32>) {
+fn wait_times(given: pb::BlueGreenDeploymentConfiguration) -> (i32, Option<i32>) {
     let end = given.terminate_blue_instances_on_deployment_success.unwrap_or_default();
     let ready = given.deployment_ready_option.unwrap_or_default();
     let waits = ready.action_on_timeout() == "STOP_DEPLOYMENT";
@@ -251,7 +252,9 @@ pub fn get(id: &str, view: &State) -> Result<pb::DeploymentInfo, ApiError> {
 /// Implements ListDeployments, which lists the newest deployment first.
 pub fn list(request: &pb::ListDeploymentsRequest, view: &State) -> Vec<String> {
     let is_asked = |deployment: &&Deployment| {
-        let fits = |asked: &Option<String>, own: &str| asked.as_deref().is_none_or(|asked| asked == own);
+        let fits = |requested: &Option<String>, own: &str| {
+            requested.as_deref().is_none_or(|requested| requested == own)
+        };
         let status = status(record(deployment, view));
         let range = request.create_time_range.unwrap_or_default();
         range.start.is_none_or(|start| Timestamp::from_message(&start) <= deployment.created_at)
@@ -259,7 +262,7 @@ pub fn list(request: &pb::ListDeploymentsRequest, view: &State) -> Vec<String> {
             && fits(&request.application_name, deployment.spec.application_name())
             && fits(&request.deployment_group_name, deployment.spec.deployment_group_name())
             && (request.include_only_statuses.is_empty()
-                || request.include_only_statuses.iter().any(|asked| asked == status))
+                || request.include_only_statuses.iter().any(|requested| requested == status))
     };
     view.codedeploy().deployments().filter(is_asked).map(|deployment| deployment.id.clone()).collect()
 }
@@ -278,7 +281,7 @@ pub fn stop(request: &pb::StopDeploymentRequest, view: &State) -> Accepted<()> {
 }
 
 /// Validates ContinueDeployment, which lets a deployment that is waiting for approval shift its traffic.
-pub fn go_on(request: &pb::ContinueDeploymentRequest, view: &State) -> Accepted<()> {
+pub fn continue_deployment(request: &pb::ContinueDeploymentRequest, view: &State) -> Accepted<()> {
     let deployment = find(request.deployment_id(), view)?;
     if request.deployment_wait_type() == "TERMINATION_WAIT" {
         return Err(unsupported("Skipping the termination wait time of the original tasks"));
@@ -331,7 +334,7 @@ pub fn app_spec_object<'a>(
 }
 
 /// Restores a revision to what the caller submitted, by removing the content that the handler read from S3.
-fn as_given(mut revision: pb::RevisionLocation) -> pb::RevisionLocation {
+fn without_s3_content(mut revision: pb::RevisionLocation) -> pb::RevisionLocation {
     if revision.s3_location.is_some() {
         revision.app_spec_content = None;
     }

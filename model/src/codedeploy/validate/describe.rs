@@ -3,7 +3,7 @@
 use berth_proto::codedeploy::v1 as pb;
 
 use super::deployment::{self, record, status};
-use super::{application, error, shown};
+use super::{application, error, render_application};
 use crate::codedeploy::view::{TaskSet, task_sets};
 use crate::codedeploy::{Deployment, Group};
 use crate::core::error::{ApiError, CodeDeployError};
@@ -49,7 +49,7 @@ pub fn group(group: &Group, view: &State) -> pb::DeploymentGroupInfo {
 
 /// Implements BatchGetApplications. Unknown names are omitted.
 pub fn applications(names: &[String], view: &State) -> Result<Vec<pb::ApplicationInfo>, ApiError> {
-    Ok(batch(names)?.filter_map(|name| view.codedeploy().application(name)).map(shown).collect())
+    Ok(batch(names)?.filter_map(|name| view.codedeploy().application(name)).map(render_application).collect())
 }
 
 /// Implements BatchGetDeploymentGroups. Unknown names are listed in `errorMessage`.

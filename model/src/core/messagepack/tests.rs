@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::from_slice;
 use crate::command::Command;
 use crate::core::id::TaskId;
-use crate::fixture::Dice;
+use crate::fixture::SeededRng;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Nothing;
@@ -47,65 +47,67 @@ struct Everything {
 }
 
 /// Returns a random number with a random bit width.
-fn number(dice: &mut Dice) -> u64 {
-    let shift = dice.below(64);
-    dice.below(u64::MAX) >> shift
+fn number(seeded_rng: &mut SeededRng) -> u64 {
+    let shift = seeded_rng.below(64);
+    seeded_rng.below(u64::MAX) >> shift
 }
 
-fn text(dice: &mut Dice) -> String {
-    let length = [3, 31, 32, 255, 256, 70_000][usize::try_from(dice.below(6)).unwrap()];
-    "aé€🦀".chars().cycle().take(usize::try_from(dice.below(length)).unwrap()).collect()
+fn text(seeded_rng: &mut SeededRng) -> String {
+    let length = [3, 31, 32, 255, 256, 70_000][usize::try_from(seeded_rng.below(6)).unwrap()];
+    "aé€🦀".chars().cycle().take(usize::try_from(seeded_rng.below(length)).unwrap()).collect()
 }
 
-fn kind(dice: &mut Dice) -> Kind {
-    match dice.below(5) {
+fn kind(seeded_rng: &mut SeededRng) -> Kind {
+    match seeded_rng.below(5) {
         0 => Kind::Alone,
         1 => Kind::One(None),
-        2 => Kind::One(Some(number(dice).cast_signed())),
-        3 => Kind::Two(number(dice).to_le_bytes()[0], 0.1),
-        _ => Kind::Named { letter: '€', within: Box::new(kind(dice)) },
+        2 => Kind::One(Some(number(seeded_rng).cast_signed())),
+        3 => Kind::Two(number(seeded_rng).to_le_bytes()[0], 0.1),
+        _ => Kind::Named { letter: '€', within: Box::new(kind(seeded_rng)) },
     }
 }
 
-fn everything(dice: &mut Dice) -> Everything {
-    let few = |dice: &mut Dice| 0..dice.below(20);
+fn everything(seeded_rng: &mut SeededRng) -> Everything {
+    let few = |seeded_rng: &mut SeededRng| 0..seeded_rng.below(20);
     Everything {
         nothing: Nothing,
-        wrapped: Wrapped(number(dice)),
-        pair: Pair(number(dice).to_le_bytes()[0].cast_signed(), text(dice)),
-        kinds: few(dice).map(|_| kind(dice)).collect(),
+        wrapped: Wrapped(number(seeded_rng)),
+        pair: Pair(number(seeded_rng).to_le_bytes()[0].cast_signed(), text(seeded_rng)),
+        kinds: few(seeded_rng).map(|_| kind(seeded_rng)).collect(),
         numbers: (300, -300, 70_000, -70_000),
-        ratio: f64::from_bits(number(dice) >> 2),
-        is_set: dice.below(2) == 0,
-        texts: few(dice).map(|_| text(dice)).collect(),
-        id: TaskId::new(number(dice).into()),
-        by_number: few(dice).map(|_| (number(dice), (dice.below(2) == 0).then(|| text(dice)))).collect(),
-        duration: Duration::from_nanos(number(dice)),
+        ratio: f64::from_bits(number(seeded_rng) >> 2),
+        is_set: seeded_rng.below(2) == 0,
+        texts: few(seeded_rng).map(|_| text(seeded_rng)).collect(),
+        id: TaskId::new(number(seeded_rng).into()),
+        by_number: few(seeded_rng)
+            .map(|_| (number(seeded_rng), (seeded_rng.below(2) == 0).then(|| text(seeded_rng))))
+            .collect(),
+        duration: Duration::from_nanos(number(seeded_rng)),
         array: [0, 127, 128, 255],
     }
 }
 
-fn written(value: &impl Serialize) -> Vec<u8> {
+fn encode(value: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec_named(value).unwrap()
 }
 
-fn refusal<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
+fn decode_error<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
     from_slice::<T>(bytes).unwrap_err().to_string()
 }
 
 #[test]
 fn values_round_trip() {
-    let mut dice = Dice::new(7);
+    let mut dice = SeededRng::new(7);
     for _ in 0..200 {
         let value = everything(&mut dice);
-        assert_eq!(from_slice::<Everything>(&written(&value)).unwrap(), value);
+        assert_eq!(from_slice::<Everything>(&encode(&value)).unwrap(), value);
     }
 }
 
 #[test]
 fn truncated_or_corrupted_input_never_panics() {
-    let mut dice = Dice::new(8);
-    let whole = written(&(kind(&mut dice), everything(&mut dice).kinds, [number(&mut dice); 9]));
+    let mut dice = SeededRng::new(8);
+    let whole = encode(&(kind(&mut dice), everything(&mut dice).kinds, [number(&mut dice); 9]));
     for length in 0..whole.len() {
         from_slice::<(Kind, Vec<Kind>, [u64; 9])>(&whole[..length]).unwrap_err();
         let mut damaged = whole.clone();
@@ -122,16 +124,16 @@ fn unknown_fields_are_skipped() {
         #[serde(default)]
         added: u8,
     }
-    let value = everything(&mut Dice::new(9));
-    assert_eq!(from_slice::<Known>(&written(&value)).unwrap(), Known { array: value.array, added: 0 });
+    let value = everything(&mut SeededRng::new(9));
+    assert_eq!(from_slice::<Known>(&encode(&value)).unwrap(), Known { array: value.array, added: 0 });
 }
 
 #[test]
 fn a_value_of_another_type_or_with_a_false_length_is_rejected() {
-    assert!(refusal::<Kind>(&written(&"Other")).contains("unknown variant `Other`"));
-    from_slice::<Kind>(&written(&"Two")).unwrap_err();
-    from_slice::<Vec<u8>>(&written(&(1, "b"))).unwrap_err();
-    from_slice::<(u8,)>(&written(&[1, 2])).unwrap_err();
+    assert!(decode_error::<Kind>(&encode(&"Other")).contains("unknown variant `Other`"));
+    from_slice::<Kind>(&encode(&"Two")).unwrap_err();
+    from_slice::<Vec<u8>>(&encode(&(1, "b"))).unwrap_err();
+    from_slice::<(u8,)>(&encode(&[1, 2])).unwrap_err();
     from_slice::<String>(&[0xa1, 0xff]).unwrap_err();
     from_slice::<Vec<u64>>(&[0xdd, 0xff, 0xff, 0xff, 0xff]).unwrap_err();
 }
@@ -139,9 +141,9 @@ fn a_value_of_another_type_or_with_a_false_length_is_rejected() {
 #[test]
 fn deep_nesting_is_rejected_before_the_stack_overflows() {
     let nested = |depth: usize| {
-        [b"\x81\xa8Together\x91".repeat(depth), written(&Command::Together(Vec::new()))].concat()
+        [b"\x81\xa8Together\x91".repeat(depth), encode(&Command::Together(Vec::new()))].concat()
     };
     from_slice::<Command>(&nested(20)).unwrap();
-    assert_eq!(refusal::<Command>(&nested(10_000)), "depth limit exceeded");
-    assert_eq!(refusal::<serde::de::IgnoredAny>(&nested(10_000)), "depth limit exceeded");
+    assert_eq!(decode_error::<Command>(&nested(10_000)), "depth limit exceeded");
+    assert_eq!(decode_error::<serde::de::IgnoredAny>(&nested(10_000)), "depth limit exceeded");
 }

@@ -10,13 +10,13 @@ use crate::core::id::{InstanceId, TaskId};
 use crate::ecs::attribute::Attributes;
 use crate::ecs::command::SetInstanceStatus;
 use crate::ecs::container_instance::InstanceStatus;
-use crate::ecs::plan::instance::returned;
+use crate::ecs::plan::instance::plan_reconnections;
 use crate::ecs::resource::PortSet;
 use crate::ecs::task::{ContainerObservation, ContainerStatus, Health, PortBinding, TaskStatus};
 use crate::fixture::{Machine, definition, instance, service, service_key, service_task, task};
 
 /// Returns a state machine with instances 1 and 2, and a steady service `web` with task 1 on instance 1.
-fn at_rest() -> Machine {
+fn with_steady_service() -> Machine {
     let mut machine = Machine::new();
     let definition = definition("web", 1, 100, 100);
     let mut service = service("web", 1, &definition.key);
@@ -39,7 +39,7 @@ fn changes(machine: &mut Machine, command: Command) -> Vec<Change> {
 #[test]
 fn services_are_notified_when_their_instance_drains_is_lost_or_returns() {
     let id = InstanceId::new(1);
-    let mut machine = at_rest();
+    let mut machine = with_steady_service();
     let woken = Change::Service(service_key("web"));
     let drain = SetInstanceStatus::new(vec![id], InstanceStatus::Draining);
     assert!(changes(&mut machine, Command::SetInstanceStatus(drain)).contains(&woken));
@@ -52,21 +52,22 @@ fn services_are_notified_when_their_instance_drains_is_lost_or_returns() {
 #[test]
 fn an_instance_whose_agent_exited_keeps_its_tasks_but_gets_no_new_ones() {
     let id = InstanceId::new(1);
-    let mut machine = at_rest();
-    machine.must(Command::EndAgent(id));
+    let mut machine = with_steady_service();
+    machine.must_apply(Command::EndAgent(id));
     let known = machine.state.instance(id).unwrap().clone();
     assert_eq!((known.connected, known.has_agent(), known.takes_tasks()), (true, false, false));
     assert!(machine.state.tasks_on(id).all(|task| machine.state.is_reachable(task)));
     let ended_at = known.agent_ended_at.unwrap();
-    let heard = |seconds| returned(&machine.state, &[id], ended_at.plus(Duration::from_secs(seconds)));
+    let heard =
+        |seconds| plan_reconnections(&machine.state, &[id], ended_at.plus(Duration::from_secs(seconds)));
     assert!(heard(2).is_empty(), "what was heard before it ended means nothing");
     assert_eq!(heard(20), [Command::SetInstanceConnected { id, connected: true }]);
     for back in [
         Command::SetInstanceConnected { id, connected: true },
         Command::RegisterInstance(Box::new(instance(1, "a", 1000, 1000))),
     ] {
-        machine.must(Command::EndAgent(id));
-        machine.must(back);
+        machine.must_apply(Command::EndAgent(id));
+        machine.must_apply(back);
         assert!(machine.state.instance(id).unwrap().takes_tasks());
     }
 }
@@ -74,7 +75,7 @@ fn an_instance_whose_agent_exited_keeps_its_tasks_but_gets_no_new_ones() {
 #[test]
 fn offers_more_is_set_only_when_an_instance_gains_capacity() {
     let id = InstanceId::new(2);
-    let mut machine = at_rest();
+    let mut machine = with_steady_service();
     let offers = |changes: Vec<Change>| {
         changes.iter().find_map(|change| match change {
             Change::Instance { offers_more, .. } => Some(*offers_more),
@@ -94,7 +95,7 @@ fn a_cluster_lists_only_its_own_instances_in_id_order() {
     for (ours, theirs) in [(5, 1), (1, 5), (3, 3)] {
         let mut machine = Machine::new();
         let other = crate::ecs::cluster::Cluster { name: "other".into(), ..crate::fixture::cluster() };
-        machine.must(Command::CreateCluster(other.clone()));
+        machine.must_apply(Command::CreateCluster(other.clone()));
         for number in 0..ours {
             machine.register(instance(2 * number, "a", 1, 1));
         }
@@ -113,7 +114,7 @@ fn a_cluster_lists_only_its_own_instances_in_id_order() {
 
 #[test]
 fn attributes_in_one_command_count_together_towards_the_limit() {
-    let mut machine = at_rest();
+    let mut machine = with_steady_service();
     let ten = |prefix: &str| {
         let mut attributes = Attributes::default();
         (0..6).for_each(|number| attributes.put(&format!("{prefix}{number}"), None));
@@ -127,7 +128,7 @@ fn attributes_in_one_command_count_together_towards_the_limit() {
 
 #[test]
 fn only_deregistration_makes_an_instance_inactive() {
-    let mut machine = at_rest();
+    let mut machine = with_steady_service();
     let set = SetInstanceStatus::new(vec![InstanceId::new(1)], InstanceStatus::Inactive);
     assert!(matches!(machine.apply(Command::SetInstanceStatus(set)), Err(Rejection::Malformed(_))));
     let mut offer = instance(9, "a", 1, 1);
@@ -138,9 +139,9 @@ fn only_deregistration_makes_an_instance_inactive() {
 
 #[test]
 fn forgetting_tasks_and_instances_announces_changes() {
-    let mut machine = at_rest();
+    let mut machine = with_steady_service();
     let (task, id) = (TaskId::new(1), InstanceId::new(1));
-    machine.must(Command::DeregisterInstance { id, force: true });
+    machine.must_apply(Command::DeregisterInstance { id, force: true });
     let forget = Forget { tasks: vec![task], instances: vec![id], ..Forget::default() };
     let changes = changes(&mut machine, Command::Forget(forget));
     assert!(changes.iter().any(|change| matches!(change, Change::Task { id, .. } if *id == task)));
@@ -150,7 +151,7 @@ fn forgetting_tasks_and_instances_announces_changes() {
 
 #[test]
 fn a_port_held_by_two_tasks_is_free_once_both_have_stopped() {
-    let mut machine = at_rest();
+    let mut machine = with_steady_service();
     let batch = definition("batch", 1, 1, 1);
     machine.define(&batch);
     machine.start(vec![task(11, 2, &batch, "g"), task(12, 2, &batch, "g")]);

@@ -7,7 +7,7 @@ use crate::command::{Command, Envelope, Outcome, Rejection};
 use crate::core::error::Exception;
 use crate::core::id::Region;
 use crate::core::limits::REGIONS;
-use crate::fixture::{self, Dice, Machine, START};
+use crate::fixture::{self, Machine, START, SeededRng};
 use crate::secretsmanager::command::ChangeSecret;
 use crate::ssm::command::PutParameter;
 use crate::ssm::parameter::{ParameterType, ParameterVersion};
@@ -19,13 +19,13 @@ fn europe() -> Region {
     Region::new("eu-west-1")
 }
 
-fn there(command: Command) -> Command {
+fn in_europe(command: Command) -> Command {
     command.in_region(Some(&europe()))
 }
 
 /// Returns a copy of `state` with its region, revision and ARN scope (partition, region and account) cleared, so that
 /// it can be compared with the state of a single-region installation.
-fn alone(state: &State) -> State {
+fn without_region_identity(state: &State) -> State {
     let mut state = state.clone();
     (state.region, state.revision, state.scope) = Default::default();
     state
@@ -51,8 +51,8 @@ fn is_taken(other: &Installation, command: &Command) -> bool {
         || other.blocks_in_use().any(|(_, block)| wanted.is_some_and(|wanted| wanted.overlaps(block)))
 }
 
-fn is_of_installation(command: &Command) -> bool {
-    command.is_of_deployment()
+fn is_installation_wide(command: &Command) -> bool {
+    command.is_installation_wide()
         || matches!(
             command,
             Command::PutRole(_)
@@ -70,13 +70,13 @@ proptest! {
         let mut whole = Installation::default();
         let (mut here, mut over_there) = (Installation::default(), empty());
         for (revision, seed) in (1..).zip(seeds) {
-            let mut dice = Dice::new(seed);
+            let mut dice = SeededRng::new(seed);
             let is_here = dice.percent(50);
             let (twin, other) =
                 if is_here { (&mut here, &over_there) } else { (&mut over_there, &here) };
             let command = command(twin, START, &mut dice);
-            let is_for_neither = is_taken(other, &command) || (!is_here && is_of_installation(&command));
-            let addressed = if is_here { command.clone() } else { there(command.clone()) };
+            let is_for_neither = is_taken(other, &command) || (!is_here && is_installation_wide(&command));
+            let addressed = if is_here { command.clone() } else { in_europe(command.clone()) };
             let envelope = |command| Envelope { command, issued_at: START, traceparent: None };
             let applied = whole.apply(revision, &envelope(addressed));
             let violations = check(&whole);
@@ -90,9 +90,9 @@ proptest! {
             if !is_here && over_there.is_vacant() {
                 over_there = empty();
             }
-            prop_assert!(alone(&whole) == alone(&here), "the deployment's own region is another");
+            prop_assert!(without_region_identity(&whole) == without_region_identity(&here), "the deployment's own region is another");
             let europe = std::sync::Arc::new(whole.clone()).in_region(Some(&europe()));
-            prop_assert!(alone(&europe) == alone(&over_there), "the other region is another");
+            prop_assert!(without_region_identity(&europe) == without_region_identity(&over_there), "the other region is another");
         }
         let bytes = whole.encode_snapshot();
         prop_assert!(Installation::decode_snapshot(&bytes).expect("this build wrote the snapshot") == whole);
@@ -102,8 +102,8 @@ proptest! {
 #[test]
 fn arns_and_changes_name_the_region() {
     let mut machine = Machine::new();
-    machine.must(there(Command::CreateCluster(fixture::cluster())));
-    let envelope = Envelope { command: there(instance(1)), issued_at: START, traceparent: None };
+    machine.must_apply(in_europe(Command::CreateCluster(fixture::cluster())));
+    let envelope = Envelope { command: in_europe(instance(1)), issued_at: START, traceparent: None };
     let applied = machine.state.apply(9, &envelope);
     assert_eq!((applied.region, applied.reply), (Some(europe()), Ok(Outcome::Applied)));
     let view = std::sync::Arc::new(machine.state);
@@ -112,7 +112,7 @@ fn arns_and_changes_name_the_region() {
     assert_eq!(arn, format!("arn:aws:ecs:eu-west-1:000000000000:cluster/{}", fixture::CLUSTER));
     assert_eq!((view.instances().count(), there.instances().count()), (0, 1));
     assert!(
-        there.addressed(instance(2)).is_of_deployment(),
+        there.addressed(instance(2)).is_installation_wide(),
         "it is addressed, which a region has no part in"
     );
     assert_eq!(view.addressed(instance(2)), instance(2));
@@ -122,7 +122,7 @@ fn arns_and_changes_name_the_region() {
 fn naming_the_home_region_is_the_same_as_naming_no_region() {
     let mut machine = Machine::new();
     let own = Region::new(&machine.state.scope().region);
-    machine.must(instance(1).in_region(Some(&own)));
+    machine.must_apply(instance(1).in_region(Some(&own)));
     assert_eq!(machine.state.instances().count(), 1);
     assert_eq!(machine.state.every_region().count(), 1);
 }
@@ -130,11 +130,13 @@ fn naming_the_home_region_is_the_same_as_naming_no_region() {
 #[test]
 fn an_instance_belongs_to_only_one_region() {
     let mut machine = Machine::new();
-    machine.must(there(Command::CreateCluster(fixture::cluster())));
-    machine.must(instance(1));
-    let Err(Rejection::Refused(refusal)) = machine.apply(there(instance(1))) else { panic!("accepted") };
-    assert!(refusal.message.ends_with("belongs to region us-east-1."), "{}", refusal.message);
-    machine.must(there(instance(2)));
+    machine.must_apply(in_europe(Command::CreateCluster(fixture::cluster())));
+    machine.must_apply(instance(1));
+    let Err(Rejection::Refused(rejection)) = machine.apply(in_europe(instance(1))) else {
+        panic!("accepted")
+    };
+    assert!(rejection.message.ends_with("belongs to region us-east-1."), "{}", rejection.message);
+    machine.must_apply(in_europe(instance(2)));
     assert!(machine.apply(instance(2)).is_err());
 }
 
@@ -142,17 +144,17 @@ fn an_instance_belongs_to_only_one_region() {
 fn a_region_exists_only_while_it_has_resources() {
     let mut machine = Machine::new();
     let setting = |value: Option<&str>| {
-        there(Command::PutAccountSetting(crate::ecs::command::AccountSetting {
+        in_europe(Command::PutAccountSetting(crate::ecs::command::AccountSetting {
             principal: None,
             name: "containerInsights".into(),
             value: value.map(str::to_owned),
         }))
     };
-    assert!(machine.apply(there(instance(1))).is_err(), "there is no cluster");
+    assert!(machine.apply(in_europe(instance(1))).is_err(), "there is no cluster");
     assert_eq!(machine.state.every_region().count(), 1);
-    machine.must(setting(Some("enabled")));
+    machine.must_apply(setting(Some("enabled")));
     assert_eq!(machine.state.every_region().count(), 2);
-    machine.must(setting(None));
+    machine.must_apply(setting(None));
     assert_eq!(machine.state.every_region().count(), 1);
 }
 
@@ -191,7 +193,7 @@ fn a_region_with_only_a_parameter_or_a_secret_is_retained() {
     ];
     for (command, kept) in rows {
         let mut machine = Machine::new();
-        machine.must(there(command));
+        machine.must_apply(in_europe(command));
         let view = std::sync::Arc::new(machine.state).in_region(Some(&europe()));
         assert_eq!((view.parameter("/db").is_some(), view.secret("db").is_some()), kept);
     }
@@ -202,11 +204,11 @@ fn the_number_of_regions_is_limited() {
     let mut machine = Machine::new();
     for number in 0..REGIONS {
         let region = Region::new(&format!("r{number}"));
-        machine.must(Command::CreateCluster(fixture::cluster()).in_region(Some(&region)));
+        machine.must_apply(Command::CreateCluster(fixture::cluster()).in_region(Some(&region)));
     }
-    let one_more = there(Command::CreateCluster(fixture::cluster()));
-    let Err(Rejection::Refused(refusal)) = machine.apply(one_more) else { panic!("accepted") };
-    assert_eq!(refusal.exception, Exception::LimitExceeded);
+    let one_more = in_europe(Command::CreateCluster(fixture::cluster()));
+    let Err(Rejection::Refused(rejection)) = machine.apply(one_more) else { panic!("accepted") };
+    assert_eq!(rejection.exception, Exception::LimitExceeded);
     let known = Command::CreateCluster(fixture::cluster()).in_region(Some(&Region::new("r7")));
     assert_eq!(machine.apply(known), Ok(Outcome::Unchanged));
 }
@@ -215,7 +217,7 @@ fn the_number_of_regions_is_limited() {
 fn the_snapshot_version_is_1_for_one_region_and_2_for_several() {
     let mut machine = Machine::new();
     assert_eq!(machine.state.encode_snapshot()[0], 1);
-    machine.must(there(Command::CreateCluster(fixture::cluster())));
+    machine.must_apply(in_europe(Command::CreateCluster(fixture::cluster())));
     let mut bytes = machine.state.encode_snapshot();
     assert_eq!(bytes[0], 2);
     assert_eq!(Installation::decode_snapshot(&bytes).expect("this build wrote the snapshot"), machine.state);
@@ -235,7 +237,7 @@ fn a_snapshot_has_the_fields_that_earlier_versions_require_of_every_region() {
     }
     let mut machine = Machine::new();
     machine.state.cluster_id = "c0ffee".into();
-    machine.must(there(Command::CreateCluster(fixture::cluster())));
+    machine.must_apply(in_europe(Command::CreateCluster(fixture::cluster())));
     let bytes = machine.state.encode_snapshot();
     let read: Earlier =
         crate::core::messagepack::from_slice(&bytes[1..]).expect("the snapshot has every required field");
@@ -248,8 +250,8 @@ fn a_snapshot_has_the_fields_that_earlier_versions_require_of_every_region() {
 #[test]
 fn the_digest_covers_the_installation_and_every_region() {
     let mut machine = Machine::new();
-    machine.must(there(Command::CreateCluster(fixture::cluster())));
-    let changes = [Command::RaiseLevel(1), instance(1), there(instance(1)), there(instance(2))];
+    machine.must_apply(in_europe(Command::CreateCluster(fixture::cluster())));
+    let changes = [Command::RaiseLevel(1), instance(1), in_europe(instance(1)), in_europe(instance(2))];
     let mut digests = std::collections::BTreeSet::new();
     for command in &changes {
         let mut state = machine.state.clone();

@@ -24,7 +24,7 @@ fn with_tasks(count: u128) -> Machine {
     machine
 }
 
-fn known(machine: &Machine, id: u128) -> &Task {
+fn stored_task(machine: &Machine, id: u128) -> &Task {
     machine.state.task(TaskId::new(id)).expect("the task was started")
 }
 
@@ -39,7 +39,7 @@ fn a_task_that_stops_without_a_reason_is_given_one() {
     machine.run(TaskId::new(1));
     machine.end(TaskId::new(1));
     machine.end(TaskId::new(2));
-    let code = |id| known(&machine, id).stop_reason().map(|stop| stop.code);
+    let code = |id| stored_task(&machine, id).stop_reason().map(|stop| stop.code);
     assert_eq!(code(1), Some(StopCode::EssentialContainerExited));
     assert_eq!(code(2), Some(StopCode::TaskFailedToStart));
 }
@@ -54,7 +54,8 @@ fn a_skewed_host_clock_cannot_put_the_start_outside_the_task_lifetime() {
             observed.last_status = TaskStatus::Running;
             observed.started_at = Some(claimed);
         });
-        let started_at = known(&machine, 1).observed.started_at.expect("a running task has a start time");
+        let started_at =
+            stored_task(&machine, 1).observed.started_at.expect("a running task has a start time");
         assert!(START <= started_at && started_at <= machine.now, "{started_at}");
     }
 }
@@ -63,7 +64,7 @@ fn a_skewed_host_clock_cannot_put_the_start_outside_the_task_lifetime() {
 fn a_running_task_has_a_start_time_even_if_its_agent_reports_none() {
     let mut machine = with_tasks(1);
     machine.observe(TaskId::new(1), |observed| observed.last_status = TaskStatus::Running);
-    assert_eq!(known(&machine, 1).observed.started_at, Some(START));
+    assert_eq!(stored_task(&machine, 1).observed.started_at, Some(START));
 }
 
 #[test]
@@ -100,7 +101,7 @@ fn a_crash_after_a_stable_run_resets_the_crash_count() {
 #[test]
 fn a_requested_stop_does_not_count_as_a_crash() {
     let mut machine = with_tasks(1);
-    machine.must(crate::command::Command::StopTasks(crate::ecs::command::StopTasks {
+    machine.must_apply(crate::command::Command::StopTasks(crate::ecs::command::StopTasks {
         service: None,
         tasks: vec![TaskId::new(1)],
         code: StopCode::UserInitiated,
@@ -108,7 +109,7 @@ fn a_requested_stop_does_not_count_as_a_crash() {
     }));
     machine.end(TaskId::new(1));
     assert_eq!(deployment(&machine).crashes, 0);
-    assert_eq!(known(&machine, 1).stop_reason().map(|stop| &*stop.reason), Some("enough"));
+    assert_eq!(stored_task(&machine, 1).stop_reason().map(|stop| &*stop.reason), Some("enough"));
 }
 
 #[test]
@@ -116,8 +117,8 @@ fn a_stopped_task_stays_stopped_whatever_is_reported() {
     let mut machine = with_tasks(1);
     machine.end(TaskId::new(1));
     machine.run(TaskId::new(1));
-    assert!(known(&machine, 1).is_stopped());
-    assert_eq!(known(&machine, 1).desired, DesiredStatus::Stopped);
+    assert!(stored_task(&machine, 1).is_stopped());
+    assert_eq!(stored_task(&machine, 1).desired, DesiredStatus::Stopped);
 }
 
 #[test]

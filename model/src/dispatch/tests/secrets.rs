@@ -56,32 +56,32 @@ fn change(machine: &Machine, seen: u64, deletion: Option<Deletion>) -> Command {
 #[test]
 fn a_second_write_of_the_same_parameter_version_is_stale() {
     let mut machine = Machine::new();
-    machine.must(put(&machine, 1));
+    machine.must_apply(put(&machine, 1));
     let again = machine.apply(put(&machine, 1));
     assert_eq!(again, Err(Rejection::Stale { seen: 0, current: 1 }));
     for version in 2..=2 + PARAMETER_VERSIONS as u64 {
-        machine.must(put(&machine, version));
+        machine.must_apply(put(&machine, version));
     }
     let kept = machine.state.parameter("/db").expect("the parameter was stored");
     assert_eq!(kept.versions.len(), PARAMETER_VERSIONS);
     assert_eq!((kept.version(1), kept.latest().version), (None, 2 + PARAMETER_VERSIONS as u64));
-    machine.must(Command::DeleteParameters(vec!["/db".to_owned()]));
+    machine.must_apply(Command::DeleteParameters(vec!["/db".to_owned()]));
     assert!(machine.apply(Command::DeleteParameters(vec!["/db".to_owned()])).is_err());
 }
 
 #[test]
 fn a_deleted_secret_is_purged_after_its_window_unless_restored() {
     let mut machine = Machine::new();
-    machine.must(change(&machine, 0, None));
+    machine.must_apply(change(&machine, 0, None));
     assert_eq!(machine.apply(change(&machine, 0, None)), Err(Rejection::Stale { seen: 0, current: 1 }));
     let at = machine.now.plus(Duration::from_secs(7 * 86_400));
-    machine.must(change(&machine, 1, Some(Deletion::At(at))));
+    machine.must_apply(change(&machine, 1, Some(Deletion::At(at))));
     machine.now = at.plus(Duration::from_secs(1));
     let plan = reaper::plan(&machine.state, machine.now, &Policy::default());
     assert_eq!(plan.commands.len(), 1, "{plan:?}");
-    machine.must(change(&machine, 2, Some(Deletion::Never)));
-    machine.must(plan.commands[0].clone());
+    machine.must_apply(change(&machine, 2, Some(Deletion::Never)));
+    machine.must_apply(plan.commands[0].clone());
     assert!(machine.state.secret("db").is_some(), "it was restored before it was forgotten");
-    machine.must(change(&machine, 3, Some(Deletion::At(machine.now))));
+    machine.must_apply(change(&machine, 3, Some(Deletion::At(machine.now))));
     assert!(machine.state.secret("db").is_none(), "without a window it goes at once");
 }

@@ -44,7 +44,7 @@ fn a_new_service_must_be_active_and_have_one_primary_deployment() {
 fn a_recreated_service_rejects_commands_planned_for_its_predecessor() {
     let mut machine = two_services();
     let key = service_key("web");
-    machine.must(Command::DeleteService(key.clone()));
+    machine.must_apply(Command::DeleteService(key.clone()));
     let before = generation(&machine, "web");
     let retire = AdvanceService {
         key: key.clone(),
@@ -57,7 +57,7 @@ fn a_recreated_service_rejects_commands_planned_for_its_predecessor() {
         desired_count: None,
         steps: Vec::new(),
     };
-    machine.must(Command::AdvanceService(retire));
+    machine.must_apply(Command::AdvanceService(retire));
     machine.create(&service("web", 1, &definition("web", 1, 1, 1).key));
     assert!(generation(&machine, "web") > before);
     let stale = StartTasks { service: Some((key, before)), tasks: Vec::new() };
@@ -103,7 +103,7 @@ fn a_service_starts_and_stops_its_own_tasks_only() {
         code: StopCode::ServiceSchedulerInitiated,
         reason: "not yours".into(),
     };
-    machine.must(Command::StopTasks(stop));
+    machine.must_apply(Command::StopTasks(stop));
     assert!(machine.state.task(TaskId::new(1)).is_some_and(|task| task.stop.is_none()));
 }
 

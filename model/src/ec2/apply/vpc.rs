@@ -39,7 +39,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
 
 /// Records the zone letter (the `a` of `us-east-1a`) assigned to a host's zone. Controllers without VPC support do not
 /// record letters, so this function does nothing before the first VPC command.
-pub(crate) fn name_zone(context: &mut Context<'_>, zone: &str) {
+pub(crate) fn record_zone_letter(context: &mut Context<'_>, zone: &str) {
     let state = &*context.state;
     if state.vpcs.is_empty() || zone.is_empty() || state.vpcs.letters.of(zone).is_some() {
         return;
@@ -58,8 +58,9 @@ fn is_consistent(state: &State, resource: &Resource) -> bool {
     let is_inside = |vpc_id: &str, vpc: &Vpc| {
         let mut subnets = state.vpcs.all::<Subnet>().filter(|(_, it)| it.vpc_id == vpc_id);
         vpc.cidrs.is_empty()
-            || subnets
-                .all(|(_, it)| it.cidr.is_none_or(|own| vpc.cidrs.iter().any(|(_, cidr)| cidr.holds(own))))
+            || subnets.all(|(_, it)| {
+                it.cidr.is_none_or(|own| vpc.cidrs.iter().any(|(_, cidr)| cidr.contains_block(own)))
+            })
     };
     let vpc_id = if let Spec::Subnet(subnet) = &resource.spec { &subnet.vpc_id } else { &resource.id };
     resource.spec.references().iter().all(exists)

@@ -15,14 +15,14 @@ pub const HOST_NETWORKS: &str = "berth.host-networks";
 
 /// The maximum number of CIDR blocks that an agent lists as its host's networks. This many blocks and the task
 /// network's range fit in one attribute value.
-const LISTED: usize = 5;
+const MAX_LISTED_BLOCKS: usize = 5;
 
 /// The private IPv4 ranges. Source: RFC 1918 and RFC 6598.
 const PRIVATE: [Block; 4] = [
-    Block::around(Ipv4Addr::new(10, 0, 0, 0), 8),
-    Block::around(Ipv4Addr::new(100, 64, 0, 0), 10),
-    Block::around(Ipv4Addr::new(172, 16, 0, 0), 12),
-    Block::around(Ipv4Addr::new(192, 168, 0, 0), 16),
+    Block::containing(Ipv4Addr::new(10, 0, 0, 0), 8),
+    Block::containing(Ipv4Addr::new(100, 64, 0, 0), 10),
+    Block::containing(Ipv4Addr::new(172, 16, 0, 0), 12),
+    Block::containing(Ipv4Addr::new(192, 168, 0, 0), 16),
 ];
 
 /// A task's network interface: its VPC, subnet and address source. It is recorded when the task is placed, and never
@@ -50,7 +50,7 @@ pub enum Source {
 
 /// Whether all addresses of a block are private.
 pub fn is_private(block: Block) -> bool {
-    PRIVATE.iter().any(|range| range.holds(block))
+    PRIVATE.iter().any(|range| range.contains_block(block))
 }
 
 /// Formats the private blocks as the value of [`HOST_NETWORKS`]. If there are too many, the two closest blocks are
@@ -59,13 +59,13 @@ pub fn list_networks(blocks: impl IntoIterator<Item = Block>) -> String {
     let mut blocks: Vec<Block> = blocks.into_iter().filter(|block| is_private(*block)).collect();
     loop {
         blocks.sort_unstable();
-        blocks.dedup_by(|next, previous| previous.holds(*next));
+        blocks.dedup_by(|next, previous| previous.contains_block(*next));
         let covers = blocks.windows(2).map(|pair| {
             let common = (pair[0].first.to_bits() ^ pair[1].first.to_bits()).leading_zeros();
-            Block::around(pair[0].first, u8::try_from(common).unwrap_or(0))
+            Block::containing(pair[0].first, u8::try_from(common).unwrap_or(0))
         });
         match covers.max_by_key(|cover| cover.prefix) {
-            Some(cover) if blocks.len() > LISTED => blocks.push(cover),
+            Some(cover) if blocks.len() > MAX_LISTED_BLOCKS => blocks.push(cover),
             Some(_) | None => break,
         }
     }

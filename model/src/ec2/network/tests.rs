@@ -11,7 +11,7 @@ fn block(text: &str) -> Block {
 fn placed(number: u128, place: &str) -> Command {
     let mut instance = fixture::instance(number, "a", 1024, 1024);
     instance.network =
-        Some(Place { address: Ipv4Addr::new(10, 0, 0, 1), block: block(place), public_key: None });
+        Some(InstanceNetwork { address: Ipv4Addr::new(10, 0, 0, 1), block: block(place), public_key: None });
     Command::RegisterInstance(Box::new(instance))
 }
 
@@ -54,7 +54,7 @@ fn a_block_is_not_allocated_twice_while_it_is_in_use() {
         let free =
             addressing.choose(&machine.state, InstanceId::new(number)).expect("the range has four blocks");
         assert!(given.insert(free), "{free} is given twice");
-        machine.must(placed(number, &free.to_string()));
+        machine.must_apply(placed(number, &free.to_string()));
     }
     assert_eq!(addressing.choose(&machine.state, InstanceId::new(9)), None);
     assert!(addressing.choose(&machine.state, InstanceId::new(2)).is_some(), "it keeps its own");
@@ -64,14 +64,14 @@ fn a_block_is_not_allocated_twice_while_it_is_in_use() {
         .and_then(|it| it.network)
         .expect("the instance has a block")
         .block;
-    machine.must(Command::DeregisterInstance { id: InstanceId::new(3), force: false });
+    machine.must_apply(Command::DeregisterInstance { id: InstanceId::new(3), force: false });
     assert_eq!(addressing.choose(&machine.state, InstanceId::new(9)), Some(freed));
 }
 
 #[test]
 fn allocation_avoids_a_used_block_of_another_size() {
     let mut machine = Machine::new();
-    machine.must(placed(1, "10.0.0.0/23"));
+    machine.must_apply(placed(1, "10.0.0.0/23"));
     let addressing = Addressing { range: block("10.0.0.0/22"), block_prefix: 24, ..Addressing::DEFAULT };
     let free = addressing.choose(&machine.state, InstanceId::new(4)).expect("half of the range is free");
     assert!(!free.overlaps(block("10.0.0.0/23")), "{free}");
@@ -80,14 +80,14 @@ fn allocation_avoids_a_used_block_of_another_size() {
 #[test]
 fn apply_rejects_a_block_that_is_in_use_in_any_region() {
     let mut machine = Machine::new();
-    machine.must(placed(1, "10.0.0.0/24"));
+    machine.must_apply(placed(1, "10.0.0.0/24"));
     assert!(machine.apply(placed(2, "10.0.0.128/25")).is_err());
     let europe = crate::core::id::Region::new("eu-west-1");
-    machine.must(Command::CreateCluster(fixture::cluster()).in_region(Some(&europe)));
+    machine.must_apply(Command::CreateCluster(fixture::cluster()).in_region(Some(&europe)));
     assert!(machine.apply(placed(2, "10.0.0.0/24").in_region(Some(&europe))).is_err());
-    machine.must(placed(2, "10.0.1.0/24").in_region(Some(&europe)));
+    machine.must_apply(placed(2, "10.0.1.0/24").in_region(Some(&europe)));
     assert!(machine.apply(placed(3, "10.0.1.0/24")).is_err());
-    machine.must(placed(1, "10.0.0.0/24"));
+    machine.must_apply(placed(1, "10.0.0.0/24"));
 }
 
 #[test]
@@ -95,6 +95,6 @@ fn network_ids_are_derived_from_the_task_id_and_address() {
     let task = TaskId::new(0xabc);
     assert_eq!(attachment_id(task), "00000000-0000-0000-0000-000000000abc");
     assert_eq!(interface_id(TaskId::new(u128::MAX)), "eni-fffffffffffffffff");
-    assert_eq!(hardware_text(hardware_address(Ipv4Addr::new(100, 64, 1, 2))), "0a:58:64:40:01:02");
+    assert_eq!(format_mac_address(mac_address_for(Ipv4Addr::new(100, 64, 1, 2))), "0a:58:64:40:01:02");
     assert_eq!(host_name(Ipv4Addr::new(100, 64, 1, 2)), "ip-100-64-1-2");
 }

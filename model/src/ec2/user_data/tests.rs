@@ -111,7 +111,7 @@ fn expansion_is_bounded() {
     let doubled = (1..100).map(|level| format!("A{level}=$A{0}$A{0}\n", level - 1));
     let bombs = [
         gzip(&vec![b' '; 4 << 20]),
-        (0..=DEPTH).fold(Vec::new(), |inner, _| gzip(&inner)),
+        (0..=MAX_DEPTH).fold(Vec::new(), |inner, _| gzip(&inner)),
         format!("A0=x\n{}", doubled.collect::<String>()).into_bytes(),
         format!("printf '%s{}' {}", "x".repeat(4_000), "a ".repeat(4_000)).into_bytes(),
         format!("#cloud-config\nruncmd:\n- &a0 ECS_\n{}", aliases.collect::<String>()).into_bytes(),

@@ -15,11 +15,11 @@ use crate::core::error::{ApiError, Ec2Error, Exception};
 use crate::core::tag;
 use crate::core::wire::Wire;
 use crate::ec2::image;
-use crate::ec2::launch_template::{Command, Edit, LaunchTemplate, Receipt, Version};
+use crate::ec2::launch_template::{Command, Edit, IdempotencyRecord, LaunchTemplate, Version};
 use crate::ec2::limits::{ALL_TEMPLATES_BYTES, LAUNCH_TEMPLATES, TEMPLATE_VERSIONS};
 use crate::ec2::view::launch_template::{check_name_is_free, check_unused, find, users, version};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided};
+use crate::validate::{Accepted, Admission, MaybeAccepted};
 
 mod data;
 
@@ -43,13 +43,13 @@ pub fn create(
     read: ReadParameter<'_>,
     view: &State,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let earlier = view.launch_templates().iter().map(|template| (&template.receipt, &template.id));
-    match repeated(receipt(request.client_token(), request), earlier)? {
+    match find_by_client_token(idempotency_record(request.client_token(), request), earlier)? {
         Some(id) => Ok((id.clone(), None)),
         None => {
             let template = new_template(request, read, view, admission)?;
-            Ok((template.id.clone(), Some(logged(Command::Create(Box::new(template))))))
+            Ok((template.id.clone(), Some(log_command(Command::Create(Box::new(template))))))
         }
     }
 }
@@ -61,12 +61,12 @@ pub fn create_version(
     view: &State,
     drivers: &Drivers,
     admission: &Admission,
-) -> Decided<(String, u32)> {
+) -> MaybeAccepted<(String, u32)> {
     let template =
         find(request.launch_template_id.as_deref(), request.launch_template_name.as_deref(), view)?;
-    let receipt = receipt(request.client_token(), request);
+    let receipt = idempotency_record(request.client_token(), request);
     let earlier = template.versions.values().map(|version| (&version.receipt, version.number));
-    if let Some(number) = repeated(receipt.clone(), earlier)? {
+    if let Some(number) = find_by_client_token(receipt.clone(), earlier)? {
         return Ok(((template.id.clone(), number), None));
     }
     if template.versions.len() >= TEMPLATE_VERSIONS {
@@ -84,7 +84,11 @@ pub fn create_version(
 
 /// Validates `ModifyLaunchTemplate`, and returns the template's id. The operation is idempotent, so its client token is
 /// not needed.
-pub fn modify(request: &pb::ModifyLaunchTemplateRequest, view: &State, drivers: &Drivers) -> Decided<String> {
+pub fn modify(
+    request: &pb::ModifyLaunchTemplateRequest,
+    view: &State,
+    drivers: &Drivers,
+) -> MaybeAccepted<String> {
     let template =
         find(request.launch_template_id.as_deref(), request.launch_template_name.as_deref(), view)?;
     let number = version(template, request.default_version())?.number;
@@ -101,7 +105,7 @@ pub fn delete(request: &pb::DeleteLaunchTemplateRequest, view: &State) -> Accept
     let template =
         find(request.launch_template_id.as_deref(), request.launch_template_name.as_deref(), view)?;
     check_unused(template, None, view)?;
-    Ok((Arc::clone(template), logged(Command::Delete(template.id.clone()))))
+    Ok((Arc::clone(template), log_command(Command::Delete(template.id.clone()))))
 }
 
 /// Validates `DeleteLaunchTemplateVersions`. A version that cannot be deleted does not prevent deleting the others.
@@ -109,7 +113,7 @@ pub fn delete_versions(
     request: &pb::DeleteLaunchTemplateVersionsRequest,
     view: &State,
     drivers: &Drivers,
-) -> Decided<pb::DeleteLaunchTemplateVersionsResponse> {
+) -> MaybeAccepted<pb::DeleteLaunchTemplateVersionsResponse> {
     let template =
         find(request.launch_template_id.as_deref(), request.launch_template_name.as_deref(), view)?;
     if !(1..=VERSIONS_PER_DELETE).contains(&request.versions.len()) {
@@ -121,7 +125,7 @@ pub fn delete_versions(
         let number =
             number.ok_or_else(|| ApiError::invalid(format!("'{selector:.255}' is not a version.")))?;
         let (id, name) = (Some(template.id.clone()), Some(template.name.clone()));
-        match obstacle(template, number, view) {
+        match undeletable_reason(template, number, view) {
             None if numbers.contains(&number) => {}
             None => {
                 numbers.push(number);
@@ -192,7 +196,7 @@ pub(crate) fn new_template(
         name: name.to_owned(),
         created_at: admission.now,
         created_by: admission.principal.clone(),
-        receipt: receipt(request.client_token(), request),
+        receipt: idempotency_record(request.client_token(), request),
         tags: own_tags(&request.tag_specifications)?,
         generation: 1,
         default_version: 1,
@@ -271,7 +275,11 @@ fn own_tags(specifications: &[pb::TagSpecification]) -> Result<BTreeMap<String, 
 }
 
 /// Returns the error code and message if a version cannot be deleted, or `None` if it can.
-fn obstacle(template: &LaunchTemplate, number: u32, view: &State) -> Option<(&'static str, String)> {
+fn undeletable_reason(
+    template: &LaunchTemplate,
+    number: u32,
+    view: &State,
+) -> Option<(&'static str, String)> {
     if !template.versions.contains_key(&number) {
         return Some((
             "launchTemplateVersionDoesNotExist",
@@ -309,15 +317,15 @@ fn check_groups(
     Ok(())
 }
 
-fn receipt(token: &str, request: &impl Portable) -> Option<Receipt> {
+fn idempotency_record(token: &str, request: &impl Portable) -> Option<IdempotencyRecord> {
     let digest = || format!("{:032x}", fnv128(&request.written()));
-    (!token.is_empty()).then(|| Receipt { token: token.to_owned(), digest: digest() })
+    (!token.is_empty()).then(|| IdempotencyRecord { token: token.to_owned(), digest: digest() })
 }
 
 /// Returns the resource created by an earlier request with the same client token, if there is one.
-fn repeated<'a, T>(
-    receipt: Option<Receipt>,
-    mut earlier: impl Iterator<Item = (&'a Option<Receipt>, T)>,
+fn find_by_client_token<'a, T>(
+    receipt: Option<IdempotencyRecord>,
+    mut earlier: impl Iterator<Item = (&'a Option<IdempotencyRecord>, T)>,
 ) -> Result<Option<T>, ApiError> {
     let Some(receipt) = receipt else { return Ok(None) };
     match earlier.find(|(known, _)| known.as_ref().is_some_and(|known| known.token == receipt.token)) {
@@ -330,10 +338,10 @@ fn repeated<'a, T>(
 }
 
 fn edit(template: &LaunchTemplate, edit: Edit) -> command::Command {
-    logged(Command::Edit { id: template.id.clone(), generation: template.generation, edit })
+    log_command(Command::Edit { id: template.id.clone(), generation: template.generation, edit })
 }
 
-fn logged(command: Command) -> command::Command {
+fn log_command(command: Command) -> command::Command {
     command::Command::LaunchTemplate(Box::new(command))
 }
 

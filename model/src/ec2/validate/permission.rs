@@ -17,7 +17,7 @@ use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
 /// EC2's value for all ports, all ICMP types or all ICMP codes.
-const EVERY: i32 = -1;
+const ALL: i32 = -1;
 
 /// Validates `CreateSecurityGroup`, and returns the new group's id.
 pub fn create_group(
@@ -31,19 +31,19 @@ pub fn create_group(
         return Err(ApiError::invalid("The request must contain the parameter GroupDescription"));
     }
     let tags = tag::specified(&request.tag_specifications, "security-group")?;
-    let asked = admin::CreateSecurityGroupRequest {
+    let requested = admin::CreateSecurityGroupRequest {
         name: request.group_name().to_owned(),
         description: request.description().to_owned(),
         ..Default::default()
     };
-    let group = new_group(&asked, vpc_id, view, admission)
-        .map_err(|refusal| as_ec2(refusal, Exception::ResourceExists, Exception::GroupDuplicate))?;
+    let group = new_group(&requested, vpc_id, view, admission)
+        .map_err(|rejection| as_ec2(rejection, Exception::ResourceExists, Exception::GroupDuplicate))?;
     Ok((group.id.clone(), store(SecurityGroup { tags, ..group }, view)))
 }
 
 /// Validates `DeleteSecurityGroup`, and returns the group's id.
 pub fn delete_group(request: &pb::DeleteSecurityGroupRequest, view: &State) -> Accepted<String> {
-    let group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?;
+    let group = find_group(request.group_id.as_deref(), request.group_name.as_deref(), view)?;
     check_deletable(&group)?;
     check_unused(&group, view)?;
     Ok((group.id.clone(), Command::DeleteSecurityGroup(group.id.clone())))
@@ -56,15 +56,17 @@ pub fn authorize(
     direction: Direction,
     view: &State,
 ) -> Accepted<(String, Vec<Rule>)> {
-    let mut group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?.into_owned();
+    let mut group =
+        find_group(request.group_id.as_deref(), request.group_name.as_deref(), view)?.into_owned();
     if !request.rule_ids.is_empty() {
         return Err(ApiError::invalid("The parameter SecurityGroupRuleId is not recognized"));
     }
     let tags = tag::specified(&request.tag_specifications, "security-group-rule")?;
     let before = group.rules_mut(direction).len();
     for rule in rules(&permissions(request), &group, view)? {
-        add_rule(&mut group, direction, Rule { tags: tags.clone(), ..rule })
-            .map_err(|refusal| as_ec2(refusal, Exception::ResourceExists, Exception::PermissionDuplicate))?;
+        add_rule(&mut group, direction, Rule { tags: tags.clone(), ..rule }).map_err(|rejection| {
+            as_ec2(rejection, Exception::ResourceExists, Exception::PermissionDuplicate)
+        })?;
     }
     let added = group.rules_mut(direction)[before..].to_vec();
     Ok(((group.id.clone(), added), store(group, view)))
@@ -72,7 +74,8 @@ pub fn authorize(
 
 /// Validates `RevokeSecurityGroupIngress` or `RevokeSecurityGroupEgress`.
 pub fn revoke(request: &pb::ChangeRulesRequest, direction: Direction, view: &State) -> Accepted<()> {
-    let mut group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?.into_owned();
+    let mut group =
+        find_group(request.group_id.as_deref(), request.group_name.as_deref(), view)?.into_owned();
     if request.rule_ids.is_empty() {
         for rule in rules(&permissions(request), &group, view)? {
             let at = position(group.rules_mut(direction), &rule)?;
@@ -88,7 +91,7 @@ pub fn revoke(request: &pb::ChangeRulesRequest, direction: Direction, view: &Sta
 
 /// Validates `ModifySecurityGroupRules`. A modified rule keeps its id and its tags.
 pub fn modify(request: &pb::ModifySecurityGroupRulesRequest, view: &State) -> Accepted<()> {
-    let mut group = known(Some(request.group_id()), None, view)?.into_owned();
+    let mut group = find_group(Some(request.group_id()), None, view)?.into_owned();
     for update in &request.security_group_rules {
         let id = update.security_group_rule_id();
         let (direction, at) = by_id(&group, id, None)?;
@@ -104,7 +107,7 @@ pub fn modify(request: &pb::ModifySecurityGroupRulesRequest, view: &State) -> Ac
                 ));
             }
         };
-        let mut rule = traffic(given.ip_protocol(), given.from_port, given.to_port)?;
+        let mut rule = parse_protocol_and_ports(given.ip_protocol(), given.from_port, given.to_port)?;
         (rule.peer, rule.description) = (peer, checked_text("rule", given.description())?.to_owned());
         rule.id = (group.rule_id(direction, &rule) != id).then(|| id.to_owned());
         let rules = group.rules_mut(direction);
@@ -112,7 +115,8 @@ pub fn modify(request: &pb::ModifySecurityGroupRulesRequest, view: &State) -> Ac
         rules[at] = rule;
     }
     for rules in [&group.ingress, &group.egress] {
-        let is_repeated = |(at, rule): &(usize, &Rule)| rules[..*at].iter().any(|other| other.is_same(rule));
+        let is_repeated =
+            |(at, rule): &(usize, &Rule)| rules[..*at].iter().any(|other| other.allows_same_traffic(rule));
         if let Some((_, rule)) = rules.iter().enumerate().find(is_repeated) {
             let text = format!("the specified rule \"{rule}\" already exists");
             return Err(ApiError::new(Exception::PermissionDuplicate, text));
@@ -127,7 +131,8 @@ pub fn set_descriptions(
     direction: Direction,
     view: &State,
 ) -> Accepted<()> {
-    let mut group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?.into_owned();
+    let mut group =
+        find_group(request.group_id.as_deref(), request.group_name.as_deref(), view)?.into_owned();
     if request.security_group_rule_descriptions.is_empty() || !request.permissions.is_empty() {
         for rule in rules(&request.permissions, &group, view)? {
             let at = position(group.rules_mut(direction), &rule)?;
@@ -143,7 +148,7 @@ pub fn set_descriptions(
 }
 
 /// Returns the security group that a request names by id, or by name in the default VPC.
-pub fn known<'a>(
+pub fn find_group<'a>(
     id: Option<&str>,
     name: Option<&str>,
     view: &'a State,
@@ -171,8 +176,8 @@ pub(super) fn store(group: SecurityGroup, view: &State) -> Command {
     let put = |group: SecurityGroup| {
         Command::PutSecurityGroup(Box::new(SecurityGroup { generation: group.generation + 1, ..group }))
     };
-    let default = SecurityGroup::unchanged_default();
-    let is_named = group.id != default.id && group.named_groups().any(|id| id == default.id);
+    let default = SecurityGroup::initial_default();
+    let is_named = group.id != default.id && group.referenced_groups().any(|id| id == default.id);
     if is_named && view.security_group(DEFAULT_GROUP).is_none() {
         return Command::Together(vec![put(default), put(group)]);
     }
@@ -194,7 +199,7 @@ pub(super) fn check_unused(group: &SecurityGroup, view: &State) -> Result<(), Ap
     let mut tasks = view.tasks().filter(|task| !task.is_stopped());
     let mut others = view.security_groups().filter(|other| other.id != group.id);
     let is_used = tasks.any(|task| task.network.iter().flat_map(|it| &it.security_groups).any(is_named))
-        || others.any(|other| other.named_groups().any(|id| id == group.id))
+        || others.any(|other| other.referenced_groups().any(|id| id == group.id))
         || view.elb().balancers().any(|balancer| balancer.spec.security_groups.iter().any(is_named))
         || view.vpcs().all::<Endpoint>().any(|(_, endpoint)| endpoint.groups.contains(&group.id));
     if is_used {
@@ -210,9 +215,9 @@ pub(super) fn addresses(cidr: &str) -> Result<Peer, ApiError> {
 }
 
 /// Replaces the exception `ours` with its EC2 equivalent `theirs`. Other errors are unchanged.
-fn as_ec2(refusal: ApiError, ours: Exception, theirs: Exception) -> ApiError {
-    let exception = if refusal.exception == ours { theirs } else { refusal.exception };
-    ApiError { exception, ..refusal }
+fn as_ec2(rejection: ApiError, ours: Exception, theirs: Exception) -> ApiError {
+    let exception = if rejection.exception == ours { theirs } else { rejection.exception };
+    ApiError { exception, ..rejection }
 }
 
 fn by_id(
@@ -231,7 +236,7 @@ fn by_id(
 }
 
 fn position(rules: &[Rule], rule: &Rule) -> Result<usize, ApiError> {
-    rules.iter().position(|known| known.is_same(rule)).ok_or_else(|| {
+    rules.iter().position(|known| known.allows_same_traffic(rule)).ok_or_else(|| {
         let text = format!("The specified rule \"{rule}\" does not exist in this security group.");
         ApiError::new(Exception::PermissionNotFound, text)
     })
@@ -254,7 +259,7 @@ fn permissions(request: &pb::ChangeRulesRequest) -> Vec<pb::Permission> {
 fn rules(permissions: &[pb::Permission], group: &SecurityGroup, view: &State) -> Result<Vec<Rule>, ApiError> {
     let mut rules = Vec::new();
     for permission in permissions {
-        let rule = traffic(permission.protocol(), permission.from_port, permission.to_port)?;
+        let rule = parse_protocol_and_ports(permission.protocol(), permission.from_port, permission.to_port)?;
         let ipv4 = permission.ip_ranges.iter().map(|it| (addresses(it.cidr_ip()), it.description()));
         let ipv6 = permission.ipv6_ranges.iter().map(|it| (addresses(it.cidr_ipv6()), it.description()));
         let lists = permission.prefix_list_ids.iter();
@@ -293,7 +298,7 @@ fn other_group(
     group: &SecurityGroup,
     view: &State,
 ) -> Result<Peer, ApiError> {
-    let other = known(id, name, view)?;
+    let other = find_group(id, name, view)?;
     // Security groups of the default VPC may be used in any VPC.
     if other.vpc_id.is_some() && group.vpc_id.is_some() && other.vpc_id != group.vpc_id {
         let text = format!("The security groups {} and {} belong to different networks.", group.id, other.id);
@@ -311,7 +316,7 @@ fn prefix_list(id: &str, view: &State) -> Result<Peer, ApiError> {
 
 /// Parses a protocol and port range into a rule whose peer is `0.0.0.0/0`. For ICMP, the two numbers are the type and
 /// the code.
-fn traffic(protocol: &str, from: Option<i32>, to: Option<i32>) -> Result<Rule, ApiError> {
+fn parse_protocol_and_ports(protocol: &str, from: Option<i32>, to: Option<i32>) -> Result<Rule, ApiError> {
     let protocol = match protocol.to_ascii_lowercase().as_str() {
         "6" | "tcp" => Protocol::Tcp,
         "17" | "udp" => Protocol::Udp,
@@ -329,15 +334,15 @@ fn traffic(protocol: &str, from: Option<i32>, to: Option<i32>) -> Result<Rule, A
     };
     let byte = |number: i32| u8::try_from(number).map_err(|_| invalid());
     let port = |number: i32| u16::try_from(number).map_err(|_| invalid());
-    let mut rule = Rule { protocol, ..Rule::everything() };
+    let mut rule = Rule { protocol, ..Rule::allow_all() };
     match (protocol, from, to) {
         // Ports are ignored for the protocol `-1` (all). ICMP without a type matches every message.
-        (Protocol::Any, ..) | (Protocol::Icmp, None | Some(EVERY), None | Some(EVERY)) => {}
+        (Protocol::Any, ..) | (Protocol::Icmp, None | Some(ALL), None | Some(ALL)) => {}
         (Protocol::Icmp, Some(kind), code) => {
-            let code = code.filter(|code| *code != EVERY).map(byte).transpose()?;
+            let code = code.filter(|code| *code != ALL).map(byte).transpose()?;
             rule.icmp = Some(Icmp { kind: byte(kind)?, code });
         }
-        (Protocol::Tcp | Protocol::Udp, Some(EVERY), Some(EVERY)) => rule.ports = Some((0, u16::MAX)),
+        (Protocol::Tcp | Protocol::Udp, Some(ALL), Some(ALL)) => rule.ports = Some((0, u16::MAX)),
         (Protocol::Tcp | Protocol::Udp, Some(from), Some(to)) if from <= to && to != 0 => {
             rule.ports = Some((port(from)?, port(to)?));
         }

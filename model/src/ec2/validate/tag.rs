@@ -14,7 +14,7 @@ use crate::ec2::security_group::SecurityGroup;
 use crate::ec2::view::vpc::Catalog;
 use crate::ec2::vpc::Spec;
 use crate::state::State;
-use crate::validate::Decided;
+use crate::validate::MaybeAccepted;
 
 /// The maximum lengths of a tag's key and value. Source: EC2 user guide, "Tag restrictions".
 const KEY_LENGTH: usize = 128;
@@ -32,7 +32,7 @@ pub enum Edit {
 }
 
 /// Validates `CreateTags` or `DeleteTags`. The change is atomic across all the resources.
-pub fn edit(edit: Edit, ids: &[String], given: &[pb::GivenTag], catalog: &Catalog<'_>) -> Decided<()> {
+pub fn edit(edit: Edit, ids: &[String], given: &[pb::GivenTag], catalog: &Catalog<'_>) -> MaybeAccepted<()> {
     if ids.len() > IDS_PER_REQUEST || given.len() > IDS_PER_REQUEST {
         return Err(ApiError::invalid(format!(
             "A request can name at most {IDS_PER_REQUEST} resources and tags."

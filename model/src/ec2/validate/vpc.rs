@@ -12,7 +12,7 @@ use crate::ec2::limits::CIDRS_PER_VPC;
 use crate::ec2::security_group::{DEFAULT_GROUP, Peer, Rule, SecurityGroup};
 use crate::ec2::view::vpc::{Catalog, default_vpc_id, dependent};
 use crate::ec2::vpc::{self, Acl, Association, Cidr, Kind, Resource, RouteTable, Subnet, Vpc};
-use crate::validate::{Admission, Decided};
+use crate::validate::{Admission, MaybeAccepted};
 
 pub mod acl;
 pub mod endpoint;
@@ -36,7 +36,7 @@ pub fn create(
     request: &pb::CreateVpcRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<Resource<Vpc>> {
+) -> MaybeAccepted<Resource<Vpc>> {
     let cidr = sized_cidr(request.cidr_block(), Ec2Error::VpcRange)?;
     let tenancy = one_of("InstanceTenancy", request.instance_tenancy(), &["default", "dedicated", "host"])?;
     if catalog.view.security_groups().count() >= SECURITY_GROUPS {
@@ -58,17 +58,17 @@ pub fn create(
     let acl = Resource::new(vpc.spec.default_acl.clone(), Acl::open(vpc.id.clone()));
     let group = SecurityGroup {
         id: vpc.spec.default_group.clone(),
-        ingress: vec![Rule { peer: Peer::Group(vpc.spec.default_group.clone()), ..Rule::everything() }],
+        ingress: vec![Rule { peer: Peer::Group(vpc.spec.default_group.clone()), ..Rule::allow_all() }],
         generation: 1,
         vpc_id: Some(vpc.id.clone()),
-        ..SecurityGroup::unchanged_default()
+        ..SecurityGroup::initial_default()
     };
     let resources = command(vec![vpc.clone().untyped(), table.untyped(), acl.untyped()], Vec::new(), catalog);
     Ok((vpc, Some(Command::Together(vec![resources, Command::PutSecurityGroup(Box::new(group))]))))
 }
 
 /// Validates `DeleteVpc`.
-pub fn delete(request: &pb::DeleteVpcRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
+pub fn delete(request: &pb::DeleteVpcRequest, catalog: &Catalog<'_>, _: &mut Admission) -> MaybeAccepted<()> {
     let vpc = catalog.get::<Vpc>(required("VpcId", request.vpc_id())?)?;
     check_not_default(&vpc.id)?;
     let group = catalog.view.group_named(Some(&vpc.id), DEFAULT_GROUP);
@@ -83,7 +83,7 @@ pub fn modify(
     request: &pb::ModifyVpcAttributeRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let mut vpc = catalog.get::<Vpc>(required("VpcId", request.vpc_id())?)?;
     set(&mut vpc.spec.dns_support, request.enable_dns_support.as_ref());
     set(&mut vpc.spec.dns_hostnames, request.enable_dns_hostnames.as_ref());
@@ -96,7 +96,7 @@ pub fn associate_cidr(
     request: &pb::AssociateVpcCidrBlockRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<(String, String, Cidr)> {
+) -> MaybeAccepted<(String, String, Cidr)> {
     let mut vpc = catalog.get::<Vpc>(required("VpcId", request.vpc_id())?)?;
     if vpc.id == default_vpc_id(catalog.view) {
         let text =
@@ -123,7 +123,7 @@ pub fn disassociate_cidr(
     request: &pb::DisassociateVpcCidrBlockRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<(String, String, Cidr)> {
+) -> MaybeAccepted<(String, String, Cidr)> {
     let id = required("AssociationId", request.association_id())?;
     let found = catalog.all::<Vpc>().into_iter().find_map(|vpc| {
         let at = vpc.spec.cidrs.iter().position(|(own, _)| own == id)?;
@@ -139,8 +139,8 @@ pub fn disassociate_cidr(
     }
     let (id, cidr) = vpc.spec.cidrs.remove(at);
     let mut subnets = catalog.view.vpcs().all::<Subnet>().filter(|(_, subnet)| subnet.vpc_id == vpc.id);
-    if let Some((subnet, _)) = subnets.find(|(_, it)| it.cidr.is_some_and(|own| cidr.holds(own))) {
-        return Err(needed(&id, subnet));
+    if let Some((subnet, _)) = subnets.find(|(_, it)| it.cidr.is_some_and(|own| cidr.contains_block(own))) {
+        return Err(dependency_violation(&id, subnet));
     }
     drop(subnets);
     put((vpc.id.clone(), id, cidr), vpc, catalog)
@@ -184,7 +184,7 @@ fn new<T: Kind>(
 
 /// Returns the resource that an earlier request with this client token created. `is_same` checks that both requests
 /// have the same parameters.
-fn earlier<T: Kind>(
+fn find_by_client_token<T: Kind>(
     token: &str,
     catalog: &Catalog<'_>,
     is_same: impl Fn(&T) -> bool,
@@ -205,21 +205,21 @@ fn earlier<T: Kind>(
 }
 
 /// Stores a new resource with its client token, which may be empty.
-fn add<T: Kind>(resource: Resource<T>, token: &str, catalog: &Catalog<'_>) -> Decided<Resource<T>> {
+fn add<T: Kind>(resource: Resource<T>, token: &str, catalog: &Catalog<'_>) -> MaybeAccepted<Resource<T>> {
     let resource = Resource { client_token: (!token.is_empty()).then(|| token.to_owned()), ..resource };
     put(resource.clone(), resource, catalog)
 }
 
-fn put<S, T: Kind>(subject: S, resource: Resource<T>, catalog: &Catalog<'_>) -> Decided<S> {
+fn put<S, T: Kind>(subject: S, resource: Resource<T>, catalog: &Catalog<'_>) -> MaybeAccepted<S> {
     Ok((subject, Some(command(vec![resource.untyped()], Vec::new(), catalog))))
 }
 
 /// Returns the command that deletes these resources, or an error if one is a default resource or has a dependent.
-fn remove(ids: Vec<String>, catalog: &Catalog<'_>) -> Decided<()> {
+fn remove(ids: Vec<String>, catalog: &Catalog<'_>) -> MaybeAccepted<()> {
     for id in &ids {
         check_not_default(id)?;
         if let Some(dependent) = dependent(catalog.view, id, &ids) {
-            return Err(needed(id, &dependent));
+            return Err(dependency_violation(id, &dependent));
         }
     }
     Ok(((), Some(command(Vec::new(), ids, catalog))))
@@ -242,7 +242,7 @@ fn check_same_vpc(one: (&str, &str), other: (&str, &str)) -> Result<(), ApiError
     Ok(())
 }
 
-fn needed(id: &str, dependent: &str) -> ApiError {
+fn dependency_violation(id: &str, dependent: &str) -> ApiError {
     let text = format!("{id} has dependencies and cannot be deleted: {dependent} uses it.");
     ApiError::new(Exception::DependencyViolation, text)
 }
@@ -266,7 +266,7 @@ fn one_of(name: &str, given: &str, allowed: &[&'static str]) -> Result<&'static 
 /// Parses a CIDR block. As on AWS, host bits are cleared: `10.0.0.7/16` means `10.0.0.0/16`.
 fn cidr(text: &str) -> Result<Cidr, ApiError> {
     match crate::core::cidr::parse(text) {
-        Some(IpNet::V4(block)) => Ok(Cidr::around(block.addr(), block.prefix_len())),
+        Some(IpNet::V4(block)) => Ok(Cidr::containing(block.addr(), block.prefix_len())),
         _ => Err(ApiError::invalid(format!("'{text:.64}' is not a valid IPv4 CIDR block."))),
     }
 }
@@ -279,7 +279,7 @@ fn sized_cidr(text: &str, code: Ec2Error) -> Result<Cidr, ApiError> {
             format!("The CIDR '{cidr}' is invalid: its size must be between /16 and /28."),
         ));
     }
-    if RESERVED.iter().any(|(first, prefix)| Cidr::around((*first).into(), *prefix).overlaps(cidr)) {
+    if RESERVED.iter().any(|(first, prefix)| Cidr::containing((*first).into(), *prefix).overlaps(cidr)) {
         return Err(error(code, format!("The CIDR '{cidr}' is invalid: these addresses are reserved.")));
     }
     Ok(cidr)

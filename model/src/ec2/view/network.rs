@@ -36,10 +36,10 @@ pub fn subnet_of(view: &State, task: &Task) -> Option<SubnetInfo> {
 /// Builds the network interface for a task that is being placed. Returns `None` if the task needs no VPC support, as in
 /// an unmodified default subnet.
 pub(crate) fn interface(view: &State, task: &Task) -> Option<Interface> {
-    let subnet = special_subnet(view, task)?;
+    let subnet = subnet_needing_vpc_support(view, task)?;
     let source = match subnet.cidr.filter(|_| !subnet.is_default_vpc) {
         None => Source::Instance("The subnet is in the default VPC.".to_owned()),
-        Some(cidr) => match overlap(view, &subnet.vpc_id, cidr) {
+        Some(cidr) => match cidr_conflict(view, &subnet.vpc_id, cidr) {
             Some(reason) => Source::Instance(reason),
             None => free_address(view, cidr, task.id).map_or_else(
                 || Source::Instance(format!("The subnet's block {cidr} has no free address.")),
@@ -53,12 +53,12 @@ pub(crate) fn interface(view: &State, task: &Task) -> Option<Interface> {
 
 /// Returns whether a task needs an agent that supports VPCs.
 pub(crate) fn needs_vpc_support(view: &State, task: &Task) -> bool {
-    special_subnet(view, task).is_some()
+    subnet_needing_vpc_support(view, task).is_some()
 }
 
 /// Returns the reason why a subnet's new tasks must get addresses from the task network instead of the subnet's block
 /// `cidr`, or `None` if they can use `cidr`.
-pub fn overlap(view: &State, vpc_id: &str, cidr: Block) -> Option<String> {
+pub fn cidr_conflict(view: &State, vpc_id: &str, cidr: Block) -> Option<String> {
     let whole = vpc_block(view, vpc_id, cidr).unwrap_or(cidr);
     if !is_private(whole) {
         return Some(format!("The VPC's block {whole} is not a private range."));
@@ -66,29 +66,41 @@ pub fn overlap(view: &State, vpc_id: &str, cidr: Block) -> Option<String> {
     if let Some(network) = host_network(view, whole) {
         return Some(format!("The VPC's block {whole} overlaps {network}, which hosts use."));
     }
-    let other = &holders(view, whole).find(|task| !task.is_stopped())?.scheduling.interface.as_ref()?.vpc_id;
+    let other = &tasks_with_address_in(view, whole)
+        .find(|task| !task.is_stopped())?
+        .scheduling
+        .interface
+        .as_ref()?
+        .vpc_id;
     (other != vpc_id).then(|| format!("The VPC's block {whole} is in use by tasks of {other}."))
 }
 
 /// Returns the VPC's CIDR block that contains `inner`.
 pub fn vpc_block(view: &State, vpc_id: &str, inner: Block) -> Option<Block> {
-    view.vpcs().get::<Vpc>(vpc_id)?.cidrs.iter().map(|(_, cidr)| *cidr).find(|cidr| cidr.holds(inner))
+    view.vpcs()
+        .get::<Vpc>(vpc_id)?
+        .cidrs
+        .iter()
+        .map(|(_, cidr)| *cidr)
+        .find(|cidr| cidr.contains_block(inner))
 }
 
 /// Resolves the CIDR block of a security group rule to the addresses that it matches. These are the block itself, and
 /// the addresses of the tasks in the VPC's subnets within the block. The block itself is left out if it covers subnets
 /// of the VPC and also overlaps a network that hosts use. `vpc_id` is empty for the default VPC.
-pub fn meaning(view: &State, vpc_id: &str, block: Block) -> Vec<Block> {
+pub fn resolve_rule_cidr(view: &State, vpc_id: &str, block: Block) -> Vec<Block> {
     let mut subnets = view.vpcs().all::<Subnet>();
-    if !subnets.any(|(_, subnet)| subnet.cidr.is_some_and(|cidr| block.holds(cidr))) {
+    if !subnets.any(|(_, subnet)| subnet.cidr.is_some_and(|cidr| block.contains_block(cidr))) {
         return vec![block];
     }
     let literal = Some(block).filter(|_| !is_ambiguous(view, vpc_id, block));
     let member = |task: &Task| {
         let interface = task.scheduling.interface.as_ref().filter(|it| it.vpc_id == vpc_id)?;
-        let address =
-            task.observed.address.filter(|_| interface.cidr.is_some_and(|cidr| block.holds(cidr)))?;
-        literal.is_none_or(|literal| !literal.contains(address)).then(|| Block::around(address, 32))
+        let address = task
+            .observed
+            .address
+            .filter(|_| interface.cidr.is_some_and(|cidr| block.contains_block(cidr)))?;
+        literal.is_none_or(|literal| !literal.contains(address)).then(|| Block::containing(address, 32))
     };
     let members = view.tasks().filter(|task| !task.is_stopped()).filter_map(|task| member(task));
     members.chain(literal).collect()
@@ -109,11 +121,11 @@ pub fn groups(view: &State, given: &pb::AwsVpcConfiguration) -> Vec<String> {
     given.security_groups.clone()
 }
 
-fn special_subnet(view: &State, task: &Task) -> Option<SubnetInfo> {
+fn subnet_needing_vpc_support(view: &State, task: &Task) -> Option<SubnetInfo> {
     if !view.vpcs().has_resources() {
         return None;
     }
-    choose_subnet(view, task).filter(|subnet| subnet.cidr.is_some() || !subnet.has_way_out)
+    choose_subnet(view, task).filter(|subnet| subnet.cidr.is_some() || !subnet.has_egress)
 }
 
 /// Chooses one of a task's subnets, preferring those in the zone of the task's host. Ties are broken by task id, which
@@ -139,8 +151,8 @@ fn host_network(view: &State, block: Block) -> Option<Block> {
     for host in hosts {
         // Also check the host's own addresses and task block, because older versions of the agent do not list their
         // host's networks.
-        let own = host.network.iter().flat_map(|place| [Block::around(place.address, 32), place.block]);
-        let mut own = own.chain(host.address.map(|address| Block::around(address, 32)));
+        let own = host.network.iter().flat_map(|place| [Block::containing(place.address, 32), place.block]);
+        let mut own = own.chain(host.address.map(|address| Block::containing(address, 32)));
         if let Some(network) = own.find(|network| network.overlaps(block)) {
             return Some(network);
         }
@@ -151,7 +163,7 @@ fn host_network(view: &State, block: Block) -> Option<Block> {
 }
 
 /// Returns the tasks that have or had an address in `block`, ordered by address.
-fn holders(view: &State, block: Block) -> impl Iterator<Item = &Task> {
+fn tasks_with_address_in(view: &State, block: Block) -> impl Iterator<Item = &Task> {
     let from = view.index.tasks_by_address.range((block.first(), TaskId::new(0))..);
     let within = from.take_while(move |(address, _)| block.contains(*address));
     within.filter_map(move |(_, id)| view.task(*id).map(AsRef::as_ref))
@@ -163,5 +175,7 @@ fn free_address(view: &State, cidr: Block, task: TaskId) -> Option<Ipv4Addr> {
     let count = u32::try_from(cidr.len()).ok()?.checked_sub(RESERVED + 1).filter(|count| *count > 0)?;
     let start = u32::try_from(task.number() % u128::from(count)).ok()?;
     let address = |step| Ipv4Addr::from_bits(cidr.first().to_bits() + RESERVED + (start + step) % count);
-    (0..count).map(address).find(|address| holders(view, Block::around(*address, 32)).all(Task::is_stopped))
+    (0..count)
+        .map(address)
+        .find(|address| tasks_with_address_in(view, Block::containing(*address, 32)).all(Task::is_stopped))
 }

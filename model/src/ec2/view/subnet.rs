@@ -32,7 +32,7 @@ pub fn zone_name(view: &State, id: &str) -> Option<String> {
 }
 
 /// Returns whether a subnet is in a VPC other than the default VPC.
-pub fn is_of_created_vpc(view: &State, id: &str) -> bool {
+pub fn is_in_custom_vpc(view: &State, id: &str) -> bool {
     view.vpcs().get::<Subnet>(id).is_some_and(|subnet| !is_default(&subnet.vpc_id))
 }
 
@@ -47,7 +47,7 @@ pub fn includes(view: &State, id: &str, host: &ContainerInstance) -> bool {
     }
     let Some(letter) = letter(&name, &view.scope().region) else { return false };
     let named = view.vpcs().letters().zone(letter);
-    named.is_none_or(|zone| zone == host.zone() || stands_in(view, host, &name, zone))
+    named.is_none_or(|zone| zone == host.zone() || substitutes_for_zone(view, host, &name, zone))
 }
 
 /// Describes the zones that a [`Constraint::InSubnets`] currently resolves to, for placement explanations.
@@ -66,7 +66,7 @@ pub fn explain(view: &State, ids: &[String]) -> String {
 
 /// Returns whether the host may be used in place of a host in `zone`. It may if its Auto Scaling group lists that zone
 /// (by its EC2 name, `name`), but the group's machine driver does not offer the zone.
-fn stands_in(view: &State, host: &ContainerInstance, name: &str, zone: &str) -> bool {
+fn substitutes_for_zone(view: &State, host: &ContainerInstance, name: &str, zone: &str) -> bool {
     let group = host.attribute(GROUP_ATTRIBUTE).and_then(|group| view.asg().group(group));
     let group = group.filter(|group| group.zones.iter().any(|own| own == name));
     group.and_then(|group| view.asg().drivers.get(&group.driver)).is_some_and(|driver| {

@@ -1,7 +1,7 @@
 //! Queries on VPCs and subnets for other services. None of them scans hosts or tasks.
 
 use crate::ec2::security_group::DEFAULT_GROUP;
-use crate::ec2::vpc::{Acl, Cidr, InternetGateway, NatGateway, Range, RouteTable, Subnet, Tables, Vpc};
+use crate::ec2::vpc::{Acl, Cidr, InternetGateway, IpRange, NatGateway, RouteTable, Subnet, Tables, Vpc};
 use crate::ec2::{subnet as ids, zone};
 use crate::state::State;
 
@@ -25,7 +25,7 @@ pub struct SubnetInfo {
     /// The zone name that the subnet was created with, such as `us-east-1a`.
     pub zone_name: String,
     /// Whether the subnet has an active default route, and a network ACL that allows traffic.
-    pub has_way_out: bool,
+    pub has_egress: bool,
 }
 
 /// A summary of a VPC, for other services.
@@ -73,7 +73,7 @@ pub fn subnet(view: &State, id: &str) -> Option<SubnetInfo> {
     let vpc_id = stored.map_or(&default, |stored| &stored.vpc_id).clone();
     Some(SubnetInfo {
         id: id.to_owned(),
-        has_way_out: has_way_out(view, &vpc_id, stored),
+        has_egress: has_egress(view, &vpc_id, stored),
         is_default_vpc: vpc_id == default,
         vpc_id,
         cidr: stored.and_then(|stored| stored.cidr),
@@ -120,7 +120,7 @@ impl State {
 
 /// Returns whether a subnet has an active default route and a network ACL that allows traffic. A route table or ACL
 /// that is not stored is an unchanged default, which allows everything.
-fn has_way_out(view: &State, vpc_id: &str, subnet: Option<&Subnet>) -> bool {
+fn has_egress(view: &State, vpc_id: &str, subnet: Option<&Subnet>) -> bool {
     let tables = view.vpcs();
     let own = subnet.and_then(|subnet| subnet.table.as_ref());
     let table = own.or_else(|| Some(&tables.get::<Vpc>(vpc_id)?.main_table));
@@ -128,7 +128,7 @@ fn has_way_out(view: &State, vpc_id: &str, subnet: Option<&Subnet>) -> bool {
     let acl = subnet.map_or_else(|| default_id("acl", view), |subnet| subnet.acl.target.clone());
     let is_routed = tables.get::<RouteTable>(&table).is_none_or(|table| {
         table.routes.iter().any(|route| {
-            matches!(route.destination, Range::V4(cidr) if cidr.prefix() == 0)
+            matches!(route.destination, IpRange::V4(cidr) if cidr.prefix() == 0)
                 && is_active(view, vpc_id, &route.gateway)
         })
     });

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::autoscaling::Drivers;
 use crate::ec2::subnet;
-use crate::ec2::zone::{Letters, letter};
+use crate::ec2::zone::{ZoneLetters, letter};
 use crate::ecs::container_instance::InstanceStatus;
 use crate::state::State;
 
@@ -18,7 +18,7 @@ pub struct Zones {
     /// The zone names that hosts use.
     actual: BTreeSet<String>,
     /// The stored zone letters (the `a` of `us-east-1a`), plus the letters that zones without one would be assigned.
-    letters: Letters,
+    letters: ZoneLetters,
     /// Whether all zones will come from Auto Scaling groups, whose machines then have zone names such as `us-east-1a`.
     follows_groups: bool,
 }
@@ -55,7 +55,7 @@ impl Zones {
     }
 
     /// Returns the mapping from zone letters (the `a` of `us-east-1a`) to zones.
-    pub fn letters(&self) -> &Letters {
+    pub fn letters(&self) -> &ZoneLetters {
         &self.letters
     }
 

@@ -96,7 +96,7 @@ pub fn describe(
         }
     };
     let bounds = bounds(request.next_token.as_deref(), request.max_results)?;
-    let page = bounds.cut(rules, Order::Ascending, |rule| rule.prefix.clone());
+    let page = bounds.paginate(rules, Order::Ascending, |rule| rule.prefix.clone());
     Ok(pb::DescribePullThroughCacheRulesResponse {
         pull_through_cache_rules: page.items.into_iter().map(|rule| render(rule, region)).collect(),
         next_token: page.next_token,

@@ -9,10 +9,10 @@ use crate::core::digest::Digest;
 use crate::core::error::{ApiError, EcrError};
 use crate::core::page::Order;
 use crate::ecr::name::{self, check_tag};
-use crate::ecr::view::{self, Usage, User};
+use crate::ecr::view::{self, ImageUser, Usage};
 use crate::ecr::{Command, Deletion, Image, Reference, Repository};
 use crate::state::State;
-use crate::validate::Decided;
+use crate::validate::MaybeAccepted;
 
 const NO_SCANNER: &str =
     "No scanner is configured, so images are not scanned. Scan them before you push them.";
@@ -71,7 +71,7 @@ pub fn list(request: &pb::ListImagesRequest, region: &State) -> Result<pb::ListI
     let key =
         |(digest, tag): &(&Digest, Option<&String>)| format!("{digest} {}", tag.map_or("", String::as_str));
     let page =
-        bounds(request.next_token.as_deref(), request.max_results)?.cut(entries, Order::Ascending, key);
+        bounds(request.next_token.as_deref(), request.max_results)?.paginate(entries, Order::Ascending, key);
     let image_ids = page.items.into_iter().map(|(digest, tag)| identifier(digest, tag)).collect();
     Ok(pb::ListImagesResponse { image_ids, next_token: page.next_token })
 }
@@ -87,7 +87,7 @@ pub fn describe(
     let images =
         named_or_all(&request.image_ids, repository)?.into_iter().filter(|(_, image)| is_selected(image));
     let bounds = bounds(request.next_token.as_deref(), request.max_results)?;
-    let page = bounds.cut(images, Order::Ascending, |(digest, _)| digest.to_string());
+    let page = bounds.paginate(images, Order::Ascending, |(digest, _)| digest.to_string());
     let (usage, indexed) = (Usage::of(repository, region), repository.indexed());
     let scan_status = repository.scan_on_push.then(|| pb::ImageScanStatus {
         status: Some("UNSUPPORTED_IMAGE".to_owned()),
@@ -132,7 +132,7 @@ pub fn referrers(
     // A page has at most 50 referrers (source: ECR API). Even with the largest annotations, that fits in a gRPC
     // message.
     let bounds = crate::core::page::parse_up_to(50, request.next_token.as_deref(), request.max_results, 50)?;
-    let page = bounds.cut(found, Order::Ascending, |(digest, _)| digest.to_string());
+    let page = bounds.paginate(found, Order::Ascending, |(digest, _)| digest.to_string());
     let referrer = |(digest, Image { manifest, .. }): (&Digest, &Image)| pb::ImageReferrer {
         digest: Some(digest.to_string()),
         media_type: Some(manifest.media_type.clone()),
@@ -151,7 +151,7 @@ pub fn referrers(
 pub fn delete(
     request: &pb::BatchDeleteImageRequest,
     region: &State,
-) -> Decided<pb::BatchDeleteImageResponse> {
+) -> MaybeAccepted<pb::BatchDeleteImageResponse> {
     let repository = find(request.registry_id(), request.repository_name(), region)?;
     if request.image_ids.is_empty() && !request.layer_digests.is_empty() {
         return delete_layers(&request.layer_digests, repository);
@@ -252,7 +252,7 @@ fn existing<'a>(
     })
 }
 
-fn delete_layers(texts: &[String], repository: &Repository) -> Decided<pb::BatchDeleteImageResponse> {
+fn delete_layers(texts: &[String], repository: &Repository) -> MaybeAccepted<pb::BatchDeleteImageResponse> {
     check_batch("layerDigests", texts)?;
     let (mut response, mut digests) = (pb::BatchDeleteImageResponse::default(), Vec::new());
     for text in texts {
@@ -277,11 +277,13 @@ fn size(image: &Image, repository: &Repository) -> u64 {
     children.map(|child| own(child)).max().unwrap_or_else(|| own(image))
 }
 
-fn user(user: &User) -> pb::ImageUser {
-    let (cluster, service, task_id) = match user {
-        User::Service(key) | User::Rollback(key) => (&key.cluster, Some(key.name.to_string()), None),
-        User::Task(cluster, id) => (cluster, None, Some(id.to_string())),
+fn user(image_user: &ImageUser) -> pb::ImageUser {
+    let (cluster, service, task_id) = match image_user {
+        ImageUser::Service(key) | ImageUser::Rollback(key) => {
+            (&key.cluster, Some(key.name.to_string()), None)
+        }
+        ImageUser::Task(cluster, id) => (cluster, None, Some(id.to_string())),
     };
-    let is_rollback = Some(matches!(user, User::Rollback(_)));
+    let is_rollback = Some(matches!(image_user, ImageUser::Rollback(_)));
     pb::ImageUser { cluster: Some(cluster.to_string()), service, task_id, is_rollback }
 }

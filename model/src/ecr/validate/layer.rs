@@ -11,7 +11,7 @@ use crate::core::error::ApiError;
 use crate::core::time::Timestamp;
 use crate::ecr::{Command, view};
 use crate::state::State;
-use crate::validate::Decided;
+use crate::validate::MaybeAccepted;
 
 /// Performs the first step of `BatchCheckLayerAvailability`. A client does not upload a layer that is reported as
 /// available, so garbage collection must keep that layer. An unreferenced layer therefore gets a new grace period if
@@ -21,7 +21,7 @@ pub fn touch(
     region: &State,
     now: Timestamp,
     grace: Duration,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let repository = find(request.registry_id(), request.repository_name(), region)?;
     check_batch("layerDigests", &request.layer_digests)?;
     let is_aging = |digest: &Digest| {

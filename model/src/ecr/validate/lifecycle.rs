@@ -96,7 +96,8 @@ pub fn preview(
     let images = named_or_all(&request.image_ids, repository)?.into_iter();
     let images = images.filter(|(digest, image)| expiring.contains_key(digest) && is_selected(image));
     let key = |(digest, image): &(&Digest, &Image)| format!("{:020} {digest}", image.pushed_at.unix_ms());
-    let page = bounds(request.next_token.as_deref(), request.max_results)?.cut(images, Order::Ascending, key);
+    let page =
+        bounds(request.next_token.as_deref(), request.max_results)?.paginate(images, Order::Ascending, key);
     let result = |(digest, image): (&Digest, &Image)| pb::LifecyclePolicyPreviewResult {
         image_tags: image.tags.clone(),
         image_digest: Some(digest.to_string()),

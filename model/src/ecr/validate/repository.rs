@@ -163,19 +163,19 @@ pub fn delete_policy(
 /// Validates `TagResource` and `UntagResource`. `apply` enforces the limit on the resulting tags.
 pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], region: &State) -> Accepted<()> {
     let put = tags(put)?;
-    let repository = of_arn(arn, region)?;
+    let repository = find_by_arn(arn, region)?;
     let remove = repository.resource_tags.keys().filter(|key| remove.contains(key)).cloned().collect();
     configure((), repository, Setting::Tags { put, remove })
 }
 
 /// Returns the tags for `ListTagsForResource`.
 pub fn tags_of(arn: &str, region: &State) -> Result<Vec<pb::Tag>, ApiError> {
-    let tags = of_arn(arn, region)?.resource_tags.iter();
+    let tags = find_by_arn(arn, region)?.resource_tags.iter();
     Ok(tags.map(|(key, value)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) }).collect())
 }
 
 /// Extracts the repository name from an ARN. Returns an error unless it is a repository ARN of this region.
-pub fn name_in<'a>(arn: &'a str, region: &State) -> Result<&'a str, ApiError> {
+pub fn name_from_arn<'a>(arn: &'a str, region: &State) -> Result<&'a str, ApiError> {
     let prefix = view::arn("", region);
     arn.strip_prefix(&prefix)
         .ok_or_else(|| ApiError::invalid(format!("resourceArn must start with {prefix}.")))
@@ -185,8 +185,8 @@ pub(super) fn configure<T>(response: T, repository: &Repository, setting: Settin
     Ok((response, Command::Configure { repository: repository.name.clone(), setting }.into()))
 }
 
-fn of_arn<'a>(arn: &str, region: &'a State) -> Result<&'a Repository, ApiError> {
-    view::repository(name_in(arn, region)?, region)
+fn find_by_arn<'a>(arn: &str, region: &'a State) -> Result<&'a Repository, ApiError> {
+    view::repository(name_from_arn(arn, region)?, region)
 }
 
 fn policy(repository: &Repository) -> Result<String, ApiError> {

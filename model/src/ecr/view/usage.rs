@@ -12,7 +12,7 @@ use crate::state::State;
 
 /// A service or task that needs an image.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum User {
+pub enum ImageUser {
     /// A service that runs the image or is about to.
     Service(ServiceKey),
     /// A standalone task that has not stopped.
@@ -24,7 +24,7 @@ pub enum User {
 /// The services and tasks that need each image of one repository. Those that need an image index also need the images
 /// that it lists.
 #[derive(Debug, Default)]
-pub struct Usage(BTreeMap<Digest, BTreeSet<User>>);
+pub struct Usage(BTreeMap<Digest, BTreeSet<ImageUser>>);
 
 /// The name and image reference of each container in a task definition that uses the repository.
 type Containers<'a> = Vec<(&'a str, Reference)>;
@@ -59,10 +59,10 @@ impl Usage {
 
     /// Returns the services and tasks that need an image. A service that runs the image is listed only once, even if it
     /// also needs the image for a rollback.
-    pub fn users(&self, digest: &Digest) -> impl Iterator<Item = &User> {
+    pub fn users(&self, digest: &Digest) -> impl Iterator<Item = &ImageUser> {
         self.0.get(digest).into_iter().flat_map(|users| {
             users.iter().filter(
-                |user| !matches!(user, User::Rollback(key) if users.contains(&User::Service(key.clone()))),
+                |user| !matches!(user, ImageUser::Rollback(key) if users.contains(&ImageUser::Service(key.clone()))),
             )
         })
     }
@@ -77,11 +77,11 @@ impl<'a> Collector<'a> {
             service.deployments.iter().chain(service.task_sets.iter().map(|set| &set.deployment))
         {
             let pinned = |name: &str| revisions.get(&deployment.id)?.images.get(name)?.parse().ok();
-            self.add(&deployment.task_definition, pinned, || User::Service(service.key.clone()));
+            self.add(&deployment.task_definition, pinned, || ImageUser::Service(service.key.clone()));
         }
         for revision in revisions.values() {
             let pinned = |name: &str| revision.images.get(name)?.parse().ok();
-            self.add(&revision.task_definition, pinned, || User::Rollback(service.key.clone()));
+            self.add(&revision.task_definition, pinned, || ImageUser::Rollback(service.key.clone()));
         }
     }
 
@@ -91,7 +91,9 @@ impl<'a> Collector<'a> {
             let running = observed.and_then(|container| container.image_digest.parse().ok());
             running.or_else(|| task.images.as_ref()?.get(name)?.parse().ok())
         };
-        let user = || task.service().map_or_else(|| User::Task(task.cluster.clone(), task.id), User::Service);
+        let user = || {
+            task.service().map_or_else(|| ImageUser::Task(task.cluster.clone(), task.id), ImageUser::Service)
+        };
         self.add(&task.definition, pinned, user);
     }
 
@@ -101,7 +103,7 @@ impl<'a> Collector<'a> {
         &mut self,
         key: &'a TaskDefinitionKey,
         pinned: impl Fn(&str) -> Option<Digest>,
-        user: impl Fn() -> User,
+        user: impl Fn() -> ImageUser,
     ) {
         let (repository, region) = (self.repository, self.region);
         let containers = self.definitions.entry(key).or_insert_with(|| {

@@ -7,7 +7,7 @@ use crate::core::error::ApiError;
 use crate::core::id::ClusterName;
 use crate::ecs::cluster::{Cluster, ClusterStatus};
 use crate::ecs::view::cluster::check_empty;
-use crate::state::{Ended, Installation, State};
+use crate::state::{EndedResource, Installation, State};
 
 pub(crate) fn bootstrap(context: &mut Context<'_, Installation>, bootstrap: &Bootstrap) -> Reply {
     if !context.state.cluster_id.is_empty() {
@@ -32,7 +32,7 @@ pub(crate) fn create(context: &mut Context<'_>, cluster: &Cluster) -> Reply {
     if context.state.active_cluster(&cluster.name).is_some() {
         return UNCHANGED;
     }
-    context.state.ended_at.remove(&Ended::Cluster(cluster.name.clone()));
+    context.state.ended_at.remove(&EndedResource::Cluster(cluster.name.clone()));
     put(context, Cluster { status: ClusterStatus::Active, ..cluster.clone() }, "created");
     APPLIED
 }
@@ -47,8 +47,8 @@ pub(crate) fn delete(context: &mut Context<'_>, name: &ClusterName) -> Reply {
     let mut cluster = active(context.state, name)?.clone();
     check_empty(context.state, name)?;
     cluster.status = ClusterStatus::Inactive;
-    context.ended(Ended::Cluster(name.clone()));
-    super::gateway::leave(context, name);
+    context.ended(EndedResource::Cluster(name.clone()));
+    super::gateway::detach_cluster(context, name);
     put(context, cluster, "deleted");
     APPLIED
 }
@@ -59,7 +59,7 @@ fn active<'a>(state: &'a State, name: &ClusterName) -> Result<&'a Cluster, Rejec
 
 fn put(context: &mut Context<'_>, cluster: Cluster, verb: &str) {
     let name = cluster.name.clone();
-    context.note(&name, None, "cluster", name.to_string(), format!("cluster {name} was {verb}"));
+    context.record_event(&name, None, "cluster", name.to_string(), format!("cluster {name} was {verb}"));
     context.changed(Change::Cluster(name.clone()));
     context.state.clusters.insert(name, cluster);
 }

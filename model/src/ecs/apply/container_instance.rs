@@ -17,7 +17,7 @@ use crate::ecs::instance_health::{Checks, Impairment, ProxyFault};
 use crate::ecs::limits::ATTRIBUTES_PER_INSTANCE;
 use crate::ecs::resource::Requirements;
 use crate::ecs::task::{Stop, StopCode};
-use crate::state::Ended;
+use crate::state::EndedResource;
 
 pub(crate) fn register(context: &mut Context<'_>, offer: &ContainerInstance) -> Reply {
     if context.state.active_cluster(&offer.cluster).is_none() {
@@ -28,10 +28,10 @@ pub(crate) fn register(context: &mut Context<'_>, offer: &ContainerInstance) -> 
     }
     let outcome = match context.state.instance(offer.id).cloned() {
         None => add(context, offer),
-        Some(known) => renew(context, &known, offer),
+        Some(known) => reregister(context, &known, offer),
     }?;
     if matches!(outcome, crate::command::Outcome::Applied) {
-        crate::ec2::apply::vpc::name_zone(context, offer.zone());
+        crate::ec2::apply::vpc::record_zone_letter(context, offer.zone());
     }
     Ok(outcome)
 }
@@ -58,7 +58,7 @@ fn add(context: &mut Context<'_>, offer: &ContainerInstance) -> Reply {
 
 /// Updates an instance that registers again. Its status, custom attributes and the resources held by its tasks are
 /// preserved.
-fn renew(context: &mut Context<'_>, known: &ContainerInstance, offer: &ContainerInstance) -> Reply {
+fn reregister(context: &mut Context<'_>, known: &ContainerInstance, offer: &ContainerInstance) -> Reply {
     if known.status == InstanceStatus::Inactive {
         let message = format!(
             "Container instance {} was deregistered; start its agent with an empty data directory to register it again.",
@@ -95,7 +95,7 @@ fn renew(context: &mut Context<'_>, known: &ContainerInstance, offer: &Container
 
 fn announce(context: &mut Context<'_>, instance: &ContainerInstance, what: &str, offers_more: bool) {
     let message = format!("container instance {} in zone {:?} {what}", instance.id, instance.zone());
-    context.note(&instance.cluster, None, "container-instance", instance.id.to_string(), message);
+    context.record_event(&instance.cluster, None, "container-instance", instance.id.to_string(), message);
     context.instance_changed(instance.id, instance.cluster.clone(), offers_more);
 }
 
@@ -159,7 +159,7 @@ pub(crate) fn deregister(context: &mut Context<'_>, id: InstanceId, force: bool)
     let reason = Arc::from("Container instance deregistration forced by user");
     let stop = Stop { code: StopCode::TerminationNotice, reason, at: context.now };
     for task in tasks {
-        task::end_unreported(context, task, &stop);
+        task::force_stopped(context, task, &stop);
     }
     let now = context.now;
     let instance = find(context, id)?;
@@ -170,7 +170,7 @@ pub(crate) fn deregister(context: &mut Context<'_>, id: InstanceId, force: bool)
     instance.version += 1;
     let instance = instance.clone();
     context.manifest_changed(id);
-    context.ended(Ended::Instance(id));
+    context.ended(EndedResource::Instance(id));
     announce(context, &instance, "was deregistered", false);
     context.wake_daemons(&instance.cluster);
     APPLIED
@@ -250,7 +250,7 @@ pub(crate) fn put_attributes(context: &mut Context<'_>, puts: &[(InstanceId, Att
     }
     for (id, attributes) in after {
         find(context, id)?.custom_attributes = attributes;
-        touched(context, id)?;
+        attributes_changed(context, id)?;
     }
     APPLIED
 }
@@ -261,12 +261,12 @@ pub(crate) fn delete_attributes(context: &mut Context<'_>, deletes: &[(InstanceI
     }
     for (id, name) in deletes {
         find(context, *id)?.custom_attributes.remove(name);
-        touched(context, *id)?;
+        attributes_changed(context, *id)?;
     }
     APPLIED
 }
 
-fn touched(context: &mut Context<'_>, id: InstanceId) -> Result<(), Rejection> {
+fn attributes_changed(context: &mut Context<'_>, id: InstanceId) -> Result<(), Rejection> {
     let instance = find(context, id)?;
     instance.version += 1;
     let cluster = instance.cluster.clone();

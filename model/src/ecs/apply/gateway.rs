@@ -53,7 +53,7 @@ fn delete(context: &mut Context<'_>, name: &str) -> Reply {
 }
 
 /// Removes a deleted cluster's association with every gateway.
-pub(super) fn leave(context: &mut Context<'_>, cluster: &ClusterName) {
+pub(super) fn detach_cluster(context: &mut Context<'_>, cluster: &ClusterName) {
     let tables = &mut context.state.gateways;
     let of_cluster = tables.gateways().filter(|gateway| gateway.clusters.contains_key(cluster)).cloned();
     for mut gateway in of_cluster.collect::<Vec<_>>() {
@@ -65,7 +65,7 @@ pub(super) fn leave(context: &mut Context<'_>, cluster: &ClusterName) {
 
 /// Removes a service's ECS gateway routes that none of its deployments uses, along with the listener rules, target
 /// groups and certificates created for them.
-pub(super) fn settle(context: &mut Context<'_>, key: &ServiceKey) {
+pub(super) fn release_unused_routes(context: &mut Context<'_>, key: &ServiceKey) {
     let state = &*context.state;
     let mut routes = state.gateways.routes_of(key).peekable();
     if routes.peek().is_none() {
@@ -97,7 +97,7 @@ fn release(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
     let balancer = balancer.and_then(|arn| state.elb.balancer(&arn, &state.scope)).cloned();
     if let Some(balancer) = balancer {
         if is_used {
-            let next = without(&balancer, route, state);
+            let next = without_route(&balancer, route, state);
             state.elb.balancers.insert(balancer.name, Arc::new(next));
         } else {
             state.elb.balancers.remove(&balancer.name);
@@ -105,7 +105,7 @@ fn release(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
     }
     for arn in route.groups() {
         // Delete the target group only if it is unused, because a user may have attached it elsewhere.
-        if state.elb.users(arn).next().is_none()
+        if state.elb.balancers_using(arn).next().is_none()
             && let Some(name) = state.elb.group(arn, &state.scope).map(|group| group.name.clone())
         {
             state.elb.groups.remove(&name);
@@ -135,7 +135,7 @@ fn release(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
 
 /// Returns an updated copy of a load balancer, with a route's listener rules and certificate removed and its generation
 /// incremented.
-fn without(balancer: &LoadBalancer, route: &Route, state: &crate::state::State) -> LoadBalancer {
+fn without_route(balancer: &LoadBalancer, route: &Route, state: &crate::state::State) -> LoadBalancer {
     let mut next = LoadBalancer { generation: balancer.generation + 1, ..balancer.clone() };
     for listener in &mut next.listeners {
         let before = listener.clone();

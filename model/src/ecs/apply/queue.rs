@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::task::{add, check_room, enqueue, in_the_way};
+use super::task::{add, check_queue_limit, enqueue, placement_obstacles};
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
-use crate::command::{Outcome, RefusedTask, Rejection, Reply};
+use crate::command::{Outcome, RejectedTask, Rejection, Reply};
 use crate::core::error::ApiError;
 use crate::core::id::TaskId;
 use crate::core::limits::TASKS_PER_COMMAND;
-use crate::ecs::command::{PlaceTasks, Placing, QueueTasks};
-use crate::ecs::placement::refusal::Reason;
+use crate::ecs::command::{PlaceTasks, QueueTasks, QueuedPlacement};
+use crate::ecs::placement::rejection::Reason;
 use crate::ecs::task::Task;
 use crate::ecs::view::capacity_provider::rules_of;
 use crate::ecs::view::fit::Conditions;
@@ -38,7 +38,7 @@ pub(crate) fn queue(context: &mut Context<'_>, queue: &QueueTasks) -> Reply {
     let mut ids = BTreeSet::new();
     let is_new = |task: &&Task| context.state.task(task.id).is_none() && ids.insert(task.id);
     let new: Vec<&Task> = queue.tasks.iter().filter(is_new).collect();
-    check_room(context.state, cluster, new.len())?;
+    check_queue_limit(context.state, cluster, new.len())?;
     if new.is_empty() {
         return UNCHANGED;
     }
@@ -60,14 +60,14 @@ pub(crate) fn place(context: &mut Context<'_>, place: &PlaceTasks) -> Reply {
             let facts = &known.facts;
             Conditions::new(facts, &rules.constraints).in_state(context.state, &task.cluster, service, facts)
         });
-        let reasons = in_the_way(context.state, &task, conditions.as_ref());
+        let reasons = placement_obstacles(context.state, &task, conditions.as_ref());
         if reasons.is_empty() {
             context.state.remove_task(task.id);
             add(context, &task);
             continue;
         }
         let shortages = reasons.iter().filter_map(Reason::shortage).collect();
-        refused.push(RefusedTask { task: task.id, instance: task.instance, shortages, reasons });
+        refused.push(RejectedTask { task: task.id, instance: task.instance, shortages, reasons });
     }
     claim(context, place.claim);
     Ok(Outcome::Started { refused })
@@ -90,12 +90,12 @@ fn claim(context: &mut Context<'_>, claim: Option<TaskId>) {
 }
 
 /// Returns a copy of a queued task with its placement applied, or `None` if the task has left the queue.
-fn placed(context: &Context<'_>, placing: &Placing) -> Option<Task> {
-    let known = context.state.task(placing.task).filter(|task| task.is_queued())?;
+fn placed(context: &Context<'_>, queued_placement: &QueuedPlacement) -> Option<Task> {
+    let known = context.state.task(queued_placement.task).filter(|task| task.is_queued())?;
     let mut task = (**known).clone();
-    task.instance = placing.instance;
-    task.scheduling.gpu_ids.clone_from(&placing.gpu_ids);
-    task.scheduling.decision.clone_from(&placing.decision);
+    task.instance = queued_placement.instance;
+    task.scheduling.gpu_ids.clone_from(&queued_placement.gpu_ids);
+    task.scheduling.decision.clone_from(&queued_placement.decision);
     task.version += 1;
     Some(task)
 }

@@ -13,13 +13,13 @@ use crate::core::time::Timestamp;
 use crate::ecs::command::TaskReport;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::task::{DesiredStatus, Observed, Stop, StopCode, Task, TaskStatus};
-use crate::state::Ended;
+use crate::state::EndedResource;
 
 pub(crate) fn report(context: &mut Context<'_>, instance: InstanceId, reports: &[TaskReport]) -> Reply {
     if context.state.instance(instance).is_none() {
         return Err(gone("container instance", instance));
     }
-    let (mut any, mut moved) = (false, Moved::default());
+    let (mut any, mut moved) = (false, InstanceEffect::default());
     for report in reports {
         any |= observe(context, instance, report, &mut moved);
     }
@@ -35,12 +35,17 @@ pub(crate) fn report(context: &mut Context<'_>, instance: InstanceId, reports: &
 
 /// The combined effect of a batch of task reports on their instance.
 #[derive(Default)]
-struct Moved {
+struct InstanceEffect {
     any: bool,
     offers_more: bool,
 }
 
-fn observe(context: &mut Context<'_>, instance: InstanceId, report: &TaskReport, moved: &mut Moved) -> bool {
+fn observe(
+    context: &mut Context<'_>,
+    instance: InstanceId,
+    report: &TaskReport,
+    instance_effect: &mut InstanceEffect,
+) -> bool {
     let Some(known) = context.state.task(report.task).cloned() else { return false };
     let newer = report.observed.report_version > known.observed.report_version;
     if known.instance != instance || known.is_stopped() || !newer {
@@ -55,24 +60,24 @@ fn observe(context: &mut Context<'_>, instance: InstanceId, report: &TaskReport,
     };
     task.version += 1;
     if task.is_stopped() && task.stop_reason().is_none() {
-        task.observed.stop = Some(unexplained(&task.observed, context.now));
+        task.observed.stop = Some(default_stop_reason(&task.observed, context.now));
     }
-    move_on_instance(context, &known, &task, moved);
+    update_instance_usage(context, &known, &task, instance_effect);
     // Other tasks may be waiting for a critical daemon, so they may become placeable when a daemon task starts running.
-    moved.offers_more |=
+    instance_effect.offers_more |=
         task.definition.family.daemon().is_some() && task.is_running() && !known.is_running();
-    if task.unhealthy_at.is_some() && rollout::is_well_again(&task) {
+    if task.unhealthy_at.is_some() && rollout::is_healthy_again(&task) {
         task.unhealthy_at = None;
     }
-    restart::note_exit(context, &known, &task);
-    note_transition(context, &known, &task);
-    rollout::note_phases(context, &known, &task);
-    crate::volume::apply::note_use(context, &task);
-    rollout::note_images(context, &task, definition.as_deref());
+    restart::record_exit(context, &known, &task);
+    record_transition(context, &known, &task);
+    rollout::record_phases(context, &known, &task);
+    crate::volume::apply::mark_as_used(context, &task);
+    rollout::pin_images(context, &task, definition.as_deref());
     if task.is_stopped() {
         task.desired = DesiredStatus::Stopped;
         context.manifest_changed(instance);
-        context.ended(Ended::Task(task.id));
+        context.ended(EndedResource::Task(task.id));
     }
     context.task_changed(&task);
     context.state.tasks.insert(task.id, Arc::new(task));
@@ -102,7 +107,7 @@ fn merged(task: &Task, seen: &Observed, now: Timestamp) -> Observed {
 }
 
 /// Returns the default stop reason for a task whose agent reported none.
-fn unexplained(observed: &Observed, now: Timestamp) -> Stop {
+fn default_stop_reason(observed: &Observed, now: Timestamp) -> Stop {
     let (code, reason) = match observed.started_at {
         Some(_) => (StopCode::EssentialContainerExited, "Essential container in task exited"),
         None => (StopCode::TaskFailedToStart, "Task failed to start"),
@@ -110,12 +115,17 @@ fn unexplained(observed: &Observed, now: Timestamp) -> Stop {
     Stop { code, reason: Arc::from(reason), at: now }
 }
 
-fn move_on_instance(context: &mut Context<'_>, before: &Task, after: &Task, moved: &mut Moved) {
+fn update_instance_usage(
+    context: &mut Context<'_>,
+    before: &Task,
+    after: &Task,
+    instance_effect: &mut InstanceEffect,
+) {
     let Some(instance) = context.state.instances.get_mut(&before.instance) else { return };
     let instance = Arc::make_mut(instance);
     instance.held.subtract(&before.held);
     instance.held.add(&after.held);
-    count(instance, before.observed.last_status, after.observed.last_status);
+    update_task_counts(instance, before.observed.last_status, after.observed.last_status);
     instance.version += 1;
     let offers_more = after.held.cpu_units < before.held.cpu_units
         || after.held.memory_mib < before.held.memory_mib
@@ -123,19 +133,19 @@ fn move_on_instance(context: &mut Context<'_>, before: &Task, after: &Task, move
         || after.held.disk_mib < before.held.disk_mib
         || after.held.tcp_ports.len() < before.held.tcp_ports.len()
         || after.held.udp_ports.len() < before.held.udp_ports.len();
-    moved.any |= offers_more || before.observed.last_status != after.observed.last_status;
-    moved.offers_more |= offers_more;
+    instance_effect.any |= offers_more || before.observed.last_status != after.observed.last_status;
+    instance_effect.offers_more |= offers_more;
 }
 
 /// Updates an instance's running and pending task counts for a task's status change.
-pub(super) fn count(instance: &mut ContainerInstance, before: TaskStatus, after: TaskStatus) {
+pub(super) fn update_task_counts(instance: &mut ContainerInstance, before: TaskStatus, after: TaskStatus) {
     let counts = |status| (u32::from(status == TaskStatus::Running), u32::from(status < TaskStatus::Running));
     let ((running_before, pending_before), (running_after, pending_after)) = (counts(before), counts(after));
     instance.running_count = instance.running_count + running_after - running_before;
     instance.pending_count = instance.pending_count + pending_after - pending_before;
 }
 
-fn note_transition(context: &mut Context<'_>, before: &Task, after: &Task) {
+fn record_transition(context: &mut Context<'_>, before: &Task, after: &Task) {
     let (was, is) = (before.observed.last_status, after.observed.last_status);
     if was == is {
         return;
@@ -143,15 +153,15 @@ fn note_transition(context: &mut Context<'_>, before: &Task, after: &Task) {
     let service = after.service();
     if is == TaskStatus::Running {
         let message = format!("task {} is RUNNING on {}", after.id, after.instance);
-        context.note(&after.cluster, service.as_ref(), "task", after.id.to_string(), message);
-        rollout::note_running(context, after);
+        context.record_event(&after.cluster, service.as_ref(), "task", after.id.to_string(), message);
+        rollout::record_running(context, after);
     }
     if is == TaskStatus::Stopped {
         let reason = after.stop_reason().map_or("", |stop| &stop.reason);
         let message = format!("task {} is STOPPED: {reason}", after.id);
-        context.note(&after.cluster, service.as_ref(), "task", after.id.to_string(), message);
+        context.record_event(&after.cluster, service.as_ref(), "task", after.id.to_string(), message);
         if before.desired == DesiredStatus::Running && !restart::has_completed(context.state, after) {
-            rollout::note_crash(context, after);
+            rollout::record_crash(context, after);
         }
     }
 }

@@ -20,7 +20,7 @@ pub(super) fn has_completed(state: &State, task: &Task) -> bool {
 }
 
 /// Counts a task's exit against its service's restart policy, on the first report that shows the exit.
-pub(super) fn note_exit(context: &mut Context<'_>, before: &Task, after: &Task) {
+pub(super) fn record_exit(context: &mut Context<'_>, before: &Task, after: &Task) {
     if before.desired != DesiredStatus::Running || exit(context.state, before).is_some() {
         return;
     }

@@ -21,8 +21,8 @@ use crate::ecs::command::{
 };
 use crate::ecs::service::revert::reverted;
 use crate::ecs::service::rollout::{
-    HookStatus, Rollback, ServiceDeployment, ServiceDeploymentStatus, Shift, Span, Stage, StopKind,
-    TaskFailure,
+    HookStatus, Rollback, ServiceDeployment, ServiceDeploymentStatus, Span, Stage, StopKind, TaskFailure,
+    TrafficShift,
 };
 use crate::ecs::service::settings::HookAction;
 use crate::ecs::service::shifting::ALL;
@@ -30,22 +30,22 @@ use crate::ecs::service::{Deployment, DeploymentStatus, Rollout, STABLE_RUN, Ser
 use crate::ecs::task::{ContainerStatus, Health, Task, TaskStatus};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::launch::reverted_rules;
-use crate::elbv2::Standing;
+use crate::elbv2::TaskTargetStatus;
 
 /// Applies the planner's rollout steps in order.
 pub(super) fn advance(context: &mut Context<'_>, key: &ServiceKey, steps: &[RolloutStep]) {
     for step in steps {
         if let RolloutStep::Unhealthy(tasks) | RolloutStep::UnhealthyLate(tasks) = step {
-            tasks.iter().for_each(|id| note_unhealthy(context, *id, step));
+            tasks.iter().for_each(|id| record_unhealthy(context, *id, step));
             continue;
         }
         let now = context.now;
         let Ok(service) = context.service_mut(key) else { return };
-        take(service, step, now);
+        apply_step(service, step, now);
     }
 }
 
-fn take(service: &mut Service, step: &RolloutStep, now: Timestamp) {
+fn apply_step(service: &mut Service, step: &RolloutStep, now: Timestamp) {
     match step {
         RolloutStep::RetryAt(id, at) => {
             with_deployment(service, *id, |deployment| deployment.trouble.next_attempt_at = *at);
@@ -56,7 +56,7 @@ fn take(service: &mut Service, step: &RolloutStep, now: Timestamp) {
                 deployment.trouble.next_attempt_at = None;
             });
         }
-        RolloutStep::RollBack { to, reason } => back(service, *to, reason, now),
+        RolloutStep::RollBack { to, reason } => roll_back_to(service, *to, reason, now),
         RolloutStep::Assign { deployment, groups, before } => {
             if let Some(revision) = service.records.revisions.get_mut(deployment) {
                 Arc::make_mut(revision).groups.clone_from(groups);
@@ -66,7 +66,7 @@ fn take(service: &mut Service, step: &RolloutStep, now: Timestamp) {
                 // If there is no previous revision to replace, the new revision gets all traffic as soon as its first
                 // task starts.
                 let share = if before.is_some() { 0 } else { ALL };
-                record.shift = Shift { before: *before, share, since: Some(now), ..record.shift };
+                record.shift = TrafficShift { before: *before, share, since: Some(now), ..record.shift };
             }
         }
         RolloutStep::Unhealthy(_)
@@ -80,13 +80,13 @@ fn take(service: &mut Service, step: &RolloutStep, now: Timestamp) {
         | RolloutStep::Say(_) => {
             if let Some(record) = service.records.current_mut() {
                 record.updated_at = now;
-                take_on_record(record, step, now);
+                apply_step_to_record(record, step, now);
             }
         }
     }
 }
 
-fn take_on_record(record: &mut ServiceDeployment, step: &RolloutStep, now: Timestamp) {
+fn apply_step_to_record(record: &mut ServiceDeployment, step: &RolloutStep, now: Timestamp) {
     match step {
         RolloutStep::ForgetFailures => record.failures = 0,
         RolloutStep::Enter(stage) => {
@@ -121,7 +121,7 @@ fn take_on_record(record: &mut ServiceDeployment, step: &RolloutStep, now: Times
 }
 
 fn end_hook(record: &mut ServiceDeployment, id: HookId, status: HookStatus, reason: &str) {
-    let open = record.hooks.iter_mut().find(|run| run.id == id && !run.status.is_over());
+    let open = record.hooks.iter_mut().find(|run| run.id == id && !run.status.is_terminal());
     if let Some(run) = open {
         run.status = status;
         reason.clone_into(&mut run.reason);
@@ -138,7 +138,7 @@ fn with_deployment(service: &mut Service, id: DeploymentId, change: impl FnOnce(
 
 /// Rolls back by making an earlier revision the primary deployment. Any of its tasks that are still running are
 /// retained.
-fn back(service: &mut Service, to: DeploymentId, reason: &str, now: Timestamp) {
+fn roll_back_to(service: &mut Service, to: DeploymentId, reason: &str, now: Timestamp) {
     let Some(revision) = service.records.revisions.get(&to).cloned() else { return };
     for deployment in &mut service.deployments {
         deployment.status = DeploymentStatus::Active;
@@ -192,7 +192,7 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopServiceDeployment) -> R
     APPLIED
 }
 
-pub(crate) fn go_on(context: &mut Context<'_>, go_on: &ContinueServiceDeployment) -> Reply {
+pub(crate) fn continue_deployment(context: &mut Context<'_>, go_on: &ContinueServiceDeployment) -> Reply {
     let (status, reason) = match go_on.action {
         HookAction::Continue => (HookStatus::Succeeded, ""),
         HookAction::RollBack => (HookStatus::Failed, "A rollback was asked for."),
@@ -201,7 +201,7 @@ pub(crate) fn go_on(context: &mut Context<'_>, go_on: &ContinueServiceDeployment
 }
 
 pub(crate) fn record_hook(context: &mut Context<'_>, record: &RecordHook) -> Reply {
-    if !record.status.is_over() {
+    if !record.status.is_terminal() {
         return Err(Rejection::Malformed(format!("hook {} ended as {:?}", record.hook, record.status)));
     }
     let change = (HookStatus::InProgress, record.status);
@@ -257,26 +257,26 @@ pub(crate) fn roll_back(context: &mut Context<'_>, back: &RollBackService) -> Re
 }
 
 /// Records a crash: a task that stopped without a stop request.
-pub(super) fn note_crash(context: &mut Context<'_>, task: &Task) {
+pub(super) fn record_crash(context: &mut Context<'_>, task: &Task) {
     let observed = &task.observed;
     let ran = observed.started_at.zip(observed.stopped_at).map(|(from, to)| to.since(from));
     let failure = failure_of(task, context.now);
-    note_failure(context, task, ran, failure);
+    record_failure(context, task, ran, failure);
 }
 
 /// Builds the failure record of a task that stopped without a stop request.
 pub(super) fn failure_of(task: &Task, at: crate::core::time::Timestamp) -> TaskFailure {
     let reason = task.stop_reason().map_or("Task failed to start", |stop| &stop.reason).to_owned();
-    TaskFailure { task: task.id, reason: explained(task, reason), last_log_lines: last_lines(task), at }
+    TaskFailure { task: task.id, reason: with_exit_code(task, reason), last_log_lines: last_lines(task), at }
 }
 
 /// Records that a task fails its container or load balancer health checks. The failure is not recorded again until the
 /// task has recovered.
-fn note_unhealthy(context: &mut Context<'_>, id: TaskId, step: &RolloutStep) {
+fn record_unhealthy(context: &mut Context<'_>, id: TaskId, step: &RolloutStep) {
     let now = context.now;
     let Some(task) = context.state.tasks.get_mut(&id) else { return };
     let is_ill = task.observed.health == Health::Unhealthy;
-    if task.unhealthy_at.is_some() || !(is_ill || task.standing == Some(Standing::Unhealthy)) {
+    if task.unhealthy_at.is_some() || !(is_ill || task.standing == Some(TaskTargetStatus::Unhealthy)) {
         return;
     }
     let task = Arc::make_mut(task);
@@ -291,10 +291,10 @@ fn note_unhealthy(context: &mut Context<'_>, id: TaskId, step: &RolloutStep) {
         last_log_lines: last_lines(&task),
         at: now,
     };
-    note_failure(context, &task, ran, failure);
+    record_failure(context, &task, ran, failure);
 }
 
-fn note_failure(
+fn record_failure(
     context: &mut Context<'_>,
     task: &Task,
     ran: Option<std::time::Duration>,
@@ -323,7 +323,7 @@ fn note_failure(
 }
 
 /// Appends the name and exit code of the first container with a non-zero exit code to a stop reason.
-fn explained(task: &Task, reason: String) -> String {
+fn with_exit_code(task: &Task, reason: String) -> String {
     let ended = |code: &i32| *code != 0;
     let failed = task.observed.containers.iter().find(|seen| seen.exit_code.as_ref().is_some_and(ended));
     match failed.and_then(|seen| seen.exit_code.map(|code| (&seen.name, code))) {
@@ -339,14 +339,14 @@ fn last_lines(task: &Task) -> Vec<String> {
 
 /// Updates the pull, start and drain timings of the latest service deployment from an agent's report on one of its
 /// tasks.
-pub(super) fn note_phases(context: &mut Context<'_>, before: &Task, after: &Task) {
+pub(super) fn record_phases(context: &mut Context<'_>, before: &Task, after: &Task) {
     let (was, is) = (&before.observed, &after.observed);
     let is_news = was.last_status != is.last_status || was.pull_stopped_at != is.pull_stopped_at;
     let Some((key, id)) = after.service().zip(after.deployment()).filter(|_| is_news) else { return };
     let now = context.now;
     // Replaced tasks may still be stopping after the service deployment has finished.
     let concerns = |record: &ServiceDeployment| {
-        record.sources.contains(&id) || (record.target == id && !record.status.is_over())
+        record.sources.contains(&id) || (record.target == id && !record.status.is_terminal())
     };
     let last = context.state.service(&key).and_then(|service| service.records.deployments.back());
     if !last.is_some_and(|record| concerns(record)) {
@@ -370,7 +370,7 @@ pub(super) fn note_phases(context: &mut Context<'_>, before: &Task, after: &Task
 }
 
 /// Pins a service revision's image tags to the digests that the revision's first task resolved.
-pub(super) fn note_images(context: &mut Context<'_>, task: &Task, definition: Option<&TaskDefinition>) {
+pub(super) fn pin_images(context: &mut Context<'_>, task: &Task, definition: Option<&TaskDefinition>) {
     let seen = task.observed.containers.iter().filter(|seen| seen.last_status != ContainerStatus::Stopped);
     let known = seen.filter(|seen| seen.image_digest.starts_with("sha256:"));
     let mut digests: BTreeMap<&str, &str> =
@@ -405,7 +405,7 @@ fn is_pinned(definition: &TaskDefinition, container: &str) -> bool {
 }
 
 /// Records that a service's task reached RUNNING, which resets its deployment's count of failed tasks.
-pub(super) fn note_running(context: &mut Context<'_>, task: &Task) {
+pub(super) fn record_running(context: &mut Context<'_>, task: &Task) {
     let Some((key, id)) = task.service().zip(task.deployment()) else { return };
     let Ok(service) = context.service_mut(&key) else { return };
     service.steady = false;
@@ -413,6 +413,6 @@ pub(super) fn note_running(context: &mut Context<'_>, task: &Task) {
 }
 
 /// Returns whether a task that failed its health checks is reported as running and healthy again.
-pub(super) fn is_well_again(task: &Task) -> bool {
+pub(super) fn is_healthy_again(task: &Task) -> bool {
     task.observed.health == Health::Healthy && task.observed.last_status == TaskStatus::Running
 }

@@ -6,13 +6,13 @@ use crate::command::{Rejection, Reply};
 use crate::core::error::ApiError;
 use crate::core::id::{Generation, ServiceKey};
 use crate::core::limits::EVENTS_PER_SERVICE;
-use crate::ecs::command::{AdvanceService, NewDeployment, RecordRefusal, ServiceUpdate};
+use crate::ecs::command::{AdvanceService, NewDeployment, RecordPlacementFailure, ServiceUpdate};
 use crate::ecs::service::rollout::ServiceDeploymentStatus;
 use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{
     Deployment, DeploymentStatus, Service, ServiceAction, ServiceEvent, ServiceStatus,
 };
-use crate::state::Ended;
+use crate::state::EndedResource;
 
 pub(crate) fn create(context: &mut Context<'_>, service: &Service) -> Reply {
     let key = &service.key;
@@ -45,14 +45,14 @@ pub(crate) fn create(context: &mut Context<'_>, service: &Service) -> Reply {
     if service.controller == Controller::Ecs && context.state.task_definition(definition).is_none() {
         return Err(gone("task definition", definition));
     }
-    context.state.ended_at.remove(&Ended::Service(key.clone()));
+    context.state.ended_at.remove(&EndedResource::Service(key.clone()));
     // Continue from the generation of any earlier service with this name, so that commands planned for the earlier
     // service are rejected as stale.
     let earlier = context.state.service(key).map_or(0, |earlier| earlier.generation);
     let created = Service { generation: service.generation.max(earlier + 1), ..service.clone() };
     context.state.gateways.express.remove(key);
     context.state.put_service(created);
-    context.note(
+    context.record_event(
         &key.cluster,
         Some(key),
         "service",
@@ -162,9 +162,9 @@ pub(crate) fn advance(context: &mut Context<'_>, advance: &AdvanceService) -> Re
         service.status = ServiceStatus::Inactive;
         service.deployments.clear();
         service.task_sets.clear();
-        context.ended(Ended::Service(key.clone()));
+        context.ended(EndedResource::Service(key.clone()));
     }
-    super::gateway::settle(context, key);
+    super::gateway::release_unused_routes(context, key);
     for event in &advance.events {
         record_action(context, key, event.message(), event.action());
     }
@@ -172,7 +172,7 @@ pub(crate) fn advance(context: &mut Context<'_>, advance: &AdvanceService) -> Re
     APPLIED
 }
 
-pub(crate) fn record_refusal(context: &mut Context<'_>, record: &RecordRefusal) -> Reply {
+pub(crate) fn record_placement_failure(context: &mut Context<'_>, record: &RecordPlacementFailure) -> Reply {
     let service = current(context, &record.key, record.generation)?;
     if service.refused == record.refused {
         return UNCHANGED;
@@ -202,7 +202,7 @@ fn record_action(context: &mut Context<'_>, key: &ServiceKey, message: &str, act
     while service.events.len() > EVENTS_PER_SERVICE {
         service.events.pop_front();
     }
-    context.note(&key.cluster, Some(key), "service", key.name.to_string(), message.to_owned());
+    context.record_event(&key.cluster, Some(key), "service", key.name.to_string(), message.to_owned());
 }
 
 /// Returns the service if it still has the generation `seen` that the proposer read. Otherwise the command is rejected

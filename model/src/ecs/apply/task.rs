@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{rollout, service};
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
-use crate::command::{Outcome, RefusedTask, Rejection, Reply};
+use crate::command::{Outcome, RejectedTask, Rejection, Reply};
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{ClusterName, InstanceId, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
@@ -13,24 +13,30 @@ use crate::ec2::view::{network, vpc};
 use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{StartTasks, StopTasks, TaskNote, TaskProtection};
 use crate::ecs::limits::{QUEUED_TASKS, TASK_NOTE_BYTES, TASKS_PER_EVENT};
-use crate::ecs::placement::refusal::Reason;
+use crate::ecs::placement::rejection::Reason;
 use crate::ecs::resource::{Requirements, Shortage};
 use crate::ecs::task::{DesiredStatus, Observed, Stop, StopCode, Task, TaskStatus};
 use crate::ecs::view::capacity_provider::rules_of;
-use crate::ecs::view::fit::{Conditions, Situation};
+use crate::ecs::view::fit::{Conditions, InstanceLoad};
 use crate::ecs::view::gpu;
-use crate::state::{Ended, State};
+use crate::state::{EndedResource, State};
 use crate::volume;
 
 /// Records an event about an action in a task, such as an exec session. Fails if the task has been purged from the
 /// state.
-pub(crate) fn note(context: &mut Context<'_>, note: &TaskNote) -> Reply {
+pub(crate) fn record_note(context: &mut Context<'_>, note: &TaskNote) -> Reply {
     if note.message.len() > TASK_NOTE_BYTES {
         return Err(Rejection::Malformed(format!("a note of {} bytes", note.message.len())));
     }
     let task = context.state.task(note.task).cloned().ok_or_else(|| gone("task", note.task))?;
     let service = task.service();
-    context.note(&task.cluster, service.as_ref(), "task", note.task.to_string(), note.message.clone());
+    context.record_event(
+        &task.cluster,
+        service.as_ref(),
+        "task",
+        note.task.to_string(),
+        note.message.clone(),
+    );
     APPLIED
 }
 
@@ -49,7 +55,7 @@ pub(crate) fn start(context: &mut Context<'_>, start: &StartTasks) -> Reply {
         }
         let unplaced = start.tasks.iter().filter(|task| !task.is_placed()).count();
         if unplaced > 0 {
-            check_room(context.state, &first.cluster, unplaced)?;
+            check_queue_limit(context.state, &first.cluster, unplaced)?;
         }
     }
     let mut refused = Vec::new();
@@ -60,7 +66,7 @@ pub(crate) fn start(context: &mut Context<'_>, start: &StartTasks) -> Reply {
             && one.pool() == next.pool()
     };
     for tasks in start.tasks.chunk_by(alike) {
-        start_alike(context, tasks, &mut started, &mut refused);
+        start_batch(context, tasks, &mut started, &mut refused);
     }
     if let Some((key, _)) = start.service.as_ref().filter(|_| !started.is_empty()) {
         let mut is_daemon = false;
@@ -82,11 +88,11 @@ pub(crate) fn start(context: &mut Context<'_>, start: &StartTasks) -> Reply {
 }
 
 /// Starts tasks that share one task definition and one set of placement rules.
-fn start_alike(
+fn start_batch(
     context: &mut Context<'_>,
     tasks: &[Task],
     started: &mut Vec<TaskId>,
-    refused: &mut Vec<RefusedTask>,
+    refused: &mut Vec<RejectedTask>,
 ) {
     let Some(first) = tasks.first() else { return };
     let definition = context.state.task_definition(&first.definition).cloned();
@@ -106,7 +112,7 @@ fn start_alike(
         if context.state.tasks.contains_key(&task.id) {
             continue;
         }
-        let reasons = in_the_way(context.state, task, conditions.as_ref());
+        let reasons = placement_obstacles(context.state, task, conditions.as_ref());
         if reasons.is_empty() {
             started.push(task.id);
             if let Some(conditions) = &mut conditions {
@@ -121,13 +127,17 @@ fn start_alike(
             continue;
         }
         let shortages = reasons.iter().filter_map(Reason::shortage).collect();
-        refused.push(RefusedTask { task: task.id, instance: task.instance, shortages, reasons });
+        refused.push(RejectedTask { task: task.id, instance: task.instance, shortages, reasons });
     }
 }
 
 /// Returns the reasons why a task cannot run on the instance chosen for it. This is the final check: it runs in
 /// `apply`, where the state cannot change concurrently.
-pub(super) fn in_the_way(state: &State, task: &Task, conditions: Option<&Conditions<'_>>) -> Vec<Reason> {
+pub(super) fn placement_obstacles(
+    state: &State,
+    task: &Task,
+    conditions: Option<&Conditions<'_>>,
+) -> Vec<Reason> {
     let lender = task.scheduling.decision.as_ref().and_then(|decision| decision.lender.as_ref());
     let cluster = lender.unwrap_or(&task.cluster);
     let instance = state.instance(task.instance).filter(|instance| instance.cluster == *cluster);
@@ -138,7 +148,8 @@ pub(super) fn in_the_way(state: &State, task: &Task, conditions: Option<&Conditi
     let group =
         if conditions.is_distinct() { state.tasks_on(task.instance).filter(same_group).count() } else { 0 };
     let group = u32::try_from(group).unwrap_or(u32::MAX);
-    let mut reasons = conditions.reasons(&Situation { group, ..Situation::of(state, instance) }, &task.needs);
+    let mut reasons =
+        conditions.reasons(&InstanceLoad { group, ..InstanceLoad::of(state, instance) }, &task.needs);
     if instance.predates_vpcs() && network::needs_vpc_support(state, task) {
         reasons.push(Reason::Attribute(VPC_CAPABILITY.to_owned()));
     }
@@ -169,7 +180,7 @@ pub(super) fn add(context: &mut Context<'_>, task: &Task) {
     context.manifest_changed(task.instance);
     context.task_changed(&task);
     let message = format!("task {} of {} was placed on {}", task.id, task.definition, task.instance);
-    context.note(&task.cluster, task.service().as_ref(), "task", task.id.to_string(), message);
+    context.record_event(&task.cluster, task.service().as_ref(), "task", task.id.to_string(), message);
     context.state.put_task(task);
 }
 
@@ -186,7 +197,7 @@ fn attach_to_subnet(state: &State, task: &mut Task) {
 }
 
 /// Returns an error if `more` additional tasks would exceed the limit of the cluster's queue.
-pub(super) fn check_room(state: &State, cluster: &ClusterName, more: usize) -> Result<(), Rejection> {
+pub(super) fn check_queue_limit(state: &State, cluster: &ClusterName, more: usize) -> Result<(), Rejection> {
     let waiting = state.queued_in(cluster).count();
     if waiting + more <= QUEUED_TASKS {
         return Ok(());
@@ -199,7 +210,7 @@ pub(super) fn check_room(state: &State, cluster: &ClusterName, more: usize) -> R
 pub(super) fn enqueue(context: &mut Context<'_>, task: &Task) {
     let observed = Observed { last_status: TaskStatus::Provisioning, ..Observed::default() };
     let mut queued = Task {
-        instance: InstanceId::NOWHERE,
+        instance: InstanceId::UNPLACED,
         held: Requirements::default(),
         desired: DesiredStatus::Running,
         stop: None,
@@ -211,7 +222,7 @@ pub(super) fn enqueue(context: &mut Context<'_>, task: &Task) {
     }
     context.task_changed(&queued);
     let message = format!("task {} of {} waits for a place", task.id, task.definition);
-    context.note(&task.cluster, task.service().as_ref(), "task", task.id.to_string(), message);
+    context.record_event(&task.cluster, task.service().as_ref(), "task", task.id.to_string(), message);
     context.state.put_task(queued);
 }
 
@@ -238,11 +249,11 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
         context.manifest_changed(task.instance);
         context.task_changed(&task);
         let message = format!("task {id} is to stop: {reason}");
-        context.note(&task.cluster, task.service().as_ref(), "task", id.to_string(), message);
+        context.record_event(&task.cluster, task.service().as_ref(), "task", id.to_string(), message);
         if !task.is_placed() {
-            end_unreported(context, *id, &why);
+            force_stopped(context, *id, &why);
             if stop.code == StopCode::TaskFailedToStart {
-                rollout::note_crash(context, &task);
+                rollout::record_crash(context, &task);
             }
         }
     }
@@ -268,7 +279,7 @@ fn tasks_event(service: &str, verb: &str, kind: &str, tasks: &[TaskId]) -> Strin
 }
 
 /// Marks a task as STOPPED and frees its resources, when no agent will ever report on it again.
-pub(super) fn end_unreported(context: &mut Context<'_>, id: TaskId, stop: &Stop) {
+pub(super) fn force_stopped(context: &mut Context<'_>, id: TaskId, stop: &Stop) {
     let Some(task) = context.state.tasks.get_mut(&id) else { return };
     let task = Arc::make_mut(task);
     if task.observed.last_status == TaskStatus::Stopped {
@@ -285,10 +296,10 @@ pub(super) fn end_unreported(context: &mut Context<'_>, id: TaskId, stop: &Stop)
     if let Some(instance) = context.state.instances.get_mut(&task.instance) {
         let instance = Arc::make_mut(instance);
         instance.held.subtract(&freed);
-        super::report::count(instance, was, TaskStatus::Stopped);
+        super::report::update_task_counts(instance, was, TaskStatus::Stopped);
     }
     context.state.index.leave_queue(&task);
-    context.ended(Ended::Task(id));
+    context.ended(EndedResource::Task(id));
     context.task_changed(&task);
 }
 

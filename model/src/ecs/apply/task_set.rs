@@ -27,7 +27,7 @@ pub(crate) fn change(context: &mut Context<'_>, command: &ChangeTaskSets) -> Rep
     if service.status != ServiceStatus::Active && !is_planned {
         return Err(ApiError::service_not_active().into());
     }
-    if !carry_out(service, &command.change, now)? {
+    if !apply_change(service, &command.change, now)? {
         return UNCHANGED;
     }
     if !is_planned {
@@ -39,7 +39,7 @@ pub(crate) fn change(context: &mut Context<'_>, command: &ChangeTaskSets) -> Rep
 }
 
 /// Applies a task set change to a service, and returns whether anything changed.
-fn carry_out(service: &mut Service, change: &TaskSetChange, now: Timestamp) -> Result<bool, Rejection> {
+fn apply_change(service: &mut Service, change: &TaskSetChange, now: Timestamp) -> Result<bool, Rejection> {
     match change {
         TaskSetChange::Create(set) => {
             if service.task_sets.iter().any(|known| known.id() == set.id()) {
@@ -51,14 +51,14 @@ fn carry_out(service: &mut Service, change: &TaskSetChange, now: Timestamp) -> R
             let set = find(service, *id)?;
             set.scale_basis_points = *basis_points;
             set.deployment.updated_at = now;
-            unsettle(set, now);
+            mark_unstable(set, now);
         }
         TaskSetChange::Promote(id) => promote(service, *id, now)?,
         TaskSetChange::Delete(id) => {
             let set = find(service, *id)?;
             set.status = TaskSetStatus::Draining;
             set.deployment.updated_at = now;
-            unsettle(set, now);
+            mark_unstable(set, now);
         }
         TaskSetChange::Advance { stable, gone } => return Ok(advance(service, stable, gone, now)),
     }
@@ -70,7 +70,7 @@ fn find(service: &mut Service, id: DeploymentId) -> Result<&mut TaskSet, Rejecti
     set.ok_or_else(|| gone("task set", id))
 }
 
-fn unsettle(set: &mut TaskSet, now: Timestamp) {
+fn mark_unstable(set: &mut TaskSet, now: Timestamp) {
     if set.stable {
         (set.stable, set.stable_at) = (false, now);
     }

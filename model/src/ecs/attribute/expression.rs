@@ -25,7 +25,7 @@ pub enum Expression {
     /// Logical NOT: the expression is false.
     Not(Box<Expression>),
     /// A single predicate.
-    Holds(Predicate),
+    Predicate(Predicate),
 }
 
 /// A condition on one property of an instance, such as `runningTasksCount > 2`.
@@ -138,16 +138,16 @@ pub trait Instance {
 impl Expression {
     /// Parses an expression.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
-        parse::Parser::new(text).whole()
+        parse::Parser::new(text).parse_to_end()
     }
 
     /// Returns whether the expression is true for an instance.
-    pub fn holds(&self, instance: &dyn Instance) -> bool {
+    pub fn evaluate(&self, instance: &dyn Instance) -> bool {
         match self {
-            Self::Any(alternatives) => alternatives.iter().any(|one| one.holds(instance)),
-            Self::All(conditions) => conditions.iter().all(|one| one.holds(instance)),
-            Self::Not(negated) => !negated.holds(instance),
-            Self::Holds(predicate) => predicate.holds(instance),
+            Self::Any(alternatives) => alternatives.iter().any(|one| one.evaluate(instance)),
+            Self::All(conditions) => conditions.iter().all(|one| one.evaluate(instance)),
+            Self::Not(negated) => !negated.evaluate(instance),
+            Self::Predicate(predicate) => predicate.evaluate(instance),
         }
     }
 
@@ -156,7 +156,7 @@ impl Expression {
         match self {
             Self::Any(parts) | Self::All(parts) => parts.iter().any(|part| part.mentions(attribute)),
             Self::Not(negated) => negated.mentions(attribute),
-            Self::Holds(predicate) => {
+            Self::Predicate(predicate) => {
                 matches!(&predicate.subject, Subject::Attribute(name) if name == attribute)
             }
         }
@@ -201,7 +201,7 @@ impl fmt::Display for Expression {
             Self::Any(alternatives) => join(formatter, alternatives, "or"),
             Self::All(conditions) => join(formatter, conditions, "and"),
             Self::Not(negated) => write!(formatter, "not ({negated})"),
-            Self::Holds(predicate) => write!(formatter, "{} {}", predicate.subject, predicate.condition),
+            Self::Predicate(predicate) => write!(formatter, "{} {}", predicate.subject, predicate.condition),
         }
     }
 }

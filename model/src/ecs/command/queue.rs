@@ -21,7 +21,7 @@ pub struct QueueTasks {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlaceTasks {
     /// The placements, in queue order. At most [`crate::core::limits::TASKS_PER_COMMAND`].
-    pub placings: Vec<Placing>,
+    pub placings: Vec<QueuedPlacement>,
     /// A queued task that these placements overtook. From now on, instances are reserved for that task, so that it does
     /// not starve.
     #[serde(default)]
@@ -30,7 +30,7 @@ pub struct PlaceTasks {
 
 /// The placement chosen for one queued task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Placing {
+pub struct QueuedPlacement {
     pub task: TaskId,
     pub instance: InstanceId,
     /// The GPUs assigned exclusively to the task's containers.
@@ -40,9 +40,9 @@ pub struct Placing {
     pub decision: Option<Arc<Decision>>,
 }
 
-// === impl Placing ===
+// === impl QueuedPlacement ===
 
-impl Placing {
+impl QueuedPlacement {
     /// Extracts the placement from a queued task, after a planner has set the chosen instance on its own copy of the
     /// task.
     pub(crate) fn of(task: &Task) -> Self {

@@ -10,7 +10,7 @@ use crate::core::id::ClusterName;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
     /// The method by which the instance was chosen.
-    pub how: How,
+    pub how: DecisionMethod,
     /// The zone of the chosen instance. Empty if it has none.
     pub zone: String,
     /// The chosen instance's cluster, if that differs from the task's cluster.
@@ -32,7 +32,7 @@ pub struct Decision {
 
 /// The method by which a task's instance was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum How {
+pub enum DecisionMethod {
     /// The placement strategies ranked the eligible instances.
     Ranked,
     /// The `StartTask` request named the instance.
@@ -45,7 +45,7 @@ pub enum How {
 
 impl Decision {
     /// Creates the placement decision for a task whose instance was fixed in advance, not chosen by ranking.
-    pub fn given(how: How, zone: &str) -> Self {
+    pub fn predetermined(how: DecisionMethod, zone: &str) -> Self {
         let (filtered, terms) = (Vec::new(), Vec::new());
         Self { how, zone: zone.to_owned(), lender: None, asked: 1, fitting: 1, filtered, terms }
     }
@@ -53,9 +53,9 @@ impl Decision {
     /// Returns a one-sentence explanation of the decision.
     pub fn text(&self) -> String {
         match self.how {
-            How::Named => return "The instance was specified in the request.".to_owned(),
-            How::Daemon => return "A DAEMON service runs a task on every instance.".to_owned(),
-            How::Ranked => {}
+            DecisionMethod::Named => return "The instance was specified in the request.".to_owned(),
+            DecisionMethod::Daemon => return "A DAEMON service runs a task on every instance.".to_owned(),
+            DecisionMethod::Ranked => {}
         }
         let mut text = format!("{} of {} instances were eligible", self.fitting, self.asked);
         if !self.filtered.is_empty() {
@@ -107,7 +107,7 @@ mod tests {
     fn a_decision_is_explained_in_one_sentence() {
         let zones = SpreadField::Attribute(crate::ecs::attribute::AVAILABILITY_ZONE.into());
         let chosen = Decision {
-            how: How::Ranked,
+            how: DecisionMethod::Ranked,
             zone: "b".into(),
             lender: None,
             asked: 10,
@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(only.text(), "1 of 1 instances were eligible.");
         let lent = Decision { lender: Some(ClusterName::new("pool")), ..only };
         assert!(lent.text().ends_with("has no capacity, so it uses an instance of cluster pool."));
-        assert!(Decision::given(How::Daemon, "a").text().contains("DAEMON"));
-        assert!(Decision::given(How::Named, "").text().contains("specified"));
+        assert!(Decision::predetermined(DecisionMethod::Daemon, "a").text().contains("DAEMON"));
+        assert!(Decision::predetermined(DecisionMethod::Named, "").text().contains("specified"));
     }
 }

@@ -16,9 +16,9 @@ pub(super) struct Counts {
     /// The desired number of tasks of the primary deployment.
     pub(super) desired: u32,
     /// The minimum number of healthy tasks.
-    pub(super) floor: u32,
+    pub(super) min_healthy: u32,
     /// The maximum number of RUNNING and PENDING tasks.
-    pub(super) ceiling: u32,
+    pub(super) max_running: u32,
     /// The number of RUNNING and PENDING tasks of every category, including those that are stopping.
     pub(super) occupied: u32,
     /// The number of tasks in `occupied` that will stop without further action, and so free room under
@@ -32,13 +32,13 @@ pub(super) struct Counts {
     /// The number of tasks in `current_settled` that are healthy.
     pub(super) current_healthy: u32,
     /// The number of running tasks of old deployments that are not known to be healthy.
-    pub(super) old_shaky: u32,
+    pub(super) old_not_healthy: u32,
     /// The number of healthy tasks of old deployments.
     pub(super) old_healthy: u32,
     /// The number of tasks of the primary deployment whose health check fails.
     pub(super) unhealthy: u32,
     /// The number of running tasks on DRAINING instances that are not known to be healthy.
-    pub(super) draining_shaky: u32,
+    pub(super) draining_not_healthy: u32,
     /// The number of healthy tasks on DRAINING instances.
     pub(super) draining_healthy: u32,
 }
@@ -56,13 +56,13 @@ pub(super) struct Starts {
 /// The number of tasks to stop in each category.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stops {
-    pub(super) old_shaky: u32,
+    pub(super) old_not_healthy: u32,
     pub(super) old_healthy: u32,
     pub(super) unhealthy: u32,
-    pub(super) draining_shaky: u32,
+    pub(super) draining_not_healthy: u32,
     pub(super) draining_healthy: u32,
     /// Surplus tasks of the primary deployment that are not known to be healthy.
-    pub(super) current_shaky: u32,
+    pub(super) current_not_healthy: u32,
     /// Surplus tasks of the primary deployment that are healthy.
     pub(super) current_healthy: u32,
 }
@@ -73,8 +73,8 @@ impl Counts {
     /// Computes how many tasks to start: as many of the missing tasks as `maximumPercent` allows.
     pub(super) fn starts(&self) -> Starts {
         let wanted = self.desired.saturating_sub(self.current);
-        let room = self.ceiling.saturating_sub(self.occupied);
-        let room_soon = self.ceiling.saturating_sub(self.occupied - self.leaving);
+        let room = self.max_running.saturating_sub(self.occupied);
+        let room_soon = self.max_running.saturating_sub(self.occupied - self.leaving);
         Starts { now: wanted.min(room), blocked: wanted.saturating_sub(room_soon) }
     }
 
@@ -87,34 +87,35 @@ impl Counts {
 
         // Old tasks that are not known to be healthy may be the only ones serving. Stop them only once other tasks
         // satisfy `minimumHealthyPercent`, or to make room for a replacement within `maximumPercent`.
-        let needed = self.floor.saturating_sub(healthy);
-        stops.old_shaky = self.old_shaky.saturating_sub(needed).max(self.old_shaky.min(blocked));
-        blocked = blocked.saturating_sub(stops.old_shaky);
+        let needed = self.min_healthy.saturating_sub(healthy);
+        stops.old_not_healthy =
+            self.old_not_healthy.saturating_sub(needed).max(self.old_not_healthy.min(blocked));
+        blocked = blocked.saturating_sub(stops.old_not_healthy);
 
         // Unhealthy and draining tasks are stopped only once their replacements are healthy. If a replacement fits on
         // no instance, an unhealthy task is stopped early to make room. A draining task is not, because the replacement
         // cannot use a DRAINING instance.
         let needed = self.desired.saturating_sub(healthy);
-        let spare = (self.unhealthy + self.draining_shaky).saturating_sub(needed);
+        let spare = (self.unhealthy + self.draining_not_healthy).saturating_sub(needed);
         stops.unhealthy = self.unhealthy.min(spare.max(blocked.saturating_add(unplaced)));
         blocked = blocked.saturating_sub(stops.unhealthy);
         let spare = spare.saturating_sub(stops.unhealthy);
-        stops.draining_shaky = self.draining_shaky.min(spare.max(blocked));
-        blocked = blocked.saturating_sub(stops.draining_shaky);
+        stops.draining_not_healthy = self.draining_not_healthy.min(spare.max(blocked));
+        blocked = blocked.saturating_sub(stops.draining_not_healthy);
 
-        stops.old_healthy = self.old_healthy.min(healthy.saturating_sub(self.floor));
+        stops.old_healthy = self.old_healthy.min(healthy.saturating_sub(self.min_healthy));
         healthy -= stops.old_healthy;
         blocked = blocked.saturating_sub(stops.old_healthy);
 
-        let replaced = healthy.saturating_sub(self.desired.max(self.floor));
-        let spared = healthy.saturating_sub(self.floor).min(blocked);
+        let replaced = healthy.saturating_sub(self.desired.max(self.min_healthy));
+        let spared = healthy.saturating_sub(self.min_healthy).min(blocked);
         stops.draining_healthy = self.draining_healthy.min(replaced.max(spared));
         healthy -= stops.draining_healthy;
 
         let surplus = self.current_settled.saturating_sub(self.desired);
-        stops.current_shaky = surplus.min(self.current_settled - self.current_healthy);
-        let rest = (surplus - stops.current_shaky).min(self.current_healthy);
-        stops.current_healthy = rest.min(healthy.saturating_sub(self.floor));
+        stops.current_not_healthy = surplus.min(self.current_settled - self.current_healthy);
+        let rest = (surplus - stops.current_not_healthy).min(self.current_healthy);
+        stops.current_healthy = rest.min(healthy.saturating_sub(self.min_healthy));
         stops
     }
 }

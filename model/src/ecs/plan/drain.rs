@@ -8,7 +8,7 @@ use crate::core::id::TaskId;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::limits::COMMANDS_PER_PLAN;
-use crate::ecs::placement::refusal::Refused;
+use crate::ecs::placement::rejection::PlacementFailure;
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::{DesiredStatus, StopCode, Task};
 use crate::plan::Plan;
@@ -54,7 +54,7 @@ pub fn plan(view: &State, now: Timestamp) -> Plan {
             plan.wake_at(deadline);
             continue;
         }
-        stop_what_is_left(view, instance, drain.stop_standalone, &mut plan);
+        stop_remaining_tasks(view, instance, drain.stop_standalone, &mut plan);
     }
     if plan.commands.len() > COMMANDS_PER_PLAN {
         plan.commands.truncate(COMMANDS_PER_PLAN);
@@ -79,7 +79,7 @@ pub fn progress(view: &State, instance: &ContainerInstance, now: Timestamp) -> P
     Progress { phase, blockers: left.iter().map(blocker).collect() }
 }
 
-fn stop_what_is_left(view: &State, instance: &ContainerInstance, standalone: bool, plan: &mut Plan) {
+fn stop_remaining_tasks(view: &State, instance: &ContainerInstance, standalone: bool, plan: &mut Plan) {
     let stops = |task: &&Task| {
         let service = task.service().and_then(|key| view.service(&key));
         let is_meant = service.map_or(standalone, |service| !service.is_daemon());
@@ -127,16 +127,16 @@ fn reason(view: &State, instance: &ContainerInstance, task: &Task, now: Timestam
             "it is protected from scale-in for another {seconds} s, so its deployment cannot stop it"
         );
     }
-    of_service(view, service)
+    service_blocker_reason(view, service)
 }
 
 /// Explains why a service still needs its task on a DRAINING instance.
-fn of_service(view: &State, service: &Service) -> String {
+fn service_blocker_reason(view: &State, service: &Service) -> String {
     if service.status != ServiceStatus::Active {
         return "its service is being deleted".to_owned();
     }
     if let Some(refused) = &service.refused {
-        return format!("its replacement cannot be placed: {}", Refused::text(&refused.groups));
+        return format!("its replacement cannot be placed: {}", PlacementFailure::text(&refused.groups));
     }
     let tasks = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
     let coming = tasks.filter(|task| task.is_pending() && view.is_reachable(task)).count();

@@ -49,7 +49,7 @@ mod tests {
         // The rival task and task 1 were planned from the same state, so both were assigned `gpu-0`. The rival is
         // rejected, even though another GPU is free.
         let start = StartTasks { service: None, tasks: rival.to_vec() };
-        let Outcome::Started { refused } = machine.must(Command::StartTasks(start)) else {
+        let Outcome::Started { refused } = machine.must_apply(Command::StartTasks(start)) else {
             panic!("it starts tasks")
         };
         assert_eq!(refused[0].shortages, [Shortage::Gpu { needed: 1, free: 0 }]);

@@ -5,7 +5,7 @@
 //!
 //! * While **every** connected instance is silent, none is declared lost: there is nowhere to move tasks to, and the
 //!   likeliest cause is on the controllers' side.
-//! * While at least [`GONE_PERCENT`] of a zone is unreachable (silent, or declared lost and not back), one instance of
+//! * While at least [`UNHEALTHY_ZONE_PERCENT`] of a zone is unreachable (silent, or declared lost and not back), one instance of
 //!   the zone is declared lost per `instance_lost_after`. This also holds for a zone of one or two instances: its first
 //!   instance is declared lost without extra delay, because none was declared lost just before it.
 //! * Otherwise an instance is lost as soon as it has been silent for `instance_lost_after`.
@@ -27,17 +27,17 @@ use crate::state::State;
 
 /// If at least this percentage of a zone's instances is unreachable, the whole zone is assumed to have failed rather
 /// than single instances. Source: Kubernetes' node lifecycle controller, `--unhealthy-zone-threshold` 0.55.
-pub const GONE_PERCENT: usize = 55;
+pub const UNHEALTHY_ZONE_PERCENT: usize = 55;
 
 /// The time after an agent's shutdown during which its stale heartbeats may still be reported.
-const ECHO: Duration = Duration::from_secs(6);
+const STALE_HEARTBEAT_WINDOW: Duration = Duration::from_secs(6);
 
 /// Decides which instances to declare lost. `silent` lists the instances that are marked as connected but have no live
 /// agent session, with the time since each was last heard from.
 pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestamp, policy: &Policy) -> Plan {
     let zones = zones(view, silent);
     let mut plan = Plan::default();
-    if zones.values().all(|zone| zone.heard == 0) {
+    if zones.values().all(|zone| zone.live == 0) {
         if zones.values().any(|zone| !zone.silent.is_empty()) {
             plan.notes.push("all connected instances missed their heartbeats: none is declared lost".into());
             plan.wake_at(now.plus(policy.instance_lost_after));
@@ -50,13 +50,13 @@ pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestam
     plan
 }
 
-/// Returns the commands that mark instances as connected again after a heartbeat. Heartbeats within [`ECHO`] of an
+/// Returns the commands that mark instances as connected again after a heartbeat. Heartbeats within [`STALE_HEARTBEAT_WINDOW`] of an
 /// agent's shutdown may be stale and are ignored. Later heartbeats mean that the agent is running, and that its
 /// shutdown notice was applied late.
-pub fn returned(view: &State, heard: &[InstanceId], now: Timestamp) -> Vec<Command> {
+pub fn plan_reconnections(view: &State, heard: &[InstanceId], now: Timestamp) -> Vec<Command> {
     let is_back = |id: &&InstanceId| {
         let ended_at = view.instance(**id).and_then(|instance| instance.agent_ended_at);
-        ended_at.is_none_or(|ended_at| now.since(ended_at) > ECHO)
+        ended_at.is_none_or(|ended_at| now.since(ended_at) > STALE_HEARTBEAT_WINDOW)
     };
     heard
         .iter()
@@ -69,7 +69,7 @@ pub fn returned(view: &State, heard: &[InstanceId], now: Timestamp) -> Vec<Comma
 #[derive(Default)]
 struct Zone {
     /// The number of connected instances with a live session.
-    heard: usize,
+    live: usize,
     /// The instances that are recorded as connected but have no live agent session, each with how long it has been
     /// silent.
     silent: Vec<(Duration, InstanceId)>,
@@ -92,7 +92,7 @@ fn zones<'a>(view: &'a State, silent: &BTreeMap<InstanceId, Duration>) -> BTreeM
 impl Zone {
     fn add(&mut self, instance: &ContainerInstance, silence: Option<Duration>) {
         match (instance.connected, silence) {
-            (true, None) => self.heard += 1,
+            (true, None) => self.live += 1,
             (true, Some(silence)) => self.silent.push((silence, instance.id)),
             (false, _) => {
                 self.lost += 1;
@@ -101,15 +101,15 @@ impl Zone {
         }
     }
 
-    fn is_mostly_gone(&self) -> bool {
+    fn is_mostly_unreachable(&self) -> bool {
         let gone = self.silent.len() + self.lost;
-        gone * 100 >= (gone + self.heard) * GONE_PERCENT
+        gone * 100 >= (gone + self.live) * UNHEALTHY_ZONE_PERCENT
     }
 
     fn plan(&self, name: &str, now: Timestamp, lost_after: Duration, plan: &mut Plan) {
         let mut silent = self.silent.clone();
         silent.sort_by_key(|(silence, id)| (Reverse(*silence), *id));
-        let slowed = self.is_mostly_gone();
+        let slowed = self.is_mostly_unreachable();
         let mut allowed = COMMANDS_PER_PLAN.saturating_sub(plan.commands.len());
         let mut not_before = now;
         if slowed {

@@ -10,7 +10,9 @@ use std::time::Duration;
 use crate::command::Command;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use crate::ecs::interruption::{HOURS, INTERRUPTED, Interruption, NOTICE, REASON, concerns, hours};
+use crate::ecs::interruption::{
+    HOURS, INTERRUPTED, Interruption, NOTICE, REASON, hours, is_task_interrupted,
+};
 use crate::ecs::limits::COMMANDS_PER_PLAN;
 use crate::ecs::task::{DesiredStatus, StopCode, Task};
 use crate::plan::Plan;
@@ -41,7 +43,7 @@ fn follow_hours(instance: &ContainerInstance, now: Timestamp, plan: &mut Plan) {
     if let Some(hours) = hours {
         plan.wake_at(hours.next_change(now));
     }
-    let is_open = hours.is_none_or(|hours| hours.are_now(now));
+    let is_open = hours.is_none_or(|hours| hours.contains(now));
     match Interruption::of(instance) {
         None if !is_open => {
             let interruption = Interruption { since: now, by_hours: true };
@@ -64,7 +66,7 @@ fn end_tasks(
     plan: &mut Plan,
 ) {
     let is_there = |task: &&Task| {
-        concerns(task, instance) && !task.is_stopped() && task.desired == DesiredStatus::Running
+        is_task_interrupted(task, instance) && !task.is_stopped() && task.desired == DesiredStatus::Running
     };
     let mut over = Vec::new();
     for task in view.tasks_on(instance.id).map(AsRef::as_ref).filter(is_there) {
@@ -83,8 +85,8 @@ fn end_tasks(
 fn stop_timeout(view: &State, task: &Task) -> Duration {
     let definition = view.task_definition(&task.definition);
     let containers = definition.iter().flat_map(|known| &known.definition.container_definitions);
-    let asked = containers.filter_map(|container| u64::try_from(container.stop_timeout?).ok()).max();
-    asked.map_or(STOP_TIMEOUT, Duration::from_secs).min(NOTICE)
+    let requested = containers.filter_map(|container| u64::try_from(container.stop_timeout?).ok()).max();
+    requested.map_or(STOP_TIMEOUT, Duration::from_secs).min(NOTICE)
 }
 
 #[cfg(test)]

@@ -22,19 +22,19 @@ use crate::ecs::attribute::AVAILABILITY_ZONE;
 use crate::ecs::capacity_provider::required_by;
 use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::limits::STRATEGIES;
-use crate::ecs::placement::{Decision, How, PackField, PlacementRules, SpreadField, Strategy};
+use crate::ecs::placement::{Decision, DecisionMethod, PackField, PlacementRules, SpreadField, Strategy};
 use crate::ecs::resource::Requirements;
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::ecs::task_definition::Facts;
 use crate::ecs::view::fargate;
-use crate::ecs::view::fit::{Conditions, Situation};
+use crate::ecs::view::fit::{Conditions, InstanceLoad};
 use crate::ecs::view::launch::is_in_pool;
 use crate::state::State;
 
-pub use crate::ecs::placement::refusal::{Reason, Refusal};
-pub(super) use explain::gist;
-pub use explain::{Failure, Refusals};
-use ranked::Ranked;
+pub use crate::ecs::placement::rejection::{InstanceRejection, Reason};
+pub(super) use explain::dedup_key;
+pub use explain::{Failure, Rejections};
+use ranked::RankedCandidates;
 
 mod explain;
 mod ranked;
@@ -55,7 +55,7 @@ pub struct Request<'a> {
     /// Required attributes and constraints of the task definition.
     pub facts: &'a Facts,
     /// The existing tasks that `spread` and `distinctInstance` count.
-    pub counted: Counted<'a>,
+    pub counted: CountScope<'a>,
     /// The preferred zone, whose instances rank above all others.
     pub zone: Option<&'a str>,
     /// The seed for the `random` strategy.
@@ -64,7 +64,7 @@ pub struct Request<'a> {
 
 /// The tasks that `spread` and `distinctInstance` count.
 #[derive(Clone, Copy, Debug)]
-pub enum Counted<'a> {
+pub enum CountScope<'a> {
     /// The tasks of a service.
     Service {
         key: &'a ServiceKey,
@@ -85,7 +85,7 @@ pub struct Placer<'a> {
     /// The candidate instances, sorted by id. Deregistered instances are left out, and so are those outside the
     /// capacity provider that the rules require.
     candidates: Vec<Candidate<'a>>,
-    ranked: Option<Ranked<'a>>,
+    ranked: Option<RankedCandidates<'a>>,
 }
 
 /// An instance, with the tasks that have been placed on it during this plan.
@@ -99,7 +99,7 @@ struct Candidate<'a> {
     /// How many of the `placed` tasks belong to a task group other than the one being placed.
     foreign: u32,
     /// Whether the instance is reserved for another queued task.
-    is_kept: bool,
+    is_reserved: bool,
     /// The instance's sort key for the `random` strategy; the instance with the lowest key is chosen. After a
     /// placement, only the chosen instance's key is increased, by a random amount, so the order has no pattern.
     turn: u64,
@@ -112,7 +112,7 @@ struct Candidate<'a> {
 }
 
 /// Returns the effective strategies: the given ones, or ECS's default for services if there are none.
-pub(super) fn in_force(strategy: &[Strategy]) -> &[Strategy] {
+pub(super) fn effective_strategies(strategy: &[Strategy]) -> &[Strategy] {
     static DEFAULT: LazyLock<[Strategy; 2]> = LazyLock::new(|| {
         [
             Strategy::Spread(SpreadField::Attribute(AVAILABILITY_ZONE.to_owned())),
@@ -126,14 +126,14 @@ pub(super) fn in_force(strategy: &[Strategy]) -> &[Strategy] {
 }
 
 /// Returns a deterministic pseudo-random number derived from `seed`, `id` and `round`.
-pub(super) fn shuffled(seed: u64, id: u128, round: u32) -> u64 {
+pub(super) fn pseudo_random(seed: u64, id: u128, round: u32) -> u64 {
     let salt = u128::from(seed) << 64 | u128::from(round);
     Ids::from_seed(id ^ salt).short()
 }
 
-// === impl Counted ===
+// === impl CountScope ===
 
-impl<'a> Counted<'a> {
+impl<'a> CountScope<'a> {
     /// Returns the name of the task group that the counted tasks belong to.
     fn group(self) -> Cow<'a, str> {
         match self {
@@ -157,21 +157,21 @@ impl<'a> Placer<'a> {
                 held: None,
                 placed: 0,
                 foreign: 0,
-                is_kept: false,
+                is_reserved: false,
                 turn: interval(request.seed, instance.id, 0),
                 staying: 0,
                 group: 0,
                 awaits: None,
             })
             .collect();
-        reserve::set_aside(request, &mut candidates);
+        reserve::reserve_for_daemons(request, &mut candidates);
         let service = match request.counted {
-            Counted::Service { key, .. } => view.service(key).map(AsRef::as_ref),
-            Counted::Group(_) => None,
+            CountScope::Service { key, .. } => view.service(key).map(AsRef::as_ref),
+            CountScope::Group(_) => None,
         };
         let mut placer = Self {
             request: *request,
-            strategy: in_force(&request.rules.strategy),
+            strategy: effective_strategies(&request.rules.strategy),
             conditions: Conditions::new(request.facts, &request.rules.constraints).in_state(
                 view,
                 request.cluster,
@@ -183,12 +183,12 @@ impl<'a> Placer<'a> {
             ranked: None,
         };
         match request.counted {
-            Counted::Service { key, leaving } => {
+            CountScope::Service { key, leaving } => {
                 for task in view.tasks_of(key) {
                     placer.count(task, !leaving.contains(&task.id));
                 }
             }
-            Counted::Group(group) => {
+            CountScope::Group(group) => {
                 for task in view.tasks_in_group(request.cluster, group) {
                     placer.count(task, true);
                 }
@@ -198,15 +198,15 @@ impl<'a> Placer<'a> {
     }
 
     /// Places one task. If it fits nowhere, returns the reasons why each instance cannot run it.
-    pub fn place(&mut self, needs: &Requirements) -> Result<InstanceId, Refusals> {
+    pub fn place(&mut self, needs: &Requirements) -> Result<InstanceId, Rejections> {
         let mut ranked = self.ranked(needs);
         let chosen = self.choose(&mut ranked);
         self.ranked = Some(ranked);
-        chosen.ok_or_else(|| self.refusals(needs))
+        chosen.ok_or_else(|| self.rejections(needs))
     }
 
     /// Places one task like [`Self::place`], and also returns the record of why the instance was chosen.
-    pub fn decide(&mut self, needs: &Requirements) -> Result<(InstanceId, Decision), Refusals> {
+    pub fn decide(&mut self, needs: &Requirements) -> Result<(InstanceId, Decision), Rejections> {
         let mut ranked = self.ranked(needs);
         let decision = self.decision(&mut ranked);
         let chosen = self.choose(&mut ranked);
@@ -219,54 +219,56 @@ impl<'a> Placer<'a> {
                     instance.map(|instance| &instance.cluster).filter(|of| *of != self.request.cluster);
                 Ok((id, Decision { zone, lender: lender.cloned(), ..decision }))
             }
-            _ => Err(self.refusals(needs)),
+            _ => Err(self.rejections(needs)),
         }
     }
 
     /// Returns the ranking of instances for tasks with these resource requirements. Reuses the cached ranking if it was
     /// built for the same requirements.
-    fn ranked(&mut self, needs: &Requirements) -> Ranked<'a> {
+    fn ranked(&mut self, needs: &Requirements) -> RankedCandidates<'a> {
         match self.ranked.take() {
             Some(ranked) if ranked.needs == *needs => ranked,
             Some(_) | None => self.rank(needs),
         }
     }
 
-    fn choose(&mut self, ranked: &mut Ranked<'a>) -> Option<InstanceId> {
-        let at = ranked.ranking.pop()?;
-        self.take(at, &ranked.needs);
-        ranked.ranking.count_more(ranked.cells[at], 1);
-        self.offer(ranked, at);
+    fn choose(&mut self, ranked_candidates: &mut RankedCandidates<'a>) -> Option<InstanceId> {
+        let at = ranked_candidates.ranking.pop()?;
+        self.take(at, &ranked_candidates.needs);
+        ranked_candidates.ranking.count_more(ranked_candidates.cells[at], 1);
+        self.offer(ranked_candidates, at);
         let id = self.candidates[at].instance.id;
         if self.conditions.placed_on(id) {
-            *ranked = self.rank(&ranked.needs);
+            *ranked_candidates = self.rank(&ranked_candidates.needs);
         }
         Some(id)
     }
 
     /// Builds the decision record for the best candidate, before it is taken from the ranking.
-    fn decision(&self, ranked: &mut Ranked<'a>) -> Option<Decision> {
-        let best = ranked.ranking.best()?;
+    fn decision(&self, ranked_candidates: &mut RankedCandidates<'a>) -> Option<Decision> {
+        let best = ranked_candidates.ranking.best()?;
         let terms = self.strategy.iter().zip(best.ranks);
         let terms = terms.filter(|(strategy, _)| **strategy != Strategy::Random);
         Some(Decision {
-            how: How::Ranked,
+            how: DecisionMethod::Ranked,
             zone: String::new(),
             lender: None,
             asked: count(self.candidates.len()),
-            fitting: count(self.candidates.len()) - ranked.refused(),
-            filtered: ranked.filtered(),
+            fitting: count(self.candidates.len()) - ranked_candidates.rejected(),
+            filtered: ranked_candidates.filtered(),
             terms: terms.map(|(strategy, value)| (strategy.clone(), value)).collect(),
         })
     }
 
     /// Places one task on an instance that the caller chose. Constraints and resources are checked, but strategies are
     /// ignored.
-    pub fn place_on(&mut self, id: InstanceId, needs: &Requirements) -> Result<(), Refusal> {
-        let at = self.find(id).ok_or_else(|| Refusal { instance: id, reasons: vec![Reason::Missing] })?;
+    pub fn place_on(&mut self, id: InstanceId, needs: &Requirements) -> Result<(), InstanceRejection> {
+        let at = self
+            .find(id)
+            .ok_or_else(|| InstanceRejection { instance: id, reasons: vec![Reason::Missing] })?;
         let reasons = self.conditions.reasons(&self.situation(&self.candidates[at]), needs);
         if !reasons.is_empty() {
-            return Err(Refusal { instance: id, reasons });
+            return Err(InstanceRejection { instance: id, reasons });
         }
         self.take(at, needs);
         self.conditions.placed_on(id);
@@ -276,8 +278,8 @@ impl<'a> Placer<'a> {
 
     /// Returns each instance's reasons why it cannot run a task with these needs. An instance that can run the task has
     /// no reasons.
-    pub fn answers(&self, needs: &Requirements) -> Refusals {
-        self.refusals(needs)
+    pub fn reasons_by_instance(&self, needs: &Requirements) -> Rejections {
+        self.rejections(needs)
     }
 
     fn take(&mut self, at: usize, needs: &Requirements) {
@@ -300,15 +302,15 @@ impl<'a> Placer<'a> {
         candidate.staying += u32::from(stays && task.desired == DesiredStatus::Running);
     }
 
-    fn situation<'c>(&'c self, candidate: &'c Candidate<'a>) -> Situation<'c> {
-        Situation {
+    fn situation<'c>(&'c self, candidate: &'c Candidate<'a>) -> InstanceLoad<'c> {
+        InstanceLoad {
             view: self.request.view,
             instance: candidate.instance,
-            held: candidate.held(),
+            reserved: candidate.held(),
             tasks: candidate.tasks(),
             group: candidate.group,
             placed_group: (candidate.placed > candidate.foreign).then_some(&*self.group),
-            awaits: candidate.awaits,
+            awaited_daemon: candidate.awaits,
         }
     }
 
@@ -316,7 +318,7 @@ impl<'a> Placer<'a> {
         self.candidates.binary_search_by_key(&id, |candidate| candidate.instance.id).ok()
     }
 
-    fn rank(&self, needs: &Requirements) -> Ranked<'a> {
+    fn rank(&self, needs: &Requirements) -> RankedCandidates<'a> {
         let mut ranking = Ranking::new(self.strategy, Prefer::Fewest);
         let mut cells = Vec::with_capacity(self.candidates.len());
         for candidate in &self.candidates {
@@ -327,7 +329,7 @@ impl<'a> Placer<'a> {
             }
             cells.push(cell);
         }
-        let mut ranked = Ranked::new(needs, ranking, cells);
+        let mut ranked = RankedCandidates::new(needs, ranking, cells);
         for at in 0..self.candidates.len() {
             self.offer(&mut ranked, at);
         }
@@ -335,12 +337,12 @@ impl<'a> Placer<'a> {
     }
 
     /// Adds a candidate to the ranking if it can run one more task, and otherwise records why it is excluded.
-    fn offer(&self, ranked: &mut Ranked<'a>, at: usize) {
+    fn offer(&self, ranked_candidates: &mut RankedCandidates<'a>, at: usize) {
         let candidate = &self.candidates[at];
-        match self.conditions.first_reason(&self.situation(candidate), &ranked.needs) {
-            Some(reason) => ranked.refuse(&reason),
-            None if candidate.is_kept => ranked.keep(),
-            None => ranked.ranking.push(ranked.cells[at], self.score(candidate), at),
+        match self.conditions.first_reason(&self.situation(candidate), &ranked_candidates.needs) {
+            Some(reason) => ranked_candidates.count_rejected(&reason),
+            None if candidate.is_reserved => ranked_candidates.count_reserved(),
+            None => ranked_candidates.ranking.push(ranked_candidates.cells[at], self.score(candidate), at),
         }
     }
 
@@ -367,19 +369,19 @@ impl<'a> Placer<'a> {
         Score { class: u64::from(elsewhere), ranks, tie: load_ppm(candidate), id }
     }
 
-    fn refusals(&self, needs: &Requirements) -> Refusals {
-        let refused = self.candidates.iter().map(|candidate| Refusal {
+    fn rejections(&self, needs: &Requirements) -> Rejections {
+        let refused = self.candidates.iter().map(|candidate| InstanceRejection {
             instance: candidate.instance.id,
             reasons: self.conditions.reasons(&self.situation(candidate), needs),
         });
-        Refusals::new(refused.collect()).among(required_by(self.request.rules))
+        Rejections::new(refused.collect()).with_provider(required_by(self.request.rules))
     }
 }
 
 /// Returns the random amount that an instance's score grows by when it gets a task under the `random` strategy. The
 /// amounts are small, so their sum cannot overflow even if the instance gets the maximum number of tasks.
 fn interval(seed: u64, id: InstanceId, turn: u32) -> u64 {
-    shuffled(seed, id.number(), turn) >> 16
+    pseudo_random(seed, id.number(), turn) >> 16
 }
 
 /// Returns an instance's load in parts per million: the reserved share of its CPU or of its memory, whichever is

@@ -12,7 +12,7 @@ use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::fargate;
 use crate::ecs::view::fit::Conditions;
-use crate::ecs::view::launch::{Launching, is_in_pool};
+use crate::ecs::view::launch::{LaunchSettings, is_in_pool};
 use crate::state::State;
 
 /// The number of hosts that prefetch images for each task still to be placed.
@@ -46,7 +46,7 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     }
     let definition = view.task_definition(&primary.task_definition)?;
     let conditions = Conditions::new(&definition.facts, &service.placement.constraints);
-    let pools = Launching::of(view, service, primary.id).pools();
+    let pools = LaunchSettings::of(view, service, primary.id).pools();
     let may_run = |id: &InstanceId| {
         view.instance(*id).is_some_and(|instance| {
             instance.status == InstanceStatus::Active
@@ -90,9 +90,11 @@ mod tests {
 
     fn machine(hosts: u128, desired: u32) -> Machine {
         let mut machine = Machine::new();
-        machine.must(Command::CreateCluster(fixture::cluster()));
+        machine.must_apply(Command::CreateCluster(fixture::cluster()));
         for number in 1..=hosts {
-            machine.must(Command::RegisterInstance(Box::new(fixture::instance(number, "a", 1_024, 1_024))));
+            machine.must_apply(Command::RegisterInstance(Box::new(fixture::instance(
+                number, "a", 1_024, 1_024,
+            ))));
         }
         let mut definition = fixture::definition("web", 1, 100, 100);
         let container =
@@ -105,8 +107,8 @@ mod tests {
             ..Default::default()
         });
         let service = fixture::service("one", desired, &definition.key);
-        machine.must(Command::RegisterTaskDefinition(Box::new(definition)));
-        machine.must(Command::CreateService(Box::new(service)));
+        machine.must_apply(Command::RegisterTaskDefinition(Box::new(definition)));
+        machine.must_apply(Command::CreateService(Box::new(service)));
         machine
     }
 
@@ -129,8 +131,8 @@ mod tests {
         let definition = machine.state.task_definition(&service.task_definition).unwrap().clone();
         let before = DeploymentId::new(77);
         let task = fixture::service_task(7, 9, &definition, &service, before);
-        machine.must(Command::StartTasks(started(&service, task)));
-        machine.must(Command::SetInstanceConnected { id: InstanceId::new(1), connected: false });
+        machine.must_apply(Command::StartTasks(started(&service, task)));
+        machine.must_apply(Command::SetInstanceConnected { id: InstanceId::new(1), connected: false });
         let found = fetched(&machine).expect("the deployment is in progress");
         assert_eq!(found.instances, [9, 2, 3].map(InstanceId::new));
     }
@@ -142,7 +144,7 @@ mod tests {
         let definition = machine.state.task_definition(&service.task_definition).unwrap().clone();
         let mut place = |number: u128, host: u128| {
             let task = fixture::service_task(number, host, &definition, &service, service.deployments[0].id);
-            machine.must(Command::StartTasks(started(&service, task)));
+            machine.must_apply(Command::StartTasks(started(&service, task)));
             fetched(&machine).map(|found| found.instances)
         };
         assert_eq!(place(1, 2), Some([1, 3, 4].map(InstanceId::new).to_vec()), "one is to come");
@@ -168,7 +170,7 @@ mod tests {
             desired_count: None,
             steps: Vec::new(),
         };
-        machine.must(Command::AdvanceService(advance));
+        machine.must_apply(Command::AdvanceService(advance));
         assert_eq!(fetched(&machine), None);
     }
 }

@@ -6,7 +6,7 @@
 //!   cluster goes next, with its oldest task. A task's share is the largest of its CPU, memory, GPU and disk shares.
 //!   See [`order`].
 //! * A task that does not fit anywhere does not block the queue: later tasks that fit are placed.
-//! * Small tasks cannot starve a large one. The first task that is overtaken after waiting for [`PATIENCE`], and that
+//! * Small tasks cannot starve a large one. The first task that is overtaken after waiting for [`CLAIM_DELAY`], and that
 //!   would fit if standalone tasks ended, gets a **claim**, unless another task of its priority has one. It then comes
 //!   first in its priority, and the instance closest to fitting it is reserved against later tasks. The number of
 //!   reserved instances doubles as the claim ages, up to half of the instances that could take the task. See [`claim`].
@@ -17,14 +17,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use self::kinds::Kinds;
-use self::order::Line;
+use self::kinds::Placers;
+use self::order::QueueOrder;
 use super::gpu;
 use crate::command::Command;
 use crate::core::id::{ClusterName, Ids, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
 use crate::core::time::Timestamp;
-use crate::ecs::command::{PlaceTasks, Placing, StopTasks};
+use crate::ecs::command::{PlaceTasks, QueuedPlacement, StopTasks};
 use crate::ecs::limits::{COMMANDS_PER_PLAN, PLACED_PER_PLAN};
 use crate::ecs::task::{StopCode, Task};
 use crate::plan::Plan;
@@ -35,7 +35,7 @@ mod kinds;
 mod order;
 
 /// How long a queued task must wait before instances can be reserved for it.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const CLAIM_DELAY: Duration = Duration::from_secs(60);
 
 /// A task's position in its cluster's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct Position {
     /// The total number of tasks in the queue.
     pub waiting: usize,
     /// The number of container instances that are reserved for this queued task.
-    pub kept: usize,
+    pub reserved_instances: usize,
 }
 
 /// Plans one cluster's queue: places the queued tasks that fit, and stops those that timed out.
@@ -54,16 +54,16 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, ids: &mut Ids) 
     if view.queued_in(cluster).next().is_none() {
         return plan;
     }
-    let mut round = Round {
+    let mut round = Planner {
         now,
-        kinds: Kinds::new(view, cluster, ids.short()),
+        kinds: Placers::new(view, cluster, ids.short()),
         placed: Vec::new(),
         overdue: Vec::new(),
         claimed: BTreeSet::new(),
-        passed: None,
+        overtaken: None,
         claim: None,
     };
-    let mut line = Line::new(view, cluster);
+    let mut line = QueueOrder::new(view, cluster);
     while let Some(task) = line.next() {
         if round.placed.len() == PLACED_PER_PLAN {
             plan.wake_at(now);
@@ -80,16 +80,16 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, ids: &mut Ids) 
 }
 
 /// The state of one planning pass over a queue.
-struct Round<'a> {
+struct Planner<'a> {
     now: Timestamp,
-    kinds: Kinds<'a>,
+    kinds: Placers<'a>,
     placed: Vec<Task>,
     /// The tasks that did not fit and whose deadline has passed.
     overdue: Vec<&'a Task>,
     /// The priority levels at which a queued task already has instances reserved.
     claimed: BTreeSet<i32>,
     /// The first queued task that fitted on no instance and is eligible to have instances reserved for it.
-    passed: Option<TaskId>,
+    overtaken: Option<TaskId>,
     /// The queued task for which instances are to be reserved. It is set to the task in `passed` once a later task has
     /// been placed ahead of it.
     claim: Option<TaskId>,
@@ -100,7 +100,7 @@ pub fn position(view: &State, task: &Task, now: Timestamp) -> Option<Position> {
     if !task.is_queued() {
         return None;
     }
-    let mut line = Line::new(view, &task.cluster);
+    let mut line = QueueOrder::new(view, &task.cluster);
     let (mut before, mut waiting) = (None, 0);
     while let Some(next) = line.next() {
         if next.id == task.id {
@@ -109,8 +109,9 @@ pub fn position(view: &State, task: &Task, now: Timestamp) -> Option<Position> {
         waiting += 1;
         line.count(next);
     }
-    let kept = claim::kept(task, now, &mut Kinds::new(view, &task.cluster, 0)).len();
-    Some(Position { before: before?, waiting, kept })
+    let reserved_instances =
+        claim::reserved_instances(task, now, &mut Placers::new(view, &task.cluster, 0)).len();
+    Some(Position { before: before?, waiting, reserved_instances })
 }
 
 fn deadline(task: &Task) -> Option<Timestamp> {
@@ -123,10 +124,10 @@ fn priority(task: &Task) -> i32 {
 
 /// Returns the commands that stop the queued tasks that timed out. Tasks of one kind have the same stop reason, and
 /// share a command.
-fn expiries<'a>(overdue: &[&'a Task], kinds: &mut Kinds<'a>) -> Vec<Command> {
+fn expiries<'a>(overdue: &[&'a Task], placers: &mut Placers<'a>) -> Vec<Command> {
     let mut stops: Vec<StopTasks> = Vec::new();
     for task in overdue {
-        let Some(reason) = kinds.timeout(task) else { continue };
+        let Some(reason) = placers.timeout(task) else { continue };
         let open = |stop: &&mut StopTasks| stop.reason == reason && stop.tasks.len() < TASKS_PER_COMMAND;
         if let Some(stop) = stops.iter_mut().find(open) {
             stop.tasks.push(task.id);
@@ -138,38 +139,38 @@ fn expiries<'a>(overdue: &[&'a Task], kinds: &mut Kinds<'a>) -> Vec<Command> {
     stops.into_iter().map(Command::StopTasks).collect()
 }
 
-// === impl Round ===
+// === impl Planner ===
 
-impl<'a> Round<'a> {
+impl<'a> Planner<'a> {
     /// Tries to place the next task of the queue, and returns whether it was placed.
     fn place(&mut self, task: &'a Task) -> bool {
         if let Some((instance, decision)) = self.kinds.place(task) {
             let mut task = Task { instance, ..task.clone() };
             task.scheduling.decision = Some(decision.into());
             self.placed.push(task);
-            self.claim = self.claim.or(self.passed);
+            self.claim = self.claim.or(self.overtaken);
             return true;
         }
         if deadline(task).is_some_and(|at| at <= self.now) {
             self.overdue.push(task);
             return false;
         }
-        let kept = claim::kept(task, self.now, &mut self.kinds);
+        let kept = claim::reserved_instances(task, self.now, &mut self.kinds);
         if !kept.is_empty() {
             self.claimed.insert(priority(task));
-            self.kinds.keep_free(kept);
-        } else if self.passed.is_none()
+            self.kinds.reserve(kept);
+        } else if self.overtaken.is_none()
             && !self.claimed.contains(&priority(task))
             && claim::is_due(task, self.now, &mut self.kinds)
         {
-            self.passed = Some(task.id);
+            self.overtaken = Some(task.id);
         }
         false
     }
 
     fn finish(mut self, view: &State, plan: &mut Plan) {
         gpu::assign(view, &mut self.placed);
-        let placings: Vec<Placing> = self.placed.iter().map(Placing::of).collect();
+        let placings: Vec<QueuedPlacement> = self.placed.iter().map(QueuedPlacement::of).collect();
         if !placings.is_empty() {
             plan.notes.push(format!("placed {} queued tasks", placings.len()));
             plan.commands.push(Command::PlaceTasks(PlaceTasks { placings, claim: self.claim }));

@@ -165,7 +165,7 @@ impl<'a> Ranking<'a> {
             let group = self.branches[at].group;
             self.groups[group].tasks = change(self.groups[group].tasks);
             for standing in 0..self.groups[group].branches.len() {
-                self.touch(self.groups[group].branches[standing]);
+                self.mark_dirty(self.groups[group].branches[standing]);
             }
             at = self.branches[at].parent;
         }
@@ -175,13 +175,13 @@ impl<'a> Ranking<'a> {
     /// tasks over an attribute must be zero.
     pub(super) fn push(&mut self, cell: CellId, own: Score, member: usize) {
         self.branches[cell.0].members.push(Reverse((own, member)));
-        self.touch(cell.0);
+        self.mark_dirty(cell.0);
     }
 
     /// Returns the full score of the instance that [`Ranking::pop`] would return. It includes values that several
     /// instances share, such as the rank of their zone.
     pub(super) fn best(&mut self) -> Option<Score> {
-        self.settle();
+        self.rerank_dirty();
         let root = &self.branches[0];
         if self.levels.is_empty() {
             root.members.peek().map(|Reverse((score, _))| *score)
@@ -192,17 +192,17 @@ impl<'a> Ranking<'a> {
 
     /// Removes and returns the member with the lowest score.
     pub(super) fn pop(&mut self) -> Option<usize> {
-        self.settle();
+        self.rerank_dirty();
         let mut at = 0;
         while self.branches[at].depth < self.levels.len() {
             (_, at) = *self.branches[at].order.first()?;
         }
         let Reverse((_, member)) = self.branches[at].members.pop()?;
-        self.touch(at);
+        self.mark_dirty(at);
         Some(member)
     }
 
-    fn touch(&mut self, at: usize) {
+    fn mark_dirty(&mut self, at: usize) {
         let branch = &mut self.branches[at];
         if !branch.is_dirty {
             branch.is_dirty = true;
@@ -211,7 +211,7 @@ impl<'a> Ranking<'a> {
     }
 
     /// Re-ranks the branches of the ranking tree that have changed, from the leaves to the root.
-    fn settle(&mut self) {
+    fn rerank_dirty(&mut self) {
         for depth in (0..self.dirty.len()).rev() {
             while let Some(at) = self.dirty[depth].pop() {
                 self.branches[at].is_dirty = false;
@@ -239,7 +239,7 @@ impl<'a> Ranking<'a> {
             order.insert((score, at));
         }
         if order.first().copied() != best {
-            self.touch(parent);
+            self.mark_dirty(parent);
         }
     }
 

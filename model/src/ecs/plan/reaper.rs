@@ -11,25 +11,25 @@ use crate::core::limits::TASKS_PER_COMMAND;
 use crate::core::time::Timestamp;
 use crate::ecs::task_definition::TaskDefinitionStatus;
 use crate::plan::{Plan, Policy};
-use crate::state::{Ended, State};
+use crate::state::{EndedResource, State};
 
 /// The maximum number of resources that one plan removes; the next plan continues. This keeps a burst of expiries from
 /// flooding the Raft log.
-pub const FORGOTTEN_PER_PLAN: usize = 10 * TASKS_PER_COMMAND;
+pub const REMOVALS_PER_PLAN: usize = 10 * TASKS_PER_COMMAND;
 
 /// Plans the removal of finished resources whose retention has expired.
 pub fn plan(view: &State, now: Timestamp, policy: &Policy) -> Plan {
     let mut plan = Plan::default();
     let mut batches = Batches::default();
     let mut next: Option<Timestamp> = None;
-    let newest_crowded_out = crowded_out(view, policy.stopped_tasks);
+    let newest_crowded_out = surplus_cutoff(view, policy.stopped_tasks);
     for (what, at) in view.ended() {
         let expires = at.plus(policy.retention);
-        let is_crowded_out = matches!(what, Ended::Task(_)) && Some(at) <= newest_crowded_out;
+        let is_crowded_out = matches!(what, EndedResource::Task(_)) && Some(at) <= newest_crowded_out;
         if expires > now && !is_crowded_out {
             next = Some(next.map_or(expires, |earliest| earliest.min(expires)));
         } else if is_needed(view, what) {
-            plan.wake_at(now.plus(patience(policy.retention)));
+            plan.wake_at(now.plus(batching_interval(policy.retention)));
         } else if !batches.add(what) {
             plan.wake_at(now);
             break;
@@ -49,7 +49,7 @@ pub fn plan(view: &State, now: Timestamp, policy: &Policy) -> Plan {
         }
     }
     if let Some(at) = next {
-        plan.wake_at(at.max(now.plus(patience(policy.retention))));
+        plan.wake_at(at.max(now.plus(batching_interval(policy.retention))));
     }
     plan.commands.extend(batches.full.into_iter().map(Command::Forget));
     plan
@@ -57,9 +57,9 @@ pub fn plan(view: &State, now: Timestamp, policy: &Policy) -> Plan {
 
 /// If there are more than `most` stopped tasks, the oldest are surplus. Returns the end time of the newest surplus
 /// task, or `None` if there is no surplus.
-fn crowded_out(view: &State, most: usize) -> Option<Timestamp> {
+fn surplus_cutoff(view: &State, most: usize) -> Option<Timestamp> {
     let mut ended: Vec<Timestamp> =
-        view.ended().filter(|(what, _)| matches!(what, Ended::Task(_))).map(|(_, at)| at).collect();
+        view.ended().filter(|(what, _)| matches!(what, EndedResource::Task(_))).map(|(_, at)| at).collect();
     let surplus = ended.len().checked_sub(most).filter(|surplus| *surplus > 0)?;
     let (_, newest, _) = ended.select_nth_unstable(surplus - 1);
     Some(*newest)
@@ -67,17 +67,17 @@ fn crowded_out(view: &State, most: usize) -> Option<Timestamp> {
 
 /// Returns the minimum interval between reaper runs. The interval batches removals, because with a steady stream of
 /// short tasks something is always expiring.
-fn patience(retention: Duration) -> Duration {
+fn batching_interval(retention: Duration) -> Duration {
     (retention / 60).clamp(Duration::from_secs(1), Duration::from_secs(60))
 }
 
 /// Returns whether a deregistered instance or a deleted cluster must be kept, because it still contains tasks, services
 /// or instances.
-fn is_needed(view: &State, what: &Ended) -> bool {
+fn is_needed(view: &State, what: &EndedResource) -> bool {
     match what {
-        Ended::Task(_) | Ended::Service(_) => false,
-        Ended::Instance(id) => view.tasks_on(*id).next().is_some(),
-        Ended::Cluster(name) => {
+        EndedResource::Task(_) | EndedResource::Service(_) => false,
+        EndedResource::Instance(id) => view.tasks_on(*id).next().is_some(),
+        EndedResource::Cluster(name) => {
             view.tasks_in(name).next().is_some()
                 || view.services_in(name).next().is_some()
                 || view.instances_in(name).next().is_some()
@@ -110,13 +110,13 @@ struct Batches {
 
 impl Batches {
     /// Adds a resource to remove. Returns false if the plan's limit has been reached.
-    fn add(&mut self, what: &Ended) -> bool {
+    fn add(&mut self, what: &EndedResource) -> bool {
         let Some(batch) = self.next() else { return false };
         match what {
-            Ended::Task(id) => batch.tasks.push(*id),
-            Ended::Service(key) => batch.services.push(key.clone()),
-            Ended::Instance(id) => batch.instances.push(*id),
-            Ended::Cluster(name) => batch.clusters.push(name.clone()),
+            EndedResource::Task(id) => batch.tasks.push(*id),
+            EndedResource::Service(key) => batch.services.push(key.clone()),
+            EndedResource::Instance(id) => batch.instances.push(*id),
+            EndedResource::Cluster(name) => batch.clusters.push(name.clone()),
         }
         true
     }
@@ -135,7 +135,7 @@ impl Batches {
 
     /// Returns the `Forget` command to add the next resource to, or `None` if the plan's limit has been reached.
     fn next(&mut self) -> Option<&mut Forget> {
-        if self.total == FORGOTTEN_PER_PLAN {
+        if self.total == REMOVALS_PER_PLAN {
             return None;
         }
         if self.full.is_empty() || self.in_last == TASKS_PER_COMMAND {

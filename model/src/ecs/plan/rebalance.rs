@@ -18,8 +18,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::gpu;
-use super::placement::{Counted, Placer, Request, in_force};
-use super::scale_in::{Order, Standing};
+use super::placement::{CountScope, Placer, Request, effective_strategies};
+use super::scale_in::{Order, TaskCondition};
 use super::service::start::Template;
 use crate::command::Command;
 use crate::core::id::{ClusterName, Ids, InstanceId, ServiceKey, TaskId};
@@ -32,7 +32,7 @@ use crate::ecs::service::{Deployment, Service, ServiceStatus};
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::fargate;
-use crate::ecs::view::launch::Launching;
+use crate::ecs::view::launch::LaunchSettings;
 use crate::plan::{Plan, Policy};
 use crate::state::State;
 use crate::volume;
@@ -47,7 +47,7 @@ pub enum Scope<'a> {
     /// The services that have rebalancing enabled, once they have been stable for a while.
     Automatic,
     /// An explicit request to rebalance one service (or all, if `None`) without waiting for a stable period.
-    Asked(Option<&'a ServiceKey>),
+    Requested(Option<&'a ServiceKey>),
 }
 
 /// A planned move of a task to another instance.
@@ -72,9 +72,9 @@ pub struct Proposal {
     /// The proposed moves, in the order in which they were chosen.
     pub moves: Vec<Move>,
     /// The services that are not rebalanced, each with the reason.
-    pub held_back: Vec<(ServiceKey, String)>,
+    pub skipped: Vec<(ServiceKey, String)>,
     /// When to plan again even if the state does not change.
-    pub next_look: Option<Timestamp>,
+    pub next_check: Option<Timestamp>,
 }
 
 /// Plans the automatic rebalancing of one cluster.
@@ -82,7 +82,7 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, policy: &Policy
     let proposal = propose(view, cluster, Scope::Automatic, now, policy);
     let mut plan = Plan { commands: commands(view, &proposal.moves, now, ids), ..Plan::default() };
     plan.notes.extend(proposal.moves.iter().map(|one| format!("{} moves: {}", one.task, one.reason)));
-    plan.next_wake = proposal.next_look;
+    plan.next_wake = proposal.next_check;
     plan
 }
 
@@ -95,28 +95,28 @@ pub fn propose(
     policy: &Policy,
 ) -> Proposal {
     let mut proposal = Proposal::default();
-    let mut budget = policy.rebalance_moves.saturating_sub(on_the_move(view, cluster));
+    let mut budget = policy.rebalance_moves.saturating_sub(moves_in_progress(view, cluster));
     let (mut hosts, mut uneven) = (Hosts::default(), Vec::new());
     for service in view.services_in(cluster).filter(|service| service.status == ServiceStatus::Active) {
         let is_asked = match scope {
             Scope::Automatic => service.is_rebalanced(),
-            Scope::Asked(None) => true,
-            Scope::Asked(Some(key)) => service.key == *key,
+            Scope::Requested(None) => true,
+            Scope::Requested(Some(key)) => service.key == *key,
         };
         if !is_asked {
             continue;
         }
         if service.settings.at_most_one || !volume::view::claims_of(view, service).is_empty() {
-            let why = "it uses a persistent volume or runs at most one task";
-            proposal.held_back.push((service.key.clone(), why.to_owned()));
+            let reason = "it uses a persistent volume or runs at most one task";
+            proposal.skipped.push((service.key.clone(), reason.to_owned()));
             continue;
         }
-        let examined = Examined { view, service, now, policy };
-        match examined.uneven(scope, &mut hosts) {
+        let examined = Rebalancer { view, service, now, policy };
+        match examined.imbalances(scope, &mut hosts) {
             Ok(pools) => uneven.push((examined, pools)),
-            Err(Held { why, until }) => {
-                proposal.next_look = earliest(proposal.next_look, until);
-                proposal.held_back.push((service.key.clone(), why));
+            Err(Skipped { reason, until }) => {
+                proposal.next_check = earliest(proposal.next_check, until);
+                proposal.skipped.push((service.key.clone(), reason));
             }
         }
     }
@@ -132,10 +132,10 @@ pub fn propose(
                 budget -= u32::try_from(moves.len()).unwrap_or(budget).min(budget);
                 proposal.moves.extend(moves);
             }
-            Err(why) => proposal.held_back.push((examined.service.key.clone(), why.to_owned())),
+            Err(reason) => proposal.skipped.push((examined.service.key.clone(), reason.to_owned())),
         }
     }
-    proposal.held_back.sort();
+    proposal.skipped.sort();
     proposal
 }
 
@@ -166,7 +166,7 @@ pub fn commands(view: &State, moves: &[Move], now: Timestamp, ids: &mut Ids) -> 
 }
 
 /// Counts the moves in progress in a cluster: those where neither the old task nor its replacement has stopped.
-fn on_the_move(view: &State, cluster: &ClusterName) -> u32 {
+fn moves_in_progress(view: &State, cluster: &ClusterName) -> u32 {
     let is_on = |successor: &&TaskId| {
         let successor = view.task(**successor).filter(|task| !task.is_stopped());
         let replaced = successor.and_then(|task| task.scheduling.replaces);
@@ -188,7 +188,7 @@ fn earliest(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestam
 }
 
 /// A service that is being considered for rebalancing.
-struct Examined<'a> {
+struct Rebalancer<'a> {
     view: &'a State,
     service: &'a Service,
     now: Timestamp,
@@ -196,7 +196,7 @@ struct Examined<'a> {
 }
 
 /// A service's unevenly spread tasks within one capacity provider.
-struct Uneven<'a> {
+struct Imbalance<'a> {
     definition: &'a TaskDefinition,
     rules: PlacementRules,
     tasks: Vec<&'a Task>,
@@ -204,32 +204,32 @@ struct Uneven<'a> {
 }
 
 /// The reason why a service is not rebalanced, and when that reason expires, if known.
-struct Held {
-    why: String,
+struct Skipped {
+    reason: String,
     until: Option<Timestamp>,
 }
 
-// === impl Examined ===
+// === impl Rebalancer ===
 
-impl<'a> Examined<'a> {
-    fn uneven(&self, scope: Scope<'_>, hosts: &mut Hosts<'a>) -> Result<Vec<Uneven<'a>>, Held> {
-        let held = |why: &str| Err(Held { why: why.to_owned(), until: None });
+impl<'a> Rebalancer<'a> {
+    fn imbalances(&self, scope: Scope<'_>, hosts: &mut Hosts<'a>) -> Result<Vec<Imbalance<'a>>, Skipped> {
+        let held = |why: &str| Err(Skipped { reason: why.to_owned(), until: None });
         let service = self.service;
-        if let Some(why) = hindrance(service) {
+        if let Some(why) = ineligibility_reason(service) {
             return held(why);
         }
         let Some((primary, definition)) = running(self.view, service) else {
             return held("its task definition no longer exists");
         };
         let tasks: Vec<&'a Task> = self.tasks();
-        if !service.steady || service.deployments.len() != 1 || tasks.len() != self.wanted() {
+        if !service.steady || service.deployments.len() != 1 || tasks.len() != self.desired_count() {
             return held("it is not in a steady state");
         }
-        let launching = Launching::of(self.view, service, primary.id);
+        let launching = LaunchSettings::of(self.view, service, primary.id);
         let of_pool = |pool| {
             let tasks: Vec<&'a Task> = tasks.iter().copied().filter(|task| task.pool() == pool).collect();
-            let spread = Spread::take(self.view, service, (&mut *hosts, pool), &tasks);
-            (!spread.is_even()).then(|| Uneven {
+            let spread = Spread::measure(self.view, service, (&mut *hosts, pool), &tasks);
+            (!spread.is_even()).then(|| Imbalance {
                 definition,
                 rules: launching.rules(pool).into_owned(),
                 tasks,
@@ -241,17 +241,17 @@ impl<'a> Examined<'a> {
             return held("its tasks are spread evenly");
         }
         if scope == Scope::Automatic
-            && let Some(until) = self.unrest(&tasks, hosts).filter(|until| *until > self.now)
+            && let Some(until) = self.stable_at(&tasks, hosts).filter(|until| *until > self.now)
         {
-            return Err(Held {
-                why: "it is waiting for a period without changes".to_owned(),
+            return Err(Skipped {
+                reason: "it is waiting for a period without changes".to_owned(),
                 until: Some(until),
             });
         }
         Ok(uneven)
     }
 
-    fn moves(&self, uneven: Vec<Uneven<'a>>, budget: u32) -> Result<Vec<Move>, &'static str> {
+    fn moves(&self, uneven: Vec<Imbalance<'a>>, budget: u32) -> Result<Vec<Move>, &'static str> {
         let service = self.service;
         let room = service.bounds.ceiling(service.desired_count).saturating_sub(service.desired_count);
         let share = (service.desired_count / 10).max(1);
@@ -260,13 +260,13 @@ impl<'a> Examined<'a> {
         }
         let most = usize::try_from(share.min(room).min(budget)).unwrap_or(usize::MAX);
         let mut moves = Vec::new();
-        for Uneven { definition, rules, tasks, spread } in uneven {
+        for Imbalance { definition, rules, tasks, spread } in uneven {
             moves.extend(self.choose((definition, &rules), &tasks, spread, most - moves.len()));
         }
         if moves.is_empty() { Err("no possible move would improve the spread") } else { Ok(moves) }
     }
 
-    fn wanted(&self) -> usize {
+    fn desired_count(&self) -> usize {
         usize::try_from(self.service.desired_count).unwrap_or(usize::MAX)
     }
 
@@ -279,7 +279,7 @@ impl<'a> Examined<'a> {
 
     /// Returns the earliest time for automatic rebalancing: `rebalance_after` after the most recent task start or
     /// instance connection.
-    fn unrest(&self, tasks: &[&Task], hosts: &mut Hosts<'a>) -> Option<Timestamp> {
+    fn stable_at(&self, tasks: &[&Task], hosts: &mut Hosts<'a>) -> Option<Timestamp> {
         let started = tasks.iter().filter_map(|task| task.observed.started_at).max();
         let joined = hosts.last_joined(self.view, self.service);
         started.max(joined).map(|at| at.plus(self.policy.rebalance_after))
@@ -331,8 +331,8 @@ impl<'a> Examined<'a> {
         let mut staying: Vec<&'a Task> = tasks.to_vec();
         staying.retain(|task| !leaving.contains(&task.id));
         let is_free = |task: &&&Task| self.view.protected_until(task.id, self.now).is_none();
-        let movable: Vec<(&'a Task, Standing)> =
-            staying.iter().filter(is_free).map(|task| (*task, Standing::Healthy)).collect();
+        let movable: Vec<(&'a Task, TaskCondition)> =
+            staying.iter().filter(is_free).map(|task| (*task, TaskCondition::Healthy)).collect();
         let order = Order::new(self.view, &self.service.placement.strategy, 0, staying, movable);
         let mut seen: BTreeSet<InstanceId> = BTreeSet::new();
         order.filter(move |task| seen.insert(task.instance)).take(CANDIDATES)
@@ -349,10 +349,10 @@ impl<'a> Examined<'a> {
         let mut placer = Placer::new(&Request {
             view: self.view,
             cluster: &self.service.key.cluster,
-            is_fargate: fargate::is_of(&self.service.spec),
+            is_fargate: fargate::is_fargate_service(&self.service.spec),
             rules,
             facts: &definition.facts,
-            counted: Counted::Service { key: &self.service.key, leaving },
+            counted: CountScope::Service { key: &self.service.key, leaving },
             zone: None,
             seed: 0,
         });
@@ -374,14 +374,15 @@ const CANDIDATES: usize = 8;
 
 /// Returns the reason why a service's settings rule out rebalancing, if they do. Source: ECS developer guide,
 /// "Availability Zone rebalancing".
-pub fn hindrance(service: &Service) -> Option<&'static str> {
+pub fn ineligibility_reason(service: &Service) -> Option<&'static str> {
     if service.is_daemon() {
         return Some("it is a DAEMON service");
     }
     if service.bounds.maximum_percent <= 100 {
         return Some("its maximumPercent is not above 100");
     }
-    let spreads = matches!(in_force(&service.placement.strategy).first(), Some(Strategy::Spread(_)));
+    let spreads =
+        matches!(effective_strategies(&service.placement.strategy).first(), Some(Strategy::Spread(_)));
     if !spreads {
         return Some("its first placement strategy is not spread");
     }

@@ -1,13 +1,13 @@
 //! Chooses which of a service's tasks to stop on scale-in.
 //!
-//! The least useful tasks stop first (see [`Standing`]). The placement strategies decide next: spread picks the task in
+//! The least useful tasks stop first (see [`TaskCondition`]). The placement strategies decide next: spread picks the task in
 //! the zone, and then on the host, with the most tasks; binpack picks the task whose removal leaves the most free
 //! capacity on its instance. Ties go to the newest task, because the older one has a longer record of working.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::placement::{in_force, shuffled};
+use super::placement::{effective_strategies, pseudo_random};
 use super::ranking::{CellId, Prefer, Ranking, Score};
 use crate::core::id::InstanceId;
 use crate::ecs::container_instance::ContainerInstance;
@@ -18,7 +18,7 @@ use crate::state::State;
 
 /// How useful a task is to its service. The variants are in the order in which tasks are stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum TaskCondition {
     /// The task's instance was declared lost.
     Lost,
     /// The task's instance is DRAINING, so the task must stop anyway.
@@ -64,9 +64,9 @@ impl<'a> Order<'a> {
         strategy: &'a [Strategy],
         seed: u64,
         counted: impl IntoIterator<Item = &'a Task>,
-        candidates: impl IntoIterator<Item = (&'a Task, Standing)>,
+        candidates: impl IntoIterator<Item = (&'a Task, TaskCondition)>,
     ) -> Self {
-        let strategy = in_force(strategy);
+        let strategy = effective_strategies(strategy);
         let ranking = Ranking::new(strategy, Prefer::Most);
         let mut order = Self { strategy, seed, hosts: Vec::new(), ranking };
         let mut by_instance: BTreeMap<InstanceId, usize> = BTreeMap::new();
@@ -115,17 +115,17 @@ impl<'a> Order<'a> {
     }
 
     /// Returns the score that orders a task among the other tasks on the same host.
-    fn score_on_host(&self, task: &Task, standing: Standing) -> Score {
+    fn score_on_host(&self, task: &Task, task_condition: TaskCondition) -> Score {
         let mut ranks = [0; STRATEGIES];
         for (rank, strategy) in ranks.iter_mut().zip(self.strategy) {
             *rank = match strategy {
                 Strategy::Spread(_) => 0,
                 Strategy::Binpack(field) => Prefer::Most.rank(held(task, *field)),
-                Strategy::Random => shuffled(self.seed, task.id.number(), 0),
+                Strategy::Random => pseudo_random(self.seed, task.id.number(), 0),
             };
         }
         let age = u64::try_from(task.created_at.unix_ms()).unwrap_or(0);
-        Score { class: standing.rank(), ranks, tie: Prefer::Most.rank(age), id: task.id.number() }
+        Score { class: task_condition.rank(), ranks, tie: Prefer::Most.rank(age), id: task.id.number() }
     }
 }
 
@@ -145,9 +145,9 @@ impl<'a> Iterator for Order<'a> {
     }
 }
 
-// === impl Standing ===
+// === impl TaskCondition ===
 
-impl Standing {
+impl TaskCondition {
     fn rank(self) -> u64 {
         match self {
             Self::Lost => 0,

@@ -18,8 +18,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use self::census::{Census, Part, Present, earliest};
-use self::health::Fitness;
+use self::health::Readiness;
+use self::inventory::{Disposition, Inventory, LiveTask, earliest};
 use self::place::Shortfall;
 use super::deployment::{Counts, Starts};
 use super::scale_in::Order;
@@ -27,13 +27,13 @@ use crate::command::Command;
 use crate::core::id::{DeploymentId, Ids, ServiceKey, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
 use crate::core::time::Timestamp;
-use crate::ecs::capacity_provider::Division;
+use crate::ecs::capacity_provider::Distribution;
 use crate::ecs::command::{AdvanceService, RolloutStep, StopTasks};
 use crate::ecs::interruption;
 use crate::ecs::limits::COMMANDS_PER_PLAN;
 use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{
-    CRASH_MEMORY, Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceStatus,
+    CRASH_LOOP_WINDOW, Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceStatus,
 };
 use crate::ecs::task::{DesiredStatus, StopCode, Task};
 use crate::plan::{Plan, Policy};
@@ -41,19 +41,19 @@ use crate::state::State;
 
 mod alarms;
 mod backoff;
-mod census;
 mod daemon;
 mod events;
 mod exclusive;
 mod health;
 mod hooks;
+mod inventory;
 mod place;
-mod refusal;
+mod placement_failure;
 mod rollout;
 mod routing;
-mod shift;
 pub(super) mod start;
 mod task_sets;
+mod traffic_shift;
 
 /// The retry interval after a task could not be placed. An instance that gains capacity wakes the service's planner
 /// regardless.
@@ -69,8 +69,9 @@ pub fn plan(view: &State, key: &ServiceKey, now: Timestamp, policy: &Policy, ids
     match (service.status, service.controller) {
         (ServiceStatus::Active, Controller::Ecs) => {
             let Some(target) = service.primary() else { return Plan::default() };
-            let primary = rollout::in_force(service, target);
-            let mut round = Round { view, service, primary, target, now, policy, ids, plan: Plan::default() };
+            let primary = rollout::effective_deployment(service, target);
+            let mut round =
+                Planner { view, service, primary, target, now, policy, ids, plan: Plan::default() };
             if service.is_daemon() {
                 round.plan_daemon();
             } else {
@@ -109,7 +110,7 @@ fn plan_draining(view: &State, service: &Service) -> Plan {
     let last = service.primary().or_else(|| service.task_sets.first().map(|set| &set.deployment));
     let reason = last.map_or_else(|| "Scaling activity".to_owned(), |last| events::scaling_reason(last.id));
     push_stops(&mut plan, service, &running, &reason);
-    plan.commands.extend(hooks::stray(view, service));
+    plan.commands.extend(hooks::stop_orphaned_tasks(view, service));
     if !is_left && plan.commands.len() < COMMANDS_PER_PLAN {
         plan.commands.push(Command::AdvanceService(AdvanceService { retire: true, ..advance(service) }));
     }
@@ -117,7 +118,7 @@ fn plan_draining(view: &State, service: &Service) -> Plan {
 }
 
 /// The state of one planning pass over an ACTIVE service.
-struct Round<'a, 'b> {
+struct Planner<'a, 'b> {
     view: &'a State,
     service: &'a Service,
     /// The deployment whose tasks the planner keeps at the desired count.
@@ -131,23 +132,23 @@ struct Round<'a, 'b> {
     plan: Plan,
 }
 
-// === impl Round ===
+// === impl Planner ===
 
-impl<'a> Round<'a, '_> {
+impl<'a> Planner<'a, '_> {
     fn plan_active(&mut self) {
-        // During a traffic shift, the old revision's tasks keep running and are planned separately, by `keep_before`.
+        // During a traffic shift, the old revision's tasks keep running and are planned separately, by `keep_previous_revision`.
         // So count only the new revision's tasks here.
         let only = self.keeps_old().then_some(self.primary.id);
-        let census = Census::take(self.view, self.service, self.primary, self.now, self.policy, only);
+        let census = Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, only);
         let counts = census.counts(self.service);
         self.stop_stray_hooks();
         if self.plan_rollout(&census, &counts) {
             return;
         }
-        let (texts, steps, is_waiting) = self.fill(&census);
+        let (texts, steps, is_waiting) = self.start_and_stop_tasks(&census);
         self.advance(&census, &counts, texts, steps, is_waiting);
-        self.keep_before();
-        let protections = census.present.iter();
+        self.keep_previous_revision();
+        let protections = census.live.iter();
         let unprotected_at =
             protections.filter_map(|present| self.view.protected_until(present.task.id, self.now)).min();
         let changes_at = earliest(census.changes_at, unprotected_at);
@@ -157,7 +158,7 @@ impl<'a> Round<'a, '_> {
     /// Plans an ACTIVE DAEMON service. Its service deployment advances like any other, but the `daemon` module plans
     /// its tasks.
     fn plan_daemon(&mut self) {
-        let census = Census::take(self.view, self.service, self.primary, self.now, self.policy, None);
+        let census = Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, None);
         let counts = census.counts(self.service);
         self.stop_stray_hooks();
         let is_first = self.primary.id == self.target.id;
@@ -168,9 +169,9 @@ impl<'a> Round<'a, '_> {
             return;
         }
         let end = if is_first && self.is_past_hooks() {
-            daemon::End::Reached(self.success())
+            daemon::Completion::Reached(self.success())
         } else {
-            daemon::End::Kept
+            daemon::Completion::Deferred
         };
         let plan = daemon::plan(self.view, self.service, self.primary, end, self.now, self.policy, self.ids);
         self.plan.commands.extend(plan.commands);
@@ -180,10 +181,10 @@ impl<'a> Round<'a, '_> {
 
     /// Starts and stops tasks according to the deployment's counts. Returns the service events and rollout steps to
     /// record, and whether work is still pending.
-    fn fill(&mut self, census: &Census<'a>) -> (Vec<NewEvent>, Vec<RolloutStep>, bool) {
-        let counts = census.counts(self.service);
+    fn start_and_stop_tasks(&mut self, inventory: &Inventory<'a>) -> (Vec<NewEvent>, Vec<RolloutStep>, bool) {
+        let counts = inventory.counts(self.service);
         let (mut texts, mut steps) = (Vec::new(), Vec::new());
-        if self.dismiss_waiting(census) {
+        if self.stop_surplus_waiting(inventory) {
             // End the pass here, so that the next pass counts the tasks without the queued tasks that were just
             // stopped.
             return (texts, steps, true);
@@ -192,33 +193,33 @@ impl<'a> Round<'a, '_> {
             push_stops(
                 &mut self.plan,
                 self.service,
-                &census.orphans,
+                &inventory.orphans,
                 &events::scaling_reason(self.primary.id),
             );
             return (texts, steps, false);
         }
-        if self.awaits_predecessors(census, &mut texts) {
+        if self.awaits_predecessors(inventory, &mut texts) {
             return (texts, steps, true);
         }
         let mut starts = counts.starts();
         if self.service.settings.at_most_one {
             // Auto scaling may have raised the desired count above one.
-            starts.now = starts.now.min(u32::from(census.present.is_empty()));
+            starts.now = starts.now.min(u32::from(inventory.live.is_empty()));
         }
         if self.is_held() && self.primary.id == self.target.id {
             // The deployment may not start tasks yet, and there is no earlier deployment whose tasks could be started
             // instead.
             starts = Starts { now: 0, blocked: 0 };
         }
-        let shortfall = self.start(census, starts, &mut texts, &mut steps);
+        let shortfall = self.start(inventory, starts, &mut texts, &mut steps);
         if shortfall.is_growing {
-            let counts = Counts { floor: counts.floor.max(counts.desired), ..counts };
-            self.stop(census, &counts, Starts { blocked: 0, ..starts }, shortfall.unplaced);
+            let counts = Counts { min_healthy: counts.min_healthy.max(counts.desired), ..counts };
+            self.stop(inventory, &counts, Starts { blocked: 0, ..starts }, shortfall.unplaced);
         } else {
-            self.stop(census, &counts, starts, shortfall.unplaced);
+            self.stop(inventory, &counts, starts, shortfall.unplaced);
         }
 
-        if self.plan.is_quiet() && starts.blocked > 0 && census.is_at_rest() {
+        if self.plan.has_no_commands() && starts.blocked > 0 && inventory.is_idle() {
             texts.push(events::stuck(self.service).into());
         }
         (texts, steps, starts.now > 0)
@@ -226,7 +227,7 @@ impl<'a> Round<'a, '_> {
 
     fn start(
         &mut self,
-        census: &Census<'a>,
+        inventory: &Inventory<'a>,
         starts: Starts,
         texts: &mut Vec<NewEvent>,
         steps: &mut Vec<RolloutStep>,
@@ -235,23 +236,23 @@ impl<'a> Round<'a, '_> {
         let not_before = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now);
         // The backoff applies only to replacements of failed tasks, not to tasks started because of a lost host or a
         // higher desired count.
-        let next_attempt_at = not_before.filter(|_| census.crashed > 0);
+        let next_attempt_at = not_before.filter(|_| inventory.crashed > 0);
         if let Some(at) = next_attempt_at {
-            let waiting = count.min(census.crashed);
+            let waiting = count.min(inventory.crashed);
             count -= waiting;
             self.plan.wake_at(at);
             if waiting > 0 {
                 self.plan
                     .notes
                     .push(format!("{waiting} tasks are in backoff after {} crashes", self.primary.crashes));
-                if self.primary.crashes >= backoff::NOTABLE_CRASHES {
+                if self.primary.crashes >= backoff::CRASH_LOOP_THRESHOLD {
                     texts.push(events::crash_loop(self.service));
                 }
             }
         }
         if next_attempt_at != self.primary.trouble.next_attempt_at {
             steps.push(RolloutStep::RetryAt(self.primary.id, next_attempt_at));
-            let notable = next_attempt_at.filter(|_| self.primary.crashes >= backoff::NOTABLE_CRASHES);
+            let notable = next_attempt_at.filter(|_| self.primary.crashes >= backoff::CRASH_LOOP_THRESHOLD);
             texts.extend(
                 notable.map(|at| events::next_attempt(self.service, self.primary, at, self.now).into()),
             );
@@ -260,7 +261,7 @@ impl<'a> Round<'a, '_> {
             count = STARTS_PER_PLAN;
             self.plan.wake_at(self.now);
         }
-        if count == 0 && census.waiting().next().is_none() {
+        if count == 0 && inventory.waiting().next().is_none() {
             return Shortfall::default();
         }
         let Some(definition) = self.view.task_definition(&self.primary.task_definition) else {
@@ -269,35 +270,36 @@ impl<'a> Round<'a, '_> {
                 .push(format!("task definition {} no longer exists", self.primary.task_definition));
             return Shortfall::default();
         };
-        self.place(census, definition, count, texts)
+        self.place(inventory, definition, count, texts)
     }
 
-    fn stop(&mut self, census: &Census<'a>, counts: &Counts, starts: Starts, unplaced: u32) {
+    fn stop(&mut self, inventory: &Inventory<'a>, counts: &Counts, starts: Starts, unplaced: u32) {
         let mut stops = counts.stops(starts, unplaced);
-        if self.spares_old() {
+        if self.keeps_old_tasks() {
             stops.old_healthy = stops.old_healthy.min(starts.blocked);
         }
-        let mut chosen = census.orphans.clone();
-        let idle =
-            |present: &&Present<'_>| present.part != Part::Current && present.fitness == Fitness::Pending;
-        chosen.extend(census.present.iter().filter(idle).map(|present| present.task.id));
-        let mut choose = |part: Part, count: u32, fits: fn(Fitness) -> bool| {
-            let fits = |present: &&Present<'_>| {
-                present.part == part
-                    && fits(present.fitness)
-                    && (part != Part::Current || present.is_settled())
-            };
-            self.choose(census, count, fits, &mut chosen);
+        let mut chosen = inventory.orphans.clone();
+        let idle = |live_task: &&LiveTask<'_>| {
+            live_task.disposition != Disposition::Current && live_task.readiness == Readiness::Pending
         };
-        let is_shaky = |fitness| matches!(fitness, Fitness::Unhealthy | Fitness::Warming);
-        choose(Part::Old, stops.old_shaky, is_shaky);
-        choose(Part::Old, stops.old_healthy, |fitness| fitness == Fitness::Healthy);
-        choose(Part::Draining, stops.draining_shaky, is_shaky);
-        choose(Part::Draining, stops.draining_healthy, |fitness| fitness == Fitness::Healthy);
-        choose(Part::Current, stops.current_shaky, |fitness| fitness != Fitness::Healthy);
-        choose(Part::Current, stops.current_healthy, |fitness| fitness == Fitness::Healthy);
+        chosen.extend(inventory.live.iter().filter(idle).map(|live_task| live_task.task.id));
+        let mut choose = |disposition: Disposition, count: u32, fits: fn(Readiness) -> bool| {
+            let fits = |live_task: &&LiveTask<'_>| {
+                live_task.disposition == disposition
+                    && fits(live_task.readiness)
+                    && (disposition != Disposition::Current || live_task.is_settled())
+            };
+            self.choose(inventory, count, fits, &mut chosen);
+        };
+        let is_shaky = |fitness| matches!(fitness, Readiness::Unhealthy | Readiness::Warming);
+        choose(Disposition::Old, stops.old_not_healthy, is_shaky);
+        choose(Disposition::Old, stops.old_healthy, |fitness| fitness == Readiness::Healthy);
+        choose(Disposition::Draining, stops.draining_not_healthy, is_shaky);
+        choose(Disposition::Draining, stops.draining_healthy, |fitness| fitness == Readiness::Healthy);
+        choose(Disposition::Current, stops.current_not_healthy, |fitness| fitness != Readiness::Healthy);
+        choose(Disposition::Current, stops.current_healthy, |fitness| fitness == Readiness::Healthy);
         let (interrupted, chosen): (Vec<TaskId>, Vec<TaskId>) =
-            chosen.into_iter().partition(|id| census.interrupted.contains(id));
+            chosen.into_iter().partition(|id| inventory.interrupted.contains(id));
         let interrupted: Vec<&Task> =
             interrupted.iter().filter_map(|id| self.view.task(*id)).map(AsRef::as_ref).collect();
         self.plan.stop(self.view, &interrupted, StopCode::SpotInterruption, interruption::REASON);
@@ -305,16 +307,21 @@ impl<'a> Round<'a, '_> {
         push_stops(&mut self.plan, self.service, &chosen, &reason);
 
         let mut unhealthy = Vec::new();
-        self.choose(census, stops.unhealthy, |present| present.part == Part::Unhealthy, &mut unhealthy);
+        self.choose(
+            inventory,
+            stops.unhealthy,
+            |live_task| live_task.disposition == Disposition::Unhealthy,
+            &mut unhealthy,
+        );
         push_stops(&mut self.plan, self.service, &unhealthy, events::UNHEALTHY_REASON);
     }
 
     /// Appends to `chosen` up to `count` tasks for which `fits` returns true, in scale-in order.
     fn choose(
         &mut self,
-        census: &Census<'a>,
+        inventory: &Inventory<'a>,
         count: u32,
-        fits: impl Fn(&&Present<'a>) -> bool,
+        fits: impl Fn(&&LiveTask<'a>) -> bool,
         chosen: &mut Vec<TaskId>,
     ) {
         if count == 0 {
@@ -323,25 +330,26 @@ impl<'a> Round<'a, '_> {
         let (view, seed, launching) = (self.view, self.ids.short(), self.launching());
         let strategy = &self.service.placement.strategy;
         let order = |provider: Option<&str>| {
-            let is_its = |present: &&Present<'a>| provider.is_none() || present.task.provider() == provider;
-            let counted = census.present.iter().filter(is_its).map(|present| present.task);
-            let candidates = census.present.iter().filter(is_its).filter(&fits);
-            let candidates = candidates.filter(|present| !self.is_protected(present));
+            let is_its =
+                |live_task: &&LiveTask<'a>| provider.is_none() || live_task.task.provider() == provider;
+            let counted = inventory.live.iter().filter(is_its).map(|live_task| live_task.task);
+            let candidates = inventory.live.iter().filter(is_its).filter(&fits);
+            let candidates = candidates.filter(|live_task| !self.is_protected(live_task));
             Order::new(
                 view,
                 strategy,
                 seed,
                 counted,
-                candidates.map(|present| (present.task, present.standing())),
+                candidates.map(|live_task| (live_task.task, live_task.condition())),
             )
         };
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let is_divided = launching.strategy.len() > 1
-            && census
-                .present
+            && inventory
+                .live
                 .iter()
                 .filter(&fits)
-                .all(|it| it.part == Part::Current && it.task.provider().is_some());
+                .all(|it| it.disposition == Disposition::Current && it.task.provider().is_some());
         if !is_divided {
             chosen.extend(order(None).take(count).map(|task| task.id));
             return;
@@ -350,8 +358,10 @@ impl<'a> Round<'a, '_> {
         let names = launching.strategy.iter().map(|item| item.capacity_provider());
         let mut orders: BTreeMap<&str, _> = names.map(|name| (name, order(Some(name)).peekable())).collect();
         let gone: BTreeSet<TaskId> = chosen.iter().copied().collect();
-        let mut division =
-            Division::new(launching.strategy, census.current().filter(|task| !gone.contains(&task.id)));
+        let mut division = Distribution::new(
+            launching.strategy,
+            inventory.current().filter(|task| !gone.contains(&task.id)),
+        );
         for _ in 0..count {
             let provider = division.remove(|name| orders.get_mut(name).is_some_and(|it| it.peek().is_some()));
             chosen.extend(provider.and_then(|name| orders.get_mut(name)?.next()).map(|task| task.id));
@@ -360,15 +370,15 @@ impl<'a> Round<'a, '_> {
 
     /// Returns whether the task has scale-in protection, which keeps scale-in and deployments from stopping it. A task
     /// that fails its health check or is on a DRAINING instance is not protected.
-    fn is_protected(&self, present: &Present<'_>) -> bool {
-        let may_be = matches!(present.part, Part::Current | Part::Old);
-        may_be && self.view.protected_until(present.task.id, self.now).is_some()
+    fn is_protected(&self, live_task: &LiveTask<'_>) -> bool {
+        let may_be = matches!(live_task.disposition, Disposition::Current | Disposition::Old);
+        may_be && self.view.protected_until(live_task.task.id, self.now).is_some()
     }
 
     /// Adds an `AdvanceService` command that records the deployment's progress and any new service events.
     fn advance(
         &mut self,
-        census: &Census<'_>,
+        inventory: &Inventory<'_>,
         counts: &Counts,
         texts: Vec<NewEvent>,
         steps: Vec<RolloutStep>,
@@ -376,11 +386,11 @@ impl<'a> Round<'a, '_> {
     ) {
         let service = self.service;
         let mut advance = AdvanceService { steps, ..advance(service) };
-        let is_settled = self.plan.is_quiet() && census.is_all_well(service.desired_count);
+        let is_settled = self.plan.has_no_commands() && inventory.is_converged(service.desired_count);
         let is_final = self.primary.id == self.target.id && self.is_past_hooks();
         let mut is_done = is_settled && is_final && !self.primary.trouble.halted;
-        let baking_until = self.baking_until(census);
-        if let Some(at) = self.unproven_until(census).max(baking_until).filter(|_| is_done) {
+        let baking_until = self.baking_until(inventory);
+        if let Some(at) = self.unproven_until(inventory).max(baking_until).filter(|_| is_done) {
             self.plan.wake_at(at);
             is_done = false;
         }
@@ -389,16 +399,16 @@ impl<'a> Round<'a, '_> {
             deployment.status != DeploymentStatus::Primary
                 && deployment.id != self.primary.id
                 && !self.keeps_old()
-                && (is_done || !census.deployments.contains(&deployment.id))
+                && (is_done || !inventory.deployments.contains(&deployment.id))
         };
         advance.ended = service.deployments.iter().filter(is_over).map(|deployment| deployment.id).collect();
-        let is_early = is_final && baking_until.is_none() && self.succeeds_early(census, counts);
+        let is_early = is_final && baking_until.is_none() && self.succeeds_early(inventory, counts);
         let is_success = is_done || is_early;
         if is_success && self.primary.rollout != Rollout::Completed && !self.primary.trouble.halted {
             advance.rollouts.push(completed(self.primary.id));
             advance.events.push(events::completed(service, self.primary.id).into());
         } else if !is_success {
-            advance.rollouts.extend(self.outlook(census, &mut advance.steps, is_waiting));
+            advance.rollouts.extend(self.rollout_state_change(inventory, &mut advance.steps, is_waiting));
         }
         if is_success {
             advance.steps.extend(self.success());
@@ -416,9 +426,9 @@ impl<'a> Round<'a, '_> {
 
     /// Returns a change of rollout state for an unfinished deployment without a circuit breaker: to FAILED if it cannot
     /// succeed, or back to IN_PROGRESS if it has recovered.
-    fn outlook(
+    fn rollout_state_change(
         &self,
-        census: &Census<'_>,
+        inventory: &Inventory<'_>,
         steps: &mut Vec<RolloutStep>,
         is_waiting: bool,
     ) -> Option<(DeploymentId, Rollout, String)> {
@@ -426,7 +436,7 @@ impl<'a> Round<'a, '_> {
         if deployment.trouble.halted || self.service.settings.breaker.is_some() {
             return None;
         }
-        let reason = self.hopeless(census);
+        let reason = self.failure_reason(inventory);
         match (deployment.rollout, reason) {
             (Rollout::InProgress, Some(reason)) => {
                 steps.push(RolloutStep::Say(reason.clone()));
@@ -443,10 +453,10 @@ impl<'a> Round<'a, '_> {
 
     /// For a deployment in a crash loop, returns when its tasks will have run long enough to count as stable. Otherwise
     /// returns `None`.
-    fn unproven_until(&self, census: &Census<'_>) -> Option<Timestamp> {
+    fn unproven_until(&self, inventory: &Inventory<'_>) -> Option<Timestamp> {
         let in_loop = self.primary.crashes >= 2
-            && self.primary.last_crash_at.is_some_and(|at| self.now.since(at) < CRASH_MEMORY);
-        census.stable_at.filter(|at| in_loop && *at > self.now)
+            && self.primary.last_crash_at.is_some_and(|at| self.now.since(at) < CRASH_LOOP_WINDOW);
+        inventory.stable_at.filter(|at| in_loop && *at > self.now)
     }
 }
 

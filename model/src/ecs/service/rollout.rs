@@ -12,7 +12,7 @@ use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
 
 use super::settings::HookAction;
-use super::shifting::Shifting;
+use super::shifting::ShiftStrategy;
 use super::{Deployment, Service};
 use crate::core::id::{DeploymentId, HookId, ServiceDeploymentId, TaskDefinitionKey, TaskId};
 use crate::core::limits::SERVICE_DEPLOYMENTS;
@@ -89,15 +89,15 @@ pub struct ServiceDeployment {
     pub finished_at: Option<Timestamp>,
     /// The progress of the traffic shift.
     #[serde(default)]
-    pub shift: Shift,
+    pub shift: TrafficShift,
 }
 
 /// The progress of a service deployment's traffic shift.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shift {
+pub struct TrafficShift {
     /// The traffic shifting strategy, or `None` for a rolling deployment. Fixed at the start: later configuration
     /// changes apply only to later deployments.
-    pub strategy: Option<Shifting>,
+    pub strategy: Option<ShiftStrategy>,
     /// The revision that had all traffic when the deployment began.
     pub before: Option<DeploymentId>,
     /// The new revision's share of production traffic, in thousandths.
@@ -268,13 +268,13 @@ pub struct NewRecord {
 impl Records {
     /// Returns the service deployment in progress, if any.
     pub fn current(&self) -> Option<&ServiceDeployment> {
-        self.deployments.back().map(|last| &**last).filter(|last| !last.status.is_over())
+        self.deployments.back().map(|last| &**last).filter(|last| !last.status.is_terminal())
     }
 
     /// Returns a mutable reference to the service deployment in progress, if any.
     pub(crate) fn current_mut(&mut self) -> Option<&mut ServiceDeployment> {
         let last = self.deployments.back_mut()?;
-        if last.status.is_over() { None } else { Some(Arc::make_mut(last)) }
+        if last.status.is_terminal() { None } else { Some(Arc::make_mut(last)) }
     }
 
     /// Returns the service deployment with this id.
@@ -360,7 +360,7 @@ impl Service {
             created_at: now,
             updated_at: now,
             finished_at: None,
-            shift: Shift { strategy: self.settings.shifting, ..Shift::default() },
+            shift: TrafficShift { strategy: self.settings.shifting, ..TrafficShift::default() },
         };
         self.records.deployments.push_back(Arc::new(record));
         self.records.trim(&self.deployments);
@@ -386,7 +386,7 @@ impl ServiceDeployment {
     /// Returns whether the service deployment is still rolling out its target: it has neither ended nor begun a
     /// rollback.
     pub fn is_forward(&self) -> bool {
-        !self.status.is_over() && self.rollback.is_none()
+        !self.status.is_terminal() && self.rollback.is_none()
     }
 
     /// Returns the revision that was deployed successfully: the target, or the rollback's revision after a successful
@@ -422,7 +422,7 @@ impl ServiceDeployment {
     /// Returns the stage to report in the API. This is `ReconcileService` while a hook of that stage is running, since
     /// those hooks run first.
     pub fn shown_stage(&self) -> Stage {
-        let reconciles = self.hooks_at(Stage::ReconcileService).any(|run| !run.status.is_over());
+        let reconciles = self.hooks_at(Stage::ReconcileService).any(|run| !run.status.is_terminal());
         if reconciles { Stage::ReconcileService } else { self.stage }
     }
 
@@ -430,7 +430,7 @@ impl ServiceDeployment {
         self.status = status;
         reason.clone_into(&mut self.status_reason);
         (self.updated_at, self.finished_at) = (now, Some(now));
-        for run in self.hooks.iter_mut().filter(|run| !run.status.is_over()) {
+        for run in self.hooks.iter_mut().filter(|run| !run.status.is_terminal()) {
             run.status = HookStatus::Failed;
             "The service deployment ended.".clone_into(&mut run.reason);
         }
@@ -441,7 +441,7 @@ impl ServiceDeployment {
 
 impl ServiceDeploymentStatus {
     /// Returns whether this is a terminal status.
-    pub const fn is_over(self) -> bool {
+    pub const fn is_terminal(self) -> bool {
         match self {
             Self::Pending
             | Self::InProgress
@@ -478,7 +478,7 @@ impl Stage {
 
 impl HookStatus {
     /// Returns whether this is a terminal status.
-    pub const fn is_over(self) -> bool {
+    pub const fn is_terminal(self) -> bool {
         match self {
             Self::AwaitingAction | Self::InProgress => false,
             Self::Succeeded | Self::Failed | Self::TimedOut => true,

@@ -6,7 +6,7 @@ use berth_proto::ecs::v1 as pb;
 use serde::{Deserialize, Serialize};
 
 use super::rollout::Stage;
-use super::shifting::Shifting;
+use super::shifting::ShiftStrategy;
 use crate::core::id::TaskDefinitionKey;
 use crate::core::wire::Wire;
 
@@ -27,7 +27,7 @@ pub struct DeploymentSettings {
     pub alarms: Option<Alarms>,
     /// How traffic shifts to a new revision. `None` for rolling deployments.
     #[serde(default)]
-    pub shifting: Option<Shifting>,
+    pub shifting: Option<ShiftStrategy>,
     /// If true, the service never runs two tasks at once, even when a host is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_most_one: bool,

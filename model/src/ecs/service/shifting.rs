@@ -15,7 +15,7 @@ pub const ALL: u32 = 1_000;
 
 /// The traffic shifting settings of a deployment strategy other than ROLLING.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shifting {
+pub struct ShiftStrategy {
     /// The steps in which traffic shifts to the new revision.
     pub steps: Steps,
     /// How long both revisions keep running after the new one has received all traffic.
@@ -45,13 +45,13 @@ pub enum Steps {
 
 /// The split of a service's traffic between the old and the new revision during a deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Division {
+pub struct TrafficSplit {
     /// The deployment of the new revision.
     pub next: DeploymentId,
     /// The new revision's share of production traffic, in thousandths.
     pub share: u32,
     /// Whether the new revision receives the test traffic.
-    pub has_tests: bool,
+    pub receives_test_traffic: bool,
 }
 
 // === impl Service ===
@@ -72,7 +72,7 @@ impl Service {
 
     /// Returns the traffic split of the latest traffic-shifting deployment, or `None` unless both revisions still have
     /// a live deployment.
-    pub fn division(&self) -> Option<Division> {
+    pub fn traffic_split(&self) -> Option<TrafficSplit> {
         let record = self.records.deployments.back()?;
         let before = record.shift.strategy.and(record.shift.before)?;
         let is_there = |id| self.deployment(id).is_some();
@@ -80,10 +80,10 @@ impl Service {
         // After a rollback from the `CleanUp` stage, the previous revision may have no tasks yet. In that case do not
         // split traffic by revision, so that every task receives requests.
         let is_divided = is_forward || record.stage < Stage::CleanUp;
-        (is_divided && is_there(before) && is_there(record.target)).then_some(Division {
+        (is_divided && is_there(before) && is_there(record.target)).then_some(TrafficSplit {
             next: record.target,
             share: if is_forward { record.shift.share } else { 0 },
-            has_tests: is_forward && record.stage >= Stage::TestTrafficShift,
+            receives_test_traffic: is_forward && record.stage >= Stage::TestTrafficShift,
         })
     }
 }

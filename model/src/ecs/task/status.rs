@@ -10,7 +10,7 @@ impl Task {
     /// Returns the `lastStatus` that ECS would show for the task.
     pub fn shown_status(&self) -> TaskStatus {
         let seen = &self.observed;
-        if self.is_held() {
+        if self.is_draining_traffic() {
             return TaskStatus::Deactivating;
         }
         if self.network.is_none() {
@@ -18,7 +18,7 @@ impl Task {
         }
         match seen.last_status {
             TaskStatus::Pending if seen.address.is_none() => TaskStatus::Provisioning,
-            TaskStatus::Pending if self.is_begun() => TaskStatus::Activating,
+            TaskStatus::Pending if self.has_started_container() => TaskStatus::Activating,
             TaskStatus::Running if self.desired == DesiredStatus::Stopped => TaskStatus::Deactivating,
             TaskStatus::Provisioning
             | TaskStatus::Pending
@@ -32,7 +32,7 @@ impl Task {
     }
 
     /// Returns whether any of the task's containers has left PENDING.
-    fn is_begun(&self) -> bool {
+    fn has_started_container(&self) -> bool {
         self.observed.containers.iter().any(|seen| seen.last_status != ContainerStatus::Pending)
     }
 }
@@ -42,7 +42,7 @@ mod tests {
     use core::net::Ipv4Addr;
 
     use super::*;
-    use crate::ec2::network::Membership;
+    use crate::ec2::network::AwsvpcConfig;
     use crate::ecs::task::{ContainerObservation, Health};
     use crate::fixture;
 
@@ -84,7 +84,7 @@ mod tests {
             task.observed.containers = vec![container(one)];
             task.desired = desired;
             assert_eq!(task.shown_status(), observed, "without an address of its own");
-            task.network = Some(Membership::default().into());
+            task.network = Some(AwsvpcConfig::default().into());
             assert_eq!(task.shown_status(), shown, "{observed:?} {address:?} {one:?} {desired:?}");
         }
     }

@@ -100,7 +100,7 @@ pub enum Health {
 
 /// The state of one container as the agent observes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
+pub struct ObservedContainer {
     pub stage: Stage,
     /// The operation in progress on the container, if any.
     pub busy: Option<Action>,
@@ -119,7 +119,7 @@ pub struct Seen {
 #[derive(Clone, Copy, Debug)]
 pub struct Observed<'a> {
     /// The task's containers, in task definition order.
-    pub containers: &'a [Seen],
+    pub containers: &'a [ObservedContainer],
     /// Whether the agent has received and recorded a [`Step::Stop`].
     pub stopping: bool,
     pub now_ms: i64,
@@ -181,8 +181,9 @@ pub fn next_step(desired: Desired<'_>, observed: Observed<'_>) -> Step {
     let acts = indexed(desired, observed).filter_map(|(at, container, seen)| {
         // Only a non-essential container can be abandoned here: for an essential one, `stop_cause` has already stopped
         // the task.
-        let is_given_up = is_hopeless(container, seen, desired, observed);
-        let action = if is_given_up { give_up(seen) } else { launch_action(container, seen, observed) };
+        let is_given_up = has_unsatisfiable_dependency(container, seen, desired, observed);
+        let action =
+            if is_given_up { discard_action(seen) } else { launch_action(container, seen, observed) };
         action.map(|action| (at, action))
     });
     let acts: Vec<_> = acts.collect();
@@ -191,7 +192,7 @@ pub fn next_step(desired: Desired<'_>, observed: Observed<'_>) -> Step {
 
 /// Returns whether every dependency refers to another container of the task, and the dependencies have no cycle.
 #[must_use]
-pub fn can_be_ordered(containers: &[Container]) -> bool {
+pub fn is_valid_graph(containers: &[Container]) -> bool {
     let in_range = |container: &Container| container.depends_on.iter().all(|edge| edge.on < containers.len());
     if !containers.iter().all(in_range) {
         return false;
@@ -208,11 +209,16 @@ pub fn can_be_ordered(containers: &[Container]) -> bool {
 
 /// Returns whether the container has exited and its restart policy requires a restart.
 #[must_use]
-pub fn restarts(container: &Container, seen: &Seen) -> bool {
-    let (Some(policy), Some(code)) = (&container.restart_policy, seen.exit_code) else { return false };
-    let (Some(started), Some(exited)) = (seen.started_at_ms, seen.exited_at_ms) else { return false };
-    seen.stage == Stage::Stopped
-        && !seen.failed
+pub fn restarts(container: &Container, observed_container: &ObservedContainer) -> bool {
+    let (Some(policy), Some(code)) = (&container.restart_policy, observed_container.exit_code) else {
+        return false;
+    };
+    let (Some(started), Some(exited)) = (observed_container.started_at_ms, observed_container.exited_at_ms)
+    else {
+        return false;
+    };
+    observed_container.stage == Stage::Stopped
+        && !observed_container.failed
         && !policy.ignored_exit_codes.contains(&code)
         && exited.saturating_sub(started) >= policy.period_ms
 }
@@ -220,7 +226,7 @@ pub fn restarts(container: &Container, seen: &Seen) -> bool {
 fn indexed<'a>(
     desired: Desired<'a>,
     observed: Observed<'a>,
-) -> impl Iterator<Item = (usize, &'a Container, &'a Seen)> {
+) -> impl Iterator<Item = (usize, &'a Container, &'a ObservedContainer)> {
     desired
         .containers
         .iter()
@@ -233,7 +239,7 @@ fn stop_cause(desired: Desired<'_>, observed: Observed<'_>) -> Option<StopCause>
     if desired.status == DesiredStatus::Stopped {
         return Some(StopCause::Desired);
     }
-    let ended = |container: &Container, seen: &Seen| {
+    let ended = |container: &Container, seen: &ObservedContainer| {
         container.essential && seen.stage == Stage::Stopped && !restarts(container, seen)
     };
     let essential = indexed(desired, observed).find(|(_, container, seen)| ended(container, seen));
@@ -241,24 +247,36 @@ fn stop_cause(desired: Desired<'_>, observed: Observed<'_>) -> Option<StopCause>
         return Some(if seen.failed { StopCause::FailedToStart(at) } else { StopCause::EssentialExited(at) });
     }
     indexed(desired, observed)
-        .find(|(_, container, seen)| container.essential && is_hopeless(container, seen, desired, observed))
+        .find(|(_, container, seen)| {
+            container.essential && has_unsatisfiable_dependency(container, seen, desired, observed)
+        })
         .map(|(at, _, _)| StopCause::Unresolvable(at))
 }
 
 /// Returns whether a container will never be created, because one of its dependencies can never be satisfied.
-fn is_hopeless(container: &Container, seen: &Seen, desired: Desired<'_>, observed: Observed<'_>) -> bool {
-    seen.stage < Stage::Created && container.depends_on.iter().any(|edge| hopeless(*edge, desired, observed))
+fn has_unsatisfiable_dependency(
+    container: &Container,
+    observed_container: &ObservedContainer,
+    desired: Desired<'_>,
+    observed: Observed<'_>,
+) -> bool {
+    observed_container.stage < Stage::Created
+        && container.depends_on.iter().any(|edge| is_unsatisfiable(*edge, desired, observed))
 }
 
-fn give_up(seen: &Seen) -> Option<Action> {
-    matches!(seen.busy, None | Some(Action::Pull)).then_some(Action::Discard)
+fn discard_action(observed_container: &ObservedContainer) -> Option<Action> {
+    matches!(observed_container.busy, None | Some(Action::Pull)).then_some(Action::Discard)
 }
 
-fn launch_action(container: &Container, seen: &Seen, observed: Observed<'_>) -> Option<Action> {
-    if seen.busy.is_some() {
+fn launch_action(
+    container: &Container,
+    observed_container: &ObservedContainer,
+    observed: Observed<'_>,
+) -> Option<Action> {
+    if observed_container.busy.is_some() {
         return None;
     }
-    match seen.stage {
+    match observed_container.stage {
         Stage::Waiting => Some(Action::Pull),
         Stage::Pulled => {
             let ready = container.depends_on.iter().all(|edge| satisfied(*edge, observed));
@@ -266,7 +284,7 @@ fn launch_action(container: &Container, seen: &Seen, observed: Observed<'_>) -> 
         }
         Stage::Created => Some(Action::Start),
         Stage::Running => None,
-        Stage::Stopped => restarts(container, seen).then_some(Action::Start),
+        Stage::Stopped => restarts(container, observed_container).then_some(Action::Start),
     }
 }
 
@@ -283,7 +301,7 @@ fn satisfied(edge: Dependency, observed: Observed<'_>) -> bool {
 }
 
 /// Returns whether the dependency is unsatisfied and can never be satisfied.
-fn hopeless(edge: Dependency, desired: Desired<'_>, observed: Observed<'_>) -> bool {
+fn is_unsatisfiable(edge: Dependency, desired: Desired<'_>, observed: Observed<'_>) -> bool {
     let (Some(container), Some(target)) = (desired.containers.get(edge.on), observed.containers.get(edge.on))
     else {
         return true;
@@ -298,7 +316,7 @@ fn hopeless(edge: Dependency, desired: Desired<'_>, observed: Observed<'_>) -> b
 }
 
 /// Returns when dependent containers stop waiting for `container`, or `None` if no start timeout applies.
-fn deadline(edge: Dependency, container: &Container, target: &Seen) -> Option<i64> {
+fn deadline(edge: Dependency, container: &Container, target: &ObservedContainer) -> Option<i64> {
     match edge.condition {
         Condition::Create | Condition::Start => None,
         Condition::Complete | Condition::Success | Condition::Healthy => {
@@ -318,7 +336,7 @@ fn next_timeout(desired: Desired<'_>, observed: Observed<'_>) -> Option<i64> {
         .min()
 }
 
-fn stop_step(containers: &[Container], seen: &[Seen]) -> Step {
+fn stop_step(containers: &[Container], seen: &[ObservedContainer]) -> Step {
     if seen.iter().all(|seen| seen.stage == Stage::Stopped) {
         return Step::Finish;
     }
@@ -330,7 +348,7 @@ fn stop_step(containers: &[Container], seen: &[Seen]) -> Step {
     if acts.is_empty() { Step::Wait { until_ms: None } } else { Step::Act(acts) }
 }
 
-fn stop_action(at: usize, containers: &[Container], seen: &[Seen]) -> Option<Action> {
+fn stop_action(at: usize, containers: &[Container], seen: &[ObservedContainer]) -> Option<Action> {
     match (seen[at].stage, seen[at].busy) {
         (Stage::Stopped, _) => None,
         // Do not wait for an image pull: it may take hours, and no existing container depends on its result.

@@ -7,25 +7,29 @@ use crate::command::Command;
 use crate::core::enums;
 use crate::core::error::ApiError;
 use crate::core::page::{self, Order};
-use crate::ecs::account_setting::{Rules, rules};
+use crate::ecs::account_setting::{SettingRules, rules};
 use crate::ecs::command::AccountSetting;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Listed};
+use crate::validate::{Accepted, Admission, ListResult};
 
 /// The page size. Source: ECS API, `ListAccountSettings.maxResults`.
 const PAGE: usize = 10;
 
 /// An account setting as the API returns it, with its name, value and principal.
-pub type Shown = pb::Setting;
+pub type RenderedSetting = pb::Setting;
 
 /// Validates PutAccountSetting, which sets a value for the caller or for another principal.
-pub fn put(request: &pb::PutAccountSettingRequest, view: &State, admission: &Admission) -> Accepted<Shown> {
+pub fn put(
+    request: &pb::PutAccountSettingRequest,
+    view: &State,
+    admission: &Admission,
+) -> Accepted<RenderedSetting> {
     let principal = principal(request.principal_arn.as_deref(), view, admission)?;
     set(request.name, request.value(), Some(principal), view)
 }
 
 /// Validates PutAccountSettingDefault, which sets the value for all principals that have not set their own.
-pub fn put_default(request: &pb::PutAccountSettingDefaultRequest, view: &State) -> Accepted<Shown> {
+pub fn put_default(request: &pb::PutAccountSettingDefaultRequest, view: &State) -> Accepted<RenderedSetting> {
     set(request.name, request.value(), None, view)
 }
 
@@ -34,21 +38,25 @@ pub fn delete(
     request: &pb::DeleteAccountSettingRequest,
     view: &State,
     admission: &Admission,
-) -> Accepted<Shown> {
-    let (setting, _) = known(request.name)?;
+) -> Accepted<RenderedSetting> {
+    let (setting, _) = parse_name(request.name)?;
     let principal = principal(request.principal_arn.as_deref(), view, admission)?;
-    let value = of_account(setting, view).unwrap_or_default();
-    let shown = shown(setting, value, Some(&principal), view);
+    let value = account_default(setting, view).unwrap_or_default();
+    let shown = render(setting, value, Some(&principal), view);
     let name = setting.aws_name().to_owned();
     Ok((shown, Command::PutAccountSetting(AccountSetting { principal: Some(principal), name, value: None })))
 }
 
 /// Serves ListAccountSettings: returns the values set for a principal or, with `effectiveSettings`, the values in
 /// effect for it.
-pub fn list(request: &pb::ListAccountSettingsRequest, view: &State, admission: &Admission) -> Listed<Shown> {
-    if request.max_results.is_some_and(|asked| !(1..=10).contains(&asked)) {
-        let asked = request.max_results();
-        return Err(ApiError::invalid(format!("maxResults must be between 1 and 10, is {asked}.")));
+pub fn list(
+    request: &pb::ListAccountSettingsRequest,
+    view: &State,
+    admission: &Admission,
+) -> ListResult<RenderedSetting> {
+    if request.max_results.is_some_and(|requested| !(1..=10).contains(&requested)) {
+        let requested = request.max_results();
+        return Err(ApiError::invalid(format!("maxResults must be between 1 and 10, is {requested}.")));
     }
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, PAGE)?;
     let only = enums::member::<pb::SettingName>("name", request.name)?;
@@ -61,29 +69,33 @@ pub fn list(request: &pb::ListAccountSettingsRequest, view: &State, admission: &
     let settings = pb::SettingName::ALL.iter().filter(|setting| only.is_none_or(|only| only == **setting));
     let of = |setting: &pb::SettingName| {
         let own = view.account_setting(Some(&principal), setting.aws_name());
-        let found = own.or_else(|| of_account(*setting, view).filter(|_| effective));
+        let found = own.or_else(|| account_default(*setting, view).filter(|_| effective));
         found
             .filter(|found| value.is_none_or(|wanted| wanted == *found))
-            .map(|found| shown(*setting, found, Some(&principal), view))
+            .map(|found| render(*setting, found, Some(&principal), view))
     };
-    let key = |shown: &Shown| shown.name().aws_name().to_owned();
-    Ok(bounds.cut(settings.filter_map(of).collect::<Vec<_>>(), Order::Ascending, key))
+    let key = |shown: &RenderedSetting| shown.name().aws_name().to_owned();
+    Ok(bounds.paginate(settings.filter_map(of).collect::<Vec<_>>(), Order::Ascending, key))
 }
 
 /// Returns the value of a setting that is in effect for `principal`, or `None` for an unknown setting.
-pub(super) fn in_force<'a>(setting: pb::SettingName, principal: &str, view: &'a State) -> Option<&'a str> {
+pub(super) fn effective_value<'a>(
+    setting: pb::SettingName,
+    principal: &str,
+    view: &'a State,
+) -> Option<&'a str> {
     let own = view.account_setting(Some(principal), setting.aws_name());
-    own.or_else(|| of_account(setting, view))
+    own.or_else(|| account_default(setting, view))
 }
 
 /// Returns the account default of a setting, which applies to principals that have not set their own value.
-fn of_account(setting: pb::SettingName, view: &State) -> Option<&str> {
+fn account_default(setting: pb::SettingName, view: &State) -> Option<&str> {
     let account = view.account_setting(None, setting.aws_name());
     account.or_else(|| rules(setting).map(|rules| rules.default))
 }
 
-fn set(name: Option<i32>, value: &str, principal: Option<String>, view: &State) -> Accepted<Shown> {
-    let (setting, rules) = known(name)?;
+fn set(name: Option<i32>, value: &str, principal: Option<String>, view: &State) -> Accepted<RenderedSetting> {
+    let (setting, rules) = parse_name(name)?;
     let name = setting.aws_name();
     if rules.is_managed {
         return Err(ApiError::invalid(format!(
@@ -96,12 +108,12 @@ fn set(name: Option<i32>, value: &str, principal: Option<String>, view: &State) 
             "The setting {name} must be one of {allowed}, not {value:?}."
         )));
     }
-    let shown = shown(setting, value, principal.as_deref(), view);
+    let shown = render(setting, value, principal.as_deref(), view);
     let command = AccountSetting { principal, name: name.to_owned(), value: Some(value.to_owned()) };
     Ok((shown, Command::PutAccountSetting(command)))
 }
 
-fn known(name: Option<i32>) -> Result<(pb::SettingName, Rules), ApiError> {
+fn parse_name(name: Option<i32>) -> Result<(pb::SettingName, SettingRules), ApiError> {
     let setting = enums::member::<pb::SettingName>("name", name)?;
     let rules = setting.and_then(|setting| Some((setting, rules(setting)?)));
     rules.ok_or_else(|| ApiError::invalid("Setting name can not be blank."))
@@ -123,7 +135,7 @@ fn principal(given: Option<&str>, view: &State, admission: &Admission) -> Result
     }
 }
 
-fn shown(setting: pb::SettingName, value: &str, principal: Option<&str>, view: &State) -> Shown {
+fn render(setting: pb::SettingName, value: &str, principal: Option<&str>, view: &State) -> RenderedSetting {
     let scope = view.scope();
     let root = format!("arn:{}:iam::{}:root", scope.partition, scope.account);
     let is_managed = rules(setting).is_some_and(|rules| rules.is_managed);

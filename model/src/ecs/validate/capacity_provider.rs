@@ -16,7 +16,7 @@ use crate::ecs::capacity_provider::{BUILT_IN, CapacityProvider};
 use crate::ecs::cluster::Cluster;
 use crate::ecs::limits::CAPACITY_PROVIDERS;
 use crate::ecs::view::capacity_provider::{
-    available_in, check_group_is_free, group_name, group_of, listed_by, lists, owned_by, settings, user_in,
+    available_in, check_group_is_free, group_name, group_of, listed_by, lists, owned_by, settings, usage_in,
 };
 use crate::ecs::view::name;
 use crate::state::State;
@@ -34,7 +34,7 @@ const PAGE: usize = 10;
 
 /// The result of DescribeCapacityProviders.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Described {
+pub struct DescribeResult {
     /// The names of the capacity providers that were found, which may include built-in providers.
     pub page: page::Page<String>,
     /// A failure for each requested capacity provider that does not exist.
@@ -108,7 +108,7 @@ pub fn update(
     admission: &mut Admission,
 ) -> Accepted<String> {
     let cluster = named_cluster(request.cluster.as_deref(), view)?;
-    let mut provider = own(request.name(), cluster, view)?.clone();
+    let mut provider = find_user_created(request.name(), cluster, view)?.clone();
     let mut spec = provider.spec.to_owned_message();
     let given = (&request.auto_scaling_group_provider, &request.managed_instances_provider);
     match (spec.managed_instances_provider.take(), given) {
@@ -144,10 +144,10 @@ pub fn delete(
     admission: &Admission,
 ) -> Accepted<CapacityProvider> {
     let cluster = named_cluster(request.cluster.as_deref(), view)?;
-    let provider = own(request.capacity_provider(), cluster, view)?;
+    let provider = find_user_created(request.capacity_provider(), cluster, view)?;
     let name = &provider.name;
     let listing = view.clusters().find(|cluster| lists(cluster, name)).map(|cluster| &cluster.name);
-    let user = listing.or(provider.cluster.as_ref()).and_then(|cluster| user_in(view, cluster, name));
+    let user = listing.or(provider.cluster.as_ref()).and_then(|cluster| usage_in(view, cluster, name));
     let in_use = user.map(|user| format!(" It is in use by {user}."));
     if let Some(cluster) = listing {
         return Err(ApiError::invalid(format!(
@@ -174,7 +174,7 @@ fn put(
     admission: &mut Admission,
 ) -> Accepted<String> {
     let group = group_name(&provider).and_then(|name| view.asg().group(&name));
-    if settings(&provider).protects && group.is_some_and(|group| !group.protects_new_instances) {
+    if settings(&provider).protects_instances && group.is_some_and(|group| !group.protects_new_instances) {
         return Err(ApiError::client(
             "The managed termination protection setting for the capacity provider is invalid. To enable managed \
              termination protection for a capacity provider, the Auto Scaling group must have instance protection \
@@ -212,12 +212,15 @@ fn updated(
 
 /// Serves DescribeCapacityProviders. If the request names no providers, returns all providers, or all that are
 /// available in the given cluster.
-pub fn describe(request: &pb::DescribeCapacityProvidersRequest, view: &State) -> Result<Described, ApiError> {
+pub fn describe(
+    request: &pb::DescribeCapacityProvidersRequest,
+    view: &State,
+) -> Result<DescribeResult, ApiError> {
     let cluster = named_cluster(request.cluster.as_deref(), view)?;
     enums::members::<pb::CapacityProviderField>("include", &request.include)?;
-    if request.max_results.is_some_and(|asked| !(1..=10).contains(&asked)) {
-        let asked = request.max_results();
-        return Err(ApiError::invalid(format!("maxResults must be between 1 and 10, is {asked}.")));
+    if request.max_results.is_some_and(|requested| !(1..=10).contains(&requested)) {
+        let requested = request.max_results();
+        return Err(ApiError::invalid(format!("maxResults must be between 1 and 10, is {requested}.")));
     }
     let named = &request.capacity_providers;
     if named.len() > NAMES_PER_DESCRIBE {
@@ -227,7 +230,7 @@ pub fn describe(request: &pb::DescribeCapacityProvidersRequest, view: &State) ->
     let mut failures = Vec::new();
     let mut found = Vec::new();
     for reference in named {
-        let name = short(reference, view)?;
+        let name = provider_name(reference, view)?;
         if BUILT_IN.contains(&name) || view.capacity_provider(name).is_some() {
             found.push(name.to_owned());
         } else {
@@ -242,11 +245,11 @@ pub fn describe(request: &pb::DescribeCapacityProvidersRequest, view: &State) ->
     found.dedup();
     let bounds =
         page::parse(request.next_token.as_deref(), request.max_results, PAGE.max(found.len().min(10)))?;
-    Ok(Described { page: bounds.cut(found, Order::Ascending, Clone::clone), failures })
+    Ok(DescribeResult { page: bounds.paginate(found, Order::Ascending, Clone::clone), failures })
 }
 
 /// Validates PutClusterCapacityProviders, which replaces both the cluster's providers and its default strategy.
-pub fn put_of_cluster(
+pub fn put_cluster_providers(
     request: &pb::PutClusterCapacityProvidersRequest,
     view: &State,
 ) -> Accepted<ClusterName> {
@@ -256,12 +259,12 @@ pub fn put_of_cluster(
     let mut spec = cluster.spec.to_owned_message();
     let given = (&*request.capacity_providers, &*request.default_capacity_provider_strategy);
     (spec.capacity_providers, spec.default_capacity_provider_strategy) =
-        of_cluster(&cluster.name, given, view)?;
+        cluster_providers(&cluster.name, given, view)?;
     for removed in
         cluster.spec.capacity_providers.iter().filter(|name| !spec.capacity_providers.contains(name))
     {
         if let Some(user) =
-            user_in(view, &cluster.name, removed).filter(|_| !BUILT_IN.contains(&removed.as_str()))
+            usage_in(view, &cluster.name, removed).filter(|_| !BUILT_IN.contains(&removed.as_str()))
         {
             let text = format!("The capacity provider {removed} is in use by {user} and cannot be removed.");
             return Err(ApiError::new(Exception::ResourceInUse, text));
@@ -273,14 +276,14 @@ pub fn put_of_cluster(
 
 /// Validates and returns the capacity providers and default strategy to store with a cluster. The cluster's own managed
 /// instances providers are implicit, so they are left out of the list.
-pub(super) fn of_cluster(
+pub(super) fn cluster_providers(
     cluster: &ClusterName,
     (references, default): (&[String], &[pb::CapacityProviderStrategyItem]),
     view: &State,
 ) -> Result<(Vec<String>, Vec<pb::CapacityProviderStrategyItem>), ApiError> {
     let mut names: Vec<String> = Vec::new();
     for reference in references {
-        let name = short(reference, view)?;
+        let name = provider_name(reference, view)?;
         if !BUILT_IN.contains(&name) {
             check_available(name, cluster, view)?;
         }
@@ -296,7 +299,7 @@ pub(super) fn of_cluster(
     }
     let owned: Vec<String> = owned_by(view, cluster).map(|provider| provider.name.clone()).collect();
     names.retain(|name| !owned.contains(name));
-    let default = strategy::of_cluster(default, &[names.clone(), owned].concat(), view)?;
+    let default = strategy::check_for_cluster(default, &[names.clone(), owned].concat(), view)?;
     Ok((names, default))
 }
 
@@ -335,12 +338,12 @@ fn named_cluster<'a>(reference: Option<&str>, view: &'a State) -> Result<Option<
 
 /// Finds a user-created capacity provider by name or ARN. A provider that belongs to another cluster is reported as not
 /// found.
-fn own<'a>(
+fn find_user_created<'a>(
     reference: &str,
     cluster: Option<&Cluster>,
     view: &'a State,
 ) -> Result<&'a CapacityProvider, ApiError> {
-    let name = short(reference, view)?;
+    let name = provider_name(reference, view)?;
     if BUILT_IN.contains(&name) {
         let text = "The specified capacity provider is reserved and cannot be changed or deleted.";
         return Err(ApiError::invalid(text));
@@ -355,7 +358,7 @@ fn own<'a>(
     })
 }
 
-fn short<'a>(reference: &'a str, view: &State) -> Result<&'a str, ApiError> {
+fn provider_name<'a>(reference: &'a str, view: &State) -> Result<&'a str, ApiError> {
     name::check_scope(reference, view)?;
     crate::core::arn::resource_part("capacity-provider", reference)
         .map_err(|_| ApiError::invalid(format!("Invalid capacity provider ARN: {reference}.")))

@@ -2,7 +2,7 @@
 
 use berth_proto::ecs::v1 as pb;
 
-use super::service::connect::{self, together};
+use super::service::connect::{self, atomic_command};
 use super::{account_setting, capacity_provider};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
@@ -16,7 +16,7 @@ use crate::ecs::view::cluster::check_empty;
 use crate::ecs::view::name;
 use crate::servicediscovery;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Found, Listed, unsupported};
+use crate::validate::{Accepted, Admission, DescribeResult, ListResult, unsupported};
 
 /// Validates CreateCluster. If an ACTIVE cluster with that name exists, the response returns it unchanged.
 pub fn create(
@@ -30,7 +30,7 @@ pub fn create(
     let (defaults, made) = default_namespace(given, view, admission)?;
     let given = (&*request.capacity_providers, &*request.default_capacity_provider_strategy);
     let (capacity_providers, default_capacity_provider_strategy) =
-        capacity_provider::of_cluster(&name, given, view)?;
+        capacity_provider::cluster_providers(&name, given, view)?;
     let spec = pb::Cluster {
         tags: tag::render(&tags),
         default_capacity_provider_strategy,
@@ -50,7 +50,7 @@ pub fn create(
         created_at: admission.now,
         spec: Wire::new(spec),
     };
-    Ok((name, together(made.into_iter().collect(), Command::CreateCluster(cluster))))
+    Ok((name, atomic_command(made.into_iter().collect(), Command::CreateCluster(cluster))))
 }
 
 /// Validates UpdateCluster. Omitted fields keep their values.
@@ -73,7 +73,7 @@ pub fn update(
         spec.service_connect_defaults = defaults;
     }
     cluster.spec = Wire::new(spec);
-    Ok((cluster.name.clone(), together(made.into_iter().collect(), Command::UpdateCluster(cluster))))
+    Ok((cluster.name.clone(), atomic_command(made.into_iter().collect(), Command::UpdateCluster(cluster))))
 }
 
 /// Validates UpdateClusterSettings. Omitted settings keep their values.
@@ -94,12 +94,12 @@ pub fn delete(request: &pb::DeleteClusterRequest, view: &State) -> Accepted<Clus
     let name = cluster.name.clone();
     check_empty(view, &name)?;
     let release = capacity_provider::release(cluster).into_iter().collect();
-    Ok((name.clone(), together(release, Command::DeleteCluster(name))))
+    Ok((name.clone(), atomic_command(release, Command::DeleteCluster(name))))
 }
 
 /// Serves DescribeClusters. `include` is only validated here, with [`crate::core::enums::members`], and takes effect
 /// when the response is rendered.
-pub fn describe<'a>(request: &pb::DescribeClustersRequest, view: &'a State) -> Found<'a, Cluster> {
+pub fn describe<'a>(request: &pb::DescribeClustersRequest, view: &'a State) -> DescribeResult<'a, Cluster> {
     enums::members::<pb::ClusterField>("include", &request.include)?;
     if request.clusters.len() > NAMES_PER_DESCRIBE {
         let message = format!("Clusters cannot have more than {NAMES_PER_DESCRIBE} elements.");
@@ -122,7 +122,7 @@ pub fn describe<'a>(request: &pb::DescribeClustersRequest, view: &'a State) -> F
 }
 
 /// Serves ListClusters, which returns only ACTIVE clusters.
-pub fn list(request: &pb::ListClustersRequest, view: &State) -> Listed<ClusterName> {
+pub fn list(request: &pb::ListClustersRequest, view: &State) -> ListResult<ClusterName> {
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
     let clusters = view.clusters_after(bounds.after_name());
     let active = clusters.filter(|cluster| cluster.status == ClusterStatus::Active);
@@ -146,7 +146,7 @@ fn settings_of_new(
     admission: &Admission,
 ) -> Result<Vec<pb::ClusterSetting>, ApiError> {
     let insights = pb::SettingName::ContainerInsights;
-    let value = account_setting::in_force(insights, &admission.principal, view);
+    let value = account_setting::effective_value(insights, &admission.principal, view);
     let default = pb::ClusterSetting {
         name: Some(pb::ClusterSettingName::ContainerInsights.into()),
         value: value.map(str::to_owned),
@@ -194,16 +194,18 @@ fn configuration(
             "A CloudWatch log group name or S3 bucket name must be specified when overriding the default log \
              configuration.",
         )),
-        Some(pb::ExecuteCommandLogging::Override) => kept_here(execute).map(|()| Some(given.clone())),
+        Some(pb::ExecuteCommandLogging::Override) => {
+            check_exec_options_supported(execute).map(|()| Some(given.clone()))
+        }
         _ if log.is_some() => {
             Err(ApiError::invalid("You must set logging to 'OVERRIDE' when you supply a log configuration."))
         }
-        _ => kept_here(execute).map(|()| Some(given.clone())),
+        _ => check_exec_options_supported(execute).map(|()| Some(given.clone())),
     }
 }
 
 /// Rejects the KMS and S3 options of an exec configuration. Session output can only be stored in log groups.
-fn kept_here(execute: &pb::ExecuteCommandConfiguration) -> Result<(), ApiError> {
+fn check_exec_options_supported(execute: &pb::ExecuteCommandConfiguration) -> Result<(), ApiError> {
     let log = execute.log_configuration.as_ref();
     let refused = [
         (
@@ -242,6 +244,6 @@ fn default_namespace(
     if let Ok(known) = connect::find_namespace(named, view) {
         return Ok((shown(known.arn(view.scope())), None));
     }
-    let (namespace, command) = servicediscovery::validate::make_http(named, view, admission)?;
+    let (namespace, command) = servicediscovery::validate::build_http(named, view, admission)?;
     Ok((shown(namespace.arn(view.scope())), Some(command)))
 }

@@ -13,13 +13,13 @@ use crate::ecs::command::SetInstanceStatus;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::limits::INSTANCES_PER_UPDATE;
 use crate::ecs::placement::parse;
-use crate::ecs::view::fit::Situation;
+use crate::ecs::view::fit::InstanceLoad;
 use crate::ecs::view::name;
 use crate::state::State;
-use crate::validate::{Accepted, Found, Listed, check_names};
+use crate::validate::{Accepted, DescribeResult, ListResult, check_names};
 
 pub use attributes::{delete_attributes, list_attributes, put_attributes};
-pub use register::{from_hello, place, register};
+pub use register::{from_hello, instance_network, register};
 
 mod attributes;
 pub mod register;
@@ -84,7 +84,7 @@ pub fn deregister(request: &pb::DeregisterContainerInstanceRequest, view: &State
 pub fn describe<'a>(
     request: &pb::DescribeContainerInstancesRequest,
     view: &'a State,
-) -> Found<'a, Arc<ContainerInstance>> {
+) -> DescribeResult<'a, Arc<ContainerInstance>> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     enums::members::<pb::ContainerInstanceField>("include", &request.include)?;
     check_names("Container instances", &request.container_instances, NAMES_PER_DESCRIBE)?;
@@ -100,7 +100,7 @@ pub fn describe<'a>(
 }
 
 /// Serves ListContainerInstances. Without a status filter, returns all instances that are not INACTIVE.
-pub fn list(request: &pb::ListContainerInstancesRequest, view: &State) -> Listed<InstanceId> {
+pub fn list(request: &pb::ListContainerInstancesRequest, view: &State) -> ListResult<InstanceId> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
     let filter = request.filter.as_deref().filter(|filter| !filter.is_empty());
@@ -111,7 +111,7 @@ pub fn list(request: &pb::ListContainerInstancesRequest, view: &State) -> Listed
         Some(wanted) => instance.status.as_str() == berth_proto::AwsName::aws_name(wanted),
     };
     let fulfils = |instance: &&Arc<ContainerInstance>| {
-        filter.as_ref().is_none_or(|filter| filter.holds(&Situation::of(view, instance)))
+        filter.as_ref().is_none_or(|filter| filter.evaluate(&InstanceLoad::of(view, instance)))
     };
     let instances = view.instances_after(cluster, bounds.after()?);
     let ids = instances.filter(matches).filter(fulfils).map(|instance| instance.id);
@@ -124,7 +124,7 @@ fn failure(view: &State, cluster: &ClusterName, id: InstanceId, reason: &str) ->
 
 /// Returns the error for UpdateContainerAgent, which always fails: operators update agents themselves, not through the
 /// API.
-pub fn no_update(request: &pb::UpdateContainerAgentRequest, view: &State) -> ApiError {
+pub fn agent_update_error(request: &pb::UpdateContainerAgentRequest, view: &State) -> ApiError {
     let find = || {
         let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
         let id = name::instance(request.container_instance(), cluster, view)?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use berth_proto::ecs::v1 as pb;
 use prost::Message as _;
 
-use self::revision::{Revision, Wanted};
+use self::revision::{Revision, RevisionRequest};
 use crate::command::Command;
 use crate::core::arn::fnv128;
 use crate::core::error::{ApiError, Exception};
@@ -24,7 +24,7 @@ use crate::ecs::validate::service::create::check_token;
 use crate::ecs::view::daemon::{key, key_of, service, services_in};
 use crate::ecs::view::name;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed, given};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted, required_text};
 
 pub mod definition;
 pub mod deployment;
@@ -35,8 +35,8 @@ pub fn create(
     request: &pb::CreateDaemonRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<ServiceKey> {
-    let wanted = given("Daemon name", request.daemon_name.as_deref())?;
+) -> MaybeAccepted<ServiceKey> {
+    let wanted = required_text("Daemon name", request.daemon_name.as_deref())?;
     let cluster = name::active_cluster(request.cluster_arn.as_deref(), view)?;
     let key = key_of(cluster.name.as_str(), wanted).ok_or_else(|| {
         let rule = "1 to 255 letters, numbers, hyphens and underscores";
@@ -55,7 +55,7 @@ pub fn create(
         return Err(ApiError::invalid(format!("The daemon {wanted} {problem} in cluster {}.", key.cluster)));
     }
     let tags = tag::render(&tag::parse(&request.tags)?);
-    let revision = Wanted::from(request).check(cluster, tags, view)?;
+    let revision = RevisionRequest::from(request).check(cluster, tags, view)?;
     if services_in(&key.cluster, view).count() >= DAEMONS_PER_CLUSTER {
         let message = format!("A cluster can have at most {DAEMONS_PER_CLUSTER} daemons.");
         return Err(ApiError::client(message));
@@ -97,7 +97,7 @@ pub fn update(
 ) -> Accepted<ServiceKey> {
     let own = active(request.daemon_arn.as_deref(), view)?;
     let cluster = name::active_cluster(Some(own.key.cluster.as_str()), view)?;
-    let revision = Wanted::from(request).check(cluster, own.spec.tags.clone(), view)?;
+    let revision = RevisionRequest::from(request).check(cluster, own.spec.tags.clone(), view)?;
     let change = ServiceUpdate {
         key: own.key.clone(),
         generation: own.generation,
@@ -123,14 +123,14 @@ pub fn delete(request: &pb::DeleteDaemonRequest, view: &State) -> Accepted<Servi
 
 /// Finds the service that backs the daemon with this ARN. The daemon may be ACTIVE or being deleted.
 pub fn find<'a>(arn: Option<&str>, view: &'a State) -> Result<&'a Service, ApiError> {
-    let arn = given("Daemon", arn)?;
+    let arn = required_text("Daemon", arn)?;
     name::check_scope(arn, view)?;
     let found = key(arn, view).and_then(|key| service(&key, view));
     found.ok_or_else(|| ApiError::new(Exception::DaemonNotFound, "Daemon not found."))
 }
 
 /// Serves ListDaemons.
-pub fn list<'a>(request: &pb::ListDaemonsRequest, view: &'a State) -> Listed<&'a Service> {
+pub fn list<'a>(request: &pb::ListDaemonsRequest, view: &'a State) -> ListResult<&'a Service> {
     let cluster = &name::active_cluster(request.cluster_arn.as_deref(), view)?.name;
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
     let wanted = revision::provider_names(&request.capacity_provider_arns, view)?;
@@ -139,8 +139,9 @@ pub fn list<'a>(request: &pb::ListDaemonsRequest, view: &'a State) -> Listed<&'a
         let mut providers = settings.into_iter().flat_map(|settings| &settings.providers);
         wanted.is_empty() || providers.any(|provider| wanted.contains(provider))
     };
-    Ok(bounds
-        .cut(services_in(cluster, view).filter(matches), Order::Ascending, |own| own.key.name.to_string()))
+    Ok(bounds.paginate(services_in(cluster, view).filter(matches), Order::Ascending, |own| {
+        own.key.name.to_string()
+    }))
 }
 
 fn active<'a>(arn: Option<&str>, view: &'a State) -> Result<&'a Service, ApiError> {

@@ -15,7 +15,7 @@ const NOT_ENABLED: &str = "The execute command failed because execute command wa
 
 /// The target of an exec session: a container, its task and the instance that runs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct ExecTarget {
     pub task: TaskId,
     /// The container instance that runs the task.
     pub instance: InstanceId,
@@ -24,15 +24,15 @@ pub struct Place {
 
 /// Whether exec requires that the task was started with `enableExecuteCommand`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Consent {
+pub enum OptIn {
     /// The task must have `enableExecuteCommand` set.
-    Needed,
+    Required,
     /// An administrator has bypassed the `enableExecuteCommand` requirement.
-    Overruled,
+    Bypassed,
 }
 
 /// Validates ExecuteCommand and returns the container in which to run the command.
-pub fn check(request: &pb::ExecuteCommandRequest, view: &State) -> Result<Place, ApiError> {
+pub fn check(request: &pb::ExecuteCommandRequest, view: &State) -> Result<ExecTarget, ApiError> {
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?.name.clone();
     if request.command().trim().is_empty() {
         return Err(ApiError::invalid("Command can not be blank."));
@@ -40,18 +40,18 @@ pub fn check(request: &pb::ExecuteCommandRequest, view: &State) -> Result<Place,
     if !request.interactive() {
         return Err(ApiError::invalid("Interactive is the only mode supported currently."));
     }
-    place(Some(cluster.as_str()), request.task(), request.container.as_deref(), Consent::Needed, view)
+    find_target(Some(cluster.as_str()), request.task(), request.container.as_deref(), OptIn::Required, view)
 }
 
 /// Finds the target container of an exec session and checks that it can be accessed. `container` may be omitted if the
 /// task has only one container.
-pub fn place(
+pub fn find_target(
     cluster: Option<&str>,
     task: &str,
     container: Option<&str>,
-    consent: Consent,
+    opt_in: OptIn,
     view: &State,
-) -> Result<Place, ApiError> {
+) -> Result<ExecTarget, ApiError> {
     let cluster = &name::active_cluster(cluster, view)?.name;
     let id = name::task(task, cluster, view)?;
     let task = view.task(id).filter(|task| task.cluster == *cluster && !task.is_stopped());
@@ -72,13 +72,13 @@ pub fn place(
             "The container name that you specified doesn't match the container name in the task.",
         )
     })?;
-    if consent == Consent::Needed && !(is_enabled(task) && runs(task, container.name())) {
+    if opt_in == OptIn::Required && !(is_enabled(task) && runs(task, container.name())) {
         return Err(ApiError::invalid(NOT_ENABLED));
     }
     if !view.instance(task.instance).is_some_and(|instance| instance.has_agent()) {
         return Err(ApiError::new(Exception::TargetNotConnected, "The task's agent is not connected."));
     }
-    Ok(Place { task: id, instance: task.instance, container: container.name().to_owned() })
+    Ok(ExecTarget { task: id, instance: task.instance, container: container.name().to_owned() })
 }
 
 /// Returns the name of the container that a request targets: `named`, or the task's only container if `named` is empty.
@@ -93,7 +93,7 @@ pub fn container<'a>(cluster: &str, task: &str, named: &'a str, view: &'a State)
 
 /// The log destination for the output of an exec session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transcript {
+pub struct SessionLog {
     /// The name of the log group.
     pub group: String,
     /// The log group's region, if the log configuration specifies one.
@@ -105,8 +105,8 @@ pub struct Transcript {
 
 /// Returns where to log the output of an exec session. Depending on the cluster's configuration, that is a dedicated
 /// log group or the container's `awslogs` group. Returns `None` if logging is off or no group is configured.
-pub fn transcript(place: &Place, view: &State) -> Option<Transcript> {
-    let task = view.task(place.task)?;
+pub fn session_log(exec_target: &ExecTarget, view: &State) -> Option<SessionLog> {
+    let task = view.task(exec_target.task)?;
     let configuration = view.cluster(&task.cluster).and_then(|cluster| cluster.spec.configuration.as_ref());
     let execute = configuration.and_then(|known| known.execute_command_configuration.as_ref());
     match execute.map_or(pb::ExecuteCommandLogging::Unspecified, |execute| execute.logging()) {
@@ -114,15 +114,17 @@ pub fn transcript(place: &Place, view: &State) -> Option<Transcript> {
         pb::ExecuteCommandLogging::Override => {
             let log = execute.and_then(|execute| execute.log_configuration.as_ref())?;
             let group = log.cloud_watch_log_group_name().to_owned();
-            (!group.is_empty()).then_some(Transcript { group, region: None, is_required: true })
+            (!group.is_empty()).then_some(SessionLog { group, region: None, is_required: true })
         }
         pb::ExecuteCommandLogging::Unspecified | pb::ExecuteCommandLogging::Default => {
             let definition = view.task_definition(&task.definition)?;
             let mut containers = definition.definition.container_definitions.iter();
-            let log =
-                containers.find(|container| container.name() == place.container)?.log_configuration.as_ref();
+            let log = containers
+                .find(|container| container.name() == exec_target.container)?
+                .log_configuration
+                .as_ref();
             let log = log.filter(|log| log.log_driver() == pb::LogDriver::Awslogs)?;
-            Some(Transcript {
+            Some(SessionLog {
                 group: log.options.get("awslogs-group")?.clone(),
                 region: log.options.get("awslogs-region").cloned(),
                 is_required: false,
@@ -132,7 +134,7 @@ pub fn transcript(place: &Place, view: &State) -> Option<Transcript> {
 }
 
 /// Returns the error for an exec session whose cluster requires a log group that does not exist.
-pub fn no_transcript(group: &str) -> ApiError {
+pub fn missing_log_group(group: &str) -> ApiError {
     ApiError::invalid(format!(
         "The execute command failed because the log group {group} of the cluster's executeCommandConfiguration does not \
          exist. Create it and try again."

@@ -17,12 +17,12 @@ use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::name;
 use crate::state::State;
 use crate::validate::draft::Draft;
-use crate::validate::{Accepted, Admission, given};
+use crate::validate::{Accepted, Admission, required_text};
 
 mod definition;
 mod scaling;
 
-use definition::Tasks;
+use definition::TaskSettings;
 
 /// The default health check path. Source: ECS API, `CreateExpressGatewayService.healthCheckPath`.
 const HEALTH_CHECK_PATH: &str = "/ping";
@@ -32,7 +32,7 @@ const GRACE_PERIOD_SECONDS: i32 = 120;
 /// The name of the gateway that Express services share in clusters that have no other gateway.
 const SHARED: &str = "express";
 /// The fallback ports for the shared gateway, if its default port is in use.
-const OTHER_PORTS: std::ops::Range<i32> = 8_080..8_090;
+const FALLBACK_PORTS: std::ops::Range<i32> = 8_080..8_090;
 
 /// Validates CreateExpressGatewayService.
 pub fn create(
@@ -40,13 +40,13 @@ pub fn create(
     view: &State,
     admission: &mut Admission,
 ) -> Accepted<ServiceKey> {
-    let role = given("infrastructureRoleArn", request.infrastructure_role_arn.as_deref())?;
+    let role = required_text("infrastructureRoleArn", request.infrastructure_role_arn.as_deref())?;
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?.name.clone();
     let by_itself = || format!("express-{:08x}", admission.ids.clone().short() & 0xffff_ffff);
     let name = request.service_name.clone().filter(|name| !name.is_empty()).unwrap_or_else(by_itself);
     let key = name::service(&name, &cluster, view)?;
     let mut draft = Draft::new(view, admission);
-    let tasks = Tasks {
+    let tasks = TaskSettings {
         container: request.primary_container.clone(),
         execution_role_arn: request.execution_role_arn.clone(),
         task_role_arn: request.task_role_arn.clone(),
@@ -58,13 +58,13 @@ pub fn create(
     let definition = tasks.register(&key, &mut draft, admission)?;
     let found = draft.view().task_definition(&definition).cloned();
     let found = found.ok_or_else(|| ApiError::client("TaskDefinition not found."))?;
-    shared(&cluster, role, &mut draft, admission)?;
+    ensure_gateway(&cluster, role, &mut draft, admission)?;
     let path = path(request.health_check_path.as_deref(), None);
     let create = pb::CreateServiceRequest {
         cluster: Some(cluster.to_string()),
         service_name: Some(key.name.to_string()),
         task_definition: Some(definition.to_string()),
-        desired_count: Some(scaling::fewest(request.scaling_target.as_ref())),
+        desired_count: Some(scaling::min_tasks(request.scaling_target.as_ref())),
         launch_type: Some(pb::LaunchType::Fargate.into()),
         network_configuration: Some(network(request.network_configuration.as_ref(), view)),
         gateway_connectors: vec![connector(&found, path)?],
@@ -131,7 +131,7 @@ fn network(
 }
 
 /// If the cluster has no gateway, associates it with the shared Express gateway, which is created on first use.
-fn shared(
+fn ensure_gateway(
     cluster: &ClusterName,
     role: &str,
     draft: &mut Draft,
@@ -151,7 +151,7 @@ fn shared(
             ..pb::CreateGatewayRequest::default()
         };
         let mut made = draft.decide(&request, admission, gateway::create);
-        for port in OTHER_PORTS {
+        for port in FALLBACK_PORTS {
             if made.is_ok() {
                 break;
             }
@@ -181,7 +181,7 @@ pub fn update(
     let (key, mut draft) = (service.key.clone(), Draft::new(view, admission));
     let current =
         definition::current(&key, view).ok_or_else(|| ApiError::client("TaskDefinition not found."))?;
-    let asked = Tasks {
+    let requested = TaskSettings {
         container: request.primary_container.clone(),
         execution_role_arn: request.execution_role_arn.clone(),
         task_role_arn: request.task_role_arn.clone(),
@@ -190,10 +190,14 @@ pub fn update(
         architecture: request.cpu_architecture,
         definition: request.task_definition_arn.clone(),
     };
-    let definition = if asked.is_empty() {
+    let definition = if requested.is_empty() {
         current.key.clone()
     } else {
-        let wanted = if asked.definition.is_some() { asked } else { asked.over(Tasks::of(current)) };
+        let wanted = if requested.definition.is_some() {
+            requested
+        } else {
+            requested.merged_onto(TaskSettings::of(current))
+        };
         wanted.register(&key, &mut draft, admission)?
     };
     let found = draft.view().task_definition(&definition).cloned();
@@ -247,7 +251,7 @@ pub fn delete(
 
 /// Finds an Express service by ARN.
 fn find<'a>(arn: Option<&str>, view: &'a State) -> Result<(&'a Service, &'a Express), ApiError> {
-    let arn = given("Service", arn)?;
+    let arn = required_text("Service", arn)?;
     name::check_scope(arn, view)?;
     let found = view.services().find(|service| view.scope().service(&service.key) == arn);
     let found = found.and_then(|service| Some((service.as_ref(), view.gateways().express(&service.key)?)));
@@ -267,7 +271,7 @@ pub fn describe(
         let text = format!("Service not found: {}.", request.service_arn());
         ApiError::new(Exception::ResourceNotFound, text)
     })?;
-    let mut shown = shown(&service.key, view)?;
+    let mut shown = render_service(&service.key, view)?;
     if include.is_empty() {
         shown.tags.clear();
     }
@@ -275,7 +279,7 @@ pub fn describe(
 }
 
 /// Renders an Express service with all its active configurations.
-pub fn shown(key: &ServiceKey, view: &State) -> Result<pb::EcsExpressGatewayService, ApiError> {
+pub fn render_service(key: &ServiceKey, view: &State) -> Result<pb::EcsExpressGatewayService, ApiError> {
     let (service, express) = find(Some(&view.scope().service(key)), view)?;
     let current = service.records.current().map(|one| view.scope().service_deployment(key, one.id));
     let status = match service.status {
@@ -306,7 +310,7 @@ pub fn shown(key: &ServiceKey, view: &State) -> Result<pb::EcsExpressGatewayServ
 
 /// Renders an Express service with the target configuration of its latest deployment, for the response to an update.
 pub fn updated(key: &ServiceKey, view: &State) -> Result<pb::UpdatedExpressGatewayService, ApiError> {
-    let shown = shown(key, view)?;
+    let shown = render_service(key, view)?;
     Ok(pb::UpdatedExpressGatewayService {
         service_arn: shown.service_arn,
         cluster: shown.cluster,
@@ -325,11 +329,13 @@ fn configuration(
 ) -> Option<pb::ExpressGatewayServiceConfiguration> {
     let revision: &ServiceRevision = service.records.revisions.get(&id)?;
     let definition = view.task_definition(&revision.task_definition)?;
-    let tasks = Tasks::of(definition);
+    let tasks = TaskSettings::of(definition);
     let network = revision.spec.network_configuration.as_ref();
     let network = network.and_then(|network| network.awsvpc_configuration.as_ref());
     let routes = || {
-        view.gateways().routes_of(&service.key).filter(|route| route.is_among(&revision.spec.load_balancers))
+        view.gateways()
+            .routes_of(&service.key)
+            .filter(|route| route.is_used_by(&revision.spec.load_balancers))
     };
     let ingress = |route: &Route| pb::IngressPathSummary {
         access_type: view

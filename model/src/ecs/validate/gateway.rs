@@ -18,7 +18,7 @@ use crate::ecs::limits::{GATEWAYS, GATEWAYS_PER_CLUSTER};
 use crate::ecs::view::name;
 use crate::state::State;
 use crate::validate::draft::Draft;
-use crate::validate::{Accepted, Admission, Decided, Listed, given, unsupported};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted, required_text, unsupported};
 
 mod load_balancer;
 mod render;
@@ -36,7 +36,7 @@ pub fn create(
     request: &pb::CreateGatewayRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let gateway = new(request, view, admission)?;
     if let Some(known) = view.gateways().gateway(&gateway.name) {
         if !gateway.token.is_empty() && known.token == gateway.token {
@@ -48,7 +48,7 @@ pub fn create(
         let text = format!("The limit of {GATEWAYS} gateways is reached.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
-    try_out(&gateway, view, admission)?;
+    dry_run(&gateway, view, admission)?;
     let name = gateway.name.clone();
     Ok((name, Some(put(gateway))))
 }
@@ -59,13 +59,13 @@ pub(super) fn new(
     view: &State,
     admission: &Admission,
 ) -> Result<Gateway, ApiError> {
-    let name = given("name", request.name.as_deref())?;
+    let name = required_text("name", request.name.as_deref())?;
     if !name::is_name(name) {
         let text =
             format!("Gateway name {name:?} must have 1 to 255 letters, numbers, hyphens and underscores.");
         return Err(ApiError::invalid(text));
     }
-    let role = given("infrastructureRoleArn", request.infrastructure_role_arn.as_deref())?;
+    let role = required_text("infrastructureRoleArn", request.infrastructure_role_arn.as_deref())?;
     let own = request.configuration.as_ref().and_then(|given| given.host_shared_alb.clone());
     let own = own.ok_or_else(|| ApiError::invalid("configuration.hostSharedAlb can not be blank."))?;
     let own = configuration(own, view, admission)?;
@@ -138,13 +138,13 @@ fn configuration(
 /// Checks the configuration of a gateway (a managed load balancer) with a dry run, which creates the load balancer and
 /// listener on a discarded copy of the state. Without this check, a bad configuration would fail only when the
 /// gateway's first service is created.
-fn try_out(gateway: &Gateway, view: &State, admission: &Admission) -> Result<(), ApiError> {
+fn dry_run(gateway: &Gateway, view: &State, admission: &Admission) -> Result<(), ApiError> {
     let (mut draft, mut admission) = (Draft::new(view, admission), admission.clone());
     draft.add(put(gateway.clone()))?;
     let host = format!("any.{}", load_balancer::domain(view, &admission.domain));
-    load_balancer::open(gateway, &host, &mut draft, &mut admission)?;
+    load_balancer::ensure_listener(gateway, &host, &mut draft, &mut admission)?;
     crate::elbv2::validate::condition::parse(&[route::header_is(&load_balancer::test_header(
-        &gateway.balancing(),
+        &gateway.alb_configuration(),
     ))])
     .map(drop)
 }
@@ -154,9 +154,9 @@ pub fn update(
     request: &pb::UpdateGatewayRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let known = find(request.gateway.as_deref(), view)?;
-    let (mut spec, mut own) = (known.spec.to_owned_message(), known.balancing());
+    let (mut spec, mut own) = (known.spec.to_owned_message(), known.alb_configuration());
     if let Some(change) = request.configuration.as_ref().and_then(|given| given.host_shared_alb.as_ref()) {
         if !change.web_acl_arn().is_empty() {
             return Err(unsupported("A webACLArn"));
@@ -176,9 +176,9 @@ pub fn update(
     spec.propagate_tags = propagate.map(Into::into).or(spec.propagate_tags);
     spec.configuration = Some(pb::DescribeGatewayConfiguration { host_shared_alb: Some(own) });
     spec.status = Some(pb::GatewayStatus::UpdateComplete.into());
-    let next = Gateway { spec: Wire::new(spec), updated_at: admission.now, ..next_of(known) };
+    let next = Gateway { spec: Wire::new(spec), updated_at: admission.now, ..next_generation(known) };
     if next.balancer.is_none() {
-        try_out(&next, view, admission)?;
+        dry_run(&next, view, admission)?;
     }
     let mut draft = Draft::new(view, admission);
     load_balancer::change(known, &next, &mut draft, admission)?;
@@ -206,7 +206,7 @@ pub fn delete(request: &pb::DeleteGatewayRequest, view: &State) -> Accepted<Gate
 pub type Pair = (String, String, pb::GatewayClusterAssociationStatus);
 
 /// Validates AssociateGatewayWithCluster.
-pub fn associate(request: &pb::AssociateGatewayWithClusterRequest, view: &State) -> Decided<Pair> {
+pub fn associate(request: &pb::AssociateGatewayWithClusterRequest, view: &State) -> MaybeAccepted<Pair> {
     let cluster = cluster(request.cluster.as_deref(), view)?;
     let gateway = find(request.gateway.as_deref(), view)?;
     let pair = pair(gateway, cluster, pb::GatewayClusterAssociationStatus::Active, view);
@@ -219,7 +219,7 @@ pub fn associate(request: &pb::AssociateGatewayWithClusterRequest, view: &State)
             cluster.name
         )));
     }
-    let mut next = next_of(gateway);
+    let mut next = next_generation(gateway);
     next.clusters.insert(cluster.name.clone(), Association::Active);
     Ok((pair, Some(put(next))))
 }
@@ -228,7 +228,7 @@ pub fn associate(request: &pb::AssociateGatewayWithClusterRequest, view: &State)
 pub fn disassociate(request: &pb::DisassociateGatewayFromClusterRequest, view: &State) -> Accepted<Pair> {
     let cluster = cluster(request.cluster.as_deref(), view)?;
     let gateway = find(request.gateway.as_deref(), view)?;
-    let mut next = next_of(gateway);
+    let mut next = next_generation(gateway);
     if next.clusters.remove(&cluster.name).is_none() {
         let text =
             format!("The gateway {} is not associated with the cluster {}.", gateway.name, cluster.name);
@@ -256,11 +256,11 @@ fn pair(
 }
 
 fn cluster<'a>(reference: Option<&str>, view: &'a State) -> Result<&'a Cluster, ApiError> {
-    name::active_cluster(Some(given("Cluster", reference)?), view)
+    name::active_cluster(Some(required_text("Cluster", reference)?), view)
 }
 
 /// Serves ListGateways, which lists the automatically managed load balancers.
-pub fn list(request: &pb::ListGatewaysRequest, view: &State) -> Listed<pb::GatewaySummary> {
+pub fn list(request: &pb::ListGatewaysRequest, view: &State) -> ListResult<pb::GatewaySummary> {
     let wanted = enums::members::<pb::GatewayStatus>("status", &request.status)?;
     if request.names.len() > NAMES {
         return Err(ApiError::invalid(format!("names can have at most {NAMES} items.")));
@@ -276,7 +276,7 @@ pub fn list(request: &pb::ListGatewaysRequest, view: &State) -> Listed<pb::Gatew
         status: gateway.spec.status,
         created_at: Some(gateway.created_at.to_message()),
     };
-    Ok(bounds.cut(all.map(summary), Order::Ascending, |one| one.name().to_owned()))
+    Ok(bounds.paginate(all.map(summary), Order::Ascending, |one| one.name().to_owned()))
 }
 
 /// Serves ListGatewayRoutes.
@@ -284,7 +284,7 @@ pub fn list_routes(
     request: &pb::ListGatewayRoutesRequest,
     view: &State,
     now: Timestamp,
-) -> Listed<pb::GatewayRouteSummary> {
+) -> ListResult<pb::GatewayRouteSummary> {
     let wanted = enums::members::<pb::GatewayRouteStatus>("status", &request.status)?;
     let text = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     let gateway = text(&request.gateway).map(|gateway| find(Some(&gateway), view)).transpose()?;
@@ -297,7 +297,7 @@ pub fn list_routes(
             && cluster.as_ref().is_none_or(|cluster| *cluster == key.cluster)
             && service
                 .as_ref()
-                .is_none_or(|asked| *asked == *key.name.as_str() || *asked == scope.service(key))
+                .is_none_or(|requested| *requested == *key.name.as_str() || *requested == scope.service(key))
             && port.as_ref().is_none_or(|port| port == route.connector.port_name())
     });
     let summary = |(key, route): (&ServiceKey, &Route)| pb::GatewayRouteSummary {
@@ -309,23 +309,23 @@ pub fn list_routes(
         status: Some(route::status(route, key, view, now).into()),
     };
     let found = all.map(summary).filter(|one| wanted.is_empty() || wanted.contains(&one.status()));
-    Ok(bounds.cut(found, Order::Ascending, |one| one.gateway_route_arn().to_owned()))
+    Ok(bounds.paginate(found, Order::Ascending, |one| one.gateway_route_arn().to_owned()))
 }
 
 /// Serves ListGatewayClusterAssociations.
 pub fn list_associations(
     request: &pb::ListGatewayClusterAssociationsRequest,
     view: &State,
-) -> Listed<pb::GatewayClusterAssociationSummary> {
+) -> ListResult<pb::GatewayClusterAssociationSummary> {
     let wanted = enums::members::<pb::GatewayClusterAssociationStatus>("status", &request.status)?;
     let text = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     let gateway = text(&request.gateway).map(|gateway| find(Some(&gateway), view)).transpose()?;
     let cluster = text(&request.cluster).map(|cluster| name::cluster(Some(&cluster), view)).transpose()?;
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
     let gateways =
-        view.gateways().gateways().filter(|one| gateway.is_none_or(|asked| asked.name == one.name));
+        view.gateways().gateways().filter(|one| gateway.is_none_or(|requested| requested.name == one.name));
     let all = gateways.flat_map(|gateway| gateway.clusters.iter().map(move |of| (gateway, of)));
-    let found = all.filter(|(_, (name, _))| cluster.as_ref().is_none_or(|asked| asked == *name));
+    let found = all.filter(|(_, (name, _))| cluster.as_ref().is_none_or(|requested| requested == *name));
     let summary = found.map(|(gateway, (cluster, association))| pb::GatewayClusterAssociationSummary {
         gateway_arn: Some(gateway.arn(view.scope())),
         cluster_arn: Some(view.scope().cluster(cluster)),
@@ -337,18 +337,18 @@ pub fn list_associations(
     let summary = summary.filter(|one| wanted.is_empty() || wanted.contains(&one.status()));
     let key =
         |one: &pb::GatewayClusterAssociationSummary| format!("{} {}", one.gateway_arn(), one.cluster_arn());
-    Ok(bounds.cut(summary, Order::Ascending, key))
+    Ok(bounds.paginate(summary, Order::Ascending, key))
 }
 
 /// Finds a gateway by name or ARN.
 pub fn find<'a>(reference: Option<&str>, view: &'a State) -> Result<&'a Gateway, ApiError> {
-    let reference = given("Gateway", reference)?;
+    let reference = required_text("Gateway", reference)?;
     name::check_scope(reference, view)?;
     let found = resource_part("gateway", reference).ok().and_then(|name| view.gateways().gateway(name));
     found.ok_or_else(|| ApiError::new(Exception::GatewayNotFound, format!("Gateway not found: {reference}.")))
 }
 
-fn next_of(gateway: &Gateway) -> Gateway {
+fn next_generation(gateway: &Gateway) -> Gateway {
     Gateway { generation: gateway.generation + 1, ..gateway.clone() }
 }
 

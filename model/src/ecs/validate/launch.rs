@@ -39,7 +39,7 @@ pub(super) struct Launch<'a> {
 
 /// The validated launch settings, with defaults applied.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Launched {
+pub(super) struct ResolvedLaunch {
     pub(super) launch_type: pb::LaunchType,
     /// The Fargate platform version as requested, `LATEST` by default. `None` for other launch types.
     pub(super) platform_version: Option<String>,
@@ -52,11 +52,15 @@ pub(super) struct Launched {
 impl Launch<'_> {
     /// Validates the launch settings. Rejects those that are incompatible with `definition`, and features that no Berth
     /// host supports.
-    pub(super) fn check(&self, definition: &TaskDefinition, view: &State) -> Result<Launched, ApiError> {
-        let asked = member("launchType", self.launch_type)?;
-        let strategy = self.strategy(asked, definition, view)?;
+    pub(super) fn check(
+        &self,
+        definition: &TaskDefinition,
+        view: &State,
+    ) -> Result<ResolvedLaunch, ApiError> {
+        let requested = member("launchType", self.launch_type)?;
+        let strategy = self.strategy(requested, definition, view)?;
         let launch_type = match strategy.first() {
-            None => asked.unwrap_or(pb::LaunchType::Ec2),
+            None => requested.unwrap_or(pb::LaunchType::Ec2),
             Some(_) if !is_custom(&strategy) => pb::LaunchType::Fargate,
             Some(item) if strategy::is_managed(item, view) => pb::LaunchType::ManagedInstances,
             Some(_) => pb::LaunchType::Ec2,
@@ -87,27 +91,27 @@ impl Launch<'_> {
             usage::check(given.subnets.iter().map(String::as_str), &given.security_groups, view)?;
         }
         check_runnable(&definition.definition)?;
-        Ok(Launched { launch_type, platform_version, strategy })
+        Ok(ResolvedLaunch { launch_type, platform_version, strategy })
     }
 
     /// Returns the capacity provider strategy that applies, with defaults filled in. It is empty if the request has a
     /// launch type.
     fn strategy(
         &self,
-        asked: Option<pb::LaunchType>,
+        requested: Option<pb::LaunchType>,
         definition: &TaskDefinition,
         view: &State,
     ) -> Result<Vec<pb::CapacityProviderStrategyItem>, ApiError> {
-        if asked.is_some() && !self.strategy.is_empty() {
+        if requested.is_some() && !self.strategy.is_empty() {
             return Err(launch_type_and_strategy());
         }
         if !self.strategy.is_empty() {
-            return strategy::of_cluster(self.strategy, &available_in(view, self.cluster), view);
+            return strategy::check_for_cluster(self.strategy, &available_in(view, self.cluster), view);
         }
         // Ignore the cluster's default capacity provider strategy if it would only prevent the tasks from running.
         // Earlier Berth versions stored default strategies whose providers have no hosts.
         let default = &self.cluster.spec.default_capacity_provider_strategy;
-        let applies = asked.is_none()
+        let applies = requested.is_none()
             && if is_custom(default) {
                 default.iter().all(|item| has_capacity(view, &self.cluster.name, item.capacity_provider()))
             } else {
@@ -117,9 +121,9 @@ impl Launch<'_> {
     }
 }
 
-// === impl Launched ===
+// === impl ResolvedLaunch ===
 
-impl Launched {
+impl ResolvedLaunch {
     pub(super) fn is_fargate(&self) -> bool {
         self.launch_type == pb::LaunchType::Fargate
     }
@@ -134,7 +138,7 @@ impl Launched {
     pub(super) fn shown(&self, definition: &pb::TaskDefinition) -> pb::Task {
         match (self.launch_type, &self.platform_version) {
             (pb::LaunchType::Fargate, version) => {
-                fargate::shown(definition, version.as_deref().unwrap_or_default())
+                fargate::task_fields(definition, version.as_deref().unwrap_or_default())
             }
             (pb::LaunchType::Ec2, _) => pb::Task::default(),
             (other, _) => pb::Task { launch_type: Some(other.into()), ..pb::Task::default() },
@@ -158,7 +162,7 @@ fn platform_version<'a>(
         let message = format!("The platform version {given} does not exist; available versions: {there}.");
         return Err(ApiError::new(Exception::PlatformUnknown, message));
     }
-    match newer_than_old(definition).filter(|_| given == OLD_VERSION) {
+    match unsupported_by_old_version(definition).filter(|_| given == OLD_VERSION) {
         None => Ok(given),
         Some(what) => {
             let message =
@@ -170,7 +174,7 @@ fn platform_version<'a>(
 
 /// Returns the first feature in `definition` that Fargate platform version 1.3.0 does not support. Source: ECS
 /// developer guide, "Fargate platform versions for Linux".
-fn newer_than_old(definition: &pb::TaskDefinition) -> Option<&'static str> {
+fn unsupported_by_old_version(definition: &pb::TaskDefinition) -> Option<&'static str> {
     let has_files = definition.volumes.iter().any(|volume| volume.efs_volume_configuration.is_some());
     let mut containers = definition.container_definitions.iter();
     [
@@ -191,12 +195,12 @@ pub(super) fn rules(
     strategy: &[pb::PlacementStrategy],
     network: Option<&pb::NetworkConfiguration>,
 ) -> Result<PlacementRules, ApiError> {
-    let mut rules = asked(is_fargate, constraints, strategy)?;
+    let mut rules = requested_rules(is_fargate, constraints, strategy)?;
     rules.constraints.extend(subnet::constraint(network));
     Ok(rules)
 }
 
-fn asked(
+fn requested_rules(
     is_fargate: bool,
     constraints: &[pb::PlacementConstraint],
     strategy: &[pb::PlacementStrategy],

@@ -17,15 +17,15 @@ use crate::ecs::task::{
 /// The error for an invalid task report. The agent session logs it and drops the report.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("report of task {task:?}: {problem}")]
-pub struct Malformed {
+pub struct MalformedReport {
     /// The task id, as it appears in the report.
     pub task: String,
     pub problem: String,
 }
 
 /// Parses an agent's report of one task.
-pub fn observed(report: &agent::TaskReport) -> Result<TaskReport, Malformed> {
-    let malformed = |problem: String| Malformed { task: report.task_id.clone(), problem };
+pub fn observed(report: &agent::TaskReport) -> Result<TaskReport, MalformedReport> {
+    let malformed = |problem: String| MalformedReport { task: report.task_id.clone(), problem };
     let task = report.task_id.parse().map_err(|_| malformed("its id is invalid".into()))?;
     if report.version == 0 {
         return Err(malformed("its version is 0, but versions start at 1".into()));
@@ -141,12 +141,12 @@ fn ports(container: &str, binding: &pb::NetworkBinding) -> Result<(u16, u16, u16
         return Ok((port(binding.container_port())?, port(binding.host_port())?, 0));
     };
     let (inside, outside) = (range(inside)?, range(outside)?);
-    if inside.further() != outside.further() {
+    if inside.extra_ports() != outside.extra_ports() {
         return Err(format!(
             "port ranges {inside} and {outside} of container {container:?} differ in length"
         ));
     }
-    Ok((inside.first(), outside.first(), inside.further()))
+    Ok((inside.first(), outside.first(), inside.extra_ports()))
 }
 
 fn health(number: Option<i32>) -> Result<Health, String> {

@@ -17,7 +17,7 @@ use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::view::name;
 use crate::servicediscovery::{self, Change};
 use crate::state::State;
-use crate::validate::{Accepted, Found, Listed, check_names};
+use crate::validate::{Accepted, DescribeResult, ListResult, check_names};
 
 pub use create::create;
 pub(crate) use update::deploy;
@@ -48,15 +48,18 @@ pub fn delete(request: &pb::DeleteServiceRequest, view: &State) -> Accepted<Serv
         return Err(ApiError::invalid("The service cannot be stopped while it is scaled above 0."));
     }
     // Also delete the service discovery names that the service owns.
-    let own = view.discovery().names().filter(|name| name.owner.as_ref() == Some(&service.key));
+    let own = view.discovery().services().filter(|name| name.owner.as_ref() == Some(&service.key));
     let names =
         own.map(|name| servicediscovery::validate::command(Change::DeleteName(name.id.clone()), None));
-    let command = connect::together(names.collect(), Command::DeleteService(service.key.clone()));
+    let command = connect::atomic_command(names.collect(), Command::DeleteService(service.key.clone()));
     Ok((service.key.clone(), command))
 }
 
 /// Serves DescribeServices.
-pub fn describe<'a>(request: &pb::DescribeServicesRequest, view: &'a State) -> Found<'a, Arc<Service>> {
+pub fn describe<'a>(
+    request: &pb::DescribeServicesRequest,
+    view: &'a State,
+) -> DescribeResult<'a, Arc<Service>> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     enums::members::<pb::ServiceField>("include", &request.include)?;
     check_names("Services", &request.services, SERVICES_PER_DESCRIBE)?;
@@ -76,7 +79,7 @@ pub fn describe<'a>(request: &pb::DescribeServicesRequest, view: &'a State) -> F
 }
 
 /// Serves ListServices, which returns only ACTIVE services.
-pub fn list(request: &pb::ListServicesRequest, view: &State) -> Listed<ServiceKey> {
+pub fn list(request: &pb::ListServicesRequest, view: &State) -> ListResult<ServiceKey> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let launch_type = enums::member::<pb::LaunchType>("launchType", request.launch_type)?;
     let scheduling =
@@ -111,7 +114,10 @@ pub(crate) fn find<'a>(
 }
 
 /// Serves ListServicesByNamespace: returns the ACTIVE services of all clusters that use the namespace.
-pub fn list_by_namespace(request: &pb::ListServicesByNamespaceRequest, view: &State) -> Listed<ServiceKey> {
+pub fn list_by_namespace(
+    request: &pb::ListServicesByNamespaceRequest,
+    view: &State,
+) -> ListResult<ServiceKey> {
     if request.namespace().is_empty() {
         return Err(ApiError::invalid("Namespace can not be blank."));
     }
@@ -121,5 +127,5 @@ pub fn list_by_namespace(request: &pb::ListServicesByNamespaceRequest, view: &St
         service.status == ServiceStatus::Active && service.namespace() == Some(arn.as_str())
     };
     let keys = view.services().filter(is_in).map(|service| service.key.clone());
-    Ok(bounds.cut(keys, page::Order::Ascending, ToString::to_string))
+    Ok(bounds.paginate(keys, page::Order::Ascending, ToString::to_string))
 }

@@ -25,7 +25,7 @@ use crate::ecs::view::capacity_provider::available_in;
 use crate::ecs::view::launch::reverted_rules;
 use crate::ecs::view::name;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Listed, check_names, failure, unsupported};
+use crate::validate::{Accepted, Admission, ListResult, check_names, failure, unsupported};
 
 /// The default page size of ListServiceDeployments. Source: ECS API.
 const LIST_RESULTS: usize = 20;
@@ -34,17 +34,17 @@ const LIST_RESULTS: usize = 20;
 const ARNS_PER_DESCRIBE: usize = 20;
 
 /// A deployment or revision that was found by its ARN, together with its service.
-pub struct Part<'a, T> {
+pub struct ServiceItem<'a, T> {
     pub service: &'a Service,
     /// The deployment or revision.
-    pub part: &'a T,
+    pub item: &'a T,
 }
 
 /// Serves ListServiceDeployments, newest first.
 pub fn list(
     request: &pb::ListServiceDeploymentsRequest,
     view: &State,
-) -> Listed<(ServiceKey, ServiceDeploymentId)> {
+) -> ListResult<(ServiceKey, ServiceDeploymentId)> {
     let service = find(request.cluster.as_deref(), request.service.as_deref(), view)?;
     let statuses = members::<pb::ServiceDeploymentStatus>("status", &request.status)?;
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, LIST_RESULTS)?;
@@ -61,7 +61,7 @@ pub fn list(
     // Break ties in the creation time by list position: a later entry is newer.
     let entries = entries.enumerate().map(|(place, one)| (one.created_at, place, one.id));
     let key = |(at, place, _): &(Timestamp, usize, _)| format!("{:020}{place:06}", at.unix_ms());
-    let page = bounds.cut(entries, Order::Descending, key);
+    let page = bounds.paginate(entries, Order::Descending, key);
     let items = page.items.into_iter().map(|(_, _, id)| (service.key.clone(), id)).collect();
     Ok(page::Page { items, next_token: page.next_token })
 }
@@ -70,13 +70,13 @@ pub fn list(
 pub fn describe<'a>(
     request: &pb::DescribeServiceDeploymentsRequest,
     view: &'a State,
-) -> Result<(Vec<Part<'a, ServiceDeployment>>, Vec<pb::Failure>), ApiError> {
+) -> Result<(Vec<ServiceItem<'a, ServiceDeployment>>, Vec<pb::Failure>), ApiError> {
     check_names("serviceDeploymentArns", &request.service_deployment_arns, ARNS_PER_DESCRIBE)?;
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     for arn in &request.service_deployment_arns {
         let (key, id) = deployment_arn(arn, view)?;
         let service = view.service(&key).map(|service| &**service);
-        match service.and_then(|service| Some(Part { service, part: service.records.get(id)? })) {
+        match service.and_then(|service| Some(ServiceItem { service, item: service.records.get(id)? })) {
             Some(part) => found.push(part),
             None => failures.push(failure(arn.clone(), "MISSING", None)),
         }
@@ -88,13 +88,14 @@ pub fn describe<'a>(
 pub fn describe_revisions<'a>(
     request: &pb::DescribeServiceRevisionsRequest,
     view: &'a State,
-) -> Result<(Vec<Part<'a, ServiceRevision>>, Vec<pb::Failure>), ApiError> {
+) -> Result<(Vec<ServiceItem<'a, ServiceRevision>>, Vec<pb::Failure>), ApiError> {
     check_names("serviceRevisionArns", &request.service_revision_arns, ARNS_PER_DESCRIBE)?;
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     for arn in &request.service_revision_arns {
         let (key, id) = revision_arn(arn, view)?;
         let service = view.service(&key).map(|service| &**service);
-        match service.and_then(|service| Some(Part { service, part: &**service.records.revisions.get(&id)? }))
+        match service
+            .and_then(|service| Some(ServiceItem { service, item: &**service.records.revisions.get(&id)? }))
         {
             Some(part) => found.push(part),
             None => failures.push(failure(arn.clone(), "MISSING", None)),
@@ -109,7 +110,7 @@ pub fn stop(
     view: &State,
 ) -> Accepted<(ServiceKey, ServiceDeploymentId)> {
     let (key, id) = deployment_arn(request.service_deployment_arn(), view)?;
-    let (service, deployment) = known(&key, id, view)?;
+    let (service, deployment) = find_deployment(&key, id, view)?;
     let kind = match member::<pb::StopServiceDeploymentStopType>("stopType", request.stop_type)? {
         Some(pb::StopServiceDeploymentStopType::Abort) => StopKind::Abort,
         Some(
@@ -133,12 +134,12 @@ pub fn stop(
 }
 
 /// Validates ContinueServiceDeployment. Returns the service and deployment id for the response.
-pub fn go_on(
+pub fn continue_deployment(
     request: &pb::ContinueServiceDeploymentRequest,
     view: &State,
 ) -> Accepted<(ServiceKey, ServiceDeploymentId)> {
     let (key, id) = deployment_arn(request.service_deployment_arn(), view)?;
-    let (_, deployment) = known(&key, id, view)?;
+    let (_, deployment) = find_deployment(&key, id, view)?;
     let text = request.hook_id();
     let hook: HookId =
         text.parse().map_err(|_| ApiError::invalid(format!("Invalid hookId: {text:?} is not a UUID.")))?;
@@ -275,7 +276,7 @@ fn find<'a>(cluster: Option<&str>, service: Option<&str>, view: &'a State) -> Re
     found.map(|service| &**service).ok_or_else(ApiError::service_not_found)
 }
 
-fn known<'a>(
+fn find_deployment<'a>(
     key: &ServiceKey,
     id: ServiceDeploymentId,
     view: &'a State,
@@ -288,7 +289,7 @@ fn known<'a>(
 }
 
 /// Splits the ARN of a service deployment or revision into the service's key and the trailing id.
-pub fn parts<'a>(kind: &str, arn: &'a str, view: &State) -> Result<(ServiceKey, &'a str), ApiError> {
+pub fn split_arn<'a>(kind: &str, arn: &'a str, view: &State) -> Result<(ServiceKey, &'a str), ApiError> {
     let malformed = || ApiError::invalid(format!("Invalid identifier: {arn:?} is not the ARN of a {kind}."));
     if !arn.starts_with("arn:") {
         return Err(malformed());
@@ -305,14 +306,14 @@ pub fn parts<'a>(kind: &str, arn: &'a str, view: &State) -> Result<(ServiceKey, 
 }
 
 fn deployment_arn(arn: &str, view: &State) -> Result<(ServiceKey, ServiceDeploymentId), ApiError> {
-    let (key, id) = parts("service-deployment", arn, view)?;
+    let (key, id) = split_arn("service-deployment", arn, view)?;
     let id =
         id.parse().map_err(|_| ApiError::invalid(format!("Invalid service deployment identifier: {id}.")))?;
     Ok((key, id))
 }
 
 fn revision_arn(arn: &str, view: &State) -> Result<(ServiceKey, DeploymentId), ApiError> {
-    let (key, id) = parts("service-revision", arn, view)?;
+    let (key, id) = split_arn("service-revision", arn, view)?;
     Ok((key, number(id)?))
 }
 

@@ -31,26 +31,26 @@ pub fn discover(request: &pb::DiscoverPollEndpointRequest, view: &State) -> Resu
 /// Validates SubmitTaskStateChange.
 pub fn task(request: &pb::SubmitTaskStateChangeRequest, view: &State) -> Result<(), ApiError> {
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?.name.clone();
-    let task = known(request.task(), &cluster, view)?;
+    let task = find_task(request.task(), &cluster, view)?;
     let same = |change: &pb::ContainerStateChange| {
-        is_known(task, change.container_name(), change.status(), change.exit_code)
+        matches_observed(task, change.container_name(), change.status(), change.exit_code)
     };
     let status = request.status();
     let is_news = !status.is_empty() && status != task.observed.last_status.as_str();
     if is_news || !request.containers.iter().all(same) || !request.managed_agents.is_empty() {
-        return Err(news());
+        return Err(unsupported_change());
     }
-    no_attachments(&request.attachments)
+    reject_attachments(&request.attachments)
 }
 
 /// Validates SubmitContainerStateChange.
 pub fn container(request: &pb::SubmitContainerStateChangeRequest, view: &State) -> Result<(), ApiError> {
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?.name.clone();
-    let task = known(request.task(), &cluster, view)?;
-    if is_known(task, request.container_name(), request.status(), request.exit_code) {
+    let task = find_task(request.task(), &cluster, view)?;
+    if matches_observed(task, request.container_name(), request.status(), request.exit_code) {
         return Ok(());
     }
-    Err(news())
+    Err(unsupported_change())
 }
 
 /// Validates SubmitAttachmentStateChanges.
@@ -59,16 +59,16 @@ pub fn attachments(request: &pb::SubmitAttachmentStateChangesRequest, view: &Sta
     if request.attachments.is_empty() {
         return Err(ApiError::invalid("attachments can not be empty."));
     }
-    no_attachments(&request.attachments)
+    reject_attachments(&request.attachments)
 }
 
-fn known<'a>(reference: &str, cluster: &ClusterName, view: &'a State) -> Result<&'a Task, ApiError> {
+fn find_task<'a>(reference: &str, cluster: &ClusterName, view: &'a State) -> Result<&'a Task, ApiError> {
     let id = name::task(reference, cluster, view)?;
     let task = view.task(id).filter(|task| task.cluster == *cluster);
     task.map(|task| &**task).ok_or_else(|| ApiError::client("The referenced task was not found."))
 }
 
-fn is_known(task: &Task, name: &str, status: &str, exit_code: Option<i32>) -> bool {
+fn matches_observed(task: &Task, name: &str, status: &str, exit_code: Option<i32>) -> bool {
     let mut containers = task.observed.containers.iter();
     containers.find(|container| container.name == name).is_some_and(|container| {
         let known = match container.last_status {
@@ -80,10 +80,10 @@ fn is_known(task: &Task, name: &str, status: &str, exit_code: Option<i32>) -> bo
     })
 }
 
-fn no_attachments(attachments: &[pb::AttachmentStateChange]) -> Result<(), ApiError> {
+fn reject_attachments(attachments: &[pb::AttachmentStateChange]) -> Result<(), ApiError> {
     if attachments.is_empty() { Ok(()) } else { Err(unsupported("An attachment")) }
 }
 
-fn news() -> ApiError {
+fn unsupported_change() -> ApiError {
     unsupported("A state change from outside the session of the task's agent")
 }

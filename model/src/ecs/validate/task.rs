@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use berth_proto::ecs::v1 as pb;
 
-use crate::command::{Command, RefusedTask};
+use crate::command::{Command, RejectedTask};
 use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, TaskId};
 use crate::core::limits::NAMES_PER_DESCRIBE;
 use crate::core::{enums, page};
 use crate::ecs::command::StopTasks;
-use crate::ecs::placement::refusal::Refusal;
+use crate::ecs::placement::rejection::InstanceRejection;
 use crate::ecs::task::{DesiredStatus, StopCode, Task};
 use crate::ecs::view::name;
 use crate::state::{State, TaskSet};
-use crate::validate::{Accepted, Found, Listed, check_names};
+use crate::validate::{Accepted, DescribeResult, ListResult, check_names};
 
 pub(crate) use start::with_placement;
 pub use start::{Start, run, start};
@@ -29,9 +29,10 @@ mod token;
 const REASON_LENGTH: usize = 1024;
 
 /// Returns the response failures for a task that no longer fitted on its instance when its command was applied.
-pub fn refusal(cluster: &ClusterName, refused: &RefusedTask, view: &State) -> Vec<pb::Failure> {
+pub fn placement_failures(cluster: &ClusterName, refused: &RejectedTask, view: &State) -> Vec<pb::Failure> {
     let arn = view.instance_arn(refused.instance, cluster);
-    let failure = Refusal { instance: refused.instance, reasons: refused.reasons.clone() }.failure();
+    let failure =
+        InstanceRejection { instance: refused.instance, reasons: refused.reasons.clone() }.failure();
     vec![crate::validate::failure(arn, failure.reason, Some(&failure.detail))]
 }
 
@@ -56,7 +57,7 @@ pub fn stop(request: &pb::StopTaskRequest, view: &State) -> Accepted<TaskId> {
 }
 
 /// Serves DescribeTasks.
-pub fn describe<'a>(request: &pb::DescribeTasksRequest, view: &'a State) -> Found<'a, Arc<Task>> {
+pub fn describe<'a>(request: &pb::DescribeTasksRequest, view: &'a State) -> DescribeResult<'a, Arc<Task>> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     enums::members::<pb::TaskField>("include", &request.include)?;
     check_names("Tasks", &request.tasks, NAMES_PER_DESCRIBE)?;
@@ -72,12 +73,12 @@ pub fn describe<'a>(request: &pb::DescribeTasksRequest, view: &'a State) -> Foun
 }
 
 /// Serves ListTasks. Without a `desiredStatus` filter, returns the tasks whose desired status is RUNNING.
-pub fn list(request: &pb::ListTasksRequest, view: &State) -> Listed<TaskId> {
+pub fn list(request: &pb::ListTasksRequest, view: &State) -> ListResult<TaskId> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
     let filter = Filter::parse(request, cluster, view)?;
     let tasks = view.tasks_after(filter.smallest_set(cluster), bounds.after()?);
-    let ids = tasks.filter(|task| task.cluster == *cluster && filter.admits(task)).map(|task| task.id);
+    let ids = tasks.filter(|task| task.cluster == *cluster && filter.matches(task)).map(|task| task.id);
     Ok(bounds.take(ids, TaskId::to_string))
 }
 
@@ -162,7 +163,7 @@ impl<'a> Filter<'a> {
         }
     }
 
-    fn admits(&self, task: &Task) -> bool {
+    fn matches(&self, task: &Task) -> bool {
         self.launch_type.is_none_or(|kind| kind == launch_type(task))
             && self.desired == Some(task.shown_desired())
             && self.instance.is_none_or(|instance| task.instance == instance)

@@ -19,7 +19,7 @@ use crate::ecs::limits::{DEFINITION_BYTES, DEFINITIONS_PER_DELETE};
 use crate::ecs::task_definition::{Facts, TaskDefinition, TaskDefinitionStatus};
 use crate::ecs::view::name::{self, DefinitionReference};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Listed};
+use crate::validate::{Accepted, Admission, ListResult};
 
 pub(super) mod container;
 mod dependency;
@@ -154,7 +154,7 @@ pub fn describe<'a>(
 }
 
 /// Serves ListTaskDefinitions. Despite its name, `familyPrefix` must be a full family name.
-pub fn list(request: &pb::ListTaskDefinitionsRequest, view: &State) -> Listed<TaskDefinitionKey> {
+pub fn list(request: &pb::ListTaskDefinitionsRequest, view: &State) -> ListResult<TaskDefinitionKey> {
     let status = match crate::core::enums::member("status", request.status)? {
         None | Some(pb::TaskDefinitionStatus::Active | pb::TaskDefinitionStatus::Unspecified) => {
             TaskDefinitionStatus::Active
@@ -190,7 +190,7 @@ pub fn list(request: &pb::ListTaskDefinitionsRequest, view: &State) -> Listed<Ta
 }
 
 /// Serves ListTaskDefinitionFamilies.
-pub fn list_families(request: &pb::ListTaskDefinitionFamiliesRequest, view: &State) -> Listed<Family> {
+pub fn list_families(request: &pb::ListTaskDefinitionFamiliesRequest, view: &State) -> ListResult<Family> {
     let status =
         crate::core::enums::member("status", request.status)?.unwrap_or(pb::TaskDefinitionFamilyStatus::All);
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
@@ -215,15 +215,15 @@ fn draft(request: &pb::RegisterTaskDefinitionRequest) -> pb::TaskDefinition {
     pb::TaskDefinition {
         family: request.family.clone(),
         container_definitions: request.container_definitions.clone(),
-        task_role_arn: given(request.task_role_arn.as_ref()),
-        execution_role_arn: given(request.execution_role_arn.as_ref()),
+        task_role_arn: non_empty(request.task_role_arn.as_ref()),
+        execution_role_arn: non_empty(request.execution_role_arn.as_ref()),
         network_mode: request.network_mode,
         volumes: request.volumes.clone(),
         placement_constraints: request.placement_constraints.clone(),
         runtime_platform: request.runtime_platform,
         requires_compatibilities: request.requires_compatibilities.clone(),
-        cpu: given(request.cpu.as_ref()),
-        memory: given(request.memory.as_ref()),
+        cpu: non_empty(request.cpu.as_ref()),
+        memory: non_empty(request.memory.as_ref()),
         inference_accelerators: request.inference_accelerators.clone(),
         pid_mode: request.pid_mode,
         ipc_mode: request.ipc_mode,
@@ -231,13 +231,13 @@ fn draft(request: &pb::RegisterTaskDefinitionRequest) -> pb::TaskDefinition {
         ephemeral_storage: request.ephemeral_storage,
         enable_fault_injection: request.enable_fault_injection,
         trusted_execution_configuration: request.trusted_execution_configuration.clone(),
-        empty_fields: given(request.empty_fields.as_ref()),
+        empty_fields: non_empty(request.empty_fields.as_ref()),
         ..pb::TaskDefinition::default()
     }
 }
 
 /// Treats an empty string as absent, because tools send one for unset fields.
-fn given(text: Option<&String>) -> Option<String> {
+fn non_empty(text: Option<&String>) -> Option<String> {
     text.filter(|text| !text.is_empty()).cloned()
 }
 

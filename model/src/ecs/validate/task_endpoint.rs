@@ -15,13 +15,13 @@ pub fn find<'a>(
     task: &str,
     view: &'a State,
 ) -> Result<(&'a Arc<Task>, &'a Arc<TaskDefinition>), ApiError> {
-    let found = find_even_stopped(container_instance, task, view)?;
+    let found = find_including_stopped(container_instance, task, view)?;
     if found.0.is_stopped() { Err(missing(container_instance, task)) } else { Ok(found) }
 }
 
 /// Finds a task and its definition, even if the task has stopped. Returns an error if it was not placed on
 /// `container_instance`.
-pub fn find_even_stopped<'a>(
+pub fn find_including_stopped<'a>(
     container_instance: &str,
     task: &str,
     view: &'a State,

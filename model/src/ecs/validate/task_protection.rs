@@ -26,7 +26,7 @@ const MISSING: &str = "MISSING";
 
 /// The tasks and failures for a GetTaskProtection or UpdateTaskProtection response.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Protected {
+pub struct ProtectionResult {
     pub cluster: ClusterName,
     /// The tasks whose protection status the response shows, in request order.
     pub tasks: Vec<TaskId>,
@@ -40,17 +40,17 @@ pub fn get(
     request: &pb::GetTaskProtectionRequest,
     view: &State,
     now: Timestamp,
-) -> Result<Protected, ApiError> {
-    let cluster = required(request.cluster.as_deref(), view)?;
+) -> Result<ProtectionResult, ApiError> {
+    let cluster = required_cluster(request.cluster.as_deref(), view)?;
     if request.tasks.len() > NAMES_PER_DESCRIBE {
         return Err(ApiError::invalid(format!("Tasks cannot have more than {NAMES_PER_DESCRIBE} elements.")));
     }
     if request.tasks.is_empty() {
         let protected = view.tasks_in(&cluster).map(|task| task.id);
         let tasks = protected.filter(|id| view.protected_until(*id, now).is_some()).take(NAMES_PER_DESCRIBE);
-        return Ok(Protected { tasks: tasks.collect(), failures: Vec::new(), cluster });
+        return Ok(ProtectionResult { tasks: tasks.collect(), failures: Vec::new(), cluster });
     }
-    sort_out(cluster, &request.tasks, view)
+    resolve_tasks(cluster, &request.tasks, view)
 }
 
 /// Validates UpdateTaskProtection. Protecting a task again restarts its expiry time.
@@ -58,8 +58,8 @@ pub fn update(
     request: &pb::UpdateTaskProtectionRequest,
     view: &State,
     admission: &Admission,
-) -> Accepted<Protected> {
-    let cluster = required(request.cluster.as_deref(), view)?;
+) -> Accepted<ProtectionResult> {
+    let cluster = required_cluster(request.cluster.as_deref(), view)?;
     crate::validate::check_names("Tasks", &request.tasks, TASKS_PER_PROTECTION)?;
     let enabled = request.protection_enabled;
     let enabled = enabled.ok_or_else(|| ApiError::invalid("protectionEnabled can not be blank."))?;
@@ -71,13 +71,17 @@ pub fn update(
     }
     let seconds = u64::try_from(minutes).unwrap_or(0) * 60;
     let until = enabled.then(|| admission.now.plus(Duration::from_secs(seconds)));
-    let protected = sort_out(cluster, &request.tasks, view)?;
+    let protected = resolve_tasks(cluster, &request.tasks, view)?;
     let tasks = protected.tasks.clone();
     Ok((protected, Command::ProtectTasks(TaskProtection { tasks, until })))
 }
 
-fn sort_out(cluster: ClusterName, references: &[String], view: &State) -> Result<Protected, ApiError> {
-    let mut protected = Protected { tasks: Vec::new(), failures: Vec::new(), cluster };
+fn resolve_tasks(
+    cluster: ClusterName,
+    references: &[String],
+    view: &State,
+) -> Result<ProtectionResult, ApiError> {
+    let mut protected = ProtectionResult { tasks: Vec::new(), failures: Vec::new(), cluster };
     for reference in references {
         let id = name::task(reference, &protected.cluster, view)?;
         let reason = match view.task(id).filter(|task| task.cluster == protected.cluster) {
@@ -100,7 +104,7 @@ fn can_be_protected(task: &Task) -> bool {
 
 /// Resolves the active cluster for an operation that requires a cluster name and does not fall back to the `default`
 /// cluster.
-fn required(reference: Option<&str>, view: &State) -> Result<ClusterName, ApiError> {
+fn required_cluster(reference: Option<&str>, view: &State) -> Result<ClusterName, ApiError> {
     match reference.filter(|text| !text.is_empty()) {
         Some(reference) => Ok(name::active_cluster(Some(reference), view)?.name.clone()),
         None => Err(ApiError::invalid("Cluster can not be blank.")),

@@ -2,7 +2,7 @@
 
 use berth_proto::ecs::v1 as pb;
 
-use super::launch::{self, Launch, Launched};
+use super::launch::{self, Launch, ResolvedLaunch};
 use super::service::{load_balancer, registry};
 use crate::command::Command;
 use crate::core::arn::resource_part;
@@ -18,14 +18,14 @@ use crate::ecs::service::{Deployment, Service, ServiceStatus};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::{fargate, name};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, failure};
+use crate::validate::{Accepted, Admission, MaybeAccepted, failure};
 
 /// Validates CreateTaskSet. A retry with the same client token returns the existing task set.
 pub fn create(
     request: &pb::CreateTaskSetRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<(ServiceKey, DeploymentId)> {
+) -> MaybeAccepted<(ServiceKey, DeploymentId)> {
     let service = find(request.cluster.as_deref(), request.service.as_deref(), view)?;
     let token = request.client_token.as_deref().filter(|token| !token.is_empty());
     let known = service.task_sets.iter().find(|set| token.is_some() && set.client_token.as_deref() == token);
@@ -76,7 +76,7 @@ pub fn describe<'a>(
 /// Validates UpdateTaskSet.
 pub fn update(request: &pb::UpdateTaskSetRequest, view: &State) -> Accepted<(ServiceKey, DeploymentId)> {
     let service = find(request.cluster.as_deref(), request.service.as_deref(), view)?;
-    let set = one(service, view, request.task_set.as_deref())?;
+    let set = find_task_set(service, view, request.task_set.as_deref())?;
     let scale = request.scale.as_ref().ok_or_else(|| ApiError::invalid("scale should not be null."))?;
     let change = TaskSetChange::Scale { id: set.id(), basis_points: basis_points(Some(scale))? };
     Ok(((service.key.clone(), set.id()), command(service, change)))
@@ -88,7 +88,7 @@ pub fn promote(
     view: &State,
 ) -> Accepted<(ServiceKey, DeploymentId)> {
     let service = find(request.cluster.as_deref(), request.service.as_deref(), view)?;
-    let set = one(service, view, request.primary_task_set.as_deref())?;
+    let set = find_task_set(service, view, request.primary_task_set.as_deref())?;
     if set.status == TaskSetStatus::Draining {
         return Err(ApiError::invalid("A task set that is DRAINING cannot become the primary one."));
     }
@@ -98,7 +98,7 @@ pub fn promote(
 /// Validates DeleteTaskSet.
 pub fn delete(request: &pb::DeleteTaskSetRequest, view: &State) -> Accepted<(ServiceKey, DeploymentId)> {
     let service = find(request.cluster.as_deref(), request.service.as_deref(), view)?;
-    let set = one(service, view, request.task_set.as_deref())?;
+    let set = find_task_set(service, view, request.task_set.as_deref())?;
     if set.scale_basis_points > 0 && !request.force() {
         return Err(ApiError::invalid(
             "The task set cannot be deleted while it is scaled above 0. Use force.",
@@ -134,7 +134,11 @@ fn find<'a>(cluster: Option<&str>, service: Option<&str>, view: &'a State) -> Re
     Ok(service)
 }
 
-fn one<'a>(service: &'a Service, view: &State, reference: Option<&str>) -> Result<&'a TaskSet, ApiError> {
+fn find_task_set<'a>(
+    service: &'a Service,
+    view: &State,
+    reference: Option<&str>,
+) -> Result<&'a TaskSet, ApiError> {
     let reference = reference.filter(|text| !text.is_empty());
     let reference = reference.ok_or_else(|| ApiError::invalid("Task set can not be blank."))?;
     let id = parse(reference, service, view)?;
@@ -160,17 +164,17 @@ fn parse(reference: &str, service: &Service, view: &State) -> Result<DeploymentI
 fn build(
     request: &pb::CreateTaskSetRequest,
     definition: &TaskDefinition,
-    launched: Launched,
+    resolved_launch: ResolvedLaunch,
     admission: &mut Admission,
 ) -> Result<TaskSet, ApiError> {
     let now = admission.now;
     let spec = pb::TaskSet {
         external_id: request.external_id.clone(),
         started_by: None,
-        launch_type: launched.shown_launch_type(),
-        platform_family: launched.is_fargate().then(|| fargate::FAMILY.to_owned()),
-        platform_version: launched.platform_version,
-        capacity_provider_strategy: launched.strategy,
+        launch_type: resolved_launch.shown_launch_type(),
+        platform_family: resolved_launch.is_fargate().then(|| fargate::FAMILY.to_owned()),
+        platform_version: resolved_launch.platform_version,
+        capacity_provider_strategy: resolved_launch.strategy,
         network_configuration: launch::echo(request.network_configuration.as_ref()),
         load_balancers: request.load_balancers.clone(),
         service_registries: request.service_registries.clone(),

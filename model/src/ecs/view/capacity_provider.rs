@@ -7,7 +7,7 @@ use std::time::Duration;
 use berth_proto::ecs::v1 as pb;
 
 use super::fargate;
-use super::launch::Launching;
+use super::launch::LaunchSettings;
 use crate::autoscaling::Group;
 use crate::core::arn::kind_and_name;
 use crate::core::error::ApiError;
@@ -37,17 +37,17 @@ pub struct Settings {
     /// The most instances that one scaling step adds (`maximumScalingStepSize` in the API).
     pub max_step: u32,
     /// Whether managed termination protection is enabled.
-    pub protects: bool,
+    pub protects_instances: bool,
     /// Whether managed draining is enabled.
-    pub drains: bool,
+    pub drains_instances: bool,
     /// How long a managed instance may be idle before it is removed (`scaleInAfter` in the API). `Duration::MAX` means
     /// never.
-    pub idle: Option<Duration>,
+    pub scale_in_after: Option<Duration>,
 }
 
 /// The source of new container instances for a task that fits on no existing instance.
 #[derive(Clone, Copy, Debug)]
-pub enum Supply<'a> {
+pub enum CapacitySource<'a> {
     /// A capacity provider with managed scaling.
     Provider(&'a CapacityProvider),
     /// The Auto Scaling group that provides hosts for Fargate tasks.
@@ -107,11 +107,12 @@ pub fn settings(provider: &CapacityProvider) -> Settings {
         target_percent: number(scaling.target_capacity, 100),
         min_step: number(scaling.minimum_scaling_step_size, 1),
         max_step: number(scaling.maximum_scaling_step_size, 10_000),
-        protects: group.is_some_and(|it| {
+        protects_instances: group.is_some_and(|it| {
             it.managed_termination_protection() == pb::ManagedTerminationProtection::Enabled
         }),
-        drains: group.is_none_or(|group| group.managed_draining() != pb::ManagedDraining::Disabled),
-        idle: after.map(|seconds| u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)),
+        drains_instances: group.is_none_or(|group| group.managed_draining() != pb::ManagedDraining::Disabled),
+        scale_in_after: after
+            .map(|seconds| u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)),
     }
 }
 
@@ -130,7 +131,7 @@ pub fn listed_by<'a>(view: &'a State, name: &str) -> impl Iterator<Item = &'a Cl
 /// Returns whether a cluster has the named capacity provider in its provider list or default strategy.
 pub(crate) fn lists(cluster: &Cluster, name: &str) -> bool {
     cluster.spec.capacity_providers.iter().any(|used| used == name)
-        || is_in(&cluster.spec.default_capacity_provider_strategy, name)
+        || is_in_strategy(&cluster.spec.default_capacity_provider_strategy, name)
 }
 
 /// Returns the Managed Instances capacity providers that belong to a cluster.
@@ -146,7 +147,7 @@ pub fn available_in(view: &State, cluster: &Cluster) -> Vec<String> {
 
 /// Returns a description, such as `service web`, of a service, daemon or task in the cluster that uses the named
 /// capacity provider.
-pub(crate) fn user_in(view: &State, cluster: &ClusterName, name: &str) -> Option<String> {
+pub(crate) fn usage_in(view: &State, cluster: &ClusterName, name: &str) -> Option<String> {
     let uses = |service: &Service| {
         let sets = service.task_sets.iter().map(|set| set.id());
         let mut all = service.deployments.iter().map(|deployment| deployment.id).chain(sets);
@@ -155,7 +156,7 @@ pub(crate) fn user_in(view: &State, cluster: &ClusterName, name: &str) -> Option
                 .settings(&service.key, id)
                 .is_some_and(|it| it.providers.iter().any(|it| it == name))
         };
-        all.any(|id| is_in(Launching::strategy_of(service, id), name) || of_daemon(id))
+        all.any(|id| is_in_strategy(LaunchSettings::strategy_of(service, id), name) || of_daemon(id))
     };
     let mut active = view.services_in(cluster).filter(|service| service.status == ServiceStatus::Active);
     if let Some(service) = active.find(|service| uses(service)) {
@@ -186,7 +187,7 @@ pub(crate) fn strategy_hint(view: &State, cluster: &ClusterName) -> Option<Strin
 
 /// Returns the queued tasks that an Auto Scaling group must add capacity for. `cluster` is the cluster that the group's
 /// machines join. No task is returned for more than one group.
-pub fn waiting<'a>(view: &'a State, group: &'a Group, cluster: &'a ClusterName) -> Vec<&'a Task> {
+pub fn queued_tasks<'a>(view: &'a State, group: &'a Group, cluster: &'a ClusterName) -> Vec<&'a Task> {
     let provider = of_group(view, &group.name).filter(|provider| settings(provider).is_scaling);
     let mut waiting = Vec::new();
     for queue in view.queues() {
@@ -196,8 +197,9 @@ pub fn waiting<'a>(view: &'a State, group: &'a Group, cluster: &'a ClusterName) 
         if pool.is_none() && !backs {
             continue;
         }
-        let is_own =
-            |task: &&Task| if fargate::is_one(task) { backs } else { pool.is_some() && task.pool() == pool };
+        let is_own = |task: &&Task| {
+            if fargate::is_fargate_task(task) { backs } else { pool.is_some() && task.pool() == pool }
+        };
         let is_free = |task: &&Task| {
             let service = task.service().and_then(|key| view.service(&key)).map(AsRef::as_ref);
             view.task_definition(&task.definition)
@@ -211,7 +213,7 @@ pub fn waiting<'a>(view: &'a State, group: &'a Group, cluster: &'a ClusterName) 
 /// Returns the placement rules of a task, including the constraint of its capacity provider.
 pub fn rules_of<'a>(task: &'a Task, view: &'a State) -> Cow<'a, PlacementRules> {
     match task.service().and_then(|key| view.service(&key)).zip(task.deployment()) {
-        Some((service, deployment)) => Launching::of(view, service, deployment).rules(task.pool()),
+        Some((service, deployment)) => LaunchSettings::of(view, service, deployment).rules(task.pool()),
         None => task.scheduling.rules.as_deref().map_or_else(Cow::default, Cow::Borrowed),
     }
 }
@@ -228,13 +230,13 @@ pub(crate) fn is_pinned(
     claims.iter().any(|claim| view.volume(cluster, &claim.name).is_some_and(|volume| volume.host.is_some()))
 }
 
-fn is_in(strategy: &[pb::CapacityProviderStrategyItem], name: &str) -> bool {
+fn is_in_strategy(strategy: &[pb::CapacityProviderStrategyItem], name: &str) -> bool {
     strategy.iter().any(|item| item.capacity_provider() == name)
 }
 
-// === impl Supply ===
+// === impl CapacitySource ===
 
-impl<'a> Supply<'a> {
+impl<'a> CapacitySource<'a> {
     /// Returns the source of new instances for a Fargate task, or for a task of the capacity provider `pool`. Returns
     /// `None` if there is no source, in which case the task does not wait for capacity.
     pub fn of(view: &'a State, cluster: &ClusterName, is_fargate: bool, pool: Option<&str>) -> Option<Self> {
@@ -246,12 +248,12 @@ impl<'a> Supply<'a> {
 
     /// Returns the capacity provider or Fargate group that can add instances for an existing task. See [`Self::of`].
     pub fn of_task(view: &'a State, task: &Task) -> Option<Self> {
-        Self::of(view, &task.cluster, fargate::is_one(task), task.pool())
+        Self::of(view, &task.cluster, fargate::is_fargate_task(task), task.pool())
     }
 
     /// Returns whether the Auto Scaling group can still add instances to the cluster.
     pub(crate) fn can_grow(self, view: &State, cluster: &ClusterName) -> bool {
-        self.growing(view, cluster).is_ok()
+        self.growable_group(view, cluster).is_ok()
     }
 
     /// Returns the name for use in messages: `capacity provider NAME` or `Auto Scaling group NAME`.
@@ -264,16 +266,17 @@ impl<'a> Supply<'a> {
 
     /// Returns why no new instance is being added, as a sentence with a leading space. The string is empty if no reason
     /// is known.
-    pub(crate) fn obstacle(self, view: &State, cluster: &ClusterName) -> String {
+    pub(crate) fn blocked_reason(self, view: &State, cluster: &ClusterName) -> String {
         let failure = |group: &Group| {
             let backoff = view.asg().status(&group.name)?.launch_backoff.as_ref()?;
             Some(format!(" The group {} failed to launch an instance: {}", group.name, backoff.reason))
         };
-        self.growing(view, cluster).map_or_else(|why| format!(" {why}"), |it| failure(it).unwrap_or_default())
+        self.growable_group(view, cluster)
+            .map_or_else(|why| format!(" {why}"), |it| failure(it).unwrap_or_default())
     }
 
     /// Returns the Auto Scaling group, or the reason why it cannot add instances.
-    fn growing(self, view: &'a State, cluster: &ClusterName) -> Result<&'a Group, String> {
+    fn growable_group(self, view: &'a State, cluster: &ClusterName) -> Result<&'a Group, String> {
         let group = match self {
             Self::Fargate(group) => group,
             Self::Provider(provider) => group_of(view, provider).ok_or_else(|| {

@@ -16,7 +16,7 @@ use crate::state::State;
 
 /// The host counts of one daemon revision within one capacity provider.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Hosts {
+pub struct HostCounts {
     /// The number of hosts on which the revision's task is running.
     pub running: u32,
     /// The number of hosts on which the revision's task is stopping.
@@ -33,7 +33,7 @@ pub fn key(arn: &str, view: &State) -> Option<ServiceKey> {
 
 /// Parses the ARN of a `daemon-deployment` or `daemon-revision` into the key of the daemon's service and the id of the
 /// deployment or revision.
-pub fn part<'a>(kind: &str, arn: &'a str, view: &State) -> Option<(ServiceKey, &'a str)> {
+pub fn parse_child_arn<'a>(kind: &str, arn: &'a str, view: &State) -> Option<(ServiceKey, &'a str)> {
     let (cluster, rest) = path(kind, arn, view)?.split_once('/')?;
     let (daemon, id) = rest.split_once('/')?;
     Some((key_of(cluster, daemon)?, id))
@@ -87,9 +87,13 @@ pub fn definition<'a>(reference: &DefinitionReference, view: &'a State) -> Optio
 
 /// Returns the host counts for each capacity provider of a daemon revision, in the order in which the revision lists
 /// the providers.
-pub fn hosts<'a>(service: &Service, revision: DeploymentId, view: &'a State) -> Vec<(&'a str, Hosts)> {
+pub fn host_counts<'a>(
+    service: &Service,
+    revision: DeploymentId,
+    view: &'a State,
+) -> Vec<(&'a str, HostCounts)> {
     let Some(settings) = view.daemons().settings(&service.key, revision) else { return Vec::new() };
-    let mut counts: BTreeMap<&str, Hosts> = BTreeMap::new();
+    let mut counts: BTreeMap<&str, HostCounts> = BTreeMap::new();
     let mut covered = BTreeSet::new();
     for task in view.tasks_of(&service.key).filter(|task| !task.is_stopped() && view.is_reachable(task)) {
         let is_running = task.is_running();

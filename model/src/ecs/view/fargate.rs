@@ -37,12 +37,12 @@ const SANDBOX_CONSTRAINT: &str = "attribute:berth.isolation.sandbox exists";
 const STORAGE_GIB: i32 = 20;
 
 /// Returns whether the tasks of a service are Fargate tasks.
-pub fn is_of(spec: &pb::Service) -> bool {
+pub fn is_fargate_service(spec: &pb::Service) -> bool {
     capacity_provider::is_fargate(spec)
 }
 
 /// Returns whether a task is a Fargate task.
-pub fn is_one(task: &Task) -> bool {
+pub fn is_fargate_task(task: &Task) -> bool {
     task.spec.as_ref().is_some_and(|spec| spec.launch_type() == pb::LaunchType::Fargate)
 }
 
@@ -61,7 +61,7 @@ pub fn placement<'a>(
 ) -> Cow<'a, PlacementRules> {
     let Some(strategy) = strategy else { return rules };
     let is_spot = strategy.iter().any(|item| item.capacity_provider() == SPOT);
-    let wants_sandbox = cluster.is_some_and(Cluster::demands_sandboxes);
+    let wants_sandbox = cluster.is_some_and(Cluster::requires_sandbox);
     let more = [(is_spot, SPOT_CONSTRAINT), (wants_sandbox, SANDBOX_CONSTRAINT)];
     for (_, constraint) in more.into_iter().filter(|(holds, _)| *holds) {
         rules.to_mut().constraints.push(Constraint::MemberOf(constraint.to_owned()));
@@ -75,9 +75,9 @@ pub fn version_number(version: &str) -> &str {
 }
 
 /// Returns the Fargate-specific fields of a task description: launch type, platform and ephemeral storage.
-pub fn shown(definition: &pb::TaskDefinition, platform_version: &str) -> pb::Task {
-    let asked = definition.ephemeral_storage.and_then(|storage| storage.size_in_gib);
-    let size_in_gib = Some(asked.unwrap_or(STORAGE_GIB));
+pub fn task_fields(definition: &pb::TaskDefinition, platform_version: &str) -> pb::Task {
+    let requested = definition.ephemeral_storage.and_then(|storage| storage.size_in_gib);
+    let size_in_gib = Some(requested.unwrap_or(STORAGE_GIB));
     pb::Task {
         launch_type: Some(pb::LaunchType::Fargate.into()),
         platform_version: Some(version_number(platform_version).to_owned()),
@@ -96,7 +96,7 @@ pub fn hosts<'a>(
     is_fargate: bool,
 ) -> impl Iterator<Item = &'a Arc<ContainerInstance>> {
     let is_registered = |instance: &&Arc<ContainerInstance>| instance.status != InstanceStatus::Inactive;
-    let borrows = is_fargate && borrows(view, cluster);
+    let borrows = is_fargate && uses_other_clusters(view, cluster);
     let own = (!borrows).then(|| view.instances_in(cluster));
     let lent = borrows.then(|| view.instances());
     own.into_iter().flatten().chain(lent.into_iter().flatten()).filter(is_registered)
@@ -107,12 +107,12 @@ pub(crate) fn hosts_of<'a>(
     view: &'a State,
     service: &'a Service,
 ) -> impl Iterator<Item = &'a Arc<ContainerInstance>> {
-    hosts(view, &service.key.cluster, is_of(&service.spec))
+    hosts(view, &service.key.cluster, is_fargate_service(&service.spec))
 }
 
 /// Returns whether a cluster's Fargate tasks run on the instances of other clusters, which they do if it has no
 /// instances and no Auto Scaling group for Fargate.
-pub fn borrows(view: &State, cluster: &ClusterName) -> bool {
+pub fn uses_other_clusters(view: &State, cluster: &ClusterName) -> bool {
     !view.instances_in(cluster).any(|instance| instance.status != InstanceStatus::Inactive)
         && own_group(view, cluster).is_none()
 }
@@ -121,7 +121,8 @@ pub fn borrows(view: &State, cluster: &ClusterName) -> bool {
 /// the cluster runs these tasks on other clusters' instances, any Fargate group. If several qualify, returns the first
 /// by name.
 pub fn backing_group<'a>(view: &'a State, cluster: &ClusterName) -> Option<&'a Group> {
-    own_group(view, cluster).or_else(|| backing_groups(view).next().filter(|_| borrows(view, cluster)))
+    own_group(view, cluster)
+        .or_else(|| backing_groups(view).next().filter(|_| uses_other_clusters(view, cluster)))
 }
 
 fn own_group<'a>(view: &'a State, cluster: &ClusterName) -> Option<&'a Group> {
@@ -159,7 +160,7 @@ mod tests {
         let takes = |attributes: &[(&str, Option<&str>)]| {
             let mut instance = fixture::instance(1, "here", 1024, 1024);
             attributes.iter().for_each(|(name, value)| instance.attributes.put(name, *value));
-            constraint.holds(&Host(instance))
+            constraint.evaluate(&Host(instance))
         };
         assert!(takes(&[(SHARED, None)]));
         assert!(takes(&[(SHARED, None), ("berth.fargate", Some("true"))]));

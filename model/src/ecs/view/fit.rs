@@ -14,7 +14,7 @@ use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::lease;
 use crate::ecs::limits::TASKS_PER_INSTANCE;
 use crate::ecs::placement::Constraint;
-use crate::ecs::placement::refusal::Reason;
+use crate::ecs::placement::rejection::Reason;
 use crate::ecs::resource::{Requirements, fits};
 use crate::ecs::service::Service;
 use crate::ecs::task::Task;
@@ -39,12 +39,12 @@ pub struct Conditions<'a> {
 
 /// A container instance that is a candidate for placement, and its current load.
 #[derive(Clone, Copy)]
-pub struct Situation<'a> {
+pub struct InstanceLoad<'a> {
     /// The replicated state, in which the instance's tasks are looked up.
     pub view: &'a State,
     pub instance: &'a ContainerInstance,
     /// The resources that the instance's tasks reserve.
-    pub held: &'a Requirements,
+    pub reserved: &'a Requirements,
     /// The number of running and pending tasks on the instance.
     pub tasks: u32,
     /// The number of tasks on the instance that have not stopped and share the new task's service or task group.
@@ -53,7 +53,7 @@ pub struct Situation<'a> {
     /// not in the replicated state yet.
     pub placed_group: Option<&'a str>,
     /// A DAEMON service whose task must be placed on the instance before other tasks.
-    pub awaits: Option<&'a ServiceName>,
+    pub awaited_daemon: Option<&'a ServiceName>,
 }
 
 // === impl Conditions ===
@@ -107,14 +107,14 @@ impl<'a> Conditions<'a> {
     }
 
     /// Returns whether the instance meets every condition for the task.
-    pub fn admit(&self, situation: &Situation<'_>, needs: &Requirements) -> bool {
-        self.each(situation, needs, |_| ControlFlow::Break(())).is_continue()
+    pub fn are_met(&self, instance_load: &InstanceLoad<'_>, needs: &Requirements) -> bool {
+        self.for_each_failure(instance_load, needs, |_| ControlFlow::Break(())).is_continue()
     }
 
     /// Returns the first reason why the task does not fit on the instance, or `None` if it fits.
-    pub fn first_reason(&self, situation: &Situation<'_>, needs: &Requirements) -> Option<Reason> {
+    pub fn first_reason(&self, instance_load: &InstanceLoad<'_>, needs: &Requirements) -> Option<Reason> {
         let mut first = None;
-        let _ = self.each(situation, needs, |reason| {
+        let _ = self.for_each_failure(instance_load, needs, |reason| {
             first = Some(reason);
             ControlFlow::Break(())
         });
@@ -122,9 +122,9 @@ impl<'a> Conditions<'a> {
     }
 
     /// Returns all reasons why the task does not fit on the instance.
-    pub fn reasons(&self, situation: &Situation<'_>, needs: &Requirements) -> Vec<Reason> {
+    pub fn reasons(&self, instance_load: &InstanceLoad<'_>, needs: &Requirements) -> Vec<Reason> {
         let mut reasons = Vec::new();
-        let _ = self.each(situation, needs, |reason| {
+        let _ = self.for_each_failure(instance_load, needs, |reason| {
             reasons.push(reason);
             ControlFlow::Continue(())
         });
@@ -134,7 +134,7 @@ impl<'a> Conditions<'a> {
     /// Returns whether the instance matches the task's attributes, architecture, `memberOf` constraints and subnets,
     /// regardless of its free resources.
     pub fn match_instance(&self, view: &State, instance: &ContainerInstance) -> bool {
-        let situation = Situation::of(view, instance);
+        let situation = InstanceLoad::of(view, instance);
         self.attributes.iter().all(|name| instance.has_attribute(name))
             && self.architecture.is_none_or(|needed| instance.attribute(CPU_ARCHITECTURE) == Some(needed))
             && self.expressions.iter().all(|(_, expression)| holds(expression.as_ref(), &situation))
@@ -143,27 +143,27 @@ impl<'a> Conditions<'a> {
     }
 
     /// Returns whether the task needs a user-created VPC, which the instance's agent is too old to isolate.
-    fn lacks_vpcs(&self, situation: &Situation<'_>) -> bool {
+    fn lacks_vpcs(&self, instance_load: &InstanceLoad<'_>) -> bool {
         !self.subnets.is_empty()
-            && !situation.instance.has_attribute(VPC_CAPABILITY)
-            && (situation.instance.predates_vpcs()
-                || self.subnets.iter().any(|id| subnet::is_of_created_vpc(situation.view, id)))
+            && !instance_load.instance.has_attribute(VPC_CAPABILITY)
+            && (instance_load.instance.predates_vpcs()
+                || self.subnets.iter().any(|id| subnet::is_in_custom_vpc(instance_load.view, id)))
     }
 
-    fn is_in_subnets(&self, situation: &Situation<'_>) -> bool {
-        let includes = |id: &String| subnet::includes(situation.view, id, situation.instance);
+    fn is_in_subnets(&self, instance_load: &InstanceLoad<'_>) -> bool {
+        let includes = |id: &String| subnet::includes(instance_load.view, id, instance_load.instance);
         self.subnets.is_empty() || self.subnets.iter().any(includes)
     }
 
     /// Checks the conditions in ECS's order (state and resources first, then constraints) and calls `refuse` for each
     /// one that fails.
-    fn each(
+    fn for_each_failure(
         &self,
-        situation: &Situation<'_>,
+        instance_load: &InstanceLoad<'_>,
         needs: &Requirements,
         mut refuse: impl FnMut(Reason) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        let instance = situation.instance;
+        let instance = instance_load.instance;
         if instance.status != InstanceStatus::Active {
             refuse(Reason::NotActive(instance.status))?;
         }
@@ -187,58 +187,58 @@ impl<'a> Conditions<'a> {
                 refuse(Reason::Architecture { needed: needed.to_owned(), has: has.to_owned() })?;
             }
         }
-        if let Err(shortages) = fits(needs, &instance.capacity, situation.held) {
+        if let Err(shortages) = fits(needs, &instance.capacity, instance_load.reserved) {
             for shortage in shortages {
                 refuse(Reason::Short(shortage))?;
             }
         }
-        if usize::try_from(situation.tasks).unwrap_or(usize::MAX) >= TASKS_PER_INSTANCE {
-            refuse(Reason::Full(situation.tasks))?;
+        if usize::try_from(instance_load.tasks).unwrap_or(usize::MAX) >= TASKS_PER_INSTANCE {
+            refuse(Reason::Full(instance_load.tasks))?;
         }
-        if let Some(daemon) = situation.awaits {
+        if let Some(daemon) = instance_load.awaited_daemon {
             refuse(Reason::AwaitsDaemon(daemon.clone()))?;
         }
         for (text, expression) in &self.expressions {
-            if !holds(expression.as_ref(), situation) {
+            if !holds(expression.as_ref(), instance_load) {
                 refuse(Reason::MemberOf((*text).to_owned()))?;
             }
         }
-        if self.lacks_vpcs(situation) {
+        if self.lacks_vpcs(instance_load) {
             refuse(Reason::Attribute(VPC_CAPABILITY.to_owned()))?;
         }
-        if !self.is_in_subnets(situation) {
-            refuse(Reason::MemberOf(subnet::explain(situation.view, self.subnets)))?;
+        if !self.is_in_subnets(instance_load) {
+            refuse(Reason::MemberOf(subnet::explain(instance_load.view, self.subnets)))?;
         }
-        if self.distinct_instance && situation.group > 0 {
+        if self.distinct_instance && instance_load.group > 0 {
             refuse(Reason::DistinctInstance)?;
         }
         ControlFlow::Continue(())
     }
 }
 
-fn holds(expression: Option<&Expression>, situation: &Situation<'_>) -> bool {
-    expression.is_some_and(|expression| expression.holds(situation))
+fn holds(expression: Option<&Expression>, instance_load: &InstanceLoad<'_>) -> bool {
+    expression.is_some_and(|expression| expression.evaluate(instance_load))
 }
 
-// === impl Situation ===
+// === impl InstanceLoad ===
 
-impl<'a> Situation<'a> {
+impl<'a> InstanceLoad<'a> {
     /// Returns the instance's load as recorded in the replicated state. The count of tasks in the same service or task
     /// group is left at zero.
     pub fn of(view: &'a State, instance: &'a ContainerInstance) -> Self {
         Self {
             view,
             instance,
-            held: &instance.held,
+            reserved: &instance.held,
             tasks: instance.running_count + instance.pending_count,
             group: 0,
             placed_group: None,
-            awaits: None,
+            awaited_daemon: None,
         }
     }
 }
 
-impl expression::Instance for Situation<'_> {
+impl expression::Instance for InstanceLoad<'_> {
     fn instance(&self) -> &ContainerInstance {
         self.instance
     }

@@ -19,7 +19,7 @@ use crate::ecs::task::Task;
 use crate::state::State;
 
 /// The launch type, capacity provider strategy and placement rules of a deployment or a task set.
-pub(crate) struct Launching<'a> {
+pub(crate) struct LaunchSettings<'a> {
     pub(crate) is_fargate: bool,
     /// The capacity provider strategy. Empty if a launch type is used instead.
     pub(crate) strategy: &'a [pb::CapacityProviderStrategyItem],
@@ -36,7 +36,7 @@ pub(crate) fn reverted_rules<'a>(
         return Cow::Borrowed(&service.placement);
     }
     let spec = reverted(&service.spec, revision);
-    let mut rules = if fargate::is_of(&spec) {
+    let mut rules = if fargate::is_fargate_service(&spec) {
         fargate::rules()
     } else {
         // Parsing does not fail, because the constraints and strategies were validated before they were stored.
@@ -58,7 +58,7 @@ pub(crate) fn rules_of_set(service: &Service, set: &TaskSet) -> PlacementRules {
 }
 
 /// Restricts `rules` to the instances of the capacity provider `pool`, if there is one.
-pub(crate) fn confined<'a>(
+pub(crate) fn restrict_to_pool<'a>(
     mut rules: Cow<'a, PlacementRules>,
     pool: Option<&str>,
 ) -> Cow<'a, PlacementRules> {
@@ -94,16 +94,16 @@ fn task_set(service: &Service, id: DeploymentId) -> Option<&TaskSet> {
     service.task_sets.iter().find(|set| set.id() == id)
 }
 
-// === impl Launching ===
+// === impl LaunchSettings ===
 
-impl<'a> Launching<'a> {
+impl<'a> LaunchSettings<'a> {
     /// Returns the launch settings of the deployment or task set `id`.
     pub(crate) fn of(view: &State, service: &'a Service, id: DeploymentId) -> Self {
         let (is_fargate, rules) = match task_set(service, id) {
             Some(set) => (is_fargate_set(set), Cow::Owned(rules_of_set(service, set))),
             None => {
                 let spec = service.launch_spec(id);
-                (fargate::is_of(spec), reverted_rules(service, spec))
+                (fargate::is_fargate_service(spec), reverted_rules(service, spec))
             }
         };
         let strategy = Self::strategy_of(service, id);
@@ -135,6 +135,6 @@ impl<'a> Launching<'a> {
 
     /// Returns the placement rules for a task in `pool`, which is one of [`Self::pools`].
     pub(crate) fn rules(&self, pool: Option<&str>) -> Cow<'a, PlacementRules> {
-        confined(self.rules.clone(), pool)
+        restrict_to_pool(self.rules.clone(), pool)
     }
 }

@@ -61,7 +61,7 @@ pub fn task(reference: &str, cluster: &ClusterName, view: &State) -> Result<Task
     check_scope(reference, view)?;
     let id = in_cluster("task", reference, cluster)?;
     check_id_length("taskId", id)?;
-    hexadecimal(id).parse().map_err(|_| ApiError::invalid(format!("Invalid task identifier: {id}.")))
+    strip_hyphens(id).parse().map_err(|_| ApiError::invalid(format!("Invalid task identifier: {id}.")))
 }
 
 /// Parses a container instance id, or its ARN in the short or long format. A long ARN must name `cluster`.
@@ -70,7 +70,7 @@ pub fn instance(reference: &str, cluster: &ClusterName, view: &State) -> Result<
     let id = in_cluster("container-instance", reference, cluster)?;
     check_id_length("containerInstanceId", id)?;
     let malformed = |_| ApiError::invalid(format!("Invalid container instance identifier: {id}."));
-    hexadecimal(id).parse().map_err(malformed)
+    strip_hyphens(id).parse().map_err(malformed)
 }
 
 /// A parsed reference to a task definition.
@@ -176,6 +176,6 @@ fn check_id_length(what: &str, id: &str) -> Result<(), ApiError> {
     }
 }
 
-fn hexadecimal(id: &str) -> String {
+fn strip_hyphens(id: &str) -> String {
     id.chars().filter(|char| *char != '-').collect()
 }

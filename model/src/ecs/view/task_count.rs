@@ -22,7 +22,7 @@ use crate::state::State;
 
 /// Counts of the tasks whose desired status is RUNNING.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct TaskCounts {
     /// The number of running tasks.
     pub running: u32,
     /// The number of tasks that are still starting.
@@ -32,10 +32,10 @@ pub struct Tally {
 }
 
 /// Counts the tasks of a service, by deployment.
-pub fn of_service(view: &State, service: &Service) -> BTreeMap<DeploymentId, Tally> {
-    let mut tallies: BTreeMap<DeploymentId, Tally> = BTreeMap::new();
+pub fn of_service(view: &State, service: &Service) -> BTreeMap<DeploymentId, TaskCounts> {
+    let mut tallies: BTreeMap<DeploymentId, TaskCounts> = BTreeMap::new();
     let mut is_any_lost = false;
-    for task in view.tasks_of(&service.key).filter(|task| is_wanted(task)) {
+    for task in view.tasks_of(&service.key).filter(|task| is_active(task)) {
         let Some(deployment) = task.deployment() else { continue };
         let tally = tallies.entry(deployment).or_default();
         if lost_at(view, task).is_some() {
@@ -59,15 +59,15 @@ pub fn of_service(view: &State, service: &Service) -> BTreeMap<DeploymentId, Tal
 pub fn of_instances<'a>(
     view: &State,
     instances: impl IntoIterator<Item = &'a Arc<ContainerInstance>>,
-) -> Tally {
-    let (mut tally, mut services) = (Tally::default(), BTreeSet::new());
+) -> TaskCounts {
+    let (mut tally, mut services) = (TaskCounts::default(), BTreeSet::new());
     for instance in instances {
         if instance.connected {
             tally.running += instance.running_count;
             tally.pending += instance.pending_count;
             continue;
         }
-        for task in view.tasks_on(instance.id).filter(|task| is_wanted(task)) {
+        for task in view.tasks_on(instance.id).filter(|task| is_active(task)) {
             tally.lost += 1;
             match task.service() {
                 Some(service) => {
@@ -84,10 +84,12 @@ pub fn of_instances<'a>(
 }
 
 /// Counts the tasks of a cluster. Returns the counts of Fargate tasks and of all other tasks, in that order.
-pub fn of_cluster(view: &State, cluster: &ClusterName) -> (Tally, Tally) {
-    let (mut fargate, mut others, mut services) = (Tally::default(), Tally::default(), BTreeSet::new());
-    let mut add = |task: &Task| if fargate::is_one(task) { &mut fargate } else { &mut others }.add(task);
-    for task in view.tasks_in(cluster).filter(|task| task.is_placed() && is_wanted(task)) {
+pub fn of_cluster(view: &State, cluster: &ClusterName) -> (TaskCounts, TaskCounts) {
+    let (mut fargate, mut others, mut services) =
+        (TaskCounts::default(), TaskCounts::default(), BTreeSet::new());
+    let mut add =
+        |task: &Task| if fargate::is_fargate_task(task) { &mut fargate } else { &mut others }.add(task);
+    for task in view.tasks_in(cluster).filter(|task| task.is_placed() && is_active(task)) {
         match task.service().filter(|_| lost_at(view, task).is_some()) {
             Some(service) => {
                 services.insert(service);
@@ -122,7 +124,7 @@ fn unreplaced<'a>(view: &'a State, service: &Service) -> Vec<&'a Task> {
 /// Returns the tasks on lost instances that have not been replaced. The result is capped at the number of tasks by
 /// which the service falls short of `desired`. `tasks` must include stopped tasks, which may have been replacements.
 fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&'a Task> {
-    let wanted = tasks.iter().copied().filter(|task| is_wanted(task));
+    let wanted = tasks.iter().copied().filter(|task| is_active(task));
     let (mut lost, mut there): (Vec<(Timestamp, &Task)>, usize) = (Vec::new(), 0);
     for task in wanted {
         match lost_at(view, task) {
@@ -151,7 +153,7 @@ fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&
 }
 
 /// Returns whether a task's desired status is RUNNING and the task is running or pending.
-fn is_wanted(task: &Task) -> bool {
+fn is_active(task: &Task) -> bool {
     task.is_running() || task.is_pending()
 }
 
@@ -160,16 +162,16 @@ fn lost_at(view: &State, task: &Task) -> Option<Timestamp> {
     view.instance(task.instance).filter(|instance| !instance.connected).map(|instance| instance.connected_at)
 }
 
-// === impl Tally ===
+// === impl TaskCounts ===
 
-impl Tally {
+impl TaskCounts {
     fn add(&mut self, task: &Task) {
         self.running += u32::from(task.is_running());
         self.pending += u32::from(task.is_pending());
     }
 }
 
-impl std::iter::Sum for Tally {
+impl std::iter::Sum for TaskCounts {
     fn sum<I: Iterator<Item = Self>>(tallies: I) -> Self {
         tallies.fold(Self::default(), |sum, one| Self {
             running: sum.running + one.running,

@@ -15,7 +15,7 @@ use crate::state::State;
 
 /// A proxy that is currently live.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Live {
+pub struct LiveProxy {
     /// The proxy's id.
     pub proxy: String,
     /// The name of the proxy's host.
@@ -27,13 +27,13 @@ pub struct Live {
 }
 
 /// Plans the assignment of a region's virtual IPs to the live `proxies`.
-pub fn plan(view: &State, proxies: &[Live]) -> Plan {
+pub fn plan(view: &State, proxies: &[LiveProxy]) -> Plan {
     let mut plan = Plan::default();
     let mut held: BTreeMap<&str, usize> = BTreeMap::new();
     let (mut moves, mut lost) = (Vec::new(), Vec::new());
     for address in view.elb().addresses() {
         let holder = view.elb().holder(address).map(|holder| holder.proxy.as_str()).unwrap_or_default();
-        let is_it = |live: &&Live| [&live.proxy, &live.predecessor].into_iter().any(|id| id == holder);
+        let is_it = |live: &&LiveProxy| [&live.proxy, &live.predecessor].into_iter().any(|id| id == holder);
         let Some(live) = proxies.iter().filter(|live| live.can_hold && !holder.is_empty()).find(is_it) else {
             lost.push(address);
             continue;
@@ -44,23 +44,23 @@ pub fn plan(view: &State, proxies: &[Live]) -> Plan {
         }
     }
     for address in lost {
-        let count = |live: &&Live| held.get(live.proxy.as_str()).copied().unwrap_or(0);
+        let count = |live: &&LiveProxy| held.get(live.proxy.as_str()).copied().unwrap_or(0);
         let Some(live) = proxies.iter().filter(|live| live.can_hold).min_by_key(count) else { break };
         *held.entry(&live.proxy).or_default() += 1;
         moves.push((address, live.holder()));
     }
     if !moves.is_empty() {
-        let told =
+        let reported =
             |(address, holder): &(Ipv4Addr, Holder)| format!("{address} is assigned to {}", holder.host);
-        plan.notes.extend(moves.iter().map(told));
+        plan.notes.extend(moves.iter().map(reported));
         plan.commands.push(Command::Elb(elbv2::Command::HoldAddresses(moves)));
     }
     plan
 }
 
-// === impl Live ===
+// === impl LiveProxy ===
 
-impl Live {
+impl LiveProxy {
     fn holder(&self) -> Holder {
         Holder { proxy: self.proxy.clone(), host: self.host.clone() }
     }
@@ -74,8 +74,8 @@ mod tests {
     use crate::elbv2::LoadBalancer;
     use crate::state::Installation;
 
-    fn live(id: &str) -> Live {
-        Live { proxy: id.to_owned(), host: format!("host-{id}"), can_hold: true, ..Live::default() }
+    fn live(id: &str) -> LiveProxy {
+        LiveProxy { proxy: id.to_owned(), host: format!("host-{id}"), can_hold: true, ..LiveProxy::default() }
     }
 
     fn apply(state: &mut Installation, command: Command) {
@@ -85,7 +85,7 @@ mod tests {
 
     /// Applies planned commands until the plan is empty. Returns the last octet of each address with the id of the
     /// proxy that holds it.
-    fn settled(state: &mut Installation, proxies: &[Live]) -> Vec<(u8, String)> {
+    fn settled(state: &mut Installation, proxies: &[LiveProxy]) -> Vec<(u8, String)> {
         for _ in 0..3 {
             for command in plan(state, proxies).commands {
                 apply(state, command);
@@ -112,9 +112,9 @@ mod tests {
         assert_eq!(settled(&mut state, &[live("a"), live("b")]), held(["a", "b", "a", "b"]));
         assert_eq!(settled(&mut state, &[live("a"), live("b"), live("c")]), held(["a", "b", "a", "b"]));
         assert_eq!(settled(&mut state, &[]), held(["a", "b", "a", "b"]), "nobody else is there");
-        let bare = Live { can_hold: false, ..live("d") };
+        let bare = LiveProxy { can_hold: false, ..live("d") };
         assert_eq!(settled(&mut state, &[bare, live("b"), live("c")]), held(["c", "b", "c", "b"]));
-        let again = Live { predecessor: "b".to_owned(), ..live("e") };
+        let again = LiveProxy { predecessor: "b".to_owned(), ..live("e") };
         assert_eq!(settled(&mut state, &[live("c"), again]), held(["c", "e", "c", "e"]));
         apply(&mut state, Command::Elb(elbv2::Command::DeleteBalancer("1".to_owned())));
         assert_eq!(state.elb().holders.len(), 3);

@@ -24,22 +24,22 @@ use crate::core::time::Timestamp;
 use crate::ecs::service::Service;
 use crate::ecs::task::Task;
 use crate::elbv2::attribute::DEREGISTRATION_DELAY;
-use crate::elbv2::health::{self, HealthNote, Verdict};
+use crate::elbv2::health::{self, HealthUpdate, Verdict};
 use crate::elbv2::view::members::Members;
-use crate::elbv2::view::target::{Place, places};
-use crate::elbv2::{self, Standing, StandingNote, TargetGroup};
+use crate::elbv2::view::target::{TargetEndpoint, target_endpoints};
+use crate::elbv2::{self, TargetGroup, TaskTargetStatus, TaskTargetStatusUpdate};
 use crate::plan::Plan;
-use crate::servicediscovery::view::dns::LONGEST_TTL;
+use crate::servicediscovery::view::dns::MAX_TTL;
 use crate::state::State;
 
 /// How long clients may still connect to a task after it was removed from DNS: the longest TTL, plus one second for the
 /// change to reach all agents.
-const MEMORY: Duration = LONGEST_TTL.saturating_add(Duration::from_secs(1));
+const DNS_EXPIRY: Duration = MAX_TTL.saturating_add(Duration::from_secs(1));
 
-/// The maximum number of target health results in one `HealthNote`. Together with `NOTES_PER_COMMAND`, it limits a
+/// The maximum number of target health results in one `HealthUpdate`. Together with `UPDATES_PER_COMMAND`, it limits a
 /// command to about 1 MiB, even with the longest failure reasons.
-const VERDICTS_PER_NOTE: usize = 200;
-const NOTES_PER_COMMAND: usize = 16;
+const VERDICTS_PER_UPDATE: usize = 200;
+const UPDATES_PER_COMMAND: usize = 16;
 
 /// The target health planner of one region.
 #[derive(Debug, Default)]
@@ -64,7 +64,7 @@ struct Round<'a> {
     /// The lowest routing table revision among the live proxies that acknowledge updates.
     acknowledged: Revision,
     /// The ids of the older proxies that receive whole routing tables instead of incremental updates.
-    whole: Vec<&'a str>,
+    full_table_proxies: Vec<&'a str>,
 }
 
 // === impl Planner ===
@@ -78,11 +78,11 @@ impl Planner {
         for arn in groups {
             services.extend(self.members.services(&arn).cloned());
             let group = view.elb().group(&arn, view.scope()).filter(|_| self.has_verdicts);
-            if let Some(mut note) = group.and_then(|group| self.note(view, group, &arn)) {
-                while note.verdicts.len() > VERDICTS_PER_NOTE {
-                    let verdicts = note.verdicts.split_off(note.verdicts.len() - VERDICTS_PER_NOTE);
+            if let Some(mut note) = group.and_then(|group| self.health_changes(view, group, &arn)) {
+                while note.verdicts.len() > VERDICTS_PER_UPDATE {
+                    let verdicts = note.verdicts.split_off(note.verdicts.len() - VERDICTS_PER_UPDATE);
                     let (group, checkers) = (note.group.clone(), note.checkers.clone());
-                    notes.push(HealthNote { group, id: note.id, checkers, verdicts });
+                    notes.push(HealthUpdate { group, id: note.id, checkers, verdicts });
                 }
                 notes.push(note);
                 self.groups.insert(arn);
@@ -91,13 +91,13 @@ impl Planner {
         if !notes.is_empty() {
             plan.notes.push(format!("checkers or verdicts changed for {} target groups", self.groups.len()));
         }
-        let command = |notes: &[HealthNote]| Command::Elb(elbv2::Command::NoteHealth(notes.to_vec()));
-        plan.commands.extend(notes.chunks(NOTES_PER_COMMAND).map(command));
-        let notes = self.standings(view, &services, now);
+        let command = |notes: &[HealthUpdate]| Command::Elb(elbv2::Command::NoteHealth(notes.to_vec()));
+        plan.commands.extend(notes.chunks(UPDATES_PER_COMMAND).map(command));
+        let notes = self.target_status_updates(view, &services, now);
         if !notes.is_empty() {
             plan.notes.push(format!("target health changed for {} tasks", notes.len()));
         }
-        let command = |notes: &[StandingNote]| Command::NoteStandings(notes.to_vec());
+        let command = |notes: &[TaskTargetStatusUpdate]| Command::NoteStandings(notes.to_vec());
         plan.commands.extend(notes.chunks(TASKS_PER_COMMAND).map(command));
         plan
     }
@@ -142,7 +142,7 @@ impl Planner {
         touched.groups.append(&mut self.groups);
         touched.groups.append(&mut self.votes.changed);
         touched.services.append(&mut self.services);
-        let mut has_all = std::mem::take(&mut self.votes.has_new_roster);
+        let mut has_all = std::mem::take(&mut self.votes.has_proxy_changes);
         if has_all || touched.has_instances {
             let proxies = self.votes.proxies.iter().filter_map(|(id, proxy)| Some((id, proxy.as_ref()?)));
             let rings =
@@ -161,7 +161,7 @@ impl Planner {
     }
 
     /// Returns the changes to a target group's stored checkers and verdicts, or `None` if they are up to date.
-    fn note(&self, view: &State, group: &TargetGroup, arn: &str) -> Option<HealthNote> {
+    fn health_changes(&self, view: &State, group: &TargetGroup, arn: &str) -> Option<HealthUpdate> {
         let stored = view.elb().health(&group.name);
         let mut checkers = self.rings.checkers(arn);
         if checkers.is_empty() {
@@ -188,7 +188,7 @@ impl Planner {
         let gone = stored.iter().flat_map(|it| it.verdicts.keys()).filter(|at| !targets.contains_key(*at));
         verdicts.extend(gone.map(|address| (*address, None)));
         let is_new = !verdicts.is_empty() || stored.is_none_or(|stored| stored.checkers != checkers);
-        is_new.then(|| HealthNote { group: group.name.clone(), id: group.id, checkers, verdicts })
+        is_new.then(|| HealthUpdate { group: group.name.clone(), id: group.id, checkers, verdicts })
     }
 
     fn decide(&self, checkers: &[String], arn: &str, address: SocketAddrV4) -> Option<Result<(), &str>> {
@@ -197,28 +197,33 @@ impl Planner {
         majority(checkers.len(), results.into_iter())
     }
 
-    fn standings(&mut self, view: &State, keys: &BTreeSet<ServiceKey>, now: Timestamp) -> Vec<StandingNote> {
+    fn target_status_updates(
+        &mut self,
+        view: &State,
+        keys: &BTreeSet<ServiceKey>,
+        now: Timestamp,
+    ) -> Vec<TaskTargetStatusUpdate> {
         let (mut notes, mut again, mut draining) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
         let round = Round::new(self, view);
         let services = keys.iter().filter_map(|key| view.service(key)).filter(|service| {
             service.is_balanced()
                 || service.is_registered()
-                || service.is_connected()
+                || service.has_connect_ports()
                 || service.has_aliases()
         });
         for service in services {
             for task in view.tasks_of(&service.key) {
-                let standing = if task.is_held() {
+                let standing = if task.is_draining_traffic() {
                     let since = self.draining.get(&task.id).copied().unwrap_or_else(|| view.revision());
                     draining.insert(task.id, since);
-                    round.is_released(service, task, since, now).then_some(Standing::Released)
+                    round.is_drained(service, task, since, now).then_some(TaskTargetStatus::Released)
                 } else {
                     round.health(service, task).filter(|standing| task.standing != Some(*standing))
                 };
-                if standing.is_some() || task.is_held() {
+                if standing.is_some() || task.is_draining_traffic() {
                     again.insert(service.key.clone());
                 }
-                notes.extend(standing.map(|standing| StandingNote { task: task.id, standing }));
+                notes.extend(standing.map(|standing| TaskTargetStatusUpdate { task: task.id, standing }));
             }
         }
         (self.services, self.draining) = (again, draining);
@@ -230,10 +235,10 @@ impl Planner {
 
 impl<'a> Round<'a> {
     fn new(planner: &'a Planner, view: &'a State) -> Self {
-        let mut round = Self { planner, view, acknowledged: Revision::MAX, whole: Vec::new() };
+        let mut round = Self { planner, view, acknowledged: Revision::MAX, full_table_proxies: Vec::new() };
         for (id, proxy) in &planner.votes.proxies {
             match proxy {
-                Some(proxy) if proxy.has_whole_tables => round.whole.push(id),
+                Some(proxy) if proxy.has_full_tables => round.full_table_proxies.push(id),
                 _ => round.acknowledged = round.acknowledged.min(proxy.as_ref().map_or(0, |it| it.revision)),
             }
         }
@@ -242,28 +247,28 @@ impl<'a> Round<'a> {
 
     /// Returns whether a draining task may now be stopped. `since` is a state revision at which the task had already
     /// left the proxies' routing table.
-    fn is_released(&self, service: &Service, task: &Task, since: Revision, now: Timestamp) -> bool {
-        let places = places(self.view, service, task);
+    fn is_drained(&self, service: &Service, task: &Task, since: Revision, now: Timestamp) -> bool {
+        let places = target_endpoints(self.view, service, task);
         let is_reported =
             places.iter().any(|(arn, address)| self.planner.votes.ballot(arn, *address).is_some());
         let is_drained = self.acknowledged >= since && !is_reported;
         let waited = now.since(task.stop.as_ref().map_or(now, |stop| stop.at));
-        let is_remembered = is_found(service, task) && waited < MEMORY;
-        !is_remembered && (is_drained || waited >= patience(self.view, &places))
+        let is_remembered = is_discoverable(service, task) && waited < DNS_EXPIRY;
+        !is_remembered && (is_drained || waited >= deregistration_delay(self.view, &places))
     }
 
     /// Returns the load balancer health of a running task, or `None` while it is undecided.
-    fn health(&self, service: &Service, task: &Task) -> Option<Standing> {
+    fn health(&self, service: &Service, task: &Task) -> Option<TaskTargetStatus> {
         if !task.is_running() {
             return None;
         }
-        let mut places = places(self.view, service, task);
+        let mut places = target_endpoints(self.view, service, task);
         if places.is_empty() {
-            return is_found(service, task).then_some(Standing::Healthy);
+            return is_discoverable(service, task).then_some(TaskTargetStatus::Healthy);
         }
         // With no live proxies, the task receives no requests that could fail, so it counts as healthy.
         if self.planner.votes.is_empty() {
-            return Some(Standing::Healthy);
+            return Some(TaskTargetStatus::Healthy);
         }
         if service.has_aliases() {
             self.keep_decisive(&mut places, task);
@@ -273,15 +278,15 @@ impl<'a> Round<'a> {
         places.retain(|(arn, _)| self.planner.members.is_used(arn));
         let results: Vec<Option<bool>> = places.iter().map(|place| self.is_healthy(place, task)).collect();
         if results.contains(&Some(false)) {
-            return Some(Standing::Unhealthy);
+            return Some(TaskTargetStatus::Unhealthy);
         }
-        (!results.contains(&None)).then_some(Standing::Healthy)
+        (!results.contains(&None)).then_some(TaskTargetStatus::Healthy)
     }
 
     /// Returns whether one target of a task is healthy, or `None` while that is undecided. If the installation stores
     /// health verdicts, only a stored verdict counts. That way the verdict reaches every routing table before the
     /// replaced task is removed.
-    fn is_healthy(&self, (arn, address): &Place, task: &Task) -> Option<bool> {
+    fn is_healthy(&self, (arn, address): &TargetEndpoint, task: &Task) -> Option<bool> {
         let (planner, view) = (self.planner, self.view);
         let is_healthy = if planner.has_verdicts {
             let stored = view.elb().health(&view.elb().group(arn, view.scope())?.name)?;
@@ -295,15 +300,15 @@ impl<'a> Round<'a> {
             let result = planner.votes.ballot(arn, *address).and_then(|ballot| ballot.get(*id));
             result.is_some_and(|(health, _)| *health != TargetHealth::Initial)
         };
-        (!is_healthy || self.whole.iter().all(has_checked)).then_some(is_healthy)
+        (!is_healthy || self.full_table_proxies.iter().all(has_checked)).then_some(is_healthy)
     }
 
     /// Reduces `places`, the targets of a Compose task, to those whose ports decide the task's health. Compose files
     /// often publish ports on which nothing listens, so once one port is healthy, the other TCP ports are ignored. UDP
     /// ports have no health check.
-    fn keep_decisive(&self, places: &mut Vec<Place>, task: &Task) {
+    fn keep_decisive(&self, places: &mut Vec<TargetEndpoint>, task: &Task) {
         let view = self.view;
-        let protocol = |place: &Place| {
+        let protocol = |place: &TargetEndpoint| {
             view.elb().group(&place.0, view.scope()).map_or("", |group| group.spec.protocol())
         };
         places.retain(|place| protocol(place) != "UDP");
@@ -313,13 +318,15 @@ impl<'a> Round<'a> {
     }
 }
 
-fn is_found(service: &Service, task: &Task) -> bool {
-    !service.registries_of(task).is_empty() || !service.connected_of(task).is_empty() || service.has_aliases()
+fn is_discoverable(service: &Service, task: &Task) -> bool {
+    !service.registries_of(task).is_empty()
+        || !service.connect_ports_of(task).is_empty()
+        || service.has_aliases()
 }
 
 /// Returns how long a stopping task has to finish its requests: the longest deregistration delay among its target
 /// groups.
-fn patience(view: &State, places: &[Place]) -> Duration {
+fn deregistration_delay(view: &State, places: &[TargetEndpoint]) -> Duration {
     let groups = places.iter().filter_map(|(arn, _)| view.elb().group(arn, view.scope()));
     let delays = groups.map(|group| group.attributes().number(DEREGISTRATION_DELAY));
     Duration::from_secs(delays.max().unwrap_or(0).into())

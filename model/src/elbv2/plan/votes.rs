@@ -19,7 +19,7 @@ pub struct Proxy {
     pub revision: Revision,
     /// Whether this is an older proxy that receives whole routing tables. Such a proxy health-checks every target,
     /// ignores the target health that the controllers store, and acknowledges no revision.
-    pub has_whole_tables: bool,
+    pub has_full_tables: bool,
     /// Whether the proxy failed to apply a routing update, and so may not know the targets that it should check.
     pub has_error: bool,
 }
@@ -38,9 +38,9 @@ pub struct Votes {
     reported: BTreeMap<Arc<str>, BTreeSet<String>>,
     /// The target groups whose results have changed since the last plan.
     pub(super) changed: BTreeSet<String>,
-    /// Whether, since the last plan, a proxy has joined or left, or its `has_whole_tables` or `has_error` flag has
+    /// Whether, since the last plan, a proxy has joined or left, or its `has_full_tables` or `has_error` flag has
     /// changed.
-    pub(super) has_new_roster: bool,
+    pub(super) has_proxy_changes: bool,
 }
 
 /// Returns the majority result of the `count` proxies that check a target, some of which may not have reported: `Ok` if
@@ -64,23 +64,23 @@ pub(super) fn majority<'a>(
 
 impl Votes {
     /// Records that a proxy is live. No task finishes draining until that proxy has reported.
-    pub fn expect(&mut self, id: &str) {
+    pub fn add_live_proxy(&mut self, id: &str) {
         if !self.proxies.contains_key(id) {
             self.proxies.insert(id.into(), None);
-            self.has_new_roster = true;
+            self.has_proxy_changes = true;
         }
     }
 
     /// Records a proxy's health report, which lists all of its targets if `is_whole`, and otherwise only those that
     /// changed.
-    pub fn hear(&mut self, id: &str, proxy: Proxy, targets: &[wire::TargetReport], is_whole: bool) {
+    pub fn record_report(&mut self, id: &str, proxy: Proxy, targets: &[wire::TargetReport], is_whole: bool) {
         let id = self.proxies.get_key_value(id).map_or_else(|| id.into(), |(id, _)| Arc::clone(id));
-        let kind = (proxy.has_whole_tables, proxy.has_error);
+        let kind = (proxy.has_full_tables, proxy.has_error);
         let before = self.proxies.insert(Arc::clone(&id), Some(proxy)).flatten();
-        self.has_new_roster |=
-            before.is_none_or(|before| (before.has_whole_tables, before.has_error) != kind);
+        self.has_proxy_changes |=
+            before.is_none_or(|before| (before.has_full_tables, before.has_error) != kind);
         if is_whole {
-            self.withdraw(&id);
+            self.remove_votes(&id);
         }
         for target in targets {
             let Ok(address) = target.address.parse() else { continue };
@@ -109,9 +109,9 @@ impl Votes {
     }
 
     /// Removes a proxy that is no longer live, together with its health check results.
-    pub fn forget(&mut self, id: &str) {
-        self.has_new_roster |= self.proxies.remove(id).is_some();
-        self.withdraw(id);
+    pub fn remove_proxy(&mut self, id: &str) {
+        self.has_proxy_changes |= self.proxies.remove(id).is_some();
+        self.remove_votes(id);
     }
 
     /// Returns whether there are no live proxies.
@@ -123,7 +123,7 @@ impl Votes {
         self.groups.get(arn)?.get(&address)
     }
 
-    fn withdraw(&mut self, id: &str) {
+    fn remove_votes(&mut self, id: &str) {
         for arn in self.reported.remove(id).unwrap_or_default() {
             for ballot in self.groups.get_mut(&arn).into_iter().flat_map(BTreeMap::values_mut) {
                 ballot.remove(id);

@@ -11,7 +11,7 @@ use crate::state::State;
 use crate::validate::unsupported;
 
 /// The maximum weight of a target group in a forward action. Source: ELB API, `TargetGroupTuple.Weight`.
-const MOST_WEIGHT: i32 = 999;
+const MAX_WEIGHT: i32 = 999;
 /// The allowed durations of target group stickiness, in seconds. Source: ELB API,
 /// `TargetGroupStickinessConfig.DurationSeconds`.
 const STICKY_S: std::ops::RangeInclusive<i32> = 1..=604_800;
@@ -23,7 +23,7 @@ const CONTENT_TYPES: [&str; 5] =
     ["text/plain", "text/css", "text/html", "application/javascript", "application/json"];
 
 /// The listener protocols of Network Load Balancers.
-const PASSED_ON: [&str; 4] = ["TCP", "TLS", "UDP", "TCP_UDP"];
+const NETWORK_PROTOCOLS: [&str; 4] = ["TCP", "TLS", "UDP", "TCP_UDP"];
 
 /// Validates the actions of a rule or listener, and normalises them to the form that clients expect back. The last
 /// action routes the request, and a `jwt-validation` action may precede it.
@@ -52,7 +52,7 @@ pub(super) fn parse(given: &[pb::Action], protocol: &str, view: &State) -> Resul
             ));
         }
     };
-    if PASSED_ON.contains(&protocol) && action.r#type() != "forward" {
+    if NETWORK_PROTOCOLS.contains(&protocol) && action.r#type() != "forward" {
         return Err(ApiError::invalid("Listeners of network load balancers can only forward"));
     }
     let parsed = match action.r#type() {
@@ -69,7 +69,7 @@ pub(super) fn parse(given: &[pb::Action], protocol: &str, view: &State) -> Resul
 }
 
 /// Returns actions as the API returns them. Clients expect a stickiness configuration even when stickiness is disabled.
-pub fn shown(actions: &[pb::Action]) -> Vec<pb::Action> {
+pub fn to_api(actions: &[pb::Action]) -> Vec<pb::Action> {
     let mut shown = actions.to_vec();
     for config in shown.iter_mut().filter_map(|action| action.forward_config.as_mut()) {
         let off = pb::TargetGroupStickinessConfig { enabled: Some(false), duration_seconds: None };
@@ -129,15 +129,13 @@ fn forward(action: &pb::Action, protocol: &str, view: &State) -> Result<pb::Acti
             return Err(ApiError::new(Exception::InvalidConfigurationRequest, text));
         }
         is_one_sticky |= group.attributes().flag(STICKY);
-        if !(0..=MOST_WEIGHT).contains(&weight) {
-            return Err(ApiError::invalid(format!(
-                "Weight must be between 0 and {MOST_WEIGHT}, is {weight}"
-            )));
+        if !(0..=MAX_WEIGHT).contains(&weight) {
+            return Err(ApiError::invalid(format!("Weight must be between 0 and {MAX_WEIGHT}, is {weight}")));
         }
         tuples.push(pb::TargetGroupTuple { target_group_arn: Some(arn.to_owned()), weight: Some(weight) });
     }
     let stickiness = stickiness(action)?;
-    if tuples.len() > 1 && is_one_sticky && !PASSED_ON.contains(&protocol) && stickiness.is_none() {
+    if tuples.len() > 1 && is_one_sticky && !NETWORK_PROTOCOLS.contains(&protocol) && stickiness.is_none() {
         let text = "You must enable target group stickiness on this rule, because a target group has stickiness \
              enabled: otherwise each request could go to a different group";
         return Err(ApiError::new(Exception::InvalidLoadBalancerAction, text));
@@ -148,7 +146,7 @@ fn forward(action: &pb::Action, protocol: &str, view: &State) -> Result<pb::Acti
     Ok(pb::Action { target_group_arn, forward_config: Some(config), ..pb::Action::default() })
 }
 
-/// Validates an action's target group stickiness. Returns `None` if it is disabled, in which case [`shown`] adds a
+/// Validates an action's target group stickiness. Returns `None` if it is disabled, in which case [`to_api`] adds a
 /// disabled configuration to responses.
 fn stickiness(action: &pb::Action) -> Result<Option<pb::TargetGroupStickinessConfig>, ApiError> {
     let config = action.forward_config.as_ref().and_then(|config| config.target_group_stickiness_config);

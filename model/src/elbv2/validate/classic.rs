@@ -5,7 +5,7 @@ use berth_proto::classic::v1 as pb;
 use berth_proto::elb::v2 as elb;
 
 use self::derive::Edit;
-use super::{create_balancer, next, paged, put};
+use super::{create_balancer, next_generation, paged, put};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
@@ -14,7 +14,7 @@ use crate::ec2::view::vpc::default_vpc_id;
 use crate::elbv2::classic::TYPE;
 use crate::elbv2::{self, HOSTED_ZONE, LoadBalancer};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted};
 
 pub mod attribute;
 mod derive;
@@ -24,7 +24,7 @@ pub mod network;
 pub mod policy;
 
 /// The maximum number of load balancers in one tagging request.
-const TAGGED: usize = 20;
+const MAX_TAGGED_BALANCERS: usize = 20;
 
 /// Looks up a Classic Load Balancer by name, or returns a `LoadBalancerNotFound` error.
 pub fn find<'a>(name: &str, view: &'a State) -> Result<&'a LoadBalancer, ApiError> {
@@ -42,7 +42,7 @@ pub fn create(
     request: &pb::CreateLoadBalancerRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let (name, region) = (request.load_balancer_name(), &view.scope().region);
     let mut listeners = Vec::new();
     listener::add(&mut listeners, &request.listeners, view)?;
@@ -107,7 +107,7 @@ pub fn describe(
     request: &pb::DescribeLoadBalancersRequest,
     view: &State,
     domain: &str,
-) -> Listed<pb::LoadBalancerDescription> {
+) -> ListResult<pb::LoadBalancerDescription> {
     let found: Vec<&LoadBalancer> = if request.load_balancer_names.is_empty() {
         view.elb().balancers().filter(|balancer| balancer.classic.is_some()).collect()
     } else {
@@ -149,7 +149,7 @@ pub fn delete(
     request: &pb::DeleteLoadBalancerRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let Ok(balancer) = find(request.load_balancer_name(), view) else { return Ok(((), None)) };
     // Remove the listeners first, which also deletes their target groups. Unlike deleting the load balancer, that step
     // fails if a listener was added concurrently.
@@ -170,7 +170,7 @@ pub fn change_tags(
     let add = of_pairs(add.iter().map(|tag| (tag.key(), tag.value())))?;
     let remove: Vec<String> = remove.iter().map(|tag| tag.key().to_owned()).collect();
     let change = |balancer: &LoadBalancer| {
-        let mut next = next(balancer);
+        let mut next = next_generation(balancer);
         next.settings.tags = tag::update(&balancer.settings.tags, add.clone(), &remove, |_| {
             ApiError::new(
                 Exception::TooManyTags,
@@ -179,7 +179,7 @@ pub fn change_tags(
         })?;
         Ok(put(next))
     };
-    let commands = tagged(names, view)?.into_iter().map(change).collect::<Result<_, ApiError>>()?;
+    let commands = find_for_tagging(names, view)?.into_iter().map(change).collect::<Result<_, ApiError>>()?;
     Ok(((), Command::Together(commands)))
 }
 
@@ -191,14 +191,14 @@ pub fn tags(names: &[String], view: &State) -> Result<Vec<pb::TagDescription>, A
         load_balancer_name: Some(balancer.name.clone()),
         tags: balancer.settings.tags.iter().map(tag).collect(),
     };
-    Ok(tagged(names, view)?.into_iter().map(describe).collect())
+    Ok(find_for_tagging(names, view)?.into_iter().map(describe).collect())
 }
 
 /// Looks up the load balancers that a tagging request names, without duplicates.
-fn tagged<'a>(names: &[String], view: &'a State) -> Result<Vec<&'a LoadBalancer>, ApiError> {
-    if !(1..=TAGGED).contains(&names.len()) {
+fn find_for_tagging<'a>(names: &[String], view: &'a State) -> Result<Vec<&'a LoadBalancer>, ApiError> {
+    if !(1..=MAX_TAGGED_BALANCERS).contains(&names.len()) {
         return Err(ApiError::invalid(format!(
-            "Between 1 and {TAGGED} load balancer names must be specified"
+            "Between 1 and {MAX_TAGGED_BALANCERS} load balancer names must be specified"
         )));
     }
     let names: std::collections::BTreeSet<&String> = names.iter().collect();

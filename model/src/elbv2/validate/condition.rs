@@ -16,11 +16,11 @@ const NAME_LENGTH: usize = 40;
 /// The maximum length of a rewrite's regular expression, and of its replacement. Source: ELB API, `RewriteConfig`.
 const REWRITE_LENGTH: usize = 1_024;
 /// The condition fields that may appear at most once in a rule. Source: ELB API, `RuleCondition`.
-const ONCE: [&str; 4] = ["http-request-method", "host-header", "path-pattern", "source-ip"];
+const SINGLE_USE_FIELDS: [&str; 4] = ["http-request-method", "host-header", "path-pattern", "source-ip"];
 
 /// The literal values and regular expressions that a condition matches, for any condition field.
 #[derive(Default)]
-struct Named {
+struct ConditionValues {
     values: Vec<String>,
     expressions: Vec<String>,
 }
@@ -34,10 +34,10 @@ pub(crate) fn parse(given: &[pb::RuleCondition]) -> Result<Vec<pb::RuleCondition
     let (mut parsed, mut values, mut wildcards): (Vec<pb::RuleCondition>, _, _) = (Vec::new(), 0, 0);
     for condition in given {
         let field = condition.field();
-        if ONCE.contains(&field) && parsed.iter().any(|known| known.field() == field) {
+        if SINGLE_USE_FIELDS.contains(&field) && parsed.iter().any(|known| known.field() == field) {
             return Err(ApiError::invalid(format!("A rule can only have one '{field}' condition")));
         }
-        let (condition, named) = one(condition)?;
+        let (condition, named) = parse_condition(condition)?;
         values += named.values.len() + named.expressions.len();
         if field != "http-request-method" {
             let signs = named.values.iter().flat_map(|value| value.chars());
@@ -53,7 +53,7 @@ pub(crate) fn parse(given: &[pb::RuleCondition]) -> Result<Vec<pb::RuleCondition
     Ok(parsed)
 }
 
-fn one(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, Named), ApiError> {
+fn parse_condition(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, ConditionValues), ApiError> {
     let field = given.field();
     let mut parsed = pb::RuleCondition { field: Some(field.to_owned()), ..pb::RuleCondition::default() };
     let named = match field {
@@ -83,7 +83,7 @@ fn one(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, Named), ApiError
             } else {
                 config.regex_values.clone()
             };
-            let named = Named { values: config.values.clone(), expressions };
+            let named = ConditionValues { values: config.values.clone(), expressions };
             let regex_values = named.expressions.clone();
             parsed.http_header_config = Some(pb::HttpHeaderConfig { regex_values, ..config });
             named
@@ -100,28 +100,28 @@ fn one(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, Named), ApiError
                 )));
             }
             parsed.http_request_method_config = Some(config.clone());
-            Named { values: config.values, expressions: Vec::new() }
+            ConditionValues { values: config.values, expressions: Vec::new() }
         }
         "source-ip" => {
             let config = given.source_ip_config.clone().unwrap_or_default();
-            if let Some(wrong) = config.values.iter().find(|block| !is_block(block)) {
+            if let Some(wrong) = config.values.iter().find(|block| !is_cidr(block)) {
                 let text = format!("Source IP '{wrong}' must be a CIDR block such as 10.0.0.0/8");
                 return Err(ApiError::invalid(text));
             }
             parsed.source_ip_config = Some(config.clone());
-            Named { values: config.values, expressions: Vec::new() }
+            ConditionValues { values: config.values, expressions: Vec::new() }
         }
         "query-string" => {
             let config = given.query_string_config.clone().unwrap_or_default();
             let text = |pair: &pb::QueryStringKeyValuePair| format!("{}{}", pair.key(), pair.value());
             let values = config.values.iter().map(text).collect();
             parsed.query_string_config = Some(config);
-            Named { values, expressions: Vec::new() }
+            ConditionValues { values, expressions: Vec::new() }
         }
         other => {
             return Err(ApiError::invalid(format!(
                 "Condition field '{other}' must be one of {}, http-header, query-string",
-                ONCE.join(", ")
+                SINGLE_USE_FIELDS.join(", ")
             )));
         }
     };
@@ -131,18 +131,18 @@ fn one(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, Named), ApiError
 
 /// Returns the values and regular expressions of a host or path condition, from its `config` if set there, and
 /// otherwise from the condition itself.
-fn patterns(given: &pb::RuleCondition, config: Option<&pb::PatternConfig>) -> Named {
+fn patterns(given: &pb::RuleCondition, config: Option<&pb::PatternConfig>) -> ConditionValues {
     let of = |own: &Vec<String>, configured: Option<&Vec<String>>| {
         configured.filter(|values| !values.is_empty()).unwrap_or(own).clone()
     };
-    Named {
+    ConditionValues {
         values: of(&given.values, config.map(|config| &config.values)),
         expressions: of(&given.regex_values, config.map(|config| &config.regex_values)),
     }
 }
 
-fn check(field: &str, named: &Named) -> Result<(), ApiError> {
-    let all = || named.values.iter().chain(&named.expressions);
+fn check(field: &str, condition_values: &ConditionValues) -> Result<(), ApiError> {
+    let all = || condition_values.values.iter().chain(&condition_values.expressions);
     if all().next().is_none() || all().any(|value| value.is_empty()) {
         return Err(ApiError::invalid("A condition value must be specified"));
     }
@@ -152,7 +152,7 @@ fn check(field: &str, named: &Named) -> Result<(), ApiError> {
             "The value '{wrong}' of condition {field} must have at most {VALUE_LENGTH} printable characters"
         )));
     }
-    named.expressions.iter().try_for_each(|expression| check_expression(expression))
+    condition_values.expressions.iter().try_for_each(|expression| check_expression(expression))
 }
 
 /// Checks that a regular expression compiles. Proxies compile it with the same library and the same size limit.
@@ -201,6 +201,6 @@ fn is_token(name: &str) -> bool {
     (1..=NAME_LENGTH).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
-fn is_block(text: &str) -> bool {
+fn is_cidr(text: &str) -> bool {
     text.parse::<Block>().is_ok() || cidr::parse(text).is_some_and(|block| block.addr().is_ipv6())
 }

@@ -15,7 +15,7 @@ const LENGTH: usize = 256;
 const CLAIMS: usize = 10;
 
 /// The claims that are always validated, and so cannot be given as additional claims.
-const OWN: [&str; 4] = ["exp", "iss", "nbf", "iat"];
+const RESERVED_CLAIMS: [&str; 4] = ["exp", "iss", "nbf", "iat"];
 
 /// Validates a `jwt-validation` action for a listener with the given `protocol`, which must be HTTPS.
 pub(super) fn parse(action: &pb::Action, protocol: &str) -> Result<pb::Action, ApiError> {
@@ -44,7 +44,7 @@ pub(super) fn parse(action: &pb::Action, protocol: &str) -> Result<pb::Action, A
 fn check_claim(claim: &pb::JwtClaim) -> Result<(), ApiError> {
     let (name, format) = (claim.name(), claim.format());
     let refuse = |text: &str| Err(ApiError::invalid(format!("Additional claim '{name}' {text}")));
-    if !(1..=LENGTH).contains(&name.len()) || OWN.contains(&name) {
+    if !(1..=LENGTH).contains(&name.len()) || RESERVED_CLAIMS.contains(&name) {
         return refuse("must have a name other than exp, iss, nbf and iat, which are always validated");
     }
     if !["single-string", "string-array", "space-separated-values"].contains(&format) {

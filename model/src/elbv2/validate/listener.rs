@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use berth_proto::elb::v2 as pb;
 
-use super::{balancer, check_choice, next, paged, put, put_checked, tag, too_many};
+use super::{balancer, check_choice, next_generation, paged, put, put_checked, tag, too_many};
 use crate::core::error::{ApiError, Exception};
 use crate::core::wire::Wire;
 use crate::elbv2::address::Audience;
@@ -13,22 +13,22 @@ use crate::elbv2::attribute::Attributes;
 use crate::elbv2::limits::{CERTIFICATES_PER_LISTENER, LISTENERS_PER_BALANCER};
 use crate::elbv2::{Listener, LoadBalancer, Settings, tls_policy};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed, unsupported};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted, unsupported};
 
 /// How long after its creation a load balancer may still be moved to a loopback virtual IP if its port is taken. This
 /// applies on a single machine. Terraform creates the listeners of all load balancers in parallel, so any of them may
 /// find its port taken.
-const MOVABLE: Duration = Duration::from_secs(120);
+const RELOCATION_WINDOW: Duration = Duration::from_secs(120);
 
 /// Identifies a listener: the name of its load balancer, and the listener's id.
-pub type Subject = (String, u64);
+pub type ListenerKey = (String, u64);
 
 /// Validates CreateListener. Repeating the request changes nothing.
 pub fn create(
     request: &pb::CreateListenerRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<Subject> {
+) -> MaybeAccepted<ListenerKey> {
     let arn = request.load_balancer_arn();
     let balancer = balancer(arn, view)?;
     let port = port(request.port)?;
@@ -52,12 +52,12 @@ pub fn create(
         let text = format!("A listener already exists on this port for this load balancer '{arn}'");
         return Err(ApiError::new(Exception::DuplicateListener, text));
     }
-    let address = free(port, balancer, Some(admission), view)?;
+    let address = address_for_port(port, balancer, Some(admission), view)?;
     if balancer.listeners.len() >= LISTENERS_PER_BALANCER {
         let what = "listeners per load balancer";
         return Err(too_many(Exception::TooManyListeners, what, LISTENERS_PER_BALANCER));
     }
-    let (mut next, id) = (LoadBalancer { address, ..next(balancer) }, admission.ids.short());
+    let (mut next, id) = (LoadBalancer { address, ..next_generation(balancer) }, admission.ids.short());
     let settings = Settings::tagged(tag::parse(&request.tags)?);
     next.listeners.push(Listener { id, port, spec: Wire::new(spec), settings, ..Listener::default() });
     Ok(((next.name.clone(), id), Some(put_checked(next)?)))
@@ -65,7 +65,7 @@ pub fn create(
 
 /// Returns the next generation of `balancer`, with a new HTTP listener, or an HTTPS listener if `certificate` is given.
 /// The certificate need not be issued yet, but the listener serves no client until it is.
-pub(crate) fn open(
+pub(crate) fn with_new_listener(
     balancer: &LoadBalancer,
     number: i32,
     certificate: Option<&str>,
@@ -83,8 +83,8 @@ pub(crate) fn open(
         ssl_policy: certificate.map(|_| tls_policy::DEFAULT.to_owned()),
         ..pb::Listener::default()
     };
-    let address = free(port, balancer, Some(admission), view)?;
-    let mut next = LoadBalancer { address, ..next(balancer) };
+    let address = address_for_port(port, balancer, Some(admission), view)?;
+    let mut next = LoadBalancer { address, ..next_generation(balancer) };
     next.listeners.push(Listener {
         id: admission.ids.short(),
         port,
@@ -98,7 +98,7 @@ pub(crate) fn open(
 pub fn describe<'a>(
     request: &pb::DescribeListenersRequest,
     view: &'a State,
-) -> Listed<(&'a LoadBalancer, &'a Listener)> {
+) -> ListResult<(&'a LoadBalancer, &'a Listener)> {
     let found: Vec<_> = if request.listener_arns.is_empty() {
         if request.load_balancer_arn().is_empty() {
             return Err(ApiError::invalid("You must specify either listener ARNs or a load balancer ARN"));
@@ -108,8 +108,8 @@ pub fn describe<'a>(
     } else {
         request.listener_arns.iter().map(|arn| find(arn, view)).collect::<Result<_, _>>()?
     };
-    let asked = (request.marker.as_deref(), request.page_size);
-    paged(found, asked, |(balancer, listener)| format!("{} {:05}", balancer.name, listener.port))
+    let requested = (request.marker.as_deref(), request.page_size);
+    paged(found, requested, |(balancer, listener)| format!("{} {:05}", balancer.name, listener.port))
 }
 
 /// Looks up a listener by its ARN, and returns it with its load balancer.
@@ -119,13 +119,13 @@ pub(super) fn find<'a>(arn: &str, view: &'a State) -> Result<(&'a LoadBalancer, 
 }
 
 /// Validates ModifyListener. Fields that the request omits are unchanged.
-pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Subject> {
+pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<ListenerKey> {
     let (balancer, known) = find(request.listener_arn(), view)?;
     let port = request.port.map_or(Ok(known.port), |given| port(Some(given)))?;
     if balancer.listeners.iter().any(|other| other.id != known.id && other.port == port) {
         return Err(ApiError::invalid(format!("Listener port '{port}' is already in use")));
     }
-    free(port, balancer, None, view)?;
+    address_for_port(port, balancer, None, view)?;
     let mut wanted = known.spec.to_owned_message();
     if request.protocol.as_deref().is_some_and(|protocol| protocol != wanted.protocol()) {
         // Changing the protocol drops the TLS settings, so the request must specify them again.
@@ -157,7 +157,7 @@ pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Sub
 /// Validates DeleteListener, which also deletes the listener's rules.
 pub fn delete(request: &pb::DeleteListenerRequest, view: &State) -> Accepted<()> {
     let (balancer, known) = find(request.listener_arn(), view)?;
-    let mut next = next(balancer);
+    let mut next = next_generation(balancer);
     next.listeners.retain(|listener| listener.id != known.id);
     Ok(((), put(next)))
 }
@@ -168,7 +168,7 @@ pub fn attributes(
     view: &State,
 ) -> Result<Vec<pb::Attribute>, ApiError> {
     let (balancer, listener) = find(request.listener_arn(), view)?;
-    Ok(balancer.listener_attributes(listener).shown())
+    Ok(balancer.listener_attributes(listener).to_api())
 }
 
 /// Validates ModifyListenerAttributes, and returns all of the listener's attributes after the change.
@@ -179,14 +179,14 @@ pub fn modify_attributes(
     let (balancer, known) = find(request.listener_arn(), view)?;
     let kind = known.kind();
     let set = kind.set(&known.settings.attributes, &request.attributes)?;
-    let shown = Attributes::of(kind, &set).shown();
+    let shown = Attributes::of(kind, &set).to_api();
     let next = changed(balancer, known.id, |listener| listener.settings.attributes = set);
     Ok((shown, put(next)))
 }
 
 /// Returns the next generation of `balancer`, with `change` applied to the listener `id`.
 pub(crate) fn changed(balancer: &LoadBalancer, id: u64, change: impl FnOnce(&mut Listener)) -> LoadBalancer {
-    let mut next = next(balancer);
+    let mut next = next_generation(balancer);
     next.listeners.iter_mut().find(|listener| listener.id == id).map(change);
     next
 }
@@ -199,7 +199,7 @@ pub(super) fn port(given: Option<i32>) -> Result<u16, ApiError> {
 /// Checks that a load balancer can listen on `port`, and returns the virtual IP that it will then have, if any. Load
 /// balancers without a virtual IP share the addresses of the proxy hosts, so no two of them can use the same port. On a
 /// single machine, a new load balancer whose port is taken gets a loopback address instead.
-pub(super) fn free(
+pub(super) fn address_for_port(
     port: u16,
     balancer: &LoadBalancer,
     admission: Option<&Admission>,
@@ -209,10 +209,11 @@ pub(super) fn free(
     let has_it = |other: &&LoadBalancer| other.shares_addresses(balancer) && other.has_port(port);
     let Some(other) = others.find(has_it) else { return Ok(balancer.address) };
     let may_move = |admission: &&Admission| {
-        balancer.listeners.is_empty() || admission.now.since(balancer.created_at) < MOVABLE
+        balancer.listeners.is_empty() || admission.now.since(balancer.created_at) < RELOCATION_WINDOW
     };
-    let own =
-        admission.filter(may_move).and_then(|admission| admission.pool.choose(Audience::Machine, view.elb()));
+    let own = admission
+        .filter(may_move)
+        .and_then(|admission| admission.pool.choose(Audience::Loopback, view.elb()));
     own.map(Some).ok_or_else(|| {
         let text = format!(
             "Port {port} is in use by load balancer '{}', and both listen on the hosts' addresses: choose \
@@ -346,19 +347,19 @@ pub fn remove_certificates(request: &pb::RemoveListenerCertificatesRequest, view
 pub fn certificates(
     request: &pb::DescribeListenerCertificatesRequest,
     view: &State,
-) -> Listed<pb::Certificate> {
+) -> ListResult<pb::Certificate> {
     let (_, listener) = find(request.listener_arn(), view)?;
     let shown = |(place, arn): (usize, &str)| pb::Certificate {
         certificate_arn: Some(arn.to_owned()),
         is_default: Some(place == 0),
     };
     let all = listener.certificates().enumerate().map(shown).collect();
-    let asked = (request.marker.as_deref(), request.page_size);
-    paged(all, asked, |one| format!("{} {}", one.certificate_arn(), one.is_default()))
+    let requested = (request.marker.as_deref(), request.page_size);
+    paged(all, requested, |one| format!("{} {}", one.certificate_arn(), one.is_default()))
 }
 
 /// Returns the result of DescribeSSLPolicies.
-pub fn policies(request: &pb::DescribeSslPoliciesRequest) -> Listed<pb::SslPolicy> {
+pub fn policies(request: &pb::DescribeSslPoliciesRequest) -> ListResult<pb::SslPolicy> {
     if let Some(unknown) = request.names.iter().find(|name| !tls_policy::is_known(name)) {
         let text = format!("SSL policy '{unknown}' not found");
         return Err(ApiError::new(Exception::SslPolicyNotFound, text));
@@ -366,6 +367,6 @@ pub fn policies(request: &pb::DescribeSslPoliciesRequest) -> Listed<pb::SslPolic
     let is_wanted = |policy: &pb::SslPolicy| {
         request.names.is_empty() || request.names.iter().any(|name| name == policy.name())
     };
-    let found = tls_policy::shown().into_iter().filter(is_wanted).collect();
+    let found = tls_policy::describe_all().into_iter().filter(is_wanted).collect();
     paged(found, (request.marker.as_deref(), request.page_size), |policy| policy.name().to_owned())
 }

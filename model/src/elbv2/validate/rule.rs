@@ -9,7 +9,7 @@ use crate::core::limits::RULES_PER_BALANCER;
 use crate::core::wire::Wire;
 use crate::elbv2::{Listener, LoadBalancer, Rule, Settings};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Listed};
+use crate::validate::{Accepted, Admission, ListResult};
 
 /// The allowed rule priorities. Source: ELB API, `CreateRule.Priority`.
 const PRIORITIES: std::ops::RangeInclusive<i32> = 1..=50_000;
@@ -43,27 +43,27 @@ pub fn create(request: &pb::CreateRuleRequest, view: &State, admission: &mut Adm
 
 /// Returns the result of DescribeRules: all rules of a listener, including its default rule, or the rules with the
 /// given ARNs.
-pub fn describe(request: &pb::DescribeRulesRequest, view: &State) -> Listed<pb::Rule> {
+pub fn describe(request: &pb::DescribeRulesRequest, view: &State) -> ListResult<pb::Rule> {
     let mut found = Vec::new();
     if request.rule_arns.is_empty() {
         let (balancer, listener) = find_listener(request.listener_arn(), view)?;
-        found.extend(listener.rules.keys().map(|priority| shown(balancer, listener, Some(*priority), view)));
-        found.push(shown(balancer, listener, None, view));
+        found.extend(listener.rules.keys().map(|priority| to_api(balancer, listener, Some(*priority), view)));
+        found.push(to_api(balancer, listener, None, view));
     }
     for arn in &request.rule_arns {
         let (balancer, listener, priority) = find(arn, view)?;
-        found.push(shown(balancer, listener, priority, view));
+        found.push(to_api(balancer, listener, priority, view));
     }
-    let asked = (request.marker.as_deref(), request.page_size);
+    let requested = (request.marker.as_deref(), request.page_size);
     // The default rule's priority, `default`, sorts after all zero-padded numbers.
-    paged(found, asked, |rule| format!("{:0>7} {}", rule.priority(), rule.rule_arn()))
+    paged(found, requested, |rule| format!("{:0>7} {}", rule.priority(), rule.rule_arn()))
 }
 
 /// Returns the rules with the given ARNs, as the API returns them.
-pub fn shown_by_arn(arns: &[String], view: &State) -> Result<Vec<pb::Rule>, ApiError> {
+pub fn describe_by_arn(arns: &[String], view: &State) -> Result<Vec<pb::Rule>, ApiError> {
     let one = |arn: &String| {
         let (balancer, listener, priority) = find(arn, view)?;
-        Ok(shown(balancer, listener, priority, view))
+        Ok(to_api(balancer, listener, priority, view))
     };
     arns.iter().map(one).collect()
 }
@@ -73,7 +73,7 @@ pub fn shown_by_arn(arns: &[String], view: &State) -> Result<Vec<pb::Rule>, ApiE
 pub fn modify(request: &pb::ModifyRuleRequest, view: &State) -> Accepted<String> {
     let arn = request.rule_arn();
     let (balancer, listener, rule) =
-        find_own(arn, "modified: change the default actions of its listener", view)?;
+        find_non_default(arn, "modified: change the default actions of its listener", view)?;
     let mut spec = rule.spec.to_owned_message();
     if !request.conditions.is_empty() {
         spec.conditions = condition::parse(&request.conditions)?;
@@ -99,7 +99,7 @@ pub fn modify(request: &pb::ModifyRuleRequest, view: &State) -> Accepted<String>
 
 /// Validates DeleteRule.
 pub fn delete(request: &pb::DeleteRuleRequest, view: &State) -> Accepted<()> {
-    let (balancer, listener, rule) = find_own(request.rule_arn(), "deleted", view)?;
+    let (balancer, listener, rule) = find_non_default(request.rule_arn(), "deleted", view)?;
     let next =
         changed(balancer, listener.id, |listener| listener.rules.retain(|_, known| known.id != rule.id));
     Ok(((), put_checked(next)?))
@@ -110,10 +110,10 @@ pub fn delete(request: &pb::DeleteRuleRequest, view: &State) -> Accepted<()> {
 pub fn set_priorities(request: &pb::SetRulePrioritiesRequest, view: &State) -> Accepted<Vec<String>> {
     let first = request.rule_priorities.first().map(|pair| pair.rule_arn().to_owned());
     let first = first.ok_or_else(|| ApiError::invalid("A rule priority must be specified"))?;
-    let (balancer, listener, _) = find_own(&first, "given a priority", view)?;
+    let (balancer, listener, _) = find_non_default(&first, "given a priority", view)?;
     let (mut moved, mut rules) = (Vec::new(), listener.rules.clone());
     for pair in &request.rule_priorities {
-        let (_, of, rule) = find_own(pair.rule_arn(), "given a priority", view)?;
+        let (_, of, rule) = find_non_default(pair.rule_arn(), "given a priority", view)?;
         if of.id != listener.id {
             return Err(ApiError::invalid("All rules must belong to the same listener"));
         }
@@ -147,7 +147,7 @@ fn find<'a>(arn: &str, view: &'a State) -> Result<(&'a LoadBalancer, &'a Listene
 }
 
 /// Looks up a user-created rule by its ARN. Rejects the default rule, which is part of its listener.
-fn find_own<'a>(
+fn find_non_default<'a>(
     arn: &str,
     done: &str,
     view: &'a State,
@@ -161,21 +161,21 @@ fn find_own<'a>(
     Ok((balancer, listener, rule))
 }
 
-fn shown(balancer: &LoadBalancer, listener: &Listener, priority: Option<u32>, view: &State) -> pb::Rule {
+fn to_api(balancer: &LoadBalancer, listener: &Listener, priority: Option<u32>, view: &State) -> pb::Rule {
     let arn = |id| Some(balancer.rule_arn(listener, id, view.scope()));
     match priority.and_then(|priority| Some((priority, listener.rules.get(&priority)?))) {
         Some((priority, rule)) => pb::Rule {
             rule_arn: arn(rule.id),
             priority: Some(priority.to_string()),
             is_default: Some(false),
-            actions: action::shown(&rule.spec.actions),
+            actions: action::to_api(&rule.spec.actions),
             ..rule.spec.to_owned_message()
         },
         None => pb::Rule {
             rule_arn: arn(listener.id),
             priority: Some("default".to_owned()),
             is_default: Some(true),
-            actions: action::shown(&listener.spec.default_actions),
+            actions: action::to_api(&listener.spec.default_actions),
             ..pb::Rule::default()
         },
     }

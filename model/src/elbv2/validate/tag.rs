@@ -2,7 +2,7 @@
 
 use berth_proto::elb::v2 as pb;
 
-use super::{Tags, listener, next, put, rule, target_group};
+use super::{Tags, listener, next_generation, put, rule, target_group};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
@@ -42,7 +42,7 @@ pub fn change(arn: &str, put_tags: &[pb::Tag], remove: &[String], view: &State) 
         });
         return Ok(((), put(next)));
     }
-    let mut next = next(super::balancer(arn, view)?);
+    let mut next = next_generation(super::balancer(arn, view)?);
     next.settings.tags = tags;
     Ok(((), put(next)))
 }

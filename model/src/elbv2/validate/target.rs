@@ -15,8 +15,8 @@ use crate::ecs::service::Service;
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::elbv2::health::Verdict;
 use crate::elbv2::limits::TARGETS_PER_GROUP;
-use crate::elbv2::view::target::{places, registered};
-use crate::elbv2::{Standing, Target, TargetGroup};
+use crate::elbv2::view::target::{registered, target_endpoints};
+use crate::elbv2::{Target, TargetGroup, TaskTargetStatus};
 use crate::state::State;
 use crate::validate::Accepted;
 
@@ -53,12 +53,12 @@ pub fn register(request: &pb::RegisterTargetsRequest, view: &State) -> Accepted<
 pub fn deregister(request: &pb::DeregisterTargetsRequest, view: &State) -> Accepted<()> {
     let group = target_group::find(request.target_group_arn(), view)?;
     let mut targets = group.targets.clone();
-    let of_tasks = known(group, view);
+    let of_tasks = group_members(group, view);
     for given in &request.targets {
         let target = target(given, group)?;
         let before = targets.len();
         targets.retain(|known| (&known.id, known.port) != (&target.id, target.port));
-        let is_it = |known: &Known<'_>| known.is(&target.id, Some(target.port));
+        let is_it = |known: &GroupMember<'_>| known.matches(&target.id, Some(target.port));
         if let Some(task) = of_tasks.iter().filter(|_| before == targets.len()).find(|known| is_it(known)) {
             let service = task.task.and_then(Task::service).map(|key| key.name.to_string());
             let text = format!(
@@ -87,7 +87,7 @@ fn target(given: &pb::TargetDescription, group: &TargetGroup) -> Result<Target, 
 }
 
 /// A member of a target group: a service's task, or a manually registered target.
-struct Known<'a> {
+struct GroupMember<'a> {
     /// The target's id in the API: an IP address or an instance id.
     id: String,
     port: u16,
@@ -96,47 +96,48 @@ struct Known<'a> {
     /// The task behind the target, or `None` for a manually registered target.
     task: Option<&'a Task>,
     /// Whether the target is draining: it receives no new requests, but earlier ones may still be in flight.
-    is_leaving: bool,
+    is_draining: bool,
 }
 
-// === impl Known ===
+// === impl GroupMember ===
 
-impl Known<'_> {
-    fn is(&self, id: &str, port: Option<u16>) -> bool {
+impl GroupMember<'_> {
+    fn matches(&self, id: &str, port: Option<u16>) -> bool {
         self.id == id && port.is_none_or(|port| self.port == port)
     }
 }
 
 /// Returns all members of a target group, including the tasks that are draining.
-fn known<'a>(group: &TargetGroup, view: &'a State) -> Vec<Known<'a>> {
+fn group_members<'a>(group: &TargetGroup, view: &'a State) -> Vec<GroupMember<'a>> {
     let arn = group.arn(view.scope());
     let is_of_hosts = group.spec.target_type() == "instance";
     let mut all = Vec::new();
     for service in candidate_services(group, view) {
-        for task in view.tasks_of(&service.key).filter(|task| task.is_running() || task.is_held()) {
+        for task in view.tasks_of(&service.key).filter(|task| task.is_running() || task.is_draining_traffic())
+        {
             let host = view.instance(task.instance);
             let host_name = || {
                 let host = host.filter(|_| is_of_hosts)?;
                 Some(host.spec.ec2_instance_id.clone().unwrap_or_else(|| host.id.to_string()))
             };
-            let places = places(view, service, task).into_iter().filter(|(group, _)| *group == arn);
-            all.extend(places.map(|(_, address)| Known {
+            let places = target_endpoints(view, service, task).into_iter().filter(|(group, _)| *group == arn);
+            all.extend(places.map(|(_, address)| GroupMember {
                 id: host_name().unwrap_or_else(|| address.ip().to_string()),
                 port: address.port(),
                 zone: host.map(|host| host.zone().to_owned()),
                 address: Some(address),
                 task: Some(task),
-                is_leaving: task.desired == DesiredStatus::Stopped,
+                is_draining: task.desired == DesiredStatus::Stopped,
             }));
         }
     }
-    all.extend(registered(view, group).map(|(target, address)| Known {
+    all.extend(registered(view, group).map(|(target, address)| GroupMember {
         id: target.id.clone(),
         port: target.port,
         zone: Some(target.zone.clone()).filter(|zone| !zone.is_empty()),
         address,
         task: None,
-        is_leaving: false,
+        is_draining: false,
     }));
     all
 }
@@ -152,20 +153,20 @@ pub(crate) fn candidate_services<'a>(
 }
 
 /// Returns the entry for a manually deregistered target at `address`, to which a proxy still has requests in flight.
-fn leaving<'a>(address: &str, group: &TargetGroup, view: &State) -> Option<Known<'a>> {
+fn draining_member<'a>(address: &str, group: &TargetGroup, view: &State) -> Option<GroupMember<'a>> {
     let address: SocketAddrV4 = address.parse().ok()?;
     let host = view.instances().find(|host| {
         let own = host.address.or_else(|| host.network.map(|place| place.address));
         group.spec.target_type() == "instance" && own == Some(*address.ip())
     });
     let id = host.map(|host| host.spec.ec2_instance_id.clone().unwrap_or_else(|| host.id.to_string()));
-    Some(Known {
+    Some(GroupMember {
         id: id.unwrap_or_else(|| address.ip().to_string()),
         port: address.port(),
         zone: None,
         address: Some(address),
         task: None,
-        is_leaving: true,
+        is_draining: true,
     })
 }
 
@@ -188,19 +189,19 @@ pub(super) fn health_in(
     proxies: &[wire::Report],
 ) -> Vec<pb::TargetHealthDescription> {
     let arn = group.arn(view.scope());
-    let is_used = view.elb().users(&arn).next().is_some();
+    let is_used = view.elb().balancers_using(&arn).next().is_some();
     let mut seen: BTreeMap<&str, Vec<&wire::TargetReport>> = BTreeMap::new();
     for target in proxies.iter().flat_map(|report| &report.targets).filter(|one| one.target_group == arn) {
         seen.entry(&target.address).or_default().push(target);
     }
-    let mut known = known(group, view);
+    let mut known = group_members(group, view);
     for (address, reports) in &seen {
         let is_known = known.iter().any(|one| one.address.is_some_and(|own| own.to_string() == **address));
         if !is_known && reports.iter().any(|report| report.health() == Seen::Draining) {
-            known.extend(leaving(address, group, view));
+            known.extend(draining_member(address, group, view));
         }
     }
-    let describe = |one: &Known<'_>| {
+    let describe = |one: &GroupMember<'_>| {
         let address = one.address.map(|address| address.to_string()).unwrap_or_default();
         let seen = seen.get(address.as_str()).map(Vec::as_slice).unwrap_or_default();
         let stored = view.elb().health(&group.name).zip(one.address);
@@ -209,25 +210,25 @@ pub(super) fn health_in(
             _ if !is_used => Health::UNUSED,
             // The controllers have stored no health result for the target yet, so most proxies send it no traffic.
             // Report it as `initial`.
-            None if stored.is_some() && !seen.is_empty() && !one.is_leaving => Health::initial(),
-            _ => judge(one, verdict, seen),
+            None if stored.is_some() && !seen.is_empty() && !one.is_draining => Health::initial(),
+            _ => health_of(one, verdict, seen),
         };
         description(one, group, health)
     };
     if wanted.is_empty() {
         return known.iter().map(describe).collect();
     }
-    let asked = |given: &pb::TargetDescription| {
+    let requested = |given: &pb::TargetDescription| {
         let port = given.port.and_then(|port| u16::try_from(port).ok());
-        let found = known.iter().find(|one| one.is(given.id(), port));
+        let found = known.iter().find(|one| one.matches(given.id(), port));
         found.map(describe).unwrap_or_else(|| {
             let port = port.or_else(|| u16::try_from(group.spec.port()).ok()).unwrap_or(0);
             let id = given.id().to_owned();
-            let absent = Known { id, port, zone: None, address: None, task: None, is_leaving: false };
+            let absent = GroupMember { id, port, zone: None, address: None, task: None, is_draining: false };
             description(&absent, group, Health::NOT_REGISTERED)
         })
     };
-    wanted.iter().map(asked).collect()
+    wanted.iter().map(requested).collect()
 }
 
 /// The health of a target, as the API reports it. Source of the wording: ELB API, `TargetHealth`, and the ELB user
@@ -269,8 +270,8 @@ impl Health {
 
 /// Determines a target's health from the result in the replicated state. If none is stored, uses the proxies' reports.
 /// If there are no reports either, uses the status recorded on the task.
-fn judge(one: &Known<'_>, verdict: Option<&Verdict>, seen: &[&wire::TargetReport]) -> Health {
-    if one.is_leaving {
+fn health_of(one: &GroupMember<'_>, verdict: Option<&Verdict>, seen: &[&wire::TargetReport]) -> Health {
+    if one.is_draining {
         let reason = "Target.DeregistrationInProgress";
         return Health::new("draining", reason, "Target deregistration is in progress");
     }
@@ -282,15 +283,15 @@ fn judge(one: &Known<'_>, verdict: Option<&Verdict>, seen: &[&wire::TargetReport
     }
     let standing = one.task.and_then(|task| task.standing);
     match (seen, standing) {
-        ([], Some(Standing::Healthy)) => Health::HEALTHY,
-        ([], Some(Standing::Unhealthy)) => Health::unhealthy(""),
+        ([], Some(TaskTargetStatus::Healthy)) => Health::HEALTHY,
+        ([], Some(TaskTargetStatus::Unhealthy)) => Health::unhealthy(""),
         ([], _) => Health::initial(),
         (all, _) if all.iter().all(|report| report.health() == Seen::Healthy) => Health::HEALTHY,
         _ => Health::initial(),
     }
 }
 
-fn description(one: &Known<'_>, group: &TargetGroup, health: Health) -> pb::TargetHealthDescription {
+fn description(one: &GroupMember<'_>, group: &TargetGroup, health: Health) -> pb::TargetHealthDescription {
     let port = group.spec.health_check_port();
     pb::TargetHealthDescription {
         target: Some(pb::TargetDescription {

@@ -14,7 +14,7 @@ use crate::elbv2::limits::TARGET_GROUPS;
 use crate::elbv2::view::table::{GRPC_CODES, HTTP_CODES, codes};
 use crate::elbv2::{self, Settings, TargetGroup, in_use, is_http};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted};
 
 /// The allowed health check intervals, in seconds. Source for this and the following limits: ELB API,
 /// `CreateTargetGroup`.
@@ -30,7 +30,7 @@ pub fn create(
     request: &pb::CreateTargetGroupRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let name = checked_name("target group", request.name())?;
     let spec = spec(request, view)?;
     let groups = || view.elb().groups();
@@ -77,7 +77,7 @@ fn spec(request: &pb::CreateTargetGroupRequest, view: &State) -> Result<pb::Targ
             unhealthy_threshold_count: request.unhealthy_threshold_count,
             matcher: request.matcher.clone(),
         },
-        &by_itself(request.protocol(), request.protocol_version()),
+        &default_spec(request.protocol(), request.protocol_version()),
     )?;
     let target_type = if request.target_type().is_empty() { "instance" } else { request.target_type() };
     Ok(pb::TargetGroup {
@@ -90,7 +90,7 @@ fn spec(request: &pb::CreateTargetGroupRequest, view: &State) -> Result<pb::Targ
 }
 
 /// Returns a target group with the default health check settings for its protocol and protocol version.
-fn by_itself(protocol: &str, version: &str) -> pb::TargetGroup {
+fn default_spec(protocol: &str, version: &str) -> pb::TargetGroup {
     if !is_http(protocol) {
         return pb::TargetGroup {
             protocol: Some(protocol.to_owned()),
@@ -148,13 +148,13 @@ fn health_check(
     given: &pb::ModifyTargetGroupRequest,
     before: &pb::TargetGroup,
 ) -> Result<pb::TargetGroup, ApiError> {
-    let asked = match given.health_check_protocol() {
+    let requested = match given.health_check_protocol() {
         "" => before.health_check_protocol(),
         given => given,
     };
     let is_stream = !is_http(before.protocol());
     let allowed: &[&str] = if is_stream { &["HTTP", "HTTPS", "TCP"] } else { &["HTTP", "HTTPS"] };
-    check_choice("health check protocol", asked, allowed, &[])?;
+    check_choice("health check protocol", requested, allowed, &[])?;
     if given.health_check_enabled == Some(false) {
         let text = "Health check enabled must be true for target groups with target type 'instance' or 'ip'";
         return Err(ApiError::invalid(text));
@@ -178,7 +178,7 @@ fn health_check(
     };
     // A TCP health check only connects, so it must have no path or matcher. Clients would see either one as a
     // configuration change.
-    let is_asked = is_http(asked);
+    let is_asked = is_http(requested);
     let known_path = if before.health_check_path().is_empty() { "/" } else { before.health_check_path() };
     let path = text(given.health_check_path.as_deref(), known_path);
     let is_plain = path.bytes().all(|byte| (0x21..=0x7e).contains(&byte));
@@ -209,7 +209,7 @@ fn health_check(
             before.unhealthy_threshold_count,
             THRESHOLD,
         )?,
-        health_check_protocol: Some(asked.to_owned()),
+        health_check_protocol: Some(requested.to_owned()),
         health_check_path: Some(path).filter(|_| is_asked),
         matcher: if is_asked { Some(matcher(given, before)?) } else { None },
         ..before.clone()
@@ -252,7 +252,10 @@ pub fn find<'a>(arn: &str, view: &'a State) -> Result<&'a TargetGroup, ApiError>
 }
 
 /// Returns the result of DescribeTargetGroups.
-pub fn describe<'a>(request: &pb::DescribeTargetGroupsRequest, view: &'a State) -> Listed<&'a TargetGroup> {
+pub fn describe<'a>(
+    request: &pb::DescribeTargetGroupsRequest,
+    view: &'a State,
+) -> ListResult<&'a TargetGroup> {
     let all = || view.elb().groups().filter(|group| !group.is_classic());
     let by_name = |name: &String| {
         let missing = || ApiError::new(Exception::TargetGroupNotFound, "One or more target groups not found");
@@ -280,10 +283,10 @@ pub fn modify(request: &pb::ModifyTargetGroupRequest, view: &State) -> Accepted<
 }
 
 /// Validates DeleteTargetGroup. Deleting a target group that does not exist succeeds.
-pub fn delete(request: &pb::DeleteTargetGroupRequest, view: &State) -> Decided<()> {
+pub fn delete(request: &pb::DeleteTargetGroupRequest, view: &State) -> MaybeAccepted<()> {
     let arn = request.target_group_arn();
     let Ok(group) = find(arn, view) else { return Ok(((), None)) };
-    if view.elb().users(arn).next().is_some() {
+    if view.elb().balancers_using(arn).next().is_some() {
         return Err(in_use(arn));
     }
     Ok(((), Some(Command::Elb(elbv2::Command::DeleteGroup(group.name.clone())))))
@@ -295,7 +298,7 @@ pub fn attributes(
     view: &State,
 ) -> Result<Vec<pb::Attribute>, ApiError> {
     let group = find(request.target_group_arn(), view)?;
-    Ok(group.attributes().shown())
+    Ok(group.attributes().to_api())
 }
 
 /// Validates ModifyTargetGroupAttributes, and returns all of the target group's attributes after the change.
@@ -310,7 +313,7 @@ pub fn modify_attributes(
         let text = "Stickiness is not supported for target groups with the TLS protocol";
         return Err(ApiError::new(Exception::InvalidConfigurationRequest, text));
     }
-    let shown = Attributes::of(group.kind(), &attributes).shown();
+    let shown = Attributes::of(group.kind(), &attributes).to_api();
     let settings = Settings { attributes, ..group.settings.clone() };
     Ok((shown, tag::put_group(TargetGroup { settings, ..group.clone() })))
 }

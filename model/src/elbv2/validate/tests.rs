@@ -16,7 +16,7 @@ use crate::servicediscovery::view::dns::Names;
 use crate::state::State;
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
-use crate::validate::{Admission, Decided};
+use crate::validate::{Admission, MaybeAccepted};
 
 mod classic;
 mod network;
@@ -24,7 +24,7 @@ mod regions;
 pub(crate) mod rules;
 
 /// Creates a load balancer `web` whose port 80 forwards to a target group `web`. Returns the target group's ARN.
-pub(crate) fn balanced(world: &mut World) -> String {
+pub(crate) fn create_web_balancer(world: &mut World) -> String {
     let group = pb::CreateTargetGroupRequest {
         name: Some("web".into()),
         protocol: Some("HTTP".into()),
@@ -32,7 +32,7 @@ pub(crate) fn balanced(world: &mut World) -> String {
         target_type: Some("ip".into()),
         ..Default::default()
     };
-    let name = make(world, |state, admission| validate::target_group::create(&group, state, admission));
+    let name = commit(world, |state, admission| validate::target_group::create(&group, state, admission));
     let arn = world
         .state
         .elb()
@@ -40,9 +40,9 @@ pub(crate) fn balanced(world: &mut World) -> String {
         .find(|group| group.name == name)
         .expect("the target group was created")
         .arn(world.state.scope());
-    make(world, |state, admission| validate::create_balancer(&balancer("web"), state, admission));
+    commit(world, |state, admission| validate::create_balancer(&balancer("web"), state, admission));
     let listener = listener(world, "web", &arn);
-    make(world, |state, admission| validate::listener::create(&listener, state, admission));
+    commit(world, |state, admission| validate::listener::create(&listener, state, admission));
     arn
 }
 
@@ -70,7 +70,10 @@ fn listener(world: &World, balancer: &str, group: &str) -> pb::CreateListenerReq
     }
 }
 
-pub(crate) fn make<T>(world: &mut World, decide: impl FnOnce(&State, &mut Admission) -> Decided<T>) -> T {
+pub(crate) fn commit<T>(
+    world: &mut World,
+    decide: impl FnOnce(&State, &mut Admission) -> MaybeAccepted<T>,
+) -> T {
     let mut admission = world.admission();
     let (subject, command) = decide(&world.state, &mut admission).expect("the request is valid");
     assert_eq!(world.apply(command.expect("the request yields a command")), Outcome::Applied);
@@ -106,7 +109,7 @@ fn create(
 fn a_service_must_name_an_existing_target_group_and_container_port() {
     let mut world = World::new();
     vpc(&mut world);
-    let group = balanced(&mut world);
+    let group = create_web_balancer(&mut world);
     let good = json!({"targetGroupArn": group, "containerName": "web", "containerPort": 8080});
     let rows = [
         (json!({"targetGroupArn": "arn:x"}), "InvalidParameterException: Target groups 'arn:x' not found"),
@@ -133,7 +136,7 @@ fn a_service_must_name_an_existing_target_group_and_container_port() {
 #[test]
 fn creation_is_idempotent_and_groups_and_ports_in_use_are_protected() {
     let mut world = World::new();
-    let group = balanced(&mut world);
+    let group = create_web_balancer(&mut world);
     let mut admission = world.admission();
     let again = validate::listener::create(&listener(&world, "web", &group), &world.state, &mut admission);
     assert_eq!(again.expect("the request is valid").1, None);
@@ -142,7 +145,7 @@ fn creation_is_idempotent_and_groups_and_ports_in_use_are_protected() {
         &world.state,
     );
     assert!(verdict(in_use).contains("is currently in use by a listener or a rule"));
-    make(&mut world, |state, admission| validate::create_balancer(&balancer("other"), state, admission));
+    commit(&mut world, |state, admission| validate::create_balancer(&balancer("other"), state, admission));
     let taken = validate::listener::create(&listener(&world, "other", &group), &world.state, &mut admission);
     assert!(verdict(taken).contains("Port 80 is in use by load balancer 'web'"));
 }
@@ -151,7 +154,7 @@ fn creation_is_idempotent_and_groups_and_ports_in_use_are_protected() {
 fn a_task_stays_behind_the_load_balancers_of_its_revision() {
     let mut world = World::new();
     let key = vpc(&mut world);
-    let group = balanced(&mut world);
+    let group = create_web_balancer(&mut world);
     create(&mut world, &json!({"targetGroupArn": group, "containerName": "web", "containerPort": 8080}))
         .expect("the service is created");
     let service = |world: &World| Arc::clone(world.state.services().next().expect("the service was created"));
@@ -178,7 +181,7 @@ fn a_task_stays_behind_the_load_balancers_of_its_revision() {
 fn target_health_reads_only_the_services_of_its_group() {
     let mut world = World::new();
     vpc(&mut world);
-    let group = balanced(&mut world);
+    let group = create_web_balancer(&mut world);
     create(&mut world, &json!({"targetGroupArn": group, "containerName": "web", "containerPort": 8080}))
         .unwrap();
     let other = pb::CreateTargetGroupRequest {
@@ -187,7 +190,7 @@ fn target_health_reads_only_the_services_of_its_group() {
         port: Some(80),
         ..Default::default()
     };
-    make(&mut world, |state, admission| validate::target_group::create(&other, state, admission));
+    commit(&mut world, |state, admission| validate::target_group::create(&other, state, admission));
     let count = |group| validate::target::candidate_services(group, &world.state).count();
     let counts: Vec<_> = world.state.elb().groups().map(|it| (it.name.as_str(), count(it))).collect();
     assert_eq!(counts, [("other", 0), ("web", 1)]);
@@ -197,7 +200,7 @@ fn target_health_reads_only_the_services_of_its_group() {
 fn a_task_is_behind_the_load_balancers_of_its_task_set() {
     let mut world = World::new();
     let key = vpc(&mut world);
-    let group = balanced(&mut world);
+    let group = create_web_balancer(&mut world);
     let behind = json!([{"targetGroupArn": group, "containerName": "web", "containerPort": 8080}]);
     let own = json!({"serviceName": "web", "desiredCount": 1, "deploymentController": {"type": "EXTERNAL"}});
     let mut admission = world.admission();
@@ -211,7 +214,7 @@ fn a_task_is_behind_the_load_balancers_of_its_task_set() {
         "cluster": "default", "service": "web", "taskDefinition": "web", "loadBalancers": behind,
         "networkConfiguration": {"awsvpcConfiguration": {"subnets": ["subnet-1"]}},
     }));
-    let (_, set) = make(&mut world, |state, admission| task_set::create(&request, state, admission));
+    let (_, set) = commit(&mut world, |state, admission| task_set::create(&request, state, admission));
     let service = Arc::clone(world.state.services().next().expect("the service was created"));
     let definition = Arc::clone(world.state.task_definition(&key).expect("registered"));
     let task = fixture::service_task(1, 1, &definition, &service, set);
@@ -221,11 +224,11 @@ fn a_task_is_behind_the_load_balancers_of_its_task_set() {
 #[test]
 fn a_load_balancer_whose_port_is_taken_gets_a_virtual_ip() {
     let mut world = World::new();
-    let group = balanced(&mut world);
+    let group = create_web_balancer(&mut world);
     world.pool = Pool::new(vec!["127.1.0.0/24".parse().expect("a valid CIDR block")]);
-    make(&mut world, |state, admission| validate::create_balancer(&balancer("other"), state, admission));
-    let asked = listener(&world, "other", &group);
-    make(&mut world, |state, admission| validate::listener::create(&asked, state, admission));
+    commit(&mut world, |state, admission| validate::create_balancer(&balancer("other"), state, admission));
+    let requested = listener(&world, "other", &group);
+    commit(&mut world, |state, admission| validate::listener::create(&requested, state, admission));
     let address = |world: &World, name: &str| {
         let found = world
             .state
@@ -236,17 +239,17 @@ fn a_load_balancer_whose_port_is_taken_gets_a_virtual_ip() {
         found.address.map(|address| address.to_string())
     };
     assert_eq!((address(&world, "web"), address(&world, "other")), (None, Some("127.1.0.1".to_owned())));
-    let told: Vec<String> = table(&world.state).listeners.into_iter().map(|one| one.address).collect();
-    assert_eq!(told, ["127.1.0.1", ""]);
+    let reported: Vec<String> = table(&world.state).listeners.into_iter().map(|one| one.address).collect();
+    assert_eq!(reported, ["127.1.0.1", ""]);
     world.pool = Pool::new(vec!["10.0.0.8/32".parse().expect("a valid CIDR block")]);
-    make(&mut world, |state, admission| validate::create_balancer(&balancer("third"), state, admission));
+    commit(&mut world, |state, admission| validate::create_balancer(&balancer("third"), state, admission));
     assert_eq!(address(&world, "third").as_deref(), Some("10.0.0.8"));
-    let names = Names::of(&world.state).with_balancers(&world.state, "example").whole().balancers;
-    let told = names.iter().map(|name| {
+    let names = Names::of(&world.state).with_balancers(&world.state, "example").snapshot().balancers;
+    let reported = names.iter().map(|name| {
         let own = name.instances.first().map_or("", |instance| instance.address.as_str());
         (name.name.split('-').next().unwrap_or_default(), name.endpoint.as_str(), own)
     });
-    assert_eq!(told.collect::<Vec<_>>(), [("third", "", "10.0.0.8"), ("web", "169.254.176.0", "")]);
+    assert_eq!(reported.collect::<Vec<_>>(), [("third", "", "10.0.0.8"), ("web", "169.254.176.0", "")]);
     let mut admission = world.admission();
     let none = verdict(validate::create_balancer(&balancer("fourth"), &world.state, &mut admission));
     assert!(none.contains("--traffic-addresses"), "{none}");
@@ -255,7 +258,7 @@ fn a_load_balancer_whose_port_is_taken_gets_a_virtual_ip() {
 #[test]
 fn the_second_of_two_concurrent_listeners_on_a_port_is_rejected() {
     let mut world = World::new();
-    world.state.level = crate::level::KNOWN;
+    world.state.level = crate::level::SUPPORTED;
     let fixed = pb::FixedResponseConfig { status_code: Some("404".into()), ..Default::default() };
     let action = pb::Action {
         r#type: Some("fixed-response".into()),
@@ -263,7 +266,7 @@ fn the_second_of_two_concurrent_listeners_on_a_port_is_rejected() {
         ..Default::default()
     };
     for name in ["one", "two"] {
-        make(&mut world, |state, admission| validate::create_balancer(&balancer(name), state, admission));
+        commit(&mut world, |state, admission| validate::create_balancer(&balancer(name), state, admission));
     }
     let mut admission = world.admission();
     let [first, second] = ["one", "two"].map(|name| {
@@ -278,9 +281,9 @@ fn the_second_of_two_concurrent_listeners_on_a_port_is_rejected() {
 #[test]
 fn a_target_group_is_in_use_while_any_listener_forwards_to_it() {
     let mut world = World::new();
-    let group = balanced(&mut world);
+    let group = create_web_balancer(&mut world);
     let second = pb::CreateListenerRequest { port: Some(81), ..listener(&world, "web", &group) };
-    make(&mut world, |state, admission| validate::listener::create(&second, state, admission));
+    commit(&mut world, |state, admission| validate::listener::create(&second, state, admission));
     let elsewhere = |world: &World, port: u16| {
         let balancer = world.state.elb().balancers().next().expect("the load balancer was created");
         let found = balancer.listeners.iter().find(|one| one.port == port).expect("the listener was created");
@@ -295,7 +298,7 @@ fn a_target_group_is_in_use_while_any_listener_forwards_to_it() {
             ..Default::default()
         }
     };
-    let users = |world: &World| world.state.elb().users(&group).count();
+    let users = |world: &World| world.state.elb().balancers_using(&group).count();
     for (port, left) in [(80, 1), (81, 0)] {
         let (_, command) =
             validate::listener::modify(&elsewhere(&world, port), &world.state).expect("the request is valid");

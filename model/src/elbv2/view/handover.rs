@@ -11,21 +11,21 @@ use berth_proto::traffic::v1 as wire;
 
 use crate::core::time::Timestamp;
 use crate::ecs::service::{Service, ServiceStatus};
-use crate::elbv2::view::target::places;
-use crate::elbv2::{LoadBalancer, Standing};
+use crate::elbv2::view::target::target_endpoints;
+use crate::elbv2::{LoadBalancer, TaskTargetStatus};
 use crate::state::State;
 
 /// The minimum time after a restore for which tasks that are missing from the backup keep serving. Until then, the task
 /// statuses from the backup cannot be trusted: agents reconnect within 5 s or are declared lost after 10 s.
-const SHORTEST: Duration = Duration::from_secs(15);
+const MIN_DURATION: Duration = Duration::from_secs(15);
 /// The maximum duration of the handover after a restore. When it ends, tasks that are missing from the restored state
 /// are stopped, even if their replacements are not healthy.
-const LONGEST: Duration = Duration::from_secs(120);
+const MAX_DURATION: Duration = Duration::from_secs(120);
 
 /// Returns whether a backup was restored so recently that traffic may still be moving from the pre-restore tasks to
 /// their replacements.
 pub fn is_possible(view: &State, now: Timestamp) -> bool {
-    view.restored_at.is_some_and(|at| now.since(at) < LONGEST)
+    view.restored_at.is_some_and(|at| now.since(at) < MAX_DURATION)
 }
 
 /// Returns whether a service's tasks that are missing from the restored state should keep serving.
@@ -34,9 +34,9 @@ pub fn is_in_progress(view: &State, service: &Service, now: Timestamp) -> bool {
         return false;
     }
     let healthy = view.tasks_of(&service.key).filter(|task| {
-        task.is_running() && view.is_reachable(task) && task.standing == Some(Standing::Healthy)
+        task.is_running() && view.is_reachable(task) && task.standing == Some(TaskTargetStatus::Healthy)
     });
-    view.restored_at.is_some_and(|at| now.since(at) < SHORTEST)
+    view.restored_at.is_some_and(|at| now.since(at) < MIN_DURATION)
         || u32::try_from(healthy.count()).is_ok_and(|healthy| healthy < service.desired_count)
 }
 
@@ -58,7 +58,9 @@ pub fn target_groups(view: &State, now: Timestamp) -> BTreeMap<String, wire::Han
                     groups.entry(arn.to_owned()).or_default();
                 }
             }
-            for (arn, address) in places(view, service, task).into_iter().filter(|_| !task.is_stopped()) {
+            for (arn, address) in
+                target_endpoints(view, service, task).into_iter().filter(|_| !task.is_stopped())
+            {
                 let group = groups.entry(arn).or_default();
                 if task.stop.is_some() {
                     group.stopping.push(address.to_string());
@@ -75,7 +77,7 @@ fn may_overlap(view: &State, service: &Service) -> bool {
     let is_stateless =
         view.task_definition(&service.task_definition).is_some_and(|it| it.definition.volumes.is_empty());
     service.status == ServiceStatus::Active
-        && (service.is_balanced() || service.is_connected())
+        && (service.is_balanced() || service.has_connect_ports())
         && service.bounds.ceiling(service.desired_count) > service.desired_count
         && !service.is_daemon()
         && !service.settings.at_most_one

@@ -22,7 +22,7 @@ pub(crate) struct Hosts {
 pub(super) struct Identity<'a> {
     pub(super) name: Option<&'a str>,
     pub(super) address: Option<Ipv4Addr>,
-    network: Option<crate::ec2::network::Place>,
+    network: Option<crate::ec2::network::InstanceNetwork>,
     zone: &'a str,
     is_connected: bool,
     is_registered: bool,

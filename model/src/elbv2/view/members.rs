@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::hosts::{Hosts, Identity};
-use super::target::{places, registered};
+use super::target::{registered, target_endpoints};
 use crate::core::diff::changes;
 use crate::core::id::{ServiceKey, TaskId};
 use crate::ecs::task::Task;
@@ -32,7 +32,7 @@ pub(crate) struct Members {
 
 /// The resources that may have changed since the previous view.
 #[derive(Debug, Default)]
-pub(crate) struct Touched {
+pub(crate) struct DirtySet {
     pub(crate) services: BTreeSet<ServiceKey>,
     /// The ARNs of affected target groups, and the names of affected Service Connect groups.
     pub(crate) groups: BTreeSet<String>,
@@ -49,9 +49,9 @@ pub(crate) struct Touched {
 
 impl Members {
     /// Updates the index to another view of the same region, and returns the resources that may have changed.
-    pub(crate) fn update(&mut self, view: &State) -> Touched {
+    pub(crate) fn update(&mut self, view: &State) -> DirtySet {
         let old = std::mem::replace(&mut self.view, view.clone());
-        let mut touched = Touched::default();
+        let mut touched = DirtySet::default();
         let mut machines = self.compare_instances(&old, view, &mut touched);
         for (_, before, now) in changes(&old.tasks, &view.tasks) {
             touched.services.extend(before.or(now).and_then(|task| task.service()));
@@ -61,7 +61,7 @@ impl Members {
             };
             if client(before) != client(now) {
                 touched.has_addresses = true;
-                machines.extend(before.into_iter().chain(now).filter_map(|task| view.host_of(task)));
+                machines.extend(before.into_iter().chain(now).filter_map(|task| view.host_address_of(task)));
             }
         }
         let names = machines.into_iter().flat_map(|address| self.hosts.names(view, address));
@@ -96,7 +96,12 @@ impl Members {
     }
 
     /// Updates the host index for the container instances that changed, and returns the addresses of their machines.
-    fn compare_instances(&mut self, old: &State, view: &State, touched: &mut Touched) -> BTreeSet<Ipv4Addr> {
+    fn compare_instances(
+        &mut self,
+        old: &State,
+        view: &State,
+        dirty_set: &mut DirtySet,
+    ) -> BTreeSet<Ipv4Addr> {
         let mut machines = BTreeSet::new();
         for (id, before, now) in changes(&old.instances, &view.instances) {
             let [before, now] = [before, now].map(|instance| instance.map(|it| Identity::of(it)));
@@ -104,48 +109,48 @@ impl Members {
                 continue;
             }
             self.hosts.replace(*id, before.as_ref(), now.as_ref());
-            touched.has_instances = true;
-            touched.services.extend(view.tasks_on(*id).filter_map(|task| task.service()));
+            dirty_set.has_instances = true;
+            dirty_set.services.extend(view.tasks_on(*id).filter_map(|task| task.service()));
             for identity in before.iter().chain(&now) {
-                touched.hosts.extend(identity.name.map(str::to_owned));
+                dirty_set.hosts.extend(identity.name.map(str::to_owned));
                 machines.extend(identity.address);
             }
         }
-        if touched.has_instances {
+        if dirty_set.has_instances {
             // A manually registered target can name an instance, so its address may have changed.
             let manual = view.elb.groups().filter(|group| !group.targets.is_empty());
-            touched.groups.extend(manual.map(|group| group.arn(view.scope())));
+            dirty_set.groups.extend(manual.map(|group| group.arn(view.scope())));
         }
         machines
     }
 
-    fn compare_balancing(&mut self, old: &State, view: &State, touched: &mut Touched) {
+    fn compare_balancing(&mut self, old: &State, view: &State, dirty_set: &mut DirtySet) {
         let mut has_classic = false;
         for (name, before, now) in changes(&old.elb.balancers, &view.elb.balancers) {
-            touched.balancers.insert(name.clone());
+            dirty_set.balancers.insert(name.clone());
             has_classic |= before.into_iter().chain(now).any(|balancer| balancer.classic.is_some());
         }
-        if !touched.balancers.is_empty() {
+        if !dirty_set.balancers.is_empty() {
             let used = view.elb.balancers().flat_map(LoadBalancer::groups).map(str::to_owned).collect();
-            touched.groups.extend(self.used.symmetric_difference(&used).cloned());
+            dirty_set.groups.extend(self.used.symmetric_difference(&used).cloned());
             self.used = used;
         }
         for (_, before, now) in changes(&old.elb.groups, &view.elb.groups) {
             for group in before.into_iter().chain(now) {
                 let arn = group.arn(view.scope());
                 has_classic |= group.is_classic();
-                touched.services.extend(self.services(&arn).cloned());
-                touched.groups.insert(arn);
+                dirty_set.services.extend(self.services(&arn).cloned());
+                dirty_set.groups.insert(arn);
             }
         }
         for (name, ..) in changes(&old.elb.health, &view.elb.health) {
-            touched.groups.extend(view.elb.groups.get(name).map(|group| group.arn(view.scope())));
+            dirty_set.groups.extend(view.elb.groups.get(name).map(|group| group.arn(view.scope())));
         }
         if has_classic {
             // The listeners of a Classic Load Balancer determine which target groups a task is in, so index all
             // load-balanced services again.
             let balanced = view.services().filter(|service| service.is_balanced());
-            touched.services.extend(balanced.map(|service| service.key.clone()));
+            dirty_set.services.extend(balanced.map(|service| service.key.clone()));
         }
     }
 
@@ -159,11 +164,12 @@ impl Members {
             }
             touched.insert(arn);
         }
-        let service = view.service(key).filter(|service| service.is_balanced() || service.is_connected());
+        let service =
+            view.service(key).filter(|service| service.is_balanced() || service.has_connect_ports());
         let Some(service) = service else { return };
         let mut groups: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for task in view.tasks_of(key).filter(|task| task.is_running() && view.is_reachable(task)) {
-            for (arn, address) in places(view, service, task) {
+            for (arn, address) in target_endpoints(view, service, task) {
                 groups.entry(arn).or_default().push((address, task.id));
             }
         }

@@ -10,7 +10,7 @@ use berth_proto::traffic::v1 as wire;
 
 use self::entry::{Entry, Value};
 pub use self::update::{Host, Subscriber, Table};
-use super::members::{Members, Touched};
+use super::members::{DirtySet, Members};
 use super::{handover, table};
 use crate::acm::Certificate;
 use crate::core::diff::changes;
@@ -40,12 +40,12 @@ pub struct Routes {
     encrypted: BTreeSet<ServiceKey>,
     handovers: BTreeMap<String, wire::Handover>,
     /// All tasks of the region, used as the clients of a proxy whose host is unknown. Computed on first use.
-    everybody: Option<Arc<Clients>>,
+    all_clients: Option<Arc<Clients>>,
 }
 
 /// What changed in one routing table update, apart from the table's entries.
 #[derive(Debug, Default)]
-pub struct Changed {
+pub struct RouteChanges {
     hosts: BTreeSet<String>,
     has_all_hosts: bool,
     has_addresses: bool,
@@ -78,7 +78,7 @@ impl Routes {
         view: &State,
         now: Timestamp,
         unseal: &dyn Fn(&Certificate) -> String,
-    ) -> Changed {
+    ) -> RouteChanges {
         let old = self.members.view.clone();
         let mut touched = self.members.update(view);
         let has_rules = !old.security_groups.ptr_eq(&view.security_groups)
@@ -88,8 +88,8 @@ impl Routes {
         // In a VPC, the addresses that a CIDR block matches depend on the hosts' networks. So a change to a container
         // instance can affect every listener.
         let has_everything = has_rules || (touched.has_instances && view.vpcs.has_resources());
-        self.widen(&old, view, has_everything, &mut touched);
-        self.hand_over(view, now, &mut touched);
+        self.add_dependents(&old, view, has_everything, &mut touched);
+        self.update_handovers(view, now, &mut touched);
         for name in &touched.balancers {
             self.render_balancer(view, name);
         }
@@ -102,9 +102,9 @@ impl Routes {
             self.render_certificates(view, unseal);
         }
         if has_addresses {
-            self.everybody = None;
+            self.all_clients = None;
         }
-        Changed {
+        RouteChanges {
             hosts: touched.hosts,
             has_all_hosts: has_rules,
             has_addresses,
@@ -122,7 +122,7 @@ impl Routes {
                 Arc::new(Clients::of(view, instances.iter().flat_map(|id| view.tasks_on(*id))))
             }
             None => {
-                Arc::clone(self.everybody.get_or_insert_with(|| Arc::new(Clients::of(view, view.tasks()))))
+                Arc::clone(self.all_clients.get_or_insert_with(|| Arc::new(Clients::of(view, view.tasks()))))
             }
         };
         Host { zone: hosts.zone(view, name).to_owned(), clients, is_known: instances.is_some() }
@@ -130,30 +130,30 @@ impl Routes {
 
     /// Returns the port of the mTLS tunnel between proxies, or `None` if no service needs the tunnel.
     pub fn tunnel_port(&self) -> Option<u16> {
-        (!self.encrypted.is_empty()).then_some(connect::PASSAGE_PORT)
+        (!self.encrypted.is_empty()).then_some(connect::TUNNEL_PORT)
     }
 
     /// Adds to `touched` the load balancers and services whose listeners depend on another resource that changed.
-    fn widen(&self, old: &State, view: &State, has_everything: bool, touched: &mut Touched) {
+    fn add_dependents(&self, old: &State, view: &State, has_everything: bool, dirty_set: &mut DirtySet) {
         if has_everything {
-            touched.balancers.extend(view.elb.balancers.keys().cloned());
-        } else if touched.has_addresses || touched.has_instances {
-            touched.balancers.extend(self.dynamic.iter().cloned());
+            dirty_set.balancers.extend(view.elb.balancers.keys().cloned());
+        } else if dirty_set.has_addresses || dirty_set.has_instances {
+            dirty_set.balancers.extend(self.dynamic.iter().cloned());
         }
         if has_everything || !old.discovery.namespaces.ptr_eq(&view.discovery.namespaces) {
-            touched.services.extend(view.discovery.names().filter_map(|name| name.owner.clone()));
+            dirty_set.services.extend(view.discovery.services().filter_map(|name| name.owner.clone()));
         }
         for (_, before, now) in changes(&old.discovery.names, &view.discovery.names) {
-            touched.services.extend(before.into_iter().chain(now).filter_map(|name| name.owner.clone()));
+            dirty_set.services.extend(before.into_iter().chain(now).filter_map(|name| name.owner.clone()));
         }
     }
 
-    fn hand_over(&mut self, view: &State, now: Timestamp, touched: &mut Touched) {
+    fn update_handovers(&mut self, view: &State, now: Timestamp, dirty_set: &mut DirtySet) {
         let is_possible = handover::is_possible(view, now);
         let handovers = if is_possible { handover::target_groups(view, now) } else { BTreeMap::new() };
         if handovers != self.handovers {
-            touched.groups.extend(handovers.keys().chain(self.handovers.keys()).cloned());
-            touched.services.extend(view.discovery.names().filter_map(|name| name.owner.clone()));
+            dirty_set.groups.extend(handovers.keys().chain(self.handovers.keys()).cloned());
+            dirty_set.services.extend(view.discovery.services().filter_map(|name| name.owner.clone()));
             self.handovers = handovers;
         }
     }
@@ -211,7 +211,8 @@ impl Routes {
                 if is_secure {
                     self.encrypted.insert(key.clone());
                 }
-                entries.extend(groups.into_iter().map(|group| self.connected_group(view, group, &policy)));
+                entries
+                    .extend(groups.into_iter().map(|group| self.service_connect_group(view, group, &policy)));
                 let entry = Entry::new(Value::Listener(Box::new(listener)));
                 entries.push(Entry { policy: Some(policy), needs_keys: is_secure, ..entry });
             }
@@ -225,12 +226,17 @@ impl Routes {
         self.replace(Owner::Tunnel, tunnel.into_iter().collect());
     }
 
-    fn connected_group(&self, view: &State, mut group: wire::TargetGroup, policy: &Arc<Policy>) -> Entry {
+    fn service_connect_group(
+        &self,
+        view: &State,
+        mut group: wire::TargetGroup,
+        policy: &Arc<Policy>,
+    ) -> Entry {
         for (address, task) in self.members.tasks(&group.arn.clone()) {
             let Some(task) = view.task(task) else { continue };
             if group.is_secure {
                 // Skip a task whose host address is unknown, because it could only be reached unencrypted.
-                let Some(host) = view.host_of(task) else { continue };
+                let Some(host) = view.host_address_of(task) else { continue };
                 group.hosts.insert(address.to_string(), host.to_string());
             }
             if let Some(host) = view.instance(task.instance).filter(|host| !host.zone().is_empty()) {
@@ -277,9 +283,9 @@ fn may_admit_tasks(view: &State, balancer: &LoadBalancer) -> bool {
         || groups.flat_map(|group| &group.ingress).any(|rule| matches!(rule.peer, Peer::Group(_)))
 }
 
-// === impl Changed ===
+// === impl RouteChanges ===
 
-impl Changed {
+impl RouteChanges {
     /// Returns whether the update may have changed the result of [`Routes::host`] for this host name. `known` is the
     /// result from before the update.
     pub fn affects(&self, name: &str, known: &Host) -> bool {

@@ -10,12 +10,14 @@ use berth_proto::traffic::v1 as wire;
 use crate::ec2::network::Block;
 use crate::ec2::security_group::{Peer, Protocol, Rule as GroupRule};
 use crate::ec2::view::network;
-use crate::elbv2::{Listener, LoadBalancer, TargetGroup, attribute, is_http, is_secure, shares, tls_policy};
+use crate::elbv2::{
+    Listener, LoadBalancer, TargetGroup, attribute, group_weights, is_http, is_secure, tls_policy,
+};
 use crate::state::State;
 
 /// Renders the listeners of a load balancer, one for each transport (TCP or UDP) and host address.
 pub(super) fn listeners(view: &State, balancer: &LoadBalancer) -> Vec<wire::Listener> {
-    let reach = Reach::of(view, balancer);
+    let reach = AllowedSources::of(view, balancer);
     let mut all = Vec::new();
     for one in &balancer.listeners {
         let transports: &[bool] = match one.spec.protocol() {
@@ -45,7 +47,7 @@ pub(super) fn certificate(view: &State, arn: &str) -> Option<wire::Certificate> 
 }
 
 /// The network sources that may connect to the ports of a load balancer or service, according to its security groups.
-pub(crate) struct Reach<'a> {
+pub(crate) struct AllowedSources<'a> {
     is_internal: bool,
     /// The ingress rules of the security groups. `None` means unrestricted: there are no groups, or one of them does
     /// not exist.
@@ -55,9 +57,9 @@ pub(crate) struct Reach<'a> {
     view: &'a State,
 }
 
-// === impl Reach ===
+// === impl AllowedSources ===
 
-impl<'a> Reach<'a> {
+impl<'a> AllowedSources<'a> {
     fn of(view: &'a State, balancer: &LoadBalancer) -> Self {
         let is_internal = balancer.spec.scheme() == "internal";
         Self { is_internal, ..Self::new(view, &balancer.spec.security_groups) }
@@ -75,10 +77,10 @@ impl<'a> Reach<'a> {
 
     /// Returns the peers of the ingress rules that apply to a port.
     pub(crate) fn peers(&self, port: u16, is_datagram: bool) -> impl Iterator<Item = &Peer> {
-        let asked = if is_datagram { Protocol::Udp } else { Protocol::Tcp };
+        let requested = if is_datagram { Protocol::Udp } else { Protocol::Tcp };
         let rules = self.ingress.iter().flatten().filter(move |rule| {
             let is_in = |(from, to): (u16, u16)| (from..=to).contains(&port);
-            (rule.protocol == Protocol::Any || rule.protocol == asked) && rule.ports.is_none_or(is_in)
+            (rule.protocol == Protocol::Any || rule.protocol == requested) && rule.ports.is_none_or(is_in)
         });
         rules.map(|rule| &rule.peer)
     }
@@ -101,10 +103,10 @@ impl<'a> Reach<'a> {
     /// Returns the addresses that a CIDR block in a security group rule stands for. For an internal load balancer these
     /// can include the hosts, because tasks on another host connect from their host's address.
     fn addresses(&self, block: Block) -> Vec<Block> {
-        let mut blocks = network::meaning(self.view, &self.vpc_id, block);
+        let mut blocks = network::resolve_rule_cidr(self.view, &self.vpc_id, block);
         if self.is_internal && network::vpc_block(self.view, &self.vpc_id, block) == Some(block) {
             let hosts = self.view.instances().filter(|host| host.connected).filter_map(|host| host.network);
-            blocks.extend(hosts.map(|place| Block::around(place.address, 32)));
+            blocks.extend(hosts.map(|place| Block::containing(place.address, 32)));
         }
         blocks
     }
@@ -116,24 +118,26 @@ impl<'a> Reach<'a> {
         let inside = tasks.filter(move |task| {
             task.network.as_ref().is_some_and(|network| network.security_groups.iter().any(is_it))
         });
-        inside.filter_map(|task| Some(Block::around(task.observed.address?, 32).to_string()))
+        inside.filter_map(|task| Some(Block::containing(task.observed.address?, 32).to_string()))
     }
 }
 
 fn listener(
     balancer: &LoadBalancer,
     listener: &Listener,
-    reach: &Reach<'_>,
+    allowed_sources: &AllowedSources<'_>,
     is_datagram: bool,
 ) -> wire::Listener {
     let default = pb::Rule { actions: listener.spec.default_actions.clone(), ..pb::Rule::default() };
     let rules = listener.rules.iter().map(|(priority, one)| rule(*priority, &one.spec));
     let rules = rules.chain([rule(0, &default)]);
     let default_shares = match listener.spec.default_actions.last() {
-        Some(action) if !sticks(action) => shares(&listener.spec.default_actions).map(share).collect(),
+        Some(action) if !is_sticky(action) => {
+            group_weights(&listener.spec.default_actions).map(share).collect()
+        }
         _ => Vec::new(),
     };
-    let sources = reach.sources(listener.port, is_datagram);
+    let sources = allowed_sources.sources(listener.port, is_datagram);
     let is_logged = !balancer.is_network() && balancer.attributes().flag(attribute::ACCESS_LOGS);
     wire::Listener {
         port: listener.port.into(),
@@ -141,18 +145,18 @@ fn listener(
         rules: rules.collect(),
         is_restricted: sources.is_some(),
         sources: sources.unwrap_or_default(),
-        is_internal: reach.is_internal,
+        is_internal: allowed_sources.is_internal,
         http: Some(http(balancer, listener)),
         tls: is_secure(listener.spec.protocol()).then(|| tls(balancer, listener)),
         stream_idle_timeout_s: balancer.listener_attributes(listener).number(attribute::TCP_IDLE_TIMEOUT),
         is_datagram,
         address: balancer.address.map(|address| address.to_string()).unwrap_or_default(),
-        access_log: if is_logged { balancer.arn(reach.view.scope()) } else { String::new() },
+        access_log: if is_logged { balancer.arn(allowed_sources.view.scope()) } else { String::new() },
         is_of_names: false,
         barred: Vec::new(),
         is_passage: false,
         is_host_address: false,
-        load_balancer: balancer.arn(reach.view.scope()),
+        load_balancer: balancer.arn(allowed_sources.view.scope()),
     }
 }
 
@@ -185,7 +189,7 @@ fn tls(balancer: &LoadBalancer, listener: &Listener) -> wire::Tls {
 
 fn http(balancer: &LoadBalancer, listener: &Listener) -> wire::HttpSettings {
     let own = balancer.attributes();
-    let answers = balancer.listener_attributes(listener);
+    let responses = balancer.listener_attributes(listener);
     let header = |(name, value): (String, &str)| wire::Header { name, value: value.to_owned() };
     let forwarded_for = match own.text(attribute::FORWARDED_FOR) {
         "preserve" => wire::ForwardedFor::Preserve,
@@ -197,10 +201,10 @@ fn http(balancer: &LoadBalancer, listener: &Listener) -> wire::HttpSettings {
         client_keep_alive_s: own.number(attribute::CLIENT_KEEP_ALIVE),
         forwarded_for: forwarded_for.into(),
         tells_client_port: own.flag(attribute::CLIENT_PORT),
-        keeps_host: own.flag(attribute::KEEP_HOST),
+        keeps_host: own.flag(attribute::PRESERVE_HOST),
         drops_invalid_headers: own.flag(attribute::DROP_INVALID),
-        response_headers: answers.headers().map(header).collect(),
-        hides_server: !answers.flag(attribute::SERVER),
+        response_headers: responses.headers().map(header).collect(),
+        hides_server: !responses.flag(attribute::SERVER),
         request_timeout_s: 0,
     }
 }
@@ -240,8 +244,8 @@ pub(super) fn target_group(
         algorithm: algorithm.into(),
         slow_start_s: own.number(attribute::SLOW_START),
         stickiness,
-        least_healthy: own.number(attribute::LEAST_HEALTHY),
-        least_healthy_percent: own.number(attribute::LEAST_HEALTHY_PERCENT),
+        least_healthy: own.number(attribute::MIN_HEALTHY),
+        least_healthy_percent: own.number(attribute::MIN_HEALTHY_PERCENT),
         tells_client: own.flag(attribute::PROXY_PROTOCOL),
         is_secure: is_secure(group.spec.protocol()),
         protocol: protocol(&group.spec).into(),
@@ -296,11 +300,15 @@ fn rule(priority: u32, rule: &pb::Rule) -> wire::Rule {
         // The routing action is the last one. Only JWT validation can precede it.
         action: rule.actions.last().map(action),
         priority,
-        token: rule.actions.iter().find_map(|action| action.jwt_validation_config.as_ref()).map(token),
+        token: rule
+            .actions
+            .iter()
+            .find_map(|action| action.jwt_validation_config.as_ref())
+            .map(jwt_validation),
     }
 }
 
-fn token(check: &pb::JwtValidationConfig) -> wire::Token {
+fn jwt_validation(check: &pb::JwtValidationConfig) -> wire::Token {
     let claim = |claim: &pb::JwtClaim| {
         let format = match claim.format() {
             "string-array" => wire::ClaimFormat::List,
@@ -336,7 +344,7 @@ fn action(action: &pb::Action) -> wire::rule::Action {
     }
     let sticky = stickiness(action).filter(|config| config.enabled());
     wire::rule::Action::Forward(wire::Forward {
-        shares: shares(std::slice::from_ref(action)).map(share).collect(),
+        shares: group_weights(std::slice::from_ref(action)).map(share).collect(),
         sticky_s: sticky.and_then(|config| u32::try_from(config.duration_seconds()).ok()).unwrap_or(0),
     })
 }
@@ -345,7 +353,7 @@ fn stickiness(action: &pb::Action) -> Option<&pb::TargetGroupStickinessConfig> {
     action.forward_config.as_ref()?.target_group_stickiness_config.as_ref()
 }
 
-fn sticks(action: &pb::Action) -> bool {
+fn is_sticky(action: &pb::Action) -> bool {
     stickiness(action).is_some_and(pb::TargetGroupStickinessConfig::enabled)
 }
 

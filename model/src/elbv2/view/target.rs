@@ -11,32 +11,32 @@ use crate::servicediscovery::view::connect;
 use crate::state::State;
 
 /// A target's location: the ARN of its target group, and its address.
-pub type Place = (String, SocketAddrV4);
+pub type TargetEndpoint = (String, SocketAddrV4);
 
 /// Returns the target groups and addresses, as far as they are known, at which a service's task receives traffic from
 /// load balancers and Service Connect.
-pub fn places(view: &State, service: &Service, task: &Task) -> Vec<Place> {
+pub fn target_endpoints(view: &State, service: &Service, task: &Task) -> Vec<TargetEndpoint> {
     let place = |(given, arn): (&ecs::LoadBalancer, &str)| {
         let group = view.elb().group(arn, view.scope());
         let is_udp = group.is_some_and(|group| group.spec.protocol() == "UDP");
         let port = u16::try_from(given.container_port()).ok()?;
-        let address = reach(view, task, (given.container_name(), port), Some(is_udp))?;
+        let address = container_address(view, task, (given.container_name(), port), Some(is_udp))?;
         Some((arn.to_owned(), address))
     };
     let balanced = service.balancers_of(task).filter(|(_, arn)| !arn.is_empty()).filter_map(place);
     let classic =
         service.balancers_of(task).filter_map(|(given, _)| view.elb().classic(given.load_balancer_name()));
-    let classic = classic.flat_map(|balancer| classic_places(view, balancer, task));
-    balanced.chain(classic).chain(connect::places(view, service, task)).collect()
+    let classic = classic.flat_map(|balancer| classic_endpoints(view, balancer, task));
+    balanced.chain(classic).chain(connect::task_targets(view, service, task)).collect()
 }
 
 /// Returns a task's targets behind a Classic Load Balancer: one for each listener whose instance port the task has
 /// bound on its host.
-fn classic_places<'a>(
+fn classic_endpoints<'a>(
     view: &'a State,
     balancer: &'a LoadBalancer,
     task: &'a Task,
-) -> impl Iterator<Item = Place> + 'a {
+) -> impl Iterator<Item = TargetEndpoint> + 'a {
     balancer.groups().filter_map(move |arn| {
         let port = u16::try_from(view.elb().group(arn, view.scope())?.spec.port()).ok()?;
         let mut bindings = task.observed.containers.iter().flat_map(|container| &container.bindings);
@@ -47,7 +47,7 @@ fn classic_places<'a>(
 
 /// Returns the address at which a container's port can be reached. `is_udp` selects a UDP or a TCP port binding, and
 /// `None` accepts either.
-pub fn reach(
+pub fn container_address(
     view: &State,
     task: &Task,
     (container, port): (&str, u16),

@@ -9,7 +9,7 @@ use berth_proto::elb::v2 as pb;
 use crate::command::Command;
 use crate::core::wire::Wire;
 use crate::ecs::service::shifting::ALL;
-use crate::elbv2::{Command as Change, LoadBalancer, shares};
+use crate::elbv2::{Command as Change, LoadBalancer, group_weights};
 use crate::state::State;
 
 /// The maximum weight of a target group in a forward action. Source: ELB API, `TargetGroupTuple.Weight`.
@@ -22,10 +22,10 @@ pub struct Weights<'a> {
 }
 
 /// Identifies a list of actions: a listener's id, and a rule's priority, or `None` for the default actions.
-type Place = (u64, Option<u32>);
+type RuleLocation = (u64, Option<u32>);
 
 /// Looks up the actions of a rule, or the default actions of a listener, by the ARN of either.
-fn find<'a>(view: &'a State, arn: &str) -> Option<(&'a LoadBalancer, Place, &'a [pb::Action])> {
+fn find<'a>(view: &'a State, arn: &str) -> Option<(&'a LoadBalancer, RuleLocation, &'a [pb::Action])> {
     let (balancer, listener, priority) = view.elb().rule(arn, view.scope()).or_else(|| {
         let (balancer, listener) = view.elb().listener(arn, view.scope())?;
         Some((balancer, listener, None))
@@ -91,17 +91,18 @@ pub fn is_same_rule(view: &State, one: &str, other: &str) -> bool {
 }
 
 fn weight_of(actions: &[pb::Action], group: &str) -> u32 {
-    shares(actions).filter(|(named, _)| *named == group).map(|(_, weight)| weight).sum()
+    group_weights(actions).filter(|(named, _)| *named == group).map(|(_, weight)| weight).sum()
 }
 
 /// Returns new weights for a rule's target groups. Of the rule's traffic to `groups`, `share` thousandths go to the
 /// second group. Other target groups keep their proportion. Returns `None` if the rule sends nothing to `groups`.
-fn divided(actions: &[pb::Action], groups: [&str; 2], share: u32) -> Option<Vec<pb::TargetGroupTuple>> {
+fn split_weights(actions: &[pb::Action], groups: [&str; 2], share: u32) -> Option<Vec<pb::TargetGroupTuple>> {
     let total = weight_of(actions, groups[0]) + weight_of(actions, groups[1]);
     if total == 0 {
         return None;
     }
-    let others: Vec<(&str, u32)> = shares(actions).filter(|(group, _)| !groups.contains(group)).collect();
+    let others: Vec<(&str, u32)> =
+        group_weights(actions).filter(|(group, _)| !groups.contains(group)).collect();
     let heaviest = others.iter().map(|(_, weight)| *weight).max().unwrap_or(0);
     // Scale small weights up, so that the requested share of traffic can be expressed with whole-number weights.
     let factor =
@@ -134,7 +135,7 @@ impl<'a> Weights<'a> {
     /// stickiness settings. A rule that sends nothing to either group is not changed.
     pub fn set(&mut self, arn: &str, groups: [&str; 2], share: u32) {
         let Some((balancer, (listener, priority), actions)) = find(self.view, arn) else { return };
-        let Some(tuples) = divided(actions, groups, share) else { return };
+        let Some(tuples) = split_weights(actions, groups, share) else { return };
         let mut actions = actions.to_vec();
         let Some(last) = actions.last_mut() else { return };
         let mut config = last.forward_config.take().unwrap_or_default();

@@ -3,23 +3,23 @@
 
 use std::sync::Arc;
 
-use super::note;
+use super::record_history;
 use crate::apply::{APPLIED, Context};
 use crate::change::Change;
 use crate::cloudwatch::apply::record_action;
 use crate::command::Reply;
 use crate::core::arn::{fnv128, uuid};
 use crate::core::id::Ids;
-use crate::events::inbox::{Fact, Position};
+use crate::events::inbox::{EventPayload, Position};
 use crate::events::limits::{
     CHAIN_TASKS, HISTORY_INTERVAL, LONG_CHAIN, LOOP_DELIVERIES, LOOP_WINDOW, MATCH_STEPS,
 };
-use crate::events::outbox::{Attempt, Delivery, Origin, Problem};
+use crate::events::outbox::{Attempt, Delivery, DeliveryError, Origin};
 use crate::events::target::Destination;
-use crate::events::{Routed, RuleKey, Settled};
+use crate::events::{AttemptResult, RoutedEvent, RuleKey};
 use crate::schedules;
 
-pub(super) fn route(context: &mut Context<'_>, events: &[Routed], through: Position) -> Reply {
+pub(super) fn route(context: &mut Context<'_>, events: &[RoutedEvent], through: Position) -> Reply {
     for routed in events {
         fan_out(context, routed);
     }
@@ -27,15 +27,16 @@ pub(super) fn route(context: &mut Context<'_>, events: &[Routed], through: Posit
     APPLIED
 }
 
-pub(super) fn settle(context: &mut Context<'_>, attempts: &[Settled]) -> Reply {
-    for Settled { origin, slot, token, attempt } in attempts {
-        if context.state.events.outbox.settle(origin, (*slot, token), attempt, context.now).is_none() {
+pub(super) fn record_attempts(context: &mut Context<'_>, attempts: &[AttemptResult]) -> Reply {
+    for AttemptResult { origin, slot, token, attempt } in attempts {
+        if context.state.events.outbox.record_attempt(origin, (*slot, token), attempt, context.now).is_none()
+        {
             continue;
         }
         match attempt {
             Attempt::Delivered(_) => {}
-            Attempt::Retry(problem, _) => note_problem(context, origin, "will retry", problem),
-            Attempt::Failed(problem) => note_problem(context, origin, "gave up", problem),
+            Attempt::Retry(problem, _) => record_failure(context, origin, "will retry", problem),
+            Attempt::Failed(problem) => record_failure(context, origin, "gave up", problem),
         }
         report(context, origin, token, attempt);
         if let Origin::Alarm { name, url } = origin {
@@ -50,9 +51,9 @@ pub(super) fn settle(context: &mut Context<'_>, attempts: &[Settled]) -> Reply {
 }
 
 /// Removes the delivery status and pending deliveries of a deleted target. Returns how many deliveries were pending.
-pub(super) fn forget(context: &mut Context<'_>, origin: &Origin) -> usize {
-    let pending = context.state.events.outbox.forget(origin);
-    let attempt = Attempt::Failed(Problem::new("TargetRemoved", "The target was removed."));
+pub(super) fn purge_target(context: &mut Context<'_>, origin: &Origin) -> usize {
+    let pending = context.state.events.outbox.remove_origin(origin);
+    let attempt = Attempt::Failed(DeliveryError::new("TargetRemoved", "The target was removed."));
     for delivery in &pending {
         report(context, origin, &delivery.token, &attempt);
     }
@@ -63,22 +64,27 @@ pub(super) fn forget(context: &mut Context<'_>, origin: &Origin) -> usize {
 fn report(context: &mut Context<'_>, origin: &Origin, token: &str, attempt: &Attempt) {
     let attempt = match attempt.clone() {
         Attempt::Delivered(task_arns) => schedules::Attempt::Delivered { task_arns },
-        Attempt::Retry(Problem { code, message }, _) => schedules::Attempt::Retrying { code, message },
-        Attempt::Failed(Problem { code, message }) => schedules::Attempt::Failed { code, message },
+        Attempt::Retry(DeliveryError { code, message }, _) => schedules::Attempt::Retrying { code, message },
+        Attempt::Failed(DeliveryError { code, message }) => schedules::Attempt::Failed { code, message },
     };
-    if let Some(job) = context.state.schedules.settle(origin, token, attempt, context.now) {
+    if let Some(job) = context.state.schedules.record_attempt(origin, token, attempt, context.now) {
         context.changed(Change::Job(job));
     }
 }
 
-fn fan_out(context: &mut Context<'_>, routed: &Routed) {
-    let Some(entry) = context.state.events.inbox.entries().get(&routed.position).cloned() else { return };
-    let fact = &entry.fact;
-    let Some(text) = routed.text.as_ref().or_else(|| fact.custom().map(|custom| &custom.text)) else {
+fn fan_out(context: &mut Context<'_>, routed_event: &RoutedEvent) {
+    let Some(entry) = context.state.events.inbox.entries().get(&routed_event.position).cloned() else {
         return;
     };
-    let rules =
-        routed.rules.iter().map(|name| (name, true)).chain(routed.undecided.iter().map(|name| (name, false)));
+    let fact = &entry.fact;
+    let Some(text) = routed_event.text.as_ref().or_else(|| fact.custom().map(|custom| &custom.text)) else {
+        return;
+    };
+    let rules = routed_event
+        .rules
+        .iter()
+        .map(|name| (name, true))
+        .chain(routed_event.undecided.iter().map(|name| (name, false)));
     for (name, is_decided) in rules {
         let key = RuleKey::new(fact.bus(), name);
         let Some(rule) = context.state.events.rules.get(&key).cloned() else { continue };
@@ -88,10 +94,10 @@ fn fan_out(context: &mut Context<'_>, routed: &Routed) {
                 check_loop(context, &origin, &it.target.destination, fact, name)
             } else {
                 let text = format!("An event was dropped: matching it takes more than {MATCH_STEPS} steps.");
-                Some(Problem::new("PatternTooComplex", &text))
+                Some(DeliveryError::new("PatternTooComplex", &text))
             };
             // The token includes the time, because a cluster that is restored from a backup reuses revision numbers.
-            let (revision, number) = routed.position;
+            let (revision, number) = routed_event.position;
             let unique = format!("{revision}/{number}/{}/{key}/{id}", entry.at.unix_ms());
             let token = uuid(Ids::from_seed(fnv128(unique.as_bytes())).number());
             let delivery = Delivery::new(token, Arc::clone(&it.target), Arc::clone(text), entry.at);
@@ -104,7 +110,7 @@ fn fan_out(context: &mut Context<'_>, routed: &Routed) {
                 }
             };
             if let Err(problem) = result {
-                note_problem(context, &origin, "made no attempt", &problem);
+                record_failure(context, &origin, "made no attempt", &problem);
             }
         }
     }
@@ -116,20 +122,22 @@ fn check_loop(
     context: &mut Context<'_>,
     origin: &Origin,
     destination: &Destination,
-    fact: &Fact,
+    event_payload: &EventPayload,
     rule: &str,
-) -> Option<Problem> {
+) -> Option<DeliveryError> {
     let found =
-        |reason: &str| Some(Problem::new("LoopDetected", &format!("An event was dropped: {reason}.")));
-    if matches!(destination, Destination::Bus(_)) && fact.custom().is_some_and(|custom| custom.is_forwarded) {
+        |reason: &str| Some(DeliveryError::new("LoopDetected", &format!("An event was dropped: {reason}.")));
+    if matches!(destination, Destination::Bus(_))
+        && event_payload.custom().is_some_and(|custom| custom.is_forwarded)
+    {
         return found("it came from another bus, and is not forwarded again");
     }
     if !matches!(destination, Destination::Task { .. })
-        || (fact.hops() < LONG_CHAIN && !fact.is_caused_by(rule))
+        || (event_payload.hops() < LONG_CHAIN && !event_payload.is_caused_by(rule))
     {
         return None;
     }
-    if fact.hops() >= CHAIN_TASKS {
+    if event_payload.hops() >= CHAIN_TASKS {
         return found(&format!(
             "rules have started {CHAIN_TASKS} tasks in a row, each for an event of the one before"
         ));
@@ -146,15 +154,20 @@ fn check_loop(
     None
 }
 
-fn note_problem(context: &mut Context<'_>, origin: &Origin, consequence: &str, problem: &Problem) {
+fn record_failure(
+    context: &mut Context<'_>,
+    origin: &Origin,
+    consequence: &str,
+    delivery_error: &DeliveryError,
+) {
     let Origin::Rule { rule, target } = origin else { return };
     let (now, outbox) = (context.now, &mut context.state.events.outbox);
     if outbox.status(origin).is_none_or(|it| it.noted_at.is_some_and(|at| now.since(at) < HISTORY_INTERVAL)) {
         return;
     }
     outbox.status_mut(origin).noted_at = Some(now);
-    let Problem { code, message } = problem;
-    note(
+    let DeliveryError { code, message } = delivery_error;
+    record_history(
         context,
         rule,
         &format!("failed to deliver to its target {target} and {consequence}: {code}: {message}"),

@@ -13,19 +13,19 @@ use crate::core::id::{InstanceId, ServiceKey, TaskId};
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::service::{Deployment, Service, ServiceAction, ServiceEvent};
 use crate::ecs::task::{ContainerStatus, Task};
-use crate::events::inbox::{Fact, Kind};
+use crate::events::inbox::{EventPayload, Kind};
 use crate::state::State;
 
 /// A copy of the ECS tables from before a command. A table is copied only if a rule could match its events.
-pub(crate) struct Before {
+pub(crate) struct EcsSnapshot {
     tasks: Option<OrdMap<TaskId, Arc<Task>>>,
     instances: Option<OrdMap<InstanceId, Arc<ContainerInstance>>>,
     services: Option<OrdMap<ServiceKey, Arc<Service>>>,
 }
 
-// === impl Before ===
+// === impl EcsSnapshot ===
 
-impl Before {
+impl EcsSnapshot {
     pub(crate) fn of(state: &State) -> Option<Self> {
         let wants = |kind| state.events.wants(kind);
         (state.events.subscribed != 0).then(|| Self {
@@ -46,14 +46,14 @@ impl Before {
                 && let Some(after) = state.task(*id).filter(|_| tasks.insert(id))
                 && before.get(id).is_none_or(|before| progress(before) != progress(after))
             {
-                facts.push((Kind::Task, Fact::Task(Arc::clone(after))));
+                facts.push((Kind::Task, EventPayload::Task(Arc::clone(after))));
             } else if let (Change::Instance { id, .. }, Some(before)) = (change, &self.instances)
                 && let Some(after) = state.instance(*id).filter(|_| instances.insert(id))
                 && let Some(name) = before.get(id).map_or(Some("REGISTERED"), |it| instance_event(it, after))
             {
                 facts.push((
                     Kind::Instance,
-                    Fact::Instance { instance: Arc::clone(after), name: name.to_owned() },
+                    EventPayload::Instance { instance: Arc::clone(after), name: name.to_owned() },
                 ));
             } else if let (Change::Service(key), Some(before)) = (change, &self.services)
                 && let Some(after) = state.service(key).filter(|_| services.insert(key))
@@ -105,11 +105,11 @@ fn instance_event(before: &ContainerInstance, after: &ContainerInstance) -> Opti
     })
 }
 
-fn deployments<'a>(known: &'a [Deployment], service: &'a Service) -> impl Iterator<Item = Fact> {
+fn deployments<'a>(known: &'a [Deployment], service: &'a Service) -> impl Iterator<Item = EventPayload> {
     let is_new =
         move |it: &&Deployment| !known.iter().any(|old| (old.id, old.rollout) == (it.id, it.rollout));
     // Emit the oldest deployment first, so that a failure comes before the rollback that it causes.
-    service.deployments.iter().rev().filter(is_new).map(|it| Fact::Deployment {
+    service.deployments.iter().rev().filter(is_new).map(|it| EventPayload::Deployment {
         service: service.key.clone(),
         id: it.id,
         rollout: it.rollout,
@@ -117,7 +117,7 @@ fn deployments<'a>(known: &'a [Deployment], service: &'a Service) -> impl Iterat
     })
 }
 
-fn action(service: &Service, event: &ServiceEvent) -> Option<Fact> {
+fn action(service: &Service, event: &ServiceEvent) -> Option<EventPayload> {
     let action = event.action.or_else(|| ServiceAction::of_old_text(&event.message))?;
     let reason = match action {
         ServiceAction::SteadyState => None,
@@ -126,5 +126,5 @@ fn action(service: &Service, event: &ServiceEvent) -> Option<Fact> {
         }
         ServiceAction::TaskPlacementFailure => Some(event.message.clone()),
     };
-    Some(Fact::Action { service: service.key.clone(), name: action.as_str().to_owned(), reason })
+    Some(EventPayload::Action { service: service.key.clone(), name: action.as_str().to_owned(), reason })
 }

@@ -14,7 +14,7 @@ use super::{Field, Fields, Object, Pattern};
 pub struct Index {
     patterns: Vec<(String, Pattern)>,
     root: Branch,
-    unfiled: Vec<usize>,
+    unindexed: Vec<usize>,
 }
 
 /// The patterns that match one event, in the order in which they were given to the index.
@@ -50,17 +50,17 @@ impl Index {
         for (path, texts) in required.iter().flatten() {
             texts.iter().for_each(|(text, _)| *uses.entry((path.as_slice(), *text)).or_default() += 1);
         }
-        let (mut root, mut unfiled) = (Branch::default(), Vec::new());
+        let (mut root, mut unindexed) = (Branch::default(), Vec::new());
         for (number, choices) in required.iter().enumerate() {
             let rarest = choices.iter().min_by_key(|(path, texts)| {
                 texts.iter().filter_map(|(text, _)| uses.get(&(path.as_slice(), *text))).max()
             });
             match rarest {
-                Some(requirement) => root.file(requirement, number),
-                None => unfiled.push(number),
+                Some(requirement) => root.insert(requirement, number),
+                None => unindexed.push(number),
             }
         }
-        Self { patterns, root, unfiled }
+        Self { patterns, root, unindexed }
     }
 
     /// Returns the patterns that match an event, evaluating only the candidates from the index.
@@ -77,7 +77,7 @@ impl Index {
     }
 
     pub(super) fn candidates(&self, event: &Fields<'_>) -> BTreeSet<usize> {
-        let mut found = self.unfiled.iter().copied().collect();
+        let mut found = self.unindexed.iter().copied().collect();
         self.root.collect(event, &mut found, &mut BTreeSet::new());
         found
     }
@@ -86,7 +86,7 @@ impl Index {
 // === impl Branch ===
 
 impl Branch {
-    fn file(&mut self, (path, texts): &Requirement<'_>, number: usize) {
+    fn insert(&mut self, (path, texts): &Requirement<'_>, number: usize) {
         let branch =
             path.iter().fold(self, |branch, name| branch.children.entry((*name).to_owned()).or_default());
         for (text, is_prefix) in texts {

@@ -80,8 +80,8 @@ fn invalid_patterns_get_specific_error_messages() {
         (long.as_str(), "4096 characters"),
     ];
     for (text, expected) in rows {
-        let mistake = Pattern::parse(text).unwrap_err().to_string();
-        assert!(mistake.contains(expected), "{text}: {mistake}");
+        let error = Pattern::parse(text).unwrap_err().to_string();
+        assert!(error.contains(expected), "{text}: {error}");
     }
 }
 

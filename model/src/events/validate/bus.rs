@@ -6,7 +6,7 @@ use super::{check_name, invalid, page_of, tags};
 use crate::core::error::ApiError;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
-use crate::events::{Bus, Command, DEFAULT_BUS, Tagged, view};
+use crate::events::{Bus, Command, DEFAULT_BUS, TaggedResource, view};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
@@ -95,15 +95,15 @@ pub fn list(
 
 /// Validates TagResource and UntagResource for a bus or a rule. `apply` enforces the limit on the resulting tags.
 pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], region: &State) -> Accepted<()> {
-    let resource = view::tagged(arn, region)?;
+    let resource = view::tagged_resource(arn, region)?;
     Ok(((), Command::Tag { resource, put: tags(put)?, remove: remove.to_vec() }.into()))
 }
 
 /// Returns the tags of a bus or a rule.
 pub fn tags_of(arn: &str, region: &State) -> Result<Vec<pb::Tag>, ApiError> {
-    let stored = match view::tagged(arn, region)? {
-        Tagged::Bus(name) => region.events.buses.get(view::bus(&name, region)?).map(|bus| &bus.tags),
-        Tagged::Rule(key) => Some(&view::rule(&key, region)?.tags),
+    let stored = match view::tagged_resource(arn, region)? {
+        TaggedResource::Bus(name) => region.events.buses.get(view::bus(&name, region)?).map(|bus| &bus.tags),
+        TaggedResource::Rule(key) => Some(&view::rule(&key, region)?.tags),
     };
     let tag =
         |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };

@@ -33,8 +33,11 @@ pub trait Sealer {
 }
 
 /// Decrypts and returns all parameters of a connection, including its secrets.
-pub fn open(connection: &Connection, sealer: &dyn Sealer) -> Result<pb::ConnectionAuthParameters, ApiError> {
-    let text = sealer.unseal(&Connection::seal_of(&connection.name), &connection.sealed)?;
+pub fn decrypt_parameters(
+    connection: &Connection,
+    sealer: &dyn Sealer,
+) -> Result<pb::ConnectionAuthParameters, ApiError> {
+    let text = sealer.unseal(&Connection::associated_data(&connection.name), &connection.sealed)?;
     let parameters =
         STANDARD.decode(text).ok().and_then(|bytes| pb::ConnectionAuthParameters::decode(&*bytes).ok());
     parameters.ok_or_else(|| {
@@ -86,7 +89,7 @@ pub fn update(
 ) -> Accepted<pb::UpdateConnectionResponse> {
     let known = view::connection(request.name(), region)?;
     let kind = request.authorization_type.clone().unwrap_or_else(|| known.authorization_type.clone());
-    let mut parameters = open(known, sealer)?;
+    let mut parameters = decrypt_parameters(known, sealer)?;
     if kind != known.authorization_type {
         let invocation_http_parameters = parameters.invocation_http_parameters;
         parameters = pb::ConnectionAuthParameters { invocation_http_parameters, ..Default::default() };
@@ -253,7 +256,7 @@ fn merge(all: &mut pb::ConnectionAuthParameters, new: &pb::ConnectionAuthParamet
 }
 
 fn seal(name: &str, all: &pb::ConnectionAuthParameters, sealer: &dyn Sealer) -> Vec<u8> {
-    sealer.seal(&Connection::seal_of(name), &STANDARD.encode(all.encode_to_vec()))
+    sealer.seal(&Connection::associated_data(name), &STANDARD.encode(all.encode_to_vec()))
 }
 
 fn redact(mut all: pb::ConnectionAuthParameters) -> Wire<pb::ConnectionAuthParameters> {

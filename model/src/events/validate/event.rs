@@ -8,12 +8,12 @@ use crate::core::arn::uuid;
 use crate::core::error::{ApiError, Exception};
 use crate::core::time::Timestamp;
 use crate::events::event::Event;
-use crate::events::inbox::Custom;
+use crate::events::inbox::CustomEvent;
 use crate::events::limits::{BATCH_BYTES, ENTRIES, EVENT_BYTES, MATCH_STEPS};
 use crate::events::pattern::{Fields, Pattern};
 use crate::events::{Command, view};
 use crate::state::State;
-use crate::validate::{Admission, Decided};
+use crate::validate::{Admission, MaybeAccepted};
 
 /// The Unix time of the last second of the year 9999. Later times cannot be formatted as RFC 3339.
 const LAST_SECOND: i64 = 253_402_300_799;
@@ -23,7 +23,7 @@ pub fn put(
     request: &pb::PutEventsRequest,
     region: &State,
     admission: &mut Admission,
-) -> Decided<pb::PutEventsResponse> {
+) -> MaybeAccepted<pb::PutEventsResponse> {
     if !(1..=ENTRIES).contains(&request.entries.len()) {
         return Err(invalid(format!("Entries must have 1 to {ENTRIES} elements.")));
     }
@@ -69,11 +69,8 @@ pub fn test(
 }
 
 pub(super) fn parse_pattern(text: &str) -> Result<Pattern, ApiError> {
-    Pattern::parse(text).map_err(|mistake| {
-        ApiError::new(
-            Exception::InvalidEventPattern,
-            format!("Event pattern is not valid. Reason: {mistake}."),
-        )
+    Pattern::parse(text).map_err(|error| {
+        ApiError::new(Exception::InvalidEventPattern, format!("Event pattern is not valid. Reason: {error}."))
     })
 }
 
@@ -83,7 +80,7 @@ fn compose(
     id: u128,
     region: &State,
     now: Timestamp,
-) -> Result<Custom, (&'static str, String)> {
+) -> Result<CustomEvent, (&'static str, String)> {
     let (source, detail_type, detail) = (entry.source(), entry.detail_type(), entry.detail());
     for (name, value) in [("Source", source), ("DetailType", detail_type), ("Detail", detail)] {
         if value.is_empty() {
@@ -112,5 +109,5 @@ fn compose(
     if !is_object(detail) || !is_object(&text) {
         return Err(("MalformedDetail", "Detail is malformed.".to_owned()));
     }
-    Ok(Custom { bus: bus.to_owned(), text: text.into(), is_forwarded: false, hops: 0 })
+    Ok(CustomEvent { bus: bus.to_owned(), text: text.into(), is_forwarded: false, hops: 0 })
 }

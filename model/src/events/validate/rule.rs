@@ -3,7 +3,7 @@
 use berth_proto::events::v1 as pb;
 
 use super::event::parse_pattern;
-use super::{check_name, given, invalid, page_of, tags};
+use super::{check_name, invalid, non_empty, page_of, tags};
 use crate::core::error::ApiError;
 use crate::core::schedule::Schedule;
 use crate::events::{Command, DEFAULT_BUS, Rule, RuleKey, RuleSpec, view};
@@ -14,7 +14,7 @@ use crate::validate::{Accepted, Admission};
 pub fn put(request: &pb::PutRuleRequest, region: &State, _: &mut Admission) -> Accepted<pb::PutRuleResponse> {
     check_name("Name", request.name(), 64)?;
     let key = RuleKey::new(view::bus(request.event_bus_name(), region)?, request.name());
-    let (pattern, schedule) = (given(request.event_pattern()), given(request.schedule_expression()));
+    let (pattern, schedule) = (non_empty(request.event_pattern()), non_empty(request.schedule_expression()));
     if pattern.is_none() && schedule.is_none() {
         return Err(invalid("Parameter(s) EventPattern or ScheduleExpression must be specified."));
     }
@@ -30,7 +30,7 @@ pub fn put(request: &pb::PutRuleRequest, region: &State, _: &mut Admission) -> A
         schedule,
         is_enabled,
         description: request.description.clone(),
-        role_arn: given(request.role_arn()),
+        role_arn: non_empty(request.role_arn()),
     };
     let response = pb::PutRuleResponse { rule_arn: Some(key.arn(region.scope())) };
     Ok((response, Command::PutRule { key, spec, tags: tags(&request.tags)? }.into()))
@@ -116,9 +116,7 @@ fn check_schedule(text: &str, key: &RuleKey) -> Result<(), ApiError> {
         return Err(invalid("Parameter ScheduleExpression is not valid: it must be rate(...) or cron(...)."));
     }
     let parsed = Schedule::parse(text, "");
-    parsed
-        .map(drop)
-        .map_err(|mistake| invalid(format!("Parameter ScheduleExpression is not valid: {mistake}")))
+    parsed.map(drop).map_err(|error| invalid(format!("Parameter ScheduleExpression is not valid: {error}")))
 }
 
 fn render(rule: &Rule, region: &State) -> pb::Rule {

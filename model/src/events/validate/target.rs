@@ -8,8 +8,8 @@ use berth_proto::events::v1 as pb;
 use prost::Message as _;
 
 use super::connection::check_header;
-use super::{check_name, given, invalid, page_of};
-use crate::core::arn::Elsewhere;
+use super::{check_name, invalid, non_empty, page_of};
+use crate::core::arn::ForeignArn;
 use crate::core::error::ApiError;
 use crate::core::wire::Wire;
 use crate::events::event::split_arn;
@@ -90,7 +90,7 @@ fn parse(spec: &pb::Target, key: &RuleKey, region: &State) -> Result<Target, Api
     let target = Target {
         destination: destination(spec, region)?,
         input: input(spec)?,
-        role_arn: given(spec.role_arn()),
+        role_arn: non_empty(spec.role_arn()),
         retry: Retry::parse(policy.maximum_retry_attempts, age)?,
     };
     let (is_task, is_bus) = (
@@ -146,7 +146,7 @@ fn destination(spec: &pb::Target, region: &State) -> Result<Destination, ApiErro
     let is_own_account = arn.split(':').nth(4) == Some(&region.scope().account);
     match region.scope().check(arn) {
         Ok(()) if is_own_account => Ok(destination),
-        Err(Elsewhere::Region) if is_own_account && matches!(destination, Destination::Bus(_)) => {
+        Err(ForeignArn::Region) if is_own_account && matches!(destination, Destination::Bus(_)) => {
             Ok(destination)
         }
         _ => Err(invalid(format!(
@@ -156,7 +156,7 @@ fn destination(spec: &pb::Target, region: &State) -> Result<Destination, ApiErro
 }
 
 fn input(spec: &pb::Target) -> Result<Input, ApiError> {
-    let input = match (given(spec.input()), given(spec.input_path()), &spec.input_transformer) {
+    let input = match (non_empty(spec.input()), non_empty(spec.input_path()), &spec.input_transformer) {
         (None, None, None) => Input::Event,
         (Some(text), None, None) => Input::Constant(text),
         (None, Some(path), None) if path == "$" => Input::Event,

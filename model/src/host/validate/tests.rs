@@ -3,8 +3,8 @@
 use super::*;
 use crate::host::limits::PREVIOUS_KEY_GRACE;
 use crate::host::view::{check_owner, sealed_values};
-use crate::host::{Resealed, SealedIn};
-use crate::secretsmanager::validate::{self as secrets, Sealed};
+use crate::host::{ResealedValue, SealedRecord};
+use crate::secretsmanager::validate::{self as secrets, SealedValue};
 use crate::validate::tests::world::World;
 
 fn hashed(hash: &str) -> HashedToken {
@@ -105,12 +105,15 @@ fn resealing_skips_a_value_that_has_changed() {
         secret_string: Some("value".to_owned()),
         ..Default::default()
     };
-    let (sealed, mut admission) =
-        (Sealed { value: Some(b"old text"), is_binary: false, is_in: &|_| false }, world.admission());
+    let (sealed, mut admission) = (
+        SealedValue { value: Some(b"old text"), is_binary: false, matches_version: &|_| false },
+        world.admission(),
+    );
     world.apply(secrets::create(&request, &sealed, &world.state, &mut admission).unwrap().1.unwrap());
     for (prefix, expected) in [("other", "old text"), ("old", "new text")] {
-        let record = SealedIn::Secret("db".to_owned());
-        let value = Resealed { record: record.clone(), old_prefix: prefix.into(), sealed: "new text".into() };
+        let record = SealedRecord::Secret("db".to_owned());
+        let value =
+            ResealedValue { record: record.clone(), old_prefix: prefix.into(), sealed: "new text".into() };
         world.apply(command(host::Command::Reseal(vec![value])));
         let found = sealed_values(&world.state, &world.state).find(|value| value.record == record).unwrap();
         assert_eq!(found.sealed, expected.as_bytes());

@@ -25,7 +25,7 @@ pub(crate) fn delete(context: &mut Context<'_, Installation>, id: &str) -> Reply
 }
 
 /// Records when access keys were last used. Controllers report uses in any order, so the latest time wins.
-pub(crate) fn note_use(context: &mut Context<'_, Installation>, uses: &[(String, Timestamp)]) -> Reply {
+pub(crate) fn record_use(context: &mut Context<'_, Installation>, uses: &[(String, Timestamp)]) -> Reply {
     let mut reply = UNCHANGED;
     for (id, at) in uses {
         let Some(key) = context.state.keys.get_mut(id) else { continue };

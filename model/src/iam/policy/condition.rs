@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 use ipnet::IpNet;
 
-use super::json::{Field, Mistake, Node, Value};
+use super::json::{Field, Node, OffsetError, Value};
 use super::pattern::{Matcher, Pattern, Syntax};
 use crate::core::cidr;
 
@@ -94,11 +94,12 @@ enum Operand {
 }
 
 /// Parses the value of a `Condition` element.
-pub(super) fn parse(node: &Node, variables: bool) -> Result<Vec<Condition>, Mistake> {
+pub(super) fn parse(node: &Node, variables: bool) -> Result<Vec<Condition>, OffsetError> {
     let mut conditions = Vec::new();
     for block in node.fields("Condition")? {
-        let operator = Operator::parse(&block.name)
-            .ok_or_else(|| Mistake::new(block.at, format!("Unknown condition operator {:?}.", block.name)))?;
+        let operator = Operator::parse(&block.name).ok_or_else(|| {
+            OffsetError::new(block.at, format!("Unknown condition operator {:?}.", block.name))
+        })?;
         for field in block.node.fields(&block.name)? {
             conditions.push(Condition::parse(field, operator, variables)?);
         }
@@ -109,15 +110,15 @@ pub(super) fn parse(node: &Node, variables: bool) -> Result<Vec<Condition>, Mist
 // === impl Condition ===
 
 impl Condition {
-    fn parse(field: &Field, operator: Operator, variables: bool) -> Result<Self, Mistake> {
+    fn parse(field: &Field, operator: Operator, variables: bool) -> Result<Self, OffsetError> {
         if field.name.is_empty() {
-            return Err(Mistake::new(field.at, "A condition key must not be empty."));
+            return Err(OffsetError::new(field.at, "A condition key must not be empty."));
         }
         let operand = |node: &Node| {
             let (Value::String(text) | Value::Scalar(text)) = &node.value else {
-                return Err(node.mistake("A condition value must be a string, a number or a boolean."));
+                return Err(node.error("A condition value must be a string, a number or a boolean."));
             };
-            Operand::parse(text, operator.test, variables).map_err(|message| node.mistake(message))
+            Operand::parse(text, operator.test, variables).map_err(|message| node.error(message))
         };
         let operands = field.node.items().iter().map(operand).collect::<Result<_, _>>()?;
         Ok(Self { name: field.name.clone(), key: field.name.to_lowercase(), operator, operands })

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::pattern::Matcher;
-use super::principal::Naming;
+use super::principal::PrincipalMatch;
 use super::statement::{Effect, Query};
 use super::{Caller, Context, Decision, Document, Kind, Layer, Match};
 
@@ -28,7 +28,7 @@ pub struct Request<'a> {
 
 /// A policy and the name by which decisions refer to it.
 #[derive(Clone, Copy, Debug)]
-pub struct Attached<'a> {
+pub struct AttachedPolicy<'a> {
     /// The ARN of a managed policy, or the name of any other policy.
     pub name: &'a str,
     pub document: &'a Document,
@@ -38,21 +38,21 @@ pub struct Attached<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct Policies<'a> {
     /// The identity-based policies of the user and its groups, or of the role.
-    pub identity: Vec<Attached<'a>>,
+    pub identity: Vec<AttachedPolicy<'a>>,
     /// The permissions boundary of the user or role.
-    pub boundary: Option<Attached<'a>>,
+    pub boundary: Option<AttachedPolicy<'a>>,
     /// The session policies. `None` if the session was created without policies.
-    pub session: Option<Vec<Attached<'a>>>,
+    pub session: Option<Vec<AttachedPolicy<'a>>>,
     /// The policy of the resource.
-    pub resource: Option<Attached<'a>>,
+    pub resource: Option<AttachedPolicy<'a>>,
     /// The role's trust policy, if the request assumes a role. The request is denied unless this policy allows it,
     /// which is not so for other resource policies.
-    pub trust: Option<Attached<'a>>,
+    pub trust: Option<AttachedPolicy<'a>>,
 }
 
 /// The `Allow` statement, if any, that applies to the request among the policies of one type. If several apply, this is
 /// the one that names the caller most specifically.
-type Allow<'a> = Option<(Naming, Match<'a>)>;
+type Allow<'a> = Option<(PrincipalMatch, Match<'a>)>;
 
 /// Decides whether the policies allow a request.
 pub fn evaluate<'a>(request: &Request<'_>, policies: &Policies<'a>) -> Decision<'a> {
@@ -98,8 +98,8 @@ fn decide<'a>(query: &Query<'_>, policies: &Policies<'a>) -> Result<Match<'a>, D
         return Err(Decision::ImplicitDeny(Layer::Trust));
     }
     let granted = match (trust.or(resource), identity) {
-        (Some((Naming::Caller, statement)), _) => return Ok(statement),
-        (Some((Naming::Role, statement)), _) | (_, Some((_, statement))) => statement,
+        (Some((PrincipalMatch::Caller, statement)), _) => return Ok(statement),
+        (Some((PrincipalMatch::Role, statement)), _) | (_, Some((_, statement))) => statement,
         _ if matches!(query.caller, Caller::Service(_) | Caller::Federated { .. }) => {
             return Err(Decision::ImplicitDeny(Layer::Resource));
         }
@@ -116,7 +116,11 @@ fn decide<'a>(query: &Query<'_>, policies: &Policies<'a>) -> Result<Match<'a>, D
 
 /// Checks every statement in the policies of one type (`layer`), and returns the `Allow` that names the caller most
 /// specifically. Fails at the first statement that denies the request.
-fn scan<'a>(query: &Query<'_>, layer: Layer, policies: &[Attached<'a>]) -> Result<Allow<'a>, Decision<'a>> {
+fn scan<'a>(
+    query: &Query<'_>,
+    layer: Layer,
+    policies: &[AttachedPolicy<'a>],
+) -> Result<Allow<'a>, Decision<'a>> {
     let kind = match layer {
         Layer::Identity | Layer::Boundary | Layer::Session => Kind::Identity,
         // Parse every resource policy as the less strict `Repository` kind. Each policy was already validated as its
@@ -125,12 +129,12 @@ fn scan<'a>(query: &Query<'_>, layer: Layer, policies: &[Attached<'a>]) -> Resul
         Layer::Trust => Kind::Trust,
     };
     let mut best: Allow<'a> = None;
-    for &Attached { name: policy, document } in policies {
+    for &AttachedPolicy { name: policy, document } in policies {
         let statements =
             document.statements(kind).map_err(|error| Decision::Invalid { layer, policy, error })?;
         for (index, statement) in statements.iter().enumerate() {
             let closest = best.as_ref().map(|(naming, _)| *naming);
-            if statement.effect == Effect::Allow && closest == Some(Naming::Caller) {
+            if statement.effect == Effect::Allow && closest == Some(PrincipalMatch::Caller) {
                 continue;
             }
             let Some(naming) = statement.applies(query) else { continue };

@@ -36,7 +36,7 @@ pub(super) struct Field {
 }
 
 /// A parse error at a byte offset.
-pub(super) struct Mistake {
+pub(super) struct OffsetError {
     at: usize,
     message: String,
 }
@@ -47,22 +47,22 @@ struct Scanner<'a> {
 }
 
 /// Parses a JSON document. Duplicate names in an object are an error.
-pub(super) fn parse(text: &str) -> Result<Node, Mistake> {
-    serde_json::from_str::<IgnoredAny>(text).map_err(|error| syntax(&error, text, 0))?;
+pub(super) fn parse(text: &str) -> Result<Node, OffsetError> {
+    serde_json::from_str::<IgnoredAny>(text).map_err(|error| syntax_error(&error, text, 0))?;
     Scanner { text, at: 0 }.node(0)
 }
 
-/// Converts a `serde_json` syntax error in `text`, which starts at byte `offset` of the document, into a `Mistake`.
-fn syntax(error: &serde_json::Error, text: &str, offset: usize) -> Mistake {
+/// Converts a `serde_json` syntax error in `text`, which starts at byte `offset` of the document, into a `OffsetError`.
+fn syntax_error(error: &serde_json::Error, text: &str, offset: usize) -> OffsetError {
     let lines: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
     let full = error.to_string();
     let message = full.rsplit_once(" at line ").map_or(full.as_str(), |(message, _)| message);
-    Mistake::new(offset + lines + error.column().saturating_sub(1), format!("Invalid JSON: {message}."))
+    OffsetError::new(offset + lines + error.column().saturating_sub(1), format!("Invalid JSON: {message}."))
 }
 
-// === impl Mistake ===
+// === impl OffsetError ===
 
-impl Mistake {
+impl OffsetError {
     pub(super) fn new(at: usize, message: impl Into<String>) -> Self {
         Self { at, message: message.into() }
     }
@@ -76,8 +76,8 @@ impl Mistake {
 // === impl Node ===
 
 impl Node {
-    pub(super) fn mistake(&self, message: impl Into<String>) -> Mistake {
-        Mistake::new(self.span.start, message)
+    pub(super) fn error(&self, message: impl Into<String>) -> OffsetError {
+        OffsetError::new(self.span.start, message)
     }
 
     /// Returns the items of an array, or else the value itself: the policy language accepts either nearly everywhere.
@@ -85,16 +85,16 @@ impl Node {
         if let Value::Array(items) = &self.value { items } else { std::slice::from_ref(self) }
     }
 
-    pub(super) fn string(&self, what: &str) -> Result<&str, Mistake> {
+    pub(super) fn string(&self, what: &str) -> Result<&str, OffsetError> {
         let Value::String(text) = &self.value else {
-            return Err(self.mistake(format!("{what} must be a string.")));
+            return Err(self.error(format!("{what} must be a string.")));
         };
         Ok(text)
     }
 
-    pub(super) fn fields(&self, what: &str) -> Result<&[Field], Mistake> {
+    pub(super) fn fields(&self, what: &str) -> Result<&[Field], OffsetError> {
         let Value::Object(fields) = &self.value else {
-            return Err(self.mistake(format!("{what} must be an object.")));
+            return Err(self.error(format!("{what} must be an object.")));
         };
         Ok(fields)
     }
@@ -103,11 +103,11 @@ impl Node {
 // === impl Scanner ===
 
 impl Scanner<'_> {
-    fn node(&mut self, depth: usize) -> Result<Node, Mistake> {
+    fn node(&mut self, depth: usize) -> Result<Node, OffsetError> {
         let first = self.next();
         let start = self.at;
         if depth > DEPTH {
-            return Err(Mistake::new(start, "The document is nested too deeply."));
+            return Err(OffsetError::new(start, "The document is nested too deeply."));
         }
         let value = match first {
             Some(b'"') => Value::String(self.string()?),
@@ -118,7 +118,7 @@ impl Scanner<'_> {
         Ok(Node { span: start..self.at, value })
     }
 
-    fn array(&mut self, depth: usize) -> Result<Vec<Node>, Mistake> {
+    fn array(&mut self, depth: usize) -> Result<Vec<Node>, OffsetError> {
         let mut items = Vec::new();
         self.at += 1;
         while self.next().is_some_and(|byte| byte != b']') {
@@ -128,13 +128,13 @@ impl Scanner<'_> {
         Ok(items)
     }
 
-    fn object(&mut self, depth: usize) -> Result<Vec<Field>, Mistake> {
+    fn object(&mut self, depth: usize) -> Result<Vec<Field>, OffsetError> {
         let (mut fields, mut names) = (Vec::new(), BTreeSet::new());
         self.at += 1;
         while self.next() == Some(b'"') {
             let (at, name) = (self.at, self.string()?);
             if !names.insert(name.clone()) {
-                return Err(Mistake::new(at, format!("Duplicate key {name:?}.")));
+                return Err(OffsetError::new(at, format!("Duplicate key {name:?}.")));
             }
             fields.push(Field { name, at, node: self.node(depth + 1)? });
         }
@@ -142,11 +142,11 @@ impl Scanner<'_> {
         Ok(fields)
     }
 
-    fn string(&mut self) -> Result<String, Mistake> {
+    fn string(&mut self) -> Result<String, OffsetError> {
         let rest = &self.text[self.at..];
         let mut stream = serde_json::Deserializer::from_str(rest).into_iter::<String>();
         // The initial syntax check skips strings without decoding them, so a lone surrogate is only detected here.
-        let text = stream.next().transpose().map_err(|error| syntax(&error, rest, self.at))?;
+        let text = stream.next().transpose().map_err(|error| syntax_error(&error, rest, self.at))?;
         self.at += stream.byte_offset();
         Ok(text.unwrap_or_default())
     }

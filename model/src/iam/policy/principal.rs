@@ -1,6 +1,6 @@
 //! The `Principal` element, and the callers that it can name.
 
-use super::json::{Mistake, Node, Value};
+use super::json::{Node, OffsetError, Value};
 
 /// The principal that makes a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub enum Caller<'a> {
 /// How specifically a statement's `Principal` names the caller. This determines which other policies must also allow
 /// the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Naming {
+pub(super) enum PrincipalMatch {
     /// The statement names the caller's account, so the caller's own policies decide.
     Account,
     /// The statement names the caller's role. The permissions boundary and the session policy still apply.
@@ -52,7 +52,7 @@ pub(super) enum Principal {
 }
 
 /// Parses the value of `Principal` or `NotPrincipal`.
-pub(super) fn parse(node: &Node) -> Result<Vec<Principal>, Mistake> {
+pub(super) fn parse(node: &Node) -> Result<Vec<Principal>, OffsetError> {
     if matches!(&node.value, Value::String(text) if text == "*") {
         return Ok(vec![Principal::Everyone]);
     }
@@ -63,16 +63,16 @@ pub(super) fn parse(node: &Node) -> Result<Vec<Principal>, Mistake> {
             "Service" => |text| literal(text).map(Principal::Service),
             "Federated" => |text| literal(text).map(Principal::Federated),
             "CanonicalUser" => |_| Some(Principal::CanonicalUser),
-            other => return Err(Mistake::new(field.at, format!("Unknown principal type {other:?}."))),
+            other => return Err(OffsetError::new(field.at, format!("Unknown principal type {other:?}."))),
         };
         for item in field.node.items() {
             let text = item.string("A principal")?;
-            let invalid = || item.mistake(format!("Invalid principal in policy: {:?}:{text:?}.", field.name));
+            let invalid = || item.error(format!("Invalid principal in policy: {:?}:{text:?}.", field.name));
             principals.push(parse(text).ok_or_else(invalid)?);
         }
     }
     if principals.is_empty() {
-        return Err(node.mistake("The statement must name at least one principal."));
+        return Err(node.error("The statement must name at least one principal."));
     }
     Ok(principals)
 }
@@ -100,21 +100,25 @@ fn aws(text: &str) -> Option<Principal> {
 // === impl Principal ===
 
 impl Principal {
-    pub(super) fn naming(&self, caller: Caller<'_>) -> Option<Naming> {
+    pub(super) fn match_caller(&self, caller: Caller<'_>) -> Option<PrincipalMatch> {
         match (self, caller) {
-            (Self::Everyone, _) => Some(Naming::Caller),
+            (Self::Everyone, _) => Some(PrincipalMatch::Caller),
             (Self::Federated(name), Caller::Federated { provider_arn }) if name == provider_arn => {
-                Some(Naming::Caller)
+                Some(PrincipalMatch::Caller)
             }
             (_, Caller::Federated { .. }) => None,
-            (Self::AnyAws, _) => Some(Naming::Caller),
-            (Self::Service(name), Caller::Service(service)) if name == service => Some(Naming::Caller),
-            (Self::Arn(name), Caller::User { arn } | Caller::Session { arn, .. }) if name == arn => {
-                Some(Naming::Caller)
+            (Self::AnyAws, _) => Some(PrincipalMatch::Caller),
+            (Self::Service(name), Caller::Service(service)) if name == service => {
+                Some(PrincipalMatch::Caller)
             }
-            (Self::Arn(name), Caller::Session { role_arn, .. }) if name == role_arn => Some(Naming::Role),
+            (Self::Arn(name), Caller::User { arn } | Caller::Session { arn, .. }) if name == arn => {
+                Some(PrincipalMatch::Caller)
+            }
+            (Self::Arn(name), Caller::Session { role_arn, .. }) if name == role_arn => {
+                Some(PrincipalMatch::Role)
+            }
             (Self::Account(id), Caller::User { arn } | Caller::Session { arn, .. }) => {
-                (arn.split(':').nth(4) == Some(id.as_str())).then_some(Naming::Account)
+                (arn.split(':').nth(4) == Some(id.as_str())).then_some(PrincipalMatch::Account)
             }
             _ => None,
         }

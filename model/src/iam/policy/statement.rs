@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use super::Kind;
 use super::condition::Condition;
-use super::json::Mistake;
+use super::json::OffsetError;
 use super::pattern::{Matcher, Pattern};
-use super::principal::{Caller, Naming, Principal};
+use super::principal::{Caller, Principal, PrincipalMatch};
 
 /// Condition keys that restrict the caller: a statement with a wildcard principal is not public if it has a condition
 /// on one of them.
@@ -63,12 +63,12 @@ pub(super) struct Query<'a> {
 impl Statement {
     /// Returns how specifically the statement names the caller, or `None` if the statement does not apply to the
     /// request.
-    pub(super) fn applies(&self, query: &Query<'_>) -> Option<Naming> {
+    pub(super) fn applies(&self, query: &Query<'_>) -> Option<PrincipalMatch> {
         let Query { action, resource, matcher, .. } = query;
         if !self.actions.covers(action, matcher) {
             return None;
         }
-        let naming = self.naming(query)?;
+        let naming = self.match_principal(query)?;
         let applies = self.resources.as_ref().is_none_or(|resources| resources.covers(resource, matcher))
             && self.conditions.iter().all(|condition| condition.holds(matcher))
             && (self.effect == Effect::Deny || self.limits_subject(query));
@@ -76,7 +76,7 @@ impl Statement {
     }
 
     /// Returns an error if the statement is not valid in a policy of this kind.
-    pub(super) fn misuse(&self, kind: Kind) -> Option<Mistake> {
+    pub(super) fn kind_error(&self, kind: Kind) -> Option<OffsetError> {
         let (at, message) = match (kind, &self.principals, &self.resources) {
             (Kind::Identity, Some(principals), _) => {
                 (principals.at, "An identity-based policy must not specify a principal.")
@@ -95,7 +95,7 @@ impl Statement {
             }
             _ => return None,
         };
-        Some(Mistake::new(at, message))
+        Some(OffsetError::new(at, message))
     }
 
     pub(super) fn context_keys(&self) -> impl Iterator<Item = &str> {
@@ -109,18 +109,18 @@ impl Statement {
         self.principals.as_ref().is_some_and(is_open) && !self.conditions.iter().any(limits)
     }
 
-    fn naming(&self, query: &Query<'_>) -> Option<Naming> {
-        let Some(principals) = &self.principals else { return Some(Naming::Caller) };
-        let closest = principals.items.iter().filter_map(|one| one.naming(query.caller)).max();
+    fn match_principal(&self, query: &Query<'_>) -> Option<PrincipalMatch> {
+        let Some(principals) = &self.principals else { return Some(PrincipalMatch::Caller) };
+        let closest = principals.items.iter().filter_map(|one| one.match_caller(query.caller)).max();
         if !principals.is_negated {
             return closest;
         }
         let is_exempt = match self.effect {
             Effect::Allow => closest.is_some(),
             // AWS denies a principal that has a permissions boundary even if `NotPrincipal` names it.
-            Effect::Deny => closest > Some(Naming::Account) && !query.has_boundary,
+            Effect::Deny => closest > Some(PrincipalMatch::Account) && !query.has_boundary,
         };
-        (!is_exempt).then_some(Naming::Caller)
+        (!is_exempt).then_some(PrincipalMatch::Caller)
     }
 
     /// Whether the statement restricts the `sub` claim of a web identity; always true for other callers. An `Allow`

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Attached, Caller, Context, Document, Kind, Policies, Request, evaluate};
+use super::{AttachedPolicy, Caller, Context, Document, Kind, Policies, Request, evaluate};
 
 mod conditions;
 mod layers;
@@ -23,6 +23,7 @@ fn allows(document: &Document, action: &str, resource: &str, keys: &[(&str, &str
         let values = [context.get(key), &[(*value).to_owned()]].concat();
         context.set_all(key, values);
     }
-    let policies = Policies { identity: vec![Attached { name: "test", document }], ..Policies::default() };
+    let policies =
+        Policies { identity: vec![AttachedPolicy { name: "test", document }], ..Policies::default() };
     evaluate(&Request { caller: ANA, action, resource, context: &context }, &policies).is_allowed()
 }

@@ -25,7 +25,7 @@ const LIFETIME_S: u64 = 100 * 365 * 24 * 3_600;
 
 /// The id and secret that the handler generated for a new access key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct GeneratedKey {
     pub id: String,
     /// The encrypted secret.
     pub sealed_secret: Vec<u8>,
@@ -35,7 +35,7 @@ pub struct Wanted {
 /// administrator of all clusters. `region` is the request's region.
 pub fn create(
     request: &admin::CreateAccessKeyRequest,
-    wanted: &Wanted,
+    generated_key: &GeneratedKey,
     region: &str,
     view: &Installation,
     admission: &mut Admission,
@@ -53,7 +53,7 @@ pub fn create(
     let key = AccessKey {
         description: request.description.clone(),
         expires_at: request.lifetime_s.map(|seconds| admission.now.plus(Duration::from_secs(seconds))),
-        ..new(wanted, view, admission)?
+        ..new(generated_key, view, admission)?
     };
     let Some(policy) = preset.policy_arn(cluster.is_some(), view.scope()) else {
         return Ok((key.id.clone(), Command::PutAccessKey(key)));
@@ -68,24 +68,24 @@ pub fn create(
     }
     let key = owned_by(&user, key);
     let commands = vec![command(iam::command::Command::PutUser(user)), Command::PutAccessKey(key)];
-    Ok((wanted.id.clone(), Command::Together(commands)))
+    Ok((generated_key.id.clone(), Command::Together(commands)))
 }
 
 /// Validates IAM's `CreateAccessKey` request.
 pub fn create_for_user(
     request: &pb::CreateAccessKeyRequest,
-    wanted: &Wanted,
+    generated_key: &GeneratedKey,
     view: &Installation,
     admission: &Admission,
 ) -> Accepted<AccessKey> {
     let user = user::named_or_caller(request.user_name.as_deref(), &admission.principal, view)?;
     check_quota("AccessKeysPerUser", view.keys_of(&user.header.name).count() + 1, KEYS_PER_USER)?;
-    let key = owned_by(user, new(wanted, view, admission)?);
+    let key = owned_by(user, new(generated_key, view, admission)?);
     Ok((key.clone(), Command::PutAccessKey(key)))
 }
 
 /// Returns the key with this id if it belongs to the user `name`, which defaults to the caller.
-pub fn of_user<'a>(
+pub fn find_for_user<'a>(
     id: &str,
     name: Option<&str>,
     view: &'a Installation,
@@ -97,12 +97,12 @@ pub fn of_user<'a>(
 }
 
 /// Returns the key with this id if it belongs to any IAM user.
-pub fn of_any_user<'a>(id: &str, view: &'a Installation) -> Result<&'a AccessKey, ApiError> {
+pub fn find_for_any_user<'a>(id: &str, view: &'a Installation) -> Result<&'a AccessKey, ApiError> {
     view.access_key(id).filter(|key| key.user.is_some()).ok_or_else(|| not_found(id))
 }
 
 /// Validates IAM's `UpdateAccessKey` request.
-pub fn update_of_user(
+pub fn update_for_user(
     request: &pb::UpdateAccessKeyRequest,
     view: &Installation,
     admission: &Admission,
@@ -112,33 +112,33 @@ pub fn update_of_user(
         "Inactive" => KeyStatus::Disabled,
         _ => return Err(ApiError::invalid("The status of an access key must be Active or Inactive.")),
     };
-    let key = of_user(request.access_key_id(), request.user_name.as_deref(), view, admission)?;
+    let key = find_for_user(request.access_key_id(), request.user_name.as_deref(), view, admission)?;
     Ok(((), Command::PutAccessKey(AccessKey { status, ..key.clone() })))
 }
 
 /// Validates IAM's `DeleteAccessKey` request.
-pub fn delete_of_user(
+pub fn delete_for_user(
     request: &pb::DeleteAccessKeyRequest,
     view: &Installation,
     admission: &Admission,
 ) -> Accepted<()> {
-    let key = of_user(request.access_key_id(), request.user_name.as_deref(), view, admission)?;
+    let key = find_for_user(request.access_key_id(), request.user_name.as_deref(), view, admission)?;
     Ok(((), Command::DeleteAccessKey(key.id.clone())))
 }
 
 /// Disables a key, or enables it again.
 pub fn set_status(id: &str, status: KeyStatus, view: &Installation) -> Accepted<String> {
-    let key = known(id, view)?;
+    let key = find(id, view)?;
     if status == KeyStatus::Disabled {
-        check_dispensable(key, view)?;
+        check_removable(key, view)?;
     }
     Ok((id.to_owned(), Command::PutAccessKey(AccessKey { status, ..key.clone() })))
 }
 
 /// Deletes an access key. Also deletes the user that was created with the key, unless that user has another key.
 pub fn delete(id: &str, view: &Installation) -> Accepted<()> {
-    let key = known(id, view)?;
-    check_dispensable(key, view)?;
+    let key = find(id, view)?;
+    check_removable(key, view)?;
     let delete = Command::DeleteAccessKey(id.to_owned());
     let is_own =
         |user: &&User| user.header.path == preset::PATH && view.keys_of(&user.header.name).count() == 1;
@@ -148,14 +148,18 @@ pub fn delete(id: &str, view: &Installation) -> Accepted<()> {
     Ok(((), Command::Together(vec![delete, command(iam::command::Command::DeleteUser(user.header.clone()))])))
 }
 
-fn new(wanted: &Wanted, view: &Installation, admission: &Admission) -> Result<AccessKey, ApiError> {
+fn new(
+    generated_key: &GeneratedKey,
+    view: &Installation,
+    admission: &Admission,
+) -> Result<AccessKey, ApiError> {
     if view.access_keys().count() >= ACCESS_KEYS {
         let text = format!("At most {ACCESS_KEYS} access keys are allowed. Delete one first.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
     Ok(AccessKey {
-        id: wanted.id.clone(),
-        sealed_secret: wanted.sealed_secret.clone(),
+        id: generated_key.id.clone(),
+        sealed_secret: generated_key.sealed_secret.clone(),
         role: Role::Admin,
         created_at: admission.now,
         status: KeyStatus::Active,
@@ -174,14 +178,14 @@ fn not_found(id: &str) -> ApiError {
     missing(format!("The Access Key with id {id} cannot be found."))
 }
 
-fn known<'a>(id: &str, view: &'a Installation) -> Result<&'a AccessKey, ApiError> {
+fn find<'a>(id: &str, view: &'a Installation) -> Result<&'a AccessKey, ApiError> {
     let key = view.access_key(id);
     key.ok_or_else(|| ApiError::new(Exception::ResourceNotFound, format!("There is no access key {id}.")))
 }
 
 /// Checks that a key may be disabled or deleted. Agents and controllers need their keys. At least one administrator key
 /// must also remain that has no policy and no expiry time.
-fn check_dispensable(key: &AccessKey, view: &Installation) -> Result<(), ApiError> {
+fn check_removable(key: &AccessKey, view: &Installation) -> Result<(), ApiError> {
     if key.is_limited() {
         return Ok(());
     }

@@ -45,7 +45,7 @@ pub fn update(request: &pb::UpdateGroupRequest, view: &Installation) -> Accepted
     if let Some(given) = &request.new_path {
         group.header.path = path(Some(given))?;
     }
-    Ok(((), next(old, group)))
+    Ok(((), put_next(old, group)))
 }
 
 /// Validates a `DeleteGroup` request.
@@ -63,18 +63,18 @@ pub fn add_user(request: &pb::AddUserToGroupRequest, view: &Installation) -> Acc
     let mut user = user::find(request.user_name(), view)?.clone();
     user.groups.insert(find(request.group_name(), view)?.header.name.clone());
     check_quota("GroupsPerUser", user.groups.len(), GROUPS_PER_USER)?;
-    Ok(((), user::next(request.user_name(), user)))
+    Ok(((), user::put_next(request.user_name(), user)))
 }
 
 /// Validates a `RemoveUserFromGroup` request.
 pub fn remove_user(request: &pb::RemoveUserFromGroupRequest, view: &Installation) -> Accepted<()> {
     let mut user = user::find(request.user_name(), view)?.clone();
     user.groups.remove(&find(request.group_name(), view)?.header.name);
-    Ok(((), user::next(request.user_name(), user)))
+    Ok(((), user::put_next(request.user_name(), user)))
 }
 
 /// Returns the command that stores the group's next generation. `old` is the group's name before any rename.
-pub(super) fn next(old: &str, mut group: Group) -> crate::command::Command {
+pub(super) fn put_next(old: &str, mut group: Group) -> crate::command::Command {
     group.header.generation += 1;
     let is_renamed = group.header.name != old;
     command(if is_renamed { Command::RenameGroup(old.to_owned(), group) } else { Command::PutGroup(group) })

@@ -28,7 +28,7 @@ pub enum Identity<'a> {
 
 /// The policies and tags of an identity.
 #[derive(Clone, Copy, Debug)]
-pub struct Stored<'a> {
+pub struct IdentityRef<'a> {
     /// The ARNs of the attached managed policies.
     pub attached: &'a BTreeSet<String>,
     /// The inline policies, by name.
@@ -54,19 +54,19 @@ pub(super) fn boundary(arn: Option<&str>, view: &Installation) -> Result<Option<
 
 impl Identity<'_> {
     /// Returns the policies and tags of the role, user or group.
-    pub fn find(self, view: &Installation) -> Result<Stored<'_>, ApiError> {
+    pub fn find(self, view: &Installation) -> Result<IdentityRef<'_>, ApiError> {
         match self {
-            Self::Role(name) => super::role(Some(name), view).map(|it| Stored {
+            Self::Role(name) => super::role(Some(name), view).map(|it| IdentityRef {
                 attached: &it.attached,
                 inline: &it.inline,
                 tags: &it.tags,
             }),
-            Self::User(name) => user::find(name, view).map(|it| Stored {
+            Self::User(name) => user::find(name, view).map(|it| IdentityRef {
                 attached: &it.attached,
                 inline: &it.inline,
                 tags: &it.header.tags,
             }),
-            Self::Group(name) => group::find(name, view).map(|it| Stored {
+            Self::Group(name) => group::find(name, view).map(|it| IdentityRef {
                 attached: &it.attached,
                 inline: &it.inline,
                 tags: &it.header.tags,
@@ -153,19 +153,19 @@ impl Identity<'_> {
                 let mut role = super::role(Some(name), view)?.clone();
                 let crate::iam::Role { attached, inline, tags, boundary, .. } = &mut role;
                 edit(Draft { attached, inline, tags, boundary })?;
-                Ok(super::next(role))
+                Ok(super::put_next(role))
             }
             Self::User(name) => {
                 let mut user = user::find(name, view)?.clone();
                 let crate::iam::entity::User { attached, inline, header, boundary, .. } = &mut user;
                 edit(Draft { attached, inline, tags: &mut header.tags, boundary })?;
-                Ok(((), user::next(name, user)))
+                Ok(((), user::put_next(name, user)))
             }
             Self::Group(name) => {
                 let mut group = group::find(name, view)?.clone();
                 let crate::iam::entity::Group { attached, inline, header } = &mut group;
                 edit(Draft { attached, inline, tags: &mut header.tags, boundary: &mut None })?;
-                Ok(((), group::next(name, group)))
+                Ok(((), group::put_next(name, group)))
             }
         }
     }

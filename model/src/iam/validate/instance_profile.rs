@@ -46,7 +46,7 @@ pub fn add_role(request: &pb::AddRoleToInstanceProfileRequest, view: &Installati
     let role = super::role(request.role_name.as_deref(), view)?;
     let earlier = profile.role.replace(role.name.clone()).and_then(|name| view.role(&name));
     check_quota("InstanceSessionsPerInstanceProfile", 1 + usize::from(earlier.is_some()), 1)?;
-    next(profile)
+    put_next(profile)
 }
 
 /// Validates a `RemoveRoleFromInstanceProfile` request.
@@ -56,17 +56,17 @@ pub fn remove_role(request: &pb::RemoveRoleFromInstanceProfileRequest, view: &In
     if profile.role.take().as_deref() != Some(role) {
         return Err(missing(format!("Role {role} in Instance Profile {name} cannot be found.")));
     }
-    next(profile)
+    put_next(profile)
 }
 
 /// Adds and removes tags.
 pub fn retag(name: &str, put: &[pb::Tag], remove: &[String], view: &Installation) -> Accepted<()> {
     let mut profile = find(name, view)?.clone();
     super::retag(&mut profile.header.tags, put, remove)?;
-    next(profile)
+    put_next(profile)
 }
 
-fn next(mut profile: InstanceProfile) -> Accepted<()> {
+fn put_next(mut profile: InstanceProfile) -> Accepted<()> {
     profile.header.generation += 1;
     Ok(((), command(Command::PutInstanceProfile(profile))))
 }

@@ -17,7 +17,7 @@ use crate::iam::entity::{ManagedPolicy, Version, split_arn};
 use crate::iam::limits::{POLICIES, POLICY_SIZE, POLICY_VERSIONS};
 use crate::iam::policy::Kind;
 use crate::state::Installation;
-use crate::validate::{Accepted, Admission, Listed};
+use crate::validate::{Accepted, Admission, ListResult};
 
 /// The values of `PolicyUsageFilter`.
 const PERMISSIONS: &str = "PermissionsPolicy";
@@ -51,7 +51,7 @@ pub fn find<'a>(arn: &str, view: &'a Installation) -> Result<&'a ManagedPolicy, 
 }
 
 /// Returns a page of policies for a `ListPolicies` request.
-pub fn list<'a>(request: &pb::ListPoliciesRequest, view: &'a Installation) -> Listed<&'a ManagedPolicy> {
+pub fn list<'a>(request: &pb::ListPoliciesRequest, view: &'a Installation) -> ListResult<&'a ManagedPolicy> {
     let scope = one_of("scope", request.scope.as_deref(), &["All", "AWS", "Local"])?;
     let usage =
         one_of("policyUsageFilter", request.policy_usage_filter.as_deref(), &[PERMISSIONS, BOUNDARY])?;
@@ -78,7 +78,7 @@ pub fn list<'a>(request: &pb::ListPoliciesRequest, view: &'a Installation) -> Li
 pub fn entities<'a>(
     request: &pb::ListEntitiesForPolicyRequest,
     view: &'a Installation,
-) -> Listed<(Identity<'a>, &'a String)> {
+) -> ListResult<(Identity<'a>, &'a String)> {
     let arn = request.policy_arn();
     check_attachable(arn, view)?;
     let kinds = ["User", "Role", "Group", "LocalManagedPolicy", "AWSManagedPolicy"];
@@ -140,7 +140,7 @@ pub fn create_version(
     if request.set_as_default() {
         policy.default_version = policy.last_version;
     }
-    Ok((policy.clone(), next(policy)))
+    Ok((policy.clone(), put_next(policy)))
 }
 
 /// Looks up a policy version by an id such as `v2`, and returns its number and the version.
@@ -157,7 +157,7 @@ pub fn set_default_version(
 ) -> Accepted<()> {
     let mut policy = editable(request.policy_arn(), view)?;
     policy.default_version = *version(&policy, request.version_id())?.0;
-    Ok(((), next(policy)))
+    Ok(((), put_next(policy)))
 }
 
 /// Validates a `DeletePolicyVersion` request.
@@ -168,14 +168,14 @@ pub fn delete_version(request: &pb::DeletePolicyVersionRequest, view: &Installat
         return Err(conflict("Cannot delete the default version of a policy."));
     }
     policy.versions.remove(&number);
-    Ok(((), next(policy)))
+    Ok(((), put_next(policy)))
 }
 
 /// Adds and removes tags.
 pub fn retag(arn: &str, put: &[pb::Tag], remove: &[String], view: &Installation) -> Accepted<()> {
     let mut policy = editable(arn, view)?;
     super::retag(&mut policy.header.tags, put, remove)?;
-    Ok(((), next(policy)))
+    Ok(((), put_next(policy)))
 }
 
 /// Checks that a policy can be attached. A policy of this account must exist. Any other policy ARN is accepted, because
@@ -204,7 +204,7 @@ fn new_version(text: &str, admission: &Admission) -> Result<Version, ApiError> {
     Ok(Version { document: document(text, Kind::Identity, POLICY_SIZE)?, created_at: admission.now })
 }
 
-fn next(mut policy: ManagedPolicy) -> crate::command::Command {
+fn put_next(mut policy: ManagedPolicy) -> crate::command::Command {
     policy.header.generation += 1;
     command(Command::PutPolicy(policy))
 }

@@ -11,7 +11,8 @@ use crate::iam::built_in;
 use crate::iam::entity::{arn, split_arn};
 use crate::iam::limits::{ROLE_INLINE_SIZE, SIMULATED_POLICIES, SIMULATION_PAGE};
 use crate::iam::policy::{
-    Attached, Caller, Context, Decision, Document, Kind, Layer, Match, Policies, Position, Request, evaluate,
+    AttachedPolicy, Caller, Context, Decision, Document, Kind, Layer, Match, Policies, Position, Request,
+    evaluate,
 };
 use crate::state::Installation;
 use crate::validate::{Admission, unsupported};
@@ -155,8 +156,8 @@ fn parse(field: &str, texts: &[String], kind: Kind) -> Result<Vec<(String, Docum
     texts.iter().zip(1..).map(parse).collect()
 }
 
-fn attach(documents: &[(String, Document)]) -> impl Iterator<Item = Attached<'_>> {
-    documents.iter().map(|(name, document)| Attached { name, document })
+fn attach(documents: &[(String, Document)]) -> impl Iterator<Item = AttachedPolicy<'_>> {
+    documents.iter().map(|(name, document)| AttachedPolicy { name, document })
 }
 
 fn keys_of<'a>(policies: &Policies<'a>) -> BTreeSet<&'a str> {
@@ -200,7 +201,7 @@ impl<'a> Source<'a> {
         let key = view.access_key(name);
         if key.is_some_and(|key| key.role == Role::Admin) {
             let all = built_in::get("AdministratorAccess").and_then(|policy| policy.document());
-            let identity = all.map(|document| Attached { name: "administrator key", document });
+            let identity = all.map(|document| AttachedPolicy { name: "administrator key", document });
             return Ok(Self {
                 arn: reference.to_owned(),
                 ..Self::anonymous(identity.into_iter().collect(), view)
@@ -216,7 +217,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    fn anonymous(identity: Vec<Attached<'a>>, view: &Installation) -> Self {
+    fn anonymous(identity: Vec<AttachedPolicy<'a>>, view: &Installation) -> Self {
         let (arn, policies) =
             (arn("user", "/", SIMULATED, view.scope()), Policies { identity, ..Policies::default() });
         Self { arn, role_arn: None, policies, own_inline: 0, context: Context::default() }

@@ -5,7 +5,7 @@ use berth_proto::admin::v1::CreateAccessKeyRequest;
 use berth_proto::iam::v1 as pb;
 use serde::Deserialize;
 
-use super::access_key::{self, Wanted};
+use super::access_key::{self, GeneratedKey};
 use super::identity::Identity;
 use super::{group, managed_policy, user};
 use crate::command::Command;
@@ -15,14 +15,15 @@ use crate::validate::tests::world::World;
 
 const POLICY: &str = r#"{"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}"#;
 
-fn wanted(id: &str) -> Wanted {
-    Wanted { id: id.to_owned(), sealed_secret: Vec::new() }
+fn generated_key(id: &str) -> GeneratedKey {
+    GeneratedKey { id: id.to_owned(), sealed_secret: Vec::new() }
 }
 
 fn create_key(world: &mut World, id: &str, role: &str, lifetime_s: Option<u64>) -> Command {
     let request = CreateAccessKeyRequest { role: role.to_owned(), lifetime_s, ..Default::default() };
     let mut admission = world.admission();
-    let (_, command) = access_key::create(&request, &wanted(id), "r", &world.state, &mut admission).unwrap();
+    let (_, command) =
+        access_key::create(&request, &generated_key(id), "r", &world.state, &mut admission).unwrap();
     world.apply(command.clone());
     command
 }
@@ -56,7 +57,7 @@ fn the_second_of_two_conflicting_requests_is_rejected() {
     let attach = Identity::User("ana").attach(&arn, &view).unwrap().1;
     let pairs = [
         (
-            access_key::create_for_user(&new_key, &wanted("K"), &view, &admission).unwrap().1,
+            access_key::create_for_user(&new_key, &generated_key("K"), &view, &admission).unwrap().1,
             user::delete(&pb::DeleteUserRequest { user_name }, &view).unwrap().1,
         ),
         (

@@ -57,7 +57,7 @@ pub fn update(request: &pb::UpdateUserRequest, view: &Installation) -> Accepted<
     if let Some(given) = &request.new_path {
         user.header.path = path(Some(given))?;
     }
-    Ok(((), next(old, user)))
+    Ok(((), put_next(old, user)))
 }
 
 /// Validates a `DeleteUser` request.
@@ -91,7 +91,7 @@ pub(super) fn new(
 }
 
 /// Returns the command that stores the user's next generation. `old` is the user's name before any rename.
-pub(super) fn next(old: &str, mut user: User) -> crate::command::Command {
+pub(super) fn put_next(old: &str, mut user: User) -> crate::command::Command {
     user.header.generation += 1;
     command(if user.header.name == old {
         Command::PutUser(user)

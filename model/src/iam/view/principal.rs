@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use crate::iam::Role;
 use crate::iam::entity::User;
-use crate::iam::policy::{Attached, Context, Document, Policies};
+use crate::iam::policy::{AttachedPolicy, Context, Document, Policies};
 use crate::state::Installation;
 
 /// A policy that denies everything. It stands in for a permissions boundary whose policy is missing, which happens if
@@ -20,8 +20,8 @@ static DENY_ALL: LazyLock<Document> = LazyLock::new(|| {
 
 impl Installation {
     /// Returns the default version of a customer managed or built-in policy.
-    pub fn managed_policy<'a>(&'a self, arn: &'a str) -> Option<Attached<'a>> {
-        Some(Attached { name: arn, document: self.policy_by_arn(arn)?.document()? })
+    pub fn managed_policy<'a>(&'a self, arn: &'a str) -> Option<AttachedPolicy<'a>> {
+        Some(AttachedPolicy { name: arn, document: self.policy_by_arn(arn)?.document()? })
     }
 
     /// Returns an identity's inline and managed policies. The ARN of an unknown policy grants nothing.
@@ -29,8 +29,8 @@ impl Installation {
         &'a self,
         inline: &'a BTreeMap<String, Document>,
         attached: &'a BTreeSet<String>,
-    ) -> impl Iterator<Item = Attached<'a>> {
-        let inline = inline.iter().map(|(name, document)| Attached { name, document });
+    ) -> impl Iterator<Item = AttachedPolicy<'a>> {
+        let inline = inline.iter().map(|(name, document)| AttachedPolicy { name, document });
         inline.chain(attached.iter().filter_map(|arn| self.managed_policy(arn)))
     }
 
@@ -73,7 +73,9 @@ impl Installation {
         context
     }
 
-    fn boundary<'a>(&'a self, arn: Option<&'a str>) -> Option<Attached<'a>> {
-        arn.map(|name| self.managed_policy(name).unwrap_or_else(|| Attached { name, document: &DENY_ALL }))
+    fn boundary<'a>(&'a self, arn: Option<&'a str>) -> Option<AttachedPolicy<'a>> {
+        arn.map(|name| {
+            self.managed_policy(name).unwrap_or_else(|| AttachedPolicy { name, document: &DENY_ALL })
+        })
     }
 }

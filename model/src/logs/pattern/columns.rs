@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Invalid;
+use super::PatternError;
 use super::compare::{self, Comparison};
 use super::scan::Scanner;
 
@@ -21,7 +21,7 @@ pub(super) struct Columns {
 type Column = Vec<Vec<Comparison>>;
 
 /// Parses the column list, up to the closing bracket.
-pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Columns, Invalid> {
+pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Columns, PatternError> {
     let mut columns = Columns { before: Vec::new(), after: None, names: Vec::new() };
     loop {
         if scanner.eat("...") {
@@ -40,7 +40,7 @@ pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Columns, Invalid> {
     }
 }
 
-fn column(name: &str, scanner: &mut Scanner<'_>) -> Result<Column, Invalid> {
+fn column(name: &str, scanner: &mut Scanner<'_>) -> Result<Column, PatternError> {
     let Some(first) = compare::parse(scanner)? else { return Ok(Vec::new()) };
     let mut column = vec![vec![first]];
     loop {
@@ -60,7 +60,7 @@ fn column(name: &str, scanner: &mut Scanner<'_>) -> Result<Column, Invalid> {
     }
 }
 
-fn name<'a>(scanner: &mut Scanner<'a>) -> Result<&'a str, Invalid> {
+fn name<'a>(scanner: &mut Scanner<'a>) -> Result<&'a str, PatternError> {
     scanner.rest();
     let name = scanner.take_while(|char| char.is_alphanumeric() || char == '_');
     if name.is_empty() {

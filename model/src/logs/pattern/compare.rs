@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use super::Invalid;
+use super::PatternError;
 use super::scan::Scanner;
 use crate::core::pattern::matches_parts;
 
@@ -42,7 +42,7 @@ const OPERATORS: [(&str, Operator); 6] = [
 ];
 
 /// Parses an operator and its operand. Returns `None` if the next token is not an operator.
-pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Option<Comparison>, Invalid> {
+pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Option<Comparison>, PatternError> {
     let Some((_, operator)) = OPERATORS.into_iter().find(|(token, _)| scanner.eat(token)) else {
         return Ok(None);
     };
@@ -54,7 +54,7 @@ pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Option<Comparison>, Inv
     Ok(Some(Comparison { operator, operand }))
 }
 
-fn operand(scanner: &mut Scanner<'_>) -> Result<Operand, Invalid> {
+fn operand(scanner: &mut Scanner<'_>) -> Result<Operand, PatternError> {
     match scanner.rest().chars().next() {
         Some('"') => Ok(Operand::wildcard(&scanner.quoted('"')?)),
         Some('%') => scanner.regex().map(Operand::Regex),

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::Invalid;
+use super::PatternError;
 use super::compare::{self, Comparison};
 use super::scan::Scanner;
 use crate::logs::limits::FILTER_PATTERN_DEPTH;
@@ -18,7 +18,7 @@ pub(super) enum Condition {
 /// One segment of a JSON path: a field name, an array index or `[*]`.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
-    Member(String),
+    Field(String),
     Element(usize),
     AnyElement,
 }
@@ -33,11 +33,11 @@ pub(super) enum Test {
 }
 
 /// Parses a JSON condition at the scanner's position.
-pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Condition, Invalid> {
+pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Condition, PatternError> {
     any(scanner, 0)
 }
 
-fn any(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, Invalid> {
+fn any(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, PatternError> {
     let mut parts = vec![all(scanner, depth)?];
     while scanner.eat("||") {
         parts.push(all(scanner, depth)?);
@@ -45,7 +45,7 @@ fn any(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, Invalid> {
     Ok(Condition::Any(parts))
 }
 
-fn all(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, Invalid> {
+fn all(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, PatternError> {
     let mut parts = vec![unit(scanner, depth)?];
     while scanner.eat("&&") {
         parts.push(unit(scanner, depth)?);
@@ -53,7 +53,7 @@ fn all(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, Invalid> {
     Ok(Condition::All(parts))
 }
 
-fn unit(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, Invalid> {
+fn unit(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, PatternError> {
     if scanner.eat("(") {
         if depth == FILTER_PATTERN_DEPTH {
             return Err(scanner.invalid("parentheses are nested too deeply".to_owned()));
@@ -67,7 +67,7 @@ fn unit(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, Invalid> {
     Ok(Condition::Test(steps, test(scanner)?))
 }
 
-pub(super) fn steps(scanner: &mut Scanner<'_>) -> Result<Vec<Step>, Invalid> {
+pub(super) fn steps(scanner: &mut Scanner<'_>) -> Result<Vec<Step>, PatternError> {
     let mut steps = Vec::new();
     loop {
         if scanner.eat(".") {
@@ -75,7 +75,7 @@ pub(super) fn steps(scanner: &mut Scanner<'_>) -> Result<Vec<Step>, Invalid> {
             if name.is_empty() {
                 return Err(scanner.invalid("a field name is missing".to_owned()));
             }
-            steps.push(Step::Member(name.to_owned()));
+            steps.push(Step::Field(name.to_owned()));
         } else if scanner.eat("[") {
             steps.push(element(scanner)?);
             scanner.expect("]")?;
@@ -85,9 +85,9 @@ pub(super) fn steps(scanner: &mut Scanner<'_>) -> Result<Vec<Step>, Invalid> {
     }
 }
 
-fn element(scanner: &mut Scanner<'_>) -> Result<Step, Invalid> {
+fn element(scanner: &mut Scanner<'_>) -> Result<Step, PatternError> {
     match scanner.rest().chars().next() {
-        Some(mark @ ('"' | '\'')) => scanner.quoted(mark).map(Step::Member),
+        Some(mark @ ('"' | '\'')) => scanner.quoted(mark).map(Step::Field),
         Some('*') if scanner.eat("*") => Ok(Step::AnyElement),
         _ => {
             let digits = scanner.take_while(|char| char.is_ascii_digit());
@@ -97,7 +97,7 @@ fn element(scanner: &mut Scanner<'_>) -> Result<Step, Invalid> {
     }
 }
 
-fn test(scanner: &mut Scanner<'_>) -> Result<Test, Invalid> {
+fn test(scanner: &mut Scanner<'_>) -> Result<Test, PatternError> {
     if scanner.eat_word("IS") {
         let words = [("TRUE", Value::Bool(true)), ("FALSE", Value::Bool(false)), ("NULL", Value::Null)];
         let found = words.into_iter().find(|(word, _)| scanner.eat_word(word));
@@ -147,7 +147,7 @@ pub(super) fn find<'a>(value: &'a Value, steps: &[Step], found: &mut Vec<&'a Val
         return;
     };
     match step {
-        Step::Member(name) => value.get(name).into_iter().for_each(|inner| find(inner, rest, found)),
+        Step::Field(name) => value.get(name).into_iter().for_each(|inner| find(inner, rest, found)),
         Step::Element(at) => value.get(at).into_iter().for_each(|inner| find(inner, rest, found)),
         Step::AnyElement => {
             value.as_array().into_iter().flatten().for_each(|inner| find(inner, rest, found));

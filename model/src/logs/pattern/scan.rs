@@ -2,7 +2,7 @@
 
 use regex::{Regex, RegexBuilder};
 
-use super::Invalid;
+use super::PatternError;
 use crate::core::limits::REGEX_DEPTH;
 
 /// The maximum compiled size of a regular expression; a larger one is rejected.
@@ -49,12 +49,12 @@ impl<'a> Scanner<'a> {
         is_next
     }
 
-    pub(super) fn expect(&mut self, token: &str) -> Result<(), Invalid> {
+    pub(super) fn expect(&mut self, token: &str) -> Result<(), PatternError> {
         if self.eat(token) { Ok(()) } else { Err(self.invalid(format!("expected {token}"))) }
     }
 
     /// Returns an error if any text other than white space remains.
-    pub(super) fn finish(&mut self) -> Result<(), Invalid> {
+    pub(super) fn finish(&mut self) -> Result<(), PatternError> {
         if self.rest().is_empty() { Ok(()) } else { Err(self.invalid("unexpected text".to_owned())) }
     }
 
@@ -67,7 +67,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Consumes a string quoted with `mark` and returns its contents. A backslash escapes `mark` or another backslash.
-    pub(super) fn quoted(&mut self, mark: char) -> Result<String, Invalid> {
+    pub(super) fn quoted(&mut self, mark: char) -> Result<String, PatternError> {
         let begin = self.at;
         let rest = &self.text[self.at..];
         let mut chars = rest.char_indices().skip(1);
@@ -91,7 +91,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Consumes and compiles a regular expression between percent signs.
-    pub(super) fn regex(&mut self) -> Result<Regex, Invalid> {
+    pub(super) fn regex(&mut self) -> Result<Regex, PatternError> {
         let begin = self.at;
         let rest = &self.text[self.at + 1..];
         let Some(end) = rest.find('%') else {
@@ -106,7 +106,7 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    pub(super) fn invalid(&self, problem: String) -> Invalid {
-        Invalid { problem, at: self.text[..self.at].chars().count() + 1 }
+    pub(super) fn invalid(&self, message: String) -> PatternError {
+        PatternError { message, at: self.text[..self.at].chars().count() + 1 }
     }
 }

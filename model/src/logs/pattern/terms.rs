@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use super::Invalid;
+use super::PatternError;
 use super::scan::Scanner;
 
 /// The required, optional and excluded terms of a filter pattern.
@@ -21,7 +21,7 @@ enum Needle {
 }
 
 /// Parses terms up to the end of the pattern.
-pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Terms, Invalid> {
+pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Terms, PatternError> {
     let mut terms = Terms::default();
     while !scanner.rest().is_empty() {
         let list = if scanner.eat("?") {
@@ -36,7 +36,7 @@ pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Terms, Invalid> {
     Ok(terms)
 }
 
-fn needle(scanner: &mut Scanner<'_>) -> Result<Needle, Invalid> {
+fn needle(scanner: &mut Scanner<'_>) -> Result<Needle, PatternError> {
     match scanner.rest().chars().next() {
         Some('"') => scanner.quoted('"').map(Needle::Text),
         Some('%') => scanner.regex().map(Needle::Regex),

@@ -9,7 +9,9 @@ use super::{find, page_of};
 use crate::core::error::{ApiError, Exception};
 use crate::core::page::Bounds;
 use crate::core::time::Timestamp;
-use crate::logs::limits::{LOG_BYTES_PER_PUT, LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_ANSWER, LOG_EVENTS_PER_PUT};
+use crate::logs::limits::{
+    LOG_BYTES_PER_PUT, LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT, LOG_EVENTS_PER_RESPONSE,
+};
 use crate::logs::pattern::Pattern;
 use crate::logs::{LogGroup, Position};
 use crate::state::State;
@@ -26,19 +28,19 @@ const STREAMS_PER_FILTER: usize = 100;
 
 /// A validated `PutLogEvents` request.
 #[derive(Clone, Debug)]
-pub struct Put {
+pub struct ValidatedPut {
     pub group: Arc<LogGroup>,
     /// The name of the log stream to write to.
     pub stream: String,
     /// The index range of the accepted events in the request.
-    pub taken: std::ops::Range<usize>,
+    pub accepted: std::ops::Range<usize>,
     /// The events that were rejected as too old, too new or expired, if any.
     pub rejected: Option<pb::RejectedLogEventsInfo>,
 }
 
 /// A validated `DescribeLogStreams` request.
 #[derive(Clone, Debug)]
-pub struct Streams {
+pub struct StreamQuery {
     pub group: Arc<LogGroup>,
     /// The prefix of the stream names to list.
     pub prefix: String,
@@ -51,16 +53,16 @@ pub struct Streams {
 
 /// A validated `GetLogEvents` or `FilterLogEvents` request.
 #[derive(Clone, Debug)]
-pub struct Read {
+pub struct EventQuery {
     pub group: Arc<LogGroup>,
     /// The query to send to the log store.
     pub events: peer::ReadLogEventsRequest,
     /// The position in the request's forward token, if it had one.
-    pub reached: Option<Position>,
+    pub token_position: Option<Position>,
 }
 
 /// Returns the error for a log stream that does not exist.
-pub fn no_stream() -> ApiError {
+pub fn stream_not_found() -> ApiError {
     ApiError::new(Exception::ResourceNotFound, "The specified log stream does not exist.")
 }
 
@@ -85,7 +87,11 @@ pub fn check_stream(name: &str) -> Result<(), ApiError> {
 }
 
 /// Validates a `PutLogEvents` request.
-pub fn put(request: &pb::PutLogEventsRequest, view: &State, now: Timestamp) -> Result<Put, ApiError> {
+pub fn put(
+    request: &pb::PutLogEventsRequest,
+    view: &State,
+    now: Timestamp,
+) -> Result<ValidatedPut, ApiError> {
     let (group, stream) = stream(request.log_group_name(), request.log_stream_name(), view)?;
     let events = &request.log_events;
     if events.is_empty() || events.len() > LOG_EVENTS_PER_PUT {
@@ -120,16 +126,16 @@ pub fn put(request: &pb::PutLogEventsRequest, view: &State, now: Timestamp) -> R
         expired_log_event_end_index: index(expired).filter(|_| expired > 0),
     };
     let begin = expired.max(too_old);
-    Ok(Put {
+    Ok(ValidatedPut {
         group,
         stream,
-        taken: begin..too_new.max(begin),
+        accepted: begin..too_new.max(begin),
         rejected: (rejected != pb::RejectedLogEventsInfo::default()).then_some(rejected),
     })
 }
 
 /// Validates a `DescribeLogStreams` request.
-pub fn describe(request: &pb::DescribeLogStreamsRequest, view: &State) -> Result<Streams, ApiError> {
+pub fn describe(request: &pb::DescribeLogStreamsRequest, view: &State) -> Result<StreamQuery, ApiError> {
     let (name, identifier) = (request.log_group_name.as_deref(), request.log_group_identifier.as_deref());
     let group = Arc::clone(find(name, identifier, view)?);
     let by_time = match request.order_by() {
@@ -143,7 +149,7 @@ pub fn describe(request: &pb::DescribeLogStreamsRequest, view: &State) -> Result
     if by_time && request.log_stream_name_prefix.is_some() {
         return Err(ApiError::invalid("Cannot order by LastEventTime with a logStreamNamePrefix."));
     }
-    Ok(Streams {
+    Ok(StreamQuery {
         group,
         prefix: request.log_stream_name_prefix().to_owned(),
         by_time,
@@ -153,12 +159,12 @@ pub fn describe(request: &pb::DescribeLogStreamsRequest, view: &State) -> Result
 }
 
 /// Validates a `GetLogEvents` request.
-pub fn get(request: &pb::GetLogEventsRequest, view: &State, now: Timestamp) -> Result<Read, ApiError> {
+pub fn get(request: &pb::GetLogEventsRequest, view: &State, now: Timestamp) -> Result<EventQuery, ApiError> {
     let (name, identifier) = (request.log_group_name.as_deref(), request.log_group_identifier.as_deref());
     let group = Arc::clone(find(name, identifier, view)?);
     check_stream(request.log_stream_name())?;
-    let range = (from(request.start_time, &group, now), request.end_time.map(Position::at));
-    let way = Way::of(request.next_token.as_deref(), !request.start_from_head(), range)?;
+    let range = (start_position(request.start_time, &group, now), request.end_time.map(Position::at));
+    let way = ReadRange::of(request.next_token.as_deref(), !request.start_from_head(), range)?;
     let events = peer::ReadLogEventsRequest {
         group_id: group.id,
         streams: vec![request.log_stream_name().to_owned()],
@@ -169,11 +175,15 @@ pub fn get(request: &pb::GetLogEventsRequest, view: &State, now: Timestamp) -> R
         limit: limit(request.limit)?,
         filter_pattern: String::new(),
     };
-    Ok(Read { group, events, reached: way.reached })
+    Ok(EventQuery { group, events, token_position: way.token_position })
 }
 
 /// Validates a `FilterLogEvents` request.
-pub fn filter(request: &pb::FilterLogEventsRequest, view: &State, now: Timestamp) -> Result<Read, ApiError> {
+pub fn filter(
+    request: &pb::FilterLogEventsRequest,
+    view: &State,
+    now: Timestamp,
+) -> Result<EventQuery, ApiError> {
     let (name, identifier) = (request.log_group_name.as_deref(), request.log_group_identifier.as_deref());
     let group = Arc::clone(find(name, identifier, view)?);
     if !request.log_stream_names.is_empty() && request.log_stream_name_prefix.is_some() {
@@ -187,8 +197,8 @@ pub fn filter(request: &pb::FilterLogEventsRequest, view: &State, now: Timestamp
     Pattern::parse(request.filter_pattern()).map_err(|invalid| ApiError::invalid(invalid.to_string()))?;
     // `endTime` is inclusive here, unlike in `GetLogEvents`.
     let until = request.end_time.map(|end| Position::at(end.saturating_add(1)));
-    let range = (from(request.start_time, &group, now), until);
-    let way = Way::of(request.next_token.as_deref(), request.start_from_head == Some(false), range)?;
+    let range = (start_position(request.start_time, &group, now), until);
+    let way = ReadRange::of(request.next_token.as_deref(), request.start_from_head == Some(false), range)?;
     let events = peer::ReadLogEventsRequest {
         group_id: group.id,
         streams: request.log_stream_names.clone(),
@@ -199,31 +209,31 @@ pub fn filter(request: &pb::FilterLogEventsRequest, view: &State, now: Timestamp
         limit: limit(request.limit)?,
         filter_pattern: request.filter_pattern().to_owned(),
     };
-    Ok(Read { group, events, reached: way.reached })
+    Ok(EventQuery { group, events, token_position: way.token_position })
 }
 
 /// The direction and bounds of a log read.
-struct Way {
+struct ReadRange {
     from: Position,
     until: Option<Position>,
     descending: bool,
     /// The position in the request's forward token, if it had one.
-    reached: Option<Position>,
+    token_position: Option<Position>,
 }
 
-fn from(start_ms: Option<i64>, group: &LogGroup, now: Timestamp) -> Position {
+fn start_position(start_ms: Option<i64>, group: &LogGroup, now: Timestamp) -> Position {
     let kept = group.expired_before(now).map_or(0, Timestamp::unix_ms);
     Position::at(start_ms.unwrap_or(0).max(kept))
 }
 
-fn limit(asked: Option<i32>) -> Result<u32, ApiError> {
-    let most = u32::try_from(LOG_EVENTS_PER_ANSWER).unwrap_or(u32::MAX);
-    match asked {
+fn limit(requested: Option<i32>) -> Result<u32, ApiError> {
+    let most = u32::try_from(LOG_EVENTS_PER_RESPONSE).unwrap_or(u32::MAX);
+    match requested {
         None => Ok(most),
-        Some(asked) => u32::try_from(asked)
+        Some(requested) => u32::try_from(requested)
             .ok()
-            .filter(|asked| (1..=most).contains(asked))
-            .ok_or_else(|| ApiError::invalid(format!("limit must be between 1 and {most}, is {asked}."))),
+            .filter(|requested| (1..=most).contains(requested))
+            .ok_or_else(|| ApiError::invalid(format!("limit must be between 1 and {most}, is {requested}."))),
     }
 }
 
@@ -242,9 +252,9 @@ fn invalid_token() -> ApiError {
     ApiError::invalid("The specified nextToken is invalid.")
 }
 
-// === impl Way ===
+// === impl ReadRange ===
 
-impl Way {
+impl ReadRange {
     /// Returns the direction and bounds of a read. The first page uses the request's values; on later pages the token
     /// sets the direction and narrows the range.
     fn of(
@@ -253,23 +263,23 @@ impl Way {
         (from, until): (Position, Option<Position>),
     ) -> Result<Self, ApiError> {
         let Some(token) = token.filter(|token| !token.is_empty()) else {
-            return Ok(Self { from, until, descending, reached: None });
+            return Ok(Self { from, until, descending, token_position: None });
         };
         let (descending, at) = parse_token(token)?;
         Ok(if descending {
             let until = Some(until.map_or(at, |until| until.min(at)));
-            Self { from, until, descending, reached: None }
+            Self { from, until, descending, token_position: None }
         } else {
-            Self { from: from.max(at), until, descending, reached: Some(at) }
+            Self { from: from.max(at), until, descending, token_position: Some(at) }
         })
     }
 }
 
-// === impl Read ===
+// === impl EventQuery ===
 
-impl Read {
+impl EventQuery {
     /// Returns the `FilterLogEvents` token for the page after the one that ended at `reached`.
-    pub fn next(&self, reached: Position) -> String {
+    pub fn next_token(&self, reached: Position) -> String {
         if self.events.descending {
             format!("b/{}", reached.to_text())
         } else {
@@ -291,7 +301,7 @@ impl Read {
             None => {
                 // Reuse the reader's earlier position if there is one, because `from` advances as old events expire. A
                 // reader at the end of the stream must get back the token that it sent.
-                let edge = self.reached.unwrap_or(from);
+                let edge = self.token_position.unwrap_or(from);
                 (edge, edge)
             }
         };

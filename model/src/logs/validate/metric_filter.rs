@@ -13,10 +13,10 @@ use crate::logs::limits::METRIC_FILTERS_PER_GROUP;
 use crate::logs::metric_filter::Filter;
 use crate::logs::pattern::Pattern;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Listed};
+use crate::validate::{Accepted, Admission, ListResult};
 
 /// The maximum number of messages to test. Source: CloudWatch Logs API, `TestMetricFilter.logEventMessages`.
-const TESTED: usize = 50;
+const TEST_MESSAGES: usize = 50;
 
 /// Validates a `PutMetricFilter` request. The filter applies only to events that arrive later.
 pub fn put(request: &pb::PutMetricFilterRequest, view: &State, admission: &mut Admission) -> Accepted<()> {
@@ -45,7 +45,7 @@ pub fn put(request: &pb::PutMetricFilterRequest, view: &State, admission: &mut A
 }
 
 /// Returns a page of filters for a `DescribeMetricFilters` request.
-pub fn describe(request: &pb::DescribeMetricFiltersRequest, view: &State) -> Listed<pb::MetricFilter> {
+pub fn describe(request: &pb::DescribeMetricFiltersRequest, view: &State) -> ListResult<pb::MetricFilter> {
     let bounds = page_of(request.next_token.as_deref(), request.limit)?;
     if request.metric_name.is_some() != request.metric_namespace.is_some() {
         return Err(ApiError::invalid("metricName and metricNamespace must be specified together."));
@@ -62,7 +62,7 @@ pub fn describe(request: &pb::DescribeMetricFiltersRequest, view: &State) -> Lis
             && (request.metric_name.is_none() || filter.metric_transformations.iter().any(has_metric))
     };
     let found = groups.into_iter().flat_map(|group| group.metric_filters.values()).filter(is_wanted);
-    let page = bounds.cut(found, Order::Ascending, |filter| {
+    let page = bounds.paginate(found, Order::Ascending, |filter| {
         format!("{}\u{1}{}", filter.filter_name(), filter.log_group_name())
     });
     Ok(Page {
@@ -87,8 +87,8 @@ pub fn delete(request: &pb::DeleteMetricFilterRequest, view: &State) -> Accepted
 pub fn test(request: &pb::TestMetricFilterRequest) -> Result<Vec<pb::MetricFilterMatchRecord>, ApiError> {
     let pattern =
         Pattern::parse(request.filter_pattern()).map_err(|error| ApiError::invalid(error.to_string()))?;
-    if !(1..=TESTED).contains(&request.log_event_messages.len()) {
-        return Err(ApiError::invalid(format!("logEventMessages must have 1 to {TESTED} elements.")));
+    if !(1..=TEST_MESSAGES).contains(&request.log_event_messages.len()) {
+        return Err(ApiError::invalid(format!("logEventMessages must have 1 to {TEST_MESSAGES} elements.")));
     }
     let record = |(number, message): (i64, &String)| {
         Some(pb::MetricFilterMatchRecord {

@@ -6,14 +6,14 @@
 use berth_proto::logs::v1 as pb;
 use serde_json::Value;
 
-use super::{page_of, tagged};
+use super::{find_by_arn, page_of};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::page::Order;
 use crate::logs::limits::RESOURCE_POLICIES;
 use crate::logs::{ResourcePolicy, SetPolicy};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Listed};
+use crate::validate::{Accepted, Admission, ListResult};
 
 /// The maximum length of a policy. Source: CloudWatch Logs API, `PutResourcePolicy.policyDocument`.
 const DOCUMENT_LENGTH: usize = 5_120;
@@ -35,11 +35,17 @@ pub fn put(
     }
     let document = request.policy_document().to_owned();
     let policy = ResourcePolicy { document, updated_at: admission.now, generation: seen + 1 };
-    Ok((shown(&key, &policy), Command::SetLogPolicy(Box::new(SetPolicy { key, seen, policy: Some(policy) }))))
+    Ok((
+        to_api(&key, &policy),
+        Command::SetLogPolicy(Box::new(SetPolicy { key, seen, policy: Some(policy) })),
+    ))
 }
 
 /// Returns a page of policies for a `DescribeResourcePolicies` request.
-pub fn describe(request: &pb::DescribeResourcePoliciesRequest, view: &State) -> Listed<pb::ResourcePolicy> {
+pub fn describe(
+    request: &pb::DescribeResourcePoliciesRequest,
+    view: &State,
+) -> ListResult<pb::ResourcePolicy> {
     let bounds = page_of(request.next_token.as_deref(), request.limit)?;
     let arn = request.resource_arn().trim_end_matches(":*");
     let of_groups = match request.policy_scope() {
@@ -54,8 +60,8 @@ pub fn describe(request: &pb::DescribeResourcePoliciesRequest, view: &State) -> 
         .log_policies
         .iter()
         .filter(|(key, _)| is_of_group(key) == of_groups && (arn.is_empty() || *key == arn));
-    let policies = found.map(|(key, policy)| shown(key, policy));
-    Ok(bounds.cut(policies, Order::Ascending, |policy| {
+    let policies = found.map(|(key, policy)| to_api(key, policy));
+    Ok(bounds.paginate(policies, Order::Ascending, |policy| {
         format!("{}{}", policy.policy_name(), policy.resource_arn())
     }))
 }
@@ -76,7 +82,7 @@ pub fn delete(request: &pb::DeleteResourcePolicyRequest, view: &State) -> Accept
 /// Returns the key of a policy in [`crate::logs::Policies`]: its log group's ARN if one is given, otherwise its name.
 fn key(name: &str, resource_arn: &str, view: &State) -> Result<String, ApiError> {
     if !resource_arn.is_empty() {
-        return Ok(view.scope().log_group(&tagged(resource_arn, view)?.name));
+        return Ok(view.scope().log_group(&find_by_arn(resource_arn, view)?.name));
     }
     if !(1..=NAME_LENGTH).contains(&name.len()) || is_of_group(name) {
         return Err(ApiError::invalid(format!(
@@ -127,7 +133,7 @@ fn check_document(text: &str) -> Result<(), ApiError> {
     }
 }
 
-fn shown(key: &str, policy: &ResourcePolicy) -> pb::ResourcePolicy {
+fn to_api(key: &str, policy: &ResourcePolicy) -> pb::ResourcePolicy {
     let of_group = is_of_group(key);
     pb::ResourcePolicy {
         policy_name: (!of_group).then(|| key.to_owned()),

@@ -19,14 +19,14 @@ const PREFIXES: usize = 10;
 
 /// One query of a live tail session. There is one for each log group and stream prefix.
 #[derive(Clone, Debug)]
-pub struct Watched {
+pub struct TailQuery {
     pub group: Arc<LogGroup>,
     /// The query for the group's events, without time bounds.
     pub events: peer::ReadLogEventsRequest,
 }
 
 /// Validates a `StartLiveTail` request, and returns the queries to follow.
-pub fn start(request: &pb::StartLiveTailRequest, view: &State) -> Result<Vec<Watched>, ApiError> {
+pub fn start(request: &pb::StartLiveTailRequest, view: &State) -> Result<Vec<TailQuery>, ApiError> {
     let (groups, streams) = (&request.log_group_identifiers, &request.log_stream_names);
     let prefixes = &request.log_stream_name_prefixes;
     let rules = [
@@ -60,7 +60,7 @@ pub fn start(request: &pb::StartLiveTailRequest, view: &State) -> Result<Vec<Wat
                 filter_pattern: pattern.to_owned(),
                 ..Default::default()
             };
-            watched.push(Watched { group: Arc::clone(group), events });
+            watched.push(TailQuery { group: Arc::clone(group), events });
         }
     }
     Ok(watched)

@@ -118,7 +118,7 @@ fn an_invalid_or_oversized_batch_of_events_is_rejected() {
     }
     assert!(event::put(&put(&vec![(now, "x"); 10_001]), &state, NOW).is_err());
     assert_eq!(
-        event::put(&put(&[(now, "a"), (now, "b")]), &state, NOW).expect("the batch is accepted").taken,
+        event::put(&put(&[(now, "a"), (now, "b")]), &state, NOW).expect("the batch is accepted").accepted,
         0..2
     );
 }
@@ -130,14 +130,17 @@ fn events_that_are_too_old_or_too_new_are_skipped_and_reported() {
     let old = event::put(&put(&[(now - 15 * 24 * hour, "a"), (now - 14 * 24 * hour, "b")]), &state, NOW);
     let old = old.expect("the batch is accepted");
     assert_eq!(
-        (old.taken, old.rejected.expect("the old event is reported as rejected").too_old_log_event_end_index),
+        (
+            old.accepted,
+            old.rejected.expect("the old event is reported as rejected").too_old_log_event_end_index
+        ),
         (1..2, Some(1))
     );
     let new =
         event::put(&put(&[(now, "a"), (now + 3 * hour, "b")]), &state, NOW).expect("the batch is accepted");
     assert_eq!(
         (
-            new.taken,
+            new.accepted,
             new.rejected.expect("the future event is reported as rejected").too_new_log_event_start_index
         ),
         (0..1, Some(1))
@@ -150,7 +153,7 @@ fn events_that_are_too_old_or_too_new_are_skipped_and_reported() {
     let expired = expired.expect("the batch is accepted");
     assert_eq!(
         (
-            expired.taken,
+            expired.accepted,
             expired.rejected.expect("the expired event is reported as rejected").expired_log_event_end_index
         ),
         (1..2, Some(1))

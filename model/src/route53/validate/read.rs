@@ -15,7 +15,7 @@ const RECORDS_PER_PAGE: usize = 300;
 pub fn zone(zone: &Zone, view: &Installation) -> pb::HostedZone {
     pb::HostedZone {
         id: Some(format!("/hostedzone/{}", zone.id)),
-        name: Some(record::shown(&zone.name)),
+        name: Some(record::api_name(&zone.name)),
         caller_reference: Some(zone.caller_reference.clone()),
         config: Some(pb::HostedZoneConfig {
             comment: zone.comment.clone(),
@@ -97,7 +97,7 @@ pub fn list_by_name(
         dns_name: request.dns_name.clone(),
         hosted_zone_id: request.hosted_zone_id.clone(),
         is_truncated: Some(page.next.is_some()),
-        next_dns_name: page.next.map(|next| record::shown(&next.name)),
+        next_dns_name: page.next.map(|next| record::api_name(&next.name)),
         next_hosted_zone_id: page.next.map(|next| next.id.clone()),
         max_items: Some(page.size),
     })
@@ -114,7 +114,7 @@ pub fn list_by_vpc(
     let page = Page::of(wanted, request.max_items(), ZONES_PER_PAGE)?;
     let summary = |zone: &&Zone| pb::HostedZoneSummary {
         hosted_zone_id: Some(zone.id.clone()),
-        name: Some(record::shown(&zone.name)),
+        name: Some(record::api_name(&zone.name)),
         owner: Some(pb::HostedZoneOwner { owning_account: Some(view.scope().account.clone()) }),
     };
     Ok(pb::ListHostedZonesByVpcResponse {

@@ -12,7 +12,7 @@ use crate::iam::policy::{Document, Kind};
 use crate::s3::limits::{KEY_BYTES, LIFECYCLE_RULES, POLICY_BYTES, RULE_ID_BYTES};
 use crate::s3::{Action, Bucket, Setting, view};
 use crate::state::Installation;
-use crate::validate::{Accepted, Decided};
+use crate::validate::{Accepted, MaybeAccepted};
 
 /// The region in which S3 accepts a repeated `CreateBucket` for an existing bucket.
 const FIRST_REGION: &str = "us-east-1";
@@ -23,7 +23,7 @@ const OWNERSHIPS: [&str; 3] = ["BucketOwnerEnforced", "BucketOwnerPreferred", "O
 pub type Parse = fn(&pb::BucketSettings) -> Result<Setting, ApiError>;
 
 /// Validates a `CreateBucket` request. The bucket's region is the request's `location_constraint`.
-pub fn create(request: &pb::CreateBucketRequest, view: &Installation, now: Timestamp) -> Decided<()> {
+pub fn create(request: &pb::CreateBucketRequest, view: &Installation, now: Timestamp) -> MaybeAccepted<()> {
     let (name, region) = (&request.bucket_name, &request.location_constraint);
     check_name(name)?;
     check_tags(&request.tags)?;

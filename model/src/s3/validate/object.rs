@@ -13,7 +13,7 @@ use crate::s3::check::{check_size, precondition_failed};
 use crate::s3::limits::{ENTRY_BYTES, KEYS_PER_CALL, PART_ENTRY_BYTES};
 use crate::s3::{Action, Object, UploadedPart, Write};
 use crate::state::Installation;
-use crate::validate::{Accepted, Decided};
+use crate::validate::{Accepted, MaybeAccepted};
 
 /// The object and byte range that a `GetObject` or `HeadObject` request selects.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ pub fn check_put(request: &pb::PutObjectRequest, size: u64, view: &Installation)
     let (if_match, if_absent) = write_conditions(request.conditions.as_ref())?;
     bucket.check_write(&request.key, if_match.as_deref(), if_absent)?;
     let is_new = bucket.object(&request.key).is_err();
-    view.s3().check_room(if is_new { ENTRY_BYTES + PART_ENTRY_BYTES } else { 0 })
+    view.s3().check_index_limit(if is_new { ENTRY_BYTES + PART_ENTRY_BYTES } else { 0 })
 }
 
 /// Validates a `PutObject` request, after [`check_put`] has passed and the body has been stored.
@@ -144,7 +144,12 @@ pub fn copy(
 }
 
 /// Validates a `DeleteObject` or `DeleteObjects` request.
-pub fn delete(bucket: &str, keys: &[String], if_match: Option<&str>, view: &Installation) -> Decided<()> {
+pub fn delete(
+    bucket: &str,
+    keys: &[String],
+    if_match: Option<&str>,
+    view: &Installation,
+) -> MaybeAccepted<()> {
     if !(1..=KEYS_PER_CALL).contains(&keys.len()) {
         return Err(ApiError::invalid(format!("One request can delete 1 to {KEYS_PER_CALL} objects.")));
     }

@@ -12,8 +12,8 @@ use crate::core::digest::{Algorithm, Digest};
 use crate::core::error::ApiError;
 use crate::core::time::Timestamp;
 use crate::host::view::sealed_values;
-use crate::host::{self, Resealed};
-use crate::s3::limits::{INDEX_BYTES, OBJECT_BYTES, SMALLEST_PART_BYTES};
+use crate::host::{self, ResealedValue};
+use crate::s3::limits::{INDEX_BYTES, MIN_PART_BYTES, OBJECT_BYTES};
 use crate::s3::{Part, UploadedPart, plan};
 use crate::validate::tests::world::World;
 
@@ -117,7 +117,7 @@ fn a_write_never_reuses_blobs_that_may_have_been_deleted() {
 #[test]
 fn an_upload_is_completed_once_from_valid_parts_and_frees_the_others() {
     let mut world = world();
-    let named = start(&mut world, "large", &[SMALLEST_PART_BYTES, 1, 1]);
+    let named = start(&mut world, "large", &[MIN_PART_BYTES, 1, 1]);
     for (numbers, expected) in
         [([2, 1], "InvalidPartOrder"), ([1, 4], "InvalidPart"), ([2, 3], "EntityTooSmall")]
     {
@@ -156,7 +156,7 @@ fn uploads_and_selected_objects_expire() {
     };
     let rules = bucket::lifecycle(&pb::BucketSettings { lifecycle_rules: vec![rule], ..Default::default() });
     world.apply(bucket::configure(BUCKET, rules.unwrap(), &world.state).unwrap().1);
-    assert!(plan::plan(&world.state, NOW.plus(DAY / 2)).is_quiet());
+    assert!(plan::plan(&world.state, NOW.plus(DAY / 2)).has_no_commands());
     assert_eq!(plan::plan(&world.state, NOW.plus(2 * DAY)).commands.len(), 1, "objects wait for midnight");
     let due = plan::plan(&world.state, NOW.plus(3 * DAY));
     let request =
@@ -176,7 +176,11 @@ fn a_rotation_reseals_the_keys_of_objects_and_uploads() {
     write(&mut world, "a", 1);
     start(&mut world, "b", &[]);
     let resealed = sealed_values(&world.state, &world.state)
-        .map(|value| Resealed { record: value.record, old_prefix: "old".into(), sealed: "new key".into() })
+        .map(|value| ResealedValue {
+            record: value.record,
+            old_prefix: "old".into(),
+            sealed: "new key".into(),
+        })
         .collect();
     world.apply(host::validate::command(host::Command::Reseal(resealed)));
     let found: Vec<_> =
@@ -197,7 +201,7 @@ proptest! {
         let mut world = world();
         all.iter().for_each(|key| write(&mut world, key, 1));
         let entry = |rest: &str| match rest.split_once(&delimiter).filter(|_| !delimiter.is_empty()) {
-            Some((folder, _)) => format!("{prefix}{folder}{delimiter}"),
+            Some((dir, _)) => format!("{prefix}{dir}{delimiter}"),
             None => format!("{prefix}{rest}"),
         };
         let expected: BTreeSet<_> = all.iter().filter_map(|key| key.strip_prefix(&prefix)).map(entry).collect();

@@ -7,10 +7,10 @@ use super::{check_algorithm, check_new, command};
 use crate::core::error::{ApiError, S3Error};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
-use crate::s3::limits::{PART_ENTRY_BYTES, PART_NUMBER, SMALLEST_PART_BYTES};
+use crate::s3::limits::{MIN_PART_BYTES, PART_ENTRY_BYTES, PART_NUMBER};
 use crate::s3::{Action, Object, Upload, UploadedPart};
 use crate::state::Installation;
-use crate::validate::{Accepted, Admission, Decided};
+use crate::validate::{Accepted, Admission, MaybeAccepted};
 
 /// Validates a `CreateMultipartUpload` request.
 pub fn create(
@@ -69,7 +69,7 @@ pub fn check_part<'a>(
         )));
     }
     upload.check_part(number, size)?;
-    view.s3().check_room(PART_ENTRY_BYTES)?;
+    view.s3().check_index_limit(PART_ENTRY_BYTES)?;
     Ok(upload)
 }
 
@@ -88,13 +88,13 @@ pub fn put_part(
 
 /// Returns the object that an earlier `CompleteMultipartUpload` of this upload created, unless it has since been
 /// replaced or deleted.
-pub fn completed<'a>(request: &pb::UploadRequest, view: &'a Installation) -> Option<&'a Object> {
+pub fn completed_object<'a>(request: &pb::UploadRequest, view: &'a Installation) -> Option<&'a Object> {
     let object = view.s3().bucket(&request.bucket_name).ok()?.object(&request.key).ok()?;
     (object.upload_id.as_ref() == Some(&request.upload_id)).then_some(object)
 }
 
 /// Returns the uploaded parts that a `CompleteMultipartUpload` request lists.
-pub fn listed<'a>(
+pub fn listed_parts<'a>(
     request: &pb::CompleteMultipartUploadRequest,
     upload: &'a Upload,
 ) -> Result<Vec<&'a UploadedPart>, ApiError> {
@@ -116,8 +116,8 @@ pub fn listed<'a>(
         })
     };
     let parts = request.parts.iter().map(find).collect::<Result<Vec<_>, _>>()?;
-    if parts.iter().rev().skip(1).any(|it| it.part.size < SMALLEST_PART_BYTES) {
-        let text = format!("Every part but the last must have at least {} MiB.", SMALLEST_PART_BYTES >> 20);
+    if parts.iter().rev().skip(1).any(|it| it.part.size < MIN_PART_BYTES) {
+        let text = format!("Every part but the last must have at least {} MiB.", MIN_PART_BYTES >> 20);
         return Err(ApiError::new(S3Error::EntityTooSmall.into(), text));
     }
     let size: u64 = parts.iter().map(|it| it.part.size).sum();
@@ -136,9 +136,9 @@ pub fn complete(
     etag: &str,
     view: &Installation,
     now: Timestamp,
-) -> Decided<pb::Object> {
+) -> MaybeAccepted<pb::Object> {
     let named = request.upload.clone().unwrap_or_default();
-    if let Some(object) = completed(&named, view) {
+    if let Some(object) = completed_object(&named, view) {
         return Ok((describe(&named.key, object), None));
     }
     let upload = find(&named, view)?;
@@ -148,7 +148,7 @@ pub fn complete(
         attributes: Wire::new(upload.request.attributes.clone().unwrap_or_default()),
         checksum: request.checksum.clone().map(Wire::new),
         sealed_key: upload.sealed_key.clone(),
-        parts: listed(request, upload)?.into_iter().map(|it| it.part.clone()).collect(),
+        parts: listed_parts(request, upload)?.into_iter().map(|it| it.part.clone()).collect(),
         upload_id: Some(named.upload_id),
     };
     let (object, command) =

@@ -8,7 +8,7 @@ use crate::core::time::Timestamp;
 use crate::ecs::command::StopTasks;
 use crate::ecs::task::{DesiredStatus, StopCode, Task};
 use crate::plan::Plan;
-use crate::schedules::run::{Run, RunPolicy, Status, shortened};
+use crate::schedules::run::{Run, RunPolicy, Status, truncate_reason};
 use crate::state::State;
 
 /// How often the tasks of a run are polled.
@@ -58,7 +58,7 @@ pub(super) fn follow(run: &mut Run, policy: RunPolicy, view: &State, now: Timest
         (None, Some(reason)) if run.attempts <= policy.reruns && !exit.is_stopped_by_user => {
             let delay = exponential(RERUN_DELAY.0, RERUN_DELAY.1, run.attempts.saturating_sub(1));
             (run.status, run.due_at) = (Status::Waiting, now.plus(delay));
-            run.reason = shortened(&format!("Attempt {} failed. {reason}", run.attempts));
+            run.reason = truncate_reason(&format!("Attempt {} failed. {reason}", run.attempts));
         }
         (None, Some(reason)) => run.end(Status::Failed, &reason, now),
     }

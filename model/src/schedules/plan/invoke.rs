@@ -34,7 +34,7 @@ pub(super) fn start(job: &Job<'_>, run: &mut Run, view: &State, now: Timestamp) 
     let deliveries = job.targets.iter().enumerate().map(|(index, (origin, target))| {
         let (target, text) = match job.source {
             Source::Rule(_) => (Arc::clone(target), event.to_json(view.scope())),
-            Source::Schedule(schedule) => of_schedule(schedule, event, run, view),
+            Source::Schedule(schedule) => schedule_delivery(schedule, event, run, view),
         };
         let delivery = Delivery::new(format!("{id:032x}-{index}"), target, text.into(), now);
         (origin.clone(), delivery)
@@ -46,7 +46,7 @@ pub(super) fn start(job: &Job<'_>, run: &mut Run, view: &State, now: Timestamp) 
 
 /// Marks a job's run as failed if its delivery was removed from the outbox without a result, which happens when the job
 /// is deleted.
-pub(super) fn note_dropped(run: &mut Run, job: Option<&Job<'_>>, view: &State) {
+pub(super) fn fail_if_dropped(run: &mut Run, job: Option<&Job<'_>>, view: &State) {
     let origins = || job.into_iter().flat_map(|job| &job.targets).map(|(origin, _)| origin);
     let before = run.pending.len();
     run.pending.retain(|token| origins().any(|origin| view.events.outbox.contains(origin, token)));
@@ -57,7 +57,12 @@ pub(super) fn note_dropped(run: &mut Run, job: Option<&Job<'_>>, view: &State) {
 
 /// Returns the target and the payload of a schedule's delivery. Source: EventBridge Scheduler user guide, "Adding
 /// context attributes".
-fn of_schedule(schedule: &Schedule, event: Event<'_>, run: &Run, view: &State) -> (Arc<Target>, String) {
+fn schedule_delivery(
+    schedule: &Schedule,
+    event: Event<'_>,
+    run: &Run,
+    view: &State,
+) -> (Arc<Target>, String) {
     let event = Event { source: "aws.scheduler", ..event };
     let spec = schedule.spec.target.as_ref();
     let time = prost_types::Timestamp { nanos: 0, ..run.scheduled_at.to_message() };

@@ -13,7 +13,7 @@ use crate::validate::Admission;
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
 
-struct Clock {
+struct Fixture {
     world: World,
     now: Timestamp,
 }
@@ -22,7 +22,7 @@ fn key() -> JobKey {
     JobKey::Schedule(DEFAULT_GROUP.to_owned(), "job".to_owned())
 }
 
-impl Clock {
+impl Fixture {
     fn new() -> Self {
         let mut world = World::new();
         world.instance("default");
@@ -53,7 +53,7 @@ impl Clock {
     }
 
     /// Advances the time without planning, as if there were no leader, and then plans until no commands remain.
-    fn pass(&mut self, seconds: u64) {
+    fn advance(&mut self, seconds: u64) {
         self.now = self.now.plus(Duration::from_secs(seconds));
         for _ in 0..1_000 {
             let commands = plan(&self.world.state, &key(), self.now).commands;
@@ -76,13 +76,13 @@ impl Clock {
     }
 
     /// Records this result for the oldest pending delivery.
-    fn settle(&mut self, attempt: Attempt) {
+    fn record_attempt(&mut self, attempt: Attempt) {
         let token = self.runs().into_iter().flat_map(|run| run.pending).next().unwrap();
         let (state, origin) =
             (&mut self.world.state, Origin::Schedule { group: DEFAULT_GROUP.into(), name: "job".into() });
         assert!(state.events.outbox.contains(&origin, &token));
-        state.schedules.settle(&origin, &token, attempt, self.now).unwrap();
-        self.pass(0);
+        state.schedules.record_attempt(&origin, &token, attempt, self.now).unwrap();
+        self.advance(0);
     }
 
     /// Runs the task of the oldest pending delivery.
@@ -92,7 +92,7 @@ impl Clock {
         let start = crate::ecs::validate::task::run(&request, &self.world.state, &mut admission).unwrap();
         self.apply(start.command.unwrap()).unwrap();
         let id = start.tasks[0];
-        self.settle(Attempt::Delivered { task_arns: vec![format!("task/default/{id}")] });
+        self.record_attempt(Attempt::Delivered { task_arns: vec![format!("task/default/{id}")] });
         id
     }
 
@@ -117,7 +117,7 @@ impl Clock {
         };
         let instance = self.world.state.task(task).unwrap().instance;
         self.apply(Command::ReportTasks { instance, reports: vec![TaskReport { task, observed }] }).unwrap();
-        self.pass(0);
+        self.advance(0);
     }
 
     fn is_stopping(&self, task: crate::core::id::TaskId) -> bool {
@@ -127,15 +127,15 @@ impl Clock {
 
 #[test]
 fn a_failed_task_is_run_again_and_the_last_exit_code_is_recorded() {
-    let mut clock = Clock::with_job(json!({"reruns": 1}));
-    clock.pass(59);
+    let mut clock = Fixture::with_job(json!({"reruns": 1}));
+    clock.advance(59);
     assert_eq!(clock.statuses(), []);
-    clock.pass(1);
+    clock.advance(1);
     let (first_token, task) = (clock.runs()[0].pending.clone(), clock.deliver());
     assert_eq!(clock.statuses(), [Status::Running]);
     clock.exit(task, 2);
     assert_eq!(clock.statuses(), [Status::Waiting]);
-    clock.pass(1);
+    clock.advance(1);
     assert_ne!(clock.runs()[0].pending, first_token, "ECS would return the first task");
     let task = clock.deliver();
     clock.exit(task, 3);
@@ -146,12 +146,12 @@ fn a_failed_task_is_run_again_and_the_last_exit_code_is_recorded() {
 
 #[test]
 fn a_failed_delivery_sets_the_reason_of_its_run() {
-    let mut clock = Clock::with_job(json!({}));
+    let mut clock = Fixture::with_job(json!({}));
     for code in ["RESOURCE:MEMORY", "NO_CONTAINER_INSTANCES", "AccessDeniedException", "ClientException"] {
-        clock.pass(60);
-        clock.settle(Attempt::Retrying { code: code.into(), message: "not yet".into() });
+        clock.advance(60);
+        clock.record_attempt(Attempt::Retrying { code: code.into(), message: "not yet".into() });
         assert_eq!(clock.runs().pop().unwrap().reason, "Retrying: not yet");
-        clock.settle(Attempt::Failed { code: code.into(), message: "no".into() });
+        clock.record_attempt(Attempt::Failed { code: code.into(), message: "no".into() });
     }
     assert_eq!(clock.statuses(), [Status::NoCapacity, Status::NoCapacity, Status::Denied, Status::Failed]);
 }
@@ -164,10 +164,10 @@ fn the_overlap_policy_determines_whether_a_second_run_starts() {
         ("replace", true, [Status::Running, Status::Waiting], [Status::Replaced, Status::Starting]),
     ];
     for (overlap, is_stopped, before_exit, after_exit) in rows {
-        let mut clock = Clock::with_job(json!({"overlap": overlap, "reruns": 3}));
-        clock.pass(60);
+        let mut clock = Fixture::with_job(json!({"overlap": overlap, "reruns": 3}));
+        clock.advance(60);
         let task = clock.deliver();
-        clock.pass(60);
+        clock.advance(60);
         assert_eq!(
             (clock.is_stopping(task), clock.statuses()),
             (is_stopped, before_exit.to_vec()),
@@ -180,12 +180,12 @@ fn the_overlap_policy_determines_whether_a_second_run_starts() {
 
 #[test]
 fn a_run_is_stopped_at_its_timeout_and_not_run_again() {
-    let mut clock = Clock::with_job(json!({"timeoutSeconds": 30, "reruns": 3}));
-    clock.pass(60);
+    let mut clock = Fixture::with_job(json!({"timeoutSeconds": 30, "reruns": 3}));
+    clock.advance(60);
     let task = clock.deliver();
-    clock.pass(29);
+    clock.advance(29);
     assert!(!clock.is_stopping(task));
-    clock.pass(1);
+    clock.advance(1);
     assert!(clock.is_stopping(task));
     clock.exit(task, 137);
     assert_eq!(clock.statuses(), [Status::TimedOut]);
@@ -193,33 +193,33 @@ fn a_run_is_stopped_at_its_timeout_and_not_run_again() {
 
 #[test]
 fn after_an_outage_only_the_newest_fire_time_runs() {
-    let mut clock = Clock::with_job(json!({}));
-    clock.pass(24 * 3_600 + 30);
+    let mut clock = Fixture::with_job(json!({}));
+    clock.advance(24 * 3_600 + 30);
     let runs: Vec<_> = clock.runs().iter().map(|run| (run.status, run.fire_times)).collect();
     assert_eq!(runs, [(Status::Missed, 24 * 60 - 1), (Status::Starting, 1)]);
 }
 
 #[test]
 fn fire_times_before_a_restore_are_not_run() {
-    let mut clock = Clock::with_job(json!({}));
-    clock.world.state.go_on_at(1_000, clock.now.plus(Duration::from_secs(70)));
-    clock.pass(120);
+    let mut clock = Fixture::with_job(json!({}));
+    clock.world.state.resume_at(1_000, clock.now.plus(Duration::from_secs(70)));
+    clock.advance(120);
     assert_eq!(clock.statuses(), [Status::Missed, Status::Starting]);
 }
 
 #[test]
 fn the_plan_of_an_earlier_leader_is_rejected() {
-    let mut clock = Clock::with_job(json!({}));
+    let mut clock = Fixture::with_job(json!({}));
     let earlier =
         plan(&clock.world.state, &key(), clock.now.plus(Duration::from_secs(60))).commands.remove(0);
-    clock.pass(60);
+    clock.advance(60);
     assert!(matches!(clock.apply(earlier), Err(Rejection::Stale { .. })));
     assert_eq!(clock.statuses(), [Status::Starting]);
 }
 
 #[test]
 fn a_one_time_schedule_runs_within_its_window_and_then_deletes_itself() {
-    let mut clock = Clock::new();
+    let mut clock = Fixture::new();
     let scope = clock.world.state.scope().clone();
     let request = json!({
         "Name": "job",
@@ -243,22 +243,22 @@ fn a_one_time_schedule_runs_within_its_window_and_then_deletes_itself() {
         assert!(verdict(create(changes)).contains(expected), "{expected}");
     }
     clock.apply(create(json!({})).unwrap().1.unwrap()).unwrap();
-    clock.pass(100);
+    clock.advance(100);
     let run = clock.runs().remove(0);
     assert_eq!((run.status, run.scheduled_at), (Status::Waiting, clock.now));
-    clock.pass(600);
-    clock.settle(Attempt::Delivered { task_arns: Vec::new() });
+    clock.advance(600);
+    clock.record_attempt(Attempt::Delivered { task_arns: Vec::new() });
     assert_eq!(clock.statuses(), [Status::Succeeded]);
     assert!(view::job(&key(), &clock.world.state).is_none());
-    clock.pass(DELETED_JOB_RETENTION.as_secs());
+    clock.advance(DELETED_JOB_RETENTION.as_secs());
     assert!(clock.world.state.schedules.is_empty() && clock.world.state.events.outbox.is_empty());
 }
 
 #[test]
 fn the_history_is_bounded() {
-    let mut clock = Clock::with_job(json!({}));
+    let mut clock = Fixture::with_job(json!({}));
     for _ in 0..ACTIVE_RUNS + ENDED_RUNS + 5 {
-        clock.pass(60);
+        clock.advance(60);
     }
     let runs = clock.runs();
     assert_eq!(
@@ -272,9 +272,9 @@ proptest! {
 
     #[test]
     fn every_fire_time_is_recorded_once(gaps in prop::collection::vec(prop_oneof![0..130_u64, 0..9_000_u64], 1..20)) {
-        let mut clock = Clock::with_job(json!({"overlap": "skip"}));
+        let mut clock = Fixture::with_job(json!({"overlap": "skip"}));
         for gap in &gaps {
-            clock.pass(*gap);
+            clock.advance(*gap);
         }
         let mut expected = clock.world.admission().now.plus(Duration::from_secs(60));
         for run in clock.runs() {

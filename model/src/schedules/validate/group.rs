@@ -11,14 +11,14 @@ use crate::core::tag::{self, TAGS_PER_RESOURCE};
 use crate::schedules::limits::GROUPS;
 use crate::schedules::{Command as Change, DEFAULT_GROUP, Group, group_arn};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided};
+use crate::validate::{Accepted, Admission, MaybeAccepted};
 
 /// Validates a `CreateScheduleGroup` request. Returns the group's ARN.
 pub fn create(
     request: &pb::CreateScheduleGroupRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let (name, client_token) = (request.name(), request.client_token());
     check_name(name)?;
     let arn = group_arn(view.scope(), name);
@@ -61,7 +61,7 @@ pub fn list(
     let names: BTreeSet<&str> =
         view.schedules.groups.keys().map(String::as_str).chain([DEFAULT_GROUP]).collect();
     let names = names.into_iter().filter(|name| name.starts_with(request.name_prefix()));
-    let page = bounds.cut(names, page::Order::Ascending, |name| (*name).to_owned());
+    let page = bounds.paginate(names, page::Order::Ascending, |name| (*name).to_owned());
     let groups = page.items.into_iter().filter_map(|name| view.schedules.group(name));
     let schedule_groups = groups.map(|group| summary(&group, view)).collect();
     Ok(pb::ListScheduleGroupsResponse { next_token: page.next_token, schedule_groups })
@@ -77,7 +77,7 @@ pub fn delete(request: &pb::DeleteScheduleGroupRequest, view: &State, _: &mut Ad
 
 /// Validates `TagResource` and `UntagResource`.
 pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
-    let group = at(arn, view)?;
+    let group = find_by_arn(arn, view)?;
     let too_many = |_| invalid(format!("A schedule group can have at most {TAGS_PER_RESOURCE} tags."));
     let tags = tag::update(&group.tags, pairs(put)?, remove, too_many)?;
     Ok(((), command(Change::PutGroup(Group { tags, generation: group.generation + 1, ..group }))))
@@ -85,12 +85,12 @@ pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) 
 
 /// Returns the tags for `ListTagsForResource`.
 pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
-    let tags = at(arn, view)?.tags.into_iter();
+    let tags = find_by_arn(arn, view)?.tags.into_iter();
     Ok(tags.map(|(key, value)| pb::Tag { key: Some(key), value: Some(value) }).collect())
 }
 
 /// Returns the schedule group with this ARN.
-pub fn at(arn: &str, view: &State) -> Result<Group, ApiError> {
+pub fn find_by_arn(arn: &str, view: &State) -> Result<Group, ApiError> {
     let name = arn.strip_prefix(&group_arn(view.scope(), ""));
     find(
         name.ok_or_else(|| {

@@ -5,7 +5,7 @@ use berth_proto::jobs::v1 as pb;
 use berth_proto::schedules::v1 as aws;
 use serde_json::json;
 
-use super::{FirstRun, build, command, deletion, exists, invalid};
+use super::{FirstRun, already_exists, build, command, deletion, invalid};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::page::{self, Order};
@@ -14,15 +14,15 @@ use crate::ecs::view::name;
 use crate::schedules::limits::{ACTIVE_RUNS, RERUNS};
 use crate::schedules::run::{History, Overlap, Run, RunPolicy};
 use crate::schedules::view::{self, Job, Source};
-use crate::schedules::{Advance, Command as Change, JobKey, Schedule};
+use crate::schedules::{Command as Change, HistoryUpdate, JobKey, Schedule};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted};
 
 /// The maximum number of jobs in one `ListJobs` response.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 
 /// Returns a page of job keys for a `ListJobs` request.
-pub fn list(request: &pb::ListJobsRequest, view: &State) -> Listed<JobKey> {
+pub fn list(request: &pb::ListJobsRequest, view: &State) -> ListResult<JobKey> {
     let cluster = Some(&request.cluster)
         .filter(|it| !it.is_empty())
         .map(|it| name::cluster(Some(it), view))
@@ -30,7 +30,11 @@ pub fn list(request: &pb::ListJobsRequest, view: &State) -> Listed<JobKey> {
     let is_wanted =
         |job: Job<'_>| cluster.is_none() || job.targets.iter().any(|(_, it)| view::cluster_of(it) == cluster);
     let keys = view::keys(view).into_iter().filter(|key| view::job(key, view).is_some_and(is_wanted));
-    Ok(page::parse(Some(&request.next_token), None, PAGE)?.cut(keys, Order::Ascending, JobKey::to_string))
+    Ok(page::parse(Some(&request.next_token), None, PAGE_SIZE)?.paginate(
+        keys,
+        Order::Ascending,
+        JobKey::to_string,
+    ))
 }
 
 /// Looks up the job for a `DescribeJob` request. A deleted job is found as long as its history is retained.
@@ -44,7 +48,7 @@ pub fn describe(request: &pb::DescribeJobRequest, view: &State) -> Result<JobKey
 }
 
 /// Validates a `PutJob` request.
-pub fn put(request: &pb::PutJobRequest, view: &State, admission: &mut Admission) -> Decided<JobKey> {
+pub fn put(request: &pb::PutJobRequest, view: &State, admission: &mut Admission) -> MaybeAccepted<JobKey> {
     let (group, name) = view::schedule_name(&request.name, view);
     let given = request.policy.clone().unwrap_or_default();
     let policy = policy(&given.overlap, given.timeout_seconds, given.reruns)?;
@@ -68,7 +72,7 @@ pub fn put(request: &pb::PutJobRequest, view: &State, admission: &mut Admission)
     let has_policy = view.schedules.history(&key).is_some_and(|history| history.policy == policy);
     match known {
         Some(known) if known.spec == schedule.spec && has_policy => Ok((key, None)),
-        Some(_) if !request.replace => Err(exists(&request.name)),
+        Some(_) if !request.replace => Err(already_exists(&request.name)),
         _ => Ok((key.clone(), Some(with_policy(Some(schedule), key, policy)))),
     }
 }
@@ -85,7 +89,7 @@ pub fn update(request: &pb::UpdateJobRequest, view: &State, admission: &mut Admi
     let schedule = match (request.is_enabled.filter(|wanted| *wanted != job.is_enabled), job.source) {
         (None, _) => None,
         (Some(_), Source::Rule(_)) => {
-            return Err(is_rule(&key, "`aws events enable-rule` or `disable-rule`"));
+            return Err(rule_job_error(&key, "`aws events enable-rule` or `disable-rule`"));
         }
         (Some(is_enabled), Source::Schedule(known)) => {
             let spec = aws::CreateScheduleRequest {
@@ -109,7 +113,7 @@ pub fn run(request: &pb::RunJobRequest, view: &State, admission: &mut Admission)
         ));
     }
     let run = Run { is_manual: true, ..Run::new(history.next_id(), admission.now) };
-    let advance = Advance {
+    let advance = HistoryUpdate {
         job,
         generation: history.generation,
         fired_through: history.fired_through,
@@ -125,7 +129,7 @@ pub fn delete(request: &pb::DeleteJobRequest, view: &State, _: &mut Admission) -
     let (key, job) = find(&request.name, view)?;
     match job.source {
         Source::Schedule(schedule) => Ok(((), deletion(schedule))),
-        Source::Rule(_) => Err(is_rule(&key, "`aws events remove-targets` and `delete-rule`")),
+        Source::Rule(_) => Err(rule_job_error(&key, "`aws events remove-targets` and `delete-rule`")),
     }
 }
 
@@ -136,7 +140,7 @@ fn find<'a>(reference: &str, view: &'a State) -> Result<(JobKey, Job<'a>), ApiEr
     view::job(&key, view).map(|job| (key, job)).ok_or_else(missing)
 }
 
-fn is_rule(key: &JobKey, commands: &str) -> ApiError {
+fn rule_job_error(key: &JobKey, commands: &str) -> ApiError {
     invalid(format!("{key} is an EventBridge rule: use {commands}."))
 }
 

@@ -9,19 +9,19 @@ use super::cluster;
 use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, InstanceId, TaskId};
 use crate::core::time::Timestamp;
-use crate::ecs::capacity_provider::{Division, pool};
-use crate::ecs::placement::refusal::{Refusal, Refused};
+use crate::ecs::capacity_provider::{Distribution, pool};
+use crate::ecs::placement::rejection::{InstanceRejection, PlacementFailure};
 use crate::ecs::placement::{Decision, PlacementRules};
-use crate::ecs::plan::placement::{Counted, Placer, Refusals, Request};
+use crate::ecs::plan::placement::{CountScope, Placer, Rejections, Request};
 use crate::ecs::plan::queue::{self, Position};
 use crate::ecs::resource::Requirements;
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::{DesiredStatus, Owner, Task, TaskStatus};
 use crate::ecs::task_definition::Facts;
 use crate::ecs::validate::task;
-use crate::ecs::view::capacity_provider::{Supply, rules_of, strategy_hint};
-use crate::ecs::view::launch::Launching;
-use crate::ecs::view::task_count::{self, Tally};
+use crate::ecs::view::capacity_provider::{CapacitySource, rules_of, strategy_hint};
+use crate::ecs::view::launch::LaunchSettings;
+use crate::ecs::view::task_count::{self, TaskCounts};
 use crate::ecs::view::{fargate, name};
 use crate::state::State;
 use crate::validate::Admission;
@@ -36,11 +36,11 @@ pub struct Explanation {
     /// The instance on which the next identical task would be placed, if any.
     pub chosen: Option<InstanceId>,
     /// The placement result for every instance. An instance that could run the task has no rejection reason.
-    pub answers: Vec<Refusal>,
+    pub instance_results: Vec<InstanceRejection>,
     /// The number of rejected instances for each reason.
     pub groups: Vec<(String, u32)>,
     /// The stored record of the service's last failed placement attempt.
-    pub recorded: Option<Refused>,
+    pub recorded: Option<PlacementFailure>,
     /// Why the task was placed where it is.
     pub decision: Option<Arc<Decision>>,
     /// The task's position in the queue, if it is queued.
@@ -69,12 +69,12 @@ pub fn explain(
         }
         Some(explain_request::Subject::Run(run)) => {
             task::with_placement(run, view, admission, |placing, needs| {
-                let answer = ask(placing, needs);
-                let summary = match answer.chosen {
+                let response = try_placement(placing, needs);
+                let summary = match response.chosen {
                     Some(instance) => format!("A task would be placed on {instance}."),
-                    None => format!("No instance can run a task: {}.", answer.text()),
+                    None => format!("No instance can run a task: {}.", response.text()),
                 };
-                Ok(answer.explanation(placing.cluster, summary, None))
+                Ok(response.explanation(placing.cluster, summary, None))
             })
         }
     }
@@ -86,29 +86,33 @@ fn of_service(view: &State, service: &Service) -> Result<Explanation, ApiError> 
     };
     let gone = || ApiError::client("TaskDefinition not found.");
     let facts = &view.task_definition(&primary.task_definition).ok_or_else(gone)?.facts;
-    let launching = Launching::of(view, service, primary.id);
+    let launching = LaunchSettings::of(view, service, primary.id);
     let tasks =
         view.tasks_of(&service.key).map(AsRef::as_ref).filter(|task| task.is_running() || task.is_pending());
     let tasks: Vec<&Task> = tasks.filter(|task| task.deployment() == Some(primary.id)).collect();
     let queued: Vec<&Task> = tasks.iter().copied().filter(|task| task.is_queued()).collect();
-    let next = || pool(Division::new(launching.strategy, tasks.iter().copied()).add());
+    let next = || pool(Distribution::new(launching.strategy, tasks.iter().copied()).add());
     let pool = queued.first().map_or_else(next, |task| task.pool());
     let rules = (launching.is_fargate, &*launching.rules(pool));
-    let answer = for_service(view, service, rules, (facts, &facts.requirements()), None);
-    let Tally { running, pending, lost } = task_count::of_service(view, service).into_values().sum();
+    let response = for_service(view, service, rules, (facts, &facts.requirements()), None);
+    let TaskCounts { running, pending, lost } = task_count::of_service(view, service).into_values().sum();
     let mut summary =
         format!("{running} of {} tasks are running and {pending} are pending. ", service.desired_count);
     if lost > 0 {
         summary.push_str(&format!("{lost} are on lost instances. "));
     }
-    summary.push_str(&match (&service.refused, service.is_daemon(), answer.chosen) {
+    summary.push_str(&match (&service.refused, service.is_daemon(), response.chosen) {
         _ if !queued.is_empty() => {
             let (count, supply) =
-                (queued.len(), queued.first().map(|task| supply(view, task)).unwrap_or_default());
-            format!("{count} of them are waiting for an instance: {}.{supply}", answer.text())
+                (queued.len(), queued.first().map(|task| describe_capacity(view, task)).unwrap_or_default());
+            format!("{count} of them are waiting for an instance: {}.{supply}", response.text())
         }
         (Some(refused), _, _) => {
-            let why = if refused.groups.is_empty() { answer.text() } else { Refused::text(&refused.groups) };
+            let why = if refused.groups.is_empty() {
+                response.text()
+            } else {
+                PlacementFailure::text(&refused.groups)
+            };
             let hint = strategy_hint(view, &service.key.cluster);
             let hint = hint.filter(|_| pool.is_none() && !launching.is_fargate && !service.is_daemon());
             format!("{} could not be placed: {why}.{}", refused.unplaced, spaced(hint))
@@ -118,27 +122,27 @@ fn of_service(view: &State, service: &Service) -> Result<Explanation, ApiError> 
             format!("No task is waiting for placement; the next would go to {instance}.")
         }
         (None, false, None) => {
-            format!("No task is waiting for placement; the next could not be placed: {}.", answer.text())
+            format!("No task is waiting for placement; the next could not be placed: {}.", response.text())
         }
     });
-    Ok(answer.explanation(&service.key.cluster, summary, service.refused.clone()))
+    Ok(response.explanation(&service.key.cluster, summary, service.refused.clone()))
 }
 
 fn of_task(view: &State, task: &Task, now: Timestamp) -> Result<Explanation, ApiError> {
     let decision = task.scheduling.decision.clone();
     let Some(definition) = view.task_definition(&task.definition) else {
         // The task definition was deleted, so no identical task can be placed. Explain only this task's placement.
-        let answer = Answer { chosen: None, answers: Refusals::default() };
+        let response = TrialPlacement { chosen: None, instance_results: Rejections::default() };
         return Ok(Explanation {
             decision,
-            ..answer.explanation(&task.cluster, whereabouts(view, task), None)
+            ..response.explanation(&task.cluster, describe_placement(view, task), None)
         });
     };
     let facts = &definition.facts;
     let service = task.service().and_then(|key| view.service(&key));
-    let answer = match (&task.owner, service) {
+    let response = match (&task.owner, service) {
         (Owner::Service { .. }, Some(service)) => {
-            let rules = (fargate::is_one(task), &*rules_of(task, view));
+            let rules = (fargate::is_fargate_task(task), &*rules_of(task, view));
             for_service(view, service, rules, (facts, &task.needs), Some(task.id))
         }
         _ => {
@@ -146,27 +150,33 @@ fn of_task(view: &State, task: &Task, now: Timestamp) -> Result<Explanation, Api
             let request = Request {
                 view,
                 cluster: &task.cluster,
-                is_fargate: fargate::is_one(task),
+                is_fargate: fargate::is_fargate_task(task),
                 rules: task.scheduling.rules.as_deref().unwrap_or(&none),
                 facts,
-                counted: Counted::Group(&task.group),
+                counted: CountScope::Group(&task.group),
                 zone: None,
                 seed: 0,
             };
-            ask(&request, &task.needs)
+            try_placement(&request, &task.needs)
         }
     };
     let position = queue::position(view, task, now);
     let summary = if task.is_queued() {
-        waiting(view, task, position, &answer, now)
+        describe_queued(view, task, position, &response, now)
     } else {
-        format!("{} {}", whereabouts(view, task), answer.another())
+        format!("{} {}", describe_placement(view, task), response.next_task_text())
     };
-    Ok(Explanation { decision, position, ..answer.explanation(&task.cluster, summary, None) })
+    Ok(Explanation { decision, position, ..response.explanation(&task.cluster, summary, None) })
 }
 
 /// Describes a queued task's position in the queue and what it is waiting for.
-fn waiting(view: &State, task: &Task, position: Option<Position>, answer: &Answer, now: Timestamp) -> String {
+fn describe_queued(
+    view: &State,
+    task: &Task,
+    position: Option<Position>,
+    response: &TrialPlacement,
+    now: Timestamp,
+) -> String {
     let queueing = task.scheduling.queue;
     let priority = queueing.map_or(0, |queueing| queueing.priority);
     let place = position.map(|Position { before, waiting, .. }| {
@@ -174,15 +184,15 @@ fn waiting(view: &State, task: &Task, position: Option<Position>, answer: &Answe
     });
     let status = task.observed.last_status.as_str();
     let mut text = format!("The task is {status} and is waiting for capacity{}. ", place.unwrap_or_default());
-    text.push_str(&match answer.chosen {
+    text.push_str(&match response.chosen {
         Some(instance) => format!("It fits on {instance}."),
-        None => format!("No instance can run it now: {}.", answer.text()),
+        None => format!("No instance can run it now: {}.", response.text()),
     });
-    text.push_str(&supply(view, task));
-    if let Some(position) = position.filter(|position| position.kept > 0) {
+    text.push_str(&describe_capacity(view, task));
+    if let Some(position) = position.filter(|position| position.reserved_instances > 0) {
         text.push_str(&format!(
             " Other tasks have overtaken it: {} instances are reserved for it.",
-            position.kept
+            position.reserved_instances
         ));
     }
     if let Some(deadline) = queueing.and_then(|queueing| queueing.deadline) {
@@ -192,12 +202,16 @@ fn waiting(view: &State, task: &Task, position: Option<Position>, answer: &Answe
 }
 
 /// Describes where new instances for a queued task would come from. The text is empty or starts with a space.
-fn supply(view: &State, task: &Task) -> String {
-    match Supply::of_task(view, task) {
+fn describe_capacity(view: &State, task: &Task) -> String {
+    match CapacitySource::of_task(view, task) {
         Some(supply) => {
-            format!(" New instances come from the {}.{}", supply.name(), supply.obstacle(view, &task.cluster))
+            format!(
+                " New instances come from the {}.{}",
+                supply.name(),
+                supply.blocked_reason(view, &task.cluster)
+            )
         }
-        None if task.pool().is_some() || fargate::is_one(task) => String::new(),
+        None if task.pool().is_some() || fargate::is_fargate_task(task) => String::new(),
         None => spaced(strategy_hint(view, &task.cluster)),
     }
 }
@@ -207,7 +221,7 @@ fn spaced(sentence: Option<String>) -> String {
 }
 
 /// Describes where a task was placed, why it was placed there, and what it is waiting for.
-fn whereabouts(view: &State, task: &Task) -> String {
+fn describe_placement(view: &State, task: &Task) -> String {
     let why = task.scheduling.decision.as_ref().map(|decision| format!(" {}", decision.text()));
     let mut text = location(view, task);
     text.push_str(&why.unwrap_or_default());
@@ -257,9 +271,9 @@ fn location(view: &State, task: &Task) -> String {
 }
 
 /// The result of a trial placement: the chosen instance, and the result for every instance.
-struct Answer {
+struct TrialPlacement {
     chosen: Option<InstanceId>,
-    answers: Refusals,
+    instance_results: Rejections,
 }
 
 fn for_service(
@@ -268,7 +282,7 @@ fn for_service(
     (is_fargate, rules): (bool, &PlacementRules),
     (facts, needs): (&Facts, &Requirements),
     leaving: Option<TaskId>,
-) -> Answer {
+) -> TrialPlacement {
     let leaving: BTreeSet<TaskId> = leaving.into_iter().collect();
     let request = Request {
         view,
@@ -276,45 +290,50 @@ fn for_service(
         is_fargate,
         rules,
         facts,
-        counted: Counted::Service { key: &service.key, leaving: &leaving },
+        counted: CountScope::Service { key: &service.key, leaving: &leaving },
         zone: None,
         seed: 0,
     };
-    ask(&request, needs)
+    try_placement(&request, needs)
 }
 
-fn ask(request: &Request<'_>, needs: &Requirements) -> Answer {
+fn try_placement(request: &Request<'_>, needs: &Requirements) -> TrialPlacement {
     let mut placer = Placer::new(request);
-    let answers = placer.answers(needs);
-    Answer { chosen: placer.place(needs).ok(), answers }
+    let instance_results = placer.reasons_by_instance(needs);
+    TrialPlacement { chosen: placer.place(needs).ok(), instance_results }
 }
 
-// === impl Answer ===
+// === impl TrialPlacement ===
 
-impl Answer {
+impl TrialPlacement {
     fn text(&self) -> String {
-        let groups = self.answers.groups();
+        let groups = self.instance_results.groups();
         if groups.is_empty() {
-            format!("the {} has no container instances", self.answers.scope())
+            format!("the {} has no container instances", self.instance_results.scope())
         } else {
-            Refused::text(&groups)
+            PlacementFailure::text(&groups)
         }
     }
 
-    fn another(&self) -> String {
+    fn next_task_text(&self) -> String {
         match self.chosen {
             Some(instance) => format!("An identical task would go to {instance}."),
             None => format!("An identical task could not be placed: {}.", self.text()),
         }
     }
 
-    fn explanation(self, cluster: &ClusterName, summary: String, recorded: Option<Refused>) -> Explanation {
+    fn explanation(
+        self,
+        cluster: &ClusterName,
+        summary: String,
+        recorded: Option<PlacementFailure>,
+    ) -> Explanation {
         Explanation {
             cluster: cluster.clone(),
             summary,
             chosen: self.chosen,
-            groups: self.answers.groups(),
-            answers: self.answers.iter().cloned().collect(),
+            groups: self.instance_results.groups(),
+            instance_results: self.instance_results.iter().cloned().collect(),
             recorded,
             decision: None,
             position: None,

@@ -22,19 +22,19 @@ pub(super) fn check(filters: &[pb::Filter]) -> Result<(), ApiError> {
 }
 
 /// Whether a secret matches all filters.
-pub(super) fn pass(filters: &[pb::Filter], secret: &Secret) -> bool {
-    filters.iter().all(|filter| filter.values.iter().any(|value| passes(filter.key(), value, secret)))
+pub(super) fn matches_all(filters: &[pb::Filter], secret: &Secret) -> bool {
+    filters.iter().all(|filter| filter.values.iter().any(|value| matches_value(filter.key(), value, secret)))
 }
 
 /// Whether a secret matches one filter value. A leading `!` negates the value.
-fn passes(key: &str, value: &str, secret: &Secret) -> bool {
+fn matches_value(key: &str, value: &str, secret: &Secret) -> bool {
     match value.strip_prefix('!') {
-        Some(unwanted) => !begins(key, unwanted, secret),
-        None => begins(key, value, secret),
+        Some(unwanted) => !matches_prefix(key, unwanted, secret),
+        None => matches_prefix(key, value, secret),
     }
 }
 
-fn begins(key: &str, value: &str, secret: &Secret) -> bool {
+fn matches_prefix(key: &str, value: &str, secret: &Secret) -> bool {
     let is_described = |word: &str| secret.description.to_lowercase().starts_with(&word.to_lowercase());
     match key {
         "description" => is_described(value),

@@ -6,7 +6,7 @@ use crate::core::error::{ApiError, Exception};
 
 /// The default and maximum password length. Source: Secrets Manager API, `PasswordLength`.
 const DEFAULT_LENGTH: i64 = 32;
-const LONGEST: i64 = 4_096;
+const MAX_LENGTH: i64 = 4_096;
 
 const UPPERCASE: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const LOWERCASE: &str = "abcdefghijklmnopqrstuvwxyz";
@@ -15,7 +15,7 @@ const PUNCTUATION: &str = "!\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~";
 
 /// The length and allowed characters of a random password.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Recipe {
+pub struct PasswordSpec {
     length: usize,
     /// Character classes that must each appear at least once in the password.
     required: Vec<Vec<char>>,
@@ -24,9 +24,9 @@ pub struct Recipe {
 }
 
 /// Validates a `GetRandomPassword` request, and returns the password's length and allowed characters.
-pub fn recipe(request: &pb::GetRandomPasswordRequest) -> Result<Recipe, ApiError> {
+pub fn parse_spec(request: &pb::GetRandomPasswordRequest) -> Result<PasswordSpec, ApiError> {
     let length = request.password_length.unwrap_or(DEFAULT_LENGTH);
-    let length = usize::try_from(length).ok().filter(|_| (1..=LONGEST).contains(&length)).ok_or_else(|| {
+    let length = usize::try_from(length).ok().filter(|_| (1..=MAX_LENGTH).contains(&length)).ok_or_else(|| {
         let bound = if length < 1 { "greater than or equal to 1" } else { "less than or equal to 4096" };
         let text = format!(
             "1 validation error detected: Value '{length}' at 'passwordLength' failed to satisfy constraint: Member must \
@@ -47,27 +47,27 @@ pub fn recipe(request: &pb::GetRandomPasswordRequest) -> Result<Recipe, ApiError
     let kinds: Vec<Vec<char>> = kinds.collect();
     let space = if request.include_space() { allowed(" ") } else { Vec::new() };
     let all: Vec<char> = kinds.iter().flatten().copied().chain(space).collect();
-    let refusal = |text| Err(ApiError::new(Exception::InvalidRequest, text));
+    let rejection = |text| Err(ApiError::new(Exception::InvalidRequest, text));
     if all.is_empty() {
-        return refusal("All characters have been excluded from selection.");
+        return rejection("All characters have been excluded from selection.");
     }
     if !request.require_each_included_type.unwrap_or(true) {
-        return Ok(Recipe { length, required: Vec::new(), all });
+        return Ok(PasswordSpec { length, required: Vec::new(), all });
     }
     if kinds.iter().any(Vec::is_empty) {
-        return refusal("All characters of the desired type have been excluded.");
+        return rejection("All characters of the desired type have been excluded.");
     }
     if kinds.len() > length {
         return Err(ApiError::invalid("Password length is too short based on the required types."));
     }
-    Ok(Recipe { length, required: kinds, all })
+    Ok(PasswordSpec { length, required: kinds, all })
 }
 
-// === impl Recipe ===
+// === impl PasswordSpec ===
 
-impl Recipe {
+impl PasswordSpec {
     /// Generates a password. `below(n)` must return a uniformly random number less than `n`.
-    pub fn draw(&self, below: impl Fn(usize) -> usize) -> String {
+    pub fn generate(&self, below: impl Fn(usize) -> usize) -> String {
         let one_of = |letters: &Vec<char>| letters[below(letters.len())];
         let mut password: Vec<char> = self.required.iter().map(one_of).collect();
         while password.len() < self.length {
@@ -88,9 +88,9 @@ mod tests {
     use super::*;
 
     /// Generates a password with a fixed-seed pseudo-random sequence, so that tests are deterministic.
-    fn draw(recipe: &Recipe) -> String {
+    fn draw(password_spec: &PasswordSpec) -> String {
         let state = Cell::new(7_usize);
-        recipe.draw(|bound| {
+        password_spec.generate(|bound| {
             state.set(
                 state.get().wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407),
             );
@@ -100,10 +100,10 @@ mod tests {
 
     #[test]
     fn a_password_contains_every_character_class_that_is_not_excluded() {
-        for length in [4, 32, LONGEST] {
+        for length in [4, 32, MAX_LENGTH] {
             let request =
                 pb::GetRandomPasswordRequest { password_length: Some(length), ..Default::default() };
-            let password = draw(&recipe(&request).unwrap());
+            let password = draw(&parse_spec(&request).unwrap());
             assert_eq!(password.len(), usize::try_from(length).unwrap());
             for kind in [UPPERCASE, LOWERCASE, NUMBERS, PUNCTUATION] {
                 assert!(password.contains(|letter| kind.contains(letter)), "{kind} in {password}");
@@ -121,7 +121,7 @@ mod tests {
             include_space: Some(true),
             ..Default::default()
         };
-        let password = draw(&recipe(&request).unwrap());
+        let password = draw(&parse_spec(&request).unwrap());
         let allowed = "defghijklmnopqrstuvwxyz0456789 ";
         assert!(password.chars().all(|letter| allowed.contains(letter)), "{password}");
         assert!(password.contains(' '));
@@ -149,11 +149,11 @@ mod tests {
             (&long, Exception::Validation),
         ];
         for (request, exception) in rows {
-            assert_eq!(recipe(request).unwrap_err().exception, exception, "{request:?}");
+            assert_eq!(parse_spec(request).unwrap_err().exception, exception, "{request:?}");
         }
         for request in [short, emptied] {
             let any = pb::GetRandomPasswordRequest { require_each_included_type: Some(false), ..request };
-            assert!(recipe(&any).is_ok(), "{any:?}");
+            assert!(parse_spec(&any).is_ok(), "{any:?}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use berth_proto::secretsmanager::v1 as pb;
 
-use super::{arn, find, usable};
+use super::{arn, find, find_usable};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::iam::policy::{Document, Kind};
@@ -71,7 +71,7 @@ fn set(id: &str, name: Option<&str>, policy: Option<Document>, view: &State) -> 
     if name.is_some() {
         return Err(unsupported("PolicyName"));
     }
-    let secret = usable(id, view)?;
+    let secret = find_usable(id, view)?;
     let change = SetSecretPolicy { name: secret.name.clone(), suffix: secret.suffix.clone(), policy };
     Ok(((arn(secret, view.scope()), secret.name.clone()), Command::SetSecretPolicy(Box::new(change))))
 }

@@ -16,7 +16,7 @@ pub const FILES: &str = "/s3";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
     /// The associated data that the value was encrypted with.
-    pub seal: String,
+    pub associated_data: String,
     /// The ciphertext.
     pub sealed: Vec<u8>,
     /// The key to extract, if the value is a JSON object and the reference selects one of its fields.
@@ -66,12 +66,12 @@ fn is_object(reference: &str) -> bool {
 /// Resolves a `valueFrom` reference: `NAME`, `arn:…:ssm:…:parameter/NAME`, or
 /// `arn:…:secretsmanager:…:secret:NAME[:json-key[:version-stage[:version-id]]]`.
 pub fn resolve(value_from: &str, view: &State) -> Result<Value, String> {
-    if is_secret(value_from) { of_secret(value_from, view) } else { of_parameter(value_from, view) }
+    if is_secret(value_from) { resolve_secret(value_from, view) } else { resolve_parameter(value_from, view) }
 }
 
 /// Resolves a `credentialsParameter`, which is the name or ARN of a secret.
 pub fn resolve_credentials(reference: &str, view: &State) -> Result<Value, String> {
-    of_secret(reference, view)
+    resolve_secret(reference, view)
 }
 
 /// Resolves an entry of `environmentFiles` that is not an existing S3 object. An object ARN then refers to the
@@ -90,21 +90,21 @@ pub fn resolve_file(reference: &str, view: &State) -> Result<Value, String> {
     })
 }
 
-fn of_parameter(reference: &str, view: &State) -> Result<Value, String> {
+fn resolve_parameter(reference: &str, view: &State) -> Result<Value, String> {
     let invalid = |_| format!("unable to retrieve secrets from ssm: invalid parameters: {reference}");
     let (found, version, _) = parameter::select(reference, view).map_err(invalid)?;
     Ok(Value {
-        seal: Parameter::seal_of(&found.name),
+        associated_data: Parameter::associated_data(&found.name),
         sealed: version.sealed_value.clone(),
         json_key: None,
         reference: reference.to_owned(),
     })
 }
 
-fn of_secret(reference: &str, view: &State) -> Result<Value, String> {
+fn resolve_secret(reference: &str, view: &State) -> Result<Value, String> {
     let (name, [json_key, stage, id]) = parts(reference);
     let (found, version) = find(&name, stage, id, view).map_err(|error| {
-        let hint = namesake(&name, view).map(|arn| format!(" The secret with that name has the ARN {arn}."));
+        let hint = similar_arn(&name, view).map(|arn| format!(" The secret with that name has the ARN {arn}."));
         format!(
             "unable to retrieve secret from asm: failed to fetch secret {name} from secrets manager: {}: {error}{}",
             error.exception.name(),
@@ -112,7 +112,7 @@ fn of_secret(reference: &str, view: &State) -> Result<Value, String> {
         )
     })?;
     Ok(Value {
-        seal: Secret::seal_of(&found.name),
+        associated_data: Secret::associated_data(&found.name),
         sealed: version.sealed_value.clone(),
         json_key: json_key.map(str::to_owned),
         reference: reference.to_owned(),
@@ -136,7 +136,7 @@ fn find<'a>(
 /// Returns the ARN of a secret whose name matches `arn` without its suffix, as a hint for an error message. An ARN in a
 /// task definition written for AWS ends in the random suffix that AWS generated. The matching secret is not used
 /// automatically, because the apparent suffix could be part of another secret's name.
-fn namesake(arn: &str, view: &State) -> Option<String> {
+fn similar_arn(arn: &str, view: &State) -> Option<String> {
     let (bare, suffix) = arn.rsplit_once('-').filter(|_| arn.starts_with("arn:"))?;
     let found = validate::find(bare, view).ok().filter(|_| suffix.len() == SUFFIX_LENGTH)?;
     Some(validate::arn(found, view.scope()))
@@ -189,8 +189,8 @@ mod tests {
     #[test]
     fn an_arn_must_match_the_region_account_and_suffix_of_the_secret() {
         let mut machine = Machine::new();
-        machine.must(app(1));
-        machine.must(app(2).in_region(Some(&Region::new("eu-west-1"))));
+        machine.must_apply(app(1));
+        machine.must_apply(app(2).in_region(Some(&Region::new("eu-west-1"))));
         let home = Arc::new(machine.state);
         let rows = [
             ("us-east-1:000000000000:secret:app-AbCdEf", Ok(1)),
@@ -205,8 +205,8 @@ mod tests {
         ];
         for (rest, expected) in rows {
             let arn = format!("arn:aws:secretsmanager:{rest}");
-            let found =
-                resolve(&arn, &home.where_is(&arn, &home.in_region(None))).map(|value| value.sealed[0]);
+            let found = resolve(&arn, &home.region_of_reference(&arn, &home.in_region(None)))
+                .map(|value| value.sealed[0]);
             match (found, expected) {
                 (Err(text), Err(end)) => assert!(text.ends_with(end), "{arn}: {text}"),
                 (found, expected) => assert_eq!(found, expected.map_err(str::to_owned), "{arn}"),

@@ -3,20 +3,20 @@
 
 use berth_proto::secretsmanager::v1 as pb;
 
-use super::{STAGES, usable};
+use super::{STAGES, find_usable};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::secretsmanager::CURRENT;
 use crate::secretsmanager::command::MoveSecretStage;
 use crate::state::State;
-use crate::validate::Decided;
+use crate::validate::MaybeAccepted;
 
 /// The maximum length of a staging label. Source: Secrets Manager API, `SecretVersionStageType`.
 const LENGTH: usize = 256;
 
 /// Validates an `UpdateSecretVersionStage` request. Returns the secret's name.
-pub fn change(request: &pb::UpdateSecretVersionStageRequest, view: &State) -> Decided<String> {
-    let secret = usable(request.secret_id(), view)?;
+pub fn change(request: &pb::UpdateSecretVersionStageRequest, view: &State) -> MaybeAccepted<String> {
+    let secret = find_usable(request.secret_id(), view)?;
     let stage = request.version_stage();
     if !(1..=LENGTH).contains(&stage.len()) {
         return Err(ApiError::invalid(format!(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use berth_proto::secretsmanager::v1 as pb;
 
-use super::{unchanged, usable};
+use super::{empty_change, find_usable};
 use crate::command::Command;
 use crate::core::error::ApiError;
 use crate::core::tag::{self, TAGS_PER_RESOURCE};
@@ -14,20 +14,20 @@ use crate::validate::Accepted;
 
 /// Validates a `TagResource` request.
 pub fn add(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
-    let secret = usable(request.secret_id(), view)?;
+    let secret = find_usable(request.secret_id(), view)?;
     let tags = tag::update(&secret.tags, parse(&request.tags)?, &[], |count| {
         let text = format!("A secret can have at most {TAGS_PER_RESOURCE} tags, not {count}.");
         ApiError::invalid(text)
     })?;
-    Ok(((), Command::ChangeSecret(Box::new(ChangeSecret { tags: Some(tags), ..unchanged(secret) }))))
+    Ok(((), Command::ChangeSecret(Box::new(ChangeSecret { tags: Some(tags), ..empty_change(secret) }))))
 }
 
 /// Validates an `UntagResource` request.
 pub fn remove(request: &pb::UntagResourceRequest, view: &State) -> Accepted<()> {
-    let secret = usable(request.secret_id(), view)?;
+    let secret = find_usable(request.secret_id(), view)?;
     let mut tags = secret.tags.clone();
     tags.retain(|key, _| !request.tag_keys.contains(key));
-    Ok(((), Command::ChangeSecret(Box::new(ChangeSecret { tags: Some(tags), ..unchanged(secret) }))))
+    Ok(((), Command::ChangeSecret(Box::new(ChangeSecret { tags: Some(tags), ..empty_change(secret) }))))
 }
 
 /// Validates a request's tags and converts them to a map.

@@ -4,11 +4,12 @@ use berth_proto::secretsmanager::v1 as pb;
 
 use crate::secretsmanager::CURRENT;
 use crate::secretsmanager::limits::SECRET_BYTES;
-use crate::secretsmanager::validate::{self, Sealed};
+use crate::secretsmanager::validate::{self, SealedValue};
 use crate::validate::tests::world::World;
 
-const SEALED: Sealed<'_> = Sealed { value: Some(b"sealed"), is_binary: false, is_in: &|_| false };
-const NOTHING: Sealed<'_> = Sealed { value: None, is_binary: false, is_in: &|_| false };
+const SEALED: SealedValue<'_> =
+    SealedValue { value: Some(b"sealed"), is_binary: false, matches_version: &|_| false };
+const NOTHING: SealedValue<'_> = SealedValue { value: None, is_binary: false, matches_version: &|_| false };
 
 fn create(name: &str) -> pb::CreateSecretRequest {
     pb::CreateSecretRequest { name: Some(name.to_owned()), ..Default::default() }

@@ -13,7 +13,7 @@ use crate::state::State;
 
 /// The details of a DNS name that are not in its DNS records: its namespace, ECS services, clients and port.
 #[derive(Default)]
-struct About {
+struct NameDetails {
     namespace: String,
     services: BTreeSet<String>,
     clients: BTreeSet<String>,
@@ -28,18 +28,18 @@ pub fn describe(
 ) -> Result<pb::DescribeNamesResponse, ApiError> {
     let wanted: BTreeSet<String> = request.names.iter().map(|name| canonical(name)).collect();
     let cluster = ecs_name::cluster(Some(request.cluster.as_str()).filter(|name| !name.is_empty()), view)?;
-    let mut about = about(view);
-    about.extend(about_balancers(view, domain));
+    let mut about = name_details(view);
+    about.extend(balancer_details(view, domain));
     let mut names = Vec::new();
-    let told = Names::of(view).with_balancers(view, domain).whole();
-    for told in told.names.into_iter().chain(told.balancers) {
-        let about = about.remove(&told.name).unwrap_or_default();
+    let reported = Names::of(view).with_balancers(view, domain).snapshot();
+    for reported in reported.names.into_iter().chain(reported.balancers) {
+        let about = about.remove(&reported.name).unwrap_or_default();
         let is_of =
             request.service.is_empty() || about.services.contains(&format!("{cluster}/{}", request.service));
-        if is_of && (wanted.is_empty() || wanted.contains(&told.name)) {
-            let About { namespace, services, clients, port } = about;
+        if is_of && (wanted.is_empty() || wanted.contains(&reported.name)) {
+            let NameDetails { namespace, services, clients, port } = about;
             let (services, clients) = (services.into_iter().collect(), clients.into_iter().collect());
-            names.push(pb::ServiceName { name: Some(told), namespace, services, clients, port });
+            names.push(pb::ServiceName { name: Some(reported), namespace, services, clients, port });
         }
     }
     let is_missing =
@@ -55,7 +55,7 @@ pub fn describe(
 
 /// Returns the ECS services behind each load balancer DNS name. For the host name of a gateway route, only that route's
 /// service is listed.
-fn about_balancers(view: &State, domain: &str) -> BTreeMap<String, About> {
+fn balancer_details(view: &State, domain: &str) -> BTreeMap<String, NameDetails> {
     let routes = view.gateways().routes().map(|(key, route)| (canonical(&route.host), key.to_string()));
     let routes: BTreeMap<String, String> = routes.collect();
     let named = names_of_balancers(view, domain).map(|(name, balancer)| {
@@ -67,14 +67,14 @@ fn about_balancers(view: &State, domain: &str) -> BTreeMap<String, About> {
             Some(service) => BTreeSet::from([service.clone()]),
             None => behind.map(|service| service.key.to_string()).collect(),
         };
-        (name, About { services, ..About::default() })
+        (name, NameDetails { services, ..NameDetails::default() })
     });
     named.collect()
 }
 
 /// Returns the details of all Service Connect and Cloud Map names, by canonical DNS name.
-fn about(view: &State) -> BTreeMap<String, About> {
-    let (tables, mut all) = (view.discovery(), BTreeMap::<String, About>::new());
+fn name_details(view: &State) -> BTreeMap<String, NameDetails> {
+    let (tables, mut all) = (view.discovery(), BTreeMap::<String, NameDetails>::new());
     let clients = |namespace: &str, but: &ServiceKey| {
         let meets = view.services().filter(|service| service.namespace() == Some(namespace));
         let meets = meets.filter(|service| service.key != *but);
@@ -91,7 +91,7 @@ fn about(view: &State) -> BTreeMap<String, About> {
             about.port = port.into();
         }
     }
-    for name in tables.names().filter(|name| name.records.is_some()) {
+    for name in tables.services().filter(|name| name.records.is_some()) {
         let Some(namespace) = tables.namespace(&name.namespace) else { continue };
         let arn = name.arn(view.scope());
         let registers = view.services().filter(|service| {

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use berth_proto::discovery::v1 as pb;
 
 use super::name::find;
-use super::{command, cut, invalid, operation};
+use super::{command, invalid, operation, paginate};
 use crate::core::error::{ApiError, Exception};
 use crate::core::page::Page;
-use crate::servicediscovery::limits::{INSTANCE_ATTRIBUTES, INSTANCES_PER_NAME};
-use crate::servicediscovery::view::instances::{self, ADDRESS, ADDRESS_V6, ALIAS, FIRST_HEALTH, Found, PORT};
-use crate::servicediscovery::{Change, Instance, Name};
+use crate::servicediscovery::limits::{INSTANCE_ATTRIBUTES, INSTANCES_PER_SERVICE};
+use crate::servicediscovery::view::instances::{
+    self, ADDRESS, ADDRESS_V6, ALIAS, DiscoveredInstance, INITIAL_HEALTH, PORT,
+};
+use crate::servicediscovery::{Change, CloudMapService, Instance};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, unsupported};
+use crate::validate::{Accepted, Admission, MaybeAccepted, unsupported};
 
 /// The maximum lengths of an instance id and of attribute keys and values. Source: Cloud Map API, `InstanceId`,
 /// `AttrKey` and `AttrValue`.
@@ -20,8 +22,8 @@ const ID_LENGTH: usize = 64;
 const KEY_LENGTH: usize = 255;
 const VALUE_LENGTH: usize = 1_024;
 /// The default and maximum number of instances that `DiscoverInstances` returns. Source: Cloud Map API.
-const DISCOVERED: i32 = 100;
-const MOST_DISCOVERED: i32 = 1_000;
+const DEFAULT_DISCOVER_RESULTS: i32 = 100;
+const MAX_DISCOVER_RESULTS: i32 = 1_000;
 
 /// Validates a `RegisterInstance` request. Returns the operation id.
 pub fn register(
@@ -37,14 +39,14 @@ pub fn register(
         return Err(invalid(format!("An instance ID must have {rule}: {id:?}.")));
     }
     if instances::of(view, name).iter().any(|found| found.task().is_some() && found.id == id) {
-        return Err(is_a_task(id));
+        return Err(task_instance_error(id));
     }
     check_attributes(&request.attributes, name)?;
     let known = name.instances.get(id);
-    if known.is_none() && name.instances.len() >= INSTANCES_PER_NAME {
-        return Err(super::too_many("instances of the service", INSTANCES_PER_NAME));
+    if known.is_none() && name.instances.len() >= INSTANCES_PER_SERVICE {
+        return Err(super::too_many("instances of the service", INSTANCES_PER_SERVICE));
     }
-    let is_ill = match request.attributes.get(FIRST_HEALTH).map(String::as_str) {
+    let is_ill = match request.attributes.get(INITIAL_HEALTH).map(String::as_str) {
         Some("UNHEALTHY") if name.is_checked => known.is_none_or(|known| known.is_ill),
         _ => known.is_some_and(|known| known.is_ill),
     };
@@ -66,20 +68,20 @@ pub fn deregister(
 ) -> Accepted<String> {
     let name = find(request.service_id(), view)?;
     let id = request.instance_id();
-    by_hand(name, id, view)?;
+    manual_instance(name, id, view)?;
     let done = operation("DEREGISTER_INSTANCE", targets(name, id), admission);
     let (name, id) = (name.id.clone(), id.to_owned());
     Ok((done.id.clone(), command(Change::DeleteInstance { name, id }, Some(done))))
 }
 
 /// Validates an `UpdateInstanceCustomHealthStatus` request.
-pub fn set_health(request: &pb::UpdateInstanceCustomHealthStatusRequest, view: &State) -> Decided<()> {
+pub fn set_health(request: &pb::UpdateInstanceCustomHealthStatusRequest, view: &State) -> MaybeAccepted<()> {
     let name = find(request.service_id(), view)?;
     if !name.is_checked {
         let text = format!("The service {} has no HealthCheckCustomConfig.", name.id);
         return Err(ApiError::new(Exception::CustomHealthNotFound, text));
     }
-    let known = by_hand(name, request.instance_id(), view)?;
+    let known = manual_instance(name, request.instance_id(), view)?;
     let is_ill = match request.status() {
         "HEALTHY" => false,
         "UNHEALTHY" => true,
@@ -116,10 +118,11 @@ pub fn get(request: &pb::GetInstanceRequest, view: &State) -> Result<pb::GetInst
 pub fn list(request: &pb::ListInstancesRequest, view: &State) -> Result<Page<pb::InstanceSummary>, ApiError> {
     let name = find(request.service_id(), view)?;
     let paging = (request.next_token.as_deref(), request.max_results);
-    let page = cut(instances::of(view, name), paging, |found| found.id.clone())?;
-    let summary = |found: &Found<'_>| pb::InstanceSummary {
-        id: Some(found.id.clone()),
-        attributes: found.attributes(view),
+    let page =
+        paginate(instances::of(view, name), paging, |discovered_instance| discovered_instance.id.clone())?;
+    let summary = |discovered_instance: &DiscoveredInstance<'_>| pb::InstanceSummary {
+        id: Some(discovered_instance.id.clone()),
+        attributes: discovered_instance.attributes(view),
         created_by_account: Some(view.scope().account.clone()),
     };
     Ok(Page { items: page.items.iter().map(summary).collect(), next_token: page.next_token })
@@ -131,14 +134,24 @@ pub fn health(
     view: &State,
 ) -> Result<pb::GetInstancesHealthStatusResponse, ApiError> {
     let name = find(request.service_id(), view)?;
-    let found = instances::of(view, name);
-    if let Some(id) = request.instances.iter().find(|id| !found.iter().any(|found| found.id == **id)) {
+    let discovered_instance = instances::of(view, name);
+    if let Some(id) = request
+        .instances
+        .iter()
+        .find(|id| !discovered_instance.iter().any(|discovered_instance| discovered_instance.id == **id))
+    {
         return Err(missing(id));
     }
-    let is_asked = |found: &Found<'_>| request.instances.is_empty() || request.instances.contains(&found.id);
+    let is_asked = |discovered_instance: &DiscoveredInstance<'_>| {
+        request.instances.is_empty() || request.instances.contains(&discovered_instance.id)
+    };
     let paging = (request.next_token.as_deref(), request.max_results);
-    let page = cut(found.into_iter().filter(is_asked), paging, |found| found.id.clone())?;
-    let status = page.items.iter().map(|found| (found.id.clone(), word(name, found).to_owned()));
+    let page = paginate(discovered_instance.into_iter().filter(is_asked), paging, |discovered_instance| {
+        discovered_instance.id.clone()
+    })?;
+    let status = page.items.iter().map(|discovered_instance| {
+        (discovered_instance.id.clone(), health_status(name, discovered_instance).to_owned())
+    });
     Ok(pb::GetInstancesHealthStatusResponse { status: status.collect(), next_token: page.next_token })
 }
 
@@ -148,9 +161,10 @@ pub fn discover(
     view: &State,
 ) -> Result<pb::DiscoverInstancesResponse, ApiError> {
     let name = by_names(request.namespace_name(), request.service_name(), view)?;
-    let most = request.max_results.unwrap_or(DISCOVERED);
-    let most = usize::try_from(most).ok().filter(|_| (1..=MOST_DISCOVERED).contains(&most));
-    let most = most.ok_or_else(|| invalid(format!("MaxResults must be between 1 and {MOST_DISCOVERED}.")))?;
+    let most = request.max_results.unwrap_or(DEFAULT_DISCOVER_RESULTS);
+    let most = usize::try_from(most).ok().filter(|_| (1..=MAX_DISCOVER_RESULTS).contains(&most));
+    let most =
+        most.ok_or_else(|| invalid(format!("MaxResults must be between 1 and {MAX_DISCOVER_RESULTS}.")))?;
     let found = instances::of(view, name).into_iter().map(|found| (found.attributes(view), found));
     let has = |attributes: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>| {
         wanted.iter().all(|(key, value)| attributes.get(key) == Some(value))
@@ -161,22 +175,23 @@ pub fn discover(
     if found.iter().any(|(attributes, _)| has(attributes, &request.optional_parameters)) {
         found.retain(|(attributes, _)| has(attributes, &request.optional_parameters));
     }
-    let any_well = found.iter().any(|(_, found)| !found.is_ill);
+    let any_well = found.iter().any(|(_, found)| !found.is_unhealthy);
     match request.health_status() {
         "ALL" => {}
-        "HEALTHY" => found.retain(|(_, found)| !found.is_ill),
-        "UNHEALTHY" => found.retain(|(_, found)| found.is_ill),
-        "" | "HEALTHY_OR_ELSE_ALL" => found.retain(|(_, found)| !found.is_ill || !any_well),
+        "HEALTHY" => found.retain(|(_, found)| !found.is_unhealthy),
+        "UNHEALTHY" => found.retain(|(_, found)| found.is_unhealthy),
+        "" | "HEALTHY_OR_ELSE_ALL" => found.retain(|(_, found)| !found.is_unhealthy || !any_well),
         other => return Err(invalid(format!("The HealthStatus {other} is not valid."))),
     }
     found.truncate(most);
-    let summary = |(attributes, found): (BTreeMap<String, String>, Found<'_>)| pb::HttpInstanceSummary {
-        health_status: Some(word(name, &found).to_owned()),
-        instance_id: Some(found.id),
-        namespace_name: request.namespace_name.clone(),
-        service_name: request.service_name.clone(),
-        attributes,
-    };
+    let summary =
+        |(attributes, found): (BTreeMap<String, String>, DiscoveredInstance<'_>)| pb::HttpInstanceSummary {
+            health_status: Some(health_status(name, &found).to_owned()),
+            instance_id: Some(found.id),
+            namespace_name: request.namespace_name.clone(),
+            service_name: request.service_name.clone(),
+            attributes,
+        };
     let instances_revision = Some(instances::changed_at(view, name).unix_ms());
     Ok(pb::DiscoverInstancesResponse {
         instances: found.into_iter().map(summary).collect(),
@@ -192,38 +207,41 @@ pub fn revision(request: &pb::DiscoverInstancesRevisionRequest, view: &State) ->
 }
 
 /// Looks up a Cloud Map service by its namespace's name and its own name.
-pub fn by_names<'a>(namespace: &str, name: &str, view: &'a State) -> Result<&'a Name, ApiError> {
+pub fn by_names<'a>(namespace: &str, name: &str, view: &'a State) -> Result<&'a CloudMapService, ApiError> {
     let tables = view.discovery();
     let mut alike = tables.namespaces().filter(|known| known.name == namespace).peekable();
     if alike.peek().is_none() {
         let text = format!("Namespace not found: {namespace}");
         return Err(ApiError::new(Exception::DiscoveryNamespaceNotFound, text));
     }
-    let found = alike.find_map(|known| tables.names_in(&known.id).find(|known| known.name == name));
+    let found = alike.find_map(|known| tables.services_in(&known.id).find(|known| known.name == name));
     found.ok_or_else(|| ApiError::new(Exception::DiscoveryNameNotFound, format!("Service not found: {name}")))
 }
 
 /// Returns an instance's health status as the API spells it. A manually registered instance of a service without a
 /// health check is `UNKNOWN`.
-fn word(name: &Name, found: &Found<'_>) -> &'static str {
-    match found.is_ill {
+fn health_status(
+    cloud_map_service: &CloudMapService,
+    discovered_instance: &DiscoveredInstance<'_>,
+) -> &'static str {
+    match discovered_instance.is_unhealthy {
         true => "UNHEALTHY",
-        false if found.task().is_none() && !name.is_checked => "UNKNOWN",
+        false if discovered_instance.task().is_none() && !cloud_map_service.is_checked => "UNKNOWN",
         false => "HEALTHY",
     }
 }
 
-fn by_hand<'a>(name: &'a Name, id: &str, view: &State) -> Result<&'a Instance, ApiError> {
+fn manual_instance<'a>(name: &'a CloudMapService, id: &str, view: &State) -> Result<&'a Instance, ApiError> {
     if let Some(known) = name.instances.get(id) {
         return Ok(known);
     }
     if instances::of(view, name).iter().any(|found| found.id == id) {
-        return Err(is_a_task(id));
+        return Err(task_instance_error(id));
     }
     Err(missing(id))
 }
 
-fn is_a_task(id: &str) -> ApiError {
+fn task_instance_error(id: &str) -> ApiError {
     let text =
         format!("The instance {id} is a task of an ECS service, which manages its address and health.");
     ApiError::new(Exception::DiscoveryInUse, text)
@@ -233,11 +251,14 @@ fn missing(id: &str) -> ApiError {
     ApiError::new(Exception::DiscoveryInstanceNotFound, format!("Instance not found: {id}"))
 }
 
-fn targets(name: &Name, id: &str) -> [(&'static str, String); 2] {
+fn targets(name: &CloudMapService, id: &str) -> [(&'static str, String); 2] {
     [("INSTANCE", id.to_owned()), ("SERVICE", name.id.clone())]
 }
 
-fn check_attributes(attributes: &BTreeMap<String, String>, name: &Name) -> Result<(), ApiError> {
+fn check_attributes(
+    attributes: &BTreeMap<String, String>,
+    cloud_map_service: &CloudMapService,
+) -> Result<(), ApiError> {
     if attributes.len() > INSTANCE_ATTRIBUTES {
         return Err(invalid(format!("An instance can have at most {INSTANCE_ATTRIBUTES} attributes.")));
     }
@@ -249,26 +270,29 @@ fn check_attributes(attributes: &BTreeMap<String, String>, name: &Name) -> Resul
             return Err(invalid(format!("The attribute {key:?} has an invalid key or value.")));
         }
     }
-    let given = |name: &str| attributes.get(name).map(String::as_str);
+    let given = |cloud_map_service: &str| attributes.get(cloud_map_service).map(String::as_str);
     if given("AWS_ALIAS_DNS_NAME").is_some() || given("AWS_EC2_INSTANCE_ID").is_some() {
         return Err(unsupported("An instance with AWS_ALIAS_DNS_NAME or AWS_EC2_INSTANCE_ID"));
     }
-    let reads = |name: &str, is_right: bool| match given(name) {
-        Some(text) if !is_right => Err(invalid(format!("{name} cannot be {text:?}."))),
+    let reads = |cloud_map_service: &str, is_right: bool| match given(cloud_map_service) {
+        Some(text) if !is_right => Err(invalid(format!("{cloud_map_service} cannot be {text:?}."))),
         _ => Ok(()),
     };
     reads(ADDRESS, given(ADDRESS).is_some_and(|text| text.parse::<core::net::Ipv4Addr>().is_ok()))?;
     reads(ADDRESS_V6, given(ADDRESS_V6).is_some_and(|text| text.parse::<core::net::Ipv6Addr>().is_ok()))?;
     reads(PORT, given(PORT).is_some_and(|text| text.parse::<u16>().is_ok_and(|port| port > 0)))?;
     reads(ALIAS, given(ALIAS).is_some_and(super::is_domain))?;
-    reads(FIRST_HEALTH, given(FIRST_HEALTH).is_some_and(|text| ["HEALTHY", "UNHEALTHY"].contains(&text)))?;
+    reads(
+        INITIAL_HEALTH,
+        given(INITIAL_HEALTH).is_some_and(|text| ["HEALTHY", "UNHEALTHY"].contains(&text)),
+    )?;
     let needs = |kind: &str| match kind {
         "A" => ADDRESS,
         "AAAA" => ADDRESS_V6,
         "SRV" => PORT,
         _ => ALIAS,
     };
-    let records = name.records.iter().flat_map(|records| records.ttls_s.keys());
+    let records = cloud_map_service.records.iter().flat_map(|records| records.ttls_s.keys());
     match records.map(|kind| (kind, needs(kind))).find(|(_, needed)| given(needed).is_none()) {
         None => Ok(()),
         Some((kind, needed)) => {

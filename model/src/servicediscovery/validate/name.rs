@@ -6,15 +6,16 @@ use berth_proto::discovery::v1 as pb;
 
 use super::filter::Filter;
 use super::{
-    check_description, command, cut, id, id_of, invalid, is_domain, operation, some, tags, too_many, ttl,
+    check_description, command, id, id_of, invalid, is_domain, non_empty, operation, paginate, tags,
+    too_many, ttl,
 };
 use crate::core::error::{ApiError, Exception};
 use crate::core::page::Page;
-use crate::servicediscovery::limits::{NAME_ATTRIBUTES, NAMES_PER_NAMESPACE};
+use crate::servicediscovery::limits::{SERVICE_ATTRIBUTES, SERVICES_PER_NAMESPACE};
 use crate::servicediscovery::view::instances;
-use crate::servicediscovery::{Change, Name, Records, name_in_use, next_of};
+use crate::servicediscovery::{Change, CloudMapService, Records, next_generation, service_in_use};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, unsupported};
+use crate::validate::{Accepted, Admission, MaybeAccepted, unsupported};
 
 /// The valid DNS record types. Source: Cloud Map API, `RecordType`.
 const TYPES: [&str; 4] = ["A", "AAAA", "CNAME", "SRV"];
@@ -28,7 +29,7 @@ pub fn create(
     request: &pb::CreateServiceRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let config = request.dns_config.as_ref();
     let given = [request.namespace_id(), config.map(pb::DnsConfig::namespace_id).unwrap_or_default()];
     let reference = given.into_iter().find(|id| !id.is_empty());
@@ -55,17 +56,17 @@ pub fn create(
         None => None,
     };
     let tables = view.discovery();
-    if let Some(known) = tables.names_in(&namespace.id).find(|known| known.name == request.name()) {
+    if let Some(known) = tables.services_in(&namespace.id).find(|known| known.name == request.name()) {
         if !request.creator_request_id().is_empty() && known.request_id == request.creator_request_id() {
             return Ok((known.id.clone(), None));
         }
         let text = format!("Service with name {} already exists: {}", known.name, known.id);
         return Err(ApiError::new(Exception::DiscoveryNameExists, text));
     }
-    if tables.names_in(&namespace.id).count() >= NAMES_PER_NAMESPACE {
-        return Err(too_many("services in the namespace", NAMES_PER_NAMESPACE));
+    if tables.services_in(&namespace.id).count() >= SERVICES_PER_NAMESPACE {
+        return Err(too_many("services in the namespace", SERVICES_PER_NAMESPACE));
     }
-    let name = Name {
+    let name = CloudMapService {
         id: id("srv", &mut admission.ids),
         name: request.name().to_owned(),
         namespace: namespace.id.clone(),
@@ -76,7 +77,7 @@ pub fn create(
         created_at: admission.now,
         tags: tags(&request.tags)?,
         generation: 1,
-        ..Name::default()
+        ..CloudMapService::default()
     };
     Ok((name.id.clone(), Some(command(Change::PutName(Box::new(name)), None))))
 }
@@ -87,7 +88,7 @@ pub fn update(
     view: &State,
     admission: &mut Admission,
 ) -> Accepted<String> {
-    let mut next = next_of(find(request.id(), view)?);
+    let mut next = next_generation(find(request.id(), view)?);
     let change = request.service.as_ref().ok_or_else(|| invalid("Service should not be null."))?;
     if change.health_check_config.is_some() {
         return Err(unsupported("HealthCheckConfig (use HealthCheckCustomConfig)"));
@@ -117,7 +118,7 @@ pub fn delete(request: &pb::DeleteServiceRequest, view: &State) -> Accepted<()> 
         return Err(ApiError::new(Exception::DiscoveryInUse, text));
     }
     if !instances::of(view, name).is_empty() {
-        return Err(name_in_use());
+        return Err(service_in_use());
     }
     Ok(((), command(Change::DeleteName(name.id.clone()), None)))
 }
@@ -139,7 +140,7 @@ pub fn get(reference: &str, view: &State) -> Result<pb::Service, ApiError> {
         health_check_config: None,
         health_check_custom_config: summary.health_check_custom_config,
         create_date: summary.create_date,
-        creator_request_id: some(&name.request_id),
+        creator_request_id: non_empty(&name.request_id),
         created_by_account: summary.created_by_account,
     })
 }
@@ -150,7 +151,7 @@ pub fn list(request: &pb::ListServicesRequest, view: &State) -> Result<Page<pb::
         Filter::new((given.name(), given.condition(), &given.values), &["NAMESPACE_ID", "RESOURCE_OWNER"])
     });
     let filters: Vec<Filter<'_>> = filters.collect::<Result<_, _>>()?;
-    let matches = |name: &&Name| {
+    let matches = |name: &&CloudMapService| {
         filters.iter().all(|filter| match filter.name() {
             "NAMESPACE_ID" => {
                 let arn = view.discovery().namespace(&name.namespace).map(|it| it.arn(view.scope()));
@@ -159,8 +160,8 @@ pub fn list(request: &pb::ListServicesRequest, view: &State) -> Result<Page<pb::
             _ => filter.matches("SELF"),
         })
     };
-    let found = view.discovery().names().filter(matches).map(|name| summary(name, view));
-    cut(found, (request.next_token.as_deref(), request.max_results), |one| one.id().to_owned())
+    let found = view.discovery().services().filter(matches).map(|name| summary(name, view));
+    paginate(found, (request.next_token.as_deref(), request.max_results), |one| one.id().to_owned())
 }
 
 /// Returns the attributes for a `GetServiceAttributes` request.
@@ -178,7 +179,7 @@ pub fn attributes(
 
 /// Validates an `UpdateServiceAttributes` request.
 pub fn put_attributes(request: &pb::UpdateServiceAttributesRequest, view: &State) -> Accepted<()> {
-    let mut next = next_of(find(request.service_id(), view)?);
+    let mut next = next_generation(find(request.service_id(), view)?);
     for (key, value) in &request.attributes {
         if key.is_empty() || key.len() > KEY_LENGTH || value.len() > VALUE_LENGTH {
             let text = format!(
@@ -189,8 +190,8 @@ pub fn put_attributes(request: &pb::UpdateServiceAttributesRequest, view: &State
         }
     }
     next.attributes.extend(request.attributes.clone());
-    if next.attributes.len() > NAME_ATTRIBUTES {
-        let text = format!("A service can have at most {NAME_ATTRIBUTES} attributes.");
+    if next.attributes.len() > SERVICE_ATTRIBUTES {
+        let text = format!("A service can have at most {SERVICE_ATTRIBUTES} attributes.");
         return Err(ApiError::new(Exception::NameAttributesLimitExceeded, text));
     }
     Ok(((), command(Change::PutName(Box::new(next)), None)))
@@ -198,13 +199,13 @@ pub fn put_attributes(request: &pb::UpdateServiceAttributesRequest, view: &State
 
 /// Validates a `DeleteServiceAttributes` request.
 pub fn delete_attributes(request: &pb::DeleteServiceAttributesRequest, view: &State) -> Accepted<()> {
-    let mut next = next_of(find(request.service_id(), view)?);
+    let mut next = next_generation(find(request.service_id(), view)?);
     next.attributes.retain(|key, _| !request.attributes.contains(key));
     Ok(((), command(Change::PutName(Box::new(next)), None)))
 }
 
 /// Looks up a Cloud Map service by id or ARN.
-pub fn find<'a>(reference: &str, view: &'a State) -> Result<&'a Name, ApiError> {
+pub fn find<'a>(reference: &str, view: &'a State) -> Result<&'a CloudMapService, ApiError> {
     let id = id_of("service", reference)?;
     let found = view.discovery().name(id);
     let found = found.filter(|found| reference == id || found.arn(view.scope()) == reference);
@@ -254,23 +255,23 @@ fn records(given: &[pb::DnsRecord], policy: &str) -> Result<Records, ApiError> {
     Ok(Records { is_weighted, ttls_s })
 }
 
-fn summary(name: &Name, view: &State) -> pb::ServiceSummary {
-    let kind = if name.records.is_some() { "DNS_HTTP" } else { "HTTP" };
+fn summary(cloud_map_service: &CloudMapService, view: &State) -> pb::ServiceSummary {
+    let kind = if cloud_map_service.records.is_some() { "DNS_HTTP" } else { "HTTP" };
     let account = &view.scope().account;
     pb::ServiceSummary {
-        id: Some(name.id.clone()),
-        arn: Some(name.arn(view.scope())),
+        id: Some(cloud_map_service.id.clone()),
+        arn: Some(cloud_map_service.arn(view.scope())),
         resource_owner: Some(account.clone()),
-        name: Some(name.name.clone()),
+        name: Some(cloud_map_service.name.clone()),
         r#type: Some(kind.to_owned()),
-        description: some(&name.description),
-        instance_count: i32::try_from(instances::of(view, name).len()).ok(),
-        dns_config: name.dns_config(),
+        description: non_empty(&cloud_map_service.description),
+        instance_count: i32::try_from(instances::of(view, cloud_map_service).len()).ok(),
+        dns_config: cloud_map_service.dns_config(),
         health_check_config: None,
-        health_check_custom_config: name
+        health_check_custom_config: cloud_map_service
             .is_checked
             .then_some(pb::HealthCheckCustomConfig { failure_threshold: Some(1) }),
-        create_date: Some(name.created_at.to_message()),
+        create_date: Some(cloud_map_service.created_at.to_message()),
         created_by_account: Some(account.clone()),
     }
 }

@@ -12,8 +12,8 @@ use crate::ecs::command::{StartTasks, StopTasks, TaskReport};
 use crate::ecs::task::{DesiredStatus, Observed, StopCode, TaskStatus};
 use crate::ecs::validate::service;
 use crate::elbv2::plan::target_health::Planner;
-use crate::elbv2::validate::tests::make;
-use crate::elbv2::{Standing, StandingNote};
+use crate::elbv2::validate::tests::commit;
+use crate::elbv2::{TaskTargetStatus, TaskTargetStatusUpdate};
 use crate::fixture;
 use crate::servicediscovery::Kind;
 use crate::servicediscovery::validate::{self as names, NewNamespace, instance, name};
@@ -30,7 +30,7 @@ fn namespace(kind: Kind, name: &str) -> NewNamespace<'_> {
 
 /// Creates a namespace `prod` with the Cloud Map service `api`, and returns the service's id.
 fn api(world: &mut World, records: &[&str]) -> String {
-    make(world, |state, admission| names::create(&namespace(Kind::Private, "prod"), state, admission));
+    commit(world, |state, admission| names::create(&namespace(Kind::Private, "prod"), state, admission));
     let id = world.state.discovery().namespaces().next().expect("the namespace was created").id.clone();
     let record = |kind: &&str| pb::DnsRecord { r#type: Some((*kind).into()), ttl: Some(60) };
     let request = pb::CreateServiceRequest {
@@ -42,15 +42,18 @@ fn api(world: &mut World, records: &[&str]) -> String {
         }),
         ..Default::default()
     };
-    make(world, |state, admission| name::create(&request, state, admission))
+    commit(world, |state, admission| name::create(&request, state, admission))
 }
 
 /// Creates an ECS service `web` whose tasks are registered under `api.prod`.
-fn registered(world: &mut World, registry: Json) -> Result<ServiceKey, crate::core::error::ApiError> {
+fn create_registered_service(
+    world: &mut World,
+    registry: Json,
+) -> Result<ServiceKey, crate::core::error::ApiError> {
     let arn = world
         .state
         .discovery()
-        .names()
+        .services()
         .next()
         .expect("the Cloud Map service was created")
         .arn(world.state.scope());
@@ -75,7 +78,7 @@ fn vpc(world: &mut World) {
 }
 
 /// Starts a task of the ECS service and reports it as running at 10.0.0.7.
-fn running(world: &mut World) -> (TaskId, InstanceId) {
+fn start_running_task(world: &mut World) -> (TaskId, InstanceId) {
     let host = world.instance("default");
     let service = Arc::clone(world.state.services().next().expect("the ECS service was created"));
     let definition = Arc::clone(
@@ -87,7 +90,7 @@ fn running(world: &mut World) -> (TaskId, InstanceId) {
     let task = fixture::service_task(1, host.number(), &definition, &service, deployment);
     let (id, by) = (task.id, Some((service.key.clone(), service.generation)));
     world.apply(Command::StartTasks(StartTasks { service: by, tasks: vec![task] }));
-    let observed = fixture::seen(1, TaskStatus::Running, fixture::START);
+    let observed = fixture::observation(1, TaskStatus::Running, fixture::START);
     let observed = Observed { address: Some([10, 0, 0, 7].into()), ..observed };
     world.apply(Command::ReportTasks { instance: host, reports: vec![TaskReport { task: id, observed }] });
     (id, host)
@@ -100,8 +103,8 @@ fn stop(world: &mut World, id: TaskId) {
     world.apply(Command::StopTasks(StopTasks { service: by, tasks: vec![id], code, reason }));
 }
 
-fn told(world: &World) -> Vec<String> {
-    let whole = Names::of(&world.state).whole();
+fn resolvable_names(world: &World) -> Vec<String> {
+    let whole = Names::of(&world.state).snapshot();
     let instances = whole.names.iter().flat_map(|name| name.instances.iter().map(move |one| (name, one)));
     instances.map(|(name, one)| format!("{} {}:{}", name.name, one.address, one.port)).collect()
 }
@@ -111,11 +114,11 @@ fn a_task_is_discoverable_while_running_and_stops_after_the_dns_ttl() {
     let mut world = World::new();
     let id = api(&mut world, &["A", "SRV"]);
     vpc(&mut world);
-    registered(&mut world, json!({"containerName": "web", "containerPort": 8080}))
+    create_registered_service(&mut world, json!({"containerName": "web", "containerPort": 8080}))
         .expect("the ECS service is created");
-    assert_eq!(told(&world), Vec::<String>::new());
-    let (task, _) = running(&mut world);
-    assert_eq!(told(&world), ["api.prod 10.0.0.7:8080"]);
+    assert_eq!(resolvable_names(&world), Vec::<String>::new());
+    let (task, _) = start_running_task(&mut world);
+    assert_eq!(resolvable_names(&world), ["api.prod 10.0.0.7:8080"]);
     let awaited = instances::awaited_ports(&world.state, world.state.task(task).expect("the task exists"));
     assert_eq!(awaited, [8080], "before somebody listens it is not running");
     let delete = pb::DeleteServiceRequest { id: Some(id.clone()) };
@@ -131,16 +134,19 @@ fn a_task_is_discoverable_while_running_and_stops_after_the_dns_ttl() {
         Some(Command::NoteStandings(notes)) => notes.first().map(|note| note.standing),
         _ => None,
     };
-    assert_eq!(noted(&world, 0), Some(Standing::Healthy));
-    world.apply(Command::NoteStandings(vec![StandingNote { task, standing: Standing::Healthy }]));
+    assert_eq!(noted(&world, 0), Some(TaskTargetStatus::Healthy));
+    world.apply(Command::NoteStandings(vec![TaskTargetStatusUpdate {
+        task,
+        standing: TaskTargetStatus::Healthy,
+    }]));
     stop(&mut world, task);
-    assert_eq!(told(&world), Vec::<String>::new(), "it is gone from the names at once");
+    assert_eq!(resolvable_names(&world), Vec::<String>::new(), "it is gone from the names at once");
     assert_eq!(
-        world.state.task(task).expect("the task exists").told(),
+        world.state.task(task).expect("the task exists").desired_for_agent(),
         DesiredStatus::Running,
         "and goes on"
     );
-    assert_eq!((noted(&world, 5), noted(&world, 6)), (None, Some(Standing::Released)));
+    assert_eq!((noted(&world, 5), noted(&world, 6)), (None, Some(TaskTargetStatus::Released)));
     assert_eq!(verdict(name::delete(&delete, &world.state)), "ok", "nobody has to wait for it");
 }
 
@@ -169,9 +175,9 @@ fn a_service_registry_must_exist_and_match_the_task_definition() {
         (json!({"port": 53}), "ok".to_owned()),
     ];
     for (change, expected) in rows {
-        assert_eq!(verdict(registered(&mut world, change)), expected);
+        assert_eq!(verdict(create_registered_service(&mut world, change)), expected);
     }
-    let (task, _) = running(&mut world);
+    let (task, _) = start_running_task(&mut world);
     let awaited = instances::awaited_ports(&world.state, world.state.task(task).expect("the task exists"));
     assert_eq!(awaited, Vec::<u32>::new(), "nobody listens for datagrams");
 }
@@ -225,10 +231,10 @@ fn manually_registered_instances_are_discovered_by_attribute() {
         let command = made.map(|(_, command)| world.apply(command));
         assert_eq!(verdict(command), expected);
     }
-    assert_eq!(told(&world), ["api.prod 10.0.0.2:0", "api.prod 10.0.0.1:0"]);
+    assert_eq!(resolvable_names(&world), ["api.prod 10.0.0.2:0", "api.prod 10.0.0.1:0"]);
     let discover = |member: &str, value: &str| {
-        let asked = message_of(member, value);
-        let found = instance::discover(&asked, &world.state).expect("the Cloud Map service is found");
+        let requested = message_of(member, value);
+        let found = instance::discover(&requested, &world.state).expect("the Cloud Map service is found");
         found.instances.iter().map(|one| one.instance_id().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(discover("query", "old"), ["old"]);

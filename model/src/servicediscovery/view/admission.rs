@@ -12,12 +12,12 @@ use berth_proto::traffic::v1 as wire;
 use imbl::OrdMap;
 
 use super::connect::{Endpoint, port};
-use super::egress::{Outward, Wanted, is_strict, restricting};
+use super::egress::{Destination, RestrictedTasks, egress_restricting_groups, restricts_egress};
 use crate::ec2::network::Block;
 use crate::ec2::security_group::{Peer, SecurityGroup};
 use crate::ec2::view::network;
 use crate::ecs::task::Task;
-use crate::elbv2::view::table::Reach;
+use crate::elbv2::view::table::AllowedSources;
 use crate::state::State;
 
 /// Builds the proxy listeners and access policies of the Service Connect ports, from one view of the state.
@@ -25,7 +25,7 @@ pub(crate) struct Ports<'a> {
     view: &'a State,
     /// A copy of the region's state without tasks, so that security group rules expand only to their literal CIDR
     /// blocks.
-    bare: State,
+    without_tasks: State,
     /// The security groups that restrict egress.
     strict: Vec<&'a SecurityGroup>,
 }
@@ -67,8 +67,12 @@ pub(crate) enum Caller<'a> {
 
 impl<'a> Ports<'a> {
     pub(crate) fn new(view: &'a State) -> Self {
-        let bare = State { tasks: OrdMap::new(), ..view.clone() };
-        Self { view, bare, strict: view.security_groups().filter(|group| is_strict(group)).collect() }
+        let without_tasks = State { tasks: OrdMap::new(), ..view.clone() };
+        Self {
+            view,
+            without_tasks,
+            strict: view.security_groups().filter(|group| restricts_egress(group)).collect(),
+        }
     }
 
     /// Returns a port's listener without task addresses, its target groups without targets, and its access policy for
@@ -78,19 +82,21 @@ impl<'a> Ports<'a> {
         endpoint: &Endpoint<'_>,
     ) -> Option<(wire::Listener, Vec<wire::TargetGroup>, Policy)> {
         let (view, service) = (self.view, endpoint.service);
-        let (listener, groups) = endpoint.listener(&self.bare, &Outward::of(&State::default()))?;
-        let (_, mapping) = port(view.task_definition(&service.task_definition)?, endpoint.given.port_name())?;
+        let (listener, groups) =
+            endpoint.listener(&self.without_tasks, &RestrictedTasks::of(&State::default()))?;
+        let (_, mapping) =
+            port(view.task_definition(&service.task_definition)?, endpoint.config.port_name())?;
         let port = u16::try_from(mapping.container_port?).ok()?;
         let mut policy = Policy::default();
         if !self.strict.is_empty() {
-            let wanted = Wanted::of(view, endpoint, port);
+            let wanted = Destination::of(view, endpoint, port);
             let allowing = self.strict.iter().filter(|group| wanted.is_allowed_by(&[**group]));
             policy.egress = allowing.map(|group| group.id.clone()).collect();
         }
         let given =
             service.spec.network_configuration.as_ref().and_then(|it| it.awsvpc_configuration.as_ref());
         if let Some(given) = given.filter(|_| listener.is_restricted) {
-            let reach = Reach::new(view, &network::groups(view, given));
+            let reach = AllowedSources::new(view, &network::groups(view, given));
             for peer in reach.peers(port, false) {
                 match peer {
                     Peer::Group(id) => policy.groups.extend([id.clone()]),
@@ -118,7 +124,7 @@ impl Policy {
         let admitted: BTreeSet<&Ipv4Addr> = self.admitted(clients).collect();
         let may = |groups: &[String]| groups.iter().any(|group| self.egress.contains(group));
         let barred = clients.restricted.iter().filter(|(_, groups)| !may(groups));
-        let text = |address: &Ipv4Addr| Block::around(*address, 32).to_string();
+        let text = |address: &Ipv4Addr| Block::containing(*address, 32).to_string();
         let (sources, barred): (Vec<_>, Vec<_>) =
             (admitted.into_iter().map(text).collect(), barred.map(|(address, _)| text(address)).collect());
         let has_any = !sources.is_empty() || !barred.is_empty();
@@ -139,7 +145,7 @@ impl Policy {
     fn admitted<'a>(&'a self, clients: &'a Clients) -> impl Iterator<Item = &'a Ipv4Addr> {
         let members = self.groups.iter().filter_map(|group| clients.by_group.get(group));
         let inside = clients.by_subnet.iter().filter(|((vpc_id, cidr), _)| {
-            self.blocks.iter().any(|block| block.holds(*cidr)) && *vpc_id == self.vpc_id
+            self.blocks.iter().any(|block| block.contains_block(*cidr)) && *vpc_id == self.vpc_id
         });
         members.chain(inside.map(|(_, addresses)| addresses)).flatten()
     }
@@ -161,7 +167,7 @@ impl Clients {
             {
                 clients.by_subnet.entry((interface.vpc_id.clone(), cidr)).or_default().insert(address);
             }
-            if let Some(groups) = restricting(view, task) {
+            if let Some(groups) = egress_restricting_groups(view, task) {
                 clients.restricted.insert(address, groups.iter().map(|group| group.id.clone()).collect());
             }
         }

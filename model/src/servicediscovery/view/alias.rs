@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 
-use super::dns::{canonical, remembered};
+use super::dns::{canonical, max_ttls};
 use crate::core::id::ServiceKey;
 use crate::ec2::security_group::SecurityGroup;
 use crate::ecs::service::shifting::ALL;
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
-use crate::elbv2::Standing;
-use crate::servicediscovery::Name;
+use crate::elbv2::TaskTargetStatus;
+use crate::servicediscovery::CloudMapService;
 use crate::state::State;
 
 /// Returns the network aliases in a Service Connect configuration, or an empty slice if it is disabled.
@@ -24,7 +24,7 @@ pub fn of(connect: Option<&ecs::ServiceConnectConfiguration>) -> &[ecs::NetworkA
 }
 
 /// Returns the name of the Cloud Map service that reserves an ECS service's virtual IP.
-pub fn holder(key: &ServiceKey) -> String {
+pub fn reservation_name(key: &ServiceKey) -> String {
     format!("{}._vip", key.name)
 }
 
@@ -51,17 +51,17 @@ pub(super) fn network(group: &SecurityGroup) -> wire::AliasNetwork {
 pub(super) fn entries<'a>(
     view: &'a State,
     service: &Service,
-    name: &Name,
+    cloud_map_service: &CloudMapService,
 ) -> Vec<(&'a SecurityGroup, wire::AliasedService)> {
     let tasks = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
     let entry = wire::AliasedService {
         names: Vec::new(),
-        address: name.endpoint.map(|address| address.to_string()).unwrap_or_default(),
+        address: cloud_map_service.endpoint.map(|address| address.to_string()).unwrap_or_default(),
         targets: targets(view, service).into_iter().filter_map(address).collect(),
         tasks: tasks.filter_map(|task| address(task)).collect(),
     };
     let in_group = |aliases: &ecs::NetworkAliases| {
-        let names = aliases.names.iter().map(|name| canonical(name)).collect();
+        let names = aliases.names.iter().map(|cloud_map_service| canonical(cloud_map_service)).collect();
         Some((
             view.security_group(aliases.security_group())?,
             wire::AliasedService { names, ..entry.clone() },
@@ -72,15 +72,19 @@ pub(super) fn entries<'a>(
 
 /// Returns the DNS names `ALIAS.NAMESPACE`, which resolve to task addresses. They serve clients outside the alias
 /// networks, and agents that do not support virtual IPs.
-pub(super) fn qualified_names(view: &State, service: &Service, name: &Name) -> Vec<wire::Name> {
+pub(super) fn qualified_names(
+    view: &State,
+    service: &Service,
+    cloud_map_service: &CloudMapService,
+) -> Vec<wire::Name> {
     let instance = |task: &Task| {
         Some(wire::NamedInstance { id: task.id.to_string(), address: address(task)?, ..Default::default() })
     };
-    let Some(namespace) = view.discovery().namespace(&name.namespace) else { return Vec::new() };
+    let Some(namespace) = view.discovery().namespace(&cloud_map_service.namespace) else { return Vec::new() };
     let instances: Vec<_> = targets(view, service).into_iter().filter_map(instance).collect();
     let qualified = |alias: &String| wire::Name {
         name: canonical(&format!("{alias}.{}", namespace.name)),
-        ttls_s: remembered("A"),
+        ttls_s: max_ttls("A"),
         instances: instances.clone(),
         ..wire::Name::default()
     };
@@ -114,18 +118,20 @@ impl Service {
     }
 }
 
-pub(super) fn services(view: &State) -> impl Iterator<Item = (&Service, &Name)> {
-    view.discovery().names().filter_map(|name| Some((service_of(view, name)?, name)))
+pub(super) fn services(view: &State) -> impl Iterator<Item = (&Service, &CloudMapService)> {
+    view.discovery().services().filter_map(|name| Some((service_of(view, name)?, name)))
 }
 
 /// Returns the ECS service whose virtual IP this Cloud Map service reserves, if any.
-pub(super) fn service_of<'a>(view: &'a State, name: &Name) -> Option<&'a Service> {
-    let service: &Service = view.service(name.owner.as_ref()?)?;
-    if service.status != ServiceStatus::Active || !service.has_aliases() || name.name != holder(&service.key)
+pub(super) fn service_of<'a>(view: &'a State, cloud_map_service: &CloudMapService) -> Option<&'a Service> {
+    let service: &Service = view.service(cloud_map_service.owner.as_ref()?)?;
+    if service.status != ServiceStatus::Active
+        || !service.has_aliases()
+        || cloud_map_service.name != reservation_name(&service.key)
     {
         return None;
     }
-    let namespace = view.discovery().namespace(&name.namespace)?.arn(view.scope());
+    let namespace = view.discovery().namespace(&cloud_map_service.namespace)?.arn(view.scope());
     (service.namespace() == Some(&namespace)).then_some(service)
 }
 
@@ -155,10 +161,11 @@ fn targets<'a>(view: &'a State, service: &'a Service) -> Vec<&'a Task> {
         let is_checked = view.task_definition(&task.definition).is_some_and(|it| it.facts.has_health_check());
         let is_ready = task.observed.last_status == TaskStatus::Running
             && (!is_checked || task.observed.health == Health::Healthy)
-            && task.standing == Some(Standing::Healthy);
+            && task.standing == Some(TaskTargetStatus::Healthy);
         // Network aliases switch to a new service revision only after all other traffic has shifted to that revision.
-        let is_live =
-            service.division().is_none_or(|it| (task.deployment() == Some(it.next)) == (it.share == ALL));
+        let is_live = service
+            .traffic_split()
+            .is_none_or(|it| (task.deployment() == Some(it.next)) == (it.share == ALL));
         (view.is_reachable(task), is_ready, task.desired == DesiredStatus::Running, is_live)
     };
     let tasks = view.tasks_of(&service.key).map(AsRef::as_ref);

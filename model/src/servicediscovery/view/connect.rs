@@ -10,28 +10,28 @@ use std::collections::BTreeSet;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::traffic::v1 as wire;
 
-use super::egress::Outward;
+use super::egress::RestrictedTasks;
 use crate::core::arn::fnv128;
 use crate::core::id::{DeploymentId, ServiceKey};
 use crate::ecs::service::shifting::ALL;
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
-use crate::elbv2::view::table::Reach;
-use crate::elbv2::view::target::{Place, reach};
+use crate::elbv2::view::table::AllowedSources;
+use crate::elbv2::view::target::{TargetEndpoint, container_address};
 use crate::servicediscovery::connect_network::{PORT_GROUP, RANGE};
-use crate::servicediscovery::{Name, Tables};
+use crate::servicediscovery::{CloudMapService, Tables};
 use crate::state::State;
 
 /// The port on which a proxy accepts mTLS tunnels from other proxies to the tasks on its host.
-pub(crate) const PASSAGE_PORT: u16 = 7_413;
+pub(crate) const TUNNEL_PORT: u16 = 7_413;
 
 /// The default request timeout and idle timeouts, in seconds. Source: ECS API, `TimeoutConfiguration`.
 const REQUEST_S: u32 = 15;
 const IDLE_HTTP_S: u32 = 300;
 const IDLE_TCP_S: u32 = 3_600;
 /// The value used for a disabled timeout: one year.
-const NEVER_S: u32 = 365 * 24 * 3_600;
+const NO_TIMEOUT_S: u32 = 365 * 24 * 3_600;
 
 /// The header that marks a request as test traffic, unless the service configures another. Source: ECS API,
 /// `ServiceConnectTestTrafficRules`.
@@ -42,7 +42,7 @@ pub(crate) const UDP_PORT_GROUP: &str = "sg-connectudp";
 
 /// If fewer than this percentage of targets are healthy, the health detection is assumed to be wrong, and all targets
 /// get requests.
-const LEAST_HEALTHY_PERCENT: u32 = 50;
+const MIN_HEALTHY_PERCENT: u32 = 50;
 
 /// A Service Connect port of an ECS service.
 #[derive(Clone, Copy, Debug)]
@@ -50,9 +50,9 @@ pub struct Endpoint<'a> {
     /// The ECS service that exposes the port.
     pub service: &'a Service,
     /// The port's entry in the service's Service Connect configuration.
-    pub given: &'a ecs::ServiceConnectService,
+    pub config: &'a ecs::ServiceConnectService,
     /// The port's Cloud Map service, which holds its virtual IP.
-    pub name: &'a Name,
+    pub name: &'a CloudMapService,
 }
 
 /// Looks up a port mapping by name in a task definition, and returns it with its container's name.
@@ -81,7 +81,7 @@ pub fn discovery_name(given: &ecs::ServiceConnectService) -> &str {
 
 /// Returns an unused virtual IP, or `None` if the range is exhausted.
 pub fn free_address(tables: &Tables, seed: &str) -> Option<Ipv4Addr> {
-    let used: BTreeSet<Ipv4Addr> = tables.names().filter_map(|name| name.endpoint).collect();
+    let used: BTreeSet<Ipv4Addr> = tables.services().filter_map(|name| name.endpoint).collect();
     // The search starts at a hash of the name, so that a name which is deleted and recreated normally gets the same
     // address.
     let count = usize::try_from(RANGE.len()).unwrap_or(1);
@@ -96,40 +96,40 @@ pub fn free_address(tables: &Tables, seed: &str) -> Option<Ipv4Addr> {
 
 /// Returns all Service Connect ports in the region.
 pub fn endpoints(view: &State) -> impl Iterator<Item = Endpoint<'_>> {
-    view.discovery().names().filter_map(|name| endpoint(view, name))
+    view.discovery().services().filter_map(|name| endpoint(view, name))
 }
 
 /// Returns the Service Connect ports of one ECS service.
 pub fn endpoints_of<'a>(view: &'a State, key: &ServiceKey) -> impl Iterator<Item = Endpoint<'a>> + use<'a> {
-    view.names_of_service(key).filter_map(|name| endpoint(view, name))
+    view.owned_cloud_map_services(key).filter_map(|name| endpoint(view, name))
 }
 
 /// Returns the Service Connect port that a Cloud Map service represents, if any.
-pub fn endpoint<'a>(view: &'a State, name: &'a Name) -> Option<Endpoint<'a>> {
+pub fn endpoint<'a>(view: &'a State, name: &'a CloudMapService) -> Option<Endpoint<'a>> {
     let service = view.service(name.owner.as_ref()?).map(AsRef::as_ref)?;
     let service = Some(service).filter(|service| service.status == ServiceStatus::Active)?;
-    let given = connected(&service.spec).iter().find(|given| discovery_name(given) == name.name)?;
-    Some(Endpoint { service, given, name })
+    let config = connect_ports(&service.spec).iter().find(|config| discovery_name(config) == name.name)?;
+    Some(Endpoint { service, config, name })
 }
 
 /// Returns the Service Connect ports in a service's spec, or an empty slice if Service Connect is disabled.
-fn connected(spec: &ecs::Service) -> &[ecs::ServiceConnectService] {
+fn connect_ports(spec: &ecs::Service) -> &[ecs::ServiceConnectService] {
     let configuration = spec.service_connect_configuration.as_ref().filter(|it| it.enabled());
     configuration.map(|configuration| configuration.services.as_slice()).unwrap_or_default()
 }
 
 /// Returns the target group and address of each Service Connect port of a task.
-pub fn places(view: &State, service: &Service, task: &Task) -> Vec<Place> {
+pub fn task_targets(view: &State, service: &Service, task: &Task) -> Vec<TargetEndpoint> {
     let Some(definition) = view.task_definition(&task.definition) else { return Vec::new() };
-    let is_next = service.division().is_some_and(|division| task.deployment() == Some(division.next));
+    let is_next = service.traffic_split().is_some_and(|division| task.deployment() == Some(division.next));
     let place = |given: &ecs::ServiceConnectService| {
         let (container, mapping) = port(definition, given.port_name())?;
         let port = u16::try_from(mapping.container_port?).ok()?;
-        let address = reach(view, task, (container, port), Some(false))?;
+        let address = container_address(view, task, (container, port), Some(false))?;
         let group = group(&service.key, discovery_name(given));
         Some((if is_next { next_group(&group) } else { group }, address))
     };
-    service.connected_of(task).iter().filter_map(place).collect()
+    service.connect_ports_of(task).iter().filter_map(place).collect()
 }
 
 /// Returns a service's `serviceConnectResources` for API responses.
@@ -143,24 +143,27 @@ pub fn resources(view: &State, service: &Service) -> Vec<ecs::ServiceConnectServ
 }
 
 /// Returns the Service Connect configuration of one deployment of a service, for API responses.
-pub fn shown(service: &Service, deployment: DeploymentId) -> Option<ecs::ServiceConnectConfiguration> {
+pub fn deployment_configuration(
+    service: &Service,
+    deployment: DeploymentId,
+) -> Option<ecs::ServiceConnectConfiguration> {
     let revision = service.records.revisions.get(&deployment);
     revision.map_or(&service.spec, |revision| &revision.spec).service_connect_configuration.clone()
 }
 
 /// Returns the proxy listeners of all Service Connect ports, and their target groups without targets.
 pub fn listeners(view: &State) -> (Vec<wire::Listener>, Vec<wire::TargetGroup>) {
-    let outward = Outward::of(view);
+    let outward = RestrictedTasks::of(view);
     let (listeners, groups): (Vec<_>, Vec<_>) =
         endpoints(view).filter_map(|endpoint| endpoint.listener(view, &outward)).unzip();
     (listeners, groups.into_iter().flatten().collect())
 }
 
 /// Returns the listener for mTLS tunnels between proxies, if any of the target groups requires TLS.
-pub fn passage(groups: &[wire::TargetGroup]) -> Option<wire::Listener> {
+pub fn tunnel_listener(groups: &[wire::TargetGroup]) -> Option<wire::Listener> {
     let is_needed = groups.iter().any(|group| group.is_secure);
     is_needed.then(|| wire::Listener {
-        port: PASSAGE_PORT.into(),
+        port: TUNNEL_PORT.into(),
         is_passage: true,
         ..wire::Listener::default()
     })
@@ -193,11 +196,11 @@ fn forward(shares: Vec<wire::Share>) -> wire::rule::Action {
 impl Endpoint<'_> {
     /// Returns the DNS name and port that clients use to connect to this endpoint.
     pub fn alias(&self, view: &State) -> Option<(String, u16)> {
-        let alias = self.given.client_aliases.first();
+        let alias = self.config.client_aliases.first();
         let given = alias.and_then(|alias| alias.port);
         let own = || {
             let definition = view.task_definition(&self.service.task_definition)?;
-            port(definition, self.given.port_name())?.1.container_port
+            port(definition, self.config.port_name())?.1.container_port
         };
         let port = u16::try_from(given.or_else(own)?).ok()?;
         let name = alias.map(ecs::ServiceConnectClientAlias::dns_name).filter(|name| !name.is_empty());
@@ -207,7 +210,7 @@ impl Endpoint<'_> {
 
     /// Whether the port's traffic must be encrypted between hosts.
     pub fn is_secure(&self) -> bool {
-        self.given.tls.is_some()
+        self.config.tls.is_some()
     }
 
     /// Returns the name of the port's target group in the proxies' routing table.
@@ -216,20 +219,20 @@ impl Endpoint<'_> {
     }
 
     /// Whether the port has an `appProtocol`, so that proxies balance its requests instead of its TCP connections.
-    pub fn speaks_http(&self, view: &State) -> bool {
+    pub fn is_http(&self, view: &State) -> bool {
         let definition = view.task_definition(&self.service.task_definition);
-        let mapping = definition.and_then(|definition| port(definition, self.given.port_name()));
+        let mapping = definition.and_then(|definition| port(definition, self.config.port_name()));
         mapping.is_some_and(|(_, mapping)| mapping.app_protocol() != ecs::ApplicationProtocol::Unspecified)
     }
 
     pub(super) fn listener(
         &self,
         view: &State,
-        outward: &Outward<'_>,
+        restricted_tasks: &RestrictedTasks<'_>,
     ) -> Option<(wire::Listener, Vec<wire::TargetGroup>)> {
         let (_, alias_port) = self.alias(view)?;
         let definition = view.task_definition(&self.service.task_definition)?;
-        let (_, mapping) = port(definition, self.given.port_name())?;
+        let (_, mapping) = port(definition, self.config.port_name())?;
         let protocol = match mapping.app_protocol() {
             ecs::ApplicationProtocol::Http => wire::Protocol::Http1,
             ecs::ApplicationProtocol::Http2 => wire::Protocol::Http2,
@@ -238,10 +241,10 @@ impl Endpoint<'_> {
         };
         let is_tcp = protocol == wire::Protocol::Tcp;
         let arn = self.group();
-        let timeout = self.given.timeout.unwrap_or_default();
+        let timeout = self.config.timeout.unwrap_or_default();
         let seconds =
             |given: Option<i32>, default: u32| match given.and_then(|given| u32::try_from(given).ok()) {
-                Some(0) => NEVER_S,
+                Some(0) => NO_TIMEOUT_S,
                 given => given.unwrap_or(default),
             };
         let idle_s = seconds(timeout.idle_timeout_seconds, if is_tcp { IDLE_TCP_S } else { IDLE_HTTP_S });
@@ -254,14 +257,14 @@ impl Endpoint<'_> {
         let sources = self.sources(view, mapping);
         let mut shares = vec![wire::Share { target_group: arn.clone(), weight: 1 }];
         let (mut rules, mut arns) = (Vec::new(), vec![arn.clone()]);
-        if let Some(division) = self.service.division() {
+        if let Some(division) = self.service.traffic_split() {
             let next = next_group(&arn);
             shares[0].weight = ALL - division.share;
             shares.push(wire::Share { target_group: next.clone(), weight: division.share });
-            if division.has_tests && !is_tcp {
+            if division.receives_test_traffic && !is_tcp {
                 let default = Some(forward(shares.clone()));
                 rules = vec![
-                    test_rule(self.given, &next),
+                    test_rule(self.config, &next),
                     wire::Rule { action: default, ..wire::Rule::default() },
                 ];
             }
@@ -277,7 +280,11 @@ impl Endpoint<'_> {
             http: Some(http),
             stream_idle_timeout_s: if is_tcp { idle_s } else { 0 },
             is_of_names: true,
-            barred: outward.barred(view, self, u16::try_from(mapping.container_port?).ok()?),
+            barred: restricted_tasks.blocked_addresses(
+                view,
+                self,
+                u16::try_from(mapping.container_port?).ok()?,
+            ),
             ..wire::Listener::default()
         };
         let group = |arn| wire::TargetGroup {
@@ -289,7 +296,7 @@ impl Endpoint<'_> {
                 ..wire::HealthCheck::default()
             }),
             algorithm: wire::Algorithm::LeastOutstandingRequests.into(),
-            least_healthy_percent: LEAST_HEALTHY_PERCENT,
+            least_healthy_percent: MIN_HEALTHY_PERCENT,
             is_judged_by_answers: true,
             is_secure: self.is_secure(),
             ..wire::TargetGroup::default()
@@ -303,7 +310,7 @@ impl Endpoint<'_> {
         let network = self.service.spec.network_configuration.as_ref();
         let groups = crate::ec2::view::network::groups(view, network?.awsvpc_configuration.as_ref()?);
         let port = u16::try_from(mapping.container_port?).ok()?;
-        Reach::new(view, &groups).sources(port, false)
+        AllowedSources::new(view, &groups).sources(port, false)
     }
 }
 
@@ -311,16 +318,16 @@ impl Endpoint<'_> {
 
 impl Service {
     /// Returns the Service Connect ports of a task, according to the task's service revision.
-    pub fn connected_of(&self, task: &Task) -> &[ecs::ServiceConnectService] {
+    pub fn connect_ports_of(&self, task: &Task) -> &[ecs::ServiceConnectService] {
         let revision = task.deployment().and_then(|id| self.records.revisions.get(&id));
-        connected(revision.map_or(&self.spec, |revision| &revision.spec))
+        connect_ports(revision.map_or(&self.spec, |revision| &revision.spec))
     }
 
     /// Whether the service, or any revision that it still deploys, exposes a Service Connect port.
-    pub fn is_connected(&self) -> bool {
+    pub fn has_connect_ports(&self) -> bool {
         let revisions = self.deployments.iter().filter_map(|one| self.records.revisions.get(&one.id));
         let mut specs = revisions.map(|revision| &revision.spec).chain([&self.spec]);
-        specs.any(|spec| !connected(spec).is_empty())
+        specs.any(|spec| !connect_ports(spec).is_empty())
     }
 
     /// Returns the namespace in the service's Service Connect configuration, or `None` if Service Connect is disabled.
@@ -378,12 +385,12 @@ pub fn ports(view: &State, task: &Task) -> BTreeSet<u16> {
         return BTreeSet::new();
     };
     let port = |given: &ecs::ServiceConnectService| port(definition, given.port_name())?.1.container_port;
-    let all = service.connected_of(task).iter().filter_map(port);
+    let all = service.connect_ports_of(task).iter().filter_map(port);
     all.filter_map(|port| u16::try_from(port).ok()).collect()
 }
 
 /// Whether a target belongs to a Service Connect target group, not to a load balancer's target group.
 #[cfg(test)]
-pub(crate) fn is_of_names((group, _): &Place) -> bool {
+pub(crate) fn is_service_connect_target((group, _): &TargetEndpoint) -> bool {
     group.starts_with("connect/")
 }

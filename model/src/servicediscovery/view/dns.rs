@@ -1,6 +1,6 @@
 //! Computes, from scratch, all DNS names that the tasks in a region can resolve.
 //!
-//! Agents get the same data from [`super::follower`], which computes only what changed and is tested against this
+//! Agents get the same data from [`super::tracker`], which computes only what changed and is tested against this
 //! module.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use berth_proto::agent::v1 as wire;
 
-use super::instances::{self, ALIAS, Found, Source};
+use super::instances::{self, ALIAS, DiscoveredInstance, Source};
 use super::{alias, connect};
 use crate::elbv2::LoadBalancer;
 use crate::servicediscovery::connect_network;
-use crate::servicediscovery::{Name, Namespace};
+use crate::servicediscovery::{CloudMapService, Namespace};
 use crate::state::State;
 
 /// The cap on all DNS TTLs, regardless of the configured TTL. Clients may keep connecting to a removed instance for
 /// this long.
-pub const LONGEST_TTL: Duration = Duration::from_secs(5);
+pub const MAX_TTL: Duration = Duration::from_secs(5);
 
 /// All DNS names, zones and alias networks of a region.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -34,13 +34,14 @@ impl Names {
     /// Computes the DNS names in a view, except the names of load balancers.
     pub fn of(view: &State) -> Self {
         let found = instances::all(view);
-        let own = |name: &Name| registered(view, name, found.get(name.id.as_str())?);
+        let own = |name: &CloudMapService| registry_entry(view, name, found.get(name.id.as_str())?);
         let aliases =
             alias::services(view).flat_map(|(service, name)| alias::qualified_names(view, service, name));
         // If two entries have the same DNS name, the later one wins.
-        let all = aliases.chain(view.discovery().names().filter_map(own));
-        let mut names: BTreeMap<String, wire::Name> = all.map(|told| (told.name.clone(), told)).collect();
-        names.extend(connected(view, &found));
+        let all = aliases.chain(view.discovery().services().filter_map(own));
+        let mut names: BTreeMap<String, wire::Name> =
+            all.map(|reported| (reported.name.clone(), reported)).collect();
+        names.extend(connect_entries(view, &found));
         Self { zones: zones(view), names, balancers: BTreeMap::new(), networks: alias::networks(view) }
     }
 
@@ -52,7 +53,7 @@ impl Names {
     }
 
     /// Returns a full snapshot of the names, for an agent that has no previous state.
-    pub fn whole(&self) -> wire::Names {
+    pub fn snapshot(&self) -> wire::Names {
         wire::Names {
             is_whole: true,
             zones: self.zones.clone(),
@@ -76,11 +77,16 @@ pub(super) fn zones(view: &State) -> Vec<wire::NameZone> {
 }
 
 /// Builds the DNS entry of a Cloud Map service, or returns `None` if it has no DNS records.
-pub(super) fn registered(view: &State, name: &Name, found: &[Found<'_>]) -> Option<wire::Name> {
-    let records = name.records.as_ref()?;
-    let namespace = view.discovery().namespace(&name.namespace).filter(|it| it.kind.has_records())?;
+pub(super) fn registry_entry(
+    view: &State,
+    cloud_map_service: &CloudMapService,
+    found: &[DiscoveredInstance<'_>],
+) -> Option<wire::Name> {
+    let records = cloud_map_service.records.as_ref()?;
+    let namespace =
+        view.discovery().namespace(&cloud_map_service.namespace).filter(|it| it.kind.has_records())?;
     Some(wire::Name {
-        name: full_name(name, namespace),
+        name: full_name(cloud_map_service, namespace),
         is_weighted: records.is_weighted,
         ttls_s: records.ttls_s.iter().map(|(kind, ttl_s)| (kind.clone(), capped(*ttl_s))).collect(),
         instances: found.iter().map(instance).collect(),
@@ -89,10 +95,14 @@ pub(super) fn registered(view: &State, name: &Name, found: &[Found<'_>]) -> Opti
 }
 
 /// Builds the DNS entry for one name of a Service Connect endpoint.
-pub(super) fn of_endpoint(name: String, endpoint: &connect::Endpoint<'_>, found: &[Found<'_>]) -> wire::Name {
+pub(super) fn endpoint_entry(
+    name: String,
+    endpoint: &connect::Endpoint<'_>,
+    found: &[DiscoveredInstance<'_>],
+) -> wire::Name {
     wire::Name {
         name,
-        ttls_s: remembered("A"),
+        ttls_s: max_ttls("A"),
         instances: found.iter().map(instance).collect(),
         endpoint: endpoint.name.endpoint.map(|address| address.to_string()).unwrap_or_default(),
         ..wire::Name::default()
@@ -102,7 +112,7 @@ pub(super) fn of_endpoint(name: String, endpoint: &connect::Endpoint<'_>, found:
 /// Returns the DNS entries of load balancers, by name.
 pub(super) fn balancers(view: &State, domain: &str) -> BTreeMap<String, wire::Name> {
     let all = names_of_balancers(view, domain);
-    all.filter_map(|(name, balancer)| Some((name.clone(), balanced(name, balancer)?))).collect()
+    all.filter_map(|(name, balancer)| Some((name.clone(), balancer_entry(name, balancer)?))).collect()
 }
 
 /// Returns every DNS name that resolves to a load balancer: each load balancer's own name under `domain`, and the host
@@ -122,35 +132,38 @@ pub fn names_of_balancers<'a>(
 
 /// Builds the DNS entry by which tasks reach a load balancer: its virtual IP if it has one, otherwise the proxy on the
 /// task's host.
-fn balanced(name: String, balancer: &LoadBalancer) -> Option<wire::Name> {
-    let told = wire::Name { name, ttls_s: remembered("A"), ..wire::Name::default() };
+fn balancer_entry(name: String, balancer: &LoadBalancer) -> Option<wire::Name> {
+    let reported = wire::Name { name, ttls_s: max_ttls("A"), ..wire::Name::default() };
     match balancer.address {
         // A task cannot reach a loopback address of the host, because each container has its own loopback interface.
         Some(own) if own.is_loopback() => None,
         Some(own) => {
             let instance = wire::NamedInstance { address: own.to_string(), ..wire::NamedInstance::default() };
-            Some(wire::Name { instances: vec![instance], ..told })
+            Some(wire::Name { instances: vec![instance], ..reported })
         }
-        None => Some(wire::Name { endpoint: connect_network::PROXY.to_string(), ..told }),
+        None => Some(wire::Name { endpoint: connect_network::PROXY.to_string(), ..reported }),
     }
 }
 
 /// Returns a TTL map that gives the record type `kind` the maximum TTL.
-pub(super) fn remembered(kind: &str) -> BTreeMap<String, u32> {
-    BTreeMap::from([(kind.to_owned(), u32::try_from(LONGEST_TTL.as_secs()).unwrap_or(0))])
+pub(super) fn max_ttls(kind: &str) -> BTreeMap<String, u32> {
+    BTreeMap::from([(kind.to_owned(), u32::try_from(MAX_TTL.as_secs()).unwrap_or(0))])
 }
 
 /// Returns the DNS entries of Service Connect ports, by client alias. An alias that refers to different ports in
 /// different namespaces is published only with its namespace suffix. Tasks can still resolve the short alias, because a
 /// task's namespace is its DNS search domain.
-fn connected(view: &State, found: &BTreeMap<&str, Vec<Found<'_>>>) -> BTreeMap<String, wire::Name> {
+fn connect_entries(
+    view: &State,
+    found: &BTreeMap<&str, Vec<DiscoveredInstance<'_>>>,
+) -> BTreeMap<String, wire::Name> {
     let (mut all, mut common) = (BTreeMap::new(), BTreeSet::new());
     for endpoint in connect::endpoints(view) {
         let Some(([plain, full], _)) = names_of(view, &endpoint) else { continue };
         let found = found.get(endpoint.name.id.as_str()).map(Vec::as_slice).unwrap_or_default();
-        let told = |name: String| of_endpoint(name, &endpoint, found);
-        all.insert(full.clone(), told(full));
-        if let Some(other) = all.insert(plain.clone(), told(plain.clone()))
+        let reported = |name: String| endpoint_entry(name, &endpoint, found);
+        all.insert(full.clone(), reported(full));
+        if let Some(other) = all.insert(plain.clone(), reported(plain.clone()))
             && Some(other.endpoint) != endpoint.name.endpoint.map(|address| address.to_string())
         {
             common.insert(plain);
@@ -172,8 +185,8 @@ pub fn names_of(view: &State, endpoint: &connect::Endpoint<'_>) -> Option<([Stri
 }
 
 /// Returns the fully qualified DNS name of a Cloud Map service.
-pub fn full_name(name: &Name, namespace: &Namespace) -> String {
-    match name.name.as_str() {
+pub fn full_name(cloud_map_service: &CloudMapService, namespace: &Namespace) -> String {
+    match cloud_map_service.name.as_str() {
         // A service named `.` uses the namespace's own domain. Source: Cloud Map API, `CreateService.Name`.
         "." => canonical(&namespace.name),
         own => canonical(&format!("{own}.{}", namespace.name)),
@@ -186,20 +199,20 @@ pub(crate) fn canonical(name: &str) -> String {
 }
 
 fn capped(ttl_s: u32) -> u32 {
-    u32::try_from(LONGEST_TTL.as_secs()).map_or(ttl_s, |longest| ttl_s.min(longest))
+    u32::try_from(MAX_TTL.as_secs()).map_or(ttl_s, |longest| ttl_s.min(longest))
 }
 
-fn instance(found: &Found<'_>) -> wire::NamedInstance {
-    let alias = match found.source {
-        Source::ByHand(instance) => instance.attributes.get(ALIAS).map(|name| canonical(name)),
+fn instance(discovered_instance: &DiscoveredInstance<'_>) -> wire::NamedInstance {
+    let alias = match discovered_instance.source {
+        Source::Manual(instance) => instance.attributes.get(ALIAS).map(|name| canonical(name)),
         Source::Task(..) => None,
     };
     wire::NamedInstance {
-        id: found.id.to_ascii_lowercase(),
-        address: found.address.map(|address| address.to_string()).unwrap_or_default(),
-        address_v6: found.address_v6.map(|address| address.to_string()).unwrap_or_default(),
-        port: found.port.map(u32::from).unwrap_or_default(),
+        id: discovered_instance.id.to_ascii_lowercase(),
+        address: discovered_instance.address.map(|address| address.to_string()).unwrap_or_default(),
+        address_v6: discovered_instance.address_v6.map(|address| address.to_string()).unwrap_or_default(),
+        port: discovered_instance.port.map(u32::from).unwrap_or_default(),
         alias: alias.unwrap_or_default(),
-        is_ill: found.is_ill,
+        is_ill: discovered_instance.is_unhealthy,
     }
 }

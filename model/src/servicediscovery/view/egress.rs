@@ -10,11 +10,11 @@ use crate::ecs::task::Task;
 use crate::state::State;
 
 /// The address and security groups of each task whose egress is restricted.
-pub(super) struct Outward<'a>(Vec<(Ipv4Addr, Vec<&'a SecurityGroup>)>);
+pub(super) struct RestrictedTasks<'a>(Vec<(Ipv4Addr, Vec<&'a SecurityGroup>)>);
 
 /// The destination of a connection: a container port, the addresses of the tasks that serve it, and their security
 /// groups.
-pub(super) struct Wanted<'a> {
+pub(super) struct Destination<'a> {
     port: u16,
     addresses: Vec<Ipv4Addr>,
     /// The CIDR blocks of the destination tasks' subnets. A rule that covers these blocks also covers the tasks'
@@ -24,51 +24,57 @@ pub(super) struct Wanted<'a> {
 }
 
 /// Returns the security groups of a task if together they restrict its egress, otherwise `None`.
-pub(super) fn restricting<'a>(view: &'a State, task: &Task) -> Option<Vec<&'a SecurityGroup>> {
+pub(super) fn egress_restricting_groups<'a>(view: &'a State, task: &Task) -> Option<Vec<&'a SecurityGroup>> {
     let named = &task.network.as_ref()?.security_groups;
     // A security group that does not exist restricts nothing.
-    let groups = named.iter().map(|one| view.security_group(one).filter(|group| is_strict(group)));
+    let groups = named.iter().map(|one| view.security_group(one).filter(|group| restricts_egress(group)));
     groups.collect::<Option<Vec<_>>>().filter(|groups| !groups.is_empty())
 }
 
 /// Returns whether a security group restricts egress, that is, has no rule that allows all outbound traffic.
-pub(super) fn is_strict(group: &SecurityGroup) -> bool {
-    !group.egress.iter().any(is_everything)
+pub(super) fn restricts_egress(group: &SecurityGroup) -> bool {
+    !group.egress.iter().any(allows_all_traffic)
 }
 
-fn is_everything(rule: &Rule) -> bool {
+fn allows_all_traffic(rule: &Rule) -> bool {
     let is_anywhere = matches!(&rule.peer, Peer::Addresses(block) if block.prefix() == 0);
     rule.protocol == Protocol::Any && rule.ports.is_none() && is_anywhere
 }
 
-// === impl Outward ===
+// === impl RestrictedTasks ===
 
-impl<'a> Outward<'a> {
+impl<'a> RestrictedTasks<'a> {
     pub(super) fn of(view: &'a State) -> Self {
         // Most installations have no security group that restricts egress, so skip the scan of their tasks.
-        if !view.security_groups().any(is_strict) {
+        if !view.security_groups().any(restricts_egress) {
             return Self(Vec::new());
         }
         let running = view.tasks().filter(|task| !task.is_stopped());
-        let strict = running.filter_map(|task| Some((task.observed.address?, restricting(view, task)?)));
+        let strict =
+            running.filter_map(|task| Some((task.observed.address?, egress_restricting_groups(view, task)?)));
         Self(strict.collect())
     }
 
     /// Returns the addresses, as /32 CIDR blocks, of the tasks whose egress rules forbid connecting to `port` of
     /// `endpoint`.
-    pub(super) fn barred(&self, view: &'a State, endpoint: &Endpoint<'_>, port: u16) -> Vec<String> {
+    pub(super) fn blocked_addresses(
+        &self,
+        view: &'a State,
+        endpoint: &Endpoint<'_>,
+        port: u16,
+    ) -> Vec<String> {
         if self.0.is_empty() {
             return Vec::new();
         }
-        let wanted = Wanted::of(view, endpoint, port);
+        let wanted = Destination::of(view, endpoint, port);
         let barred = self.0.iter().filter(|(_, groups)| !wanted.is_allowed_by(groups));
-        barred.map(|(address, _)| Block::around(*address, 32).to_string()).collect()
+        barred.map(|(address, _)| Block::containing(*address, 32).to_string()).collect()
     }
 }
 
-// === impl Wanted ===
+// === impl Destination ===
 
-impl<'a> Wanted<'a> {
+impl<'a> Destination<'a> {
     pub(super) fn of(view: &'a State, endpoint: &Endpoint<'_>, port: u16) -> Self {
         let running = || view.tasks_of(&endpoint.service.key).filter(|task| task.is_running());
         let network = endpoint.service.spec.network_configuration.as_ref();
@@ -84,10 +90,10 @@ impl<'a> Wanted<'a> {
 
     /// Returns whether the egress rules of `groups` allow a task to connect to this destination.
     pub(super) fn is_allowed_by(&self, groups: &[&SecurityGroup]) -> bool {
-        groups.iter().flat_map(|group| &group.egress).any(|rule| self.is_let_out_by(rule))
+        groups.iter().flat_map(|group| &group.egress).any(|rule| self.is_allowed_by_rule(rule))
     }
 
-    fn is_let_out_by(&self, rule: &Rule) -> bool {
+    fn is_allowed_by_rule(&self, rule: &Rule) -> bool {
         let is_fitting = matches!(rule.protocol, Protocol::Any | Protocol::Tcp)
             && rule.ports.is_none_or(|(from, to)| (from..=to).contains(&self.port));
         is_fitting
@@ -95,7 +101,8 @@ impl<'a> Wanted<'a> {
                 // The proxy chooses the target task only later, so the egress rule must cover every possible target.
                 Peer::Addresses(block) => {
                     self.addresses.iter().all(|address| block.contains(*address))
-                        || (!self.subnets.is_empty() && self.subnets.iter().all(|cidr| block.holds(*cidr)))
+                        || (!self.subnets.is_empty()
+                            && self.subnets.iter().all(|cidr| block.contains_block(*cidr)))
                 }
                 Peer::Group(id) => self.groups.contains(&id.as_str()),
                 Peer::Ipv6(_) | Peer::PrefixList(_) => false,
@@ -110,16 +117,16 @@ mod tests {
     #[test]
     fn egress_rules_match_by_port_group_and_address() {
         let address = |last| Ipv4Addr::new(10, 0, 0, last);
-        let wanted = Wanted {
+        let wanted = Destination {
             port: 80,
             addresses: vec![address(1), address(200)],
             subnets: Vec::new(),
             groups: vec!["sg-1"],
         };
-        let to = |peer| Rule { peer, protocol: Protocol::Tcp, ports: Some((80, 81)), ..Rule::everything() };
-        let block = |last, prefix| Peer::Addresses(Block::around(address(last), prefix));
+        let to = |peer| Rule { peer, protocol: Protocol::Tcp, ports: Some((80, 81)), ..Rule::allow_all() };
+        let block = |last, prefix| Peer::Addresses(Block::containing(address(last), prefix));
         let rows = [
-            (Rule::everything(), true),
+            (Rule::allow_all(), true),
             (to(Peer::Group("sg-1".into())), true),
             (to(Peer::Group("sg-2".into())), false),
             (to(block(0, 24)), true),
@@ -128,7 +135,7 @@ mod tests {
             (Rule { protocol: Protocol::Udp, ..to(block(0, 0)) }, false),
         ];
         for (rule, expected) in rows {
-            assert_eq!(wanted.is_let_out_by(&rule), expected, "{rule:?}");
+            assert_eq!(wanted.is_allowed_by_rule(&rule), expected, "{rule:?}");
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::ec2::network::Block;
 use crate::servicediscovery::name_update::part;
 
 /// The size at which an update is split into another message. Bounds how much an agent session buffers.
-const PIECE_BYTES: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 
 /// One version of a region's DNS names, encoded for agents. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -55,10 +55,10 @@ pub(super) enum Kind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Entry(Arc<Encoded>);
+pub(super) struct Entry(Arc<EncodedEntry>);
 
 #[derive(Debug, PartialEq, Eq)]
-struct Encoded {
+struct EncodedEntry {
     digest: u64,
     bytes: Box<[u8]>,
     /// The ids of the address sets that the entry refers to.
@@ -96,24 +96,24 @@ impl Table {
     }
 
     /// Returns the update for an agent that last received the DNS table `told`, or `None` if nothing has changed.
-    pub fn since(&self, told: &Self) -> Option<Update> {
-        let (head, entries) = self.difference(told)?;
-        let digests = changes(&told.digests, &self.digests);
+    pub fn update_since(&self, reported: &Self) -> Option<Update> {
+        let (head, entries) = self.difference(reported)?;
+        let digests = changes(&reported.digests, &self.digests);
         let digests = digests.map(|(part, _, new)| (u32::from(*part), new.copied().unwrap_or(0))).collect();
         let last = Some(wire::NamesUpdate { digests, ..Default::default() });
         Some(Update { head: head.written(), entries: entries.into_iter(), last })
     }
 
-    /// Like [`Self::since`], but for an agent too old to understand address sets: each DNS name lists the addresses
+    /// Like [`Self::update_since`], but for an agent too old to understand address sets: each DNS name lists the addresses
     /// inline. Returns the whole table if `told` is `None`.
-    pub fn expanded_since(&self, told: Option<&Self>) -> Option<wire::Names> {
-        let (mut names, entries) = match told {
-            Some(told) => {
-                let (head, mut entries) = self.difference(told)?;
-                let changed: BTreeSet<_> = changes(&told.sets, &self.sets).map(|(id, ..)| id).collect();
+    pub fn expanded_update_since(&self, reported: Option<&Self>) -> Option<wire::Names> {
+        let (mut names, entries) = match reported {
+            Some(reported) => {
+                let (head, mut entries) = self.difference(reported)?;
+                let changed: BTreeSet<_> = changes(&reported.sets, &self.sets).map(|(id, ..)| id).collect();
                 let referring = self.entries.iter().filter(|(key, entry)| {
                     entry.sets().iter().any(|id| changed.contains(id))
-                        && told.entries.get(*key) == Some(*entry)
+                        && reported.entries.get(*key) == Some(*entry)
                 });
                 entries.extend(referring.map(|(_, entry)| entry.clone()));
                 (head, entries)
@@ -135,7 +135,7 @@ impl Table {
         let addresses = |ids: Vec<String>| -> BTreeSet<Ipv4Addr> {
             ids.iter().filter_map(|id| self.sets.get(id.as_str())).flat_map(OrdMap::keys).copied().collect()
         };
-        let written = |address: &Ipv4Addr| Block::around(*address, 32).to_string();
+        let written = |address: &Ipv4Addr| Block::containing(*address, 32).to_string();
         let blocks: Vec<Block> = relay.sources.iter().filter_map(|block| block.parse().ok()).collect();
         let mut sources = addresses(std::mem::take(&mut relay.source_sets));
         sources.retain(|address| !blocks.iter().any(|block| block.contains(*address)));
@@ -148,10 +148,10 @@ impl Table {
 
     /// Compares the DNS table with its older version `told`. Returns a message with the zones and the deleted keys, and
     /// a list of the new or changed entries.
-    fn difference(&self, told: &Self) -> Option<(wire::Names, Vec<Entry>)> {
+    fn difference(&self, reported: &Self) -> Option<(wire::Names, Vec<Entry>)> {
         let (mut head, mut entries) = (wire::Names::default(), Vec::new());
-        let mut differs = !Arc::ptr_eq(&self.zones, &told.zones) && self.zones != told.zones;
-        for ((_, kind, key), old, new) in changes(&told.entries, &self.entries) {
+        let mut differs = !Arc::ptr_eq(&self.zones, &reported.zones) && self.zones != reported.zones;
+        for ((_, kind, key), old, new) in changes(&reported.entries, &self.entries) {
             differs = true;
             match (new, kind) {
                 (Some(entry), _) => entries.push(entry.clone()),
@@ -200,7 +200,7 @@ impl Entry {
             relays.flat_map(|one| one.source_sets.iter().chain(&one.barred_sets).chain(&one.exempt_sets));
         let sets = sets.map(|id| Arc::from(id.as_str())).collect();
         let bytes = message.written().into_boxed_slice();
-        Self(Arc::new(Encoded { digest: checksum::hash(&bytes), bytes, sets }))
+        Self(Arc::new(EncodedEntry { digest: checksum::hash(&bytes), bytes, sets }))
     }
 
     pub(super) fn sets(&self) -> &[Arc<str>] {
@@ -215,7 +215,7 @@ impl Iterator for Update {
 
     fn next(&mut self) -> Option<wire::NamesUpdate> {
         let mut names = std::mem::take(&mut self.head);
-        while names.len() < PIECE_BYTES {
+        while names.len() < CHUNK_BYTES {
             let Some(entry) = self.entries.next() else {
                 return self.last.take().map(|last| wire::NamesUpdate { names, ..last });
             };

@@ -13,10 +13,14 @@ use crate::sns::limits::{ENCODED_MESSAGE_BYTES, MESSAGE_ATTRIBUTES, MESSAGE_BYTE
 use crate::sns::message::Message;
 use crate::sns::view::fan_out;
 use crate::state::State;
-use crate::validate::{Admission, Decided};
+use crate::validate::{Admission, MaybeAccepted};
 
 /// Validates `Publish` and returns the id of the message.
-pub fn publish(request: &pb::PublishRequest, view: &State, admission: &mut Admission) -> Decided<String> {
+pub fn publish(
+    request: &pb::PublishRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> MaybeAccepted<String> {
     let arn = match (request.topic_arn(), request.target_arn()) {
         (arn, "") | ("", arn) => arn,
         _ => return Err(invalid("Only one of TopicArn and TargetArn can be given.")),

@@ -17,7 +17,7 @@ use crate::sns::message::Message;
 use crate::sns::view::send;
 use crate::sns::{Command as Change, Protocol, Secrets, Subscription};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided};
+use crate::validate::{Accepted, Admission, MaybeAccepted};
 
 /// Encrypts and decrypts the secrets of subscriptions. The controller implements this trait.
 pub trait Vault {
@@ -34,7 +34,7 @@ pub fn subscribe(
     vault: &dyn Vault,
     view: &State,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let (topic, endpoint) = (request.topic_arn(), request.endpoint());
     find_topic(topic, view)?;
     let protocol = Protocol::named(request.protocol()).ok_or_else(|| {
@@ -43,7 +43,7 @@ pub fn subscribe(
             request.protocol()
         ))
     })?;
-    let shown = shown(protocol, endpoint)?;
+    let shown = redacted_endpoint(protocol, endpoint)?;
     let known = view.sns.subscriptions_of(topic).find(|it| {
         it.protocol == protocol
             && it.endpoint == shown
@@ -68,7 +68,7 @@ pub fn subscribe(
         Some(known) if *known == subscription => {}
         Some(_) => return Err(invalid("The subscription already exists with different attributes.")),
         None => {
-            check_room(topic, view)?;
+            check_subscription_limits(topic, view)?;
             commands.push(command(Change::PutSubscription(subscription.clone())));
         }
     }
@@ -90,7 +90,7 @@ pub fn confirm(subscription: &Subscription) -> Option<Command> {
 }
 
 /// Validates `Unsubscribe`. Unlike on AWS, an unconfirmed subscription can be deleted too.
-pub fn unsubscribe(request: &pb::UnsubscribeRequest, view: &State, _: &mut Admission) -> Decided<()> {
+pub fn unsubscribe(request: &pb::UnsubscribeRequest, view: &State, _: &mut Admission) -> MaybeAccepted<()> {
     check_arn(request.subscription_arn())?;
     let known = view.sns.subscription(request.subscription_arn());
     Ok(((), known.map(|known| command(Change::Unsubscribe(known.arn.clone())))))
@@ -180,7 +180,7 @@ fn set(subscription: &mut Subscription, name: &str, value: &str) -> Result<(), A
         ("RawMessageDelivery", _) => (value, value == "true" && is_http),
         ("FilterPolicy", _) => {
             Pattern::parse(value)
-                .map_err(|mistake| invalid(format!("The FilterPolicy is invalid: {mistake}")))?;
+                .map_err(|error| invalid(format!("The FilterPolicy is invalid: {error}")))?;
             (value, true)
         }
         ("FilterPolicyScope", _) => (value, ["", "MessageAttributes", "MessageBody"].contains(&value)),
@@ -191,7 +191,7 @@ fn set(subscription: &mut Subscription, name: &str, value: &str) -> Result<(), A
 }
 
 /// Validates an endpoint and returns it with its secrets redacted. Error messages never contain the endpoint.
-fn shown(protocol: Protocol, endpoint: &str) -> Result<String, ApiError> {
+fn redacted_endpoint(protocol: Protocol, endpoint: &str) -> Result<String, ApiError> {
     if endpoint.len() > SETTING_BYTES
         || endpoint.contains(|char: char| char.is_whitespace() || char.is_control())
     {
@@ -214,7 +214,7 @@ fn shown(protocol: Protocol, endpoint: &str) -> Result<String, ApiError> {
     })
 }
 
-fn check_room(topic_arn: &str, view: &State) -> Result<(), ApiError> {
+fn check_subscription_limits(topic_arn: &str, view: &State) -> Result<(), ApiError> {
     if view.sns.subscriptions.len() < SUBSCRIPTIONS
         && view.sns.subscriptions_of(topic_arn).count() < SUBSCRIPTIONS_PER_TOPIC
     {
@@ -231,7 +231,7 @@ fn page<'a>(
     next_token: &str,
     view: &State,
 ) -> Result<Page<pb::Subscription>, ApiError> {
-    let page = bounds(next_token)?.cut(all, Order::Ascending, |subscription| subscription.arn.clone());
+    let page = bounds(next_token)?.paginate(all, Order::Ascending, |subscription| subscription.arn.clone());
     let items = page.items.into_iter().map(|it| pb::Subscription {
         subscription_arn: Some(if it.is_confirmed {
             it.arn.clone()

@@ -15,7 +15,7 @@ use crate::ssm::limits::{
 };
 use crate::ssm::parameter::{Parameter, ParameterType, ParameterVersion};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted};
 
 mod filter;
 pub mod label;
@@ -29,7 +29,7 @@ const LEVELS: usize = 15;
 const NAMES: usize = 10;
 /// The default page size of `GetParametersByPath`. Source: SSM API, `MaxResults`.
 const RESULTS: usize = 10;
-const DESCRIBED: usize = 50;
+const DESCRIBE_RESULTS: usize = 50;
 /// The maximum compiled size of an `AllowedPattern` regex, which bounds the time that a match takes.
 const PATTERN_BYTES: usize = 4 << 20;
 
@@ -44,13 +44,13 @@ pub fn find<'a>(reference: &str, view: &'a State) -> Option<&'a Arc<Parameter>> 
         Some((arn, rest)) if arn.starts_with("arn:") => {
             view.parameter(&format!("/{rest}")).or_else(|| view.parameter(rest))
         }
-        _ => view.parameter(reference).or_else(|| namesake(reference, view)),
+        _ => view.parameter(reference).or_else(|| find_by_other_spelling(reference, view)),
     }
 }
 
 /// Looks up a parameter under the other spelling of its name: `/name` for `name`, and vice versa. Both spellings denote
 /// the same parameter.
-fn namesake<'a>(name: &str, view: &'a State) -> Option<&'a Arc<Parameter>> {
+fn find_by_other_spelling<'a>(name: &str, view: &'a State) -> Option<&'a Arc<Parameter>> {
     match name.strip_prefix('/') {
         Some(rest) => view.parameter(rest),
         None => view.parameter(&format!("/{name}")),
@@ -88,7 +88,7 @@ pub fn put(
     let name = request.name();
     check_name(name)?;
     let known = view.parameter(name);
-    if let Some(other) = namesake(name, view).filter(|_| known.is_none()) {
+    if let Some(other) = find_by_other_spelling(name, view).filter(|_| known.is_none()) {
         let text = format!(
             "The parameter already exists as {}. To overwrite this value, use that name.",
             other.name
@@ -99,7 +99,7 @@ pub fn put(
         let text = "Invalid request: tags and overwrite can't be used together. To create a parameter with tags, please \
                     remove overwrite flag. To update tags for an existing parameter, please use AddTagsToResource or \
                     RemoveTagsFromResource.";
-        return Err(validation(text));
+        return Err(validation_error(text));
     }
     if known.is_some() && !request.overwrite() {
         let text = "The parameter already exists. To overwrite this value, set the overwrite option in the request to true.";
@@ -110,7 +110,7 @@ pub fn put(
         return Err(ApiError::new(Exception::ParameterLimitExceeded, text));
     }
     if !matches!(request.policies(), "" | "[]" | "[{}]") {
-        return Err(validation("Policies are not supported: a parameter exists until it is deleted."));
+        return Err(validation_error("Policies are not supported: a parameter exists until it is deleted."));
     }
     if let Some(known) = known {
         check_history(known)?;
@@ -118,9 +118,9 @@ pub fn put(
     let before = known.map(|known| known.latest());
     let kind = match request.r#type.as_deref() {
         Some(spelling) => parse_type(spelling)?,
-        None => {
-            before.map(|before| before.kind).ok_or_else(|| validation("A parameter type is required."))?
-        }
+        None => before
+            .map(|before| before.kind)
+            .ok_or_else(|| validation_error("A parameter type is required."))?,
     };
     let tier = tier(request, before)?;
     let version = before.map_or(0, |before| before.version) + 1;
@@ -202,7 +202,7 @@ pub struct Deletion {
 }
 
 /// Validates `DeleteParameters`.
-pub fn delete_many(request: &pb::DeleteParametersRequest, view: &State) -> Decided<Deletion> {
+pub fn delete_many(request: &pb::DeleteParametersRequest, view: &State) -> MaybeAccepted<Deletion> {
     check_count(&request.names)?;
     let (names, unknown): (Vec<_>, Vec<_>) =
         request.names.iter().cloned().partition(|name| find(name, view).is_some());
@@ -217,16 +217,16 @@ pub fn check_count(names: &[String]) -> Result<(), ApiError> {
     if (1..=NAMES).contains(&names.len()) {
         return Ok(());
     }
-    Err(validation(format!("Between 1 and {NAMES} names can be given, not {}.", names.len())))
+    Err(validation_error(format!("Between 1 and {NAMES} names can be given, not {}.", names.len())))
 }
 
 /// Returns a page of parameters for `GetParametersByPath`.
-pub fn by_path(request: &pb::GetParametersByPathRequest, view: &State) -> Listed<Arc<Parameter>> {
+pub fn by_path(request: &pb::GetParametersByPathRequest, view: &State) -> ListResult<Arc<Parameter>> {
     let path = request.path();
     if !path.starts_with('/') {
         let text = "The parameter doesn't meet the parameter name requirements. The parameter name must begin with a \
                     forward slash \"/\".";
-        return Err(validation(text));
+        return Err(validation_error(text));
     }
     let prefix = if path.ends_with('/') { path.to_owned() } else { format!("{path}/") };
     let is_below = |parameter: &&Arc<Parameter>| {
@@ -236,29 +236,29 @@ pub fn by_path(request: &pb::GetParametersByPathRequest, view: &State) -> Listed
             false => Some(&*parameter.name).filter(|_| prefix == "/"),
         };
         rest.is_some_and(|rest| request.recursive() || !rest.contains('/'))
-            && filter::pass(&request.parameter_filters, parameter)
+            && filter::matches_all(&request.parameter_filters, parameter)
     };
-    filter::check_of_path(&request.parameter_filters)?;
+    filter::check_for_path(&request.parameter_filters)?;
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, RESULTS)?;
     let found = view.parameters().filter(is_below).cloned();
-    Ok(bounds.cut(found, Order::Ascending, |parameter| parameter.name.clone()))
+    Ok(bounds.paginate(found, Order::Ascending, |parameter| parameter.name.clone()))
 }
 
 /// Returns a page of parameters for `DescribeParameters`.
-pub fn describe(request: &pb::DescribeParametersRequest, view: &State) -> Listed<Arc<Parameter>> {
+pub fn describe(request: &pb::DescribeParametersRequest, view: &State) -> ListResult<Arc<Parameter>> {
     if !request.filters.is_empty() && !request.parameter_filters.is_empty() {
-        return Err(validation(
+        return Err(validation_error(
             "You can use either Filters or ParameterFilters in a single request.".to_owned(),
         ));
     }
-    let older = request.filters.iter().map(filter::of_older_form);
+    let older = request.filters.iter().map(filter::from_legacy);
     let filters: Vec<_> = request.parameter_filters.iter().cloned().chain(older).collect();
     filter::check(&filters)?;
     // No other account shares parameters, so a request for shared parameters matches nothing.
-    let passes = |parameter: &&Arc<Parameter>| !request.shared() && filter::pass(&filters, parameter);
-    let bounds = page::parse(request.next_token.as_deref(), request.max_results, DESCRIBED)?;
+    let passes = |parameter: &&Arc<Parameter>| !request.shared() && filter::matches_all(&filters, parameter);
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, DESCRIBE_RESULTS)?;
     let found = view.parameters().filter(passes).cloned();
-    Ok(bounds.cut(found, Order::Ascending, |parameter| parameter.name.clone()))
+    Ok(bounds.paginate(found, Order::Ascending, |parameter| parameter.name.clone()))
 }
 
 /// Returns the parameter and a page of its version numbers for `GetParameterHistory`.
@@ -267,14 +267,17 @@ pub fn history<'a>(
     view: &'a State,
 ) -> Result<(&'a Arc<Parameter>, page::Page<u64>), ApiError> {
     let known = find(request.name(), view).ok_or_else(|| ApiError::new(Exception::ParameterNotFound, ""))?;
-    let bounds = page::parse(request.next_token.as_deref(), request.max_results, DESCRIBED)?;
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, DESCRIBE_RESULTS)?;
     let numbers = known.versions.iter().map(|version| version.version);
-    Ok((known, bounds.cut(numbers, Order::Ascending, |number| format!("{number:020}"))))
+    Ok((known, bounds.paginate(numbers, Order::Ascending, |number| format!("{number:020}"))))
 }
 
 /// Returns the version of a parameter that `GetParametersByPath` lists: the version with a label from the `Label`
 /// filter, otherwise the latest.
-pub fn shown<'a>(request: &pb::GetParametersByPathRequest, parameter: &'a Parameter) -> &'a ParameterVersion {
+pub fn listed_version<'a>(
+    request: &pb::GetParametersByPathRequest,
+    parameter: &'a Parameter,
+) -> &'a ParameterVersion {
     filter::labelled(&request.parameter_filters, parameter).unwrap_or_else(|| parameter.latest())
 }
 
@@ -291,19 +294,19 @@ fn check_name(name: &str) -> Result<(), ApiError> {
         let text = "Parameter name: can't be prefixed with \"ssm\" (case-insensitive). If formed as a path, it can consist of \
                     sub-paths divided by slash symbol; each sub-path can be formed as a mix of letters, numbers and the \
                     following 3 symbols .-_";
-        return Err(validation(text));
+        return Err(validation_error(text));
     }
     if name.contains('/') && !name.starts_with('/') {
-        return Err(validation("Parameter name must be a fully qualified name."));
+        return Err(validation_error("Parameter name must be a fully qualified name."));
     }
     let first = name.trim_start_matches('/').to_ascii_lowercase();
     if first.starts_with("aws") || first.starts_with("ssm") {
-        return Err(validation(
+        return Err(validation_error(
             "Parameter name: can't be prefixed with \"aws\" or \"ssm\" (case-insensitive).",
         ));
     }
     if name.trim_matches('/').split('/').count() > LEVELS || name.contains("//") || name.ends_with('/') {
-        return Err(validation(format!(
+        return Err(validation_error(format!(
             "A parameter name must be a path of at most {LEVELS} non-empty levels."
         )));
     }
@@ -316,14 +319,14 @@ fn parse_type(spelling: &str) -> Result<ParameterType, ApiError> {
             "1 validation error detected: Value '{spelling}' at 'type' failed to satisfy constraint: Member must satisfy \
              enum value set: [SecureString, StringList, String]"
         );
-        validation(text)
+        validation_error(text)
     })
 }
 
 fn tier(request: &pb::PutParameterRequest, before: Option<&ParameterVersion>) -> Result<String, ApiError> {
     let length = request.value().len();
     if length == 0 {
-        return Err(validation("A parameter needs a value."));
+        return Err(validation_error("A parameter needs a value."));
     }
     let is_large = length > STANDARD_PARAMETER_BYTES;
     let tier = match request.tier() {
@@ -332,7 +335,7 @@ fn tier(request: &pb::PutParameterRequest, before: Option<&ParameterVersion>) ->
         "" | "Intelligent-Tiering" | STANDARD => STANDARD,
         ADVANCED => ADVANCED,
         other => {
-            return Err(validation(format!(
+            return Err(validation_error(format!(
                 "{other} is not a valid tier: use Standard, Advanced or Intelligent-Tiering."
             )));
         }
@@ -342,18 +345,18 @@ fn tier(request: &pb::PutParameterRequest, before: Option<&ParameterVersion>) ->
             "Standard tier parameters support a maximum parameter value of {STANDARD_PARAMETER_BYTES} characters. To \
              create a larger parameter value, upgrade the parameter to use the advanced-parameter tier."
         );
-        return Err(validation(text));
+        return Err(validation_error(text));
     }
     if length > ADVANCED_PARAMETER_BYTES {
         let text = format!(
             "Advanced tier parameters support a maximum parameter value of {ADVANCED_PARAMETER_BYTES} characters."
         );
-        return Err(validation(text));
+        return Err(validation_error(text));
     }
     Ok(tier.to_owned())
 }
 
-fn validation(text: impl Into<String>) -> ApiError {
+fn validation_error(text: impl Into<String>) -> ApiError {
     ApiError::new(Exception::Validation, text)
 }
 

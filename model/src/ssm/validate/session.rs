@@ -8,12 +8,12 @@ use berth_proto::ssm::v1 as pb;
 
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::ClusterName;
-use crate::ecs::validate::execute_command::{self, Consent, Place};
+use crate::ecs::validate::execute_command::{self, ExecTarget, OptIn};
 use crate::state::State;
 
 /// The kind of session that a `StartSession` request opens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum SessionKind {
     /// Runs this command line in a terminal.
     Command(Vec<String>),
     /// Forwards TCP connections.
@@ -42,9 +42,9 @@ const LOCAL: [&str; 3] = ["localPortNumber", "localUnixSocket", "localConnection
 pub fn start(
     request: &pb::StartSessionRequest,
     view: &State,
-) -> Result<(ClusterName, Place, Wanted), ApiError> {
-    let wanted = wanted(request)?;
-    let (cluster, place) = place(request.target(), view)?;
+) -> Result<(ClusterName, ExecTarget, SessionKind), ApiError> {
+    let wanted = session_kind(request)?;
+    let (cluster, place) = resolve_target(request.target(), view)?;
     Ok((cluster, place, wanted))
 }
 
@@ -55,7 +55,7 @@ pub fn target(text: &str) -> Option<(&str, &str, &str)> {
     Some((parts.next()?, parts.next()?, parts.next()?))
 }
 
-fn place(text: &str, view: &State) -> Result<(ClusterName, Place), ApiError> {
+fn resolve_target(text: &str, view: &State) -> Result<(ClusterName, ExecTarget), ApiError> {
     let missing = || ApiError::new(Exception::TargetNotConnected, format!("{text} is not connected."));
     let (runtime_id, task, cluster) = target(text).ok_or_else(missing)?;
     let id = task.parse().map_err(|_| missing())?;
@@ -63,28 +63,35 @@ fn place(text: &str, view: &State) -> Result<(ClusterName, Place), ApiError> {
     let mut seen = known.observed.containers.iter();
     let container = seen.find(|seen| !runtime_id.is_empty() && seen.runtime_id == runtime_id);
     let container = container.ok_or_else(missing)?.name.clone();
-    let place = execute_command::place(Some(cluster), task, Some(&container), Consent::Needed, view)?;
+    let place = execute_command::find_target(Some(cluster), task, Some(&container), OptIn::Required, view)?;
     Ok((known.cluster.clone(), place))
 }
 
-fn wanted(request: &pb::StartSessionRequest) -> Result<Wanted, ApiError> {
+fn session_kind(request: &pb::StartSessionRequest) -> Result<SessionKind, ApiError> {
     match request.document_name() {
-        "" | "SSM-SessionManagerRunShell" => Ok(Wanted::Command(vec![SHELL.to_owned()])),
+        "" | "SSM-SessionManagerRunShell" => Ok(SessionKind::Command(vec![SHELL.to_owned()])),
         "AWS-StartPortForwardingSession" => port(request, "", None),
         "AWS-StartPortForwardingSessionToRemoteHost" => {
-            let host = parameter(request, "host")?.ok_or_else(|| lacks("host"))?;
+            let host = parameter(request, "host")?.ok_or_else(|| missing_parameter("host"))?;
             port(request, host, None)
         }
         "AWS-StartSSHSession" => match port(request, "", Some(SSH_PORT))? {
-            Wanted::Port { host, port, local, .. } => Ok(Wanted::Port { host, port, local, is_single: true }),
-            command @ Wanted::Command(_) => Ok(command),
+            SessionKind::Port { host, port, local, .. } => {
+                Ok(SessionKind::Port { host, port, local, is_single: true })
+            }
+            command @ SessionKind::Command(_) => Ok(command),
         },
         name => Err(invalid(format!("Document with name {name} does not exist."))),
     }
 }
 
-fn port(request: &pb::StartSessionRequest, host: &str, otherwise: Option<&str>) -> Result<Wanted, ApiError> {
-    let text = parameter(request, "portNumber")?.or(otherwise).ok_or_else(|| lacks("portNumber"))?;
+fn port(
+    request: &pb::StartSessionRequest,
+    host: &str,
+    otherwise: Option<&str>,
+) -> Result<SessionKind, ApiError> {
+    let text =
+        parameter(request, "portNumber")?.or(otherwise).ok_or_else(|| missing_parameter("portNumber"))?;
     let port = text.parse().ok().filter(|port| *port > 0);
     let port =
         port.ok_or_else(|| invalid(format!("portNumber must be a number from 1 to 65535, not {text}.")))?;
@@ -94,7 +101,7 @@ fn port(request: &pb::StartSessionRequest, host: &str, otherwise: Option<&str>) 
             local.insert(name.to_owned(), value.to_owned());
         }
     }
-    Ok(Wanted::Port { host: host.to_owned(), port, local, is_single: false })
+    Ok(SessionKind::Port { host: host.to_owned(), port, local, is_single: false })
 }
 
 /// Returns the value of a document parameter, or `None` if it is absent. Several values are an error.
@@ -106,7 +113,7 @@ fn parameter<'a>(request: &'a pb::StartSessionRequest, name: &str) -> Result<Opt
     }
 }
 
-fn lacks(name: &str) -> ApiError {
+fn missing_parameter(name: &str) -> ApiError {
     invalid(format!("The document needs a value for {name}."))
 }
 
@@ -133,7 +140,7 @@ mod tests {
     }
 
     fn text(document: &str, parameters: Parameters<'_>) -> String {
-        wanted(&request(document, parameters))
+        session_kind(&request(document, parameters))
             .map_or_else(|error| error.message, |wanted| format!("{wanted:?}"))
     }
 

@@ -8,7 +8,7 @@ use berth_proto::agent::v1 as pb;
 use berth_proto::rpc::Portable as _;
 use imbl::OrdMap;
 
-use super::written;
+use super::address_strings;
 use crate::core::checksum;
 use crate::core::diff::changes;
 use crate::core::id::{InstanceId, TaskId};
@@ -29,17 +29,17 @@ pub(super) struct Groups {
     /// The stored security groups, plus the synthetic groups that allow traffic from proxies.
     groups: OrdMap<String, Arc<SecurityGroup>>,
     /// Each task's contribution to `members` and `used`, recorded so that it can be undone when the task changes.
-    tasks: OrdMap<TaskId, Part>,
+    tasks: OrdMap<TaskId, Membership>,
     /// The addresses in each security group, with the number of tasks that have each address. A stopping task may still
     /// have an address when the next task gets it.
     members: Counts<String, Ipv4Addr>,
     /// The checksum of each group's addresses.
-    sums: OrdMap<String, u64>,
+    checksums: OrdMap<String, u64>,
     /// For each container instance, the security groups of its tasks, with the number of tasks in each.
     used: Counts<InstanceId, String>,
     /// The security groups of load balancers. Every host counts as a member, because load balancer traffic comes from
     /// the proxies on the hosts.
-    of_balancers: Arc<BTreeSet<String>>,
+    balancer_groups: Arc<BTreeSet<String>>,
     /// The source addresses of each host's proxy traffic.
     hosts: OrdMap<InstanceId, Vec<Ipv4Addr>>,
 }
@@ -51,7 +51,7 @@ pub(super) type Counts<K, V> = OrdMap<K, OrdMap<V, u32>>;
 
 /// The security group membership of one task.
 #[derive(Clone, Debug, PartialEq)]
-struct Part {
+struct Membership {
     instance: InstanceId,
     /// The ids of the task's existing security groups, plus the synthetic groups that open its ports to proxies.
     groups: BTreeSet<String>,
@@ -60,15 +60,15 @@ struct Part {
 
 /// A security group that must be sent to an agent.
 #[derive(Debug, PartialEq)]
-struct Shown<'a> {
+struct RelevantGroup<'a> {
     group: &'a SecurityGroup,
     /// Whether a rule refers to this group as a peer, in which case the agent also needs the group's members.
-    is_named: bool,
+    is_referenced: bool,
 }
 
-// === impl Part ===
+// === impl Membership ===
 
-impl Part {
+impl Membership {
     fn of(region: &State, id: TaskId) -> Option<Self> {
         let task = region.task(id).filter(|task| !task.is_stopped())?;
         let named = task.network.as_ref()?.security_groups.iter();
@@ -90,20 +90,20 @@ impl Groups {
     pub(super) fn of(region: &State) -> Self {
         let stored = region.security_groups.clone();
         let mut groups = Self { groups: stored.clone(), stored, ..Self::default() };
-        groups.follow_balancers(region);
+        groups.update_balancers(region);
         for task in region.tasks() {
-            groups.follow(region, task.id);
+            groups.update_task(region, task.id);
         }
         for instance in region.instances() {
-            groups.follow_host(region, instance.id);
+            groups.update_host(region, instance.id);
         }
         groups
     }
 
     /// Applies changes to security groups and to the groups that load balancers are in. Returns whether anything
     /// changed.
-    pub(super) fn follow_rules(&mut self, region: &State) -> bool {
-        let mut is_changed = !self.balancers.ptr_eq(&region.elb.balancers) && self.follow_balancers(region);
+    pub(super) fn update_rules(&mut self, region: &State) -> bool {
+        let mut is_changed = !self.balancers.ptr_eq(&region.elb.balancers) && self.update_balancers(region);
         let stored = std::mem::replace(&mut self.stored, region.security_groups.clone());
         // The group ids and names that resolve to a different group after this change, or to none.
         let mut references = BTreeSet::new();
@@ -121,18 +121,18 @@ impl Groups {
             for task in region.tasks() {
                 if task.network.iter().flat_map(|it| &it.security_groups).any(|one| references.contains(one))
                 {
-                    self.follow(region, task.id);
+                    self.update_task(region, task.id);
                 }
             }
         }
         is_changed
     }
 
-    fn follow_balancers(&mut self, region: &State) -> bool {
+    fn update_balancers(&mut self, region: &State) -> bool {
         self.balancers = region.elb.balancers.clone();
         let named = region.elb().balancers().flat_map(|balancer| &balancer.spec.security_groups).cloned();
         let now = Arc::new(named.chain([PROXIES.to_owned()]).collect::<BTreeSet<String>>());
-        let before = std::mem::replace(&mut self.of_balancers, Arc::clone(&now));
+        let before = std::mem::replace(&mut self.balancer_groups, Arc::clone(&now));
         let hosts = self.hosts.clone();
         for group in before.symmetric_difference(&now) {
             for address in hosts.values().flatten() {
@@ -149,13 +149,13 @@ impl Groups {
         let was_member = has(&self.members);
         count(&mut self.members, group.to_owned(), address, comes);
         if has(&self.members) != was_member {
-            checksum::update(&mut self.sums, group.to_owned(), checksum::hash(&address.octets()), comes);
+            checksum::update(&mut self.checksums, group.to_owned(), checksum::hash(&address.octets()), comes);
         }
     }
 
     /// Updates the source addresses of a container instance that changed. Returns whether any group's members were
     /// affected.
-    pub(super) fn follow_host(&mut self, region: &State, id: InstanceId) -> bool {
+    pub(super) fn update_host(&mut self, region: &State, id: InstanceId) -> bool {
         let there = region.instance(id).filter(|instance| instance.status != InstanceStatus::Inactive);
         // A host's traffic has one of two source addresses: the host's own address when routed directly, or the first
         // address of its task address block over the overlay network.
@@ -166,7 +166,7 @@ impl Groups {
         if before == now {
             return false;
         }
-        for group in Arc::clone(&self.of_balancers).iter() {
+        for group in Arc::clone(&self.balancer_groups).iter() {
             for (addresses, comes) in [(&before, false), (&now, true)] {
                 for address in addresses {
                     self.count_member(group, *address, comes);
@@ -178,12 +178,12 @@ impl Groups {
         } else {
             self.hosts.insert(id, now)
         };
-        !self.of_balancers.is_empty()
+        !self.balancer_groups.is_empty()
     }
 
     /// Updates the group membership of a task that changed. Returns whether the membership changed.
-    pub(super) fn follow(&mut self, region: &State, id: TaskId) -> bool {
-        let part = Part::of(region, id);
+    pub(super) fn update_task(&mut self, region: &State, id: TaskId) -> bool {
+        let part = Membership::of(region, id);
         if self.tasks.get(&id) == part.as_ref() {
             return false;
         }
@@ -194,7 +194,7 @@ impl Groups {
             for id in part.groups.iter().filter(|id| connect_network::is_port_group(id)) {
                 if !self.groups.contains_key(id) {
                     self.groups.insert(id.clone(), Arc::new(port_group(id)));
-                    self.groups.insert(PROXIES.to_owned(), Arc::new(nameless(PROXIES)));
+                    self.groups.insert(PROXIES.to_owned(), Arc::new(synthetic_group(PROXIES)));
                 }
             }
             self.count(&part, true);
@@ -203,43 +203,43 @@ impl Groups {
         true
     }
 
-    fn count(&mut self, part: &Part, comes: bool) {
-        for group in &part.groups {
-            count(&mut self.used, part.instance, group.clone(), comes);
-            if let Some(address) = part.address {
+    fn count(&mut self, membership: &Membership, comes: bool) {
+        for group in &membership.groups {
+            count(&mut self.used, membership.instance, group.clone(), comes);
+            if let Some(address) = membership.address {
                 self.count_member(group, address, comes);
             }
         }
     }
 
     /// Returns all security groups that the agent of `instance` needs.
-    pub(super) fn whole(&self, instance: InstanceId) -> Vec<pb::SecurityGroupRules> {
-        self.some(instance, |_| true)
+    pub(super) fn snapshot(&self, instance: InstanceId) -> Vec<pb::SecurityGroupRules> {
+        self.selected(instance, |_| true)
     }
 
     /// Returns the security groups that the agent of `instance` needs and whose ids match `is_wanted`.
-    pub(super) fn some(
+    pub(super) fn selected(
         &self,
         instance: InstanceId,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Vec<pb::SecurityGroupRules> {
-        let shown = self.shown_to(instance).into_iter().filter(|(id, _)| is_wanted(id));
+        let shown = self.relevant_to(instance).into_iter().filter(|(id, _)| is_wanted(id));
         shown.map(|(_, shown)| self.rules(&shown)).collect()
     }
 
     /// Returns the id and digest of each security group that the agent of `instance` needs and whose id matches
     /// `is_wanted`.
     pub(super) fn digests(&self, instance: InstanceId, is_wanted: impl Fn(&str) -> bool) -> Vec<(&str, u64)> {
-        let digest = |Shown { group, is_named }| {
-            let rules = checksum::hash(&self.rules(&Shown { group, is_named: false }).written());
-            rules.wrapping_add(self.sums.get(&group.id).copied().filter(|_| is_named).unwrap_or(0))
+        let digest = |RelevantGroup { group, is_referenced }| {
+            let rules = checksum::hash(&self.rules(&RelevantGroup { group, is_referenced: false }).written());
+            rules.wrapping_add(self.checksums.get(&group.id).copied().filter(|_| is_referenced).unwrap_or(0))
         };
-        let shown = self.shown_to(instance).into_iter().filter(|(id, _)| is_wanted(id));
+        let shown = self.relevant_to(instance).into_iter().filter(|(id, _)| is_wanted(id));
         shown.map(|(id, shown)| (id, digest(shown))).collect()
     }
 
     /// Returns the security groups of the instance's tasks, and the groups that their rules refer to.
-    fn shown_to(&self, instance: InstanceId) -> BTreeMap<&str, Shown<'_>> {
+    fn relevant_to(&self, instance: InstanceId) -> BTreeMap<&str, RelevantGroup<'_>> {
         let used: Vec<&SecurityGroup> = self
             .used
             .get(&instance)
@@ -247,20 +247,20 @@ impl Groups {
             .flat_map(OrdMap::keys)
             .filter_map(|id| self.group(id))
             .collect();
-        let named: BTreeSet<&str> = used.iter().flat_map(|group| group.named_groups()).collect();
+        let named: BTreeSet<&str> = used.iter().flat_map(|group| group.referenced_groups()).collect();
         let beside = named.iter().filter_map(|id| self.group(id));
         let shown = |group: &'_ SecurityGroup| named.contains(group.id.as_str());
         let all = used.iter().copied().chain(beside);
-        all.map(|group| (group.id.as_str(), Shown { group, is_named: shown(group) })).collect()
+        all.map(|group| (group.id.as_str(), RelevantGroup { group, is_referenced: shown(group) })).collect()
     }
 
     fn group(&self, id: &str) -> Option<&SecurityGroup> {
         self.groups.get(id).map(AsRef::as_ref)
     }
 
-    fn rules(&self, shown: &Shown<'_>) -> pb::SecurityGroupRules {
-        let Shown { group, is_named } = shown;
-        let members = self.members.get(&group.id).filter(|_| *is_named);
+    fn rules(&self, relevant_group: &RelevantGroup<'_>) -> pb::SecurityGroupRules {
+        let RelevantGroup { group, is_referenced } = relevant_group;
+        let members = self.members.get(&group.id).filter(|_| *is_referenced);
         // Omit rules that cannot match, such as IPv6 rules: tasks have no IPv6 addresses.
         let rules = |all: &[Rule]| all.iter().filter(|rule| !rule.is_inert()).map(render).collect();
         pb::SecurityGroupRules {
@@ -269,25 +269,30 @@ impl Groups {
             name: if group.vpc_id.is_none() { &group.name } else { &group.id }.clone(),
             ingress: rules(&group.ingress),
             egress: rules(&group.egress),
-            members: written(members.into_iter().flat_map(OrdMap::keys).copied()),
+            members: address_strings(members.into_iter().flat_map(OrdMap::keys).copied()),
         }
     }
 
     /// Adds to `delta` the security group changes for the agent of `instance`, which last received the version `told`.
-    pub(super) fn add_news(&self, told: &Self, instance: InstanceId, delta: &mut pb::FleetNetworkDelta) {
-        if self.groups.ptr_eq(&told.groups) && self.used.get(&instance) == told.used.get(&instance) {
-            if !self.members.ptr_eq(&told.members) {
-                let named = self.shown_to(instance).into_iter().filter(|(_, shown)| shown.is_named);
-                delta.members.extend(named.filter_map(|(id, _)| self.moves(told, id)));
+    pub(super) fn add_changes(
+        &self,
+        reported: &Self,
+        instance: InstanceId,
+        delta: &mut pb::FleetNetworkDelta,
+    ) {
+        if self.groups.ptr_eq(&reported.groups) && self.used.get(&instance) == reported.used.get(&instance) {
+            if !self.members.ptr_eq(&reported.members) {
+                let named = self.relevant_to(instance).into_iter().filter(|(_, shown)| shown.is_referenced);
+                delta.members.extend(named.filter_map(|(id, _)| self.member_changes(reported, id)));
             }
             return;
         }
-        let (before, now) = (told.shown_to(instance), self.shown_to(instance));
+        let (before, now) = (reported.relevant_to(instance), self.relevant_to(instance));
         for (id, shown) in &now {
             if before.get(id) != Some(shown) {
                 delta.security_groups.push(self.rules(shown));
-            } else if shown.is_named {
-                delta.members.extend(self.moves(told, id));
+            } else if shown.is_referenced {
+                delta.members.extend(self.member_changes(reported, id));
             }
         }
         let gone = before.keys().filter(|id| !now.contains_key(*id));
@@ -296,10 +301,10 @@ impl Groups {
 
     /// Returns the addresses that joined or left the security group since the earlier version `told`, or `None` if
     /// there are none.
-    fn moves(&self, told: &Self, group: &str) -> Option<pb::SecurityGroupMembers> {
+    fn member_changes(&self, reported: &Self, group: &str) -> Option<pb::SecurityGroupMembers> {
         let nobody = OrdMap::new();
         let (before, now) =
-            (told.members.get(group).unwrap_or(&nobody), self.members.get(group).unwrap_or(&nobody));
+            (reported.members.get(group).unwrap_or(&nobody), self.members.get(group).unwrap_or(&nobody));
         let (mut left, mut joined) = (Vec::new(), Vec::new());
         for (address, before, now) in changes(before, now) {
             match (before, now) {
@@ -312,8 +317,8 @@ impl Groups {
         let is_same = left.is_empty() && joined.is_empty();
         (!is_same).then(|| pb::SecurityGroupMembers {
             group_id: group.to_owned(),
-            left: written(left),
-            joined: written(joined),
+            left: address_strings(left),
+            joined: address_strings(joined),
         })
     }
 }
@@ -323,10 +328,10 @@ fn port_group(id: &str) -> SecurityGroup {
     let port = id.trim_start_matches(|sign: char| !sign.is_ascii_digit()).parse().ok();
     let protocol = if id.starts_with(connect::UDP_PORT_GROUP) { Protocol::Udp } else { Protocol::Tcp };
     let rule = Rule::new(protocol, port.map(|port| (port, port)), Peer::Group(PROXIES.to_owned()));
-    SecurityGroup { ingress: vec![rule], ..nameless(id) }
+    SecurityGroup { ingress: vec![rule], ..synthetic_group(id) }
 }
 
-fn nameless(id: &str) -> SecurityGroup {
+fn synthetic_group(id: &str) -> SecurityGroup {
     SecurityGroup { id: id.to_owned(), name: id.to_owned(), ..SecurityGroup::default() }
 }
 

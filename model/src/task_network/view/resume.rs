@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::agent::v1 as pb;
 
-use super::{Fleet, News, Vpcs};
+use super::{Fleet, NetworkUpdate, Vpcs};
 use crate::core::checksum::hash;
 use crate::core::id::{InstanceId, Region};
-use crate::ec2::network::{Addressing, Place};
+use crate::ec2::network::{Addressing, InstanceNetwork};
 
 const OWN: &str = "own";
 const PEERS: &str = "peers";
@@ -22,9 +22,9 @@ const GROUP: &str = "g/";
 /// prefix followed by those digits.
 const TASKS: &str = "t/";
 
-pub(super) fn hash_of_place(place: &Place) -> u64 {
-    let key = place.public_key.map(|key| key.to_string()).unwrap_or_default();
-    hash(format!("{} {} {key}", place.block, place.address).as_bytes())
+pub(super) fn hash_of_place(instance_network: &InstanceNetwork) -> u64 {
+    let key = instance_network.public_key.map(|key| key.to_string()).unwrap_or_default();
+    hash(format!("{} {} {key}", instance_network.block, instance_network.address).as_bytes())
 }
 
 // === impl Fleet ===
@@ -37,13 +37,13 @@ impl Fleet {
         known: &BTreeMap<String, u64>,
         region: Option<&Region>,
         instance: InstanceId,
-    ) -> Option<News> {
+    ) -> Option<NetworkUpdate> {
         let own = self.places.get(&instance)?;
         let digests = self.digests(region, instance);
         if known.get(OWN) != digests.get(OWN) {
             return self
-                .whole(region, instance)
-                .map(|whole| News::Whole(pb::FleetNetwork { digests, ..whole }));
+                .snapshot(region, instance)
+                .map(|whole| NetworkUpdate::Full(pb::FleetNetwork { digests, ..whole }));
         }
         let mut delta = pb::FleetNetworkDelta { generation: self.revision, ..Default::default() };
         let (mut groups, none) = (BTreeSet::new(), Vpcs::default());
@@ -67,22 +67,27 @@ impl Fleet {
             }
         }
         if let Some(all) = self.groups(region) {
-            delta.security_groups = all.some(instance, |id| groups.contains(id));
+            delta.security_groups = all.selected(instance, |id| groups.contains(id));
         }
-        Some(News::Delta(delta))
+        Some(NetworkUpdate::Delta(delta))
     }
 
     /// Adds to a task network update from [`Self::news`] the new digest of each part of the network that it changes.
-    pub fn add_digests(&self, news: &mut News, region: Option<&Region>, instance: InstanceId) {
-        let delta = match news {
-            News::Whole(whole) => {
+    pub fn add_digests(
+        &self,
+        network_update: &mut NetworkUpdate,
+        region: Option<&Region>,
+        instance: InstanceId,
+    ) {
+        let delta = match network_update {
+            NetworkUpdate::Full(whole) => {
                 whole.digests = self.digests(region, instance);
                 return;
             }
-            News::Delta(delta) => delta,
+            NetworkUpdate::Delta(delta) => delta,
         };
         if !(delta.peers.is_empty() && delta.gone_peers.is_empty()) {
-            delta.digests.insert(PEERS.to_owned(), self.places_sum);
+            delta.digests.insert(PEERS.to_owned(), self.places_checksum);
         }
         delta.digests.extend(delta.gone_security_groups.iter().map(|id| (format!("{GROUP}{id}"), 0)));
         let whole = delta.security_groups.iter().map(|group| group.group_id.as_str());
@@ -107,7 +112,7 @@ impl Fleet {
         let Addressing { range, overlay_only, encrypted, block_prefix: _ } = self.addressing;
         let place = self.places.get(&instance).map_or(0, hash_of_place);
         let own = hash(format!("{range} {overlay_only} {encrypted} {place}").as_bytes());
-        let mut digests = BTreeMap::from([(OWN.to_owned(), own), (PEERS.to_owned(), self.places_sum)]);
+        let mut digests = BTreeMap::from([(OWN.to_owned(), own), (PEERS.to_owned(), self.places_checksum)]);
         let groups = self.groups(region).into_iter().flat_map(|groups| groups.digests(instance, |_| true));
         digests.extend(groups.map(|(id, digest)| (format!("{GROUP}{id}"), digest)));
         if let Some(vpcs) = self.vpcs.get(&region.cloned()) {

@@ -10,11 +10,11 @@ use super::*;
 use crate::command::Command;
 use crate::core::id::TaskId;
 use crate::core::wire::Wire;
-use crate::ec2::network::{Block, Interface, Membership, PublicKey, Source};
+use crate::ec2::network::{AwsvpcConfig, Block, Interface, PublicKey, Source};
 use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
 use crate::ec2::vpc::{Association, Resource, Subnet};
 use crate::elbv2::LoadBalancer;
-use crate::fixture::{self, Dice, Machine};
+use crate::fixture::{self, Machine, SeededRng};
 use crate::task_network::update::{merge, merge_digests};
 
 const INSTANCES: u64 = 4;
@@ -39,10 +39,10 @@ impl World {
     }
 
     /// Registers a container instance, or re-registers it with another address and public key.
-    fn place(&mut self, number: u64, host: u8, key: u8) {
+    fn register_instance(&mut self, number: u64, host: u8, key: u8) {
         let mut instance = fixture::instance(number.into(), "a", 1024, 1024);
         instance.version = self.machine.revision + 1;
-        instance.network = Some(Place {
+        instance.network = Some(InstanceNetwork {
             address: Ipv4Addr::new(10, 0, 0, host),
             block: format!("100.64.{number}.0/24").parse().expect("the text is a valid CIDR block"),
             public_key: (key > 0).then(|| PublicKey::new([key; 32])),
@@ -73,9 +73,9 @@ impl World {
     }
 
     /// Puts the load balancer into a random security group, or into none.
-    fn balance(&mut self, dice: &mut Dice) {
+    fn put_balancer(&mut self, seeded_rng: &mut SeededRng) {
         let known = self.machine.state.elb().balancers().next().map_or(0, |known| known.generation);
-        let group = dice.percent(80).then(|| format!("sg-{}", dice.below(GROUPS) + 1));
+        let group = seeded_rng.percent(80).then(|| format!("sg-{}", seeded_rng.below(GROUPS) + 1));
         let spec = elb::LoadBalancer { security_groups: group.into_iter().collect(), ..Default::default() };
         let balancer = LoadBalancer {
             name: "shop".to_owned(),
@@ -87,9 +87,9 @@ impl World {
     }
 
     /// Creates a subnet in one of two VPCs.
-    fn put_subnet(&mut self, dice: &mut Dice) {
-        let number = u8::try_from(dice.below(2)).expect("the number fits in u8");
-        let cidr = Block::around(Ipv4Addr::new(10, number + 1, 0, 0), 24);
+    fn put_subnet(&mut self, seeded_rng: &mut SeededRng) {
+        let number = u8::try_from(seeded_rng.below(2)).expect("the number fits in u8");
+        let cidr = Block::containing(Ipv4Addr::new(10, number + 1, 0, 0), 24);
         let none = Association { id: String::new(), target: String::new() };
         let subnet = Subnet::new(format!("vpc-{number}"), Some(cidr), "a".to_owned(), none);
         let resource = Resource::new(format!("subnet-{number}"), subnet).untyped();
@@ -98,16 +98,16 @@ impl World {
     }
 
     /// Randomly sets whether a service has a service registry, and adds or removes one of its tasks in a VPC.
-    fn change_service(&mut self, dice: &mut Dice) {
-        let (state, on) = (&mut self.machine.state, dice.below(INSTANCES) + 1);
-        let mut service = fixture::service(&format!("s{}", dice.below(2)), 1, &self.definition.key);
-        let service_registries = dice.percent(50).then(Default::default).into_iter().collect();
+    fn change_service(&mut self, seeded_rng: &mut SeededRng) {
+        let (state, on) = (&mut self.machine.state, seeded_rng.below(INSTANCES) + 1);
+        let mut service = fixture::service(&format!("s{}", seeded_rng.below(2)), 1, &self.definition.key);
+        let service_registries = seeded_rng.percent(50).then(Default::default).into_iter().collect();
         service.spec = Wire::new(berth_proto::ecs::v1::Service { service_registries, ..Default::default() });
-        let last = u8::try_from(dice.below(6)).expect("the number fits in u8");
+        let last = u8::try_from(seeded_rng.below(6)).expect("the number fits in u8");
         let number = u128::from_be_bytes([last / 2 + 1; 16]) + u128::from(last);
         let mut task =
             fixture::service_task(number, on.into(), &self.definition, &service, service.deployments[0].id);
-        let (vpc, source) = (dice.below(2), Source::Subnet(Ipv4Addr::new(10, 1, 0, last)));
+        let (vpc, source) = (seeded_rng.below(2), Source::Subnet(Ipv4Addr::new(10, 1, 0, last)));
         let (vpc_id, subnet_id) = (format!("vpc-{vpc}"), format!("subnet-{vpc}"));
         task.scheduling.interface = Some(Arc::new(Interface { vpc_id, subnet_id, cidr: None, source }));
         self.changes.push(Change::Service(service.key.clone()));
@@ -129,7 +129,7 @@ impl World {
         let number = u128::try_from(self.tasks.len()).expect("the task count fits in u128") + 1;
         let mut task = fixture::task(number, on.into(), &self.definition, "family:web");
         let security_groups = groups.iter().map(|group| format!("group{group}")).collect();
-        task.network = Some(Arc::new(Membership { subnets: Vec::new(), security_groups }));
+        task.network = Some(Arc::new(AwsvpcConfig { subnets: Vec::new(), security_groups }));
         let id = task.id;
         self.apply(Command::StartTasks(crate::ecs::command::StartTasks { service: None, tasks: vec![task] }));
         if self.machine.state.task(id).is_some() {
@@ -142,42 +142,45 @@ impl World {
         let _refused_or_not = self.machine.apply(command);
     }
 
-    fn step(&mut self, dice: &mut Dice) {
-        let byte = |dice: &mut Dice, bound| u8::try_from(dice.below(bound)).expect("the number fits in u8");
-        match dice.below(14) {
-            11 => self.put_subnet(dice),
-            12 | 13 => self.change_service(dice),
-            10 => self.balance(dice),
+    fn step(&mut self, seeded_rng: &mut SeededRng) {
+        let byte = |seeded_rng: &mut SeededRng, bound| {
+            u8::try_from(seeded_rng.below(bound)).expect("the number fits in u8")
+        };
+        match seeded_rng.below(14) {
+            11 => self.put_subnet(seeded_rng),
+            12 | 13 => self.change_service(seeded_rng),
+            10 => self.put_balancer(seeded_rng),
             0..=2 => {
-                let (host, key) = (byte(dice, 3), byte(dice, 3));
-                self.place(dice.below(INSTANCES) + 1, host, key);
+                let (host, key) = (byte(seeded_rng, 3), byte(seeded_rng, 3));
+                self.register_instance(seeded_rng.below(INSTANCES) + 1, host, key);
             }
             3 => {
-                let id = InstanceId::new((dice.below(INSTANCES) + 1).into());
+                let id = InstanceId::new((seeded_rng.below(INSTANCES) + 1).into());
                 self.apply(Command::DeregisterInstance { id, force: true });
             }
-            4 | 5 => self.put_group(dice.below(GROUPS) + 1, dice.below(GROUPS + 1)),
-            6 => self.apply(Command::DeleteSecurityGroup(format!("sg-{}", dice.below(GROUPS) + 1))),
+            4 | 5 => self.put_group(seeded_rng.below(GROUPS) + 1, seeded_rng.below(GROUPS + 1)),
+            6 => self.apply(Command::DeleteSecurityGroup(format!("sg-{}", seeded_rng.below(GROUPS) + 1))),
             7 | 8 => {
-                let groups = [dice.below(GROUPS) + 1, dice.below(GROUPS) + 1];
-                self.start(dice.below(INSTANCES) + 1, &groups);
+                let groups = [seeded_rng.below(GROUPS) + 1, seeded_rng.below(GROUPS) + 1];
+                self.start(seeded_rng.below(INSTANCES) + 1, &groups);
             }
-            _ => self.report(dice),
+            _ => self.report(seeded_rng),
         }
     }
 
     /// Reports a random task as stopped, or as having an address that another task may also have.
-    fn report(&mut self, dice: &mut Dice) {
+    fn report(&mut self, seeded_rng: &mut SeededRng) {
         let there: Vec<TaskId> =
             self.tasks.iter().copied().filter(|id| self.machine.state.task(*id).is_some()).collect();
         if there.is_empty() {
             return;
         }
-        let task = *dice.pick(&there);
-        if dice.percent(30) {
+        let task = *seeded_rng.pick(&there);
+        if seeded_rng.percent(30) {
             return self.machine.end(task);
         }
-        let address = Ipv4Addr::new(100, 64, 1, u8::try_from(dice.below(4)).expect("the number fits in u8"));
+        let address =
+            Ipv4Addr::new(100, 64, 1, u8::try_from(seeded_rng.below(4)).expect("the number fits in u8"));
         self.machine.observe(task, |observed| observed.address = Some(address));
     }
 }
@@ -199,31 +202,31 @@ fn sorted(mut message: pb::FleetNetwork) -> pb::FleetNetwork {
 /// A simulated agent, with the version of the task network's state that was last sent to it.
 #[derive(Default)]
 struct Agent {
-    told: Option<Fleet>,
-    knows: Option<pb::FleetNetwork>,
+    last_sent: Option<Fleet>,
+    network: Option<pb::FleetNetwork>,
 }
 
 // === impl Agent ===
 
 impl Agent {
-    fn hear(&mut self, fleet: &Fleet, id: InstanceId) {
-        let news = match &self.told {
-            Some(told) => fleet.news(told, None, id).map(|mut news| {
+    fn receive_update(&mut self, fleet: &Fleet, id: InstanceId) {
+        let news = match &self.last_sent {
+            Some(reported) => fleet.update_since(reported, None, id).map(|mut news| {
                 fleet.add_digests(&mut news, None, id);
                 news
             }),
-            None => fleet.resume(&self.knows.clone().unwrap_or_default().digests, None, id),
+            None => fleet.resume(&self.network.clone().unwrap_or_default().digests, None, id),
         };
-        match (news, &mut self.knows) {
-            (Some(News::Whole(whole)), knows) => *knows = Some(whole),
-            (Some(News::Delta(delta)), Some(knows)) => {
+        match (news, &mut self.network) {
+            (Some(NetworkUpdate::Full(whole)), knows) => *knows = Some(whole),
+            (Some(NetworkUpdate::Delta(delta)), Some(knows)) => {
                 merge_digests(&mut knows.digests, &delta.digests);
                 merge(knows, delta);
             }
-            (Some(News::Delta(_)), None) => panic!("a difference to nothing"),
+            (Some(NetworkUpdate::Delta(_)), None) => panic!("a difference to nothing"),
             (None, _) => {}
         }
-        self.told = Some(fleet.clone());
+        self.last_sent = Some(fleet.clone());
     }
 }
 
@@ -240,16 +243,16 @@ proptest! {
         let mut fleet = Fleet::new(addressing);
         let mut agents: BTreeMap<InstanceId, Agent> = BTreeMap::new();
         for seed in seeds {
-            let mut dice = Dice::new(seed);
+            let mut dice = SeededRng::new(seed);
             world.machine.log = Some(Vec::new());
             let before = world.machine.state.clone();
             world.step(&mut dice);
             let mut replayed = before;
             for (revision, envelope) in world.machine.log.take().into_iter().flatten() {
                 let changes = replayed.apply(revision, &envelope).changes;
-                fleet.follow(&world.machine.state, revision, &changes);
+                fleet.apply_changes(&world.machine.state, revision, &changes);
             }
-            fleet.follow(&world.machine.state, world.machine.revision, &std::mem::take(&mut world.changes));
+            fleet.apply_changes(&world.machine.state, world.machine.revision, &std::mem::take(&mut world.changes));
             let expected = Fleet::of(&world.machine.state, addressing);
             prop_assert!(fleet.is_same(&expected), "{fleet:?}\nand not\n{expected:?}");
             // Update only some agents in each step, so that the others later receive several changes at once.
@@ -259,17 +262,17 @@ proptest! {
                 let agent = agents.entry(id).or_default();
                 if dice.percent(30) {
                     // The agent reconnects to another controller.
-                    agent.told = None;
-                    agent.hear(&expected, id);
+                    agent.last_sent = None;
+                    agent.receive_update(&expected, id);
                 } else {
-                    agent.hear(&fleet, id);
+                    agent.receive_update(&fleet, id);
                 }
-                if let Some(whole) = expected.whole(None, id) {
-                    prop_assert_eq!(agent.knows.clone().map(sorted), Some(sorted(whole)));
+                if let Some(whole) = expected.snapshot(None, id) {
+                    prop_assert_eq!(agent.network.clone().map(sorted), Some(sorted(whole)));
                     // An agent that reconnects immediately is sent nothing again, except for the digest of the peer
                     // hosts that it cannot reach.
-                    let digests = agent.knows.clone().unwrap_or_default().digests;
-                    let Some(News::Delta(again)) = expected.resume(&digests, None, id) else { panic!("whole") };
+                    let digests = agent.network.clone().unwrap_or_default().digests;
+                    let Some(NetworkUpdate::Delta(again)) = expected.resume(&digests, None, id) else { panic!("whole") };
                     prop_assert!(again.digests.keys().all(|part| part == "peers"), "{again:?}");
                 }
             }
@@ -284,39 +287,45 @@ fn id(number: u128) -> InstanceId {
 #[test]
 fn agent_peers_are_the_other_instances_with_address_blocks() {
     let mut world = World::new();
-    world.place(1, 1, 0);
-    world.place(2, 2, 0);
+    world.register_instance(1, 1, 0);
+    world.register_instance(2, 2, 0);
     world.machine.register(fixture::instance(3, "a", 1024, 1024));
     let fleet = Fleet::of(&world.machine.state, Addressing::DEFAULT);
-    let told = fleet.whole(None, id(1)).expect("the instance has an address block");
-    assert_eq!((told.range.as_str(), told.block.as_str()), ("100.64.0.0/10", "100.64.1.0/24"));
-    let peers: Vec<_> = told.peers.iter().map(|peer| (&*peer.block, &*peer.address)).collect();
+    let reported = fleet.snapshot(None, id(1)).expect("the instance has an address block");
+    assert_eq!((reported.range.as_str(), reported.block.as_str()), ("100.64.0.0/10", "100.64.1.0/24"));
+    let peers: Vec<_> = reported.peers.iter().map(|peer| (&*peer.block, &*peer.address)).collect();
     assert_eq!(peers, [("100.64.2.0/24", "10.0.0.2")]);
-    assert!(fleet.whole(None, id(3)).is_none(), "its tasks have no addresses");
-    world.machine.must(Command::DeregisterInstance { id: id(2), force: false });
+    assert!(fleet.snapshot(None, id(3)).is_none(), "its tasks have no addresses");
+    world.machine.must_apply(Command::DeregisterInstance { id: id(2), force: false });
     let fewer = Fleet::of(&world.machine.state, Addressing::DEFAULT);
     let gone = pb::FleetNetworkDelta {
         generation: fewer.revision,
         gone_peers: vec!["100.64.2.0/24".to_owned()],
         ..Default::default()
     };
-    assert_eq!(fewer.news(&fleet, None, id(1)), Some(News::Delta(gone)));
+    assert_eq!(fewer.update_since(&fleet, None, id(1)), Some(NetworkUpdate::Delta(gone)));
 }
 
 #[test]
 fn only_instances_with_keys_are_peers_on_an_encrypted_network() {
     let mut world = World::new();
     for (number, key) in [(1, 1), (2, 2), (3, 0)] {
-        world.place(number, u8::try_from(number).unwrap(), key);
+        world.register_instance(number, u8::try_from(number).unwrap(), key);
     }
     let encrypted = Fleet::of(&world.machine.state, Addressing { encrypted: true, ..Addressing::DEFAULT });
-    let told = encrypted.whole(None, id(1)).expect("the instance has an address block");
-    let peers: Vec<_> = told.peers.iter().map(|peer| (&*peer.address, &*peer.public_key)).collect();
-    assert_eq!((told.encrypted, peers), (true, vec![("10.0.0.2", &*PublicKey::new([2; 32]).to_string())]));
-    let told = encrypted.whole(None, id(3)).expect("the instance has an address block");
-    assert_eq!((told.encrypted, told.peers, told.block), (true, Vec::new(), "100.64.3.0/24".to_owned()));
+    let reported = encrypted.snapshot(None, id(1)).expect("the instance has an address block");
+    let peers: Vec<_> = reported.peers.iter().map(|peer| (&*peer.address, &*peer.public_key)).collect();
+    assert_eq!(
+        (reported.encrypted, peers),
+        (true, vec![("10.0.0.2", &*PublicKey::new([2; 32]).to_string())])
+    );
+    let reported = encrypted.snapshot(None, id(3)).expect("the instance has an address block");
+    assert_eq!(
+        (reported.encrypted, reported.peers, reported.block),
+        (true, Vec::new(), "100.64.3.0/24".to_owned())
+    );
     let open = Fleet::of(&world.machine.state, Addressing::DEFAULT)
-        .whole(None, id(1))
+        .snapshot(None, id(1))
         .expect("the instance has an address block");
     assert!(open.peers.len() == 2 && open.peers.iter().all(|peer| peer.public_key.is_empty()));
 }
@@ -324,14 +333,14 @@ fn only_instances_with_keys_are_peers_on_an_encrypted_network() {
 #[test]
 fn changes_that_do_not_affect_the_network_send_no_update() {
     let mut world = World::new();
-    world.place(1, 1, 0);
-    world.place(2, 2, 0);
+    world.register_instance(1, 1, 0);
+    world.register_instance(2, 2, 0);
     let before = Fleet::of(&world.machine.state, Addressing::DEFAULT);
-    world.machine.must(Command::SetInstanceConnected { id: id(2), connected: false });
+    world.machine.must_apply(Command::SetInstanceConnected { id: id(2), connected: false });
     world.put_group(1, 0);
     let after = Fleet::of(&world.machine.state, Addressing::DEFAULT);
     assert_eq!(
-        after.news(&before, None, id(1)),
+        after.update_since(&before, None, id(1)),
         None,
         "one is lost to the controllers only, and nobody is in the group"
     );
@@ -340,8 +349,8 @@ fn changes_that_do_not_affect_the_network_send_no_update() {
 #[test]
 fn load_balancer_security_group_contains_all_hosts() {
     let mut world = World::new();
-    world.place(1, 1, 0);
-    world.place(2, 2, 0);
+    world.register_instance(1, 1, 0);
+    world.register_instance(2, 2, 0);
     world.put_group(1, 0);
     world.put_group(2, 1);
     let spec = elb::LoadBalancer { security_groups: vec!["sg-1".to_owned()], ..Default::default() };
@@ -354,8 +363,8 @@ fn load_balancer_security_group_contains_all_hosts() {
     world.apply(Command::Elb(crate::elbv2::Command::PutBalancer(Box::new(balancer))));
     world.start(1, &[2]);
     let fleet = Fleet::of(&world.machine.state, Addressing::DEFAULT);
-    let told = fleet.whole(None, InstanceId::new(1)).expect("the instance has an address block");
-    let door = told
+    let reported = fleet.snapshot(None, InstanceId::new(1)).expect("the instance has an address block");
+    let door = reported
         .security_groups
         .iter()
         .find(|group| group.group_id == "sg-1")

@@ -40,10 +40,10 @@ pub(super) struct Vpcs {
     served: OrdMap<ServiceKey, Vec<pb::VpcListener>>,
     /// The IP addresses that were manually registered as load balancer targets.
     targets: Arc<BTreeSet<Ipv4Addr>>,
-    tasks: OrdMap<TaskId, Part>,
+    tasks: OrdMap<TaskId, TaskEntry>,
     /// Checksums of the tasks, keyed by VPC id and by the first byte of the task id. Tasks that are sent to every host
     /// are counted under [`SERVED`].
-    sums: OrdMap<String, OrdMap<u8, u64>>,
+    checksums: OrdMap<String, OrdMap<u8, u64>>,
     /// For each container instance, the VPCs that its tasks are in.
     used: Counts<InstanceId, String>,
 }
@@ -53,7 +53,7 @@ pub(super) struct Vpcs {
 const SERVED: &str = "";
 
 #[derive(Clone, Debug, PartialEq)]
-struct Part {
+struct TaskEntry {
     instance: InstanceId,
     interface: Arc<Interface>,
     address: Option<Ipv4Addr>,
@@ -69,13 +69,13 @@ impl Vpcs {
     /// Computes from scratch what agents need to know about a region's VPCs.
     pub(super) fn of(region: &State) -> Self {
         let mut vpcs = Self::default();
-        vpcs.follow_resources(region);
-        vpcs.follow_all(region, region.tasks().filter(|task| task.scheduling.interface.is_some()));
+        vpcs.update_resources(region);
+        vpcs.update_tasks(region, region.tasks().filter(|task| task.scheduling.interface.is_some()));
         vpcs
     }
 
     /// Applies changes to subnets, load balancers and their targets. Returns whether agents are affected.
-    pub(super) fn follow_resources(&mut self, region: &State) -> bool {
+    pub(super) fn update_resources(&mut self, region: &State) -> bool {
         let is_same = self.resources.ptr_eq(&region.vpcs.resources);
         let mut is_changed = false;
         if !is_same {
@@ -84,35 +84,38 @@ impl Vpcs {
             let known = self.served.clone();
             services.extend(known.keys());
             for key in services {
-                is_changed |= self.follow_served(region, key);
+                is_changed |= self.update_served(region, key);
             }
         }
         if !is_same || !self.balancers.ptr_eq(&region.elb.balancers) {
             self.balancers = region.elb.balancers.clone();
-            is_changed |= self.follow_layout(region);
+            is_changed |= self.update_layout(region);
         }
         let before = std::mem::replace(&mut self.target_groups, region.elb.groups.clone());
         let targets =
             |group: Option<&Arc<TargetGroup>>| group.map(|it| it.targets.clone()).unwrap_or_default();
         if changes(&before, &region.elb.groups).any(|(_, before, now)| targets(before) != targets(now)) {
-            is_changed |= self.follow_targets(region);
+            is_changed |= self.update_targets(region);
         }
         is_changed
     }
 
     /// Updates the VPC data sent to agents after a service has changed. Returns whether agents are affected.
-    pub(super) fn follow_service(&mut self, region: &State, key: &ServiceKey) -> bool {
+    pub(super) fn update_service(&mut self, region: &State, key: &ServiceKey) -> bool {
         let listeners = |vpcs: &Self| vpcs.served.get(key).cloned().unwrap_or_default();
         let before = listeners(self);
-        let is_changed = self.follow_served(region, key);
+        let is_changed = self.update_served(region, key);
         if before != listeners(self) {
-            self.follow_layout(region);
+            self.update_layout(region);
         }
         is_changed
     }
 
-    fn follow_served(&mut self, region: &State, key: &ServiceKey) -> bool {
-        let now = region.service(key).filter(|service| is_served(service)).map(|_| connected(region, key));
+    fn update_served(&mut self, region: &State, key: &ServiceKey) -> bool {
+        let now = region
+            .service(key)
+            .filter(|service| is_served(service))
+            .map(|_| service_connect_listeners(region, key));
         if self.served.get(key) == now.as_ref() {
             return false;
         }
@@ -120,12 +123,12 @@ impl Vpcs {
             Some(listeners) => self.served.insert(key.clone(), listeners),
             None => self.served.remove(key),
         };
-        self.follow_all(region, region.tasks_of(key));
+        self.update_tasks(region, region.tasks_of(key));
         true
     }
 
-    fn follow_layout(&mut self, region: &State) -> bool {
-        let balanced = region.elb().balancers().flat_map(|balancer| of_balancer(region, balancer));
+    fn update_layout(&mut self, region: &State) -> bool {
+        let balanced = region.elb().balancers().flat_map(|balancer| balancer_listeners(region, balancer));
         let listeners = balanced.chain(self.served.values().flatten().cloned()).collect();
         let layout = pb::VpcLayout { subnets: subnets(region), listeners };
         let digest = checksum::hash(&layout.written());
@@ -136,7 +139,7 @@ impl Vpcs {
         true
     }
 
-    fn follow_targets(&mut self, region: &State) -> bool {
+    fn update_targets(&mut self, region: &State) -> bool {
         let targets = region.elb().groups().flat_map(|group| &group.targets);
         let now: BTreeSet<Ipv4Addr> = targets.filter_map(|target| target.id.parse().ok()).collect();
         let changed = &now ^ self.targets.as_ref();
@@ -146,20 +149,20 @@ impl Vpcs {
         let index = &region.index.tasks_by_address;
         let holders =
             changed.iter().flat_map(|it| index.range((*it, TaskId::new(0))..=(*it, TaskId::new(u128::MAX))));
-        self.follow_all(region, holders.filter_map(|(_, id)| region.task(*id)));
+        self.update_tasks(region, holders.filter_map(|(_, id)| region.task(*id)));
         !changed.is_empty()
     }
 
     /// Updates the VPC data that is sent to agents for each of `tasks`.
-    pub(super) fn follow_all<'a>(&mut self, region: &State, tasks: impl Iterator<Item = &'a Arc<Task>>) {
+    pub(super) fn update_tasks<'a>(&mut self, region: &State, tasks: impl Iterator<Item = &'a Arc<Task>>) {
         for task in tasks {
-            self.follow(region, task.id);
+            self.update_task(region, task.id);
         }
     }
 
     /// Updates the VPC data sent to agents after a task has changed. Returns whether agents are affected.
-    pub(super) fn follow(&mut self, region: &State, id: TaskId) -> bool {
-        let part = self.part(region, id);
+    pub(super) fn update_task(&mut self, region: &State, id: TaskId) -> bool {
+        let part = self.task_entry(region, id);
         if self.tasks.get(&id) == part.as_ref() {
             return false;
         }
@@ -173,14 +176,14 @@ impl Vpcs {
         true
     }
 
-    fn count(&mut self, id: TaskId, part: &Part, comes: bool) {
-        count(&mut self.used, part.instance, part.interface.vpc_id.clone(), comes);
-        let Some(task) = part.message(id) else { return };
-        let vpc_id = if part.is_served { SERVED } else { &part.interface.vpc_id };
-        let sums = self.sums.entry(vpc_id.to_owned()).or_default();
+    fn count(&mut self, id: TaskId, task_entry: &TaskEntry, comes: bool) {
+        count(&mut self.used, task_entry.instance, task_entry.interface.vpc_id.clone(), comes);
+        let Some(task) = task_entry.message(id) else { return };
+        let vpc_id = if task_entry.is_served { SERVED } else { &task_entry.interface.vpc_id };
+        let sums = self.checksums.entry(vpc_id.to_owned()).or_default();
         checksum::update(sums, id.number().to_be_bytes()[0], checksum::hash(&task.written()), comes);
         if sums.is_empty() {
-            self.sums.remove(vpc_id);
+            self.checksums.remove(vpc_id);
         }
     }
 
@@ -197,33 +200,39 @@ impl Vpcs {
     pub(super) fn tasks_from(&self, byte: u8, instance: InstanceId) -> impl Iterator<Item = pb::VpcTask> {
         let from = self.tasks.range(TaskId::new(u128::from(byte) << 120)..).map(|(id, _)| *id);
         let ids = from.take_while(move |id| id.number().to_be_bytes()[0] == byte);
-        ids.filter_map(move |id| self.shown(id, instance))
+        ids.filter_map(move |id| self.task_for_instance(id, instance))
     }
 
     /// Returns the digest of the tasks that [`Self::tasks_from`] returns, or 0 if there are none.
     pub(super) fn tasks_digest(&self, byte: u8, instance: InstanceId) -> u64 {
         let vpc_ids = self.used_by(instance).map(String::as_str).filter(|id| *id != SERVED).chain([SERVED]);
-        vpc_ids.filter_map(|id| self.sums.get(id)?.get(&byte).copied()).fold(0, u64::wrapping_add)
+        vpc_ids.filter_map(|id| self.checksums.get(id)?.get(&byte).copied()).fold(0, u64::wrapping_add)
     }
 
     /// Adds to `network` the VPC layout and all VPC tasks that the agent of `instance` needs.
-    pub(super) fn add_whole(&self, instance: InstanceId, network: &mut pb::FleetNetwork) {
+    pub(super) fn add_snapshot(&self, instance: InstanceId, network: &mut pb::FleetNetwork) {
         network.vpcs = Some((*self.layout).clone());
-        network.vpc_tasks = self.tasks.keys().filter_map(|id| self.shown(*id, instance)).collect();
+        network.vpc_tasks =
+            self.tasks.keys().filter_map(|id| self.task_for_instance(*id, instance)).collect();
     }
 
     /// Adds to `delta` the VPC changes for the agent of `instance`, which last received the version `told`.
-    pub(super) fn add_news(&self, told: &Self, instance: InstanceId, delta: &mut pb::FleetNetworkDelta) {
-        if self.layout_digest != told.layout_digest {
+    pub(super) fn add_changes(
+        &self,
+        reported: &Self,
+        instance: InstanceId,
+        delta: &mut pb::FleetNetworkDelta,
+    ) {
+        if self.layout_digest != reported.layout_digest {
             delta.vpcs = Some((*self.layout).clone());
         }
-        let concerned: BTreeSet<TaskId> = if self.used_by(instance).eq(told.used_by(instance)) {
-            changes(&told.tasks, &self.tasks).map(|(id, ..)| *id).collect()
+        let concerned: BTreeSet<TaskId> = if self.used_by(instance).eq(reported.used_by(instance)) {
+            changes(&reported.tasks, &self.tasks).map(|(id, ..)| *id).collect()
         } else {
-            told.tasks.keys().chain(self.tasks.keys()).copied().collect()
+            reported.tasks.keys().chain(self.tasks.keys()).copied().collect()
         };
         for id in concerned {
-            match (told.shown(id, instance), self.shown(id, instance)) {
+            match (reported.task_for_instance(id, instance), self.task_for_instance(id, instance)) {
                 (before, Some(now)) if before.as_ref() != Some(&now) => delta.vpc_tasks.push(now),
                 (Some(before), None) => delta.gone_vpc_tasks.push(before.task_id),
                 (_, Some(_)) | (None, None) => {}
@@ -235,14 +244,14 @@ impl Vpcs {
         self.used.get(&instance).into_iter().flat_map(OrdMap::keys)
     }
 
-    fn shown(&self, id: TaskId, instance: InstanceId) -> Option<pb::VpcTask> {
+    fn task_for_instance(&self, id: TaskId, instance: InstanceId) -> Option<pb::VpcTask> {
         let part = self.tasks.get(&id)?;
         let is_needed =
             part.is_served || self.used_by(instance).any(|vpc_id| *vpc_id == part.interface.vpc_id);
         is_needed.then(|| part.message(id))?
     }
 
-    fn part(&self, region: &State, id: TaskId) -> Option<Part> {
+    fn task_entry(&self, region: &State, id: TaskId) -> Option<TaskEntry> {
         let task = region.task(id).filter(|task| !task.is_stopped())?;
         let interface = Arc::clone(task.scheduling.interface.as_ref()?);
         // Prefer the observed address: an agent picks another address if the assigned one would shadow an address that
@@ -257,13 +266,13 @@ impl Vpcs {
         // Tasks of the default VPC are sent to every host. The reason is that a security group rule of any task in that
         // VPC may refer to one of the VPC's user-created subnets.
         let is_served = interface.vpc_id.is_empty() || (via.is_some() && (is_found || is_target));
-        Some(Part { instance: task.instance, interface, address, via, is_served })
+        Some(TaskEntry { instance: task.instance, interface, address, via, is_served })
     }
 }
 
-// === impl Part ===
+// === impl TaskEntry ===
 
-impl Part {
+impl TaskEntry {
     fn message(&self, id: TaskId) -> Option<pb::VpcTask> {
         Some(pb::VpcTask {
             address: self.address?.to_string(),
@@ -277,7 +286,7 @@ impl Part {
 /// Returns whether proxies, or clients that resolved a DNS name, connect to the service's tasks.
 fn is_served(service: &Service) -> bool {
     service.is_balanced()
-        || service.is_connected()
+        || service.has_connect_ports()
         || !service.spec.service_registries.is_empty()
         || !service.task_sets.is_empty()
 }
@@ -297,14 +306,14 @@ fn subnets(region: &State) -> Vec<pb::VpcSubnet> {
             vpc_id: wire_id(region, &stored.vpc_id),
             cidr: cidr.to_string(),
             vpc_cidr: vpc_block(region, &stored.vpc_id, cidr).unwrap_or(cidr).to_string(),
-            has_way_out: vpc::subnet(region, id)?.has_way_out,
+            has_way_out: vpc::subnet(region, id)?.has_egress,
             has_balancer: balanced.contains(id),
         })
     };
     region.vpcs().all::<Subnet>().filter_map(subnet).collect()
 }
 
-fn connected(region: &State, service: &ServiceKey) -> Vec<pb::VpcListener> {
+fn service_connect_listeners(region: &State, service: &ServiceKey) -> Vec<pb::VpcListener> {
     let connected = connect::endpoints_of(region, service).filter_map(|endpoint| {
         let network = endpoint.service.spec.network_configuration.as_ref();
         let subnets = network.and_then(|network| network.awsvpc_configuration.as_ref()).map(|it| &it.subnets);
@@ -319,7 +328,7 @@ fn connected(region: &State, service: &ServiceKey) -> Vec<pb::VpcListener> {
     connected.collect()
 }
 
-fn of_balancer(region: &State, balancer: &LoadBalancer) -> Vec<pb::VpcListener> {
+fn balancer_listeners(region: &State, balancer: &LoadBalancer) -> Vec<pb::VpcListener> {
     let addresses = match balancer.address {
         Some(own) => vec![own.to_string()],
         None if balancer.spec.host_addresses.is_empty() => vec![String::new()],

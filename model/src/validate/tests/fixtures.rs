@@ -14,7 +14,7 @@ use serde_json::Value as Json;
 use super::json::try_message;
 use super::world::World;
 /// The fields of a described task definition that RegisterTaskDefinition does not accept. Deploy tools strip them.
-const DESCRIBED: [&str; 9] = [
+const READ_ONLY_FIELDS: [&str; 9] = [
     "taskDefinitionArn",
     "revision",
     "status",
@@ -28,7 +28,7 @@ const DESCRIBED: [&str; 9] = [
 
 /// The fixtures that must be rejected, with the expected error. `schema` marks requests that no client library would
 /// send, because they use a field or value that the API lacks.
-const REFUSED: [(&str, &str); 14] = [
+const REJECTED: [(&str, &str); 14] = [
     ("006", "schema: containerPort: \"3000\" is not one"),
     // These fixtures have a placeholder as their image, for a deploy tool to fill in.
     ("013", "ClientException: Container.image contains invalid characters."),
@@ -54,12 +54,12 @@ const NO_ROLE: &str = "ClientException: Fargate requires task definition to have
                        driver awslogs.";
 
 fn expected(name: &str) -> &'static str {
-    REFUSED.iter().find(|(refused, _)| *refused == name).map_or("ok", |(_, text)| text)
+    REJECTED.iter().find(|(refused, _)| *refused == name).map_or("ok", |(_, text)| text)
 }
 
 fn fixtures() -> Vec<(String, Json)> {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/task-definitions");
-    let mut files: Vec<PathBuf> = std::fs::read_dir(folder)
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/task-definitions");
+    let mut files: Vec<PathBuf> = std::fs::read_dir(dir)
         .expect("the fixture directory is readable")
         .map(|entry| entry.expect("the directory entry is readable").path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "json"))
@@ -80,7 +80,7 @@ fn fixtures() -> Vec<(String, Json)> {
 /// Converts a fixture into the request that a deploy tool would send, without the read-only fields.
 fn request(json: &Json) -> Result<pb::RegisterTaskDefinitionRequest, String> {
     let mut members = json.as_object().expect("the fixture is a JSON object").clone();
-    members.retain(|name, _| !DESCRIBED.contains(&name.as_str()));
+    members.retain(|name, _| !READ_ONLY_FIELDS.contains(&name.as_str()));
     try_message(&Json::Object(members))
 }
 

@@ -45,12 +45,12 @@ pub(super) fn dynamic(kind: &MessageDescriptor, json: &Json) -> Result<DynamicMe
         let field = kind
             .get_field_by_json_name(key)
             .ok_or_else(|| format!("{}: unknown member {key}", kind.name()))?;
-        message.set_field(&field, member(&field, value)?);
+        message.set_field(&field, field_value(&field, value)?);
     }
     Ok(message)
 }
 
-fn member(field: &FieldDescriptor, json: &Json) -> Result<Value, String> {
+fn field_value(field: &FieldDescriptor, json: &Json) -> Result<Value, String> {
     if field.is_map() {
         let entries = json.as_object().ok_or_else(|| format!("{}: not an object", field.json_name()))?;
         let text = |value: &Json| value.as_str().map(|text| Value::String(text.to_owned()));
@@ -90,13 +90,13 @@ fn scalar(field: &FieldDescriptor, json: &Json) -> Result<Value, String> {
         Kind::Int32 => json.as_i64().and_then(|number| i32::try_from(number).ok()).map(Value::I32),
         Kind::Int64 => json.as_i64().map(Value::I64),
         Kind::Double => json.as_f64().map(Value::F64),
-        Kind::Enum(kind) => json.as_str().and_then(|text| spelled(&kind, text)).map(Value::EnumNumber),
+        Kind::Enum(kind) => json.as_str().and_then(|text| enum_number(&kind, text)).map(Value::EnumNumber),
         other => return Err(format!("{}: {other:?} is not written in these tests", field.json_name())),
     };
     value.ok_or_else(|| format!("{}: {json} is not one", field.json_name()))
 }
 
-fn spelled(kind: &EnumDescriptor, text: &str) -> Option<i32> {
+fn enum_number(kind: &EnumDescriptor, text: &str) -> Option<i32> {
     let option = POOL.get_extension_by_name("berth.options.v1.aws_name")?;
     let is = |value: &prost_reflect::EnumValueDescriptor| {
         value.options().get_extension(&option).as_str() == Some(text)

@@ -56,9 +56,9 @@ const NUMBERS: [i64; 14] = [0, 1, -1, 2, 5, 6, 80, 100, 128, 256, 300, 65_535, 6
 const DEPTH: u32 = 5;
 
 /// A seeded generator of random messages.
-struct Chaos(Ids);
+struct MessageGenerator(Ids);
 
-impl Chaos {
+impl MessageGenerator {
     fn below(&mut self, bound: u64) -> u64 {
         self.0.short() % bound
     }
@@ -127,7 +127,7 @@ impl Chaos {
     }
 
     /// Sets one random field, at any depth of an existing message, to a random value.
-    fn disturb(&mut self, message: &mut DynamicMessage, depth: u32) {
+    fn mutate(&mut self, message: &mut DynamicMessage, depth: u32) {
         let fields: Vec<FieldDescriptor> = message.descriptor().fields().collect();
         let at = usize::try_from(
             self.below(u64::try_from(fields.len()).expect("the number of fields fits in u64")),
@@ -136,10 +136,10 @@ impl Chaos {
         let field = &fields[at];
         if depth < DEPTH && message.has_field(field) && self.below(4) != 0 {
             match message.get_field_mut(field) {
-                Value::Message(inner) => return self.disturb(inner, depth + 1),
+                Value::Message(inner) => return self.mutate(inner, depth + 1),
                 Value::List(items) => {
                     if let Some(Value::Message(inner)) = items.first_mut() {
-                        return self.disturb(inner, depth + 1);
+                        return self.mutate(inner, depth + 1);
                     }
                 }
                 _ => {}
@@ -204,7 +204,7 @@ fn registers_again(world: &mut World, request: &pb::RegisterTaskDefinitionReques
     true
 }
 
-fn furnished() -> World {
+fn world_with_service() -> World {
     let mut world = World::new();
     world.instance("default");
     world.web();
@@ -229,21 +229,21 @@ proptest! {
     #[test]
     fn mutated_definitions_are_rejected_or_register_again_unchanged(seed: u64, at: prop::sample::Index) {
         let mut world = World::new();
-        let mut chaos = Chaos(Ids::from_seed(seed.into()));
+        let mut chaos = MessageGenerator(Ids::from_seed(seed.into()));
         let requests = fixtures::requests();
         let request = at.get(&requests);
         let mut dynamic = DynamicMessage::new(descriptor("RegisterTaskDefinitionRequest"));
         dynamic.merge(request.encode_to_vec().as_slice()).expect("both messages have the same schema");
         for _ in 0..=chaos.below(3) {
-            chaos.disturb(&mut dynamic, 0);
+            chaos.mutate(&mut dynamic, 0);
         }
         registers_again(&mut world, &typed(&dynamic));
     }
 
     #[test]
     fn random_requests_succeed_or_fail_with_a_message(seed: u64) {
-        let mut world = furnished();
-        let mut chaos = Chaos(Ids::from_seed(seed.into()));
+        let mut world = world_with_service();
+        let mut chaos = MessageGenerator(Ids::from_seed(seed.into()));
         let mut admission = world.admission();
         let view = &world.state;
         let verdicts = [

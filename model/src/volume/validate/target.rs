@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, InstanceId};
 use crate::ecs::container_instance::ContainerInstance;
-use crate::ecs::placement::refusal::Reason;
+use crate::ecs::placement::rejection::Reason;
 use crate::ecs::resource::Requirements;
 use crate::ecs::service::Service;
 use crate::ecs::task_definition::Facts;
-use crate::ecs::view::fit::{Conditions, Situation};
+use crate::ecs::view::fit::{Conditions, InstanceLoad};
 use crate::state::State;
 use crate::volume::{CAPABILITY, view};
 
@@ -20,14 +20,14 @@ pub(super) struct Targets<'a> {
     view: &'a State,
     /// The instances that the volumes are leaving, which cannot be chosen as destinations.
     excluded: &'a [InstanceId],
-    held: BTreeMap<InstanceId, Requirements>,
+    reserved: BTreeMap<InstanceId, Requirements>,
 }
 
 // === impl Targets ===
 
 impl<'a> Targets<'a> {
     pub(super) fn new(view: &'a State, excluded: &'a [InstanceId]) -> Self {
-        Self { view, excluded, held: BTreeMap::new() }
+        Self { view, excluded, reserved: BTreeMap::new() }
     }
 
     /// Returns the requested instance if the services fit on it. If none is requested, returns the instance with the
@@ -47,7 +47,7 @@ impl<'a> Targets<'a> {
             if self.excluded.contains(&instance.id) || wanted.is_some_and(|id| id != instance.id) {
                 continue;
             }
-            match self.held_with(instance, &services) {
+            match self.reserved_with(instance, &services) {
                 Ok(held) => fitting.push((
                     instance.capacity.memory_mib.saturating_sub(held.memory_mib),
                     instance.id,
@@ -60,16 +60,20 @@ impl<'a> Targets<'a> {
         let (_, id, held) = best.ok_or_else(|| {
             ApiError::client(format!("No container instance can take volume {}: {why}.", names.join(", ")))
         })?;
-        self.held.insert(id, held);
+        self.reserved.insert(id, held);
         Ok(id)
     }
 
     /// Returns the resources that would be reserved on `instance` after adding the tasks of `services`.
-    fn held_with(&self, instance: &ContainerInstance, services: &[&Service]) -> Result<Requirements, Reason> {
-        let mut held = self.held.get(&instance.id).unwrap_or(&instance.held).clone();
+    fn reserved_with(
+        &self,
+        instance: &ContainerInstance,
+        services: &[&Service],
+    ) -> Result<Requirements, Reason> {
+        let mut held = self.reserved.get(&instance.id).unwrap_or(&instance.held).clone();
         let mut add = |facts: &Facts, constraints| {
             let needs = facts.requirements();
-            let situation = Situation { held: &held, ..Situation::of(self.view, instance) };
+            let situation = InstanceLoad { reserved: &held, ..InstanceLoad::of(self.view, instance) };
             let reason = Conditions::new(facts, constraints).first_reason(&situation, &needs);
             held.add(&needs);
             reason.map_or(Ok(()), Err)

@@ -13,7 +13,7 @@ use crate::ecs::command::SetInstanceStatus;
 use crate::ecs::container_instance::InstanceStatus;
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::ecs::{self, lease};
-use crate::fixture::{self, Dice, Machine, service_key};
+use crate::fixture::{self, Machine, SeededRng, service_key};
 use crate::plan::Policy;
 use crate::state::{Installation, State};
 use crate::validate::tests::json::message;
@@ -97,14 +97,14 @@ impl Cluster {
                     &Policy::default(),
                     &mut self.ids,
                 );
-                plan.commands.iter().for_each(|command| drop(self.machine.must(command.clone())));
-                plan.is_quiet()
+                plan.commands.iter().for_each(|command| drop(self.machine.must_apply(command.clone())));
+                plan.has_no_commands()
             });
             assert!(rests, "the planner does not come to rest");
         }
     }
 
-    fn obey(&mut self) {
+    fn run_agents(&mut self) {
         let state = self.machine.state.clone();
         for task in state.tasks().filter(|task| !task.is_stopped() && state.is_reachable(task)) {
             if task.desired == DesiredStatus::Stopped {
@@ -123,7 +123,7 @@ impl Cluster {
     fn run(&mut self) {
         for _ in 0..6 {
             self.wait(Duration::from_secs(90));
-            self.obey();
+            self.run_agents();
         }
     }
 
@@ -151,11 +151,11 @@ impl Cluster {
     }
 
     fn connect(&mut self, id: InstanceId, connected: bool) {
-        self.machine.must(Command::SetInstanceConnected { id, connected });
+        self.machine.must_apply(Command::SetInstanceConnected { id, connected });
     }
 
     fn set_status(&mut self, id: InstanceId, status: InstanceStatus) {
-        self.machine.must(Command::SetInstanceStatus(SetInstanceStatus::new(vec![id], status)));
+        self.machine.must_apply(Command::SetInstanceStatus(SetInstanceStatus::new(vec![id], status)));
     }
 
     fn start_move(&mut self) -> Result<volume::Command, ApiError> {
@@ -222,7 +222,7 @@ fn replacement_starts_on_the_same_host_after_the_old_writer_exits() {
 #[test]
 fn renamed_service_waits_for_the_deleted_services_writer_to_exit() {
     let mut cluster = Cluster::with_database();
-    cluster.machine.must(Command::DeleteService(service_key("db")));
+    cluster.machine.must_apply(Command::DeleteService(service_key("db")));
     cluster.create("database", &[("rows", true)], json!({})).unwrap();
     cluster.plan();
     assert!(cluster.live("database").is_empty() && cluster.events("database").contains("still writes"));
@@ -331,9 +331,9 @@ fn only_a_newer_copy_is_adopted() {
     assert!(cluster.advance(Step::Fail("cancelled".into())));
     assert_eq!(adoptions(&cluster.machine.state), []);
 
-    backup.go_on_at(cluster.machine.revision, cluster.machine.now);
+    backup.resume_at(cluster.machine.revision, cluster.machine.now);
     cluster.machine.state = backup;
-    cluster.machine.must(adoptions(&cluster.machine.state).remove(0));
+    cluster.machine.must_apply(adoptions(&cluster.machine.state).remove(0));
     cluster.run();
     assert_eq!(cluster.only("db").instance, operation.to);
 }
@@ -341,7 +341,7 @@ fn only_a_newer_copy_is_adopted() {
 #[test]
 fn volume_never_has_two_writers_or_a_writer_on_another_host() {
     for seed in 0..40 {
-        let (mut cluster, mut dice) = (Cluster::with_database(), Dice::new(seed));
+        let (mut cluster, mut dice) = (Cluster::with_database(), SeededRng::new(seed));
         for _ in 0..80 {
             let instance = InstanceId::new(u128::from(dice.below(3)) + 1);
             match dice.below(10) {
@@ -355,7 +355,7 @@ fn volume_never_has_two_writers_or_a_writer_on_another_host() {
                     .into_iter()
                     .filter(|_| dice.percent(70))
                     .for_each(|step| _ = cluster.advance(step)),
-                _ => cluster.obey(),
+                _ => cluster.run_agents(),
             }
             cluster.wait(Duration::from_secs(dice.below(30)));
             let hosts: Vec<_> = cluster.live("db").iter().map(|task| Some(task.instance)).collect();
@@ -365,7 +365,7 @@ fn volume_never_has_two_writers_or_a_writer_on_another_host() {
             cluster.connect(id, true);
             cluster.set_status(id, InstanceStatus::Active);
         }
-        cluster.obey();
+        cluster.run_agents();
         steps_of_a_move().into_iter().for_each(|step| _ = cluster.advance(step));
         cluster.run();
         assert!(cluster.only("db").is_running(), "seed {seed}");

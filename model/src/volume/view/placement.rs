@@ -104,11 +104,11 @@ fn obstacle(view: &State, volume: &Volume, service: Option<&Service>, claim: &Cl
         return Some(Obstacle::OtherCopy(other));
     }
     let mut writers = view::users(view, volume).filter(|(_, claim)| claim.is_writable);
-    writers.find(|(task, _)| is_leaving(view, task)).map(|(task, _)| Obstacle::Writer(task.id))
+    writers.find(|(task, _)| is_stopping(view, task)).map(|(task, _)| Obstacle::Writer(task.id))
 }
 
 /// Returns whether a task is stopping, or is about to stop because its service was deleted.
-fn is_leaving(view: &State, task: &Task) -> bool {
+fn is_stopping(view: &State, task: &Task) -> bool {
     let service = task.service().and_then(|key| view.service(&key));
     task.desired == DesiredStatus::Stopped || service.is_some_and(|it| it.status != ServiceStatus::Active)
 }

@@ -7,19 +7,20 @@ use tokio::time::advance;
 use wire::TargetHealth;
 
 use super::*;
-use crate::tls::upstream::Way;
+use crate::tls::upstream::TargetTransport;
 
 /// Builds a group whose targets have the ports 1 to `count`. They start as healthy if `interval_ms` is 0, and as
 /// initial otherwise.
-fn group(told: &wire::TargetGroup, count: u16, interval_ms: u32) -> Group {
+fn group(reported: &wire::TargetGroup, count: u16, interval_ms: u32) -> Group {
     let (shutdown, signal) = (Shutdown::new(), Arc::<Signal>::default());
     let target = |port: u16| {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let check = (wire::HealthCheck { interval_ms, ..wire::HealthCheck::default() }, Way::Plain);
+        let check =
+            (wire::HealthCheck { interval_ms, ..wire::HealthCheck::default() }, TargetTransport::Plain);
         Arc::new(Target::new("g", address, check, port.to_string(), shutdown.child(), Arc::clone(&signal)))
     };
-    let group = Group::new(told, String::new(), Arc::clone(&signal), None);
-    group.set_targets((1..=count).map(target).collect(), Arc::new(told.clone()), "a");
+    let group = Group::new(reported, String::new(), Arc::clone(&signal), None);
+    group.set_targets((1..=count).map(target).collect(), Arc::new(reported.clone()), "a");
     group
 }
 
@@ -34,42 +35,42 @@ fn counts(group: &Group, requests: usize) -> BTreeMap<u16, usize> {
 }
 
 /// Returns how many requests each of three targets receives. The first target has a request in flight.
-fn drawn(told: &wire::TargetGroup, healthy: &[u16], requests: usize) -> BTreeMap<u16, usize> {
-    let group = group(told, 3, 1);
+fn request_counts(reported: &wire::TargetGroup, healthy: &[u16], requests: usize) -> BTreeMap<u16, usize> {
+    let group = group(reported, 3, 1);
     for target in group.targets().iter() {
         let is_healthy = healthy.contains(&target.address.port());
         let health = if is_healthy { TargetHealth::Healthy } else { TargetHealth::Unhealthy };
         target.set_health(health, String::new());
     }
-    let _busy = group.targets()[0].begin().expect("the target is still registered");
+    let _busy = group.targets()[0].begin_request().expect("the target is still registered");
     counts(&group, requests)
 }
 
-fn told(algorithm: Algorithm) -> wire::TargetGroup {
+fn config(algorithm: Algorithm) -> wire::TargetGroup {
     wire::TargetGroup { algorithm: algorithm.into(), ..wire::TargetGroup::default() }
 }
 
 #[test]
 fn round_robin_uses_healthy_targets_or_fails_open() {
-    let robin = told(Algorithm::RoundRobin);
-    assert_eq!(drawn(&robin, &[1, 3], 10), BTreeMap::from([(1, 5), (3, 5)]));
-    assert_eq!(drawn(&robin, &[], 9), BTreeMap::from([(1, 3), (2, 3), (3, 3)]));
+    let robin = config(Algorithm::RoundRobin);
+    assert_eq!(request_counts(&robin, &[1, 3], 10), BTreeMap::from([(1, 5), (3, 5)]));
+    assert_eq!(request_counts(&robin, &[], 9), BTreeMap::from([(1, 3), (2, 3), (3, 3)]));
     let two = wire::TargetGroup { least_healthy: 2, ..robin.clone() };
-    assert_eq!(drawn(&two, &[1], 9).len(), 3);
+    assert_eq!(request_counts(&two, &[1], 9).len(), 3);
     let half = wire::TargetGroup { least_healthy_percent: 50, ..robin };
-    assert_eq!((drawn(&half, &[1], 9).len(), drawn(&half, &[1, 2], 9).len()), (3, 2));
+    assert_eq!((request_counts(&half, &[1], 9).len(), request_counts(&half, &[1, 2], 9).len()), (3, 2));
 }
 
 #[test]
 fn least_outstanding_requests_avoids_the_busy_target() {
-    let least = told(Algorithm::LeastOutstandingRequests);
-    assert_eq!(drawn(&least, &[1, 2, 3], 10), BTreeMap::from([(2, 5), (3, 5)]));
+    let least = config(Algorithm::LeastOutstandingRequests);
+    assert_eq!(request_counts(&least, &[1, 2, 3], 10), BTreeMap::from([(2, 5), (3, 5)]));
 }
 
 #[test]
 fn two_choices_avoid_the_busy_target_of_a_large_group() {
-    let group = group(&told(Algorithm::LeastOutstandingRequests), 100, 0);
-    let _busy = group.targets()[0].begin();
+    let group = group(&config(Algorithm::LeastOutstandingRequests), 100, 0);
+    let _busy = group.targets()[0].begin_request();
     let counts = counts(&group, 2_000);
     assert!(counts.get(&1).is_none_or(|count| *count <= 2), "{counts:?}");
     assert!((2..=100).all(|port| (20..25).contains(&counts[&port])), "{counts:?}");
@@ -78,19 +79,22 @@ fn two_choices_avoid_the_busy_target_of_a_large_group() {
 #[test]
 fn same_zone_targets_are_preferred_until_overloaded() {
     let zones = [(1, "a"), (2, "b"), (3, "a")].map(|(port, zone)| (format!("127.0.0.1:{port}"), zone.into()));
-    let group =
-        group(&wire::TargetGroup { zones: zones.into(), ..told(Algorithm::LeastOutstandingRequests) }, 3, 0);
+    let group = group(
+        &wire::TargetGroup { zones: zones.into(), ..config(Algorithm::LeastOutstandingRequests) },
+        3,
+        0,
+    );
     let entropy = Entropy::seeded(7);
     let mut busy = Vec::new();
     let mut counts = BTreeMap::<u16, usize>::new();
     for _ in 0..60 {
         let next = group.next(&[], &entropy).expect("the group has a target");
         *counts.entry(next.address.port()).or_default() += 1;
-        busy.push(next.begin());
+        busy.push(next.begin_request());
     }
     assert!(counts[&1].abs_diff(counts[&3]) < 2 && counts[&1] > 2 * counts[&2], "{counts:?}");
     assert!(counts[&2] > 3, "they have too much at some point: {counts:?}");
-    (0..5).for_each(|_| group.targets()[0].note_connection(false));
+    (0..5).for_each(|_| group.targets()[0].record_connection(false));
     busy.clear();
     assert_eq!(
         group.next(&[], &entropy).expect("the group has a target").address.port(),
@@ -101,7 +105,7 @@ fn same_zone_targets_are_preferred_until_overloaded() {
 
 #[test]
 fn random_spreads_requests_about_evenly() {
-    let counts = drawn(&told(Algorithm::Random), &[1, 2, 3], 3_000);
+    let counts = request_counts(&config(Algorithm::Random), &[1, 2, 3], 3_000);
     assert!(counts.len() == 3 && counts.values().all(|count| (850..1_150).contains(count)), "{counts:?}");
 }
 
@@ -109,7 +113,7 @@ fn random_spreads_requests_about_evenly() {
 fn a_retry_gets_a_target_that_was_not_tried() {
     for algorithm in [Algorithm::RoundRobin, Algorithm::LeastOutstandingRequests, Algorithm::Random] {
         for size in [3, 12] {
-            let (group, entropy) = (group(&told(algorithm), size, 0), Entropy::seeded(7));
+            let (group, entropy) = (group(&config(algorithm), size, 0), Entropy::seeded(7));
             let mut tried = Vec::new();
             while let Some(target) = group.next(&tried, &entropy) {
                 assert!(!tried.contains(&target.address), "{algorithm:?}");
@@ -122,8 +126,8 @@ fn a_retry_gets_a_target_that_was_not_tried() {
 
 #[tokio::test(start_paused = true)]
 async fn an_ejected_target_returns_without_any_other_change() {
-    let group = group(&told(Algorithm::RoundRobin), 2, 0);
-    (0..5).for_each(|_| group.targets()[0].note_connection(false));
+    let group = group(&config(Algorithm::RoundRobin), 2, 0);
+    (0..5).for_each(|_| group.targets()[0].record_connection(false));
     assert_eq!(counts(&group, 4), BTreeMap::from([(2, 4)]));
     advance(Duration::from_secs(30)).await;
     assert_eq!(counts(&group, 4), BTreeMap::from([(1, 2), (2, 2)]));
@@ -131,7 +135,7 @@ async fn an_ejected_target_returns_without_any_other_change() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_start_raises_the_share_of_a_new_target() {
-    let group = group(&wire::TargetGroup { slow_start_s: 100, ..told(Algorithm::RoundRobin) }, 2, 1);
+    let group = group(&wire::TargetGroup { slow_start_s: 100, ..config(Algorithm::RoundRobin) }, 2, 1);
     group.targets()[0].set_health(TargetHealth::Healthy, String::new());
     assert_eq!(counts(&group, 2), BTreeMap::from([(1, 2)]));
     advance(Duration::from_secs(100)).await;
@@ -146,18 +150,18 @@ async fn slow_start_raises_the_share_of_a_new_target() {
 #[test]
 fn sticky_clients_move_only_when_their_target_fails() {
     let sticky =
-        wire::TargetGroup { stickiness: Some(wire::Stickiness::default()), ..told(Algorithm::RoundRobin) };
+        wire::TargetGroup { stickiness: Some(wire::Stickiness::default()), ..config(Algorithm::RoundRobin) };
     let group = group(&sticky, 10, 0);
     let ports = || -> Vec<u16> {
         let of =
-            |client: u32| group.of_client(IpAddr::from(client.to_be_bytes()), &[]).unwrap().address.port();
+            |client: u32| group.for_client(IpAddr::from(client.to_be_bytes()), &[]).unwrap().address.port();
         (0..1_000).map(of).collect()
     };
     let before = ports();
     assert_eq!(before, ports());
     assert!((1..=10).all(|port| (60..140).contains(&before.iter().filter(|it| **it == port).count())));
     assert_eq!(group.with_cookie(b"1").map(|target| target.address.port()), Some(1));
-    (0..5).for_each(|_| group.targets()[0].note_connection(false));
+    (0..5).for_each(|_| group.targets()[0].record_connection(false));
     assert!(before.iter().zip(ports()).all(|(before, now)| (*before == now) == (*before != 1)));
     assert!(group.with_cookie(b"1").is_none() && group.with_cookie(b"11").is_none());
 }

@@ -74,7 +74,7 @@ async fn an_update_rebuilds_only_the_changed_entries() {
 async fn a_proxy_reports_changes_and_nothing_while_it_is_idle() {
     let (mut replica, traffic) = proxy(vec![group(1, &[1, 9], false), group(2, &[2, 3], true)]);
     let mut reporter = Reporter::default();
-    assert_eq!(reporter.whole(&traffic).targets.len(), 2, "only those that it checks");
+    assert_eq!(reporter.full(&traffic).targets.len(), 2, "only those that it checks");
     let mut delta = || {
         let mut report = reporter.delta(&traffic);
         reporter.add_counters(&traffic, &mut report);
@@ -90,7 +90,7 @@ async fn a_proxy_reports_changes_and_nothing_while_it_is_idle() {
         used(&traffic, "2");
         assert_eq!(delta(), (vec![], vec![20]));
     }
-    let busy = traffic.routes().groups["2"].targets()[0].begin();
+    let busy = traffic.routes().groups["2"].targets()[0].begin_request();
     replica.apply(update(vec![group(2, &[], true)]), &traffic);
     assert_eq!(delta(), (vec![("2".to_owned(), Draining)], vec![]));
     drop(busy);
@@ -103,7 +103,7 @@ async fn a_proxy_reports_changes_and_nothing_while_it_is_idle() {
 #[tokio::test(start_paused = true)]
 async fn a_target_checked_elsewhere_is_ejected_after_failed_connections() {
     let (_, traffic) = proxy(vec![group(1, &[1, 2], true)]);
-    (0..5).for_each(|_| traffic.routes().groups["1"].targets()[0].note_connection(false));
+    (0..5).for_each(|_| traffic.routes().groups["1"].targets()[0].record_connection(false));
     assert_eq!(used(&traffic, "1"), [2]);
     sleep(Duration::from_secs(30)).await;
     assert_eq!(used(&traffic, "1"), [1, 2]);
@@ -117,7 +117,7 @@ async fn without_a_controller_a_proxy_checks_the_groups_that_get_requests() {
         assert_eq!(used(&traffic, "1"), [1]);
         sleep(Duration::from_secs(10)).await;
         assert_eq!((used(&traffic, "1"), traffic.report().len()), (vec![1, 9], 2));
-        traffic.set_told(true);
+        traffic.set_has_session(true);
         sleep(Duration::from_secs(2)).await;
         assert_eq!((used(&traffic, "1"), traffic.report().len()), (vec![1], 0));
     };
@@ -142,11 +142,11 @@ async fn an_undecodable_entry_is_reported_and_keeps_its_old_value() {
 
 #[tokio::test(start_paused = true)]
 async fn the_cache_grows_by_each_update_and_survives_damage_at_any_byte() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("routes");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("routes");
     let open = || {
         let traffic = Traffic::simulated(Shutdown::new());
-        (Replica::open(Kept::new(folder.path()).unwrap(), &traffic).0, traffic)
+        (Replica::open(TableCache::new(dir.path()).unwrap(), &traffic).0, traffic)
     };
     let (mut replica, traffic) = open();
     let (mut states, mut bytes) = (vec![(replica.digests(), Vec::new())], Vec::new());

@@ -15,11 +15,11 @@ use super::*;
 
 /// A mock controller that hands each session's reports to the test, and never sends a table.
 #[derive(Clone)]
-struct Busy(mpsc::Sender<Streaming<Report>>);
+struct BusyController(mpsc::Sender<Streaming<Report>>);
 
 struct Connections(mpsc::Receiver<BoxedIo>);
 
-impl Proxies for Busy {
+impl Proxies for BusyController {
     type SessionStream = futures::stream::Pending<Result<Table, Status>>;
 
     async fn session(
@@ -56,7 +56,8 @@ async fn only_heartbeats_follow_the_first_report_until_there_is_a_table() {
         dialled.try_send(Box::new(far) as BoxedIo).unwrap();
         Box::pin(std::future::ready(Ok(Box::new(near) as BoxedIo)))
     }));
-    let (shutdown, routes) = (Shutdown::new(), tonic::service::Routes::new(ProxiesServer::new(Busy(opened))));
+    let (shutdown, routes) =
+        (Shutdown::new(), tonic::service::Routes::new(ProxiesServer::new(BusyController(opened))));
     let serving = shutdown.clone();
     shutdown.spawn("controller", OnError::Log, async move {
         net::serve(routes, Connections(connections), None, &serving).await
@@ -72,7 +73,8 @@ async fn only_heartbeats_follow_the_first_report_until_there_is_a_table() {
     });
     let (mut reports, mut heartbeats) = (sessions.recv().await.unwrap(), Vec::new());
     for _ in 0..4 {
-        heartbeats.push(timeout(REPORT * 2, reports.message()).await.unwrap().unwrap().unwrap().is_beat);
+        heartbeats
+            .push(timeout(REPORT_INTERVAL * 2, reports.message()).await.unwrap().unwrap().unwrap().is_beat);
     }
     assert_eq!(heartbeats, [false, true, true, true]);
 }

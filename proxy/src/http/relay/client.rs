@@ -13,9 +13,9 @@ use hyper::body::Body;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, timeout_at};
 
-use super::head::{self, Declined, Framing, Request, Spelling};
+use super::head::{self, FallbackReason, Framing, HeaderCase, Request};
 use super::{invalid, poll_append};
-use crate::limits::{COPIED_BYTES, GATHER, HEAD_BYTES};
+use crate::limits::{COPIED_BYTES, HEAD_BYTES, PARTIAL_REQUEST_WAIT};
 use crate::transport::socket::Stream;
 
 /// A client connection that is served by the proxy's HTTP/1.1 fast path.
@@ -28,7 +28,7 @@ pub(crate) struct Peer {
 
 /// Whether the connection stays open after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum After {
+pub(crate) enum AfterResponse {
     KeepAlive,
     Close,
 }
@@ -48,10 +48,10 @@ impl Peer {
         loop {
             match head::parse_request(&mut self.unread) {
                 Ok(request) => return Ok(Some(request)),
-                Err(Declined::Unusual) => return Ok(None),
-                Err(Declined::Incomplete) => {}
+                Err(FallbackReason::Unusual) => return Ok(None),
+                Err(FallbackReason::Incomplete) => {}
             }
-            let deadline = *deadline.get_or_insert_with(|| Instant::now() + GATHER);
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + PARTIAL_REQUEST_WAIT);
             let more = timeout_at(deadline, poll_fn(|context| self.poll_read(context))).await;
             if more.unwrap_or(Ok(0))? == 0 || Instant::now() >= deadline {
                 return Ok(None);
@@ -61,7 +61,7 @@ impl Peer {
 
     /// Completes when the client has disconnected, which cancels its request. As in hyper, a disconnect goes unnoticed
     /// while a pipelined request is buffered.
-    pub(crate) fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+    pub(crate) fn poll_disconnect(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         if !self.unread.is_empty() {
             return Poll::Pending;
         }
@@ -76,10 +76,10 @@ impl Peer {
     /// dropped.
     pub(crate) async fn respond<B>(
         &mut self,
-        (response, spelling): (Response<B>, Spelling),
+        (response, spelling): (Response<B>, HeaderCase),
         method: &Method,
         clock: &Clock,
-    ) -> io::Result<After>
+    ) -> io::Result<AfterResponse>
     where
         B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Unpin,
     {
@@ -98,7 +98,11 @@ impl Peer {
         // If the body was cut off, the client still gets the part that arrived.
         self.flush(&mut out).await?;
         copied?;
-        Ok(if is_upgrade || framing == Framing::UntilClose { After::Close } else { After::KeepAlive })
+        Ok(if is_upgrade || framing == Framing::UntilClose {
+            AfterResponse::Close
+        } else {
+            AfterResponse::KeepAlive
+        })
     }
 
     /// Copies a response body to the client, leaving the last bytes in `out` for the caller to flush. Trailers are
@@ -111,7 +115,7 @@ impl Peer {
         while framing != Framing::Length(0) {
             let next = poll_fn(|context| match Pin::new(&mut *body).poll_frame(context) {
                 Poll::Ready(frame) => Poll::Ready(frame.transpose().map(Some).map_err(io::Error::other)),
-                Poll::Pending if is_flushed => self.poll_gone(context).map(Err),
+                Poll::Pending if is_flushed => self.poll_disconnect(context).map(Err),
                 Poll::Pending => Poll::Ready(Ok(None)),
             });
             let Some(frame) = next.await? else {

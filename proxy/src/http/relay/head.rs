@@ -20,7 +20,7 @@ use crate::limits::{HEAD_BYTES, HEADERS, RELAYED_HEADERS};
 
 /// The original spelling of a message's header names and reason phrase, which is forwarded unchanged.
 #[derive(Debug, Default)]
-pub(crate) struct Spelling {
+pub(crate) struct HeaderCase {
     head: Bytes,
     names: Vec<Range<usize>>,
     reason: Option<Range<usize>>,
@@ -30,7 +30,7 @@ pub(crate) struct Spelling {
 #[derive(Debug)]
 pub(crate) struct Request {
     pub(crate) head: request::Parts,
-    pub(crate) spelling: Spelling,
+    pub(crate) header_case: HeaderCase,
     pub(crate) body: Bytes,
     /// Whether the client closes the connection after the response.
     pub(crate) is_last: bool,
@@ -38,7 +38,7 @@ pub(crate) struct Request {
 
 /// The reason that the relay does not handle a request itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Declined {
+pub(crate) enum FallbackReason {
     Incomplete,
     Unusual,
 }
@@ -53,9 +53,9 @@ pub(crate) enum Framing {
 
 /// The head of a target's response.
 #[derive(Debug)]
-pub(crate) struct Reply {
+pub(crate) struct ResponseHead {
     pub(crate) head: response::Parts,
-    pub(crate) spelling: Spelling,
+    pub(crate) header_case: HeaderCase,
 }
 
 /// The spare capacity of a request's header map, for the headers that the proxy adds.
@@ -63,26 +63,26 @@ const ADDED_HEADERS: usize = 5;
 
 /// Parses and removes the first request from `unread`, if it is complete and the relay supports it. Otherwise `unread`
 /// is unchanged.
-pub(crate) fn parse_request(unread: &mut Bytes) -> Result<Request, Declined> {
+pub(crate) fn parse_request(unread: &mut Bytes) -> Result<Request, FallbackReason> {
     let mut fields = [const { MaybeUninit::uninit() }; RELAYED_HEADERS];
     let mut parsed = httparse::Request::new(&mut []);
     let start = match parsed.parse_with_uninit_headers(unread, &mut fields) {
         Ok(Status::Complete(length)) => length,
-        Ok(Status::Partial) if unread.len() < HEAD_BYTES => return Err(Declined::Incomplete),
-        Ok(Status::Partial) | Err(_) => return Err(Declined::Unusual),
+        Ok(Status::Partial) if unread.len() < HEAD_BYTES => return Err(FallbackReason::Incomplete),
+        Ok(Status::Partial) | Err(_) => return Err(FallbackReason::Unusual),
     };
-    let (head, spelling, length) = ordinary(unread, &parsed).ok_or(Declined::Unusual)?;
-    let end = start.checked_add(length).filter(|end| *end <= HEAD_BYTES).ok_or(Declined::Unusual)?;
+    let (head, header_case, length) = ordinary(unread, &parsed).ok_or(FallbackReason::Unusual)?;
+    let end = start.checked_add(length).filter(|end| *end <= HEAD_BYTES).ok_or(FallbackReason::Unusual)?;
     if unread.len() < end {
-        return Err(Declined::Incomplete);
+        return Err(FallbackReason::Incomplete);
     }
     let body = unread.slice(start..end);
     *unread = unread.slice(end..);
-    Ok(Request { is_last: connection_has(&head.headers, "close"), head, spelling, body })
+    Ok(Request { is_last: connection_has(&head.headers, "close"), head, header_case, body })
 }
 
 /// Removes the head of a response from `unread`, if it is complete.
-pub(crate) fn parse_response(unread: &mut Bytes) -> io::Result<Option<Reply>> {
+pub(crate) fn parse_response(unread: &mut Bytes) -> io::Result<Option<ResponseHead>> {
     let mut config = ParserConfig::default();
     // RFC 9112, section 5, requires a proxy to repair two syntax errors: spaces after header names, and folded headers.
     config.allow_spaces_after_header_name_in_responses(true);
@@ -96,20 +96,20 @@ pub(crate) fn parse_response(unread: &mut Bytes) -> io::Result<Option<Reply>> {
         status = config.parse_response(&mut parsed, unread);
     }
     let Status::Complete(length) = status.map_err(io::Error::other)? else { return Ok(None) };
-    let (headers, mut spelling) =
+    let (headers, mut header_case) =
         headers(unread, parsed.headers, 0).ok_or_else(|| invalid("invalid header"))?;
     // httparse replaces a non-ASCII reason phrase with an empty string that does not point into `unread`.
-    spelling.reason = Some(parsed.reason.filter(|it| !it.is_empty()).map_or(0..0, |it| range(unread, it)));
+    header_case.reason = Some(parsed.reason.filter(|it| !it.is_empty()).map_or(0..0, |it| range(unread, it)));
     let (mut head, ()) = Response::new(()).into_parts();
     head.status = StatusCode::from_u16(parsed.code.unwrap_or(0)).map_err(io::Error::other)?;
     head.version = if parsed.version == Some(1) { Version::HTTP_11 } else { Version::HTTP_10 };
     head.headers = headers;
     *unread = unread.slice(length..);
-    Ok(Some(Reply { head, spelling }))
+    Ok(Some(ResponseHead { head, header_case }))
 }
 
 /// Serialises a request for a target, including its body.
-pub(crate) fn write_request(head: &request::Parts, spelling: &Spelling, body: &[u8]) -> Vec<u8> {
+pub(crate) fn write_request(head: &request::Parts, header_case: &HeaderCase, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(512 + body.len());
     append(&mut out, [head.method.as_str().as_bytes(), b" ", head.uri.path().as_bytes()]);
     if let Some(query) = head.uri.query() {
@@ -118,7 +118,7 @@ pub(crate) fn write_request(head: &request::Parts, spelling: &Spelling, body: &[
     out.extend_from_slice(b" HTTP/1.1\r\n");
     let (mut digits, mut has_length) = (itoa::Buffer::new(), false);
     let length = digits.format(body.len()).as_bytes();
-    for (name, spelled, value) in spelling.of(&head.headers) {
+    for (name, spelled, value) in header_case.of(&head.headers) {
         match *name {
             CONTENT_LENGTH if !has_length => {
                 has_length = true;
@@ -129,7 +129,7 @@ pub(crate) fn write_request(head: &request::Parts, spelling: &Spelling, body: &[
         }
     }
     if !has_length && !body.is_empty() {
-        write_field(&mut out, spelling.first("content-length"), length);
+        write_field(&mut out, header_case.first("content-length"), length);
     }
     append(&mut out, [b"\r\n", body]);
     out
@@ -139,7 +139,7 @@ pub(crate) fn write_request(head: &request::Parts, spelling: &Spelling, body: &[
 /// be sent.
 pub(crate) fn write_response(
     out: &mut Vec<u8>,
-    (head, spelling): (&response::Parts, &Spelling),
+    (head, spelling): (&response::Parts, &HeaderCase),
     (method, length): (&Method, Option<u64>),
     clock: &Clock,
 ) -> Framing {
@@ -189,9 +189,9 @@ pub(crate) fn write_response(
     framing
 }
 
-// === impl Reply ===
+// === impl ResponseHead ===
 
-impl Reply {
+impl ResponseHead {
     pub(crate) fn framing(&self, method: &Method) -> io::Result<Framing> {
         let response::Parts { status, version, headers, .. } = &self.head;
         if method == Method::HEAD || !allows_body(*status) {
@@ -225,9 +225,9 @@ impl Reply {
     }
 }
 
-// === impl Spelling ===
+// === impl HeaderCase ===
 
-impl Spelling {
+impl HeaderCase {
     /// Returns every header with its name as the sender spelled it. The nth value of a name gets the nth spelling.
     fn of<'a>(
         &'a self,
@@ -253,7 +253,7 @@ impl Spelling {
 }
 
 /// Returns the head of a request and the length of its body, or `None` if the request must be left to hyper.
-fn ordinary(all: &Bytes, parsed: &httparse::Request<'_, '_>) -> Option<(request::Parts, Spelling, usize)> {
+fn ordinary(all: &Bytes, parsed: &httparse::Request<'_, '_>) -> Option<(request::Parts, HeaderCase, usize)> {
     let target = parsed.path?.as_bytes();
     let method = Method::from_bytes(parsed.method?.as_bytes()).ok()?;
     if parsed.version? != 1
@@ -278,7 +278,7 @@ fn ordinary(all: &Bytes, parsed: &httparse::Request<'_, '_>) -> Option<(request:
     Some((head, spelling, usize::try_from(length.unwrap_or(0)).ok()?))
 }
 
-fn headers(all: &Bytes, fields: &[Header<'_>], spare: usize) -> Option<(HeaderMap, Spelling)> {
+fn headers(all: &Bytes, fields: &[Header<'_>], spare: usize) -> Option<(HeaderMap, HeaderCase)> {
     let mut headers = HeaderMap::try_with_capacity(fields.len() + spare).ok()?;
     for field in fields {
         let value = HeaderValue::from_maybe_shared(all.slice_ref(field.value));
@@ -286,7 +286,7 @@ fn headers(all: &Bytes, fields: &[Header<'_>], spare: usize) -> Option<(HeaderMa
         headers.try_append(HeaderName::from_bytes(field.name.as_bytes()).ok()?, value).ok()?;
     }
     let names = fields.iter().map(|field| range(all, field.name)).collect();
-    Some((headers, Spelling { head: all.clone(), names, reason: None }))
+    Some((headers, HeaderCase { head: all.clone(), names, reason: None }))
 }
 
 /// Joins the lines of a folded header value. Source: RFC 9112, section 5.2.

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::task::unconstrained;
 
 use super::body::Decoder;
-use super::head::{self, Framing, Reply, Spelling};
+use super::head::{self, Framing, HeaderCase, ResponseHead};
 use super::{invalid, poll_append};
 use crate::limits::{READ_BYTES, RESPONSE_HEAD_BYTES};
 use crate::transport::socket::Stream;
@@ -30,7 +30,7 @@ pub(crate) struct Exchange {
     unread: Bytes,
     decoder: Decoder,
     keeps_alive: bool,
-    pub(crate) spelling: Spelling,
+    pub(crate) header_case: HeaderCase,
 }
 
 /// Sends a request from `head::write_request` and waits for the head of the final response.
@@ -45,18 +45,18 @@ pub(crate) async fn send(
         unread: Bytes::new(),
         decoder: Decoder::new(Framing::Length(0)),
         keeps_alive: false,
-        spelling: Spelling::default(),
+        header_case: HeaderCase::default(),
     };
     let reply = poll_fn(|context| exchange.poll_head(context)).await?;
     exchange.decoder = Decoder::new(reply.framing(method)?);
     exchange.keeps_alive = reply.keeps_alive();
-    exchange.spelling = reply.spelling;
+    exchange.header_case = reply.header_case;
     Ok(Response::from_parts(reply.head, exchange))
 }
 
 /// Returns whether an idle connection is still usable: the target has neither closed it nor sent anything. Makes a
 /// system call only if the runtime saw an event.
-pub(crate) fn is_silent(stream: &mut Stream) -> bool {
+pub(crate) fn is_idle_and_open(stream: &mut Stream) -> bool {
     let mut byte = [0];
     // Without `unconstrained`, every read would be pending in a task that has used up its tokio budget, so every
     // connection would look usable.
@@ -73,7 +73,7 @@ impl Exchange {
         self.stream.take_if(|_| is_clean && self.keeps_alive)
     }
 
-    fn poll_head(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Reply>> {
+    fn poll_head(&mut self, context: &mut Context<'_>) -> Poll<io::Result<ResponseHead>> {
         loop {
             let seen = self.unread.len();
             if seen >= RESPONSE_HEAD_BYTES {

@@ -9,7 +9,7 @@ use crate::resource::spec::Part::When;
 use crate::resource::spec::Source::{Derived, Id, Path};
 use crate::resource::spec::{Call, Delete, Find, Read, Spec, named};
 use crate::resource::step::Step;
-use crate::resource::{Physical, Progress};
+use crate::resource::{PhysicalResource, Progress};
 
 pub(super) const LAUNCH_TEMPLATE: Spec = Spec {
     name: "AWS::EC2::LaunchTemplate",
@@ -37,14 +37,14 @@ fn creation(r: Step<'_>) -> Value {
     r.only("LaunchTemplateData VersionDescription", merged(more, &tagged(r, "launch-template")))
 }
 
-async fn add_version(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+async fn add_version(r: Step<'_>, physical_resource: &mut PhysicalResource) -> Result<Progress, Failure> {
     if r.old.is_some() {
         let mut request =
             r.only("LaunchTemplateData VersionDescription", json!({"LaunchTemplateId": r.id()}));
         request["ClientToken"] = json!(fingerprint(&json!([r.token(), r.context.step_id, request])));
         let created = r.call("CreateLaunchTemplateVersion", request).await?;
         let number = text(at(&created, "launchTemplateVersion/versionNumber"));
-        physical.attributes.insert("LatestVersionNumber".to_owned(), json!(number));
+        physical_resource.attributes.insert("LatestVersionNumber".to_owned(), json!(number));
     }
     Ok(Progress::Done)
 }

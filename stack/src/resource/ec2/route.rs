@@ -12,7 +12,7 @@ use crate::resource::spec::Part::{Update, When};
 use crate::resource::spec::Source::{Derived, Id, Path};
 use crate::resource::spec::{Call, Delete, Find, Read, Spec};
 use crate::resource::step::Step;
-use crate::resource::{Physical, Progress};
+use crate::resource::{PhysicalResource, Progress};
 
 pub(super) const ROUTE_TABLE: Spec = Spec {
     name: "AWS::EC2::RouteTable",
@@ -137,21 +137,25 @@ async fn route_table_association(r: Step<'_>) -> Result<Value, Failure> {
     Ok(associated(r, "DescribeRouteTables", "routeTableSet/0").await?.1["routeTableAssociationId"].clone())
 }
 
-async fn move_route_table(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+async fn move_route_table(
+    r: Step<'_>,
+    physical_resource: &mut PhysicalResource,
+) -> Result<Progress, Failure> {
     if r.old.is_some() {
         // Look up the association id again, because an interrupted attempt may have changed it.
         let request = r.only("RouteTableId", json!({"AssociationId": route_table_association(r).await?}));
-        physical.id = text(&r.call("ReplaceRouteTableAssociation", request).await?["newAssociationId"]);
-        physical.attributes.insert("Id".to_owned(), json!(physical.id));
+        physical_resource.id =
+            text(&r.call("ReplaceRouteTableAssociation", request).await?["newAssociationId"]);
+        physical_resource.attributes.insert("Id".to_owned(), json!(physical_resource.id));
     }
     Ok(Progress::Done)
 }
 
-async fn move_acl(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+async fn move_acl(r: Step<'_>, physical_resource: &mut PhysicalResource) -> Result<Progress, Failure> {
     let (_, association) = associated(r, "DescribeNetworkAcls", "networkAclSet/0").await?;
     let request = r.only("NetworkAclId", json!({"AssociationId": association["networkAclAssociationId"]}));
-    physical.id = text(&r.call("ReplaceNetworkAclAssociation", request).await?["newAssociationId"]);
-    physical.attributes.insert("AssociationId".to_owned(), json!(physical.id));
+    physical_resource.id = text(&r.call("ReplaceNetworkAclAssociation", request).await?["newAssociationId"]);
+    physical_resource.attributes.insert("AssociationId".to_owned(), json!(physical_resource.id));
     Ok(Progress::Done)
 }
 

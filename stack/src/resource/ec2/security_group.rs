@@ -11,10 +11,10 @@ use crate::resource::spec::Part::{Items, Update, When};
 use crate::resource::spec::Source::{Id, Path};
 use crate::resource::spec::{Call, Delete, Edit, Find, Read, Set, Spec, has, named};
 use crate::resource::step::{Step, or_missing};
-use crate::resource::{Physical, Progress, tag};
+use crate::resource::{PhysicalResource, Progress, tag};
 
 /// The fields that a security group rule may have in a template.
-const MEMBERS: &str = "CidrIp CidrIpv6 Description DestinationPrefixListId DestinationSecurityGroupId FromPort \
+const RULE_FIELDS: &str = "CidrIp CidrIpv6 Description DestinationPrefixListId DestinationSecurityGroupId FromPort \
     IpProtocol SourcePrefixListId SourceSecurityGroupId SourceSecurityGroupName SourceSecurityGroupOwnerId ToPort";
 
 pub(super) const SECURITY_GROUP: Spec = Spec {
@@ -26,7 +26,7 @@ pub(super) const SECURITY_GROUP: Spec = Spec {
     check: |r| {
         let rules = [r.items("SecurityGroupIngress"), r.items("SecurityGroupEgress")].concat();
         let mut names = rules.iter().filter_map(Value::as_object).flat_map(|rule| rule.keys());
-        names.find(|name| !has(MEMBERS, name)).map(|name| format!("{name} is not a property of a rule."))
+        names.find(|name| !has(RULE_FIELDS, name)).map(|name| format!("{name} is not a property of a rule."))
     },
     find: Find::ByName(Read::With(|r| Box::pin(find_group(r)))),
     create: Some(Read::At(
@@ -47,18 +47,18 @@ pub(super) const SECURITY_GROUP: Spec = Spec {
             key: "",
             add: Edit("AuthorizeSecurityGroupIngress", |r, rule| request(&json!(r.id()), rule)),
             remove: Edit("RevokeSecurityGroupIngress", |r, rule| request(&json!(r.id()), rule)),
-            is_undone: false,
+            is_removed_on_delete: false,
         }),
         Items(Set {
             items: |r| {
                 Some(r.items("SecurityGroupEgress"))
                     .filter(|it| !it.is_empty())
-                    .unwrap_or_else(|| vec![anywhere()])
+                    .unwrap_or_else(|| vec![default_egress_rule()])
             },
             key: "",
             add: Edit("AuthorizeSecurityGroupEgress", |r, rule| request(&json!(r.id()), rule)),
             remove: Edit("RevokeSecurityGroupEgress", |r, rule| request(&json!(r.id()), rule)),
-            is_undone: false,
+            is_removed_on_delete: false,
         }),
     ],
     delete: Delete::Once(Call("DeleteSecurityGroup", |r| json!({"GroupId": r.id()}))),
@@ -91,7 +91,7 @@ pub(super) const EGRESS: Spec = Spec {
 };
 
 /// Returns the default egress rule of a new security group, which allows all outbound traffic.
-pub(in crate::resource) fn anywhere() -> Value {
+pub(in crate::resource) fn default_egress_rule() -> Value {
     json!({"IpProtocol": "-1", "CidrIp": "0.0.0.0/0"})
 }
 
@@ -143,7 +143,9 @@ async fn create_egress(r: Step<'_>) -> Result<Value, Failure> {
         is_open && text(&rule["description"]).is_empty() && list(&rule["tagSet"]).is_empty()
     };
     if list(&rules).iter().any(is_default) {
-        or_missing(r.call("RevokeSecurityGroupEgress", request(&r["GroupId"], &anywhere())).await)?;
+        or_missing(
+            r.call("RevokeSecurityGroupEgress", request(&r["GroupId"], &default_egress_rule())).await,
+        )?;
     }
     r.read(Read::At(Call("AuthorizeSecurityGroupEgress", authorization), "securityGroupRuleSet/0")).await
 }
@@ -158,12 +160,12 @@ async fn find_group(r: Step<'_>) -> Result<Value, Failure> {
     Ok(find(&groups, "groupName", &r.name()))
 }
 
-async fn read_vpc(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+async fn read_vpc(r: Step<'_>, physical_resource: &mut PhysicalResource) -> Result<Progress, Failure> {
     let mut vpc = r["VpcId"].clone();
     if vpc.is_null() {
         let groups = r.call("DescribeSecurityGroups", json!({"GroupId": [r.id()]})).await?;
         vpc = at(&groups, "securityGroupInfo/0/vpcId").clone();
     }
-    physical.attributes.insert("VpcId".to_owned(), vpc);
+    physical_resource.attributes.insert("VpcId".to_owned(), vpc);
     Ok(Progress::Done)
 }

@@ -14,10 +14,10 @@ use crate::resource::{Progress, limits};
 
 /// The attribute with the ARN of the deployment that the last update started. It is empty if the update started no
 /// deployment, and absent if the service was not changed.
-pub(super) const AWAITED: &str = "_Deployment";
+pub(super) const AWAITED_DEPLOYMENT: &str = "_Deployment";
 
 /// The statuses of a deployment that has not succeeded and never will.
-const GIVEN_UP: &str =
+const FAILED_STATUSES: &str =
     "STOP_REQUESTED STOPPED ROLLBACK_REQUESTED ROLLBACK_IN_PROGRESS ROLLBACK_SUCCESSFUL ROLLBACK_FAILED";
 
 /// Describes the service with this ARN. Returns null if it does not exist.
@@ -54,7 +54,7 @@ pub(super) async fn roll_back(r: Step<'_>, deployment: &Value) -> Result<bool, F
 
 /// Checks whether the service has reached the state that the step requested.
 pub(super) async fn wait(r: Step<'_>) -> Result<Progress, Failure> {
-    let Some(awaited) = r.attribute(AWAITED).as_str() else { return Ok(Progress::Done) };
+    let Some(awaited) = r.attribute(AWAITED_DEPLOYMENT).as_str() else { return Ok(Progress::Done) };
     let service = describe(r, r.id()).await?;
     if service["status"] != "ACTIVE" {
         return Err(Failure::new("The service was deleted."));
@@ -68,7 +68,7 @@ pub(super) async fn wait(r: Step<'_>) -> Result<Progress, Failure> {
             r.call("DescribeServiceDeployments", json!({"serviceDeploymentArns": [awaited]})).await?;
         record = at(&records, "serviceDeployments/0").clone();
     }
-    match judge(r, &service, &record) {
+    match deployment_progress(r, &service, &record) {
         Ok(progress) => Ok(progress),
         // The stack's rollback has restored the service's old settings. Succeed even if the deployment of those
         // settings fails too, so that the stack does not block a fix.
@@ -115,16 +115,16 @@ pub(super) async fn wait_for_daemon(r: Step<'_>) -> Result<Progress, Failure> {
     if is_running(record) {
         return Ok(Progress::Waiting("Waiting for the daemon's tasks to become healthy.".to_owned()));
     }
-    if has(GIVEN_UP, &text(&record["status"])) && !r.context.is_rollback {
+    if has(FAILED_STATUSES, &text(&record["status"])) && !r.context.is_rollback {
         return Err(Failure::new(format!("The deployment failed: {}", text(&record["statusReason"]))));
     }
     Ok(Progress::Done)
 }
 
 /// Returns the progress of a service's deployment, or its failure message. `record` is the awaited deployment, or null.
-fn judge(r: Step<'_>, service: &Value, record: &Value) -> Result<Progress, String> {
+fn deployment_progress(r: Step<'_>, service: &Value, record: &Value) -> Result<Progress, String> {
     let primary = find(&service["deployments"], "status", "PRIMARY");
-    if has(GIVEN_UP, &text(&record["status"])) {
+    if has(FAILED_STATUSES, &text(&record["status"])) {
         return Err(sentence(&format!("The deployment failed: {}", text(&record["statusReason"]))));
     }
     if primary["rolloutState"] == "FAILED" {
@@ -149,7 +149,11 @@ fn judge(r: Step<'_>, service: &Value, record: &Value) -> Result<Progress, Strin
         return Ok(Progress::Waiting("Waiting for the tasks to become healthy.".to_owned()));
     }
     let has_tasks = number(&primary["runningCount"]) + number(&primary["pendingCount"]) > 0;
-    if !has_tasks && r.context.elapsed >= limits::NO_ROOM { Err(event) } else { Ok(Progress::Waiting(event)) }
+    if !has_tasks && r.context.elapsed >= limits::CAPACITY_TIMEOUT {
+        Err(event)
+    } else {
+        Ok(Progress::Waiting(event))
+    }
 }
 
 /// Returns a report on the deployment's first failed task.
@@ -174,7 +178,8 @@ async fn report(r: Step<'_>, cluster: &str, arn: &Value) -> Result<Option<String
     let task = at(&tasks, "tasks/0");
     let Some(reason) = task["stoppedReason"].as_str() else { return Ok(None) };
     let mut report = format!(" Task {} stopped: {}", arn.rsplit('/').next().unwrap_or(arn), sentence(reason));
-    let Some(container) = list(&task["containers"]).iter().rev().max_by_key(|container| blame(container))
+    let Some(container) =
+        list(&task["containers"]).iter().rev().max_by_key(|container| culprit_rank(container))
     else {
         return Ok(Some(report));
     };
@@ -194,7 +199,7 @@ async fn report(r: Step<'_>, cluster: &str, arn: &Value) -> Result<Option<String
 
 /// Returns a sort key for how likely a container is to have stopped its task. Containers that did not cause the stop
 /// exit with 0, or with the code of SIGKILL or SIGTERM.
-fn blame(container: &Value) -> (bool, bool, bool, bool) {
+fn culprit_rank(container: &Value) -> (bool, bool, bool, bool) {
     let has_failed = container["exitCode"].as_i64().is_some_and(|code| ![0, 137, 143].contains(&code));
     let is_unhealthy = container["healthStatus"] == "UNHEALTHY";
     (has_failed, !container["reason"].is_null(), is_unhealthy, !list(&container["lastLogLines"]).is_empty())

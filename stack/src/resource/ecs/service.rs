@@ -10,13 +10,13 @@ use crate::resource::spec::Part::Always;
 use crate::resource::spec::Source::{Derived, Id, Name, Path, Property};
 use crate::resource::spec::{Call, Delete, Find, Read, Spec, named};
 use crate::resource::step::{Step, or_missing};
-use crate::resource::{Physical, Progress};
+use crate::resource::{PhysicalResource, Progress};
 
 /// The attribute with the template's desired count, which differs from the service's count after scaling.
 const TEMPLATE_COUNT: &str = "_DesiredCount";
 
 /// The properties whose change starts a deployment.
-const DEPLOYED: &str = "CapacityProviderStrategy ForceNewDeployment GatewayConnectors LoadBalancers \
+const DEPLOYMENT_PROPERTIES: &str = "CapacityProviderStrategy ForceNewDeployment GatewayConnectors LoadBalancers \
     NetworkConfiguration PlatformVersion ServiceConnectConfiguration ServiceRegistries TaskDefinition \
     VolumeConfigurations";
 
@@ -46,7 +46,7 @@ pub(super) const SERVICE: Spec = Spec {
         PropagateTags ServiceConnectConfiguration ServiceRegistries Tags TaskDefinition VolumeConfigurations",
     immutable: "Cluster DeploymentController LaunchType SchedulingStrategy",
     no_effect: "Role",
-    survives: |property, old, new| match property {
+    updates_in_place: |property, old, new| match property {
         // Removing `LaunchType` needs no replacement: a capacity provider strategy takes over.
         "LaunchType" => new.is_null(),
         "SchedulingStrategy" => [old, new].iter().all(|it| it.is_null() || *it == "REPLICA"),
@@ -55,12 +55,12 @@ pub(super) const SERVICE: Spec = Spec {
     },
     find: FIND,
     create: Some(Read::With(|r| Box::pin(create(r)))),
-    checked: Some(CREATE),
+    validated_call: Some(CREATE),
     id: Path("serviceArn"),
     attributes: &[("Name", Name), ("ServiceArn", Id), (TEMPLATE_COUNT, Property("DesiredCount"))],
-    parts: &[Always(|r, physical| Box::pin(deploy(r, physical, DEPLOYED, UPDATE)))],
+    parts: &[Always(|r, physical| Box::pin(deploy(r, physical, DEPLOYMENT_PROPERTIES, UPDATE)))],
     wait: Some(|r, _| Box::pin(deployment::wait(r))),
-    delete: Delete::Slowly(Call("DeleteService", |r| {
+    delete: Delete::CallAndWait(Call("DeleteService", |r| {
         r.only("Cluster", json!({"service": r.id(), "force": true}))
     })),
     ..ECS
@@ -114,7 +114,7 @@ pub(super) const EXPRESS_SERVICE: Spec = Spec {
     attributes: &[("ServiceArn", Id), ("Endpoint", Derived(|_, _| Value::Null))],
     parts: &[Always(|r, physical| Box::pin(deploy(r, physical, "*", UPDATE_EXPRESS)))],
     wait: Some(|r, physical| Box::pin(wait_for_express(r, physical))),
-    delete: Delete::Slowly(Call("DeleteExpressGatewayService", |r| json!({"serviceArn": r.id()}))),
+    delete: Delete::CallAndWait(Call("DeleteExpressGatewayService", |r| json!({"serviceArn": r.id()}))),
     ..ECS
 };
 
@@ -126,7 +126,7 @@ const UPDATE_EXPRESS: Call = Call("UpdateExpressGatewayService", |r| {
 /// count.
 async fn create(r: Step<'_>) -> Result<Value, Failure> {
     let mut request = CREATE.1(r);
-    let is_unchanged = |old: &&Physical| {
+    let is_unchanged = |old: &&PhysicalResource| {
         let count = old.attributes.get(TEMPLATE_COUNT).map(text).unwrap_or_default();
         r["DesiredCount"].is_null() || count == text(&r["DesiredCount"])
     };
@@ -144,11 +144,11 @@ async fn create(r: Step<'_>) -> Result<Value, Failure> {
 /// starts a deployment.
 async fn deploy(
     r: Step<'_>,
-    physical: &mut Physical,
+    physical_resource: &mut PhysicalResource,
     deployed: &str,
     update: Call,
 ) -> Result<Progress, Failure> {
-    physical.attributes.remove(deployment::AWAITED);
+    physical_resource.attributes.remove(deployment::AWAITED_DEPLOYMENT);
     let is_update = r.old.is_some();
     if is_update && !r.changes("*") {
         return Ok(Progress::Done);
@@ -164,9 +164,10 @@ async fn deploy(
     let arn = &after["serviceDeploymentArn"];
     // An earlier attempt may have started the deployment.
     let is_own = !is_same(arn, &before["serviceDeploymentArn"]) || deployment::is_running(&after);
-    physical
-        .attributes
-        .insert(deployment::AWAITED.to_owned(), json!(if is_own { text(arn) } else { String::new() }));
+    physical_resource.attributes.insert(
+        deployment::AWAITED_DEPLOYMENT.to_owned(),
+        json!(if is_own { text(arn) } else { String::new() }),
+    );
     Ok(Progress::Done)
 }
 
@@ -191,12 +192,15 @@ fn deployment_configuration(r: Step<'_>) -> Value {
     )
 }
 
-async fn wait_for_express(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+async fn wait_for_express(
+    r: Step<'_>,
+    physical_resource: &mut PhysicalResource,
+) -> Result<Progress, Failure> {
     let progress = deployment::wait(r).await?;
     if progress == Progress::Done {
         let service = r.call("DescribeExpressGatewayService", json!({"serviceArn": r.id()})).await?;
         let endpoint = text(at(&service, "service/activeConfigurations/0/ingressPaths/0/endpoint"));
-        physical.attributes.insert("Endpoint".to_owned(), json!(endpoint));
+        physical_resource.attributes.insert("Endpoint".to_owned(), json!(endpoint));
     }
     Ok(progress)
 }

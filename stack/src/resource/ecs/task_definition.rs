@@ -9,7 +9,7 @@ use super::ECS;
 use crate::api::Failure;
 use crate::resource::json::{at, list, renamed, text};
 use crate::resource::spec::Source::{Id, Path};
-use crate::resource::spec::{Call, Delete, Find, Read, Spec, labelled};
+use crate::resource::spec::{Call, Delete, Find, Read, Spec, reusable_name};
 use crate::resource::step::{Step, or_missing};
 use crate::resource::{Progress, limits, tag};
 
@@ -18,7 +18,7 @@ const REPLACED: &str = "cloudformation:replaced";
 
 pub(super) const TASK_DEFINITION: Spec = Spec {
     name: "AWS::ECS::TaskDefinition",
-    naming: labelled("Family", 255),
+    naming: reusable_name("Family", 255),
     mutable: "Tags",
     immutable: "ContainerDefinitions Cpu EnableFaultInjection EphemeralStorage ExecutionRoleArn InferenceAccelerators \
         IpcMode Memory NetworkMode PidMode PlacementConstraints ProxyConfiguration RequiresCompatibilities \
@@ -39,7 +39,7 @@ pub(super) const TASK_DEFINITION: Spec = Spec {
 
 pub(super) const DAEMON_TASK_DEFINITION: Spec = Spec {
     name: "AWS::ECS::DaemonTaskDefinition",
-    naming: labelled("Family", 200),
+    naming: reusable_name("Family", 200),
     mutable: "Tags",
     immutable: "ContainerDefinitions Cpu ExecutionRoleArn IpcMode Memory PidMode TaskRoleArn Volumes",
     find: Find::ByToken(Read::With(|r| Box::pin(find_of_daemon(r)))),

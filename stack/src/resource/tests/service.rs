@@ -5,8 +5,8 @@ use super::*;
 
 const ARN: &str = "arn:aws:ecs:us-east-1:000000000000:service/shop/web";
 
-fn physical(attributes: Value) -> Physical {
-    Physical { id: ARN.to_owned(), attributes: serde_json::from_value(attributes).unwrap() }
+fn physical(attributes: Value) -> PhysicalResource {
+    PhysicalResource { id: ARN.to_owned(), attributes: serde_json::from_value(attributes).unwrap() }
 }
 
 /// Returns the result of a poll after this many seconds, for a service with this primary deployment.
@@ -99,7 +99,7 @@ fn replaced_revisions_stay_active_until_their_resource_is_deleted() {
             json!({"tags": {tag::STACK: "shop", tag::LOGICAL_ID: "Web", tag::TOKEN: token, "cloudformation:replaced": replaced}})
         });
         let (physical, none) =
-            (Physical { id: "web:6".to_owned(), ..Physical::default() }, Properties::new());
+            (PhysicalResource { id: "web:6".to_owned(), ..PhysicalResource::default() }, Properties::new());
         let context = Context { is_rollback, ..context(&api) };
         lookup("AWS::ECS::TaskDefinition")
             .unwrap()

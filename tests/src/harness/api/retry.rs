@@ -19,11 +19,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A gRPC channel that retries requests which were rejected because there was no leader.
 #[derive(Clone, Debug)]
-pub struct Retrying(pub(super) Channel);
+pub struct RetryingChannel(pub(super) Channel);
 
-// === impl Retrying ===
+// === impl RetryingChannel ===
 
-impl Service<Request<Body>> for Retrying {
+impl Service<Request<Body>> for RetryingChannel {
     type Response = Response<Body>;
     type Error = StdError;
     type Future = BoxFuture<Self::Response, Self::Error>;

@@ -8,14 +8,14 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use berth_process::identity::AdminIdentity;
 
-use super::{Agent, Fleet, Member, Seat};
+use super::{Agent, Fleet, Member, MemberState};
 use crate::harness::api::id_of;
 use crate::harness::daemon::Daemon;
-use crate::harness::hosts::{Hosts, Kind, Quotas};
-use crate::harness::slot::{Slot, Turn, turn};
+use crate::harness::hosts::{HostOptions, Hosts, Quotas};
+use crate::harness::slot::{Slot, TestPermit, acquire_permit};
 use crate::harness::wait::try_until;
 use crate::harness::watchdog::LIMIT;
-use crate::harness::{binary, command, control_groups, machines};
+use crate::harness::{binary, cgroups, command, machines};
 
 const REGISTER_DEADLINE: Duration = Duration::from_secs(60);
 const CONTROLLER_PORT: u16 = 7400;
@@ -24,7 +24,7 @@ pub const NETWORK: &str = "NETWORK";
 
 /// The name of the instance attribute that holds the agent's index, by which the harness matches container instances to
 /// agents.
-const SEAT: &str = "seat";
+const AGENT_INDEX_ATTRIBUTE: &str = "seat";
 
 /// A builder for a test fleet. See [`Fleet::builder`] for the defaults.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub struct Builder {
     spare_agents: usize,
     zones: Vec<String>,
     on_hosts: bool,
-    host_kind: Kind,
+    host_kind: HostOptions,
     simulated: bool,
     controller_flags: Vec<String>,
     agent_flags: Vec<String>,
@@ -57,7 +57,7 @@ impl Default for Builder {
             spare_agents: 0,
             zones: ["a", "b", "c"].map(str::to_owned).to_vec(),
             on_hosts: false,
-            host_kind: Kind::default(),
+            host_kind: HostOptions::default(),
             simulated: false,
             controller_flags: Vec::new(),
             agent_flags: Vec::new(),
@@ -115,8 +115,8 @@ impl Builder {
 
     /// Like [`Self::on_hosts`], but puts each host in a separate subnet, so that traffic between hosts is routed.
     #[must_use]
-    pub fn on_hosts_apart(mut self) -> Self {
-        (self.on_hosts, self.host_kind.apart) = (true, true);
+    pub fn on_routed_hosts(mut self) -> Self {
+        (self.on_hosts, self.host_kind.routed) = (true, true);
         self
     }
 
@@ -203,13 +203,13 @@ impl Builder {
     /// # Panics
     /// If a process does not start. The fleet's logs are printed.
     pub async fn start(mut self) -> Fleet {
-        let turn = turn().await;
+        let turn = acquire_permit().await;
         let mut fleet = self.prepare(turn).await.expect("the fleet's hosts and files are set up");
         if let Err(error) = bring_up(&mut fleet, self.controllers, self.agents).await {
             panic!("the fleet does not come up: {error:#}");
         }
         if self.driver.is_some() {
-            let known = try_until(REGISTER_DEADLINE, async || fleet.knows_its_driver().await).await;
+            let known = try_until(REGISTER_DEADLINE, async || fleet.ensure_driver_described().await).await;
             known.expect("the leader describes the driver");
         }
         fleet
@@ -217,7 +217,7 @@ impl Builder {
 
     /// Reserves the fleet's slot (its directory, ports and addresses), and sets up its hosts, identity files and
     /// command lines. Starts no controller or agent.
-    async fn prepare(&mut self, turn: Turn) -> Result<Fleet> {
+    async fn prepare(&mut self, test_permit: TestPermit) -> Result<Fleet> {
         let slot = Slot::take_for(self.limit)?;
         let dir = slot.dir().to_owned();
         if let Some(kind) = self.driver {
@@ -244,12 +244,12 @@ impl Builder {
             dir,
             slot,
             finished: false,
-            _turn: turn,
+            _permit: test_permit,
         };
         for number in 0..addresses.len() {
-            fleet.controllers.push(self.controller_seat(number, &addresses, &fleet.dir)?);
+            fleet.controllers.push(self.controller_state(number, &addresses, &fleet.dir)?);
         }
-        for number in 0..self.agents_in_all() {
+        for number in 0..self.total_agents() {
             // Agents are not configured with the spare controllers' addresses. The agents have to learn those addresses
             // at run time.
             let agent = self.agent(number, &addresses[..self.controllers], &fleet)?;
@@ -258,18 +258,18 @@ impl Builder {
         Ok(fleet)
     }
 
-    fn controllers_in_all(&self) -> usize {
+    fn total_controllers(&self) -> usize {
         self.controllers + self.spare_controllers
     }
 
-    fn agents_in_all(&self) -> usize {
+    fn total_agents(&self) -> usize {
         self.agents + self.spare_agents
     }
 
     /// Returns whether each host needs a Docker daemon, with the controllers' hosts first.
     fn engines(&self) -> Vec<bool> {
-        let controllers = std::iter::repeat_n(false, self.controllers_in_all());
-        controllers.chain(std::iter::repeat_n(!self.simulated, self.agents_in_all())).collect()
+        let controllers = std::iter::repeat_n(false, self.total_controllers());
+        controllers.chain(std::iter::repeat_n(!self.simulated, self.total_agents())).collect()
     }
 
     fn controller_addresses(&self, slot: &Slot, hosts: Option<&Hosts>) -> Vec<String> {
@@ -277,10 +277,10 @@ impl Builder {
             Some(hosts) => format!("{}:{CONTROLLER_PORT}", hosts.address(number)),
             None => format!("127.0.0.1:{}", slot.port(u16::try_from(number).expect("a fleet is small"))),
         };
-        (0..self.controllers_in_all()).map(address).collect()
+        (0..self.total_controllers()).map(address).collect()
     }
 
-    fn controller_seat(&self, number: usize, addresses: &[String], fleet_dir: &Path) -> Result<Seat> {
+    fn controller_state(&self, number: usize, addresses: &[String], fleet_dir: &Path) -> Result<MemberState> {
         let name = format!("controller-{number}");
         let dir = new_dir(fleet_dir, &name)?;
         let address = addresses[number].clone();
@@ -306,11 +306,11 @@ impl Builder {
         let network = address.rsplit_once('.').map_or("127.0.0", |(network, _)| network);
         arguments.extend(self.controller_flags.iter().map(|flag| flag.replace(NETWORK, network)));
         let daemon = Daemon::new(&name, binary::path("berth-controller")?, arguments, &dir);
-        Ok(Seat {
+        Ok(MemberState {
             daemon,
             host: self.on_hosts.then_some(number),
             address,
-            cut_off: false,
+            is_partitioned: false,
             api: OnceLock::new(),
         })
     }
@@ -318,7 +318,7 @@ impl Builder {
     fn agent(&self, number: usize, controllers: &[String], fleet: &Fleet) -> Result<Agent> {
         let name = format!("agent-{number}");
         let dir = new_dir(&fleet.dir, &name)?;
-        let host = self.on_hosts.then(|| self.controllers_in_all() + number);
+        let host = self.on_hosts.then(|| self.total_controllers() + number);
         let zone = self.zones[number % self.zones.len()].clone();
         let mut arguments = vec![
             "--identity".to_owned(),
@@ -330,7 +330,7 @@ impl Builder {
             "--zone".to_owned(),
             zone.clone(),
             "--attribute".to_owned(),
-            format!("{SEAT}={number}"),
+            format!("{AGENT_INDEX_ATTRIBUTE}={number}"),
             "--ops-listen".to_owned(),
             "127.0.0.1:0".to_owned(),
         ];
@@ -348,7 +348,7 @@ impl Builder {
             arguments.extend(["--runtime", "sim"].map(str::to_owned));
         } else if let (Some(hosts), Some(host)) = (&fleet.hosts, host) {
             arguments.extend(["--docker-host".to_owned(), hosts.engine(host).address().to_owned()]);
-            let above = control_groups::above(fleet.slot.number());
+            let above = cgroups::slot_parent(fleet.slot.number());
             arguments.extend(["--docker-cgroup-parent".to_owned(), above]);
         }
         if !self.on_hosts {
@@ -361,8 +361,9 @@ impl Builder {
             arguments.extend(self.spare_agent_flags.iter().cloned());
         }
         let daemon = Daemon::new(&name, binary::path("berth-agent")?, arguments, &dir);
-        let seat = Seat { daemon, host, address: String::new(), cut_off: false, api: OnceLock::new() };
-        Ok(Agent { seat, zone, instance_id: String::new() })
+        let state =
+            MemberState { daemon, host, address: String::new(), is_partitioned: false, api: OnceLock::new() };
+        Ok(Agent { state, zone, instance_id: String::new() })
     }
 }
 
@@ -382,10 +383,10 @@ fn init(dir: &Path, controllers: &[String]) -> Result<AdminIdentity> {
 ///
 /// # Errors
 /// If the archive does not contain that directory.
-pub fn unpack(archive: &Path, folder: &str, to: &Path) -> Result<()> {
+pub fn unpack(archive: &Path, dir: &str, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     let mut tar = Command::new("tar");
-    tar.arg("-xzf").arg(archive).arg("-C").arg(to).args(["--strip-components=1", "--no-same-owner", folder]);
+    tar.arg("-xzf").arg(archive).arg("-C").arg(to).args(["--strip-components=1", "--no-same-owner", dir]);
     command::output(&mut tar).map(drop)
 }
 
@@ -396,7 +397,7 @@ async fn bring_up(fleet: &mut Fleet, controllers: usize, agents: usize) -> Resul
     for number in 0..agents {
         fleet.try_start(Member::Agent(number)).await?;
     }
-    know_instances(fleet, agents).await?;
+    wait_for_instances(fleet, agents).await?;
     // Wait until all controllers are voters. Before that, losing one controller could lose the quorum.
     try_until(REGISTER_DEADLINE, async || {
         let voters = fleet.api().controllers().await?.iter().filter(|one| one.voter).count();
@@ -413,14 +414,14 @@ impl Fleet {
     /// If the agent does not start, or a spare agent with a lower index has not joined.
     pub async fn join(&mut self, agent: usize) {
         self.start(Member::Agent(agent)).await;
-        if let Err(error) = know_instances(self, agent + 1).await {
+        if let Err(error) = wait_for_instances(self, agent + 1).await {
             panic!("agent {agent} does not join: {error:#}");
         }
     }
 }
 
 /// Waits until the first `agents` agents are registered, and stores the ids of their container instances.
-async fn know_instances(fleet: &mut Fleet, agents: usize) -> Result<()> {
+async fn wait_for_instances(fleet: &mut Fleet, agents: usize) -> Result<()> {
     let instance_ids = try_until(REGISTER_DEADLINE, async || registered(fleet, agents).await).await?;
     fleet.slot.remember_instances(&instance_ids)?;
     for (agent, id) in fleet.agents.iter_mut().zip(instance_ids) {
@@ -435,7 +436,10 @@ async fn registered(fleet: &Fleet, agents: usize) -> Result<Vec<String>> {
     let instances = fleet.api().instances().await?;
     let of_seat = |seat: usize| {
         instances.iter().filter(|instance| instance.agent_connected()).find(|instance| {
-            instance.attributes.iter().any(|it| it.name() == SEAT && it.value() == seat.to_string())
+            instance
+                .attributes
+                .iter()
+                .any(|it| it.name() == AGENT_INDEX_ATTRIBUTE && it.value() == seat.to_string())
         })
     };
     let found: Vec<_> = (0..agents).filter_map(of_seat).collect();

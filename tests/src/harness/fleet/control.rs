@@ -39,8 +39,8 @@ impl Fleet {
     }
 
     async fn try_start_with(&mut self, member: Member, flags: &[&str]) -> Result<()> {
-        let place = self.place(member)?;
-        let daemon = &mut self.seat_mut(member).daemon;
+        let place = self.namespaces(member)?;
+        let daemon = &mut self.member_state_mut(member).daemon;
         daemon.spawn_with(&place, flags)?;
         daemon.ready().await.map(drop)
     }
@@ -56,21 +56,21 @@ impl Fleet {
     /// Returns whether a member's process is alive.
     #[must_use]
     pub fn is_running(&self, member: Member) -> bool {
-        self.seat(member).daemon.is_running()
+        self.member_state(member).daemon.is_running()
     }
 
     pub fn daemon_mut(&mut self, member: Member) -> &mut crate::harness::daemon::Daemon {
-        &mut self.seat_mut(member).daemon
+        &mut self.member_state_mut(member).daemon
     }
 
     /// Kills a member's process with SIGKILL.
     pub fn kill(&mut self, member: Member) {
-        self.seat_mut(member).daemon.kill();
+        self.member_state_mut(member).daemon.kill();
     }
 
     /// Sends a signal, such as `STOP` or `CONT`, to a member's process.
     pub fn signal(&mut self, member: Member, name: &str) {
-        self.seat_mut(member).daemon.signal(name);
+        self.member_state_mut(member).daemon.signal(name);
     }
 
     /// Sends SIGTERM to a member's process, and waits for it to exit.
@@ -78,7 +78,7 @@ impl Fleet {
     /// # Panics
     /// If the process does not exit with 0 in time.
     pub async fn stop(&mut self, member: Member) {
-        match self.seat_mut(member).daemon.terminate(TERMINATE_DEADLINE).await {
+        match self.member_state_mut(member).daemon.terminate(TERMINATE_DEADLINE).await {
             Ok(status) => assert!(status.success(), "{member:?} ended with {status}"),
             Err(error) => panic!("{member:?}: {error:#}"),
         }
@@ -88,10 +88,10 @@ impl Fleet {
     ///
     /// # Panics
     /// If the fleet runs on loopback.
-    pub fn cut_off(&mut self, member: Member) {
+    pub fn partition(&mut self, member: Member) {
         let (hosts, host) = self.host(member);
-        hosts.cut_off(host).expect("the host is partitioned");
-        self.seat_mut(member).cut_off = true;
+        hosts.partition(host).expect("the host is partitioned");
+        self.member_state_mut(member).is_partitioned = true;
     }
 
     /// Ends the network partition that [`Self::cut_off`] created.
@@ -101,7 +101,7 @@ impl Fleet {
     pub fn heal(&mut self, member: Member) {
         let (hosts, host) = self.host(member);
         hosts.heal(host).expect("the host is reconnected");
-        self.seat_mut(member).cut_off = false;
+        self.member_state_mut(member).is_partitioned = false;
     }
 
     /// Simulates a power cut on a member's host: the member, Docker and all containers are killed at once.
@@ -111,7 +111,7 @@ impl Fleet {
     pub fn power_off(&mut self, member: Member) {
         let (hosts, host) = self.host(member);
         hosts.power_off(host);
-        self.seat_mut(member).daemon.kill();
+        self.member_state_mut(member).daemon.kill();
     }
 
     /// Boots a member's host after [`Self::power_off`], and then starts the member.
@@ -169,7 +169,7 @@ impl Fleet {
     }
 
     fn host(&mut self, member: Member) -> (&mut Hosts, usize) {
-        let host = self.seat(member).host;
+        let host = self.member_state(member).host;
         (self.hosts.as_mut().expect("the fleet is on hosts"), host.expect("the fleet is on hosts"))
     }
 }

@@ -114,7 +114,7 @@ impl Fleet {
     }
 
     /// Like [`Self::register`], with a container health check. A task counts as healthy only once the check passes.
-    pub async fn register_checked(
+    pub async fn register_with_health_check(
         &self,
         family: &str,
         image_tag: &str,

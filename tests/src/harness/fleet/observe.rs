@@ -17,7 +17,7 @@ use crate::harness::command::output;
 use crate::harness::engine::Container;
 use crate::harness::probe::{Endpoints, Probe};
 use crate::harness::slot::task_files;
-use crate::harness::{control_groups, http};
+use crate::harness::{cgroups, http};
 
 // === impl Fleet ===
 
@@ -37,13 +37,13 @@ impl Fleet {
     /// Returns a member's memory usage in KiB, or `None` if it is not running.
     #[must_use]
     pub fn memory_kib(&self, member: Member) -> Option<u64> {
-        self.seat(member).daemon.memory_kib()
+        self.member_state(member).daemon.memory_kib()
     }
 
     /// Returns a member's whole log, across restarts.
     #[must_use]
     pub fn log(&self, member: Member) -> String {
-        self.seat(member).daemon.log()
+        self.member_state(member).daemon.log()
     }
 
     /// Returns how many container instances were ever declared lost, according to the controllers' logs.
@@ -57,7 +57,7 @@ impl Fleet {
     /// Returns a member's process id, or `None` if it is not started.
     #[must_use]
     pub fn pid(&self, member: Member) -> Option<u32> {
-        self.seat(member).daemon.pid()
+        self.member_state(member).daemon.pid()
     }
 
     /// Returns the value of one of a member's Prometheus metrics, or an error if the member does not export it.
@@ -69,15 +69,17 @@ impl Fleet {
 
     /// Returns all metrics of a member, in the Prometheus text format.
     pub async fn metrics(&self, member: Member) -> Result<String> {
-        let address = self.seat(member).daemon.served("ops").context("it tells no metrics")?;
+        let address =
+            self.member_state(member).daemon.listen_address("ops").context("it tells no metrics")?;
         http::get(address.parse()?, "/metrics").await
     }
 
     /// Requests a member's `/readyz` from its own host, and returns the response body followed by the status code.
     pub fn readiness(&self, member: Member) -> Result<String> {
-        let address = self.seat(member).daemon.served("ops").context("it has no operator's port")?;
+        let address =
+            self.member_state(member).daemon.listen_address("ops").context("it has no operator's port")?;
         let curl = ["curl", "--silent", "--noproxy", "*", "--max-time", "10", "--write-out", "%{http_code}"];
-        output(self.place(member)?.command().args(curl).arg(format!("http://{address}/readyz")))
+        output(self.namespaces(member)?.command().args(curl).arg(format!("http://{address}/readyz")))
     }
 
     /// Returns the disk usage of a member's data directory in KiB.
@@ -89,7 +91,7 @@ impl Fleet {
     /// Returns the directory in which a member stores its persistent state.
     #[must_use]
     pub fn data_dir(&self, member: Member) -> PathBuf {
-        self.dir.join(self.seat(member).daemon.name()).join("data")
+        self.dir.join(self.member_state(member).daemon.name()).join("data")
     }
 
     /// Returns a path for a temporary file or directory, which is deleted with the fleet.
@@ -181,7 +183,7 @@ impl Fleet {
     ///
     /// # Errors
     /// If the host is off, or the agent runs on loopback, where the list would include the resources of other tests.
-    pub fn traces(&self, agent: usize) -> Result<BTreeSet<String>> {
+    pub fn host_resources(&self, agent: usize) -> Result<BTreeSet<String>> {
         let place = self.own_host(Member::Agent(agent))?;
         let engine = self.engine(agent);
         let mut seen = BTreeSet::new();
@@ -200,11 +202,11 @@ impl Fleet {
         // daemon uses different directories.
         let own = r"sed -E '\,^(/run/(docker/)?netns|/var/lib/docker)/,d'";
         note("mount", &on_host(&format!("cut -d' ' -f2 /proc/self/mounts | {own}"))?);
-        for group in control_groups::of_instance(self.instance(agent)) {
+        for group in cgroups::of_instance(self.instance(agent)) {
             note("control group", &group.display().to_string());
         }
-        for folder in task_files(self.instance(agent)).filter(|folder| folder.exists()) {
-            note("file", &on_host(&format!("find {} -mindepth 1", folder.display()))?);
+        for dir in task_files(self.instance(agent)).filter(|dir| dir.exists()) {
+            note("file", &on_host(&format!("find {} -mindepth 1", dir.display()))?);
         }
         Ok(seen)
     }
@@ -240,8 +242,10 @@ impl Fleet {
             (Some(hosts), Some(host)) => hosts.address(host),
             _ => Ipv4Addr::LOCALHOST,
         };
-        let hosts =
-            self.agents.iter().map(|agent| (agent.instance_id.clone(), IpAddr::V4(address(agent.seat.host))));
+        let hosts = self
+            .agents
+            .iter()
+            .map(|agent| (agent.instance_id.clone(), IpAddr::V4(address(agent.state.host))));
         Endpoints::new(hosts.collect())
     }
 }

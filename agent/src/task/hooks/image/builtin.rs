@@ -9,7 +9,7 @@ use berth_proto::ecs::v1::DockerPullPolicy;
 
 use super::{Images, Origin, PullBehavior, never_pulls};
 use crate::limits::{CACHED_IMAGE_TIMEOUT, IMAGE_RESOLVE_TIMEOUT};
-use crate::pull::{Registry, Unresolved, Workload};
+use crate::pull::{Registry, ResolveError, Workload};
 use crate::runtime::progress::PullProgress;
 use crate::runtime::{Error, Image, image_name};
 
@@ -17,12 +17,12 @@ use crate::runtime::{Error, Image, image_name};
 
 impl Images {
     /// Sets the client for pulls from the built-in registry.
-    pub fn pull_builtin_with(&self, registry: Registry) {
+    pub fn set_registry(&self, registry: Registry) {
         // `set` fails only on a second call, and this is called once.
         let _ = self.registry.set(registry);
     }
 
-    /// Like [`Self::ensure_by`], for an image of the built-in registry. Afterwards the host has the image under
+    /// Like [`Self::ensure_with_policy`], for an image of the built-in registry. Afterwards the host has the image under
     /// [`image_name::local`].
     pub async fn ensure_builtin(
         self: &Arc<Self>,
@@ -31,7 +31,7 @@ impl Images {
         workload: Workload,
     ) -> Result<Image, Error> {
         if image_name::is_reserved(reference) {
-            return Err(Error::Refused(format!("the tag of {reference} is reserved for the agent")));
+            return Err(Error::Rejected(format!("the tag of {reference} is reserved for the agent")));
         }
         let (registry, local) = (self.registry()?, image_name::local(reference));
         let mut cached = self.runtime.image(&local).await?.filter(|_| self.behavior != PullBehavior::Always);
@@ -46,13 +46,15 @@ impl Images {
         let image_use = registry.image_use(reference, workload);
         let limit = if cached.is_some() { CACHED_IMAGE_TIMEOUT } else { IMAGE_RESOLVE_TIMEOUT };
         let result = match (registry.resolve(&image_use, reused.is_some(), limit).await, reused) {
-            (Err(Unresolved::Denied(error)), _) => return Err(error),
-            (Err(Unresolved::Failed(error)), _) => Err(error),
+            (Err(ResolveError::Denied(error)), _) => return Err(error),
+            (Err(ResolveError::Failed(error)), _) => Err(error),
             (Ok(_), Some(reused)) => Ok(reused),
             (Ok(digest), None) => {
                 let origin = Origin::Builtin(digest.clone());
-                self.share(reference, origin, |progress| self.clone().fetch(image_use, digest, progress))
-                    .await
+                self.join_or_start_pull(reference, origin, |progress| {
+                    self.clone().fetch(image_use, digest, progress)
+                })
+                .await
             }
         };
         let image = match (result, cached) {
@@ -69,7 +71,7 @@ impl Images {
     }
 
     fn registry(&self) -> Result<&Registry, Error> {
-        self.registry.get().ok_or_else(|| Error::Refused("the built-in registry is unavailable".to_owned()))
+        self.registry.get().ok_or_else(|| Error::Rejected("the built-in registry is unavailable".to_owned()))
     }
 
     /// Downloads the image with this digest unless the host has it, and points the reference's tag to it.
@@ -122,9 +124,9 @@ mod tests {
         let (clock, entropy) = (Clock::simulated(0), Entropy::seeded(1));
         let runtime = Arc::new(Sim::new(sim::Options::default(), clock.clone(), entropy.clone()));
         let (ledger, _) =
-            Ledger::open(Box::new(memory::Shared::default()), Arc::default(), &entropy).await.unwrap();
+            Ledger::open(Box::new(memory::MemoryStore::default()), Arc::default(), &entropy).await.unwrap();
         let images = Images::new(behavior, 1, runtime, Arc::new(ledger), clock.clone(), Vec::new());
-        images.pull_builtin_with(Registry {
+        images.set_registry(Registry {
             instance_id: "i".to_owned(),
             controllers: Arc::default(),
             channels: Arc::new(Channels::new(Connector::tcp(None))),

@@ -13,8 +13,8 @@ const READY: &str =
 
 fn session(inputs: mpsc::Sender<ConduitRequest>) -> Session {
     Session {
-        held: Sessions::default()
-            .hold("ecs-execute-command-1")
+        registration: Sessions::default()
+            .register("ecs-execute-command-1")
             .expect("the session id is not registered yet"),
         handshake: HandshakeRequest::terminal(),
         inputs,
@@ -24,7 +24,7 @@ fn session(inputs: mpsc::Sender<ConduitRequest>) -> Session {
 }
 
 /// Receives the next binary message, and returns its type and its payload type.
-async fn hear(frames: &mut (impl Stream<Item = Frame> + Unpin)) -> (Kind, u32) {
+async fn next_message(frames: &mut (impl Stream<Item = Frame> + Unpin)) -> (Kind, u32) {
     loop {
         match frames.next().await.expect("the session is still open") {
             Frame::Binary(bytes) => {
@@ -40,12 +40,12 @@ async fn hear(frames: &mut (impl Stream<Item = Frame> + Unpin)) -> (Kind, u32) {
 async fn the_handshake_is_acknowledged_before_it_is_completed() {
     let (inputs, _requests) = mpsc::channel(1);
     let (client, typed) = mpsc::channel(4);
-    let (line, frames) = Line::of_frames(ReceiverStream::new(typed));
+    let (line, frames) = ClientConnection::from_frames(ReceiverStream::new(typed));
     let open = std::future::ready(Ok(futures::stream::pending().boxed())).boxed();
     let talk = async {
         let mut frames = std::pin::pin!(frames);
-        assert_eq!(hear(&mut frames).await, (Kind::Output, payload::HANDSHAKE_REQUEST));
-        let answer = Message {
+        assert_eq!(next_message(&mut frames).await, (Kind::Output, payload::HANDSHAKE_REQUEST));
+        let response = Message {
             kind: Kind::Input,
             sequence: 0,
             flags: 0,
@@ -53,11 +53,11 @@ async fn the_handshake_is_acknowledged_before_it_is_completed() {
             payload_type: payload::HANDSHAKE_RESPONSE,
             payload: Bytes::from_static(READY.as_bytes()),
         };
-        client.send(Frame::Binary(answer.encode(1))).await.expect("the session is receiving frames");
+        client.send(Frame::Binary(response.encode(1))).await.expect("the session is receiving frames");
         // After HandshakeComplete, the Session Manager plugin sets up port forwarding. If an acknowledgement arrives at
         // that point, the plugin stops reading for good.
-        assert_eq!(hear(&mut frames).await, (Kind::Acknowledge, 0));
-        assert_eq!(hear(&mut frames).await, (Kind::Output, payload::HANDSHAKE_COMPLETE));
+        assert_eq!(next_message(&mut frames).await, (Kind::Acknowledge, 0));
+        assert_eq!(next_message(&mut frames).await, (Kind::Output, payload::HANDSHAKE_COMPLETE));
     };
     tokio::select! {
         () = talk => {}

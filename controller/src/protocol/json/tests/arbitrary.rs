@@ -8,23 +8,23 @@ use prost_reflect::{
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::super::super::schema::OWN_MEMBERS;
+use super::super::super::schema::FIRST_BERTH_FIELD;
 
 /// The maximum nesting depth, which ends recursive messages. It is deeper than any request.
 const DEPTH: usize = 6;
 
 /// Returns a random message that sets only fields that AWS has. The same seed gives the same message.
 pub(super) fn message(descriptor: &MessageDescriptor, seed: u64) -> DynamicMessage {
-    Maker { rng: StdRng::seed_from_u64(seed) }.message(descriptor, 0)
+    Generator { rng: StdRng::seed_from_u64(seed) }.message(descriptor, 0)
 }
 
-struct Maker {
+struct Generator {
     rng: StdRng,
 }
 
-// === impl Maker ===
+// === impl Generator ===
 
-impl Maker {
+impl Generator {
     fn message(&mut self, descriptor: &MessageDescriptor, depth: usize) -> DynamicMessage {
         match descriptor.full_name() {
             "google.protobuf.Timestamp" => return self.time(descriptor),
@@ -32,7 +32,7 @@ impl Maker {
             _ => {}
         }
         let mut message = DynamicMessage::new(descriptor.clone());
-        for field in descriptor.fields().filter(|field| field.number() < OWN_MEMBERS) {
+        for field in descriptor.fields().filter(|field| field.number() < FIRST_BERTH_FIELD) {
             if depth < DEPTH && self.rng.random_bool(0.5) {
                 let value = self.field(&field, depth);
                 message.set_field(&field, value);

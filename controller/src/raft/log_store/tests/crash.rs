@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::raft::commits::Commits;
-use crate::raft::overlap::Overlapped;
+use crate::raft::overlap::OverlappedLog;
 
 const DIR: &str = "BERTH_CRASH_TEST_DIR";
 const ROUNDS: u64 = 15;
@@ -19,7 +19,7 @@ const ROUNDS: u64 = 15;
 /// Runs in the child process: writes to the log and prints each acknowledgement until it is killed.
 async fn append_until_killed(dir: &Path) {
     let (_disk, store) = open(dir);
-    let mut store = Overlapped::new(ControllerId::from(1), store, Commits::default());
+    let mut store = OverlappedLog::new(ControllerId::from(1), store, Commits::default());
     let mut next = store.get_log_state().await.unwrap().last_log_id.map_or(0, |last| last.index + 1);
     let mut out = std::io::stdout();
     loop {

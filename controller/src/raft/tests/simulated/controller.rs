@@ -14,11 +14,11 @@ use turmoil::net::TcpListener;
 
 use super::super::MemoryDisk;
 use super::super::harness::{NoSessions, put};
-use super::ledger::Ledger;
+use super::history::History;
 use super::network::{Listener, connector};
 use super::{Bug, CONTROLLERS, name};
 use crate::proposer::ProposeError;
-use crate::raft::consensus::{Origin, Setup};
+use crate::raft::consensus::{ClusterOptions, Setup};
 use crate::raft::service::PeerService;
 use crate::raft::{Condition, Config, Consensus, Storage};
 
@@ -31,7 +31,7 @@ pub(super) struct Shared {
     pub(super) clock: Clock,
     pub(super) entropy: Entropy,
     pub(super) key: AccessKey,
-    pub(super) ledger: Ledger,
+    pub(super) ledger: History,
     pub(super) bug: Option<Bug>,
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn run(shared: Arc<Shared>) -> turmoil::Result {
     loop {
         shared.write(&consensus).await;
         shared.read(&consensus).await;
-        shared.ledger.saw(shared.number, &consensus.view());
+        shared.ledger.record_view(shared.number, &consensus.view());
         tokio::time::sleep(Duration::from_millis(5 + shared.entropy.below(40))).await;
     }
 }
@@ -70,7 +70,7 @@ fn watch_leadership(shared: &Arc<Shared>, consensus: &Consensus, shutdown: &Shut
         loop {
             let now = leadership.borrow_and_update().clone();
             if now.is_leader {
-                shared.ledger.leads(now.term, shared.number);
+                shared.ledger.record_leader(now.term, shared.number);
             }
             if leadership.changed().await.is_err() {
                 return Ok::<(), std::convert::Infallible>(());
@@ -85,7 +85,7 @@ fn watch_views(shared: &Shared, consensus: &Consensus, shutdown: &Shutdown) {
         while views.changed().await.is_ok() {
             let revision = views.latest().revision();
             if revision > 0 {
-                ledger.shows(revision);
+                ledger.record_published(revision);
             }
         }
         Ok::<(), std::convert::Infallible>(())
@@ -105,7 +105,7 @@ impl Shared {
             entropy: self.entropy.clone(),
             connector: connector(),
             peer_key: self.key.clone(),
-            origin: Origin::default(),
+            cluster: ClusterOptions::default(),
             readiness: Readiness::new(),
             shutdown: shutdown.clone(),
         }
@@ -128,7 +128,7 @@ impl Shared {
     }
 
     async fn write(&self, consensus: &Consensus) {
-        let name = self.ledger.proposes(self.number);
+        let name = self.ledger.next_write_name(self.number);
         let (expected, proposer) = (self.ledger.newest_acknowledged(), consensus.proposer());
         let proposed = match self.basis(consensus).await {
             Some((view, condition)) => {

@@ -12,10 +12,10 @@ use serde_json::Value;
 use tokio::sync::OnceCell;
 
 use super::client::Client;
-use super::{At, Error, Issuing, is_problem};
+use super::{AcmeIssuer, At, Error, is_problem};
 
 /// The associated data with which the private key of the ACME account is encrypted.
-const ACCOUNT: &str = berth_model::acm::ACCOUNT_SEAL;
+const ACCOUNT: &str = berth_model::acm::ACCOUNT_SEAL_CONTEXT;
 
 /// The ACME account key that this leader uses, as PKCS #8. If the first orders run concurrently, they share one account
 /// registration.
@@ -44,9 +44,9 @@ pub fn read_binding(path: &Path) -> Result<Arc<ExternalAccountKey>, BindingError
     Ok(Arc::new(ExternalAccountKey::new(id.to_owned(), &key)))
 }
 
-// === impl Issuing ===
+// === impl AcmeIssuer ===
 
-impl Issuing {
+impl AcmeIssuer {
     /// Returns the ACME account that other certificates were ordered with, or a new one, and stores its key in the
     /// certificate.
     pub(super) async fn account(&self, at: &At, client: &Client) -> Result<Account, Error> {

@@ -14,7 +14,7 @@ use serde_json::Value;
 use x509_parser::extensions::ParsedExtension;
 
 use super::client::{Client, timestamp};
-use super::{At, Issuing};
+use super::{AcmeIssuer, At};
 
 /// Returns the ARI identifier of a certificate: its authority key identifier and serial number.
 pub(super) fn identifier(pem: &str) -> Option<CertificateIdentifier<'static>> {
@@ -28,9 +28,9 @@ pub(super) fn identifier(pem: &str) -> Option<CertificateIdentifier<'static>> {
     Some(CertificateIdentifier::new(authority.0.into(), certificate.raw_serial().into()))
 }
 
-// === impl Issuing ===
+// === impl AcmeIssuer ===
 
-impl Issuing {
+impl AcmeIssuer {
     /// Returns a random time in the renewal window that the ACME server suggests. Returns `None` if there is no
     /// suggestion, for any reason. The certificate's expiry date then decides when it is renewed.
     pub(super) async fn suggested_renewal(&self, at: &At, client: &Client) -> Option<Timestamp> {

@@ -7,7 +7,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::state::View;
 use berth_process::telemetry::chain;
 
-use super::{At, Error, Issuing, is_problem};
+use super::{AcmeIssuer, At, Error, is_problem};
 use crate::job::{Job, Outcome, Settings, Worker};
 use crate::limits::{ACME_CONCURRENCY, ACME_ORDER_TIMEOUT};
 
@@ -35,9 +35,9 @@ enum Work {
     Check,
 }
 
-// === impl Issuing ===
+// === impl AcmeIssuer ===
 
-impl Worker for Issuing {
+impl Worker for AcmeIssuer {
     type Key = At;
 
     fn new(job: &Job) -> Self {
@@ -77,7 +77,7 @@ impl Worker for Issuing {
     }
 }
 
-impl Issuing {
+impl AcmeIssuer {
     async fn order(&self, at: &At, timers: Timers) -> (Timers, Outcome) {
         let client = self.client();
         let is_renewal = self.find(at).is_some_and(|certificate| certificate.is_issued());

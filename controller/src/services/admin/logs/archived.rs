@@ -9,7 +9,7 @@ use berth_model::core::id::{Region, TaskId};
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::task::Task;
 use berth_model::logs::Position;
-use berth_model::logs::limits::LOG_EVENTS_PER_ANSWER;
+use berth_model::logs::limits::LOG_EVENTS_PER_RESPONSE;
 use berth_model::state::{RegionView, State, View};
 use berth_proto::agent::v1::LogChunk;
 use berth_proto::ecs::v1 as ecs;
@@ -20,20 +20,20 @@ use tonic::Status;
 use crate::api::Consensus;
 use crate::api::error::Error;
 use crate::limits::ARCHIVE_TAIL;
-use crate::region::{Chosen, Regions};
+use crate::region::{Regions, SelectedRegion};
 use crate::store::logs::LogArchive;
 
 /// The polling interval for a log that is followed.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of empty polls that end the stream once the task has stopped. An agent ships logs every second.
-const LAST_LOOKS: u32 = 6;
+const FINAL_POLLS: u32 = 6;
 /// How far back each poll reads again, because events within the same second may arrive out of order.
 const OVERLAP_MS: i64 = 1_000;
 /// The maximum number of events in one read.
-const AT_A_TIME: u32 = 1_000;
+const EVENTS_PER_READ: u32 = 1_000;
 
 /// The location of a container's log in the archive.
-pub(super) struct Place {
+pub(super) struct LogLocation {
     container: String,
     group_id: u64,
     stream: String,
@@ -41,7 +41,7 @@ pub(super) struct Place {
 
 /// The part of a log that the caller requested.
 #[derive(Clone, Copy)]
-pub(super) struct Part {
+pub(super) struct LogRange {
     pub(super) follow: bool,
     pub(super) tail: Option<u32>,
     pub(super) since: Option<Timestamp>,
@@ -55,34 +55,34 @@ struct Reader {
     consensus: Arc<dyn Consensus>,
     region: Option<Region>,
     task: TaskId,
-    place: Place,
-    part: Part,
+    location: LogLocation,
+    range: LogRange,
     from: Position,
     /// The earliest log position from which a poll for new events may re-read.
     floor: Position,
     /// The positions of the sent events that the next poll will read again. They are used to skip duplicates.
-    shown: BTreeSet<Position>,
+    sent: BTreeSet<Position>,
     chunks: VecDeque<LogChunk>,
-    looks_in_vain: u32,
-    is_over: bool,
+    empty_polls: u32,
+    is_finished: bool,
 }
 
 /// Returns the location of a container's log in the archive. Returns `None` if it does not use `awslogs`, or if its log
 /// group or stream is unknown.
-pub(super) fn place(
+pub(super) fn locate(
     container: &ecs::ContainerDefinition,
     task: &Task,
     regions: &Regions,
     view: &RegionView,
     whole: &View,
-) -> Option<Place> {
+) -> Option<LogLocation> {
     let log = container.log_configuration.as_ref()?;
     if log.log_driver() != ecs::LogDriver::Awslogs {
         return None;
     }
     let option = |name: &str| log.options.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let home: RegionView = match regions.choose(option("awslogs-region").unwrap_or_default()) {
-        Some(Chosen(region)) => whole.in_region(region.as_ref()),
+        Some(SelectedRegion(region)) => whole.in_region(region.as_ref()),
         None => Arc::clone(view),
     };
     let group_id = home.log_group(option("awslogs-group")?)?.id;
@@ -91,7 +91,7 @@ pub(super) fn place(
         Some(prefix) => format!("{prefix}/{name}/{}", task.id),
         None => task.observed.containers.iter().find(|seen| seen.name == name)?.runtime_id.clone(),
     };
-    Some(Place { container: name.to_owned(), group_id, stream })
+    Some(LogLocation { container: name.to_owned(), group_id, stream })
 }
 
 /// Returns a stream of the archived log at `place`, including future events if `part.follow` is set.
@@ -99,31 +99,31 @@ pub(super) fn read(
     archive: Arc<dyn LogArchive>,
     consensus: Arc<dyn Consensus>,
     (region, task): (Option<Region>, TaskId),
-    place: Place,
-    part: Part,
+    location: LogLocation,
+    range: LogRange,
 ) -> BoxStream<'static, Result<LogChunk, Status>> {
-    let from = part.since.map_or_else(Position::default, |since| Position::at(since.unix_ms()));
+    let from = range.since.map_or_else(Position::default, |since| Position::at(since.unix_ms()));
     let reader = Reader {
         archive,
         consensus,
         region,
         task,
-        place,
-        part,
+        location,
+        range,
         from,
         floor: from,
-        shown: BTreeSet::new(),
+        sent: BTreeSet::new(),
         chunks: VecDeque::new(),
-        looks_in_vain: 0,
-        is_over: false,
+        empty_polls: 0,
+        is_finished: false,
     };
     stream::unfold(reader, |mut reader| async move { reader.next().await.map(|chunk| (chunk, reader)) })
         .boxed()
 }
 
-// === impl Part ===
+// === impl LogRange ===
 
-impl Part {
+impl LogRange {
     fn until(&self) -> Option<Position> {
         (!self.follow).then(|| Position::at(self.now.unix_ms().saturating_add(OVERLAP_MS)))
     }
@@ -137,45 +137,45 @@ impl Reader {
             if let Some(chunk) = self.chunks.pop_front() {
                 return Some(Ok(chunk));
             }
-            if self.is_over {
+            if self.is_finished {
                 return None;
             }
             // Check whether the task has ended before polling its log, so that its last output is not missed.
             let has_ended = self.has_ended();
-            let is_partial = match self.look().await {
+            let is_partial = match self.poll().await {
                 Ok(is_partial) => is_partial,
                 Err(status) => {
-                    self.is_over = true;
+                    self.is_finished = true;
                     return Some(Err(status));
                 }
             };
             if self.chunks.is_empty() && !is_partial {
-                self.looks_in_vain = if has_ended { self.looks_in_vain + 1 } else { 0 };
-                self.is_over = !self.part.follow || self.looks_in_vain >= LAST_LOOKS;
-                if !self.is_over {
-                    tokio::time::sleep(LOOK).await;
+                self.empty_polls = if has_ended { self.empty_polls + 1 } else { 0 };
+                self.is_finished = !self.range.follow || self.empty_polls >= FINAL_POLLS;
+                if !self.is_finished {
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             }
         }
     }
 
     /// Fetches the next events. Returns whether more are available right away.
-    async fn look(&mut self) -> Result<bool, Status> {
-        if let Some(tail) = self.part.tail.take() {
+    async fn poll(&mut self) -> Result<bool, Status> {
+        if let Some(tail) = self.range.tail.take() {
             let found = self.last(tail.clamp(1, ARCHIVE_TAIL)).await?;
             let first = found.events.first().and_then(|found| found.event.as_ref()?.key.as_ref());
             // Remember where the requested tail of the log begins, so that later reads never return older events.
             self.floor = first.map_or(self.floor, Position::from_message);
-            self.note(found);
+            self.enqueue(found);
             if tail == 0 {
                 self.chunks.clear();
             }
-            self.is_over = !self.part.follow;
+            self.is_finished = !self.range.follow;
             return Ok(false);
         }
-        let found = self.read(None, AT_A_TIME).await?;
+        let found = self.read(None, EVENTS_PER_READ).await?;
         let is_partial = found.is_partial;
-        self.note(found);
+        self.enqueue(found);
         Ok(is_partial)
     }
 
@@ -184,7 +184,7 @@ impl Reader {
         let mut last = peer::ReadLogEventsResponse::default();
         let (mut until, mut left) = (Position::at(i64::MAX), usize::try_from(count).unwrap_or(usize::MAX));
         while left > 0 {
-            let limit = u32::try_from(left.min(LOG_EVENTS_PER_ANSWER)).unwrap_or(u32::MAX);
+            let limit = u32::try_from(left.min(LOG_EVENTS_PER_RESPONSE)).unwrap_or(u32::MAX);
             let found = self.read(Some(until), limit).await?;
             left = left.saturating_sub(found.events.len());
             last.events.extend(found.events);
@@ -204,10 +204,10 @@ impl Reader {
         limit: u32,
     ) -> Result<peer::ReadLogEventsResponse, Status> {
         let request = peer::ReadLogEventsRequest {
-            group_id: self.place.group_id,
-            streams: vec![self.place.stream.clone()],
+            group_id: self.location.group_id,
+            streams: vec![self.location.stream.clone()],
             from: Some(self.from.to_message()),
-            until: before.or_else(|| self.part.until()).map(Position::to_message),
+            until: before.or_else(|| self.range.until()).map(Position::to_message),
             descending: before.is_some(),
             limit,
             ..Default::default()
@@ -215,19 +215,19 @@ impl Reader {
         Ok(self.archive.read(request).await.map_err(Error::from)?)
     }
 
-    fn note(&mut self, found: peer::ReadLogEventsResponse) {
+    fn enqueue(&mut self, found: peer::ReadLogEventsResponse) {
         for event in found.events.into_iter().filter_map(|found| found.event) {
             let at = event.key.as_ref().map(Position::from_message).unwrap_or_default();
-            if self.shown.insert(at) {
+            if self.sent.insert(at) {
                 self.chunks.push_back(self.chunk(at, event.message));
             }
         }
-        if let Some(last) = self.shown.last().copied() {
+        if let Some(last) = self.sent.last().copied() {
             // If more events are available, continue after the last one shown. At the end of the log, go back and read
             // the last second again.
             let again = Position::at(last.timestamp_ms - OVERLAP_MS);
             self.from = if found.is_partial { last.next() } else { self.floor.max(again) };
-            self.shown = self.shown.split_off(&again);
+            self.sent = self.sent.split_off(&again);
         }
     }
 
@@ -236,7 +236,7 @@ impl Reader {
         bytes.push(b'\n');
         LogChunk {
             task_id: self.task.to_string(),
-            container: self.place.container.clone(),
+            container: self.location.container.clone(),
             time: Some(Timestamp::from_unix_ms(at.timestamp_ms).to_message()),
             bytes,
             ..LogChunk::default()

@@ -19,5 +19,5 @@ fn scaled_groups(view: &State) -> Vec<String> {
 
 #[expect(clippy::ptr_arg, reason = "it is a reference to the reconciler's key")]
 fn plan(context: &Context, view: &State, group: &String, now: Timestamp) -> Plan {
-    scaling::plan(view, group, (&(context.group_loads)(view, group, now), &(context.measured)(view)), now)
+    scaling::plan(view, group, (&(context.group_loads)(view, group, now), &(context.metrics)(view)), now)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use berth_driver::{Description, Driver, State as Power, feature};
 use berth_model::autoscaling::machine::Phase;
-use berth_model::autoscaling::plan::inventory::{self, Seen};
+use berth_model::autoscaling::plan::inventory::{self, ReportedState};
 use berth_model::autoscaling::view::is_connected;
 use berth_model::autoscaling::{self, Command, Shape};
 use berth_model::core::time::Timestamp;
@@ -13,7 +13,7 @@ use berth_model::state::View;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Calls, PERIOD, failure};
+use super::{DriverCalls, PERIOD, failure};
 use crate::api::error::Error;
 use crate::job::{self, Job, Outcome, Settings, Worker};
 
@@ -23,29 +23,29 @@ const LIST_INTERVAL: Duration = Duration::from_secs(30);
 /// The `list` interval while a machine has not joined or its host is lost. Also the first retry delay after a failure.
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum retry delay for a driver that keeps failing.
-const LONGEST_INTERVAL: Duration = Duration::from_secs(300);
+const MAX_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The job that polls each machine driver for its machine types, images and machines.
 pub(in super::super) struct Catalogs {
-    calls: Calls,
+    calls: DriverCalls,
     /// The times of the last calls, by driver name.
-    surveys: Mutex<BTreeMap<String, Survey>>,
+    last_calls: Mutex<BTreeMap<String, LastCalls>>,
 }
 
 /// The times of the last `describe` and `list` calls to a driver.
-struct Survey {
+struct LastCalls {
     described_at: Option<Instant>,
     /// The time of the last `list` call, or `None` if the last poll of the driver failed.
     listed_at: Option<Instant>,
 }
 
-fn seen(machine: &berth_driver::Machine) -> Seen {
+fn observed_state(machine: &berth_driver::Machine) -> ReportedState {
     match (machine.state, &machine.notice) {
-        (Power::Gone, _) => Seen::Gone,
-        (Power::Stopping | Power::Stopped, _) => Seen::Stopped,
-        (Power::Starting | Power::Running, None) => Seen::Alive,
+        (Power::Gone, _) => ReportedState::Gone,
+        (Power::Stopping | Power::Stopped, _) => ReportedState::Stopped,
+        (Power::Starting | Power::Running, None) => ReportedState::Alive,
         (Power::Starting | Power::Running, Some(notice)) => {
-            Seen::Noticed(Timestamp::from_unix_ms(notice.deadline.saturating_mul(1000)))
+            ReportedState::Interrupting(Timestamp::from_unix_ms(notice.deadline.saturating_mul(1000)))
         }
     }
 }
@@ -83,11 +83,11 @@ impl Worker for Catalogs {
     type Key = String;
 
     fn new(job: &Job) -> Self {
-        Self { calls: Calls::new(job), surveys: Mutex::default() }
+        Self { calls: DriverCalls::new(job), last_calls: Mutex::default() }
     }
 
     fn settings(&self) -> Settings {
-        let (timeout, backoff) = (self.calls.round_timeout(), (SHORT_INTERVAL, LONGEST_INTERVAL));
+        let (timeout, backoff) = (self.calls.round_timeout(), (SHORT_INTERVAL, MAX_INTERVAL));
         Settings { concurrency: usize::MAX, timeout, backoff, ..Settings::new("machine-driver", PERIOD) }
     }
 
@@ -111,11 +111,11 @@ impl Worker for Catalogs {
         if !self.is_due(driver) {
             return Outcome::quiescent("listed the machines");
         }
-        let mut described_at = self.surveys.lock().get(&name).and_then(|last| last.described_at);
+        let mut described_at = self.last_calls.lock().get(&name).and_then(|last| last.described_at);
         let began = Instant::now();
-        let result = self.calls.survey(driver, &mut described_at).await;
+        let result = self.calls.poll_driver(driver, &mut described_at).await;
         let listed_at = matches!(result, Ok(None)).then_some(began);
-        self.surveys.lock().insert(name, Survey { described_at, listed_at });
+        self.last_calls.lock().insert(name, LastCalls { described_at, listed_at });
         match result {
             Ok(None) => Outcome::quiescent("listed the machines").not_before(SHORT_INTERVAL),
             Ok(Some(problem)) => Outcome::failed(problem),
@@ -126,14 +126,14 @@ impl Worker for Catalogs {
 
 impl Catalogs {
     fn is_due(&self, driver: &Driver) -> bool {
-        let listed_at = self.surveys.lock().get(driver.name()).and_then(|last| last.listed_at);
+        let listed_at = self.last_calls.lock().get(driver.name()).and_then(|last| last.listed_at);
         listed_at.is_none_or(|at| at.elapsed() >= LIST_INTERVAL) || self.calls.is_in_doubt(driver)
     }
 }
 
-// === impl Calls ===
+// === impl DriverCalls ===
 
-impl Calls {
+impl DriverCalls {
     fn is_in_doubt(&self, driver: &Driver) -> bool {
         let whole = self.shared.parts.consensus.view();
         inventory::machines(&whole, driver.name()).any(|(view, machine)| {
@@ -142,7 +142,7 @@ impl Calls {
     }
 
     /// Calls `describe` if it is due, and then `list`. Returns the driver's problem, if any.
-    async fn survey(
+    async fn poll_driver(
         &self,
         driver: &Driver,
         described_at: &mut Option<Instant>,
@@ -205,17 +205,19 @@ impl Calls {
         all.retain(|it| {
             it.belongs_to(installation) && (knows(&whole, &it.token) || !knows(&before, &it.token))
         });
-        let listed: BTreeMap<String, Seen> = all.iter().map(|it| (it.token.clone(), seen(it))).collect();
+        let listed: BTreeMap<String, ReportedState> =
+            all.iter().map(|it| (it.token.clone(), observed_state(it))).collect();
         let known = record.clone();
         let findings = inventory::compare(&whole, &known, &listed, listed_at);
         record.orphans = findings.orphans;
-        for (region, machine) in findings.doubtful {
+        for (region, machine) in findings.unconfirmed {
             let Some(id) = &machine.driver_id else { continue };
             job::progress();
             let Ok(confirmed) = driver.get(id).await else { continue };
             let view = self.shared.parts.consensus.view().in_region(region.region());
             let Some(machine) = view.asg().machine(&machine.id) else { continue };
-            if let Some(command) = inventory::observed(&view, machine, seen(&confirmed), self.now()) {
+            if let Some(command) = inventory::observed(&view, machine, observed_state(&confirmed), self.now())
+            {
                 self.commit(view.addressed(command)).await?;
             }
         }

@@ -18,9 +18,9 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-use super::{Calls, PERIOD, failure};
+use super::{DriverCalls, PERIOD, failure};
 use crate::api::error::Error;
-use crate::job::{self, At, Outcome, Settings, Worker};
+use crate::job::{self, Outcome, RegionalKey, Settings, Worker};
 use crate::services::host::NewToken;
 
 /// How long a join token lasts beyond the group's join timeout. It covers `create` and its retries.
@@ -32,13 +32,13 @@ const DELETE_POLL: (Duration, Duration) = (Duration::from_secs(2), Duration::fro
 const SCAN_PAUSE: Duration = Duration::from_millis(50);
 /// The maximum number of concurrent driver calls of one kind. The limit is per driver, so that a hanging driver does
 /// not delay the others.
-const CALLS: usize = 32;
+const MAX_CONCURRENT_CALLS: usize = 32;
 
 /// The job that creates and deletes machines.
 pub(in super::super) struct Machines {
-    calls: Calls,
+    calls: DriverCalls,
     /// The semaphores that limit concurrent calls, by driver and kind of call.
-    turns: Mutex<BTreeMap<(String, Work), Arc<Semaphore>>>,
+    semaphores: Mutex<BTreeMap<(String, Work), Arc<Semaphore>>>,
 }
 
 /// The next action for a machine.
@@ -74,10 +74,10 @@ impl Work {
 // === impl Machines ===
 
 impl Worker for Machines {
-    type Key = At<String>;
+    type Key = RegionalKey<String>;
 
     fn new(job: &job::Job) -> Self {
-        Self { calls: Calls::new(job), turns: Mutex::default() }
+        Self { calls: DriverCalls::new(job), semaphores: Mutex::default() }
     }
 
     fn settings(&self) -> Settings {
@@ -97,9 +97,9 @@ impl Worker for Machines {
     async fn round(&self, at: Self::Key, _: Timestamp) -> Outcome {
         let nothing = Outcome::quiescent("no call is due");
         let Some(Job { machine, work, .. }) = self.due(&at) else { return nothing };
-        let new = || Arc::new(Semaphore::new(CALLS));
+        let new = || Arc::new(Semaphore::new(MAX_CONCURRENT_CALLS));
         let turns =
-            Arc::clone(self.turns.lock().entry((machine.spec.driver.clone(), work)).or_insert_with(new));
+            Arc::clone(self.semaphores.lock().entry((machine.spec.driver.clone(), work)).or_insert_with(new));
         let _turn = job::without_timeout(turns.acquire()).await;
         // Check again, because the machine may have changed while waiting for the semaphore.
         let Some(job) = self.due(&at).filter(|job| job.work == work) else { return nothing };
@@ -113,7 +113,7 @@ impl Worker for Machines {
 }
 
 impl Machines {
-    fn due(&self, At { region, key: id }: &At<String>) -> Option<Job> {
+    fn due(&self, RegionalKey { region, key: id }: &RegionalKey<String>) -> Option<Job> {
         let view = self.calls.shared.parts.consensus.view();
         let machine = Arc::clone(view.in_region(region.as_ref()).asg().machine(id)?);
         let work = Work::due(&machine, &view, self.calls.now())?;
@@ -121,9 +121,9 @@ impl Machines {
     }
 }
 
-// === impl Calls ===
+// === impl DriverCalls ===
 
-impl Calls {
+impl DriverCalls {
     /// Performs the action that a machine is due for. Returns the driver's error message, if any.
     async fn work(&self, job: &Job) -> Result<Option<String>, Error> {
         let missing = || berth_driver::Error::unknown("the driver is not configured on the leader");

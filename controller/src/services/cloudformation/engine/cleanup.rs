@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use berth_model::cloudformation::{
-    Edit, Phase, Policy, Resource, ResourceStatus, Retired, Stage, Status, Step, Verb,
+    Edit, Phase, Policy, Resource, ResourceStatus, RetireReason, Stage, Status, Step, Verb,
 };
 
-use super::super::cut;
+use super::super::truncate_reason;
 use super::converge::is_waiting;
-use super::plan::{Planner, STEPS, is_full, is_rollback};
+use super::plan::{MAX_CONCURRENT_STEPS, Planner, is_full, is_rollback};
 
 // === impl Planner ===
 
@@ -35,7 +35,7 @@ impl Planner<'_> {
             ready.extend(&open);
         }
         let steps = open.iter().filter(|resource| resource.step.is_some() && !is_waiting(resource)).count();
-        for resource in ready.into_iter().take(STEPS.saturating_sub(steps)) {
+        for resource in ready.into_iter().take(MAX_CONCURRENT_STEPS.saturating_sub(steps)) {
             if is_full(&self.edits) {
                 return;
             }
@@ -67,7 +67,7 @@ impl Planner<'_> {
     }
 
     fn is_retained(&self, resource: &Resource) -> bool {
-        let policy = if resource.retired == Some(Retired::Removed) {
+        let policy = if resource.retired == Some(RetireReason::Removed) {
             resource.deletion_policy
         } else {
             resource.replace_policy
@@ -97,7 +97,7 @@ impl Planner<'_> {
             Some(first) => {
                 let names: Vec<_> = failed.iter().map(|resource| resource.logical_id.as_str()).collect();
                 let cause = first.reason.as_deref().unwrap_or_default();
-                Some(cut(&format!(
+                Some(truncate_reason(&format!(
                     "The following resource(s) failed to delete: [{}]. {cause}",
                     names.join(", ")
                 )))

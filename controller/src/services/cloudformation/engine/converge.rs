@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_model::cloudformation::{
-    Edit, Event, Phase, Policy, Replacement, Resource, ResourceStatus, Retired, Stage, Step, Verb,
+    Edit, Event, Phase, Policy, Replacement, Resource, ResourceStatus, RetireReason, Stage, Step, Verb,
 };
 use berth_stack::blueprint::{self, Blueprint, Node};
 use berth_stack::nested;
 use berth_stack::resource::Properties;
 
-use super::super::cut;
 use super::super::preview::{differences, name_conflict};
-use super::plan::{Planner, STEPS, is_full};
+use super::super::truncate_reason;
+use super::plan::{MAX_CONCURRENT_STEPS, Planner, is_full};
 
 const TOKEN_DIGITS: &[u8; 36] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
 const TOKEN_LENGTH: u32 = 12;
@@ -48,7 +48,8 @@ impl Planner<'_> {
     /// Starts the steps that are ready. Returns whether every resource matches the evaluated template.
     pub(super) fn converge(&mut self, blueprint: &Blueprint) -> bool {
         let stack = self.stack;
-        let previous = stack.retired.values().filter(|resource| resource.retired == Some(Retired::Previous));
+        let previous =
+            stack.retired.values().filter(|resource| resource.retired == Some(RetireReason::Previous));
         let previous: BTreeMap<_, _> = previous.map(|resource| (&resource.logical_id, resource)).collect();
         let mut steps = stack
             .resources
@@ -62,7 +63,7 @@ impl Planner<'_> {
             if self.settled.contains(id) || existing.is_some_and(|it| it.step.is_some()) || !is_ready() {
                 continue;
             }
-            if steps >= STEPS || is_full(&self.edits) {
+            if steps >= MAX_CONCURRENT_STEPS || is_full(&self.edits) {
                 break;
             }
             let decided = match previous.get(id).filter(|_| self.operation.phase == Phase::Rollback) {
@@ -70,7 +71,12 @@ impl Planner<'_> {
                     self.restore(previous);
                     Ok(false)
                 }
-                None => self.bring(blueprint, node, existing.map(AsRef::as_ref), previous.contains_key(id)),
+                None => self.converge_resource(
+                    blueprint,
+                    node,
+                    existing.map(AsRef::as_ref),
+                    previous.contains_key(id),
+                ),
             };
             match decided {
                 Ok(true) => self.settled.extend([id.clone()]),
@@ -91,7 +97,7 @@ impl Planner<'_> {
     }
 
     fn restore(&mut self, previous: &Resource) {
-        self.edits.push(Edit::Retire(previous.logical_id.clone(), Retired::Removed));
+        self.edits.push(Edit::Retire(previous.logical_id.clone(), RetireReason::Removed));
         let restored = Resource { retired: None, ..previous.clone() };
         match previous.status {
             ResourceStatus::Complete(_) => {
@@ -109,14 +115,14 @@ impl Planner<'_> {
             logical_id,
             type_name: node.declared.type_name.clone(),
             status: ResourceStatus::Failed(if exists { Verb::Update } else { Verb::Create }).name(),
-            reason: Some(cut(problem)),
+            reason: Some(truncate_reason(problem)),
             ..Event::default()
         }));
     }
 
     /// Returns whether the resource matches its entry in the evaluated template. If not, adds the stack edits that
     /// start creating or updating it.
-    fn bring(
+    fn converge_resource(
         &mut self,
         blueprint: &Blueprint,
         node: &Node,
@@ -159,7 +165,8 @@ impl Planner<'_> {
             );
         } else if changed.iter().any(|(_, replacement)| *replacement != Replacement::Never) {
             name_conflict(resource, &old, &new, &changed).map_or(Ok(()), Err)?;
-            let why = if is_rollback || has_previous { Retired::Replaced } else { Retired::Previous };
+            let why =
+                if is_rollback || has_previous { RetireReason::Replaced } else { RetireReason::Previous };
             // The new template's UpdateReplacePolicy applies to the old resource.
             self.edits.push(Edit::Put(Arc::new(Resource {
                 replace_policy: wanted.replace_policy,

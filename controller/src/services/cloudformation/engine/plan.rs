@@ -14,11 +14,11 @@ use berth_process::entropy::Entropy;
 use berth_stack::blueprint::Blueprint;
 use serde_json::Value;
 
-use super::super::cut;
 use super::super::data_key::DataKey;
+use super::super::truncate_reason;
 
 /// The maximum number of steps of a stack that make calls concurrently. Waiting steps do not count.
-pub(super) const STEPS: usize = 16;
+pub(super) const MAX_CONCURRENT_STEPS: usize = 16;
 /// The size at which a batch of edits accepts no more resources. This keeps it below the size limit of a proposal.
 const WRITE_BYTES: usize = 256 << 10;
 
@@ -100,12 +100,13 @@ impl Planner<'_> {
     }
 
     pub(super) fn stop(&mut self, reason: &str) {
-        self.edits.push(Edit::Stop(cut(reason), None));
+        self.edits.push(Edit::Stop(truncate_reason(reason), None));
     }
 
     /// Stores a resource with a new status, and adds its event.
     pub(super) fn report(&mut self, resource: Resource, status: ResourceStatus, reason: Option<&str>) {
-        let resource = Resource { status, reason: reason.map(cut), updated_at: self.now, ..resource };
+        let resource =
+            Resource { status, reason: reason.map(truncate_reason), updated_at: self.now, ..resource };
         self.announce(&resource);
         self.edits.push(Edit::Put(Arc::new(resource)));
     }
@@ -131,7 +132,8 @@ impl Planner<'_> {
     }
 
     fn enter(&mut self, phase: Phase, status: Status, reason: Option<&str>) {
-        self.edits.extend((status != self.stack.status).then(|| Edit::Status(status, reason.map(cut))));
+        self.edits
+            .extend((status != self.stack.status).then(|| Edit::Status(status, reason.map(truncate_reason))));
         self.edits.push(Edit::Phase(phase));
     }
 

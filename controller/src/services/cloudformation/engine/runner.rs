@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::super::data_key::{DataKey, scope};
 use super::plan::{Planner, is_full};
-use super::step::{Call, Finished};
+use super::step::{Call, CallResult};
 use crate::job::{self, Job};
 use crate::proposer::ProposeError;
 
@@ -26,7 +26,7 @@ use crate::proposer::ProposeError;
 const TICK: Duration = Duration::from_millis(100);
 /// The minimum and maximum polling delay while a stack step waits for its resource. Within these bounds, the delay is a
 /// tenth of the time since the step began.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
+const POLL_DELAY_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
 
 /// The evaluated template of a stack definition, or the error from evaluating it.
 type Evaluated = Result<Arc<Blueprint>, String>;
@@ -48,8 +48,8 @@ pub(super) struct Runner {
     fresh: BTreeSet<String>,
     /// The unique tokens of the resources that have a call in progress, or a result that has not been recorded.
     busy: BTreeSet<String>,
-    calls: FuturesUnordered<BoxFuture<'static, Finished>>,
-    finished: Vec<Finished>,
+    calls: FuturesUnordered<BoxFuture<'static, CallResult>>,
+    finished: Vec<CallResult>,
 }
 
 // === impl Runner ===
@@ -171,9 +171,10 @@ impl Runner {
             let token = &finished.resource.token;
             self.busy.remove(token);
             match finished.waited() {
-                Some(age) => {
-                    self.due.insert(token.clone(), Instant::now() + (age / 10).clamp(PAUSES.0, PAUSES.1))
-                }
+                Some(age) => self.due.insert(
+                    token.clone(),
+                    Instant::now() + (age / 10).clamp(POLL_DELAY_BOUNDS.0, POLL_DELAY_BOUNDS.1),
+                ),
                 None => self.due.remove(token),
             };
         }
@@ -214,7 +215,7 @@ impl Runner {
                 is_repeated: !self.fresh.remove(&resource.token),
                 elapsed: self.job.now().since(step.started_at),
             };
-            self.calls.push(call.make().boxed());
+            self.calls.push(call.execute().boxed());
         }
     }
 

@@ -4,22 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::cloudformation::{
-    Edit, Operation, Phase, Physical, Policy, Resource, ResourceStatus, Retired, Sealed, Stack, Stage, Step,
-    Verb,
+    Edit, Operation, Phase, PhysicalResource, Policy, Resource, ResourceStatus, RetireReason, Sealed, Stack,
+    Stage, Step, Verb,
 };
 use berth_model::core::error::ApiError;
 use berth_stack::blueprint::{Blueprint, Scope, type_of};
 use berth_stack::resource::{self, Context, Progress, Properties, Type};
 use berth_stack::{Failure, dynamic};
 
-use super::super::account::Account;
-use super::super::cut;
 use super::super::data_key::DataKey;
+use super::super::stack_client::StackClient;
+use super::super::truncate_reason;
 use super::plan::{Planner, is_rollback};
 use crate::client::{Caller, Client};
 
 /// The time after which a step that is still waiting or retrying fails. Resource types have their own, shorter limits.
-const STEP_LIMIT: Duration = Duration::from_secs(4 * 3600);
+const STEP_TIMEOUT: Duration = Duration::from_secs(4 * 3600);
 /// The minimum length of a secret that is redacted from messages. Shorter values would match ordinary words.
 const SECRET_BYTES: usize = 4;
 
@@ -39,12 +39,12 @@ pub(super) struct Call {
 }
 
 /// The result of a call for one step of a resource.
-pub(super) struct Finished {
+pub(super) struct CallResult {
     /// The stack resource as it was before the API call.
     pub(super) resource: Arc<Resource>,
     /// The resource's progress after the API call. `physical` is its physical resource after the call.
     step: Step,
-    physical: Option<Physical>,
+    physical: Option<PhysicalResource>,
     result: Next,
     elapsed: Duration,
 }
@@ -63,7 +63,7 @@ enum Next {
 /// The mutable state of a call in progress.
 struct Work {
     stage: Stage,
-    physical: resource::Physical,
+    physical: resource::PhysicalResource,
     secrets: Vec<String>,
 }
 
@@ -74,7 +74,7 @@ fn unreadable(error: ApiError) -> Failure {
 // === impl Call ===
 
 impl Call {
-    pub(super) async fn make(self) -> Finished {
+    pub(super) async fn execute(self) -> CallResult {
         let opened =
             self.resource.physical.as_ref().map(|physical| self.key.open_physical(physical)).transpose();
         let before = opened.clone().ok().flatten().unwrap_or_default();
@@ -87,24 +87,28 @@ impl Call {
             Err(error) => Err(unreadable(error)),
         };
         let secrets = work.secrets.iter().filter(|secret| secret.len() >= SECRET_BYTES);
-        let redact =
-            |text: String| cut(&secrets.clone().fold(text, |text, secret| text.replace(secret, "****")));
+        let redact = |text: String| {
+            truncate_reason(&secrets.clone().fold(text, |text, secret| text.replace(secret, "****")))
+        };
         let result = match result {
-            Ok(Next::Wait(reason)) if self.elapsed > STEP_LIMIT => {
+            Ok(Next::Wait(reason)) if self.elapsed > STEP_TIMEOUT => {
                 Next::Fail(redact(format!("Timed out. {}", reason.unwrap_or_default())))
             }
             Ok(Next::Wait(reason)) => Next::Wait(reason.map(redact)),
             Ok(Next::Done(note)) => Next::Done(note.map(redact)),
             Ok(next) => next,
-            Err(failure) if failure.is_transient && self.elapsed <= STEP_LIMIT => Next::Wait(None),
+            Err(failure) if failure.is_transient && self.elapsed <= STEP_TIMEOUT => Next::Wait(None),
             Err(failure) => Next::Fail(redact(failure.message)),
         };
         let physical = if work.physical == before {
             self.resource.physical.clone()
         } else {
-            Some(Physical { attributes: self.key.seal(&work.physical.attributes), id: work.physical.id })
+            Some(PhysicalResource {
+                attributes: self.key.seal(&work.physical.attributes),
+                id: work.physical.id,
+            })
         };
-        Finished {
+        CallResult {
             resource: self.resource,
             step: Step { stage: work.stage, ..self.step },
             physical,
@@ -117,13 +121,13 @@ impl Call {
     /// false, returns them unresolved.
     async fn properties(
         &self,
-        account: &Account,
+        stack_client: &StackClient,
         sealed: &Sealed,
         is_required: bool,
         work: &mut Work,
     ) -> Result<Properties, Failure> {
         let stored = self.key.open(sealed).map_err(unreadable)?;
-        match dynamic::resolve(account, &stored).await {
+        match dynamic::resolve(stack_client, &stored).await {
             Ok(resolved) => {
                 work.secrets.extend(resolved.secrets);
                 Ok(resolved.properties)
@@ -137,7 +141,7 @@ impl Call {
         let resource = &*self.resource;
         let kind = type_of(&resource.type_name)
             .ok_or_else(|| Failure::new("The resource type is not supported."))?;
-        let account = Account { client: self.client.clone(), caller: self.caller.clone()? };
+        let account = StackClient { client: self.client.clone(), caller: self.caller.clone()? };
         let is_written = matches!(work.stage, Stage::Create | Stage::Configure);
         let properties = self.properties(&account, &resource.properties, is_written, work).await?;
         let old = match resource.before.as_ref().filter(|_| work.stage == Stage::Configure) {
@@ -145,7 +149,7 @@ impl Call {
             None => None,
         };
         let is_previous = |it: &&Arc<Resource>| {
-            it.retired == Some(Retired::Previous) && it.logical_id == resource.logical_id
+            it.retired == Some(RetireReason::Previous) && it.logical_id == resource.logical_id
         };
         let previous = self.stack.retired.values().find(is_previous).filter(|_| resource.before.is_none());
         let replaces = previous
@@ -166,7 +170,7 @@ impl Call {
             token: &resource.token,
             tags: &resource.tags,
             old_tags: resource.before.as_ref().map_or(&resource.tags, |(_, tags)| tags),
-            is_repeated: self.is_repeated,
+            is_retry: self.is_repeated,
             is_rollback: is_rollback(self.stack.status),
             replaces: replaces.as_ref(),
             elapsed: self.elapsed,
@@ -208,9 +212,9 @@ async fn advance(
     })
 }
 
-// === impl Finished ===
+// === impl CallResult ===
 
-impl Finished {
+impl CallResult {
     /// Returns how long the resource's current step has taken if it is still waiting, otherwise `None`.
     pub(super) fn waited(&self) -> Option<Duration> {
         matches!(self.result, Next::Wait(_)).then_some(self.elapsed)

@@ -8,36 +8,36 @@ use berth_model::ecs::service::Service;
 use berth_model::state::State;
 
 use super::points::{Points, metric};
-use super::usage::{Minute, Part, Tally, together};
+use super::usage::{Minute, ShareSelector, Tally, total_share};
 
 const ECS: &str = "AWS/ECS";
 
 /// The utilisation metrics, each with the function that selects its resource (CPU or memory) from a task's usage
 /// totals.
-const KINDS: [(&str, Part); 2] =
+const KINDS: [(&str, ShareSelector); 2] =
     [("CPUUtilization", |tally| tally.cpu), ("MemoryUtilization", |tally| tally.memory)];
 
 // === impl Points ===
 
 impl Points {
-    pub(super) fn of_clusters(&mut self, view: &State, ended: &Minute) {
+    pub(super) fn add_clusters(&mut self, view: &State, ended: &Minute) {
         for cluster in view.clusters() {
             for service in view.services_in(&cluster.name) {
-                self.of_service(service, &ended.of_service(&self.region, &service.key));
+                self.add_service(service, &ended.of_service(&self.region, &service.key));
             }
             let tasks = ended.of_cluster(&self.region, &cluster.name);
             let tasks: Vec<&Tally> = tasks.into_iter().map(|(_, tally)| tally).collect();
-            self.of_instances(view, cluster, &tasks);
+            self.add_instances(view, cluster, &tasks);
         }
     }
 
-    fn of_service(&mut self, service: &Service, tasks: &[&Tally]) {
-        let dimensions = of_service(service);
+    fn add_service(&mut self, service: &Service, tasks: &[&Tally]) {
+        let dimensions = service_dimensions(service);
         for (utilization, share) in &KINDS {
             let percents = tasks.iter().filter_map(|tally| share(tally).percent());
-            let stats = percents.map(|percent| Stats::of(percent, 1.0)).reduce(Stats::and);
+            let stats = percents.map(|percent| Stats::of(percent, 1.0)).reduce(Stats::merge);
             // A service's average is the total usage of its tasks divided by their total reservation.
-            if let Some((stats, percent)) = stats.zip(together(tasks, *share).percent()) {
+            if let Some((stats, percent)) = stats.zip(total_share(tasks, *share).percent()) {
                 let stats = Stats { sum: percent * stats.count, ..stats };
                 self.add(metric((ECS, &dimensions), utilization), "Percent", stats);
             }
@@ -45,7 +45,7 @@ impl Points {
     }
 
     /// Adds a cluster's utilisation and reservation metrics, as percentages of the capacity of its connected instances.
-    fn of_instances(&mut self, view: &State, cluster: &Cluster, tasks: &[&Tally]) {
+    fn add_instances(&mut self, view: &State, cluster: &Cluster, tasks: &[&Tally]) {
         let instances = || view.instances_in(&cluster.name).filter(|instance| instance.connected);
         let sum = |part: fn(&ContainerInstance) -> u32| -> f64 {
             instances().map(|instance| f64::from(part(instance))).sum()
@@ -54,19 +54,19 @@ impl Points {
             (
                 "CPUUtilization",
                 "CPUReservation",
-                together(tasks, |tally| tally.cpu).used,
+                total_share(tasks, |tally| tally.cpu).used,
                 sum(|instance| instance.held.cpu_units),
                 sum(|instance| instance.capacity.cpu_units),
             ),
             (
                 "MemoryUtilization",
                 "MemoryReservation",
-                together(tasks, |tally| tally.memory).used,
+                total_share(tasks, |tally| tally.memory).used,
                 sum(|instance| instance.held.memory_mib),
                 sum(|instance| instance.capacity.memory_mib),
             ),
         ];
-        let own = of_cluster(cluster);
+        let own = cluster_dimensions(cluster);
         for (utilization, reservation, used, held, capacity) in kinds {
             if capacity > 0.0 {
                 self.one((ECS, &own), utilization, "Percent", 100.0 * used / capacity);
@@ -81,10 +81,10 @@ impl Points {
     }
 }
 
-pub(super) fn of_cluster(cluster: &Cluster) -> [(&'static str, String); 1] {
+pub(super) fn cluster_dimensions(cluster: &Cluster) -> [(&'static str, String); 1] {
     [("ClusterName", cluster.name.to_string())]
 }
 
-pub(super) fn of_service(service: &Service) -> [(&'static str, String); 2] {
+pub(super) fn service_dimensions(service: &Service) -> [(&'static str, String); 2] {
     [("ClusterName", service.key.cluster.to_string()), ("ServiceName", service.key.name.to_string())]
 }

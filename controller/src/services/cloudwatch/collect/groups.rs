@@ -14,28 +14,29 @@ use super::usage::Minute;
 // === impl Points ===
 
 impl Points {
-    pub(super) fn of_groups(&mut self, view: &State, drivers: &Drivers, ended: &Minute) {
+    pub(super) fn add_groups(&mut self, view: &State, drivers: &Drivers, ended: &Minute) {
         for group in view.asg().groups() {
-            self.use_of_group(view, group, ended);
-            self.sizes_of_group(view, group);
+            self.add_group_utilization(view, group, ended);
+            self.add_group_sizes(view, group);
             self.reservation(view, drivers, group);
         }
     }
 
     /// Adds a group's utilisation metrics, with one sample for each machine, as EC2 aggregates them.
-    fn use_of_group(&mut self, view: &State, group: &Group, ended: &Minute) {
+    fn add_group_utilization(&mut self, view: &State, group: &Group, ended: &Minute) {
         let machines = view.asg().machines_of(&group.name);
         let used: Vec<[f64; 2]> =
             machines.filter_map(|machine| ended.mean_of_host(machine.instance?)).collect();
         let dimensions = [(DIMENSION, group.name.clone())];
         for (at, (namespace, name)) in [CPU_METRIC, MEMORY_METRIC].into_iter().enumerate() {
-            if let Some(stats) = used.iter().map(|percents| Stats::of(percents[at], 1.0)).reduce(Stats::and) {
+            if let Some(stats) = used.iter().map(|percents| Stats::of(percents[at], 1.0)).reduce(Stats::merge)
+            {
                 self.add(metric((namespace, &dimensions), name), "Percent", stats);
             }
         }
     }
 
-    fn sizes_of_group(&mut self, view: &State, group: &Group) {
+    fn add_group_sizes(&mut self, view: &State, group: &Group) {
         let dimensions = [(DIMENSION, group.name.clone())];
         let count = |state: &str| {
             let machines = view.asg().machines_of(&group.name);

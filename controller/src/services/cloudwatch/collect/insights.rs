@@ -13,29 +13,29 @@ use berth_model::state::State;
 use berth_proto::agent::v1::HostSample;
 use berth_proto::ecs::v1::{ClusterSetting, ClusterSettingName};
 
-use super::clusters::{of_cluster, of_service};
-use super::points::{Place, Points, metric};
-use super::usage::{FLOWS, Minute, Part, Tally, flow, together};
+use super::clusters::{cluster_dimensions, service_dimensions};
+use super::points::{MetricScope, Points, metric};
+use super::usage::{Minute, ShareSelector, THROUGHPUT_METRICS, Tally, total_share, total_throughput};
 use crate::store::metrics::key::TASK;
 
 const INSIGHTS: &str = "ECS/ContainerInsights";
 
 /// For CPU and memory: the word used in metric names (`CpuReserved`, `ContainerCpuUtilization`), the unit, and the
 /// function that selects its usage totals.
-const KINDS: [(&str, &str, Part); 2] =
+const KINDS: [(&str, &str, ShareSelector); 2] =
     [("Cpu", "None", |tally| tally.cpu), ("Memory", "Megabytes", |tally| tally.memory)];
 
-type OfHost = fn(&HostSample) -> f64;
+type HostSelector = fn(&HostSample) -> f64;
 
 /// The host utilisation metrics, each with the function that reads it from a sample.
-const OF_HOSTS: [(&str, OfHost); 3] = [
+const HOST_METRICS: [(&str, HostSelector); 3] = [
     ("instance_cpu_utilization", |host| host.cpu),
     ("instance_memory_utilization", |host| host.memory),
     ("instance_filesystem_utilization", |host| host.disk),
 ];
 
 /// The usage totals of tasks or containers, grouped by the value of a metric dimension.
-type By<'a> = BTreeMap<&'a str, Vec<&'a Tally>>;
+type TalliesByDimension<'a> = BTreeMap<&'a str, Vec<&'a Tally>>;
 
 fn number(count: usize) -> f64 {
     f64::from(u32::try_from(count).unwrap_or(u32::MAX))
@@ -47,8 +47,8 @@ fn setting(cluster: &Cluster) -> &str {
     cluster.spec.settings.iter().find(is_it).map_or("", ClusterSetting::value)
 }
 
-fn containers<'a>(tasks: &[&'a Tally]) -> By<'a> {
-    let mut by = By::new();
+fn containers<'a>(tasks: &[&'a Tally]) -> TalliesByDimension<'a> {
+    let mut by = TalliesByDimension::new();
     for (name, container) in tasks.iter().flat_map(|task| &task.containers) {
         by.entry(name).or_default().push(container);
     }
@@ -69,7 +69,7 @@ impl Points {
                 let tasks = ended.of_service(&self.region, &service.key);
                 self.insights_of_service(view, service, &tasks);
                 if is_enhanced {
-                    self.of_containers(&of_service(service), &tasks);
+                    self.add_containers(&service_dimensions(service), &tasks);
                 }
             }
             let tasks = ended.of_cluster(&self.region, &cluster.name);
@@ -78,18 +78,18 @@ impl Points {
                 cluster,
                 &tasks.iter().map(|(_, tally)| *tally).collect::<Vec<_>>(),
             );
-            self.of_hosts(view, cluster, ended, is_enhanced);
+            self.add_hosts(view, cluster, ended, is_enhanced);
             if is_enhanced {
-                tasks.into_iter().for_each(|(id, tally)| self.of_task(cluster, id, tally));
+                tasks.into_iter().for_each(|(id, tally)| self.add_task(cluster, id, tally));
             }
         }
     }
 
     fn insights_of_service(&mut self, view: &State, service: &Service, tasks: &[&Tally]) {
-        let dimensions = of_service(service);
+        let dimensions = service_dimensions(service);
         let place = (INSIGHTS, dimensions.as_slice());
         self.consumption(place, "", tasks);
-        self.of_whole_tasks(place, tasks);
+        self.add_task_totals(place, tasks);
         let wanted = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
         let (running, others): (Vec<_>, Vec<_>) = wanted.partition(|task| task.is_running());
         let pending = others.iter().filter(|task| task.desired == DesiredStatus::Running);
@@ -105,10 +105,10 @@ impl Points {
     }
 
     fn insights_of_cluster(&mut self, view: &State, cluster: &Cluster, tasks: &[&Tally]) {
-        let own = of_cluster(cluster);
+        let own = cluster_dimensions(cluster);
         self.consumption((INSIGHTS, &own), "", tasks);
-        self.of_whole_tasks((INSIGHTS, &own), tasks);
-        let mut families = By::new();
+        self.add_task_totals((INSIGHTS, &own), tasks);
+        let mut families = TalliesByDimension::new();
         for tally in tasks {
             families.entry(&tally.family).or_default().push(tally);
         }
@@ -116,7 +116,7 @@ impl Points {
             let [cluster] = own.clone();
             let dimensions = [cluster, ("TaskDefinitionFamily", family.to_owned())];
             self.consumption((INSIGHTS, &dimensions), "", &tasks);
-            self.of_whole_tasks((INSIGHTS, &dimensions), &tasks);
+            self.add_task_totals((INSIGHTS, &dimensions), &tasks);
         }
         let running = view.tasks_in(&cluster.name).filter(|task| task.is_running()).count();
         for (name, count) in [
@@ -133,35 +133,39 @@ impl Points {
 
     /// Adds the total reservation, usage and I/O metrics of tasks or containers. `word` is the prefix of the metric
     /// names.
-    fn consumption(&mut self, place: Place<'_>, word: &str, tallies: &[&Tally]) {
+    fn consumption(&mut self, metric_scope: MetricScope<'_>, word: &str, tallies: &[&Tally]) {
         if tallies.is_empty() {
             return;
         }
         for (kind, unit, share) in &KINDS {
-            let all = together(tallies, *share);
-            self.one(place, &format!("{word}{kind}Utilized"), unit, all.used);
-            self.one(place, &format!("{word}{kind}Reserved"), unit, all.reserved);
+            let all = total_share(tallies, *share);
+            self.one(metric_scope, &format!("{word}{kind}Utilized"), unit, all.used);
+            self.one(metric_scope, &format!("{word}{kind}Reserved"), unit, all.reserved);
         }
-        for (at, name) in FLOWS.iter().enumerate() {
-            self.one(place, &format!("{word}{name}"), "Bytes/Second", flow(tallies, at));
+        for (at, name) in THROUGHPUT_METRICS.iter().enumerate() {
+            self.one(metric_scope, &format!("{word}{name}"), "Bytes/Second", total_throughput(tallies, at));
         }
     }
 
     /// Adds the metrics that exist only for whole tasks: restarts and ephemeral storage.
-    fn of_whole_tasks(&mut self, place: Place<'_>, tasks: &[&Tally]) {
+    fn add_task_totals(&mut self, metric_scope: MetricScope<'_>, tasks: &[&Tally]) {
         if !tasks.is_empty() {
-            self.count(place, "RestartCount", tasks.iter().map(|tally| f64::from(tally.restarts)).sum());
+            self.count(
+                metric_scope,
+                "RestartCount",
+                tasks.iter().map(|tally| f64::from(tally.restarts)).sum(),
+            );
         }
-        let disk = together(tasks, |tally| tally.disk);
+        let disk = total_share(tasks, |tally| tally.disk);
         if disk.reserved > 0.0 {
             let gigabytes = |mib: f64| mib / 1_024.0;
-            self.one(place, "EphemeralStorageReserved", "Gigabytes", gigabytes(disk.reserved));
-            self.one(place, "EphemeralStorageUtilized", "Gigabytes", gigabytes(disk.used));
+            self.one(metric_scope, "EphemeralStorageReserved", "Gigabytes", gigabytes(disk.reserved));
+            self.one(metric_scope, "EphemeralStorageUtilized", "Gigabytes", gigabytes(disk.used));
         }
     }
 
     /// Adds metrics for each container name of a service, aggregated over all its tasks.
-    fn of_containers(&mut self, service: &[(&'static str, String)], tasks: &[&Tally]) {
+    fn add_containers(&mut self, service: &[(&'static str, String)], tasks: &[&Tally]) {
         for (name, containers) in containers(tasks) {
             let dimensions = [service, &[("ContainerName", name.to_owned())]].concat();
             self.consumption((INSIGHTS, &dimensions), "Container", &containers);
@@ -170,9 +174,9 @@ impl Points {
     }
 
     /// Adds the utilisation metrics of one task and of each of its containers.
-    fn of_task(&mut self, cluster: &Cluster, id: TaskId, tally: &Tally) {
+    fn add_task(&mut self, cluster: &Cluster, id: TaskId, tally: &Tally) {
         let family = ("TaskDefinitionFamily", tally.family.clone());
-        let own = [of_cluster(cluster).as_slice(), &[family, (TASK, id.to_string())]].concat();
+        let own = [cluster_dimensions(cluster).as_slice(), &[family, (TASK, id.to_string())]].concat();
         self.utilization((INSIGHTS, &own), "Task", &[tally]);
         for (name, containers) in containers(&[tally]) {
             let dimensions = [own.as_slice(), &[("ContainerName", name.to_owned())]].concat();
@@ -180,24 +184,24 @@ impl Points {
         }
     }
 
-    fn utilization(&mut self, place: Place<'_>, word: &str, tallies: &[&Tally]) {
+    fn utilization(&mut self, metric_scope: MetricScope<'_>, word: &str, tallies: &[&Tally]) {
         for (kind, _, share) in &KINDS {
-            if let Some(percent) = together(tallies, *share).percent() {
-                self.one(place, &format!("{word}{kind}Utilization"), "Percent", percent);
+            if let Some(percent) = total_share(tallies, *share).percent() {
+                self.one(metric_scope, &format!("{word}{kind}Utilization"), "Percent", percent);
             }
         }
     }
 
     /// Adds the aggregate host metrics of a cluster and, if `is_enhanced`, those of each host.
-    fn of_hosts(&mut self, view: &State, cluster: &Cluster, ended: &Minute, is_enhanced: bool) {
-        let own = of_cluster(cluster);
+    fn add_hosts(&mut self, view: &State, cluster: &Cluster, ended: &Minute, is_enhanced: bool) {
+        let own = cluster_dimensions(cluster);
         let mut all: BTreeMap<&str, (&str, Stats)> = BTreeMap::new();
         for instance in view.instances_in(&cluster.name).filter(|instance| instance.connected) {
             let running = view.tasks_on(instance.id).filter(|task| task.is_running()).count();
             let used = ended
                 .of_host(instance.id)
                 .into_iter()
-                .flat_map(|host| OF_HOSTS.iter().map(|(name, part)| (*name, "Percent", part(host))));
+                .flat_map(|host| HOST_METRICS.iter().map(|(name, part)| (*name, "Percent", part(host))));
             let ec2 = instance.spec.ec2_instance_id.clone().map(|id| ("InstanceId", id));
             let id = ("ContainerInstanceId", instance.id.to_string());
             let dimensions: Vec<_> = own.iter().cloned().chain([id]).chain(ec2).collect();
@@ -205,7 +209,7 @@ impl Points {
                 used.chain([("instance_number_of_running_tasks", "Count", number(running))])
             {
                 let stats = Stats::of(value, 1.0);
-                all.entry(name).and_modify(|(_, all)| *all = all.and(stats)).or_insert((unit, stats));
+                all.entry(name).and_modify(|(_, all)| *all = all.merge(stats)).or_insert((unit, stats));
                 if is_enhanced {
                     self.one((INSIGHTS, &dimensions), name, unit, value);
                 }

@@ -5,14 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::cloudwatch::histogram::Spread;
+use berth_model::cloudwatch::histogram::Histogram;
 use berth_model::cloudwatch::metric::Stats;
 use berth_model::elbv2::LoadBalancer;
 use berth_model::state::State;
 use berth_proto::traffic::v1 as traffic;
 use traffic::TargetHealth;
 
-use super::points::{Place, Points, metric};
+use super::points::{MetricScope, Points, metric};
 use crate::store::metrics::key::bucket_unit;
 
 const APPLICATION: &str = "AWS/ApplicationELB";
@@ -21,7 +21,7 @@ const CLASSIC: &str = "AWS/ELB";
 
 /// Each proxy's counters at the end of the previous minute, by proxy id and ARN.
 #[derive(Default)]
-pub(super) struct Counted {
+pub(super) struct ProxyCounters {
     /// The proxies that have already reported. A counter that newly appears in the report of such a proxy is taken to
     /// have started at zero.
     proxies: BTreeSet<String>,
@@ -31,12 +31,12 @@ pub(super) struct Counted {
 
 /// The request counts, response statuses and latencies of one minute.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Answers {
+pub(super) struct RequestStats {
     pub(super) requests: u64,
     /// The number of responses in each status class, from 1xx to 5xx.
     statuses: [u64; 5],
     unreachable: u64,
-    latencies: Spread,
+    latencies: Histogram,
     latency_us: u64,
 }
 
@@ -45,19 +45,19 @@ pub(super) const fn number(count: u64) -> f64 {
     count as f64
 }
 
-// === impl Counted ===
+// === impl ProxyCounters ===
 
-impl Counted {
+impl ProxyCounters {
     /// Adds a region's load balancer and Service Connect metrics to `points`.
-    pub(super) fn tell(&mut self, points: &mut Points, view: &State, reports: &[traffic::Report]) {
+    pub(super) fn add_metrics(&mut self, points: &mut Points, view: &State, reports: &[traffic::Report]) {
         let here: Vec<_> = reports.iter().filter(|report| report.region == view.scope().region).collect();
-        let mut balancers: BTreeMap<String, (&LoadBalancer, Answers)> = BTreeMap::new();
+        let mut balancers: BTreeMap<String, (&LoadBalancer, RequestStats)> = BTreeMap::new();
         for balancer in view.elb().balancers() {
             if balancer.classic.is_some() {
-                self.tell_classic(points, balancer, view, &here);
+                self.add_classic_metrics(points, balancer, view, &here);
                 continue;
             }
-            balancers.insert(balancer.arn(view.scope()), (balancer, Answers::default()));
+            balancers.insert(balancer.arn(view.scope()), (balancer, RequestStats::default()));
         }
         let mut users: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for balancer in view.elb().balancers() {
@@ -68,35 +68,35 @@ impl Counted {
         }
         for group in view.elb().groups().filter(|group| !group.is_classic()) {
             let arn = group.arn(view.scope());
-            let answers = self.all_since(&here, &arn);
+            let responses = self.all_since(&here, &arn);
             let (well, ill) = health(&arn, &here);
             let name = arn.split_once(":targetgroup/").map_or("", |(_, own)| own);
             let group = ("TargetGroup", format!("targetgroup/{name}"));
             let mut places = vec![(APPLICATION, vec![group.clone()])];
             for user in users.remove(arn.as_str()).unwrap_or_default() {
                 let Some((balancer, all)) = balancers.get_mut(&user) else { continue };
-                *all = std::mem::take(all).and(answers.clone());
+                *all = std::mem::take(all).merge(responses.clone());
                 let namespace = if balancer.is_network() { NETWORK } else { APPLICATION };
-                places.push((namespace, vec![group.clone(), named(&user)]));
+                places.push((namespace, vec![group.clone(), balancer_dimension(&user)]));
             }
             for (namespace, dimensions) in places {
                 let place = (namespace, dimensions.as_slice());
                 points.count(place, "HealthyHostCount", well);
                 points.count(place, "UnHealthyHostCount", ill);
                 if namespace == APPLICATION {
-                    points.count(place, "RequestCountPerTarget", number(answers.requests) / well.max(1.0));
-                    points.answers(place, &answers);
+                    points.count(place, "RequestCountPerTarget", number(responses.requests) / well.max(1.0));
+                    points.request_stats(place, &responses);
                 }
             }
         }
-        for (arn, (balancer, answers)) in &balancers {
-            let dimensions = [named(arn)];
+        for (arn, (balancer, responses)) in &balancers {
+            let dimensions = [balancer_dimension(arn)];
             if balancer.is_network() {
-                points.count((NETWORK, &dimensions), "NewFlowCount", number(answers.requests));
+                points.count((NETWORK, &dimensions), "NewFlowCount", number(responses.requests));
                 continue;
             }
             let place = (APPLICATION, dimensions.as_slice());
-            points.answers(place, answers);
+            points.request_stats(place, responses);
             let mut classes: BTreeMap<String, u64> = BTreeMap::new();
             for report in &here {
                 for (status, count) in self.faults_since(report, arn) {
@@ -109,11 +109,11 @@ impl Counted {
             classes.retain(|_, count| *count > 0);
             classes.iter().for_each(|(name, count)| points.count(place, name, number(*count)));
         }
-        self.tell_connected(points, view, &here);
+        self.add_service_connect_metrics(points, view, &here);
     }
 
     /// Adds the metrics of a Classic Load Balancer, which use different names and cover all its listeners.
-    fn tell_classic(
+    fn add_classic_metrics(
         &mut self,
         points: &mut Points,
         balancer: &LoadBalancer,
@@ -122,20 +122,21 @@ impl Counted {
     ) {
         let dimensions = [("LoadBalancerName", balancer.name.clone())];
         let place = (CLASSIC, dimensions.as_slice());
-        let (mut answers, mut healthy, mut unhealthy) = (Answers::default(), 0.0, 0.0);
+        let (mut responses, mut healthy, mut unhealthy) = (RequestStats::default(), 0.0, 0.0);
         for arn in balancer.groups() {
-            answers = answers.and(self.all_since(reports, arn));
+            responses = responses.merge(self.all_since(reports, arn));
             let counts = health(arn, reports);
             (healthy, unhealthy) = (counts.0.max(healthy), counts.1.max(unhealthy));
         }
         points.count(place, "HealthyHostCount", healthy);
         points.count(place, "UnHealthyHostCount", unhealthy);
-        points.count(place, "RequestCount", number(answers.requests));
-        points.latencies(place, "Latency", &answers);
-        let of_targets =
-            (1..).zip(answers.statuses).map(|(digit, count)| (format!("HTTPCode_Backend_{digit}XX"), count));
+        points.count(place, "RequestCount", number(responses.requests));
+        points.latencies(place, "Latency", &responses);
+        let of_targets = (1..)
+            .zip(responses.statuses)
+            .map(|(digit, count)| (format!("HTTPCode_Backend_{digit}XX"), count));
         let mut counts: BTreeMap<String, u64> = of_targets.collect();
-        counts.insert("BackendConnectionErrors".to_owned(), answers.unreachable);
+        counts.insert("BackendConnectionErrors".to_owned(), responses.unreachable);
         for report in reports {
             for (status, count) in self.faults_since(report, &balancer.arn(view.scope())) {
                 *counts.entry(format!("HTTPCode_ELB_{}XX", status / 100)).or_default() += count;
@@ -149,19 +150,19 @@ impl Counted {
 
     /// Records the counters of newly seen proxies as their baseline, because the time of the requests that they have
     /// already counted is unknown.
-    pub(super) fn meet(&mut self, reports: &[traffic::Report]) {
+    pub(super) fn record_baseline(&mut self, reports: &[traffic::Report]) {
         for report in reports {
             if !self.proxies.insert(report.proxy_id.clone()) {
                 continue;
             }
-            for told in &report.target_groups {
+            for reported in &report.target_groups {
                 self.groups
-                    .entry((report.proxy_id.clone(), told.arn.clone()))
-                    .or_insert_with(|| told.clone());
+                    .entry((report.proxy_id.clone(), reported.arn.clone()))
+                    .or_insert_with(|| reported.clone());
             }
-            for told in &report.load_balancers {
-                let key = (report.proxy_id.clone(), told.arn.clone());
-                self.faults.entry(key).or_insert_with(|| faults(told));
+            for reported in &report.load_balancers {
+                let key = (report.proxy_id.clone(), reported.arn.clone());
+                self.faults.entry(key).or_insert_with(|| faults(reported));
             }
         }
     }
@@ -175,24 +176,24 @@ impl Counted {
     }
 
     /// Returns a target group's request statistics since the previous call, summed over all proxies.
-    pub(super) fn all_since(&mut self, reports: &[&traffic::Report], arn: &str) -> Answers {
-        let answers = reports.iter().map(|report| self.since(report, arn));
-        answers.reduce(Answers::and).unwrap_or_default()
+    pub(super) fn all_since(&mut self, reports: &[&traffic::Report], arn: &str) -> RequestStats {
+        let responses = reports.iter().map(|report| self.since(report, arn));
+        responses.reduce(RequestStats::merge).unwrap_or_default()
     }
 
     /// Returns one proxy's request statistics for a target group since the previous call, and updates the baseline.
-    fn since(&mut self, report: &traffic::Report, arn: &str) -> Answers {
-        let Ok(at) = report.target_groups.binary_search_by(|told| told.arn.as_str().cmp(arn)) else {
-            return Answers::default();
+    fn since(&mut self, report: &traffic::Report, arn: &str) -> RequestStats {
+        let Ok(at) = report.target_groups.binary_search_by(|reported| reported.arn.as_str().cmp(arn)) else {
+            return RequestStats::default();
         };
         let now = &report.target_groups[at];
         let before = self.groups.insert((report.proxy_id.clone(), arn.to_owned()), now.clone());
         let before = before.or_else(|| self.proxies.contains(&report.proxy_id).then(Default::default));
-        before.map(|before| Answers::between(&before, now)).unwrap_or_default()
+        before.map(|before| RequestStats::between(&before, now)).unwrap_or_default()
     }
 
     fn faults_since(&mut self, report: &traffic::Report, arn: &str) -> BTreeMap<u32, u64> {
-        let Some(now) = report.load_balancers.iter().find(|told| told.arn == arn) else {
+        let Some(now) = report.load_balancers.iter().find(|reported| reported.arn == arn) else {
             return BTreeMap::new();
         };
         let now = faults(now);
@@ -206,12 +207,12 @@ impl Counted {
     }
 }
 
-fn faults(told: &traffic::LoadBalancerReport) -> BTreeMap<u32, u64> {
-    told.faults.iter().map(|(status, count)| (*status, *count)).collect()
+fn faults(reported: &traffic::LoadBalancerReport) -> BTreeMap<u32, u64> {
+    reported.faults.iter().map(|(status, count)| (*status, *count)).collect()
 }
 
 /// Returns the `LoadBalancer` metric dimension for a load balancer ARN.
-fn named(arn: &str) -> (&'static str, String) {
+fn balancer_dimension(arn: &str) -> (&'static str, String) {
     ("LoadBalancer", arn.split_once("loadbalancer/").map_or("", |(_, own)| own).to_owned())
 }
 
@@ -227,9 +228,9 @@ pub(super) fn health(arn: &str, reports: &[&traffic::Report]) -> (f64, f64) {
     (count(TargetHealth::Healthy), count(TargetHealth::Unhealthy))
 }
 
-// === impl Answers ===
+// === impl RequestStats ===
 
-impl Answers {
+impl RequestStats {
     fn between(before: &traffic::TargetGroupReport, now: &traffic::TargetGroupReport) -> Self {
         let since = |now: &[u64], before: &[u64], at: usize| {
             let count = |counts: &[u64]| counts.get(at).copied().unwrap_or_default();
@@ -242,12 +243,12 @@ impl Answers {
             requests: now.requests.saturating_sub(before.requests),
             statuses: std::array::from_fn(|at| since(&now.answers, &before.answers, at)),
             unreachable: now.unreachable.saturating_sub(before.unreachable),
-            latencies: Spread(latencies.collect()),
+            latencies: Histogram(latencies.collect()),
             latency_us: now.latency_us.saturating_sub(before.latency_us),
         }
     }
 
-    pub(super) fn and(mut self, other: Self) -> Self {
+    pub(super) fn merge(mut self, other: Self) -> Self {
         self.latencies.add(&other.latencies);
         Self {
             requests: self.requests + other.requests,
@@ -259,7 +260,7 @@ impl Answers {
     }
 
     /// Returns the statistics of target response time: the seconds until a target began to respond.
-    pub(super) fn times(&self) -> Stats {
+    pub(super) fn response_times(&self) -> Stats {
         self.latencies.stats(number(self.latency_us) / 1e6)
     }
 }
@@ -269,28 +270,28 @@ impl Answers {
 impl Points {
     /// Adds request, status and latency metrics. As in ELB, metrics with a count of zero are omitted, except
     /// `RequestCount`.
-    fn answers(&mut self, place: Place<'_>, answers: &Answers) {
-        self.count(place, "RequestCount", number(answers.requests));
-        self.statuses(place, answers);
-        self.latencies(place, "TargetResponseTime", answers);
+    fn request_stats(&mut self, metric_scope: MetricScope<'_>, answers: &RequestStats) {
+        self.count(metric_scope, "RequestCount", number(answers.requests));
+        self.statuses(metric_scope, answers);
+        self.latencies(metric_scope, "TargetResponseTime", answers);
     }
 
-    fn latencies(&mut self, place: Place<'_>, name: &str, answers: &Answers) {
-        if answers.latencies != Spread::default() {
-            let time = metric(place, name);
-            self.add(time.clone(), "Seconds", answers.times());
-            for (bucket, count) in &answers.latencies.0 {
+    fn latencies(&mut self, metric_scope: MetricScope<'_>, name: &str, responses: &RequestStats) {
+        if responses.latencies != Histogram::default() {
+            let time = metric(metric_scope, name);
+            self.add(time.clone(), "Seconds", responses.response_times());
+            for (bucket, count) in &responses.latencies.0 {
                 self.add(time.clone(), &bucket_unit(*bucket), Stats::of(*count, 1.0));
             }
         }
     }
 
-    pub(super) fn statuses(&mut self, place: Place<'_>, answers: &Answers) {
-        for (digit, count) in (1..).zip(answers.statuses).filter(|(_, count)| *count > 0) {
-            self.count(place, &format!("HTTPCode_Target_{digit}XX_Count"), number(count));
+    pub(super) fn statuses(&mut self, metric_scope: MetricScope<'_>, responses: &RequestStats) {
+        for (digit, count) in (1..).zip(responses.statuses).filter(|(_, count)| *count > 0) {
+            self.count(metric_scope, &format!("HTTPCode_Target_{digit}XX_Count"), number(count));
         }
-        if answers.unreachable > 0 {
-            self.count(place, "TargetConnectionErrorCount", number(answers.unreachable));
+        if responses.unreachable > 0 {
+            self.count(metric_scope, "TargetConnectionErrorCount", number(responses.unreachable));
         }
     }
 }
@@ -301,18 +302,19 @@ mod tests {
 
     #[test]
     fn counters_yield_deltas_and_a_proxy_restart_is_not_negative() {
-        let told = |requests, answers: [u64; 5], latencies: &[u64]| traffic::TargetGroupReport {
+        let reported = |requests, responses: [u64; 5], latencies: &[u64]| traffic::TargetGroupReport {
             requests,
-            answers: answers.to_vec(),
+            answers: responses.to_vec(),
             latencies: latencies.to_vec(),
             latency_us: requests * 1_000,
             ..traffic::TargetGroupReport::default()
         };
-        let (first, second) = (told(5, [0, 4, 0, 0, 1], &[0, 5]), told(9, [0, 6, 0, 0, 3], &[0, 5, 4]));
-        let answers = Answers::between(&first, &second);
-        assert_eq!((answers.requests, answers.statuses), (4, [0, 2, 0, 0, 2]));
-        assert_eq!(answers.latencies, Spread(BTreeMap::from([(2, 4.0)])));
-        assert_eq!(Answers::between(&second, &first).requests, 0);
-        assert_eq!(answers.clone().and(answers).latency_us, 8_000);
+        let (first, second) =
+            (reported(5, [0, 4, 0, 0, 1], &[0, 5]), reported(9, [0, 6, 0, 0, 3], &[0, 5, 4]));
+        let responses = RequestStats::between(&first, &second);
+        assert_eq!((responses.requests, responses.statuses), (4, [0, 2, 0, 0, 2]));
+        assert_eq!(responses.latencies, Histogram(BTreeMap::from([(2, 4.0)])));
+        assert_eq!(RequestStats::between(&second, &first).requests, 0);
+        assert_eq!(responses.clone().merge(responses).latency_us, 8_000);
     }
 }

@@ -12,9 +12,9 @@ pub(super) struct Points {
 }
 
 /// The namespace and dimensions of a metric.
-pub(super) type Place<'a> = (&'a str, &'a [(&'static str, String)]);
+pub(super) type MetricScope<'a> = (&'a str, &'a [(&'static str, String)]);
 
-pub(super) fn metric((namespace, dimensions): Place<'_>, name: &str) -> Metric {
+pub(super) fn metric((namespace, dimensions): MetricScope<'_>, name: &str) -> Metric {
     let dimensions = dimensions.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
     Metric { namespace: namespace.to_owned(), name: name.to_owned(), dimensions: dimensions.collect() }
 }
@@ -37,11 +37,11 @@ impl Points {
         });
     }
 
-    pub(super) fn one(&mut self, place: Place<'_>, name: &str, unit: &str, value: f64) {
-        self.add(metric(place, name), unit, Stats::of(value, 1.0));
+    pub(super) fn one(&mut self, metric_scope: MetricScope<'_>, name: &str, unit: &str, value: f64) {
+        self.add(metric(metric_scope, name), unit, Stats::of(value, 1.0));
     }
 
-    pub(super) fn count(&mut self, place: Place<'_>, name: &str, value: f64) {
-        self.one(place, name, "Count", value);
+    pub(super) fn count(&mut self, metric_scope: MetricScope<'_>, name: &str, value: f64) {
+        self.one(metric_scope, name, "Count", value);
     }
 }

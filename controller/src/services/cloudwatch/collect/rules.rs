@@ -19,13 +19,13 @@ pub(super) struct Invocations(Option<Counts>);
 // === impl Invocations ===
 
 impl Invocations {
-    pub(super) fn meet(&mut self, view: &Installation) {
+    pub(super) fn record_baseline(&mut self, view: &Installation) {
         self.0.get_or_insert_with(|| counts(view));
     }
 
     /// Adds the invocation metrics since the previous minute. As on AWS, a minute without invocations has no data
     /// point.
-    pub(super) fn tell(&mut self, points: &mut Points, view: &Installation) {
+    pub(super) fn add_metrics(&mut self, points: &mut Points, view: &Installation) {
         let (before, now) = (self.0.take().unwrap_or_default(), counts(view));
         for (key, totals) in &now {
             let (region, rule) = key;

@@ -11,44 +11,49 @@ use berth_model::servicediscovery::view::connect::{discovery_name, endpoints};
 use berth_model::state::State;
 use berth_proto::traffic::v1 as traffic;
 
-use super::load_balancers::{Answers, Counted, health, number};
+use super::load_balancers::{ProxyCounters, RequestStats, health, number};
 use super::points::{Points, metric};
 
 const ECS: &str = "AWS/ECS";
 
 /// The totals of one discovery name, over all services that use it.
 #[derive(Default)]
-struct Named {
-    answers: Answers,
+struct DiscoveryNameTotals {
+    stats: RequestStats,
     connections: u64,
     targets: f64,
 }
 
-// === impl Counted ===
+// === impl ProxyCounters ===
 
-impl Counted {
-    pub(super) fn tell_connected(&mut self, points: &mut Points, view: &State, here: &[&traffic::Report]) {
-        let mut names: BTreeMap<&str, Named> = BTreeMap::new();
+impl ProxyCounters {
+    pub(super) fn add_service_connect_metrics(
+        &mut self,
+        points: &mut Points,
+        view: &State,
+        here: &[&traffic::Report],
+    ) {
+        let mut names: BTreeMap<&str, DiscoveryNameTotals> = BTreeMap::new();
         for endpoint in endpoints(view) {
-            let (name, group) = (discovery_name(endpoint.given), endpoint.group());
-            let answers = self.all_since(here, &group);
+            let (name, group) = (discovery_name(endpoint.config), endpoint.group());
+            let responses = self.all_since(here, &group);
             let own = [
                 ("DiscoveryName", name.to_owned()),
                 ("ServiceName", endpoint.service.key.name.to_string()),
                 ("ClusterName", endpoint.service.key.cluster.to_string()),
             ];
             let known = names.entry(name).or_default();
-            if endpoint.speaks_http(view) {
-                points.count((ECS, &own), "RequestCount", number(answers.requests));
-                known.answers = std::mem::take(&mut known.answers).and(answers);
+            if endpoint.is_http(view) {
+                points.count((ECS, &own), "RequestCount", number(responses.requests));
+                known.stats = std::mem::take(&mut known.stats).merge(responses);
             } else {
-                points.count((ECS, &own), "NewConnectionCount", number(answers.requests));
-                known.connections += answers.requests;
+                points.count((ECS, &own), "NewConnectionCount", number(responses.requests));
+                known.connections += responses.requests;
             }
             known.targets += health(&group, here).0;
         }
         for (name, known) in names {
-            points.of_name(name, &known);
+            points.add_discovery_name(name, &known);
         }
     }
 }
@@ -56,21 +61,21 @@ impl Counted {
 // === impl Points ===
 
 impl Points {
-    fn of_name(&mut self, name: &str, known: &Named) {
+    fn add_discovery_name(&mut self, name: &str, known: &DiscoveryNameTotals) {
         let own = [("DiscoveryName", name.to_owned())];
         if known.connections > 0 {
             self.count((ECS, &own), "NewConnectionCount", number(known.connections));
         }
-        if known.answers.requests == 0 {
+        if known.stats.requests == 0 {
             return;
         }
-        let requests = number(known.answers.requests);
+        let requests = number(known.stats.requests);
         self.count((ECS, &own), "RequestCount", requests);
         let targets = [("TargetDiscoveryName", name.to_owned())];
         let place = (ECS, targets.as_slice());
         self.count(place, "RequestCountPerTarget", requests / known.targets.max(1.0));
-        self.statuses(place, &known.answers);
-        let Stats { count, sum, min, max } = known.answers.times();
+        self.statuses(place, &known.stats);
+        let Stats { count, sum, min, max } = known.stats.response_times();
         if count > 0.0 {
             let stats = Stats { count, sum: 1e3 * sum, min: 1e3 * min, max: 1e3 * max };
             self.add(metric(place, "TargetResponseTime"), "Milliseconds", stats);

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::application_autoscaling::sample::Use;
+use berth_model::application_autoscaling::sample::TaskUsage;
 use berth_model::core::id::{InstanceId, ServiceKey, ServiceName, TaskId};
 use berth_model::ecs::task::Task;
 use berth_model::ecs::task_definition::{ContainerFacts, Facts};
 use berth_model::state::State;
 use berth_proto::agent::v1::{ContainerSample, HostSample, TaskSample, UsageSample};
 
-use crate::samples::{Samples, reserved_as, whole};
+use crate::samples::{Samples, in_reservation_units, task_total};
 
 /// The names of the network and storage throughput metrics, in bytes per second.
-pub(super) const FLOWS: [&str; 4] =
+pub(super) const THROUGHPUT_METRICS: [&str; 4] =
     ["NetworkRxBytes", "NetworkTxBytes", "StorageReadBytes", "StorageWriteBytes"];
 
 /// The usage samples collected during one minute.
@@ -35,12 +35,12 @@ type Restarts = BTreeMap<(TaskId, String), u32>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tally {
     pub(super) family: String,
-    looks: f64,
+    sample_count: f64,
     pub(super) cpu: Share,
     pub(super) memory: Share,
     /// Ephemeral storage, in MiB.
     pub(super) disk: Share,
-    flows: [f64; FLOWS.len()],
+    throughputs: [f64; THROUGHPUT_METRICS.len()],
     /// The number of container restarts in this minute.
     pub(super) restarts: u32,
     /// The number of restarts since the container was created.
@@ -56,19 +56,22 @@ pub(super) struct Share {
 }
 
 /// Selects one resource, such as CPU or memory, from the summed usage samples in a `Tally`.
-pub(super) type Part = fn(&Tally) -> Share;
+pub(super) type ShareSelector = fn(&Tally) -> Share;
 
 /// Returns the sum of the tasks' average reservation and usage of one resource.
-pub(super) fn together(tasks: &[&Tally], share: Part) -> Share {
+pub(super) fn total_share(tasks: &[&Tally], share: ShareSelector) -> Share {
     tasks.iter().fold(Share::default(), |all, tally| {
         let own = share(tally);
-        Share { reserved: all.reserved + own.reserved / tally.looks, used: all.used + own.used / tally.looks }
+        Share {
+            reserved: all.reserved + own.reserved / tally.sample_count,
+            used: all.used + own.used / tally.sample_count,
+        }
     })
 }
 
-/// Returns the sum of the tasks' average throughput in bytes per second, for the metric at index `at` of [`FLOWS`].
-pub(super) fn flow(tasks: &[&Tally], at: usize) -> f64 {
-    tasks.iter().map(|tally| tally.flows[at] / tally.looks).sum()
+/// Returns the sum of the tasks' average throughput in bytes per second, for the metric at index `at` of [`THROUGHPUT_METRICS`].
+pub(super) fn total_throughput(tasks: &[&Tally], at: usize) -> f64 {
+    tasks.iter().map(|tally| tally.throughputs[at] / tally.sample_count).sum()
 }
 
 // === impl Minute ===
@@ -82,7 +85,7 @@ impl Minute {
         Self { number, restarts: containers.collect(), ..Self::default() }
     }
 
-    pub(super) fn look(&mut self, view: &State, samples: &Samples) {
+    pub(super) fn sample(&mut self, view: &State, samples: &Samples) {
         for task in view.tasks().filter(|task| task.is_running()) {
             let Some(sample) = samples.latest(task.id) else { continue };
             let none = || ServiceKey { cluster: task.cluster.clone(), name: ServiceName::new("") };
@@ -134,10 +137,10 @@ impl Tally {
         if self.family.is_empty() {
             self.family = task.definition.family.to_string();
         }
-        self.add((task.held.cpu_units, task.held.memory_mib), &whole(sample));
+        self.add((task.held.cpu_units, task.held.memory_mib), &task_total(sample));
         if let Some(bytes) = sample.disk_bytes {
             // Disk usage is measured rarely, so the latest value stands for all samples of the minute.
-            let latest = |mib: f64| mib * self.looks;
+            let latest = |mib: f64| mib * self.sample_count;
             self.disk = Share { reserved: latest(task.held.disk_mib.into()), used: latest(mib(bytes)) };
         }
         for ContainerSample { name, used, restart_count } in &sample.containers {
@@ -162,8 +165,8 @@ impl Tally {
     }
 
     fn add(&mut self, (cpu, memory): (u32, u32), sample: &UsageSample) {
-        let Use { cpu_units, memory_mib } = reserved_as(sample);
-        self.looks += 1.0;
+        let TaskUsage { cpu_units, memory_mib } = in_reservation_units(sample);
+        self.sample_count += 1.0;
         self.cpu.add(cpu, cpu_units);
         self.memory.add(memory, memory_mib);
         let moved = [
@@ -173,7 +176,7 @@ impl Tally {
             sample.block_written_bytes,
         ];
         let seconds = f64::from(sample.period_ms.max(1)) / 1_000.0;
-        for (flow, bytes) in self.flows.iter_mut().zip(moved) {
+        for (flow, bytes) in self.throughputs.iter_mut().zip(moved) {
             *flow += number(bytes) / seconds;
         }
     }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use berth_model::ec2::validate::vpc::endpoint::prefix_list_id;
-use berth_model::ec2::validate::vpc::gateway::{association_id, user_of};
+use berth_model::ec2::validate::vpc::gateway::{association_id, nat_gateway_using};
 use berth_model::ec2::view::vpc::{Catalog, is_active};
 use berth_model::ec2::vpc::{
-    Address, Cidr, Endpoint, InternetGateway, NatGateway, Range, Resource, Route, RouteTable, Subnet, Vpc,
+    Address, Cidr, Endpoint, InternetGateway, IpRange, NatGateway, Resource, Route, RouteTable, Subnet, Vpc,
 };
 use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
@@ -100,7 +100,7 @@ pub(crate) fn nat_gateway(gateway: &Resource<NatGateway>, view: &State) -> pb::N
 }
 
 pub(crate) fn address(address: &Resource<Address>, catalog: &Catalog<'_>) -> pb::Address {
-    let user = user_of(&address.id, catalog);
+    let user = nat_gateway_using(&address.id, catalog);
     let private_ip = user.and_then(|id| catalog.view.vpcs().get::<NatGateway>(id)?.private_ip);
     pb::Address {
         allocation_id: text(&address.id),
@@ -118,8 +118,8 @@ pub(crate) fn address(address: &Resource<Address>, catalog: &Catalog<'_>) -> pb:
 fn route(route: &Route, vpc_id: &str, view: &State) -> pb::Route {
     let mut message = through(&route.gateway);
     match route.destination {
-        Range::V4(cidr) => message.destination = Some(cidr.to_string()),
-        Range::V6(cidr) => message.destination_ipv6_cidr_block = Some(cidr.to_string()),
+        IpRange::V4(cidr) => message.destination = Some(cidr.to_string()),
+        IpRange::V6(cidr) => message.destination_ipv6_cidr_block = Some(cidr.to_string()),
     }
     if !is_active(view, vpc_id, &route.gateway) {
         message.state = text("blackhole");

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use berth_model::core::error::ApiError;
-use berth_model::core::pattern::{cost, is_like};
+use berth_model::core::pattern::{cost, matches_wildcard};
 use berth_proto::ec2::v1 as pb;
 
-use super::Listed;
+use super::Filterable;
 
 /// The maximum number of steps for the filters of one request, where a step is about one byte comparison. If a filter
 /// would exceed this budget, the request is rejected before that filter runs.
@@ -23,7 +23,7 @@ struct Values<'a> {
 }
 
 /// Retains the items that match all filters.
-pub(super) fn retain<T: Listed>(all: &mut Vec<T>, filters: &[pb::Filter]) -> Result<(), ApiError> {
+pub(super) fn retain<T: Filterable>(all: &mut Vec<T>, filters: &[pb::Filter]) -> Result<(), ApiError> {
     let mut spent: usize = 0;
     for filter in filters {
         let values = Values::of(filter);
@@ -34,13 +34,13 @@ pub(super) fn retain<T: Listed>(all: &mut Vec<T>, filters: &[pb::Filter]) -> Res
                  filter without wildcards first.",
             ));
         }
-        all.retain(|one| fields(one, filter.name()).iter().any(|text| values.admit(text)));
+        all.retain(|one| fields(one, filter.name()).iter().any(|text| values.matches(text)));
     }
     Ok(())
 }
 
 /// Returns the fields of an item that the named filter is compared with.
-fn fields<'a>(one: &'a impl Listed, filter: &str) -> Vec<Cow<'a, str>> {
+fn fields<'a>(one: &'a impl Filterable, filter: &str) -> Vec<Cow<'a, str>> {
     if let Some(numbers) = one.numbers(filter) {
         return numbers.iter().map(|number| number.to_string().into()).collect();
     }
@@ -59,11 +59,11 @@ impl<'a> Values<'a> {
         Self { exact: exact.into_iter().collect(), patterns }
     }
 
-    fn admit(&self, text: &str) -> bool {
-        self.exact.contains(text) || self.patterns.iter().any(|pattern| is_like(text, pattern))
+    fn matches(&self, text: &str) -> bool {
+        self.exact.contains(text) || self.patterns.iter().any(|pattern| matches_wildcard(text, pattern))
     }
 
-    fn cost(&self, all: &[impl Listed], filter: &str) -> usize {
+    fn cost(&self, all: &[impl Filterable], filter: &str) -> usize {
         let costs = self.patterns.iter().map(|pattern| cost(pattern));
         let (per_text, per_byte) =
             costs.fold((0, 0), |sum, (per_text, per_byte)| (sum.0 + OVERHEAD + per_text, sum.1 + per_byte));

@@ -7,7 +7,7 @@ use berth_model::ec2::view::zone::Zones;
 use berth_model::ec2::vpc::{self, Kind};
 use berth_proto::ec2::v1 as pb;
 
-use super::{Listed, text_of};
+use super::{Filterable, text_of};
 
 /// Returns a copy of `filters` in which zone filters match both a zone's own name and its EC2 name.
 pub(crate) fn with_zone_names(filters: &[pb::Filter], zones: &Zones) -> Vec<pb::Filter> {
@@ -28,7 +28,7 @@ fn each<'a, T>(items: &'a [T], value: fn(&'a T) -> &'a str) -> Vec<&'a str> {
     items.iter().map(value).filter(|value| !value.is_empty()).collect()
 }
 
-/// Implements [`Listed`] for a message with tags. The macro takes the single-valued filters first, then a `;`, then the
+/// Implements [`Filterable`] for a message with tags. The macro takes the single-valued filters first, then a `;`, then the
 /// multi-valued filters.
 macro_rules! listed {
     (
@@ -36,7 +36,7 @@ macro_rules! listed {
         |$it:ident| { $($one:pat => $value:expr,)* $(; $($many:pat => $values:expr,)+)? }
         $(, $more:item)?
     ) => {
-        impl Listed for pb::$message {
+        impl Filterable for pb::$message {
             const MISSING: (Exception, &'static str) = (vpc::$kind::MISSING, vpc::$kind::TYPE);
 
             fn id(&self) -> &str {
@@ -161,7 +161,7 @@ listed!(NetworkAcl, Acl, network_acl_id, |it| {
     (filter == "entry.rule-number").then(|| self.entries.iter().map(|it| it.rule_number().into()).collect())
 });
 
-impl Listed for pb::DhcpOptions {
+impl Filterable for pb::DhcpOptions {
     const MISSING: (Exception, &'static str) =
         (Exception::Ec2(Ec2Error::DhcpOptionsNotFound), "DHCP options ID");
 
@@ -182,7 +182,7 @@ impl Listed for pb::DhcpOptions {
 }
 
 /// Berth has no VPN gateways, so the list is always empty.
-impl Listed for pb::VpnGateway {
+impl Filterable for pb::VpnGateway {
     const MISSING: (Exception, &'static str) =
         (Exception::Ec2(Ec2Error::VpnGatewayNotFound), "vpnGateway ID");
 
@@ -195,14 +195,14 @@ impl Listed for pb::VpnGateway {
     }
 }
 
-impl Listed for pb::ServiceDetail {
+impl Filterable for pb::ServiceDetail {
     const MISSING: (Exception, &'static str) = (Exception::Ec2(Ec2Error::InvalidServiceName), "service");
 
     fn id(&self) -> &str {
         self.service_name()
     }
 
-    fn place(&self) -> Cow<'_, str> {
+    fn sort_key(&self) -> Cow<'_, str> {
         Cow::Owned(format!("{} {}", self.id(), self.service_id()))
     }
 
@@ -218,7 +218,7 @@ impl Listed for pb::ServiceDetail {
     }
 }
 
-impl Listed for pb::PrefixList {
+impl Filterable for pb::PrefixList {
     const MISSING: (Exception, &'static str) =
         (Exception::Ec2(Ec2Error::PrefixListNotFound), "prefix list ID");
 

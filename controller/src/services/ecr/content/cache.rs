@@ -15,17 +15,17 @@ use berth_process::shutdown::OnError;
 use futures::future::{BoxFuture, FutureExt as _};
 use tokio::sync::oneshot;
 
-use super::{Content, Error, blob_error, digest_of, image_not_found, whole};
+use super::{Content, Error, blob_error, bytes_stream, digest_of, image_not_found};
 use crate::error::Unavailable;
 use crate::services::ecr::upstream::{Failure, Upstream};
-use crate::store::blobs::Stored;
+use crate::store::blobs::BlobInfo;
 
 /// How long a pull of a tag waits for the upstream registry before it falls back to the cached copy.
 const REFRESH_WAIT: Duration = Duration::from_secs(3);
 
 /// The status of a manifest in the pull-through cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Cached {
+enum CacheStatus {
     Fresh,
     Stale,
     Missing,
@@ -47,13 +47,13 @@ impl Content {
         }
         name::check_repository(repository)?;
         let cached = self.cached(&view, repository, reference).await;
-        if cached == Cached::Fresh {
+        if cached == CacheStatus::Fresh {
             return Ok(view);
         }
         let key = format!("{}/{repository}/manifests/{reference}", view.scope().region);
         let fetch = self.clone().fetch_manifest(view.clone(), repository.to_owned(), reference.clone());
-        let fetched = self.once(key, fetch.boxed());
-        if cached == Cached::Missing {
+        let fetched = self.fetch_exclusively(key, fetch.boxed());
+        if cached == CacheStatus::Missing {
             return fetched.await;
         }
         Ok(tokio::time::timeout(REFRESH_WAIT, fetched).await.ok().and_then(Result::ok).unwrap_or(view))
@@ -71,44 +71,52 @@ impl Content {
             return Ok(view);
         }
         let key = format!("{}/{repository}/blobs/{digest}", view.scope().region);
-        self.once(key, self.clone().fetch_layer(view, repository.to_owned(), digest.clone()).boxed()).await
+        self.fetch_exclusively(
+            key,
+            self.clone().fetch_layer(view, repository.to_owned(), digest.clone()).boxed(),
+        )
+        .await
     }
 
-    async fn cached(&self, view: &State, repository: &str, reference: &Reference) -> Cached {
-        let Some(repository) = view.ecr().repositories.get(repository) else { return Cached::Missing };
+    async fn cached(&self, view: &State, repository: &str, reference: &Reference) -> CacheStatus {
+        let Some(repository) = view.ecr().repositories.get(repository) else { return CacheStatus::Missing };
         let Some((digest, image)) = repository.image(reference) else {
             // If a task still needs a deleted image, treat the image as stale rather than missing, so that it can be
             // pulled without the upstream registry.
-            return if repository.find(reference).is_some() { Cached::Stale } else { Cached::Missing };
+            return if repository.find(reference).is_some() {
+                CacheStatus::Stale
+            } else {
+                CacheStatus::Missing
+            };
         };
         if !self
             .0
             .parts
             .blobs
-            .is_available(&Stored { digest: digest.clone(), size: image.manifest.size })
+            .is_available(&BlobInfo { digest: digest.clone(), size: image.manifest.size })
             .await
         {
-            return Cached::Missing;
+            return CacheStatus::Missing;
         }
         let checked_at = match reference {
             Reference::Tag(tag) => repository.tags.get(tag).and_then(|tagged| tagged.checked_at),
             Reference::Digest(_) => None,
         };
         let is_stale = checked_at.is_some_and(|at| self.0.now().since(at) >= CACHE_FRESHNESS);
-        if is_stale { Cached::Stale } else { Cached::Fresh }
+        if is_stale { CacheStatus::Stale } else { CacheStatus::Fresh }
     }
 
     /// Returns the size of a layer if it must be fetched from upstream, otherwise `None`.
     async fn missing_layer(&self, view: &State, repository: &str, digest: &Digest) -> Option<u64> {
         view.ecr().cache_rule(repository)?;
         let layer = view.ecr().repositories.get(repository)?.layers.get(digest)?;
-        let blob = Stored { digest: digest.clone(), size: layer.size };
+        let blob = BlobInfo { digest: digest.clone(), size: layer.size };
         let is_here = layer.is_stored && self.0.parts.blobs.is_available(&blob).await;
         (!is_here).then_some(layer.size)
     }
 
     /// Waits for other fetches with this key, and then runs `fetch` to completion, even if the caller is cancelled.
-    async fn once(
+    async fn fetch_exclusively(
         &self,
         key: String,
         fetch: BoxFuture<'static, Result<RegionView, Error>>,
@@ -136,7 +144,7 @@ impl Content {
         reference: Reference,
     ) -> Result<RegionView, Error> {
         let view = self.0.parts.consensus.view().in_region(view.region());
-        if self.cached(&view, &repository, &reference).await == Cached::Fresh {
+        if self.cached(&view, &repository, &reference).await == CacheStatus::Fresh {
             return Ok(view);
         }
         let Some((rule, name)) = view.ecr().cache_rule(&repository) else { return Ok(view) };
@@ -152,7 +160,7 @@ impl Content {
             Reference::Tag(tag) => (digest_of(Algorithm::Sha256, &bytes), Some(tag.clone())),
             Reference::Digest(digest) => (digest.clone(), None),
         };
-        self.0.parts.blobs.put(whole(bytes), Some(&digest)).await.map_err(blob_error)?;
+        self.0.parts.blobs.put(bytes_stream(bytes), Some(&digest)).await.map_err(blob_error)?;
         let put = PutImage { repository: repository.clone(), digest, manifest, tag, is_cached: true };
         self.propose(&view, Command::PutImage(Box::new(put))).await
     }

@@ -111,10 +111,10 @@ fn run(reference: &str, capacity_providers: &[String], needs: &mut Needs<'_>) {
 fn parts(kind: &str, arns: &[String], needs: &mut Needs<'_>) {
     let view = needs.view;
     let both = |arn: &str| {
-        let (key, id) = daemon::part(kind, arn, view)?;
+        let (key, id) = daemon::parse_child_arn(kind, arn, view)?;
         let path = format!("{kind}/{}/{}/{id}", key.cluster, key.name.daemon()?);
         Some((daemon_of(&key, view), resources::arn("ecs", path, view)))
     };
     needs.on_each(arns, |arn| both(arn).map(|(daemon, _)| daemon).unwrap_or_default());
-    needs.on_each(arns, |arn| both(arn).map(|(daemon, own)| daemon.part(own)).unwrap_or_default());
+    needs.on_each(arns, |arn| both(arn).map(|(daemon, own)| daemon.sub_resource(own)).unwrap_or_default());
 }

@@ -77,7 +77,7 @@ fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
     // A task whose role has no policy may scale another service, but must not run its own code under that service's
     // name.
     if let Some(current) = key.and_then(|key| current(&key, view)) {
-        needs.confine(Workload::of(&current.definition));
+        needs.prevent_escalation(Workload::of(&current.definition));
     }
 }
 
@@ -189,12 +189,14 @@ fn express_service(arn: &str, needs: &mut Needs<'_>) -> Option<ServiceKey> {
 fn parts(kind: &str, arns: &[String], needs: &mut Needs<'_>) {
     let view = needs.view;
     let service = |arn: &str| {
-        let (key, id) = service_deployment::parts(kind, arn, view).ok()?;
+        let (key, id) = service_deployment::split_arn(kind, arn, view).ok()?;
         let own = resources::arn("ecs", format_args!("{kind}/{}/{}/{id}", key.cluster, key.name), view);
         Some((resources::service_of(&key, view), own))
     };
     needs.on_each(arns, |arn| service(arn).map(|(service, _)| service).unwrap_or_default());
-    needs.on_each(arns, |arn| service(arn).map(|(service, own)| service.part(own)).unwrap_or_default());
+    needs.on_each(arns, |arn| {
+        service(arn).map(|(service, own)| service.sub_resource(own)).unwrap_or_default()
+    });
 }
 
 /// Returns the IAM resource that stands for any task set of a service.
@@ -203,7 +205,7 @@ fn task_set(cluster: &str, service: &str, needs: &mut Needs<'_>) -> Resource {
     needs.in_cluster(cluster);
     let Some(key) = resources::service_key(cluster, service, view) else { return Resource::any() };
     let arn = resources::arn("ecs", format_args!("task-set/{}/{}/*", key.cluster, key.name), view);
-    resources::service_of(&key, view).part(arn)
+    resources::service_of(&key, view).sub_resource(arn)
 }
 
 fn current<'a>(key: &ServiceKey, view: &'a State) -> Option<&'a TaskDefinition> {

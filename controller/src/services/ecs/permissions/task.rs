@@ -56,7 +56,7 @@ pub(super) fn declare(operations: &mut Operations) {
         needs.key("ecs:task", &task.arn);
         needs.optional_key("ecs:container-name", container);
         needs.on(task.clone());
-        needs.on(task.part(resources::cluster(request.cluster(), needs.view).arn));
+        needs.on(task.sub_resource(resources::cluster(request.cluster(), needs.view).arn));
     });
 }
 

@@ -9,7 +9,7 @@ use pb::CapacityProviderUpdateStatus;
 use super::Tags;
 
 /// Renders a capacity provider that a user created.
-pub(crate) fn made(provider: &CapacityProvider, view: &State, tags: Tags) -> pb::CapacityProvider {
+pub(crate) fn user_defined(provider: &CapacityProvider, view: &State, tags: Tags) -> pb::CapacityProvider {
     let spec = provider.spec.to_owned_message();
     let kind = match provider.is_managed_instances() {
         true => pb::CapacityProviderType::ManagedInstances,
@@ -38,14 +38,14 @@ pub(super) fn attachments(provider: &CapacityProvider, view: &State) -> Vec<pb::
             value: Some(provider.name.clone()),
         }],
     };
-    let kinds = [(settings.is_scaling, "as_policy"), (settings.drains, "managed_draining")];
+    let kinds = [(settings.is_scaling, "as_policy"), (settings.drains_instances, "managed_draining")];
     kinds.into_iter().filter(|(is_on, _)| *is_on).map(|(_, kind)| attachment(kind)).collect()
 }
 
 /// Renders a deleted capacity provider, from its last stored state.
 pub(crate) fn deleted(provider: &CapacityProvider, view: &State) -> pb::CapacityProvider {
     let update_status = Some(CapacityProviderUpdateStatus::DeleteInProgress.into());
-    pb::CapacityProvider { update_status, ..made(provider, view, Tags::Shown) }
+    pb::CapacityProvider { update_status, ..user_defined(provider, view, Tags::Shown) }
 }
 
 /// Renders a built-in capacity provider: `FARGATE` or `FARGATE_SPOT`.

@@ -5,7 +5,7 @@ use berth_model::ecs::container_instance::InstanceStatus;
 use berth_model::ecs::service::ServiceStatus;
 use berth_model::ecs::view::capacity_provider::available_in;
 use berth_model::ecs::view::fargate;
-use berth_model::ecs::view::task_count::{self, Tally};
+use berth_model::ecs::view::task_count::{self, TaskCounts};
 use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
 use pb::ClusterField;
@@ -27,14 +27,14 @@ pub(crate) struct Include {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Counts {
     instances: usize,
-    ec2: OfType,
-    fargate: OfType,
+    ec2: LaunchTypeCounts,
+    fargate: LaunchTypeCounts,
 }
 
 /// The numbers of tasks and services of one launch type.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct OfType {
-    tasks: Tally,
+struct LaunchTypeCounts {
+    tasks: TaskCounts,
     active_services: usize,
     draining_services: usize,
 }
@@ -56,7 +56,7 @@ pub(crate) fn cluster(cluster: &Cluster, view: &State, include: Include) -> pb::
     if !message.attachments.is_empty() {
         message.attachments_status = Some("UPDATE_COMPLETE".to_owned());
     }
-    include.cut(&mut message);
+    include.clear_unrequested(&mut message);
     if include.statistics {
         message.statistics = counts.statistics();
     }
@@ -82,7 +82,7 @@ impl Include {
     }
 
     /// Clears the fields that were not requested.
-    fn cut(self, message: &mut pb::Cluster) {
+    fn clear_unrequested(self, message: &mut pb::Cluster) {
         if !self.attachments {
             message.attachments.clear();
             message.attachments_status = None;
@@ -109,7 +109,11 @@ impl Counts {
         let mut counts = Self { instances: registered.count(), ..Self::default() };
         (counts.fargate.tasks, counts.ec2.tasks) = (fargate, ec2);
         for service in view.services_in(&cluster.name).filter(|it| it.key.name.daemon().is_none()) {
-            let of_type = if fargate::is_of(&service.spec) { &mut counts.fargate } else { &mut counts.ec2 };
+            let of_type = if fargate::is_fargate_service(&service.spec) {
+                &mut counts.fargate
+            } else {
+                &mut counts.ec2
+            };
             of_type.active_services += usize::from(service.status == ServiceStatus::Active);
             of_type.draining_services += usize::from(service.status == ServiceStatus::Draining);
         }

@@ -2,13 +2,13 @@
 
 use berth_model::core::id::{DeploymentId, TaskDefinitionKey};
 use berth_model::ecs::daemon::Settings;
-use berth_model::ecs::placement::refusal::Refused;
+use berth_model::ecs::placement::rejection::PlacementFailure;
 use berth_model::ecs::service::rollout::{ServiceDeployment, ServiceDeploymentStatus, ServiceRevision};
 use berth_model::ecs::service::{Service, ServiceStatus};
 use berth_model::ecs::task_definition::{TaskDefinition, TaskDefinitionStatus};
-use berth_model::ecs::validate::daemon::definition::{Described, as_daemon_container};
+use berth_model::ecs::validate::daemon::definition::{DescribeResult, as_daemon_container};
 use berth_model::ecs::validate::daemon::deployment::status;
-use berth_model::ecs::view::daemon::{Hosts, hosts};
+use berth_model::ecs::view::daemon::{HostCounts, host_counts};
 use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::DaemonDeploymentRollbackMonitorsStatus as Monitor;
@@ -16,7 +16,7 @@ use berth_proto::ecs::v1::DaemonDeploymentRollbackMonitorsStatus as Monitor;
 use super::{count, text, time};
 
 /// Renders a daemon task definition.
-pub(crate) fn definition(described: &Described<'_>, view: &State) -> pb::DaemonTaskDefinition {
+pub(crate) fn definition(describe_result: &DescribeResult<'_>, view: &State) -> pb::DaemonTaskDefinition {
     let named = |key: &TaskDefinitionKey, status: pb::DaemonTaskDefinitionStatus| pb::DaemonTaskDefinition {
         daemon_task_definition_arn: Some(view.scope().task_definition(key)),
         family: key.family.daemon().map(str::to_owned),
@@ -24,9 +24,9 @@ pub(crate) fn definition(described: &Described<'_>, view: &State) -> pb::DaemonT
         status: Some(status.into()),
         ..pb::DaemonTaskDefinition::default()
     };
-    let stored = match described {
-        Described::Stored(stored) => stored,
-        Described::Deleted(key) => return named(key, pb::DaemonTaskDefinitionStatus::Deleted),
+    let stored = match describe_result {
+        DescribeResult::Stored(stored) => stored,
+        DescribeResult::Deleted(key) => return named(key, pb::DaemonTaskDefinitionStatus::Deleted),
     };
     let own = stored.definition.to_owned_message();
     let pid_mode = if own.pid_mode.is_some() { pb::DaemonPidMode::Shared } else { pb::DaemonPidMode::None };
@@ -85,7 +85,7 @@ pub(crate) fn brief(service: &Service, view: &State) -> pb::DaemonDetail {
 pub(crate) fn daemon(service: &Service, view: &State) -> pb::DaemonDetail {
     let scope = view.scope();
     let revisions = service.deployments.iter().map(|deployment| {
-        let hosts = hosts(service, deployment.id, view);
+        let hosts = host_counts(service, deployment.id, view);
         let providers = hosts.iter().map(|(provider, hosts)| pb::DaemonCapacityProvider {
             arn: Some(scope.capacity_provider(provider)),
             running_count: Some(count(hosts.running)),
@@ -137,8 +137,9 @@ pub(crate) fn deployment_summary(
     let (scope, key) = (view.scope(), &service.key);
     let is_stopped = deployment.status == ServiceDeploymentStatus::Stopped;
     // Daemons have no events, so this is where a user learns why a deployment does not finish.
-    let unplaced = service.refused.as_ref().filter(|_| !deployment.status.is_over());
-    let unplaced = unplaced.map(|it| format!("Unable to place a task on {}.", Refused::text(&it.groups)));
+    let unplaced = service.refused.as_ref().filter(|_| !deployment.status.is_terminal());
+    let unplaced =
+        unplaced.map(|it| format!("Unable to place a task on {}.", PlacementFailure::text(&it.groups)));
     let first_failure = deployment.first_failure.as_ref().filter(|_| deployment.rollback.is_some());
     let reason = match first_failure.filter(|it| !deployment.status_reason.contains(&it.reason)) {
         Some(failure) => Some(format!("{} First failure: {}", deployment.status_reason, failure.reason)),
@@ -216,12 +217,12 @@ fn definition_status(stored: &TaskDefinition) -> pb::DaemonTaskDefinitionStatus 
     }
 }
 
-fn total(hosts: &[(&str, Hosts)], field: fn(&Hosts) -> u32) -> Option<i32> {
+fn total(hosts: &[(&str, HostCounts)], field: fn(&HostCounts) -> u32) -> Option<i32> {
     Some(count(hosts.iter().map(|(_, hosts)| field(hosts)).sum::<u32>()))
 }
 
 fn progress(service: &Service, revision: DeploymentId, view: &State) -> pb::DaemonDeploymentRevisionDetail {
-    let hosts = hosts(service, revision, view);
+    let hosts = host_counts(service, revision, view);
     let providers = hosts.iter().map(|(provider, hosts)| pb::DaemonDeploymentCapacityProvider {
         arn: Some(view.scope().capacity_provider(provider)),
         running_instance_count: Some(count(hosts.running)),

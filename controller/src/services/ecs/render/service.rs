@@ -20,7 +20,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
     let counts = Counts::of(service, view);
     let total = counts.total();
     let mut spec = service.spec.to_owned_message();
-    if service.is_of_codedeploy() {
+    if service.uses_codedeploy() {
         // CodeDeploy reports the deployment settings of a service that it controls, so omit them here.
         spec.load_balancers.iter_mut().for_each(|balancer| balancer.advanced_configuration = None);
         spec.deployment_configuration =
@@ -30,7 +30,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
                 ..pb::DeploymentConfiguration::default()
             });
     }
-    spec.load_balancers = view.own_balancers(&service.key, &spec.load_balancers);
+    spec.load_balancers = view.user_balancers(&service.key, &spec.load_balancers);
     pb::Service {
         service_arn: Some(scope.service(&service.key)),
         service_name: Some(service.key.name.to_string()),
@@ -44,7 +44,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
         // A service that uses task sets has no task definition until it has a primary task set.
         task_definition: (service.task_definition.revision > 0)
             .then(|| scope.task_definition(&service.task_definition)),
-        task_sets: if service.is_of_codedeploy() {
+        task_sets: if service.uses_codedeploy() {
             task_set::of_codedeploy(service, &counts, view)
         } else {
             service.task_sets.iter().map(|set| task_set(service, set, view, shown)).collect()

@@ -128,7 +128,7 @@ pub(crate) fn revision(
         launch_type: spec.launch_type,
         platform_version: spec.platform_version,
         platform_family: spec.platform_family,
-        load_balancers: view.own_balancers(key, &spec.load_balancers),
+        load_balancers: view.user_balancers(key, &spec.load_balancers),
         gateway_connectors: gateway::connectors(key, &spec.load_balancers, view),
         ecs_managed_resources: (!made.is_empty())
             .then_some(pb::EcsManagedResources { gateway_connections: made }),
@@ -181,7 +181,8 @@ fn revision_summary(
 ) -> pb::ServiceRevisionSummary {
     let (running, pending) = counts.running_and_pending(id);
     let weights = weights(deployment, id);
-    let wanted = service.primary().is_some_and(|primary| primary.id == id) && !deployment.status.is_over();
+    let wanted =
+        service.primary().is_some_and(|primary| primary.id == id) && !deployment.status.is_terminal();
     let requested = if wanted { count(service.desired_count) } else { count(running + pending) };
     pb::ServiceRevisionSummary {
         arn: Some(view.scope().service_revision(&service.key, id)),

@@ -26,7 +26,7 @@ pub(crate) fn task(task: &Task, view: &State, shown: Tags) -> pb::Task {
     let mut message = pb::Task {
         task_arn: Some(scope.task(&task.cluster, task.id)),
         cluster_arn: Some(scope.cluster(&task.cluster)),
-        container_instance_arn: placed_on_arn.clone().filter(|_| !fargate::is_one(task)),
+        container_instance_arn: placed_on_arn.clone().filter(|_| !fargate::is_fargate_task(task)),
         placed_on_arn,
         task_definition_arn: Some(scope.task_definition(&task.definition)),
         containers: container::containers(task, definition, scope, is_connected),
@@ -48,10 +48,10 @@ pub(crate) fn task(task: &Task, view: &State, shown: Tags) -> pb::Task {
         queue: task.scheduling.queue.as_ref().map(scheduling::queue),
         ..spec
     };
-    show_times(&mut message, task);
-    show_stop(&mut message, task);
+    set_times(&mut message, task);
+    set_stop_details(&mut message, task);
     if let Some(instance) = view.instance(task.instance) {
-        show_instance(&mut message, task, instance);
+        set_instance(&mut message, task, instance);
     }
     message
 }
@@ -72,7 +72,7 @@ fn started_by(task: &Task) -> Option<String> {
     }
 }
 
-fn show_times(message: &mut pb::Task, task: &Task) {
+fn set_times(message: &mut pb::Task, task: &Task) {
     let observed = &task.observed;
     // ECS's stoppingAt is the moment at which the desired status became STOPPED.
     let decided = task.stop.as_ref().filter(|_| task.desired == DesiredStatus::Stopped);
@@ -84,7 +84,7 @@ fn show_times(message: &mut pb::Task, task: &Task) {
     message.stopped_at = time(observed.stopped_at);
 }
 
-fn show_stop(message: &mut pb::Task, task: &Task) {
+fn set_stop_details(message: &mut pb::Task, task: &Task) {
     let Some(stop) = task.stop_reason() else { return };
     let code = match stop.code {
         StopCode::TaskFailedToStart => pb::TaskStopCode::TaskFailedToStart,
@@ -99,7 +99,7 @@ fn show_stop(message: &mut pb::Task, task: &Task) {
     message.stopped_reason = Some(stop.reason.to_string());
 }
 
-fn show_instance(message: &mut pb::Task, task: &Task, instance: &ContainerInstance) {
+fn set_instance(message: &mut pb::Task, task: &Task, instance: &ContainerInstance) {
     message.availability_zone = super::text(instance.zone());
     message.attributes = instance
         .attribute(CPU_ARCHITECTURE)

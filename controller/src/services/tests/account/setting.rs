@@ -4,11 +4,11 @@ use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::account_settings_client::AccountSettingsClient;
 
 use crate::services::tests::cases;
-use crate::services::tests::controller::{Controller, Signed, exception, refusal};
+use crate::services::tests::controller::{Controller, SignedChannel, exception, exception_and_message};
 
 const INSIGHTS: i32 = pb::SettingName::ContainerInsights as i32;
 
-fn client(controller: &Controller) -> AccountSettingsClient<Signed> {
+fn client(controller: &Controller) -> AccountSettingsClient<SignedChannel> {
     AccountSettingsClient::new(controller.signed())
 }
 
@@ -41,7 +41,7 @@ async fn effective(controller: &Controller) -> String {
 
 cases!(
     "ecs",
-    (PutAccountSetting, Answered, a_principals_setting_is_its_effective_setting, async |controller| {
+    (PutAccountSetting, Succeeded, a_principals_setting_is_its_effective_setting, async |controller| {
         assert_eq!(effective(&controller).await, "disabled");
         let made = client(&controller).put_account_setting(put("enhanced")).await.unwrap().into_inner();
         let setting = made.setting.unwrap();
@@ -49,8 +49,8 @@ cases!(
         assert_eq!(setting.r#type(), pb::SettingType::User);
         assert_eq!(effective(&controller).await, "enhanced");
     }),
-    (PutAccountSetting, Refused, rejects_an_invalid_value_or_a_foreign_principal, async |controller| {
-        let (name, text) = refusal(client(&controller).put_account_setting(put("maybe")).await);
+    (PutAccountSetting, Rejected, rejects_an_invalid_value_or_a_foreign_principal, async |controller| {
+        let (name, text) = exception_and_message(client(&controller).put_account_setting(put("maybe")).await);
         assert_eq!(name, "InvalidParameterException");
         assert_eq!(
             text,
@@ -65,7 +65,7 @@ cases!(
     }),
     (
         PutAccountSettingDefault,
-        Answered,
+        Succeeded,
         the_default_applies_until_the_principal_overrides_it,
         async |controller| {
             client(&controller).put_account_setting_default(put_default("enabled")).await.unwrap();
@@ -74,7 +74,7 @@ cases!(
             assert_eq!(effective(&controller).await, "enhanced");
         }
     ),
-    (PutAccountSettingDefault, Refused, aws_managed_settings_cannot_be_set, async |controller| {
+    (PutAccountSettingDefault, Rejected, aws_managed_settings_cannot_be_set, async |controller| {
         let request = pb::PutAccountSettingDefaultRequest {
             name: Some(pb::SettingName::GuardDutyActivate.into()),
             value: Some("enabled".into()),
@@ -82,7 +82,7 @@ cases!(
         let answer = client(&controller).put_account_setting_default(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (ListAccountSettings, Answered, defaults_are_listed_only_as_effective_settings, async |controller| {
+    (ListAccountSettings, Succeeded, defaults_are_listed_only_as_effective_settings, async |controller| {
         let list = pb::ListAccountSettingsRequest::default();
         let listed = client(&controller).list_account_settings(list.clone()).await.unwrap().into_inner();
         assert_eq!(listed.settings, vec![]);
@@ -93,7 +93,7 @@ cases!(
         let rest = client(&controller).list_account_settings(next).await.unwrap().into_inner();
         assert_eq!((rest.settings.len(), rest.next_token), (1, None));
     }),
-    (ListAccountSettings, Refused, pages_have_at_most_ten, async |controller| {
+    (ListAccountSettings, Rejected, pages_have_at_most_ten, async |controller| {
         let request = pb::ListAccountSettingsRequest {
             max_results: Some(11),
             ..pb::ListAccountSettingsRequest::default()
@@ -103,7 +103,7 @@ cases!(
             "InvalidParameterException"
         );
     }),
-    (DeleteAccountSetting, Answered, deleting_a_setting_restores_the_default, async |controller| {
+    (DeleteAccountSetting, Succeeded, deleting_a_setting_restores_the_default, async |controller| {
         client(&controller).put_account_setting_default(put_default("enabled")).await.unwrap();
         client(&controller).put_account_setting(put("enhanced")).await.unwrap();
         let request = pb::DeleteAccountSettingRequest {
@@ -113,7 +113,7 @@ cases!(
         client(&controller).delete_account_setting(request).await.unwrap();
         assert_eq!(effective(&controller).await, "enabled");
     }),
-    (DeleteAccountSetting, Refused, a_setting_has_to_be_named, async |controller| {
+    (DeleteAccountSetting, Rejected, a_setting_has_to_be_named, async |controller| {
         let request = pb::DeleteAccountSettingRequest::default();
         assert_eq!(
             exception(client(&controller).delete_account_setting(request).await),

@@ -15,7 +15,7 @@ use super::super::cases;
 use super::super::controller::{Controller, NOW_MS, exception};
 use super::super::fixture::small_definition;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn watch() -> pb::WatchEventsRequest {
     pb::WatchEventsRequest { follow: true, ..pb::WatchEventsRequest::default() }
@@ -26,7 +26,7 @@ fn history() -> pb::WatchEventsRequest {
 }
 
 async fn next(stream: &mut Streaming<pb::Event>) -> pb::Event {
-    let next = tokio::time::timeout(PATIENCE, stream.next()).await;
+    let next = tokio::time::timeout(TIMEOUT, stream.next()).await;
     next.expect("an event arrives before the timeout")
         .expect("the stream is still open")
         .expect("the stream yields no error")
@@ -38,7 +38,7 @@ async fn all(controller: &Controller, request: pb::WatchEventsRequest) -> Vec<pb
 }
 
 /// Creates a cluster, which emits one event.
-fn make(controller: &Controller, name: &str) {
+fn create_cluster(controller: &Controller, name: &str) {
     let cluster = Cluster {
         name: ClusterName::new(name),
         status: ClusterStatus::Active,
@@ -50,7 +50,7 @@ fn make(controller: &Controller, name: &str) {
 
 cases!(
     "admin",
-    (WatchEvents, Answered, without_follow_the_stream_ends_after_the_history, async |controller| {
+    (WatchEvents, Succeeded, without_follow_the_stream_ends_after_the_history, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         controller.run("small").await;
@@ -61,24 +61,24 @@ cases!(
         assert_eq!(kinds, ["cluster", "container-instance", "task", "service"]);
         assert_eq!((events[3].service.as_str(), events[3].cluster.as_str()), ("web", "default"));
     }),
-    (WatchEvents, Answered, new_events_follow_the_history_without_gaps_or_duplicates, async |controller| {
+    (WatchEvents, Succeeded, new_events_follow_the_history_without_gaps_or_duplicates, async |controller| {
         let mut stream = controller.admin().watch_events(watch()).await.unwrap().into_inner();
         assert_eq!(next(&mut stream).await.resource_id, "default");
         for number in 0..2_000 {
-            make(&controller, &format!("c{number}"));
+            create_cluster(&controller, &format!("c{number}"));
         }
         for number in 0..2_000 {
             assert_eq!(next(&mut stream).await.resource_id, format!("c{number}"));
         }
         assert!(stream.next().now_or_never().is_none(), "nothing else happened");
-        make(&controller, "last");
+        create_cluster(&controller, "last");
         assert_eq!(next(&mut stream).await.resource_id, "last");
     }),
-    (WatchEvents, Answered, events_are_filtered_by_cluster_service_and_age, async |controller| {
+    (WatchEvents, Succeeded, events_are_filtered_by_cluster_service_and_age, async |controller| {
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 0).await;
-        controller.pass(100);
-        make(&controller, "other");
+        controller.advance_clock(100);
+        create_cluster(&controller, "other");
         let ids =
             |events: Vec<pb::Event>| events.into_iter().map(|event| event.resource_id).collect::<Vec<_>>();
         let of_cluster = pb::WatchEventsRequest { cluster: "other".into(), ..history() };
@@ -88,18 +88,18 @@ cases!(
         let young = pb::WatchEventsRequest { since_seconds: Some(50), ..history() };
         assert_eq!(ids(all(&controller, young).await), ["other"]);
     }),
-    (WatchEvents, Answered, a_lagging_client_gets_a_data_loss_error, async |controller| {
+    (WatchEvents, Succeeded, a_lagging_client_gets_a_data_loss_error, async |controller| {
         let mut stream = controller.admin().watch_events(watch()).await.unwrap().into_inner();
         next(&mut stream).await;
         // Overflow the event history without yielding to the server, so that the watch's position is evicted.
         for number in 0..=HISTORY_ENTRIES {
-            make(&controller, &format!("c{number}"));
+            create_cluster(&controller, &format!("c{number}"));
         }
-        let error = tokio::time::timeout(PATIENCE, stream.next()).await.unwrap().unwrap().unwrap_err();
+        let error = tokio::time::timeout(TIMEOUT, stream.next()).await.unwrap().unwrap().unwrap_err();
         assert_eq!(error.code(), Code::DataLoss);
         assert!(error.message().contains("Open the stream again"), "{error}");
     }),
-    (WatchEvents, Refused, a_cluster_must_have_a_proper_name, async |controller| {
+    (WatchEvents, Rejected, a_cluster_must_have_a_proper_name, async |controller| {
         let answer = controller
             .admin()
             .watch_events(pb::WatchEventsRequest { cluster: "a b".into(), ..watch() })

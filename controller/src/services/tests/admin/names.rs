@@ -10,7 +10,7 @@ use super::super::cases;
 use super::super::controller::{Controller, exception};
 
 /// Creates the DNS name `api.prod` with one manually registered instance.
-async fn make(controller: &Controller) {
+async fn create_name(controller: &Controller) {
     let request = discovery::CreatePrivateDnsNamespaceRequest {
         name: Some("prod".into()),
         vpc: Some("vpc-1".into()),
@@ -47,17 +47,18 @@ async fn make(controller: &Controller) {
         .expect("RegisterInstance succeeds");
 }
 
-fn asked(names: &[&str]) -> pb::DescribeNamesRequest {
+fn describe_request(names: &[&str]) -> pb::DescribeNamesRequest {
     let names = names.iter().map(|name| (*name).to_owned()).collect();
     pb::DescribeNamesRequest { names, ..Default::default() }
 }
 
 cases!(
     "admin",
-    (DescribeNames, Answered, names_are_described_with_their_instances, async |controller| {
-        make(&controller).await;
+    (DescribeNames, Succeeded, names_are_described_with_their_instances, async |controller| {
+        create_name(&controller).await;
         for names in [&[][..], &["API.prod."]] {
-            let found = controller.admin().describe_names(asked(names)).await.unwrap().into_inner();
+            let found =
+                controller.admin().describe_names(describe_request(names)).await.unwrap().into_inner();
             let [name] = found.names.as_slice() else { panic!("{found:?}") };
             let told = name.name.as_ref().unwrap();
             assert_eq!((told.name.as_str(), name.namespace.as_str()), ("api.prod", "prod"));
@@ -68,8 +69,8 @@ cases!(
         let found = controller.admin().describe_names(request).await.unwrap().into_inner();
         assert_eq!(found.names, [], "it is no task of this service");
     }),
-    (DescribeNames, Refused, describing_an_unknown_name_is_an_error, async |controller| {
-        let answer = controller.admin().describe_names(asked(&["gone.prod"])).await;
+    (DescribeNames, Rejected, describing_an_unknown_name_is_an_error, async |controller| {
+        let answer = controller.admin().describe_names(describe_request(&["gone.prod"])).await;
         assert_eq!(exception(answer), "ResourceNotFoundException");
     }),
 );

@@ -4,7 +4,7 @@ use berth_proto::admin::v1 as pb;
 use berth_proto::agent::v1::SecurityGroupRule;
 
 use super::super::cases;
-use super::super::controller::{Controller, exception, refusal};
+use super::super::controller::{Controller, exception, exception_and_message};
 
 fn tcp(port: u32, cidr: &str) -> SecurityGroupRule {
     SecurityGroupRule {
@@ -16,7 +16,7 @@ fn tcp(port: u32, cidr: &str) -> SecurityGroupRule {
     }
 }
 
-async fn make(controller: &Controller, name: &str) -> pb::SecurityGroup {
+async fn create_group(controller: &Controller, name: &str) -> pb::SecurityGroup {
     let request = pb::CreateSecurityGroupRequest { name: name.into(), ..Default::default() };
     let made = controller
         .admin()
@@ -34,24 +34,24 @@ fn authorize(group: &str, rule: SecurityGroupRule) -> pb::ChangeSecurityGroupReq
 
 cases!(
     "admin",
-    (CreateSecurityGroup, Answered, a_new_group_lets_nothing_in_and_everything_out, async |controller| {
-        let group = make(&controller, "web").await;
+    (CreateSecurityGroup, Succeeded, a_new_group_lets_nothing_in_and_everything_out, async |controller| {
+        let group = create_group(&controller, "web").await;
         assert!(group.group_id.starts_with("sg-") && group.group_id.len() == 20, "{}", group.group_id);
         assert!(group.ingress.is_empty());
         let egress: Vec<_> = group.egress.iter().map(|rule| (&*rule.protocol, &*rule.cidr)).collect();
         assert_eq!(egress, [("-1", "0.0.0.0/0")]);
     }),
-    (CreateSecurityGroup, Refused, names_are_unique, async |controller| {
-        make(&controller, "web").await;
+    (CreateSecurityGroup, Rejected, names_are_unique, async |controller| {
+        create_group(&controller, "web").await;
         let request = pb::CreateSecurityGroupRequest { name: "web".into(), ..Default::default() };
-        let (name, text) = refusal(controller.admin().create_security_group(request).await);
+        let (name, text) = exception_and_message(controller.admin().create_security_group(request).await);
         assert_eq!(
             (name.as_str(), text.as_str()),
             ("ResourceExistsException", "The security group 'web' already exists.")
         );
     }),
-    (ChangeSecurityGroup, Answered, rules_are_authorised_and_revoked, async |controller| {
-        make(&controller, "web").await;
+    (ChangeSecurityGroup, Succeeded, rules_are_authorised_and_revoked, async |controller| {
+        create_group(&controller, "web").await;
         let mut client = controller.admin();
         let changed = client.change_security_group(authorize("web", tcp(80, "10.0.0.0/8"))).await.unwrap();
         assert_eq!(changed.into_inner().security_group.unwrap().ingress, [tcp(80, "10.0.0.0/8")]);
@@ -61,8 +61,8 @@ cases!(
         let changed = client.change_security_group(request).await.unwrap().into_inner();
         assert!(changed.security_group.unwrap().ingress.is_empty());
     }),
-    (ChangeSecurityGroup, Refused, invalid_rules_are_rejected, async |controller| {
-        make(&controller, "web").await;
+    (ChangeSecurityGroup, Rejected, invalid_rules_are_rejected, async |controller| {
+        create_group(&controller, "web").await;
         let named = SecurityGroupRule { cidr: String::new(), group_id: "gone".into(), ..tcp(80, "") };
         let rows = [
             (tcp(80, "10.0.0.1/8"), "CIDR block 10.0.0.1/8 is malformed"),
@@ -71,12 +71,13 @@ cases!(
             (named, "The security group 'gone' does not exist"),
         ];
         for (rule, expected) in rows {
-            let (_, text) = refusal(controller.admin().change_security_group(authorize("web", rule)).await);
+            let (_, text) =
+                exception_and_message(controller.admin().change_security_group(authorize("web", rule)).await);
             assert_eq!(text, expected);
         }
     }),
-    (DescribeSecurityGroups, Answered, groups_are_found_by_id_and_by_name, async |controller| {
-        let (web, _) = (make(&controller, "web").await, make(&controller, "db").await);
+    (DescribeSecurityGroups, Succeeded, groups_are_found_by_id_and_by_name, async |controller| {
+        let (web, _) = (create_group(&controller, "web").await, create_group(&controller, "db").await);
         for groups in [vec![web.group_id.clone()], vec!["web".to_owned()]] {
             let request = pb::DescribeSecurityGroupsRequest { groups };
             let found = controller.admin().describe_security_groups(request).await.unwrap().into_inner();
@@ -86,24 +87,24 @@ cases!(
         let all = controller.admin().describe_security_groups(all).await.unwrap().into_inner();
         assert_eq!(all.security_groups.len(), 2);
     }),
-    (DescribeSecurityGroups, Refused, describing_an_unknown_group_is_an_error, async |controller| {
+    (DescribeSecurityGroups, Rejected, describing_an_unknown_group_is_an_error, async |controller| {
         let request = pb::DescribeSecurityGroupsRequest { groups: vec!["gone".into()] };
         let answer = controller.admin().describe_security_groups(request).await;
         assert_eq!(exception(answer), "ResourceNotFoundException");
     }),
-    (DeleteSecurityGroup, Answered, an_unreferenced_group_is_deleted, async |controller| {
-        make(&controller, "web").await;
+    (DeleteSecurityGroup, Succeeded, an_unreferenced_group_is_deleted, async |controller| {
+        create_group(&controller, "web").await;
         let request = pb::DeleteSecurityGroupRequest { group: "web".into() };
         controller.admin().delete_security_group(request).await.unwrap();
         assert_eq!(controller.view().security_groups().count(), 0);
     }),
-    (DeleteSecurityGroup, Refused, a_referenced_group_cannot_be_deleted, async |controller| {
-        let web = make(&controller, "web").await;
-        make(&controller, "db").await;
+    (DeleteSecurityGroup, Rejected, a_referenced_group_cannot_be_deleted, async |controller| {
+        let web = create_group(&controller, "web").await;
+        create_group(&controller, "db").await;
         let of_web = SecurityGroupRule { cidr: String::new(), group_id: "web".into(), ..tcp(5432, "") };
         controller.admin().change_security_group(authorize("db", of_web)).await.unwrap();
         let request = pb::DeleteSecurityGroupRequest { group: "web".into() };
-        let (name, text) = refusal(controller.admin().delete_security_group(request).await);
+        let (name, text) = exception_and_message(controller.admin().delete_security_group(request).await);
         assert_eq!(name, "ResourceInUseException");
         assert_eq!(text, format!("resource {} has a dependent object", web.group_id));
     }),

@@ -27,14 +27,14 @@ fn list(name: Option<&str>) -> pb::ListAttributesRequest {
 }
 
 async fn listed(controller: &Controller, request: pb::ListAttributesRequest) -> Vec<(String, String)> {
-    let answer = controller.instances().list_attributes(request).await.unwrap().into_inner();
+    let response = controller.instances().list_attributes(request).await.unwrap().into_inner();
     let pair = |attribute: &pb::Attribute| (attribute.name().to_owned(), attribute.value().to_owned());
-    answer.attributes.iter().map(pair).collect()
+    response.attributes.iter().map(pair).collect()
 }
 
 cases!(
     "ecs",
-    (PutAttributes, Answered, put_attributes_override_the_agents_attributes, async |controller| {
+    (PutAttributes, Succeeded, put_attributes_override_the_agents_attributes, async |controller| {
         let id = controller.join("a").await.to_string();
         let attributes = vec![on(&id, "stack", "prod"), on(&id, "ecs.availability-zone", "b")];
         let answer = controller.instances().put_attributes(put(attributes.clone())).await;
@@ -56,7 +56,7 @@ cases!(
         let value = |name: &str| attributes.iter().find(|one| one.name() == name).map(pb::Attribute::value);
         assert_eq!((value("stack"), value("ecs.availability-zone")), (Some("prod"), Some(shown)));
     }),
-    (PutAttributes, Refused, rejects_unknown_targets_and_more_than_ten_attributes, async |controller| {
+    (PutAttributes, Rejected, rejects_unknown_targets_and_more_than_ten_attributes, async |controller| {
         let mut client = controller.instances();
         let answer = client.put_attributes(put(vec![on(&format!("{:032x}", 9), "stack", "prod")])).await;
         assert_eq!(exception(answer), "TargetNotFoundException");
@@ -70,7 +70,7 @@ cases!(
             "AttributeLimitExceededException"
         );
     }),
-    (ListAttributes, Answered, attributes_are_found_by_name_and_value, async |controller| {
+    (ListAttributes, Succeeded, attributes_are_found_by_name_and_value, async |controller| {
         let (a, b) = (controller.join("a").await.to_string(), controller.join("b").await.to_string());
         let attributes = vec![on(&a, "stack", "prod"), on(&b, "stack", "test")];
         controller.instances().put_attributes(put(attributes)).await.unwrap();
@@ -84,14 +84,14 @@ cases!(
         let page = controller.instances().list_attributes(request).await.unwrap().into_inner();
         assert_eq!((page.attributes.len(), page.next_token.is_some()), (1, true));
     }),
-    (ListAttributes, Refused, the_kind_of_target_must_be_named, async |controller| {
+    (ListAttributes, Rejected, the_kind_of_target_must_be_named, async |controller| {
         let request = pb::ListAttributesRequest { target_type: None, ..list(None) };
         assert_eq!(
             exception(controller.instances().list_attributes(request).await),
             "InvalidParameterException"
         );
     }),
-    (DeleteAttributes, Answered, a_deleted_attribute_is_gone, async |controller| {
+    (DeleteAttributes, Succeeded, a_deleted_attribute_is_gone, async |controller| {
         let id = controller.join("a").await.to_string();
         controller.instances().put_attributes(put(vec![on(&id, "stack", "prod")])).await.unwrap();
         let request = pb::DeleteAttributesRequest {
@@ -102,7 +102,7 @@ cases!(
         assert_eq!((answer.attributes[0].name(), answer.attributes[0].value()), ("stack", "prod"));
         assert_eq!(listed(&controller, list(Some("stack"))).await, []);
     }),
-    (DeleteAttributes, Refused, deleting_attributes_rejects_an_unknown_target, async |controller| {
+    (DeleteAttributes, Rejected, deleting_attributes_rejects_an_unknown_target, async |controller| {
         let attributes = vec![on(&format!("{:032x}", 9), "stack", "prod")];
         let request = pb::DeleteAttributesRequest { attributes, ..Default::default() };
         assert_eq!(

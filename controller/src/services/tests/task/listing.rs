@@ -20,7 +20,7 @@ async fn list(controller: &Controller, request: pb::ListTasksRequest) -> Vec<Str
 
 cases!(
     "ecs",
-    (ListTasks, Answered, tasks_are_found_by_each_filter, async |controller| {
+    (ListTasks, Succeeded, tasks_are_found_by_each_filter, async |controller| {
         controller.define(small_definition("small")).await;
         controller.define(small_definition("other")).await;
         let (a, b) = (controller.join("a").await, controller.join("b").await);
@@ -62,7 +62,7 @@ cases!(
         let by_deployment = pb::ListTasksRequest { started_by: Some(deployment), ..all() };
         assert_eq!(list(&controller, by_deployment).await.len(), 1);
     }),
-    (ListTasks, Answered, a_task_is_listed_by_its_desired_status, async |controller| {
+    (ListTasks, Succeeded, a_task_is_listed_by_its_desired_status, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let task = controller.run("small").await;
@@ -77,7 +77,7 @@ cases!(
         controller.report_status(id_of(&task), TaskStatus::Stopped);
         assert_eq!(list(&controller, stopped()).await.len(), 1);
     }),
-    (ListTasks, Answered, pages_join_to_the_whole_list, async |controller| {
+    (ListTasks, Succeeded, pages_join_to_the_whole_list, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         for _ in 0..7 {
@@ -98,7 +98,7 @@ cases!(
         assert_eq!(ids, list(&controller, pb::ListTasksRequest::default()).await);
         assert_eq!(ids.len(), 7);
     }),
-    (ListTasks, Refused, rejects_invalid_filters, async |controller| {
+    (ListTasks, Rejected, rejects_invalid_filters, async |controller| {
         let some = |text: &str| Some(text.to_owned());
         let both = pb::ListTasksRequest { started_by: some("me"), family: some("web"), ..Default::default() };
         assert_eq!(exception(controller.tasks().list_tasks(both).await), "InvalidParameterException");

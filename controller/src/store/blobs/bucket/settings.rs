@@ -12,7 +12,7 @@ use serde::Deserialize;
 use crate::store::blobs::StartError;
 
 /// The longest wait for the next bytes of a response. For an upload, it includes sending the part.
-const STALL: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How many times a failed S3 request is retried, within `RETRY_TIMEOUT`. After that, the error is passed on to the
 /// client that called Berth.
@@ -63,7 +63,7 @@ impl BucketSettings {
             .with_no_system_certificates(is_plain)
             // No overall timeout, because a download lasts as long as its client needs.
             .with_timeout_disabled()
-            .with_read_timeout(STALL);
+            .with_read_timeout(READ_TIMEOUT);
         if let Some(ca) = &self.ca {
             let parse = |pem: &[u8]| Certificate::from_pem_bundle(pem).map_err(io::Error::other);
             let certificates = load("--blob-store-ca", ca, parse)?;

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Bucket, unavailable};
 use crate::store::blobs::hash::{Hasher, damaged};
 use crate::store::blobs::limits::{PART_BYTES, PARTS_PER_UPLOAD, transfer_timeout};
-use crate::store::blobs::{Error, Store, Stored};
+use crate::store::blobs::{BlobInfo, Error, Store};
 
 /// The timeout for aborting a multipart upload. It fits within the controller's shutdown time.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,8 +27,8 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 struct Parts<'a> {
     bucket: &'a Bucket,
     file: &'a File,
-    blob: &'a Stored,
-    at: u64,
+    blob: &'a BlobInfo,
+    offset: u64,
     hasher: Hasher,
 }
 
@@ -39,7 +39,7 @@ impl Store {
     pub(in crate::store::blobs) async fn upload(
         &self,
         bucket: &Bucket,
-        blob: &Stored,
+        blob: &BlobInfo,
         file: Arc<File>,
     ) -> Result<(), Error> {
         let slot = Arc::clone(&bucket.uploads).acquire_owned().await.map_err(|_| stopped())?;
@@ -51,7 +51,7 @@ impl Store {
         let upload = move || {
             let _slot = slot;
             runtime.block_on(Box::pin(bucket.write(&key, &file, &blob, &cancelled)))?;
-            bucket.remember(&blob.digest, Some(key));
+            bucket.cache_key(&blob.digest, Some(key));
             Ok(())
         };
         tokio::task::spawn_blocking(upload).await.map_err(|_| stopped())?
@@ -65,11 +65,11 @@ impl Bucket {
         &self,
         key: &Path,
         file: &File,
-        blob: &Stored,
+        blob: &BlobInfo,
         cancelled: &CancellationToken,
     ) -> Result<(), Error> {
         let mut parts =
-            Parts { bucket: self, file, blob, at: 0, hasher: Hasher::new(blob.digest.algorithm()) };
+            Parts { bucket: self, file, blob, offset: 0, hasher: Hasher::new(blob.digest.algorithm()) };
         let mut multipart = None;
         let write = async {
             if blob.size <= PART_BYTES {
@@ -97,11 +97,11 @@ impl Bucket {
 impl Parts<'_> {
     async fn send(&mut self, upload: &mut dyn MultipartUpload) -> Result<(), Error> {
         let mut sending = FuturesUnordered::new();
-        while self.at < self.blob.size || !sending.is_empty() {
+        while self.offset < self.blob.size || !sending.is_empty() {
             // An upload waits for a memory permit only while it holds no other permit, so uploads cannot deadlock.
             let memory = match sending.len() {
-                _ if self.at == self.blob.size => None,
-                0 => Some(self.memory().await?),
+                _ if self.offset == self.blob.size => None,
+                0 => Some(self.acquire_memory().await?),
                 PARTS_PER_UPLOAD.. => None,
                 _ => Arc::clone(&self.bucket.parts).try_acquire_owned().ok(),
             };
@@ -116,21 +116,21 @@ impl Parts<'_> {
     }
 
     async fn next(&mut self) -> Result<(OwnedSemaphorePermit, PutPayload), Error> {
-        Ok((self.memory().await?, self.read()?))
+        Ok((self.acquire_memory().await?, self.read()?))
     }
 
-    async fn memory(&self) -> Result<OwnedSemaphorePermit, Error> {
+    async fn acquire_memory(&self) -> Result<OwnedSemaphorePermit, Error> {
         Arc::clone(&self.bucket.parts).acquire_owned().await.map_err(|_| stopped())
     }
 
     /// Reads the next part. If the file is damaged, returns an error instead of the last part.
     fn read(&mut self) -> Result<PutPayload, Error> {
-        let length = PART_BYTES.min(self.blob.size - self.at);
+        let length = PART_BYTES.min(self.blob.size - self.offset);
         let mut part = vec![0; length as usize];
-        self.file.read_exact_at(&mut part, self.at).map_err(Error::disk)?;
+        self.file.read_exact_at(&mut part, self.offset).map_err(Error::disk)?;
         self.hasher.update(&part);
-        self.at += length;
-        if self.at == self.blob.size && self.hasher.clone().finish() != self.blob.digest {
+        self.offset += length;
+        if self.offset == self.blob.size && self.hasher.clone().finish() != self.blob.digest {
             return Err(Error::disk(damaged(&self.blob.digest)));
         }
         Ok(part.into())

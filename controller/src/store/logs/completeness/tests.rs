@@ -7,7 +7,7 @@ use berth_process::entropy::Entropy;
 
 use super::*;
 
-fn whole(voters: u32) -> Mark {
+fn complete_mark(voters: u32) -> Mark {
     Mark { is_whole: true, voters, voters_since: 0 }
 }
 
@@ -15,17 +15,17 @@ fn whole(voters: u32) -> Mark {
 fn a_read_needs_one_more_disk_than_can_miss_a_write() {
     let new = Mark::default();
     let rows: [(&[Mark], usize, usize, bool); 8] = [
-        (&[whole(3), whole(3)], 3, 1, true),
-        (&[whole(3), new], 3, 1, false),
-        (&[whole(3), new, new], 3, 0, true),
-        (&[whole(1)], 1, 0, true),
-        (&[whole(5), whole(3)], 3, 1, false),
-        (&[whole(5), whole(3), whole(3)], 3, 0, true),
-        (&[whole(5); 3], 5, 2, true),
-        (&[whole(2)], 5, 4, false),
+        (&[complete_mark(3), complete_mark(3)], 3, 1, true),
+        (&[complete_mark(3), new], 3, 1, false),
+        (&[complete_mark(3), new, new], 3, 0, true),
+        (&[complete_mark(1)], 1, 0, true),
+        (&[complete_mark(5), complete_mark(3)], 3, 1, false),
+        (&[complete_mark(5), complete_mark(3), complete_mark(3)], 3, 0, true),
+        (&[complete_mark(5); 3], 5, 2, true),
+        (&[complete_mark(2)], 5, 4, false),
     ];
     for (heard, voters, silent, expected) in rows {
-        assert_eq!(is_enough(heard, voters, silent), expected, "{heard:?} of {voters}");
+        assert_eq!(is_read_quorum(heard, voters, silent), expected, "{heard:?} of {voters}");
     }
 }
 
@@ -49,7 +49,7 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64, counts_everybody: bool) -> Self {
-        let first = Disk { mark: whole(1), ..Disk::default() };
+        let first = Disk { mark: complete_mark(1), ..Disk::default() };
         Self {
             entropy: Entropy::seeded(seed),
             disks: BTreeMap::from([(0, first)]),
@@ -86,7 +86,7 @@ impl Simulation {
         }
         let voters = self.disks.len();
         for disk in self.disks.values_mut() {
-            disk.mark = seen(&disk.mark, voters).unwrap_or(disk.mark);
+            disk.mark = updated_mark(&disk.mark, voters).unwrap_or(disk.mark);
         }
     }
 
@@ -121,8 +121,8 @@ impl Simulation {
             disk.events.extend(source.events);
             disk.copied.insert(from, source.mark);
         }
-        if is_enough(disk.copied.values(), voters, voters - 1 - disk.copied.len()) {
-            disk.mark = whole(disk.mark.voters_since);
+        if is_read_quorum(disk.copied.values(), voters, voters - 1 - disk.copied.len()) {
+            disk.mark = complete_mark(disk.mark.voters_since);
             disk.copied.clear();
         }
     }
@@ -137,7 +137,7 @@ impl Simulation {
                 (0..disks.len()).filter(|at| chosen & 1 << at != 0).map(|at| disks[at]).collect();
             let marks = heard.iter().map(|disk| &disk.mark);
             let is_read = heard.len() >= majority
-                && (self.counts_everybody || is_enough(marks, disks.len(), disks.len() - heard.len()));
+                && (self.counts_everybody || is_read_quorum(marks, disks.len(), disks.len() - heard.len()));
             let lost = |event: &&u64| is_read && !heard.iter().any(|disk| disk.events.contains(event));
             if let Some(lost) = self.acknowledged.iter().find(lost) {
                 return Some(*lost);

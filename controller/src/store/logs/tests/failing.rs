@@ -28,7 +28,7 @@ async fn one_write_that_fails_does_not_end_the_archive() {
 
 async fn fail_once() {
     let dir = tempfile::tempdir().unwrap();
-    let archive = Running::open(dir.path(), 64 * MIB);
+    let archive = RunningDisk::open(dir.path(), 64 * MIB);
     archive.put("a", &[(1, "before")]).await;
     let no_limit = getrlimit(Resource::Fsize);
     setrlimit(Resource::Fsize, Rlimit { current: Some(1), ..no_limit }).unwrap();

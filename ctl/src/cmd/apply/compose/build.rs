@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use super::super::manifest::Buildable;
+use super::super::manifest::ImageBuild;
 use super::{Scope, entries, items, service_name, text};
 use crate::image::{Architecture, Build, Dockerfile};
 
@@ -38,7 +38,7 @@ const OTHER_KEYS: [&str; 8] = [
 const NO_EFFECT: &[&str] = &["isolation", "provenance", "sbom", "tags"];
 
 /// Returns the image that the service builds, if any.
-pub(super) fn map(scope: &mut Scope<'_>) -> Option<Buildable> {
+pub(super) fn map(scope: &mut Scope<'_>) -> Option<ImageBuild> {
     let (service, value) = (scope.value, &scope.value["build"]);
     let has_image = !service["image"].is_null();
     if value.is_null() {
@@ -57,7 +57,7 @@ pub(super) fn map(scope: &mut Scope<'_>) -> Option<Buildable> {
         ));
         return None;
     }
-    scope.keys("build.", value, &[&FLAGS.map(|(key, _)| key)[..], &OTHER_KEYS].concat(), NO_EFFECT);
+    scope.check_keys("build.", value, &[&FLAGS.map(|(key, _)| key)[..], &OTHER_KEYS].concat(), NO_EFFECT);
     let mut build = Build {
         context: text(&value["context"]).into(),
         dockerfile: Dockerfile::Inline(text(&value["dockerfile_inline"])),
@@ -80,7 +80,7 @@ pub(super) fn map(scope: &mut Scope<'_>) -> Option<Buildable> {
     };
     let families =
         entries(scope.services()).filter(runs_it).map(|(key, _)| service_name(&scope.target.prefix, key));
-    Some(Buildable {
+    Some(ImageBuild {
         service: service_name(&scope.target.prefix, scope.key),
         families: families.collect(),
         has_image,
@@ -153,7 +153,7 @@ fn pair(scope: &mut Scope<'_>, key: &str, name: &str, given: &Value) -> String {
 /// other users.
 fn secrets(scope: &mut Scope<'_>, build: &mut Build) {
     for mount in items(&scope.value["build"]["secrets"]) {
-        scope.keys("build.secrets.", mount, &["source", "target"], &["uid", "gid", "mode"]);
+        scope.check_keys("build.secrets.", mount, &["source", "target"], &["uid", "gid", "mode"]);
         let key = text(&mount["source"]);
         let (id, secret) = (mount["target"].as_str().unwrap_or(&key), &scope.project.model["secrets"][&key]);
         let variable = secret["environment"].as_str().and_then(|name| scope.project.variables.get(name));

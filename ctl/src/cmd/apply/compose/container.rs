@@ -130,18 +130,23 @@ pub(crate) struct Report {
 
 /// A service's task definition, which has one container.
 #[derive(Debug, Default)]
-pub(crate) struct Mapped {
+pub(crate) struct MappedDefinition {
     pub(crate) definition: ecs::RegisterTaskDefinitionRequest,
     /// Secrets to store before a task starts. Each is UTF-8, and its name changes with its content.
     pub(crate) secrets: Vec<(String, Vec<u8>)>,
 }
 
-pub(crate) fn definition(project: &Project, key: &str, family: &str, report: &mut Report) -> Mapped {
+pub(crate) fn definition(
+    project: &Project,
+    key: &str,
+    family: &str,
+    report: &mut Report,
+) -> MappedDefinition {
     let mut mapping = Mapping::new(project, key, family, report);
     image::map(&mut mapping);
     command(&mut mapping);
     environment(&mut mapping);
-    stopping(&mut mapping);
+    stop_settings(&mut mapping);
     logging(&mut mapping);
     health::map(&mut mapping);
     resources::map(&mut mapping);
@@ -156,7 +161,7 @@ pub(crate) fn definition(project: &Project, key: &str, family: &str, report: &mu
             .errors
             .push(format!("service {key}: its settings exceed 64 KiB; move large values to `configs`"));
     }
-    Mapped { definition, secrets }
+    MappedDefinition { definition, secrets }
 }
 
 fn command(mapping: &mut Mapping<'_>) {
@@ -205,7 +210,7 @@ fn environment(mapping: &mut Mapping<'_>) {
     }
 }
 
-fn stopping(mapping: &mut Mapping<'_>) {
+fn stop_settings(mapping: &mut Mapping<'_>) {
     if let Ok(period) = load::duration(text(&mapping.service["stop_grace_period"])) {
         // Use at least 1 second, because in ECS a stop timeout of 0 means the agent's default.
         mapping.container.stop_timeout = Some(i32::try_from(period.as_secs()).unwrap_or(i32::MAX).max(1));
@@ -231,7 +236,7 @@ fn logging(mapping: &mut Mapping<'_>) {
     if entries(logging).next().is_none() {
         return;
     }
-    mapping.only("logging", logging, &["driver", "options"]);
+    mapping.allow_only("logging", logging, &["driver", "options"]);
     let name = logging["driver"].as_str().unwrap_or("json-file");
     let driver = ecs::LogDriver::from_aws_name(name);
     let required: &[&str] = match driver {

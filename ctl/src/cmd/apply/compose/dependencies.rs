@@ -31,7 +31,7 @@ pub(super) fn order<'a>(scope: &mut Scope<'a>) -> Vec<&'a str> {
 pub(super) fn of(scope: &mut Scope<'_>) -> Vec<Dependency> {
     let mut all = Vec::new();
     for (key, given) in entries(&scope.value["depends_on"]) {
-        scope.keys(&format!("depends_on.{key}."), given, &["condition", "required", "restart"], &[]);
+        scope.check_keys(&format!("depends_on.{key}."), given, &["condition", "required", "restart"], &[]);
         let is_required = given["required"] != false;
         if scope.services().get(key).is_none() {
             if is_required {

@@ -4,7 +4,7 @@
 use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
-use super::super::manifest::Wanted;
+use super::super::manifest::DesiredService;
 use super::dependencies::must_complete;
 use super::{Scope, entries, items, text};
 
@@ -12,7 +12,7 @@ use super::{Scope, entries, items, text};
 /// so files give no hint of how long startup may take.
 const GRACE_PERIOD_S: i32 = 3_600;
 /// The maximum number of replicas. Source: ECS quotas, "Tasks per service".
-const REPLICAS: i32 = 5_000;
+const MAX_REPLICAS: i32 = 5_000;
 
 pub(super) fn is_global(service: &Value) -> bool {
     service["deploy"]["mode"] == "global"
@@ -21,27 +21,27 @@ pub(super) fn is_global(service: &Value) -> bool {
 /// Returns a service's replica count, which defaults to 1, or `None` if the count is invalid.
 pub(super) fn replicas(service: &Value) -> Option<i32> {
     let given = service["deploy"].get("replicas").or_else(|| service.get("scale"));
-    given.map_or(Some(1), |count| text(count).parse().ok()).filter(|count| (0..=REPLICAS).contains(count))
+    given.map_or(Some(1), |count| text(count).parse().ok()).filter(|count| (0..=MAX_REPLICAS).contains(count))
 }
 
-pub(super) fn map(scope: &mut Scope<'_>, wanted: &mut Wanted) {
-    let (service, request) = (scope.value, &mut wanted.request);
+pub(super) fn map(scope: &mut Scope<'_>, desired_service: &mut DesiredService) {
+    let (service, request) = (scope.value, &mut desired_service.request);
     let obeyed = ["mode", "replicas", "resources", "restart_policy", "placement", "update_config"];
-    scope.keys("deploy.", &service["deploy"], &obeyed, &["labels", "endpoint_mode", "rollback_config"]);
+    scope.check_keys("deploy.", &service["deploy"], &obeyed, &["labels", "endpoint_mode", "rollback_config"]);
     match text(&service["deploy"]["mode"]).as_str() {
         "" | "replicated" | "replicated-job" => request.desired_count = replicas(service),
         "global" => request.scheduling_strategy = Some(ecs::SchedulingStrategy::Daemon.into()),
         other => scope.error(format!("`deploy.mode: {other}` is not supported")),
     }
     if replicas(service).is_none() {
-        scope.error(format!("the number of replicas must be between 0 and {REPLICAS}"));
+        scope.error(format!("the number of replicas must be between 0 and {MAX_REPLICAS}"));
     }
     request.health_check_grace_period_seconds = Some(GRACE_PERIOD_S);
     request.restart_policy = restart(scope);
-    wanted.is_one_shot = request.restart_policy.is_some()
+    desired_service.is_one_shot = request.restart_policy.is_some()
         && (is_job(scope.services(), scope.key) || !is_server(scope.services(), scope.key));
     request.placement_constraints = placement(scope);
-    request.deployment_configuration = update(scope, wanted.is_one_shot);
+    request.deployment_configuration = update(scope, desired_service.is_one_shot);
 }
 
 /// Adds a note about services that have no `restart` and may be one-off jobs. Berth restarts them when they exit,
@@ -77,7 +77,7 @@ fn policy(service: &Value) -> String {
 
 fn restart(scope: &mut Scope<'_>) -> Option<ecs::ServiceRestartPolicy> {
     let (given, policy) = (&scope.value["deploy"]["restart_policy"], policy(scope.value));
-    scope.keys("deploy.restart_policy.", given, &["condition", "max_attempts"], &["delay", "window"]);
+    scope.check_keys("deploy.restart_policy.", given, &["condition", "max_attempts"], &["delay", "window"]);
     let (attempts, is_job) = (text(&given["max_attempts"]), is_job(scope.services(), scope.key));
     let max_attempts = match policy.split_once(':').unwrap_or((&policy, &attempts)) {
         ("no" | "none" | "false", _) => Some(0),
@@ -113,7 +113,7 @@ fn restart(scope: &mut Scope<'_>) -> Option<ecs::ServiceRestartPolicy> {
 
 fn update(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<ecs::DeploymentConfiguration> {
     let given = &scope.value["deploy"]["update_config"];
-    scope.keys(
+    scope.check_keys(
         "deploy.update_config.",
         given,
         &["order", "failure_action"],
@@ -134,7 +134,7 @@ fn update(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<ecs::DeploymentCon
 
 fn placement(scope: &mut Scope<'_>) -> Vec<ecs::PlacementConstraint> {
     let given = &scope.value["deploy"]["placement"];
-    scope.keys("deploy.placement.", given, &["constraints", "max_replicas_per_node"], &["preferences"]);
+    scope.check_keys("deploy.placement.", given, &["constraints", "max_replicas_per_node"], &["preferences"]);
     let mut constraints = Vec::new();
     let mut add = |kind: ecs::PlacementConstraintType, expression| {
         constraints.push(ecs::PlacementConstraint { r#type: Some(kind.into()), expression })

@@ -22,10 +22,10 @@ mod limits;
 mod merge;
 mod reader;
 mod schema;
-mod short;
+mod shell_split;
+mod short_syntax;
 mod tree;
 mod units;
-mod words;
 mod yaml;
 
 use reader::Reader;
@@ -53,7 +53,7 @@ pub(crate) struct Project {
     pub(crate) name: String,
     /// The project name before normalisation.
     pub(crate) given_name: String,
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
     pub(crate) model: Value,
     /// The variables for interpolation. The process environment overrides `.env`.
     pub(crate) variables: Variables,
@@ -64,7 +64,7 @@ pub(crate) struct Project {
 
 /// The loader's access to the local machine: the current directory, environment variables and files.
 pub(crate) struct Host<'a> {
-    pub(crate) current_folder: PathBuf,
+    pub(crate) current_dir: PathBuf,
     pub(crate) environment: Variables,
     pub(crate) read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
 }
@@ -74,9 +74,9 @@ pub(crate) fn load(options: &Options) -> Result<Project, Vec<String>> {
     let environment: Variables = std::env::vars_os()
         .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
         .collect();
-    let current_folder =
+    let current_dir =
         std::env::current_dir().map_err(|error| vec![format!("cannot read the current folder: {error}")])?;
-    load_from(options, &Host { current_folder, environment, read: &read_file })
+    load_from(options, &Host { current_dir, environment, read: &read_file })
 }
 
 /// Loads a project from the files and environment of `host`.
@@ -133,7 +133,7 @@ fn escaped(value: &Value) -> Value {
 }
 
 fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String> {
-    let discover::Found { files, folder, mut variables } = discover::project(options, reader)?;
+    let discover::ProjectFiles { files, dir, mut variables } = discover::project(options, reader)?;
     let mut sources = Vec::new();
     for path in files {
         sources.push(if path == Path::new("-") {
@@ -142,13 +142,13 @@ fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String
             assemble::Source::read(path, reader)?
         });
     }
-    let (given_name, name) = discover::name(options, &sources, &folder, &variables, reader)?;
+    let (given_name, name) = discover::name(options, &sources, &dir, &variables, reader)?;
     variables.insert(discover::PROJECT_NAME.to_owned(), name.clone());
-    let scope = assemble::Scope { folder: &folder, variables: &variables, parents: &[] };
+    let scope = assemble::Scope { dir: &dir, variables: &variables, parents: &[] };
     let mut model = assemble::model(sources, scope, reader)?;
     model["name"] = name.clone().into();
     let disabled = finish::select(&mut model, &discover::profiles(options, &variables));
-    finish::services(&mut model, &folder, &variables, reader);
+    finish::services(&mut model, &dir, &variables, reader);
     finish::resources(&mut model, reader);
     convert::omit_defaults(&mut model, &schema::PROJECT);
     // Skip the consistency check after an error: the invalid value was dropped, which would only cause follow-up
@@ -156,7 +156,7 @@ fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String
     if reader.errors.is_empty() {
         check::project(&model, &disabled, reader);
     }
-    Ok(Project { name, given_name, folder, model, variables, warnings: Vec::new(), disabled })
+    Ok(Project { name, given_name, dir, model, variables, warnings: Vec::new(), disabled })
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ const NETWORKS_PER_SERVICE: usize = 5;
 pub(super) fn network(scope: &mut Scope<'_>) -> Option<Network> {
     let given = scope.value;
     let obeyed = ["name", "driver", "internal", "external", "attachable"];
-    scope.keys("", given, &obeyed, &["ipam", "labels", "enable_ipv4", "enable_ipv6", "driver_opts"]);
+    scope.check_keys("", given, &obeyed, &["ipam", "labels", "enable_ipv4", "enable_ipv6", "driver_opts"]);
     let driver = text(&given["driver"]);
     if !["", "bridge", "overlay"].contains(&driver.as_str()) {
         scope.error(format!("the driver {driver} is not supported"));
@@ -60,7 +60,7 @@ pub(super) fn attach(
         )),
     }
     for (key, given) in entries(&scope.value["networks"]) {
-        scope.keys(&format!("networks.{key}."), given, &["aliases"], &["priority", "gw_priority"]);
+        scope.check_keys(&format!("networks.{key}."), given, &["aliases"], &["priority", "gw_priority"]);
         joined.push(aliases(scope, group(scope, key), items(&given["aliases"])));
     }
     if joined.len() > NETWORKS_PER_SERVICE {

@@ -6,22 +6,22 @@ use std::net::{IpAddr, Ipv4Addr};
 use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
-use super::super::manifest::{Exposed, Transport, Wanted, checksum};
+use super::super::manifest::{DesiredService, ExposedPort, Transport, checksum};
 use super::{Scope, items, text};
 
 /// The maximum number of published ports per service. It equals the controller's limit on target groups for a service
 /// with network aliases.
-const PUBLISHED: usize = 250;
+const MAX_PUBLISHED_PORTS: usize = 250;
 /// The range from which a published port is chosen when the file specifies none. It is below Linux's ephemeral ports.
-const CHOSEN: std::ops::Range<u16> = 20_000..32_000;
+const AUTO_PORT_RANGE: std::ops::Range<u16> = 20_000..32_000;
 
 /// Maps a service's `ports` and `expose` to port mappings and published ports. `others` are the services converted so
 /// far.
 pub(super) fn map(
     scope: &mut Scope<'_>,
     mode: ecs::NetworkMode,
-    others: &[Wanted],
-) -> (Vec<ecs::PortMapping>, Vec<Exposed>) {
+    others: &[DesiredService],
+) -> (Vec<ecs::PortMapping>, Vec<ExposedPort>) {
     let given = items(&scope.value["ports"]);
     if matches!(mode, ecs::NetworkMode::Host | ecs::NetworkMode::None) {
         if !given.is_empty() {
@@ -29,14 +29,14 @@ pub(super) fn map(
         }
         return Default::default();
     }
-    let (mut mapped, mut published) = (BTreeSet::new(), Vec::<Exposed>::new());
-    let others: Vec<&Exposed> = others.iter().flat_map(|other| &other.exposed).collect();
+    let (mut mapped, mut published) = (BTreeSet::new(), Vec::<ExposedPort>::new());
+    let others: Vec<&ExposedPort> = others.iter().flat_map(|other| &other.exposed).collect();
     // Stop as soon as there are too many published ports, because each search for a free port scans all the others.
     for one in given {
-        if published.len() > PUBLISHED {
+        if published.len() > MAX_PUBLISHED_PORTS {
             break;
         }
-        scope.keys(
+        scope.check_keys(
             "ports.",
             one,
             &["target", "published", "protocol", "host_ip", "app_protocol", "name", "mode"],
@@ -58,9 +58,9 @@ pub(super) fn map(
         });
         added.unwrap_or_else(|error| scope.error(error));
     }
-    if published.len() > PUBLISHED {
+    if published.len() > MAX_PUBLISHED_PORTS {
         scope.error(format!(
-            "more than {PUBLISHED} published ports are not supported: use `network_mode: host`"
+            "more than {MAX_PUBLISHED_PORTS} published ports are not supported: use `network_mode: host`"
         ));
     }
     // Map `expose` only in `awsvpc` mode. Every port is reachable from the service's networks anyway, and in bridge
@@ -85,7 +85,7 @@ fn number(text: &str) -> Result<u16, String> {
         .ok_or_else(|| format!("{text:?} is not a port from 1 to 65535"))
 }
 
-fn port(scope: &mut Scope<'_>, given: &Value, is_free: impl Fn(u16) -> bool) -> Result<Exposed, String> {
+fn port(scope: &mut Scope<'_>, given: &Value, is_free: impl Fn(u16) -> bool) -> Result<ExposedPort, String> {
     let port = number(&text(&given["target"]))?;
     let transport = match text(&given["protocol"]).to_lowercase().as_str() {
         "" | "tcp" => Transport::Tcp,
@@ -97,7 +97,9 @@ fn port(scope: &mut Scope<'_>, given: &Value, is_free: impl Fn(u16) -> bool) -> 
         ("" | "0", _) => {
             let sum = checksum(&format!("{}/{}/{port}", scope.target.prefix, scope.key));
             (
-                CHOSEN.start + u16::from_str_radix(&sum[..4], 16).unwrap_or(0) % (CHOSEN.end - CHOSEN.start),
+                AUTO_PORT_RANGE.start
+                    + u16::from_str_radix(&sum[..4], 16).unwrap_or(0)
+                        % (AUTO_PORT_RANGE.end - AUTO_PORT_RANGE.start),
                 u16::MAX,
             )
         }
@@ -116,17 +118,17 @@ fn port(scope: &mut Scope<'_>, given: &Value, is_free: impl Fn(u16) -> bool) -> 
     };
     let at = (first..=last).find(|at| is_free(*at)).unwrap_or(first);
     let is_plain = given["app_protocol"] != "http" || transport == Transport::Udp;
-    Ok(Exposed { port, at, health_path: String::new(), is_plain, transport, host_addresses })
+    Ok(ExposedPort { port, at, health_path: String::new(), is_plain, transport, host_addresses })
 }
 
-fn collides(one: &Exposed, other: &Exposed) -> bool {
+fn collides(one: &ExposedPort, other: &ExposedPort) -> bool {
     let (ours, theirs) = (&one.host_addresses, &other.host_addresses);
     one.at == other.at && (ours.is_empty() || theirs.is_empty() || ours.iter().any(|it| theirs.contains(it)))
 }
 
 /// Adds a published port, merging it with an existing entry for the same port: one listener serves all protocols and
 /// addresses.
-fn merge(published: &mut Vec<Exposed>, new: Exposed) -> Result<(), String> {
+fn merge(published: &mut Vec<ExposedPort>, new: ExposedPort) -> Result<(), String> {
     let Some(known) = published.iter_mut().find(|known| known.at == new.at) else {
         published.push(new);
         return Ok(());

@@ -5,8 +5,8 @@ use super::*;
 use crate::image::{Architecture, Dockerfile};
 
 fn read_for(yaml: &str, target: &Target) -> Result<Manifest, Vec<String>> {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("compose.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("compose.yaml");
     std::fs::write(&file, yaml).unwrap();
     let options = load::Options { files: vec![file], name: Some("shop".to_owned()), ..Default::default() };
     read(&load::load(&options)?, target)

@@ -12,10 +12,10 @@ use super::deploy::{is_global, replicas};
 use super::{Scope, entries, items, text};
 
 /// The prefix of the label that makes a volume of a task definition persistent.
-const PERSISTENT: &str = "berth.volume.";
+const PERSISTENT_LABEL_PREFIX: &str = "berth.volume.";
 /// The label that lists the volumes whose names lack the project prefix. Every service has the label, so the list
 /// survives the removal of any single mount.
-const BARE: &str = "berth-compose.bare-volumes";
+const BARE_VOLUMES_LABEL: &str = "berth-compose.bare-volumes";
 /// System paths that exist on every host and hold no application data, so mounting them does not bind a task to a host.
 const SYSTEM_PATHS: [&str; 13] = [
     "/dev",
@@ -42,7 +42,7 @@ struct Mount<'a> {
 
 /// Returns the Compose keys of the volumes whose names lack the project prefix in a deployed task definition.
 pub(in crate::cmd::apply) fn bare_volumes(definition: &ecs::TaskDefinition) -> Vec<String> {
-    match definition.container_definitions.iter().find_map(|one| one.docker_labels.get(BARE)) {
+    match definition.container_definitions.iter().find_map(|one| one.docker_labels.get(BARE_VOLUMES_LABEL)) {
         Some(keys) => keys.split_whitespace().map(str::to_owned).collect(),
         None => {
             let named =
@@ -54,7 +54,7 @@ pub(in crate::cmd::apply) fn bare_volumes(definition: &ecs::TaskDefinition) -> V
 
 /// Checks a top-level volume.
 pub(super) fn check(scope: &mut Scope<'_>) {
-    scope.keys("", scope.value, &["name", "external", "driver", "driver_opts", "labels"], &[]);
+    scope.check_keys("", scope.value, &["name", "external", "driver", "driver_opts", "labels"], &[]);
     let name = text(&scope.value["name"]);
     if name != plain(&name) && scope.value["external"] == true {
         scope.error(format!(
@@ -69,7 +69,7 @@ pub(super) fn check(scope: &mut Scope<'_>) {
 pub(super) fn mount(scope: &mut Scope<'_>, container: &mut ecs::ContainerDefinition) -> Vec<ecs::Volume> {
     check_mounts(scope);
     let bare: Vec<&str> = scope.target.bare_volumes.iter().map(String::as_str).collect();
-    container.docker_labels.insert(BARE.to_owned(), bare.join(" "));
+    container.docker_labels.insert(BARE_VOLUMES_LABEL.to_owned(), bare.join(" "));
     let mut volumes = BTreeMap::new();
     for (path, mount) in mounts(scope.services(), scope.key, &mut BTreeSet::new()) {
         let source = text(&mount.given["source"]);
@@ -80,7 +80,7 @@ pub(super) fn mount(scope: &mut Scope<'_>, container: &mut ecs::ContainerDefinit
             _ => continue,
         };
         if let Some(name) = persistent.filter(|_| !is_global(scope.value)) {
-            container.docker_labels.insert(format!("{PERSISTENT}{}", volume.name()), name);
+            container.docker_labels.insert(format!("{PERSISTENT_LABEL_PREFIX}{}", volume.name()), name);
         }
         container.mount_points.push(ecs::MountPoint {
             source_volume: volume.name.clone(),
@@ -101,14 +101,14 @@ fn check_mounts(scope: &mut Scope<'_>) {
         if !text(&given["target"]).starts_with('/') {
             scope.error(format!("the mount target {} must be an absolute path", given["target"]));
         }
-        scope.keys(
+        scope.check_keys(
             "volumes.",
             given,
             &["type", "source", "target", "read_only", "bind", "volume", "consistency"],
             &[],
         );
-        scope.keys("volumes.bind.", &given["bind"], &["create_host_path"], &["selinux", "propagation"]);
-        scope.keys("volumes.volume.", &given["volume"], &[], &["nocopy", "labels"]);
+        scope.check_keys("volumes.bind.", &given["bind"], &["create_host_path"], &["selinux", "propagation"]);
+        scope.check_keys("volumes.volume.", &given["volume"], &[], &["nocopy", "labels"]);
         if given["bind"]["create_host_path"] == false {
             scope.note("`volumes.bind.create_host_path: false` has no effect");
         }

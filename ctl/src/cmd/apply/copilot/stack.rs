@@ -19,7 +19,7 @@ use crate::wait::POLL;
 const CHECKSUM: &str = "Checksum";
 
 /// The desired state of a CloudFormation stack.
-pub(super) struct Wanted {
+pub(super) struct DesiredStack {
     pub(super) name: String,
     pub(super) template: Value,
     pub(super) tags: Vec<(&'static str, String)>,
@@ -52,9 +52,9 @@ pub(super) fn is_busy(stack: &pb::Stack) -> bool {
     stack.stack_status().ends_with("_IN_PROGRESS") && stack.stack_status() != "REVIEW_IN_PROGRESS"
 }
 
-// === impl Wanted ===
+// === impl DesiredStack ===
 
-impl Wanted {
+impl DesiredStack {
     /// Creates the desired stack, with a checksum output. `beside` describes settings that are deployed outside the
     /// template. It is included in the checksum, so that changing those settings counts as a change.
     pub(super) fn new(
@@ -74,11 +74,11 @@ impl Wanted {
         if self.tags.iter().any(|(key, value)| tag(known, key) != Some(value)) {
             let message =
                 format!("the stack {} already exists and does not belong to this workspace", self.name);
-            return Err(Failure::refused(message).hint("choose another application name with --name"));
+            return Err(Failure::rejected(message).hint("choose another application name with --name"));
         }
         Ok(match output(known, CHECKSUM) {
             _ if was_never_created(known) => Kind::New,
-            Some(deployed) if self.template["Outputs"][CHECKSUM]["Value"] == deployed => Kind::Same,
+            Some(deployed) if self.template["Outputs"][CHECKSUM]["Value"] == deployed => Kind::Unchanged,
             _ => Kind::Changed,
         })
     }
@@ -88,7 +88,7 @@ impl Wanted {
 
 impl<'a> Stacks<'a> {
     pub(super) fn new(context: &'a Context, session: &Session, timeout: Duration) -> Self {
-        Self { context, session: session.patient(), deadline: Instant::now() + timeout }
+        Self { context, session: session.for_waits(), deadline: Instant::now() + timeout }
     }
 
     /// Returns all stacks of the region, keyed by name.
@@ -107,7 +107,7 @@ impl<'a> Stacks<'a> {
     /// Starts creating or updating a stack, and returns its id.
     pub(super) async fn start(
         &self,
-        wanted: &Wanted,
+        desired_stack: &DesiredStack,
         parameters: BTreeMap<String, String>,
         known: Option<&pb::Stack>,
     ) -> Result<String, Failure> {
@@ -121,11 +121,11 @@ impl<'a> Stacks<'a> {
             value: Some(value.clone()),
         };
         let request = pb::CreateStackRequest {
-            stack_name: Some(wanted.name.clone()),
-            template_body: Some(wanted.template.to_string()),
+            stack_name: Some(desired_stack.name.clone()),
+            template_body: Some(desired_stack.template.to_string()),
             parameters: parameters.into_iter().map(parameter).collect(),
             capabilities: vec!["CAPABILITY_IAM".to_owned()],
-            tags: wanted.tags.iter().map(tag).collect(),
+            tags: desired_stack.tags.iter().map(tag).collect(),
             client_request_token: Some(format!("apply-{}", crate::cmd::task::client_token())),
             ..Default::default()
         };
@@ -154,7 +154,7 @@ impl<'a> Stacks<'a> {
             self.session.client.call(request).await.map(|response| response.stack_id)
         };
         let id = id.map_err(|failure| Failure {
-            message: format!("{}: {}", wanted.name, failure.message),
+            message: format!("{}: {}", desired_stack.name, failure.message),
             ..failure
         })?;
         Ok(id.unwrap_or_default())
@@ -162,8 +162,8 @@ impl<'a> Stacks<'a> {
 
     /// Waits for a stack's creation or update to succeed.
     pub(super) async fn finish(&self, id: &str) -> Result<pb::Stack, Failure> {
-        let stack = self.settle(id).await?;
-        self.expect(stack, &["CREATE_COMPLETE", "UPDATE_COMPLETE"]).await
+        let stack = self.wait_until_idle(id).await?;
+        self.ensure_status(stack, &["CREATE_COMPLETE", "UPDATE_COMPLETE"]).await
     }
 
     pub(super) async fn delete(&self, stack: &pb::Stack) -> Result<(), Failure> {
@@ -171,12 +171,12 @@ impl<'a> Stacks<'a> {
             .client
             .call(pb::DeleteStackRequest { stack_name: stack.stack_id.clone(), ..Default::default() })
             .await?;
-        let stack = self.settle(stack.stack_id()).await?;
-        self.expect(stack, &["DELETE_COMPLETE"]).await.map(drop)
+        let stack = self.wait_until_idle(stack.stack_id()).await?;
+        self.ensure_status(stack, &["DELETE_COMPLETE"]).await.map(drop)
     }
 
     /// Waits until the stack has no operation in progress.
-    pub(super) async fn settle(&self, id: &str) -> Result<pb::Stack, Failure> {
+    pub(super) async fn wait_until_idle(&self, id: &str) -> Result<pb::Stack, Failure> {
         let mut progress = None;
         loop {
             let request = pb::DescribeStacksRequest { stack_name: Some(id.to_owned()), next_token: None };
@@ -199,7 +199,7 @@ impl<'a> Stacks<'a> {
 
     /// Checks that the stack has one of `statuses`. Otherwise, the error names the first resource that failed in the
     /// latest operation.
-    async fn expect(&self, stack: pb::Stack, statuses: &[&str]) -> Result<pb::Stack, Failure> {
+    async fn ensure_status(&self, stack: pb::Stack, statuses: &[&str]) -> Result<pb::Stack, Failure> {
         if statuses.contains(&stack.stack_status()) {
             return Ok(stack);
         }

@@ -21,8 +21,8 @@ mod overrides;
 mod service;
 mod task;
 
-pub(crate) use balancer::BAND;
-pub(crate) use environment::{Environment, Side, environment};
+pub(crate) use balancer::PRIORITY_RANGE_SIZE;
+pub(crate) use environment::{Environment, Scheme, environment};
 pub(crate) use job::Job;
 use node::{Node, Report};
 
@@ -52,7 +52,7 @@ pub(crate) struct Workload {
     pub(crate) template: Value,
     pub(crate) builds: Vec<Build>,
     /// Which of the environment's two load balancers the workload uses, if any.
-    pub(crate) side: Option<Side>,
+    pub(crate) scheme: Option<Scheme>,
     /// The stack parameters that need a free listener rule priority. Each comes with the first priority of the range to
     /// choose from.
     pub(crate) priorities: Vec<(String, u32)>,
@@ -80,7 +80,7 @@ enum Kind {
 }
 
 /// A workload's CloudFormation template under construction.
-struct Draft<'a> {
+struct TemplateBuilder<'a> {
     target: Target<'a>,
     environment: &'a Environment,
     kind: Kind,
@@ -142,7 +142,7 @@ pub(crate) fn workload(
             return Err(vec![format!("the type {other:?} is not supported: use {supported}")]);
         }
     };
-    let mut draft = Draft {
+    let mut draft = TemplateBuilder {
         target,
         environment,
         kind,
@@ -213,9 +213,9 @@ impl Workload {
     }
 }
 
-// === impl Draft ===
+// === impl TemplateBuilder ===
 
-impl Draft<'_> {
+impl TemplateBuilder<'_> {
     fn add(&mut self, id: &str, kind: &str, properties: Value) {
         self.resources.insert(id.to_owned(), resource(kind, properties));
     }

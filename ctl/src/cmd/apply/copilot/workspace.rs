@@ -10,19 +10,19 @@ use crate::failure::{Failure, OrUsage as _};
 const SUMMARY: &str = ".workspace";
 const MANIFEST: &str = "manifest.yml";
 /// The number of directories searched for a workspace: the current one, and as many parents as Copilot searches.
-const FOLDERS: usize = 6;
+const MAX_SEARCH_DEPTH: usize = 6;
 const COMPOSE_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
 
 /// A Copilot workspace: the `copilot` directory, and the workloads selected for deployment.
 #[derive(Debug)]
 pub(in crate::cmd::apply) struct Workspace {
-    folder: PathBuf,
+    dir: PathBuf,
     /// The paths of the selected workloads. Empty selects all workloads.
     selected: Vec<PathBuf>,
 }
 
 /// The manifests of a workspace for one environment.
-pub(super) struct Loaded {
+pub(super) struct Manifests {
     pub(super) application: String,
     pub(super) environment_name: String,
     pub(super) environment: Environment,
@@ -41,29 +41,31 @@ impl Workspace {
         has_environment: bool,
     ) -> Result<Option<Self>, Failure> {
         let absolute = |path: &str| std::path::absolute(path).or_usage(|| format!("finding {path}"));
-        let inside = |folder: &Path| {
-            [folder.join("copilot"), folder.to_owned()].into_iter().find(|it| it.join(SUMMARY).is_file())
+        let inside = |dir: &Path| {
+            [dir.join("copilot"), dir.to_owned()].into_iter().find(|it| it.join(SUMMARY).is_file())
         };
-        let whole = |folder| Self { folder, selected: Vec::new() };
+        let whole = |dir| Self { dir, selected: Vec::new() };
         let is_manifest = |file: &String| {
             Path::new(file).is_file() && read(Path::new(file)).is_ok_and(|text| template::is_manifest(&text))
         };
         let found = match files {
-            [] if has_environment => absolute(".")?.ancestors().take(FOLDERS).find_map(inside).map(whole),
+            [] if has_environment => {
+                absolute(".")?.ancestors().take(MAX_SEARCH_DEPTH).find_map(inside).map(whole)
+            }
             [] if std::env::var_os("COMPOSE_FILE").is_some()
                 || COMPOSE_FILES.iter().any(|name| Path::new(name).exists()) =>
             {
                 None
             }
             [] => inside(&absolute(".")?).map(whole),
-            [folder] if Path::new(folder).is_dir() => inside(&absolute(folder)?).map(whole),
+            [dir] if Path::new(dir).is_dir() => inside(&absolute(dir)?).map(whole),
             [_, ..] if files.iter().all(is_manifest) => {
                 let selected = files.iter().map(|file| absolute(file)).collect::<Result<Vec<_>, _>>()?;
                 let own = selected
                     .first()
                     .and_then(|file| file.ancestors().nth(2))
                     .filter(|it| it.join(SUMMARY).is_file());
-                Some(Self { folder: own.map_or(absolute("copilot")?, Path::to_owned), selected })
+                Some(Self { dir: own.map_or(absolute("copilot")?, Path::to_owned), selected })
             }
             [_, ..] => None,
         };
@@ -77,10 +79,10 @@ impl Workspace {
 
     /// Returns the directory that paths in manifests are relative to.
     pub(super) fn root(&self) -> &Path {
-        self.folder.parent().unwrap_or(&self.folder)
+        self.dir.parent().unwrap_or(&self.dir)
     }
 
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn selects_all(&self) -> bool {
         self.selected.is_empty()
     }
 
@@ -89,7 +91,7 @@ impl Workspace {
         &self,
         application: Option<&str>,
         environment: Option<&str>,
-    ) -> Result<Loaded, Failure> {
+    ) -> Result<Manifests, Failure> {
         let (application, environment_name) =
             (self.application(application)?, self.environment(environment)?);
         for (what, name) in [("application", &application), ("environment", &environment_name)] {
@@ -106,20 +108,16 @@ impl Workspace {
             variables: &variables,
             read: &read_own,
         };
-        let (environments, mut errors) = (self.folder.join("environments"), Vec::new());
+        let (environments, mut errors) = (self.dir.join("environments"), Vec::new());
         let path = environments.join(&environment_name).join(MANIFEST);
         let text = path.exists().then(|| read(&path)).transpose().map_err(Failure::usage)?;
         let environment = template::environment(text.as_deref(), target);
         let environment = self.record(&path, environment, &mut errors).unwrap_or_default();
         errors.extend(self.extensions(&environments));
         let mut workloads: Vec<Workload> = Vec::new();
-        let all = || {
-            with_manifests(&self.folder)
-                .into_iter()
-                .map(|name| self.folder.join(name).join(MANIFEST))
-                .collect()
-        };
-        for path in if self.is_whole() { all() } else { self.selected.clone() } {
+        let all =
+            || with_manifests(&self.dir).into_iter().map(|name| self.dir.join(name).join(MANIFEST)).collect();
+        for path in if self.selects_all() { all() } else { self.selected.clone() } {
             let workload = read(&path)
                 .map_err(|error| vec![error])
                 .and_then(|text| template::workload(&text, target, &environment));
@@ -130,10 +128,10 @@ impl Workspace {
                 }
             });
             workloads.extend(self.record(&path, workload, &mut errors));
-            errors.extend(path.parent().into_iter().flat_map(|folder| self.extensions(folder)));
+            errors.extend(path.parent().into_iter().flat_map(|dir| self.extensions(dir)));
         }
         match errors.as_slice() {
-            [] => Ok(Loaded {
+            [] => Ok(Manifests {
                 has_environment: text.is_some(),
                 application,
                 environment_name,
@@ -150,19 +148,19 @@ impl Workspace {
     }
 
     fn application(&self, given: Option<&str>) -> Result<String, Failure> {
-        let path = self.folder.join(SUMMARY);
+        let path = self.dir.join(SUMMARY);
         match given {
             Some(name) => Ok(name.to_owned()),
             None if path.exists() => read(&path)
                 .and_then(|text| template::application(&text))
-                .map_err(|error| Failure::usage(format!("{}: {error}", self.shown(&path)))),
+                .map_err(|error| Failure::usage(format!("{}: {error}", self.display_path(&path)))),
             None => Err(Failure::usage("the manifest is not in a Copilot workspace")
                 .hint("name its application with --name")),
         }
     }
 
     fn environment(&self, given: Option<&str>) -> Result<String, Failure> {
-        match (given, with_manifests(&self.folder.join("environments")).as_slice()) {
+        match (given, with_manifests(&self.dir.join("environments")).as_slice()) {
             (None, [only]) => Ok(only.clone()),
             (None, []) => {
                 Err(Failure::usage("the workspace has no environment").hint("name one, such as `--env test`"))
@@ -174,34 +172,30 @@ impl Workspace {
     }
 
     /// Returns an error for each unsupported directory with which Copilot would extend or override a stack.
-    fn extensions(&self, folder: &Path) -> Vec<String> {
+    fn extensions(&self, dir: &Path) -> Vec<String> {
         let has_files = |path: &PathBuf| path.read_dir().is_ok_and(|mut entries| entries.next().is_some());
-        let found = ["addons", "overrides"].map(|name| folder.join(name)).into_iter().filter(has_files);
+        let found = ["addons", "overrides"].map(|name| dir.join(name)).into_iter().filter(has_files);
         let instead = "deploy other resources as a stack of their own, and refer to them with `from_cfn`";
-        found.map(|path| format!("{} is not supported: {instead}", self.shown(&path))).collect()
+        found.map(|path| format!("{} is not supported: {instead}", self.display_path(&path))).collect()
     }
 
     fn record<T>(&self, path: &Path, result: Result<T, Vec<String>>, errors: &mut Vec<String>) -> Option<T> {
         result
             .map_err(|found| {
-                errors.extend(found.iter().map(|error| format!("{}: {error}", self.shown(path))))
+                errors.extend(found.iter().map(|error| format!("{}: {error}", self.display_path(path))))
             })
             .ok()
     }
 
-    fn shown(&self, path: &Path) -> String {
+    fn display_path(&self, path: &Path) -> String {
         path.strip_prefix(self.root()).unwrap_or(path).display().to_string()
     }
 }
 
 /// Returns the sorted names of the subdirectories that contain a manifest.
-fn with_manifests(folder: &Path) -> Vec<String> {
-    let entries = folder
-        .read_dir()
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter(|entry| entry.path().join(MANIFEST).is_file());
+fn with_manifests(dir: &Path) -> Vec<String> {
+    let entries =
+        dir.read_dir().into_iter().flatten().flatten().filter(|entry| entry.path().join(MANIFEST).is_file());
     let mut names: Vec<String> =
         entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort();

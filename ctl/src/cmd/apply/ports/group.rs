@@ -4,9 +4,9 @@ use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2 as elb;
 
 use super::super::deployed;
-use super::super::manifest::{Exposed, Transport};
+use super::super::manifest::{ExposedPort, Transport};
 use super::port_name;
-use crate::cmd::service::own_name;
+use crate::cmd::service::unique_name;
 use crate::context::Session;
 use crate::failure::Failure;
 use crate::owner;
@@ -17,7 +17,7 @@ const DEREGISTRATION_DELAY_S: &str = "10";
 
 /// The target group that a port needs.
 pub(super) struct Group<'a> {
-    pub(super) port: &'a Exposed,
+    pub(super) port: &'a ExposedPort,
     /// The target group's two possible names. A group's protocol and target type are immutable, so changing them
     /// creates a new group under the other name.
     names: [String; 2],
@@ -88,7 +88,7 @@ pub(super) async fn replace(
 impl<'a> Group<'a> {
     pub(super) fn new(
         service: &str,
-        port: &'a Exposed,
+        port: &'a ExposedPort,
         definition: &'a ecs::TaskDefinition,
     ) -> Result<Self, Failure> {
         let maps = |one: &&ecs::ContainerDefinition| {
@@ -111,7 +111,7 @@ impl<'a> Group<'a> {
         let target_type =
             if definition.network_mode() == ecs::NetworkMode::Awsvpc { "ip" } else { "instance" };
         let name = port_name(service, port.at.into());
-        let names = [name.clone(), own_name(&format!("{name}-v2"))];
+        let names = [name.clone(), unique_name(&format!("{name}-v2"))];
         Ok(Self { port, names, container: container.name(), protocol, target_type })
     }
 
@@ -119,12 +119,12 @@ impl<'a> Group<'a> {
     /// alternate group of a canary.
     pub(super) fn is_named(&self, group: &elb::TargetGroup) -> bool {
         let found = group.target_group_name();
-        self.names.iter().any(|name| found == name || found == own_name(&format!("{name}-b")))
+        self.names.iter().any(|name| found == name || found == unique_name(&format!("{name}-b")))
     }
 
     /// Returns whether a target group has the required protocol and target type. Its port does not matter, because each
     /// task is registered with its own port.
-    pub(super) fn suits(&self, group: &elb::TargetGroup) -> bool {
+    pub(super) fn is_compatible(&self, group: &elb::TargetGroup) -> bool {
         group.protocol() == self.protocol && group.target_type() == self.target_type
     }
 
@@ -142,7 +142,7 @@ impl<'a> Group<'a> {
         if self.has_health_path(group) {
             return Ok(());
         }
-        let alternate = find(session, &own_name(&format!("{}-b", group.target_group_name()))).await?;
+        let alternate = find(session, &unique_name(&format!("{}-b", group.target_group_name()))).await?;
         for one in alternate.iter().chain([group]) {
             let request = elb::ModifyTargetGroupRequest {
                 target_group_arn: one.target_group_arn.clone(),
@@ -176,14 +176,14 @@ impl<'a> Group<'a> {
     pub(super) async fn create(&self, session: &Session) -> Result<elb::TargetGroup, Failure> {
         for name in &self.names {
             match find(session, name).await? {
-                Some(found) if self.suits(&found) => return Ok(found),
+                Some(found) if self.is_compatible(&found) => return Ok(found),
                 Some(found) if !found.load_balancer_arns.is_empty() => continue,
                 Some(unused) => delete(session, &unused).await?,
                 None => {}
             }
             return self.create_as(session, name).await;
         }
-        Err(Failure::refused(format!(
+        Err(Failure::rejected(format!(
             "the target groups {} are in use with other settings",
             self.names.join(" and ")
         )))

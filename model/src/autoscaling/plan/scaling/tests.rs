@@ -53,7 +53,7 @@ impl Fleet {
     fn new(desired: u32) -> Self {
         let mut log = fixture::Machine::new();
         let group = Group { name: GROUP.to_owned(), max: 20, desired, ..Group::default() };
-        log.must(autoscaling::Command::PutGroup(Box::new(group)).into());
+        log.must_apply(autoscaling::Command::PutGroup(Box::new(group)).into());
         let mut fleet = Self { log, samples: Vec::new(), load: 0.0, queue: Queue(0.0) };
         fleet.run(600);
         fleet
@@ -66,7 +66,7 @@ impl Fleet {
     fn change(&mut self, change: impl FnOnce(&mut Group)) {
         let mut group = self.group().clone();
         change(&mut group);
-        self.log.must(autoscaling::Command::PutGroup(Box::new(group)).into());
+        self.log.must_apply(autoscaling::Command::PutGroup(Box::new(group)).into());
     }
 
     fn admission(&self) -> Admission {
@@ -80,7 +80,7 @@ impl Fleet {
             ..request
         };
         let (arn, command) = policy::put(&request, &self.log.state, &mut self.admission())?;
-        self.log.must(command);
+        self.log.must_apply(command);
         Ok(arn)
     }
 
@@ -95,7 +95,7 @@ impl Fleet {
             ..request
         };
         let ((), command) = schedule::put(&request, &self.log.state, &mut self.admission())?;
-        self.log.must(command);
+        self.log.must_apply(command);
         Ok(())
     }
 
@@ -114,7 +114,7 @@ impl Fleet {
             ..Default::default()
         };
         let put = crate::cloudwatch::validate::alarm::put(&request, &self.log.state, &mut self.admission());
-        self.log.must(put.unwrap().1);
+        self.log.must_apply(put.unwrap().1);
     }
 
     /// Brings the number of machines to the desired capacity, as the capacity planner and a driver would.
@@ -153,7 +153,7 @@ impl Fleet {
             commands.extend(plan(view, GROUP, (&self.samples, &self.queue), now).commands);
             let before = self.group().desired;
             for command in commands {
-                self.log.must(command);
+                self.log.must_apply(command);
             }
             changes.extend(Some(self.group().desired).filter(|desired| *desired != before));
         }
@@ -338,7 +338,7 @@ fn executing_a_step_policy_counts_the_machines_that_are_starting() {
             ..Default::default()
         };
         let executed = policy::execute(&request, &fleet.log.state, &fleet.admission());
-        let executed = executed.map(|((), command)| command.map(|command| fleet.log.must(command)));
+        let executed = executed.map(|((), command)| command.map(|command| fleet.log.must_apply(command)));
         assert_eq!(executed.map(|_| fleet.group().desired).map_err(drop), expected);
     }
 }

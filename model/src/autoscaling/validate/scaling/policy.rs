@@ -5,10 +5,10 @@ use std::time::Duration;
 use berth_proto::asg::v1 as pb;
 use berth_proto::autoscaling::v1 as application;
 
-use super::{check_name, listed, logged, page_key};
-use crate::application_autoscaling::step::Steps;
+use super::{check_name, listed, log_command, page_key};
+use crate::application_autoscaling::step::StepScaling;
 use crate::application_autoscaling::validate::policy as shared;
-use crate::application_autoscaling::{Metric, Tracking};
+use crate::application_autoscaling::{Metric, TargetTracking};
 use crate::autoscaling::plan::scaling::Scaler;
 use crate::autoscaling::scaling::{
     CPU_METRIC, Command, DIMENSION, MEMORY_METRIC, POLICIES_PER_GROUP, Policy, Rule,
@@ -20,7 +20,7 @@ use crate::core::error::{ApiError, AsgError, Exception};
 use crate::core::page::{Order, Page};
 use crate::core::wire::Wire;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted};
 
 const SIMPLE: &str = "SimpleScaling";
 const STEP: &str = "StepScaling";
@@ -66,7 +66,7 @@ pub fn put(
     let arn = policy.arn(group, name, view.scope());
     Ok((
         arn,
-        logged(Command::SetPolicy {
+        log_command(Command::SetPolicy {
             group: group.clone(),
             name: name.to_owned(),
             policy: Some(Box::new(policy)),
@@ -77,11 +77,11 @@ pub fn put(
 /// Validates DeletePolicy.
 pub fn delete(request: &pb::DeletePolicyRequest, view: &State) -> Accepted<()> {
     let (group, name, _) = named(request.auto_scaling_group_name(), request.policy_name(), view)?;
-    Ok(((), logged(Command::SetPolicy { group: group.to_owned(), name: name.to_owned(), policy: None })))
+    Ok(((), log_command(Command::SetPolicy { group: group.to_owned(), name: name.to_owned(), policy: None })))
 }
 
 /// Validates ExecutePolicy. As on AWS, it also works while `AlarmNotification` is suspended.
-pub fn execute(request: &pb::ExecutePolicyRequest, view: &State, admission: &Admission) -> Decided<()> {
+pub fn execute(request: &pb::ExecutePolicyRequest, view: &State, admission: &Admission) -> MaybeAccepted<()> {
     let (group, name, policy) = named(request.auto_scaling_group_name(), request.policy_name(), view)?;
     let (scaling, group) = (required("PolicyName", view.asg().scaling.of(group))?, changeable(group, view)?);
     if !policy.spec.enabled() {
@@ -120,11 +120,11 @@ pub fn execute(request: &pb::ExecutePolicyRequest, view: &State, admission: &Adm
         }
         (Rule::Track(_), ..) => return Err(unsupported(format_args!("ExecutePolicy for {TRACKING}"))),
     };
-    Ok(((), scaler.scale(name, wanted, "A user request").map(logged)))
+    Ok(((), scaler.scale(name, wanted, "A user request").map(log_command)))
 }
 
 /// Returns a page of policies for DescribePolicies.
-pub fn describe(request: &pb::DescribePoliciesRequest, view: &State) -> Listed<pb::ScalingPolicy> {
+pub fn describe(request: &pb::DescribePoliciesRequest, view: &State) -> ListResult<pb::ScalingPolicy> {
     let is_among =
         |list: &[String], texts: &[&str]| list.is_empty() || list.iter().any(|one| texts.contains(&&**one));
     let groups = listed(request.auto_scaling_group_name(), view)?;
@@ -136,7 +136,7 @@ pub fn describe(request: &pb::DescribePoliciesRequest, view: &State) -> Listed<p
             && is_among(&request.policy_types, &[policy.spec.policy_type()])
     });
     let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
-    let page = bounds.cut(found, Order::Ascending, |(group, name, _)| page_key(group, name));
+    let page = bounds.paginate(found, Order::Ascending, |(group, name, _)| page_key(group, name));
     let items = page.items.into_iter().map(|(group, name, policy)| render(group, name, policy, view));
     Ok(Page { items: items.collect(), next_token: page.next_token })
 }
@@ -171,7 +171,7 @@ fn named<'a>(
 ) -> Result<(&'a str, &'a str, &'a Policy), ApiError> {
     let tables = &view.asg().scaling;
     let found = if name.starts_with("arn:") {
-        tables.policy_at(name, view.scope()).filter(|(of, ..)| group.is_empty() || *of == group)
+        tables.policy_by_arn(name, view.scope()).filter(|(of, ..)| group.is_empty() || *of == group)
     } else {
         find(required("AutoScalingGroupName", Some(group).filter(|group| !group.is_empty()))?, view)?;
         tables.of(group).and_then(|scaling| scaling.policies.get(name)).map(|policy| (group, name, policy))
@@ -209,7 +209,7 @@ fn rule(kind: &str, request: &pb::PutScalingPolicyRequest) -> Result<Rule, ApiEr
 fn steps(
     request: &pb::PutScalingPolicyRequest,
     step_adjustments: Vec<application::StepAdjustment>,
-) -> Result<Steps, ApiError> {
+) -> Result<StepScaling, ApiError> {
     let is_negative = step_adjustments.iter().any(|step| step.scaling_adjustment() < 0);
     if is_negative && request.adjustment_type() == "ExactCapacity" {
         return Err(ApiError::invalid("ScalingAdjustment cannot be negative with ExactCapacity."));
@@ -227,7 +227,7 @@ fn steps(
 fn tracking(
     given: &pb::TargetTrackingConfiguration,
     request: &pb::PutScalingPolicyRequest,
-) -> Result<Tracking, ApiError> {
+) -> Result<TargetTracking, ApiError> {
     let target = given.target_value();
     if !(target.is_finite() && target > 0.0) {
         return Err(ApiError::invalid(format!("TargetValue must be a positive number, got {target}.")));
@@ -248,7 +248,7 @@ fn tracking(
         }
     };
     let (out_cooldown, in_cooldown) = (Duration::ZERO, Duration::ZERO);
-    Ok(Tracking { metric, target, out_cooldown, in_cooldown, only_out: given.disable_scale_in() })
+    Ok(TargetTracking { metric, target, out_cooldown, in_cooldown, only_out: given.disable_scale_in() })
 }
 
 /// Parses a customised metric. The group's own CPU and memory metrics are read from the agents' samples, which are

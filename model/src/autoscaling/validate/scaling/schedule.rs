@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use berth_proto::asg::v1 as pb;
 
-use super::{check_name, listed, logged, page_key};
+use super::{check_name, listed, log_command, page_key};
 use crate::autoscaling::limits::GROUP_SIZE;
 use crate::autoscaling::scaling::{ACTIONS_PER_GROUP, Action, Command};
 use crate::autoscaling::validate::{bounds, changeable, find, number};
@@ -15,7 +15,7 @@ use crate::core::page::{Order, Page};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted};
 
 /// How far in the past a `StartTime` may be and still count as "now", to allow for latency and clock skew.
 const SKEW: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ pub fn put(
     };
     let mut actions = Changes::new();
     add(&one, group, &mut actions, view, admission)?;
-    Ok(((), logged(Command::SetActions { group: group.clone(), actions })))
+    Ok(((), log_command(Command::SetActions { group: group.clone(), actions })))
 }
 
 /// Validates BatchPutScheduledUpdateGroupAction. An invalid action is reported as a failure and does not affect the
@@ -53,7 +53,7 @@ pub fn put_many(
     request: &pb::BatchPutScheduledUpdateGroupActionRequest,
     view: &State,
     admission: &mut Admission,
-) -> Decided<Failures> {
+) -> MaybeAccepted<Failures> {
     let group = &changeable(request.auto_scaling_group_name(), view)?.name;
     let (mut actions, mut failures) = (Changes::new(), Failures::new());
     for one in &request.scheduled_update_group_actions {
@@ -62,30 +62,30 @@ pub fn put_many(
     }
     Ok((
         failures,
-        (!actions.is_empty()).then(|| logged(Command::SetActions { group: group.clone(), actions })),
+        (!actions.is_empty()).then(|| log_command(Command::SetActions { group: group.clone(), actions })),
     ))
 }
 
 /// Validates DeleteScheduledAction.
 pub fn delete(request: &pb::DeleteScheduledActionRequest, view: &State) -> Accepted<()> {
     let group = &find(request.auto_scaling_group_name(), view)?.name;
-    let actions = Changes::from([(known(request.scheduled_action_name(), group, view)?, None)]);
-    Ok(((), logged(Command::SetActions { group: group.clone(), actions })))
+    let actions = Changes::from([(resolve_name(request.scheduled_action_name(), group, view)?, None)]);
+    Ok(((), log_command(Command::SetActions { group: group.clone(), actions })))
 }
 
 /// Validates BatchDeleteScheduledAction. Unknown actions are reported as failures.
-pub fn delete_many(request: &pb::BatchDeleteScheduledActionRequest, view: &State) -> Decided<Failures> {
+pub fn delete_many(request: &pb::BatchDeleteScheduledActionRequest, view: &State) -> MaybeAccepted<Failures> {
     let group = &find(request.auto_scaling_group_name(), view)?.name;
     let (mut actions, mut failures) = (Changes::new(), Failures::new());
     for name in &request.scheduled_action_names {
-        match known(name, group, view) {
+        match resolve_name(name, group, view) {
             Ok(name) => drop(actions.insert(name, None)),
             Err(error) => failures.push(failure(name, error)),
         }
     }
     Ok((
         failures,
-        (!actions.is_empty()).then(|| logged(Command::SetActions { group: group.clone(), actions })),
+        (!actions.is_empty()).then(|| log_command(Command::SetActions { group: group.clone(), actions })),
     ))
 }
 
@@ -94,7 +94,7 @@ pub fn delete_many(request: &pb::BatchDeleteScheduledActionRequest, view: &State
 pub fn describe(
     request: &pb::DescribeScheduledActionsRequest,
     view: &State,
-) -> Listed<pb::ScheduledUpdateGroupAction> {
+) -> ListResult<pb::ScheduledUpdateGroupAction> {
     let names = &request.scheduled_action_names;
     let [start, end] =
         [&request.start_time, &request.end_time].map(|time| time.as_ref().map(Timestamp::from_message));
@@ -109,7 +109,7 @@ pub fn describe(
         names.contains(name) || names.contains(&action.arn(group, name, view.scope()))
     });
     let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
-    let page = bounds.cut(found, Order::Ascending, |(group, name, _)| page_key(group, name));
+    let page = bounds.paginate(found, Order::Ascending, |(group, name, _)| page_key(group, name));
     let items = page.items.into_iter().map(|(group, name, action)| pb::ScheduledUpdateGroupAction {
         auto_scaling_group_name: Some(group.to_owned()),
         scheduled_action_name: Some(name.clone()),
@@ -164,12 +164,12 @@ fn first_run(action: &Action, now: Timestamp) -> Result<Timestamp, ApiError> {
     if start.zip(end).is_some_and(|(start, end)| end <= start) {
         return Err(ApiError::invalid("EndTime must be later than StartTime."));
     }
-    let schedule = action.schedule().map_err(|mistake| ApiError::invalid(format!("{mistake}.")))?;
+    let schedule = action.schedule().map_err(|error| ApiError::invalid(format!("{error}.")))?;
     match (start, schedule) {
         (Some(start), _) if now.since(start) <= SKEW => Ok(start),
         // A recurring action may have a StartTime in the past, because Terraform resends the original StartTime with
         // every change.
-        (_, Some(schedule)) => action.after(&schedule, now).ok_or_else(|| {
+        (_, Some(schedule)) => action.next_after(&schedule, now).ok_or_else(|| {
             ApiError::invalid(
                 "The action would never run: its Recurrence has no time between now and its EndTime.",
             )
@@ -197,7 +197,7 @@ fn check_sizes(request: &pb::ScheduledUpdateGroupActionRequest) -> Result<(), Ap
 }
 
 /// Resolves the name or ARN of one of the group's scheduled actions to its name.
-fn known(reference: &str, group: &str, view: &State) -> Result<String, ApiError> {
+fn resolve_name(reference: &str, group: &str, view: &State) -> Result<String, ApiError> {
     let mut actions = view.asg().scaling.of(group).into_iter().flat_map(|scaling| &scaling.actions);
     let found = actions
         .find(|(name, action)| *name == reference || action.arn(group, name, view.scope()) == reference);

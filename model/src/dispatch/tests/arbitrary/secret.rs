@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::command::Command;
 use crate::core::time::Timestamp;
-use crate::fixture::Dice;
+use crate::fixture::SeededRng;
 use crate::secretsmanager::command::{ChangeSecret, Deletion, MoveSecretStage};
 use crate::secretsmanager::{CURRENT, SecretVersion};
 use crate::ssm::command::{LabelParameter, PutParameter, TagParameter};
@@ -12,36 +12,38 @@ use crate::ssm::parameter::{ParameterType, ParameterVersion};
 use crate::state::State;
 
 /// Returns a random parameter or secret command.
-pub(super) fn command(state: &State, now: Timestamp, dice: &mut Dice) -> Command {
-    match dice.below(10) {
-        0..=2 => Command::PutParameter(Box::new(parameter(state, now, dice))),
-        3..=5 => Command::ChangeSecret(Box::new(secret(state, now, dice))),
+pub(super) fn command(state: &State, now: Timestamp, seeded_rng: &mut SeededRng) -> Command {
+    match seeded_rng.below(10) {
+        0..=2 => Command::PutParameter(Box::new(parameter(state, now, seeded_rng))),
+        3..=5 => Command::ChangeSecret(Box::new(secret(state, now, seeded_rng))),
         6 => Command::LabelParameter(Box::new(LabelParameter {
-            name: parameter_name(dice),
-            version: dice.below(4),
-            set: vec![format!("l{}", dice.below(12))],
-            removed: vec![format!("l{}", dice.below(12))],
+            name: parameter_name(seeded_rng),
+            version: seeded_rng.below(4),
+            set: vec![format!("l{}", seeded_rng.below(12))],
+            removed: vec![format!("l{}", seeded_rng.below(12))],
         })),
-        7 => Command::MoveSecretStage(Box::new(move_stage(state, dice))),
+        7 => Command::MoveSecretStage(Box::new(move_stage(state, seeded_rng))),
         8 => Command::TagParameter(Box::new(TagParameter {
-            name: parameter_name(dice),
-            set: tags(dice),
+            name: parameter_name(seeded_rng),
+            set: tags(seeded_rng),
             removed: vec!["0".to_owned()],
         })),
-        _ => Command::DeleteParameters((0..=dice.below(2)).map(|_| parameter_name(dice)).collect()),
+        _ => {
+            Command::DeleteParameters((0..=seeded_rng.below(2)).map(|_| parameter_name(seeded_rng)).collect())
+        }
     }
 }
 
-fn parameter_name(dice: &mut Dice) -> String {
-    format!("/p/{}", dice.below(3))
+fn parameter_name(seeded_rng: &mut SeededRng) -> String {
+    format!("/p/{}", seeded_rng.below(3))
 }
 
-fn parameter(state: &State, now: Timestamp, dice: &mut Dice) -> PutParameter {
-    let name = parameter_name(dice);
+fn parameter(state: &State, now: Timestamp, seeded_rng: &mut SeededRng) -> PutParameter {
+    let name = parameter_name(seeded_rng);
     let latest = state.parameter(&name).map_or(0, |known| known.latest().version);
     let version = ParameterVersion {
-        version: if dice.percent(85) { latest + 1 } else { dice.below(4) },
-        kind: *dice.pick(&ParameterType::ALL),
+        version: if seeded_rng.percent(85) { latest + 1 } else { seeded_rng.below(4) },
+        kind: *seeded_rng.pick(&ParameterType::ALL),
         sealed_value: vec![1, 2, 3],
         description: String::new(),
         allowed_pattern: String::new(),
@@ -52,43 +54,43 @@ fn parameter(state: &State, now: Timestamp, dice: &mut Dice) -> PutParameter {
         written_by: "somebody".into(),
         labels: Vec::new(),
     };
-    PutParameter { name, version, tags: tags(dice) }
+    PutParameter { name, version, tags: tags(seeded_rng) }
 }
 
-fn tags(dice: &mut Dice) -> BTreeMap<String, String> {
-    (0..dice.below(3)).map(|number| (number.to_string(), "x".to_owned())).collect()
+fn tags(seeded_rng: &mut SeededRng) -> BTreeMap<String, String> {
+    (0..seeded_rng.below(3)).map(|number| (number.to_string(), "x".to_owned())).collect()
 }
 
-fn secret(state: &State, now: Timestamp, dice: &mut Dice) -> ChangeSecret {
-    let name = format!("s{}", dice.below(3));
+fn secret(state: &State, now: Timestamp, seeded_rng: &mut SeededRng) -> ChangeSecret {
+    let name = format!("s{}", seeded_rng.below(3));
     let generation = state.secret(&name).map_or(0, |known| known.generation);
     let version = SecretVersion {
         sealed_value: vec![4, 5, 6],
         is_binary: false,
-        id: dice.below(9).to_string(),
+        id: seeded_rng.below(9).to_string(),
         stages: vec![CURRENT.to_owned()],
         created_at: now,
     };
-    let deletion = *dice.pick(&[
+    let deletion = *seeded_rng.pick(&[
         Deletion::At(now),
         Deletion::At(now.plus(std::time::Duration::from_secs(60))),
         Deletion::Never,
     ]);
     ChangeSecret {
         name,
-        seen: if dice.percent(85) { generation } else { dice.below(4) },
+        seen: if seeded_rng.percent(85) { generation } else { seeded_rng.below(4) },
         suffix: "AbCdEf".into(),
-        description: dice.percent(50).then(|| "of tests".into()),
+        description: seeded_rng.percent(50).then(|| "of tests".into()),
         key_id: None,
-        version: dice.percent(70).then_some(version),
-        deletion: dice.percent(30).then_some(deletion),
-        tags: dice.percent(20).then(|| tags(dice)),
+        version: seeded_rng.percent(70).then_some(version),
+        deletion: seeded_rng.percent(30).then_some(deletion),
+        tags: seeded_rng.percent(20).then(|| tags(seeded_rng)),
     }
 }
 
-fn move_stage(state: &State, dice: &mut Dice) -> MoveSecretStage {
-    let name = format!("s{}", dice.below(3));
+fn move_stage(state: &State, seeded_rng: &mut SeededRng) -> MoveSecretStage {
+    let name = format!("s{}", seeded_rng.below(3));
     let seen = state.secret(&name).map_or(0, |known| known.generation);
-    let stage = dice.pick(&[CURRENT, "mine"]).to_string();
-    MoveSecretStage { name, seen, stage, to: dice.percent(80).then(|| dice.below(9).to_string()) }
+    let stage = seeded_rng.pick(&[CURRENT, "mine"]).to_string();
+    MoveSecretStage { name, seen, stage, to: seeded_rng.percent(80).then(|| seeded_rng.below(9).to_string()) }
 }

@@ -52,8 +52,8 @@ fn read(name: &str) -> Result<String, ApiError> {
     Ok(if name == "/golden" { image::id("kvm", "ubuntu") } else { "hunter2".to_owned() })
 }
 
-fn commit<T>(world: &mut World, decided: Decided<T>) -> Result<T, ApiError> {
-    let (subject, command) = decided?;
+fn commit<T>(world: &mut World, maybe_accepted: MaybeAccepted<T>) -> Result<T, ApiError> {
+    let (subject, command) = maybe_accepted?;
     if let Some(command) = command {
         world.apply(command);
     }

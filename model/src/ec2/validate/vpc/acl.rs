@@ -2,12 +2,12 @@
 
 use berth_proto::ec2::v1 as pb;
 
-use super::{add, check_same_vpc, earlier, error, limit, new, new_id, put, remove, required};
+use super::{add, check_same_vpc, error, find_by_client_token, limit, new, new_id, put, remove, required};
 use crate::core::error::{ApiError, Ec2Error};
 use crate::ec2::limits::ENTRIES_PER_ACL;
 use crate::ec2::view::vpc::Catalog;
 use crate::ec2::vpc::{Acl, AclEntry, Association, Resource, Subnet, Vpc};
-use crate::validate::{Admission, Decided};
+use crate::validate::{Admission, MaybeAccepted};
 
 /// The rule number of the last entry of every ACL, which denies all remaining traffic.
 pub const LAST_RULE: i32 = 32_767;
@@ -17,9 +17,10 @@ pub fn create(
     request: &pb::CreateNetworkAclRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<Resource<Acl>> {
+) -> MaybeAccepted<Resource<Acl>> {
     let vpc_id = catalog.get::<Vpc>(required("VpcId", request.vpc_id())?)?.id;
-    if let Some(acl) = earlier(request.client_token(), catalog, |it: &Acl| it.vpc_id == vpc_id)? {
+    if let Some(acl) = find_by_client_token(request.client_token(), catalog, |it: &Acl| it.vpc_id == vpc_id)?
+    {
         return Ok((acl, None));
     }
     let acl = new(Acl { vpc_id, entries: Vec::new() }, &request.tag_specifications, catalog, admission)?;
@@ -31,7 +32,7 @@ pub fn delete(
     request: &pb::DeleteNetworkAclRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     remove(vec![acl(request.network_acl_id(), catalog)?.id], catalog)
 }
 
@@ -40,7 +41,7 @@ pub fn create_entry(
     request: &pb::CreateNetworkAclEntryRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let (mut acl, entry) = (acl(request.network_acl_id(), catalog)?, entry(request)?);
     if position(&acl, entry.is_egress, entry.number).is_ok() {
         let text = format!("The network acl entry identified by {} already exists.", entry.number);
@@ -59,7 +60,7 @@ pub fn replace_entry(
     request: &pb::CreateNetworkAclEntryRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let (mut acl, entry) = (acl(request.network_acl_id(), catalog)?, entry(request)?);
     let at = position(&acl, entry.is_egress, entry.number)?;
     acl.spec.entries[at] = entry;
@@ -71,7 +72,7 @@ pub fn delete_entry(
     request: &pb::DeleteNetworkAclEntryRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let mut acl = acl(request.network_acl_id(), catalog)?;
     let at = position(&acl, request.egress(), request.rule_number())?;
     acl.spec.entries.remove(at);
@@ -83,7 +84,7 @@ pub fn replace_association(
     request: &pb::ReplaceNetworkAclAssociationRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let old = required("AssociationId", request.association_id())?;
     let acl = acl(request.network_acl_id(), catalog)?;
     let found = catalog.all::<Subnet>().into_iter().find(|subnet| subnet.spec.acl.id == old);

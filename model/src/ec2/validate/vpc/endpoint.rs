@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 use berth_proto::ec2::v1 as pb;
 use serde_json::Value;
 
-use super::{add, check_same_vpc, command, earlier, error, limit, new, one_of, put, required};
+use super::{add, check_same_vpc, command, error, find_by_client_token, limit, new, one_of, put, required};
 use crate::core::arn::fnv128;
 use crate::core::error::{ApiError, Ec2Error};
 use crate::ec2::limits::{ENDPOINT_POLICY_BYTES, IDS_PER_ENDPOINT, IDS_PER_REQUEST};
-use crate::ec2::validate::permission::known;
+use crate::ec2::validate::permission::find_group;
 use crate::ec2::view::vpc::{Catalog, default_vpc_id};
 use crate::ec2::vpc::{Endpoint, Resource, RouteTable, Subnet, Vpc};
 use crate::state::State;
-use crate::validate::{Admission, Decided};
+use crate::validate::{Admission, MaybeAccepted};
 
 /// The services that have gateway endpoints, and therefore prefix lists.
 pub const GATEWAY_SERVICES: [&str; 2] = ["dynamodb", "s3"];
@@ -47,7 +47,7 @@ pub fn create(
     request: &pb::CreateVpcEndpointRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<Resource<Endpoint>> {
+) -> MaybeAccepted<Resource<Endpoint>> {
     let vpc_id = catalog.get::<Vpc>(required("VpcId", request.vpc_id())?)?.id;
     let name = required("ServiceName", request.service_name())?;
     let is_gateway =
@@ -56,7 +56,7 @@ pub fn create(
         return Err(ApiError::invalid(format!("{name} has no gateway endpoints. Use the type Interface.")));
     }
     let is_same = |it: &Endpoint| it.vpc_id == vpc_id && it.service_name == name;
-    if let Some(endpoint) = earlier(request.client_token(), catalog, is_same)? {
+    if let Some(endpoint) = find_by_client_token(request.client_token(), catalog, is_same)? {
         return Ok((endpoint, None));
     }
     let mut spec = Endpoint {
@@ -90,7 +90,7 @@ pub fn modify(
     request: &pb::ModifyVpcEndpointRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let mut endpoint = catalog.get::<Endpoint>(required("VpcEndpointId", request.vpc_endpoint_id())?)?;
     change(&mut endpoint.spec, request, catalog)?;
     put((), endpoint, catalog)
@@ -101,7 +101,7 @@ pub fn delete(
     request: &pb::DeleteVpcEndpointsRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<Vec<String>> {
+) -> MaybeAccepted<Vec<String>> {
     if request.vpc_endpoint_ids.len() > IDS_PER_REQUEST {
         return Err(limit("endpoints in a request", IDS_PER_REQUEST));
     }
@@ -139,7 +139,7 @@ fn change(
         check(id, &catalog.get::<Subnet>(id)?.spec.vpc_id)?;
     }
     for id in BTreeSet::from_iter(&request.add_security_group_ids) {
-        let vpc_id = known(Some(id), None, catalog.view)?.vpc_id.clone();
+        let vpc_id = find_group(Some(id), None, catalog.view)?.vpc_id.clone();
         check(id, &vpc_id.unwrap_or_else(|| default_vpc_id(catalog.view)))?;
     }
     if request.reset_policy() {

@@ -4,19 +4,19 @@ use core::net::Ipv4Addr;
 
 use berth_proto::ec2::v1 as pb;
 
-use super::{add, check_not_default, earlier, error, limit, new, one_of, put, remove, required};
+use super::{add, check_not_default, error, find_by_client_token, limit, new, one_of, put, remove, required};
 use crate::core::error::{ApiError, Ec2Error};
 use crate::ec2::limits::ADDRESSES;
 use crate::ec2::view::vpc::Catalog;
 use crate::ec2::vpc::{Address, InternetGateway, NatGateway, Resource, Subnet, Vpc};
-use crate::validate::{Admission, Decided};
+use crate::validate::{Admission, MaybeAccepted};
 
 /// Validates `CreateInternetGateway`.
 pub fn create_internet(
     request: &pb::CreateInternetGatewayRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<Resource<InternetGateway>> {
+) -> MaybeAccepted<Resource<InternetGateway>> {
     add(new(InternetGateway { vpc_id: None }, &request.tag_specifications, catalog, admission)?, "", catalog)
 }
 
@@ -25,11 +25,11 @@ pub fn delete_internet(
     request: &pb::DeleteInternetGatewayRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let gateway = internet(request.internet_gateway_id(), catalog)?;
     check_not_default(&gateway.id)?;
     match &gateway.spec.vpc_id {
-        Some(vpc) => Err(super::needed(&gateway.id, vpc)),
+        Some(vpc) => Err(super::dependency_violation(&gateway.id, vpc)),
         None => remove(vec![gateway.id], catalog),
     }
 }
@@ -39,7 +39,7 @@ pub fn attach(
     request: &pb::AttachInternetGatewayRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let mut gateway = internet(request.internet_gateway_id(), catalog)?;
     let vpc_id = Some(catalog.get::<Vpc>(required("VpcId", request.vpc_id())?)?.id);
     if gateway.spec.vpc_id == vpc_id {
@@ -62,7 +62,7 @@ pub fn detach(
     request: &pb::AttachInternetGatewayRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let mut gateway = internet(request.internet_gateway_id(), catalog)?;
     let vpc = required("VpcId", request.vpc_id())?;
     check_not_default(&gateway.id)?;
@@ -80,7 +80,7 @@ pub fn create_nat(
     request: &pb::CreateNatGatewayRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<Resource<NatGateway>> {
+) -> MaybeAccepted<Resource<NatGateway>> {
     let subnet = catalog.get::<Subnet>(required("SubnetId", request.subnet_id())?)?;
     let allocation_id = match one_of("ConnectivityType", request.connectivity_type(), &["public", "private"])?
     {
@@ -89,10 +89,10 @@ pub fn create_nat(
         _ => return Err(ApiError::invalid("A private NAT gateway cannot have an AllocationId.")),
     };
     let is_same = |it: &NatGateway| it.subnet_id == subnet.id && it.allocation_id == allocation_id;
-    if let Some(gateway) = earlier(request.client_token(), catalog, is_same)? {
+    if let Some(gateway) = find_by_client_token(request.client_token(), catalog, is_same)? {
         return Ok((gateway, None));
     }
-    if let Some(user) = allocation_id.as_deref().and_then(|id| user_of(id, catalog)) {
+    if let Some(user) = allocation_id.as_deref().and_then(|id| nat_gateway_using(id, catalog)) {
         let text = format!("The elastic IP address is already associated with {user}.");
         return Err(error(Ec2Error::AlreadyAssociated, text));
     }
@@ -115,7 +115,7 @@ pub fn delete_nat(
     request: &pb::DeleteNatGatewayRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let id = catalog.get::<NatGateway>(required("NatGatewayId", request.nat_gateway_id())?)?.id;
     remove(vec![id.clone()], catalog).map(|((), command)| (id, command))
 }
@@ -125,7 +125,7 @@ pub fn allocate(
     request: &pb::AllocateAddressRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<Resource<Address>> {
+) -> MaybeAccepted<Resource<Address>> {
     one_of("Domain", request.domain(), &["vpc", "standard"])?;
     let taken: Vec<Ipv4Addr> = catalog.view.vpcs().all::<Address>().map(|(_, address)| address.ip).collect();
     let all = (1..=254).map(|last| Ipv4Addr::new(203, 0, 113, last));
@@ -137,12 +137,16 @@ pub fn allocate(
 }
 
 /// Validates `ReleaseAddress`.
-pub fn release(request: &pb::ReleaseAddressRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
+pub fn release(
+    request: &pb::ReleaseAddressRequest,
+    catalog: &Catalog<'_>,
+    _: &mut Admission,
+) -> MaybeAccepted<()> {
     let id = match request.public_ip() {
         ip if !ip.is_empty() && request.allocation_id().is_empty() => by_ip(ip, catalog)?.id,
         _ => catalog.get::<Address>(required("AllocationId", request.allocation_id())?)?.id,
     };
-    match user_of(&id, catalog) {
+    match nat_gateway_using(&id, catalog) {
         Some(user) => Err(error(Ec2Error::AddressInUse, format!("The address {id} is in use by {user}."))),
         None => remove(vec![id], catalog),
     }
@@ -152,7 +156,9 @@ pub fn release(request: &pb::ReleaseAddressRequest, catalog: &Catalog<'_>, _: &m
 /// keep them until they are deleted.
 pub fn disassociate(request: &pb::DisassociateAddressRequest, catalog: &Catalog<'_>) -> Result<(), ApiError> {
     let user = match request.association_id() {
-        "" => user_of(&by_ip(required("AssociationId", request.public_ip())?, catalog)?.id, catalog),
+        "" => {
+            nat_gateway_using(&by_ip(required("AssociationId", request.public_ip())?, catalog)?.id, catalog)
+        }
         id => {
             let mut gateways = catalog.view.vpcs().all::<NatGateway>().map(|(id, _)| id);
             let missing = format!("The association ID '{id:.64}' does not exist");
@@ -174,7 +180,7 @@ pub fn association_id(nat_gateway_id: &str) -> String {
 }
 
 /// Returns the id of the NAT gateway that uses an elastic IP address.
-pub fn user_of<'a>(allocation_id: &str, catalog: &Catalog<'a>) -> Option<&'a str> {
+pub fn nat_gateway_using<'a>(allocation_id: &str, catalog: &Catalog<'a>) -> Option<&'a str> {
     let mut gateways = catalog.view.vpcs().all::<NatGateway>();
     gateways.find(|(_, it)| it.allocation_id.as_deref() == Some(allocation_id)).map(|(id, _)| id)
 }

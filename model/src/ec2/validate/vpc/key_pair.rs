@@ -7,7 +7,7 @@ use super::{add, error, new, remove, required};
 use crate::core::error::{ApiError, Ec2Error};
 use crate::ec2::view::vpc::Catalog;
 use crate::ec2::vpc::{KeyPair, Resource};
-use crate::validate::{Admission, Decided};
+use crate::validate::{Admission, MaybeAccepted};
 
 /// The maximum length of a key pair's name. Source: EC2 API, `ImportKeyPair`.
 const NAME_LENGTH: usize = 255;
@@ -19,7 +19,7 @@ pub fn import(
     request: &pb::ImportKeyPairRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<Resource<KeyPair>> {
+) -> MaybeAccepted<Resource<KeyPair>> {
     let is_text =
         |text: &str, length| text.len() <= length && text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
     let name = required("KeyName", request.key_name())?;
@@ -42,7 +42,11 @@ pub fn import(
 }
 
 /// Validates `DeleteKeyPair`. As on AWS, it succeeds for a name that does not exist.
-pub fn delete(request: &pb::DeleteKeyPairRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
+pub fn delete(
+    request: &pb::DeleteKeyPairRequest,
+    catalog: &Catalog<'_>,
+    _: &mut Admission,
+) -> MaybeAccepted<()> {
     let found = match request.key_pair_id() {
         "" => by_name(required("KeyName", request.key_name())?, catalog).ok(),
         id => Some(catalog.get::<KeyPair>(id)?),

@@ -2,23 +2,28 @@
 
 use berth_proto::ec2::v1 as pb;
 
-use super::{add, check_same_vpc, cidr, command, earlier, error, limit, new, new_id, put, remove, required};
+use super::{
+    add, check_same_vpc, cidr, command, error, find_by_client_token, limit, new, new_id, put, remove,
+    required,
+};
 use crate::core::error::{ApiError, Ec2Error};
 use crate::ec2::limits::ROUTES_PER_TABLE;
 use crate::ec2::view::vpc::{Catalog, is_active};
 use crate::ec2::vpc::{
-    Association, InternetGateway, NatGateway, Range, Resource, Route, RouteTable, Subnet, Vpc,
+    Association, InternetGateway, IpRange, NatGateway, Resource, Route, RouteTable, Subnet, Vpc,
 };
-use crate::validate::{Admission, Decided};
+use crate::validate::{Admission, MaybeAccepted};
 
 /// Validates `CreateRouteTable`.
 pub fn create_table(
     request: &pb::CreateRouteTableRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<Resource<RouteTable>> {
+) -> MaybeAccepted<Resource<RouteTable>> {
     let vpc_id = catalog.get::<Vpc>(required("VpcId", request.vpc_id())?)?.id;
-    if let Some(table) = earlier(request.client_token(), catalog, |it: &RouteTable| it.vpc_id == vpc_id)? {
+    if let Some(table) =
+        find_by_client_token(request.client_token(), catalog, |it: &RouteTable| it.vpc_id == vpc_id)?
+    {
         return Ok((table, None));
     }
     let table =
@@ -31,12 +36,16 @@ pub fn delete_table(
     request: &pb::DeleteRouteTableRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     remove(vec![table(request.route_table_id(), catalog)?.id], catalog)
 }
 
 /// Validates `CreateRoute`. Creating an identical route again changes nothing.
-pub fn create(request: &pb::CreateRouteRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
+pub fn create(
+    request: &pb::CreateRouteRequest,
+    catalog: &Catalog<'_>,
+    _: &mut Admission,
+) -> MaybeAccepted<()> {
     let (mut table, route) = requested(request, catalog)?;
     match table.spec.routes.iter().find(|known| known.destination == route.destination) {
         Some(known) if *known == route => return Ok(((), None)),
@@ -54,7 +63,11 @@ pub fn create(request: &pb::CreateRouteRequest, catalog: &Catalog<'_>, _: &mut A
 }
 
 /// Validates `ReplaceRoute`.
-pub fn replace(request: &pb::CreateRouteRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
+pub fn replace(
+    request: &pb::CreateRouteRequest,
+    catalog: &Catalog<'_>,
+    _: &mut Admission,
+) -> MaybeAccepted<()> {
     let (mut table, route) = requested(request, catalog)?;
     let at = position(&table, route.destination)?;
     table.spec.routes[at] = route;
@@ -62,7 +75,11 @@ pub fn replace(request: &pb::CreateRouteRequest, catalog: &Catalog<'_>, _: &mut 
 }
 
 /// Validates `DeleteRoute`.
-pub fn delete(request: &pb::DeleteRouteRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
+pub fn delete(
+    request: &pb::DeleteRouteRequest,
+    catalog: &Catalog<'_>,
+    _: &mut Admission,
+) -> MaybeAccepted<()> {
     let mut table = table(request.route_table_id(), catalog)?;
     let destination = destination(request.destination_cidr_block(), request.destination_ipv6_cidr_block())?;
     let at = position(&table, destination)?;
@@ -76,7 +93,7 @@ pub fn associate(
     request: &pb::AssociateRouteTableRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let table = table(request.route_table_id(), catalog)?;
     let subnet = catalog.get::<Subnet>(required("SubnetId", request.subnet_id())?)?;
     match &subnet.spec.table {
@@ -94,9 +111,9 @@ pub fn disassociate(
     request: &pb::DisassociateRouteTableRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let id = required("AssociationId", request.association_id())?;
-    if main_of(id, catalog).is_some() {
+    if vpc_of_main_association(id, catalog).is_some() {
         return Err(ApiError::invalid(format!("cannot disassociate the main route table association {id}")));
     }
     let mut subnet = subnet_of(id, catalog)?;
@@ -109,10 +126,10 @@ pub fn replace_association(
     request: &pb::ReplaceRouteTableAssociationRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     let id = required("AssociationId", request.association_id())?;
     let table = table(request.route_table_id(), catalog)?;
-    let Some(mut vpc) = main_of(id, catalog) else {
+    let Some(mut vpc) = vpc_of_main_association(id, catalog) else {
         return link(subnet_of(id, catalog)?, &table, catalog, admission);
     };
     check_same_vpc((&table.id, &table.spec.vpc_id), (id, &vpc.id))?;
@@ -126,7 +143,7 @@ fn link(
     table: &Resource<RouteTable>,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<String> {
+) -> MaybeAccepted<String> {
     check_same_vpc((&table.id, &table.spec.vpc_id), (&subnet.id, &subnet.spec.vpc_id))?;
     let id = new_id("rtbassoc", admission);
     subnet.spec.table = Some(Association { id: id.clone(), target: table.id.clone() });
@@ -137,7 +154,7 @@ fn table(id: &str, catalog: &Catalog<'_>) -> Result<Resource<RouteTable>, ApiErr
     catalog.get(required("RouteTableId", id)?)
 }
 
-fn main_of(association: &str, catalog: &Catalog<'_>) -> Option<Resource<Vpc>> {
+fn vpc_of_main_association(association: &str, catalog: &Catalog<'_>) -> Option<Resource<Vpc>> {
     catalog.all::<Vpc>().into_iter().find(|vpc| vpc.spec.main_table.id == association)
 }
 
@@ -169,24 +186,24 @@ fn requested(
         return Err(ApiError::invalid(text));
     }
     let local = catalog.get::<Vpc>(&table.spec.vpc_id)?.spec.cidrs;
-    if matches!(destination, Range::V4(cidr) if local.iter().any(|(_, own)| own.holds(cidr))) {
+    if matches!(destination, IpRange::V4(cidr) if local.iter().any(|(_, own)| own.contains_block(cidr))) {
         return Err(ApiError::invalid("A route to a gateway cannot have a destination within the VPC."));
     }
     Ok((table, Route { destination, gateway }))
 }
 
-fn destination(ipv4: &str, ipv6: &str) -> Result<Range, ApiError> {
+fn destination(ipv4: &str, ipv6: &str) -> Result<IpRange, ApiError> {
     match (ipv4.is_empty(), ipv6.is_empty()) {
-        (false, true) => cidr(ipv4).map(Range::V4),
+        (false, true) => cidr(ipv4).map(IpRange::V4),
         (true, false) => {
             let malformed = |()| ApiError::invalid(format!("'{ipv6:.64}' is not a valid IPv6 CIDR block."));
-            ipv6.parse().map(Range::V6).map_err(malformed)
+            ipv6.parse().map(IpRange::V6).map_err(malformed)
         }
         _ => Err(ApiError::invalid("A route needs either DestinationCidrBlock or DestinationIpv6CidrBlock.")),
     }
 }
 
-fn position(table: &Resource<RouteTable>, destination: Range) -> Result<usize, ApiError> {
+fn position(table: &Resource<RouteTable>, destination: IpRange) -> Result<usize, ApiError> {
     let found = table.spec.routes.iter().position(|route| route.destination == destination);
     found.ok_or_else(|| {
         error(

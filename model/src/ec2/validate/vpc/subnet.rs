@@ -7,7 +7,7 @@ use crate::core::error::{ApiError, Ec2Error};
 use crate::ec2::view::vpc::Catalog;
 use crate::ec2::vpc::{Association, Resource, Subnet, Vpc};
 use crate::ec2::{subnet, zone};
-use crate::validate::{Admission, Decided};
+use crate::validate::{Admission, MaybeAccepted};
 
 /// Validates `CreateSubnet`. A subnet of the default VPC may have any CIDR block, because stacks expect AWS's
 /// 172.31.0.0/16 there.
@@ -15,10 +15,10 @@ pub fn create(
     request: &pb::CreateSubnetRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> Decided<Resource<Subnet>> {
+) -> MaybeAccepted<Resource<Subnet>> {
     let vpc = catalog.get::<Vpc>(required("VpcId", request.vpc_id())?)?;
     let cidr = sized_cidr(request.cidr_block(), Ec2Error::SubnetRange)?;
-    if !vpc.spec.cidrs.is_empty() && !vpc.spec.cidrs.iter().any(|(_, own)| own.holds(cidr)) {
+    if !vpc.spec.cidrs.is_empty() && !vpc.spec.cidrs.iter().any(|(_, own)| own.contains_block(cidr)) {
         return Err(error(
             Ec2Error::SubnetRange,
             format!("The CIDR '{cidr}' is not within the VPC {}.", vpc.id),
@@ -44,7 +44,7 @@ pub fn create_default(
     request: &pb::CreateDefaultSubnetRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<Resource<Subnet>> {
+) -> MaybeAccepted<Resource<Subnet>> {
     let zone = zone_of(request.availability_zone(), request.availability_zone_id(), catalog)?;
     let zone = catalog.zones.name_of(required("AvailabilityZone", zone.as_deref().unwrap_or_default())?);
     let known = catalog.all::<Subnet>().into_iter().find(|it| it.spec.cidr.is_none() && it.spec.zone == zone);
@@ -55,7 +55,11 @@ pub fn create_default(
 }
 
 /// Validates `DeleteSubnet`.
-pub fn delete(request: &pb::DeleteSubnetRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
+pub fn delete(
+    request: &pb::DeleteSubnetRequest,
+    catalog: &Catalog<'_>,
+    _: &mut Admission,
+) -> MaybeAccepted<()> {
     remove(vec![catalog.get::<Subnet>(required("SubnetId", request.subnet_id())?)?.id], catalog)
 }
 
@@ -64,7 +68,7 @@ pub fn modify(
     request: &pb::ModifySubnetAttributeRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> Decided<()> {
+) -> MaybeAccepted<()> {
     let mut subnet = catalog.get::<Subnet>(required("SubnetId", request.subnet_id())?)?;
     let of_ipv6 = [
         &request.assign_ipv6_address_on_creation,

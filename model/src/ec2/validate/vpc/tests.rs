@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::autoscaling::view::zone::of_machines;
+use crate::autoscaling::view::zone::machine_zones;
 use crate::autoscaling::{Driver, Drivers, Group, Shape};
 use crate::command::Rejection;
 use crate::core::id::InstanceId;
@@ -13,10 +13,10 @@ use crate::ec2::view::subnet::includes;
 use crate::ec2::view::vpc as view;
 use crate::ecs::attribute::{AVAILABILITY_ZONE, Expression};
 use crate::ecs::container_instance::ContainerInstance;
-use crate::ecs::view::fit::Situation;
+use crate::ecs::view::fit::InstanceLoad;
 use crate::validate::tests::world::World;
 
-type Validate<Q, T> = fn(&Q, &Catalog<'_>, &mut Admission) -> Decided<T>;
+type Validate<Q, T> = fn(&Q, &Catalog<'_>, &mut Admission) -> MaybeAccepted<T>;
 
 fn text(text: &str) -> Option<String> {
     Some(text.to_owned())
@@ -81,7 +81,7 @@ fn three_subnets_work_with_any_number_of_zones_and_zone_letters_are_stable() {
     let holds = |condition: String| {
         let expression = Expression::parse(&format!("attribute:{AVAILABILITY_ZONE} {condition}")).unwrap();
         [first, second]
-            .map(|id| expression.holds(&Situation::of(&world.state, world.state.instance(id).unwrap())))
+            .map(|id| expression.evaluate(&InstanceLoad::of(&world.state, world.state.instance(id).unwrap())))
     };
     assert_eq!(holds(format!("in [{region}a, {region}c]")), [true, false]);
     assert_eq!(holds(format!("!= {region}a")), [false, true]);
@@ -97,7 +97,7 @@ fn a_group_launches_in_the_zones_that_its_zone_letters_map_to() {
             vec![Shape { zones: offered.iter().map(ToString::to_string).collect(), ..Shape::default() }];
         let drivers = Drivers::unit("kvm".to_owned(), Arc::new(Driver { shapes, ..Driver::default() }));
         let zones = ['a', 'b', 'c'].map(|letter| format!("{region}{letter}")).to_vec();
-        of_machines(&Group { driver: "kvm".to_owned(), zones, ..Group::default() }, &world.state, &drivers)
+        machine_zones(&Group { driver: "kvm".to_owned(), zones, ..Group::default() }, &world.state, &drivers)
             .join(" ")
     };
     assert_eq!(zones(&world, &[]), format!("{region}a {region}b {region}c"));
@@ -114,7 +114,7 @@ fn a_subnet_has_egress_while_its_default_route_is_active() {
     let mut world = World::new();
     let vpc = new_vpc(&mut world);
     let id = new_subnet(&mut world, &vpc.id, 'a');
-    let has_way_out = |world: &World| view::subnet(&world.state, &id).unwrap().has_way_out;
+    let has_way_out = |world: &World| view::subnet(&world.state, &id).unwrap().has_egress;
     let gateway = call(&mut world, gateway::create_internet, &Default::default()).id;
     let pair =
         pb::AttachInternetGatewayRequest { internet_gateway_id: text(&gateway), vpc_id: text(&vpc.id) };
@@ -131,7 +131,7 @@ fn a_subnet_has_egress_while_its_default_route_is_active() {
     }
     call(&mut world, gateway::detach, &pair);
     assert!(!has_way_out(&world));
-    assert!(view::subnet(&world.state, &crate::ec2::subnet::id("subnet", "a")).unwrap().has_way_out);
+    assert!(view::subnet(&world.state, &crate::ec2::subnet::id("subnet", "a")).unwrap().has_egress);
 }
 
 #[test]

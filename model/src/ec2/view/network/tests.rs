@@ -5,12 +5,12 @@ use std::sync::Arc;
 use super::*;
 use crate::command::{Command, Outcome};
 use crate::core::id::InstanceId;
-use crate::ec2::network::{Addressing, Membership, Place, VPC_CAPABILITY};
+use crate::ec2::network::{Addressing, AwsvpcConfig, InstanceNetwork, VPC_CAPABILITY};
 use crate::ec2::vpc::{Association, Kind, Resource};
 use crate::ecs::command::StartTasks;
 use crate::fixture::{self, Machine};
 use crate::task_network::update::merge;
-use crate::task_network::view::{Fleet, News};
+use crate::task_network::view::{Fleet, NetworkUpdate};
 
 /// Returns a state machine with two hosts in 192.168.0.0/24, a host with an old agent, and several VPCs with one subnet
 /// each.
@@ -19,8 +19,9 @@ fn machine() -> Machine {
     machine.define(&fixture::definition("web", 1, 1, 1));
     for number in 1..=3_u8 {
         let mut host = fixture::instance(number.into(), "", 1024, 1024);
-        let block = Block::around(Ipv4Addr::new(100, 64, number, 0), 24);
-        host.network = Some(Place { address: Ipv4Addr::new(192, 168, 0, number), block, public_key: None });
+        let block = Block::containing(Ipv4Addr::new(100, 64, number, 0), 24);
+        host.network =
+            Some(InstanceNetwork { address: Ipv4Addr::new(192, 168, 0, number), block, public_key: None });
         if number < 3 {
             host.attributes.put(VPC_CAPABILITY, None);
             host.attributes.put(HOST_NETWORKS, Some("172.17.0.0/16 192.168.0.0/24"));
@@ -30,7 +31,7 @@ fn machine() -> Machine {
     for (name, first) in
         [("a", "10.0.0.0"), ("b", "10.0.0.0"), ("docker", "172.17.0.0"), ("public", "8.8.0.0")]
     {
-        let [whole, own] = [16, 28].map(|prefix| Block::around(first.parse().unwrap(), prefix));
+        let [whole, own] = [16, 28].map(|prefix| Block::containing(first.parse().unwrap(), prefix));
         let none = Association { id: String::new(), target: String::new() };
         let vpc = Vpc {
             cidrs: vec![(String::new(), whole)],
@@ -58,8 +59,8 @@ fn put<T: Kind>(machine: &mut Machine, name: &str, spec: T) {
 fn start(machine: &mut Machine, number: u128, on: u128, subnet: &str) -> Option<Source> {
     let mut task = fixture::task(number, on, &fixture::definition("web", 1, 1, 1), "family:web");
     task.network =
-        Some(Arc::new(Membership { subnets: vec![format!("subnet-{subnet}")], ..Membership::default() }));
-    let outcome = machine.must(Command::StartTasks(StartTasks { service: None, tasks: vec![task] }));
+        Some(Arc::new(AwsvpcConfig { subnets: vec![format!("subnet-{subnet}")], ..AwsvpcConfig::default() }));
+    let outcome = machine.must_apply(Command::StartTasks(StartTasks { service: None, tasks: vec![task] }));
     assert!(matches!(outcome, Outcome::Started { .. }));
     let task = machine.state.task(TaskId::new(number))?;
     assert_eq!(task.network.as_ref()?.security_groups, [format!("sg-{subnet}")]);
@@ -100,14 +101,14 @@ fn conflicting_cidrs_give_no_addresses_and_old_agents_get_no_vpc_task() {
 #[test]
 fn a_host_is_sent_a_vpcs_tasks_only_while_it_runs_one() {
     let (mut machine, host) = (machine(), InstanceId::new(2));
-    let mut told = Fleet::of(&machine.state, Addressing::DEFAULT);
-    let mut known = told.whole(None, host).expect("the host has an address block");
+    let mut reported = Fleet::of(&machine.state, Addressing::DEFAULT);
+    let mut known = reported.snapshot(None, host).expect("the host has an address block");
     let mut heard = |machine: &Machine| {
         let now = Fleet::of(&machine.state, Addressing::DEFAULT);
-        if let Some(News::Delta(delta)) = now.news(&told, None, host) {
+        if let Some(NetworkUpdate::Delta(delta)) = now.update_since(&reported, None, host) {
             merge(&mut known, delta);
         }
-        told = now;
+        reported = now;
         Vec::from_iter(known.vpc_tasks.iter().map(|task| task.via_block.clone()))
     };
     start(&mut machine, 1, 1, "a");

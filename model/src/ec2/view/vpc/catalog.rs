@@ -9,7 +9,7 @@ use crate::autoscaling::Drivers;
 use crate::core::error::ApiError;
 use crate::ec2::view::zone::Zones;
 use crate::ec2::vpc::{
-    Acl, Association, Cidr, InternetGateway, Kind, LEVEL, Range, Resource, Route, RouteTable, Subnet, Vpc,
+    Acl, Association, Cidr, InternetGateway, IpRange, Kind, LEVEL, Resource, Route, RouteTable, Subnet, Vpc,
 };
 use crate::ec2::{subnet, zone};
 use crate::state::State;
@@ -21,7 +21,7 @@ pub struct Catalog<'a> {
     /// The region's availability zones.
     pub zones: Zones,
     /// The default VPC's implicit resources, which are not stored until they are changed.
-    unstored: Vec<Resource>,
+    implicit: Vec<Resource>,
 }
 
 // === impl Catalog ===
@@ -30,23 +30,23 @@ impl<'a> Catalog<'a> {
     /// Builds the catalog. `level` is the installation's feature level. It matters because older controller versions
     /// cannot place tasks in spare subnets (the default subnets of zone letters without a zone).
     pub fn new(view: &'a State, drivers: &Drivers, level: u32) -> Self {
-        let mut catalog = Self { view, zones: Zones::new(view, drivers), unstored: default_resources(view) };
+        let mut catalog = Self { view, zones: Zones::new(view, drivers), implicit: default_resources(view) };
         let stored = view.vpcs().all::<Subnet>().filter(|(_, subnet)| subnet.cidr.is_none());
         let mut taken: Vec<String> = stored.map(|(_, subnet)| subnet.zone.clone()).collect();
         for id in catalog.zones.default_subnets(level >= LEVEL) {
             let Some(subnet) = catalog.default_subnet(&id) else { continue };
             if !taken.contains(&subnet.spec.zone) {
                 taken.push(subnet.spec.zone.clone());
-                catalog.unstored.push(subnet.untyped());
+                catalog.implicit.push(subnet.untyped());
             }
         }
-        catalog.unstored.retain(|resource| view.vpcs().resource(&resource.id).is_none());
+        catalog.implicit.retain(|resource| view.vpcs().resource(&resource.id).is_none());
         catalog
     }
 
     /// Returns all resources, implicit and stored.
     pub fn resources(&self) -> impl Iterator<Item = &Resource> {
-        self.unstored.iter().chain(self.view.vpcs().resources())
+        self.implicit.iter().chain(self.view.vpcs().resources())
     }
 
     /// Returns all resources of type `T`.
@@ -57,7 +57,7 @@ impl<'a> Catalog<'a> {
     /// Returns the resource with this id. The id of a default subnet stays valid even after the subnet is dropped from
     /// listings.
     pub fn find(&self, id: &str) -> Option<Resource> {
-        let listed = self.view.vpcs().resource(id).or_else(|| self.unstored.iter().find(|it| it.id == id));
+        let listed = self.view.vpcs().resource(id).or_else(|| self.implicit.iter().find(|it| it.id == id));
         listed.cloned().or_else(|| Some(self.default_subnet(id)?.untyped()))
     }
 
@@ -89,7 +89,8 @@ fn default_resources(view: &State) -> Vec<Resource> {
         dns_hostnames: true,
         usage_metrics: false,
     };
-    let out = Route { destination: Range::V4(Cidr::around(Ipv4Addr::UNSPECIFIED, 0)), gateway: id("igw") };
+    let out =
+        Route { destination: IpRange::V4(Cidr::containing(Ipv4Addr::UNSPECIFIED, 0)), gateway: id("igw") };
     vec![
         Resource { tags: named(view.scope().region.clone()), ..Resource::new(id("vpc"), vpc) }.untyped(),
         Resource::new(id("rtb"), RouteTable { vpc_id: id("vpc"), routes: vec![out] }).untyped(),

@@ -11,7 +11,7 @@
 use super::{Comparison, Condition, Expression, ParseError, Pattern, Predicate, Subject, Value};
 
 /// The maximum nesting depth of parentheses and negations, which prevents a stack overflow.
-const DEPTH: usize = 64;
+const MAX_DEPTH: usize = 64;
 
 pub(super) struct Parser<'a> {
     text: &'a str,
@@ -37,8 +37,8 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses the whole text as one expression.
-    pub(super) fn whole(mut self) -> Result<Expression, ParseError> {
-        let expression = self.any()?;
+    pub(super) fn parse_to_end(mut self) -> Result<Expression, ParseError> {
+        let expression = self.parse_or()?;
         self.skip_spaces();
         if self.rest().is_empty() {
             return Ok(expression);
@@ -46,15 +46,15 @@ impl<'a> Parser<'a> {
         Err(self.expected("and, or, or the end"))
     }
 
-    fn any(&mut self) -> Result<Expression, ParseError> {
-        let mut alternatives = vec![self.all()?];
+    fn parse_or(&mut self) -> Result<Expression, ParseError> {
+        let mut alternatives = vec![self.parse_and()?];
         while self.take_connective("or", "||") {
-            alternatives.push(self.all()?);
+            alternatives.push(self.parse_and()?);
         }
         Ok(one_or(alternatives, Expression::Any))
     }
 
-    fn all(&mut self) -> Result<Expression, ParseError> {
+    fn parse_and(&mut self) -> Result<Expression, ParseError> {
         let mut conditions = vec![self.unary()?];
         while self.take_connective("and", "&&") {
             conditions.push(self.unary()?);
@@ -64,19 +64,19 @@ impl<'a> Parser<'a> {
 
     fn unary(&mut self) -> Result<Expression, ParseError> {
         self.depth += 1;
-        if self.depth > DEPTH {
-            return Err(self.error(format!("nested deeper than {DEPTH} levels")));
+        if self.depth > MAX_DEPTH {
+            return Err(self.error(format!("nested deeper than {MAX_DEPTH} levels")));
         }
         let expression = if self.take_symbol("!") || self.take_keyword("not") {
             Expression::Not(Box::new(self.unary()?))
         } else if self.take_symbol("(") {
-            let inner = self.any()?;
+            let inner = self.parse_or()?;
             if !self.take_symbol(")") {
                 return Err(self.expected("`)`"));
             }
             inner
         } else {
-            Expression::Holds(self.predicate()?)
+            Expression::Predicate(self.predicate()?)
         };
         self.depth -= 1;
         Ok(expression)

@@ -99,7 +99,7 @@ fn expressions_evaluate_as_in_the_developer_guide() {
     let host = host();
     for (text, expected) in rows {
         let expression = Expression::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-        assert_eq!(expression.holds(&host), expected, "{text}");
+        assert_eq!(expression.evaluate(&host), expected, "{text}");
     }
 }
 
@@ -182,7 +182,7 @@ fn predicate() -> impl Strategy<Value = Expression> {
             subject: Subject::AgentVersion,
             condition: Condition::Compares(how, Value::Version(version)),
         });
-    prop_oneof![of_attribute, of_count, of_version].prop_map(Expression::Holds)
+    prop_oneof![of_attribute, of_count, of_version].prop_map(Expression::Predicate)
 }
 
 fn expression() -> impl Strategy<Value = Expression> {
@@ -204,9 +204,9 @@ proptest! {
         let read = Expression::parse(&text).map_err(|error| TestCaseError::fail(format!("{text}: {error}")))?;
         prop_assert_eq!(&read, &expression, "{}", text);
         let host = host();
-        prop_assert_eq!(read.holds(&host), expression.holds(&host));
+        prop_assert_eq!(read.evaluate(&host), expression.evaluate(&host));
         let negated = Expression::Not(Box::new(expression.clone()));
-        prop_assert_ne!(negated.holds(&host), expression.holds(&host));
+        prop_assert_ne!(negated.evaluate(&host), expression.evaluate(&host));
     }
 
     #[test]

@@ -55,7 +55,7 @@ impl fmt::Display for Value {
 
 impl Comparison {
     /// Returns whether this ordering satisfies the comparison operator.
-    pub(super) fn admits(self, order: Ordering) -> bool {
+    pub(super) fn is_satisfied_by(self, order: Ordering) -> bool {
         match self {
             Self::Equal => order == Ordering::Equal,
             Self::NotEqual => order != Ordering::Equal,

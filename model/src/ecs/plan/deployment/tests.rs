@@ -6,8 +6,8 @@ use super::{Counts, Starts, Stops};
 
 /// Returns the counts of a service that has no tasks yet, with this desired count, minimum (floor) and maximum
 /// (ceiling).
-fn counts(desired: u32, floor: u32, ceiling: u32) -> Counts {
-    Counts { desired, floor, ceiling, ..Counts::default() }
+fn counts(desired: u32, min_healthy: u32, max_running: u32) -> Counts {
+    Counts { desired, min_healthy, max_running, ..Counts::default() }
 }
 
 /// Returns `counts` with `count` tasks of the primary deployment, all healthy.
@@ -113,28 +113,28 @@ fn any_counts() -> impl proptest::strategy::Strategy<Value = Counts> {
             settling,
             healthy,
             shaky,
-            old_shaky,
+            old_not_healthy,
             old_healthy,
             unhealthy,
-            draining_shaky,
+            draining_not_healthy,
             draining_healthy,
         ) = tasks;
         let current = pending + settling + healthy + shaky;
-        let running = old_shaky + old_healthy + unhealthy + draining_shaky + draining_healthy;
+        let running = old_not_healthy + old_healthy + unhealthy + draining_not_healthy + draining_healthy;
         let leaving = pending % 3;
         Counts {
             desired,
-            floor: (desired * minimum).div_ceil(100),
-            ceiling: desired * maximum / 100,
+            min_healthy: (desired * minimum).div_ceil(100),
+            max_running: desired * maximum / 100,
             occupied: current + running + leaving,
             leaving,
             current,
             current_settled: pending + healthy + shaky,
             current_healthy: healthy,
-            old_shaky,
+            old_not_healthy,
             old_healthy,
             unhealthy,
-            draining_shaky,
+            draining_not_healthy,
             draining_healthy,
         }
     })
@@ -147,18 +147,18 @@ proptest! {
     fn starts_and_stops_stay_within_the_floor_and_ceiling(counts in any_counts(), unplaced in 0..4_u32) {
         let starts = counts.starts();
         if starts.now > 0 {
-            prop_assert!(counts.occupied + starts.now <= counts.ceiling);
+            prop_assert!(counts.occupied + starts.now <= counts.max_running);
             prop_assert!(counts.current + starts.now <= counts.desired);
         }
         let stops = counts.stops(starts, unplaced);
-        prop_assert!(stops.old_shaky <= counts.old_shaky && stops.old_healthy <= counts.old_healthy);
+        prop_assert!(stops.old_not_healthy <= counts.old_not_healthy && stops.old_healthy <= counts.old_healthy);
         prop_assert!(stops.unhealthy <= counts.unhealthy);
-        prop_assert!(stops.draining_shaky <= counts.draining_shaky);
+        prop_assert!(stops.draining_not_healthy <= counts.draining_not_healthy);
         prop_assert!(stops.draining_healthy <= counts.draining_healthy);
         let healthy = counts.current_healthy + counts.old_healthy + counts.draining_healthy;
         let stopped = stops.old_healthy + stops.draining_healthy + stops.current_healthy;
-        prop_assert!(healthy - stopped >= counts.floor.min(healthy));
-        let spared = stops.current_shaky + stops.current_healthy;
+        prop_assert!(healthy - stopped >= counts.min_healthy.min(healthy));
+        let spared = stops.current_not_healthy + stops.current_healthy;
         prop_assert!(counts.current_settled - spared >= counts.desired.min(counts.current_settled));
     }
 }

@@ -29,7 +29,7 @@ fn machine(bounds: DeploymentBounds) -> Machine {
 }
 
 fn drain(machine: &mut Machine, deadline: Option<Timestamp>, stop_standalone: bool) {
-    machine.must(Command::SetInstanceStatus(SetInstanceStatus {
+    machine.must_apply(Command::SetInstanceStatus(SetInstanceStatus {
         ids: vec![InstanceId::new(1)],
         status: InstanceStatus::Draining,
         deadline,
@@ -42,9 +42,9 @@ fn wanted(machine: &Machine) -> Vec<u128> {
     tasks.map(|task| task.id.number()).collect()
 }
 
-fn carry_out(machine: &mut Machine) {
+fn apply_plan(machine: &mut Machine) {
     for command in plan(&machine.state, machine.now).commands {
-        machine.must(command);
+        machine.must_apply(command);
     }
 }
 
@@ -55,17 +55,17 @@ fn remaining_tasks_stop_at_the_deadline_and_not_before() {
         let deadline = machine.now.plus(Duration::from_secs(60));
         drain(&mut machine, Some(deadline), stop_standalone);
         let early = plan(&machine.state, machine.now);
-        assert!(early.is_quiet());
+        assert!(early.has_no_commands());
         assert_eq!(early.next_wake, Some(deadline));
         machine.now = deadline;
-        carry_out(&mut machine);
+        apply_plan(&mut machine);
         assert_eq!(wanted(&machine), left);
-        assert!(plan(&machine.state, machine.now).is_quiet(), "it is said once");
+        assert!(plan(&machine.state, machine.now).has_no_commands(), "it is said once");
     }
     let mut machine = machine(DeploymentBounds::default());
     drain(&mut machine, None, true);
     machine.now = machine.now.plus(Duration::from_secs(1_000_000));
-    carry_out(&mut machine);
+    apply_plan(&mut machine);
     assert_eq!(wanted(&machine), [1, 2], "without a deadline there is none");
 }
 
@@ -80,10 +80,10 @@ fn progress_reports_why_each_task_blocks_the_drain() {
     let mut machine = machine(DeploymentBounds { minimum_healthy_percent: 100, maximum_percent: 100 });
     assert_eq!(reasons(&machine), (Phase::NotDraining, vec![]));
     drain(&mut machine, None, false);
-    let (phase, told) = reasons(&machine);
+    let (phase, reported) = reasons(&machine);
     assert_eq!(phase, Phase::Draining);
     assert_eq!(
-        told,
+        reported,
         [
             "its service must have at least 1 healthy tasks and at most 1 tasks: change its deployment \
              configuration",
@@ -91,11 +91,11 @@ fn progress_reports_why_each_task_blocks_the_drain() {
         ]
     );
     machine.end(TaskId::new(1));
-    machine.must(Command::SetInstanceConnected { id: InstanceId::new(1), connected: false });
-    let (phase, told) = reasons(&machine);
+    machine.must_apply(Command::SetInstanceConnected { id: InstanceId::new(1), connected: false });
+    let (phase, reported) = reasons(&machine);
     assert_eq!(phase, Phase::Lost, "a dead agent does not hang it");
-    assert_eq!(told, ["its agent is not connected, so its status is unknown"]);
-    machine.must(Command::SetInstanceConnected { id: InstanceId::new(1), connected: true });
+    assert_eq!(reported, ["its agent is not connected, so its status is unknown"]);
+    machine.must_apply(Command::SetInstanceConnected { id: InstanceId::new(1), connected: true });
     machine.end(TaskId::new(2));
     assert_eq!(reasons(&machine), (Phase::Done, vec![]));
 }
@@ -115,7 +115,7 @@ fn draining_again_updates_the_deadline_and_reactivating_ends_the_drain() {
         (known.started_at, known.deadline, known.stop_standalone, known.tasks),
         (began, second, true, 2)
     );
-    machine.must(Command::SetInstanceStatus(SetInstanceStatus {
+    machine.must_apply(Command::SetInstanceStatus(SetInstanceStatus {
         ids: vec![InstanceId::new(1)],
         status: InstanceStatus::Active,
         deadline: None,
@@ -128,7 +128,7 @@ fn draining_again_updates_the_deadline_and_reactivating_ends_the_drain() {
 fn progress_reports_scale_in_protection_that_blocks_the_drain() {
     let mut machine = machine(DeploymentBounds::default());
     let until = Some(machine.now.plus(Duration::from_secs(90)));
-    machine.must(Command::ProtectTasks(TaskProtection { tasks: vec![TaskId::new(1)], until }));
+    machine.must_apply(Command::ProtectTasks(TaskProtection { tasks: vec![TaskId::new(1)], until }));
     drain(&mut machine, None, false);
     let reason = |machine: &Machine| {
         let instance = machine.state.instance(InstanceId::new(1)).expect("the instance is registered");
@@ -144,7 +144,7 @@ fn progress_reports_scale_in_protection_that_blocks_the_drain() {
     machine.define(&web);
     let key = service("web", 1, &web.key).key;
     let generation = machine.state.service(&key).expect("the service exists").generation;
-    machine.must(Command::UpdateService(Box::new(ServiceUpdate {
+    machine.must_apply(Command::UpdateService(Box::new(ServiceUpdate {
         key,
         generation,
         desired_count: None,

@@ -85,7 +85,7 @@ fn a_mostly_silent_zone_loses_one_instance_per_interval_longest_silence_first() 
     for _ in 0..4 {
         let plan = plan_after(&machine, &silent);
         let [next] = lost(&plan)[..] else { panic!("one at a time: {plan:?}") };
-        plan.commands.into_iter().for_each(|command| drop(machine.must(command)));
+        plan.commands.into_iter().for_each(|command| drop(machine.must_apply(command)));
         order.push(next);
         silent.retain(|(number, _)| *number != next);
         if silent.is_empty() {
@@ -111,7 +111,7 @@ fn a_silent_zone_does_not_delay_other_zones() {
 fn instances_lost_long_ago_do_not_delay_declaring_another_lost() {
     let mut machine = fleet(&["a", "a", "a", "b"]);
     for number in [1, 2] {
-        machine.must(Command::SetInstanceConnected { id: InstanceId::new(number), connected: false });
+        machine.must_apply(Command::SetInstanceConnected { id: InstanceId::new(number), connected: false });
     }
     machine.now = machine.now.plus(Duration::from_secs(3600));
     assert_eq!(lost(&plan_after(&machine, &[(3, 10)])), [3]);
@@ -120,6 +120,6 @@ fn instances_lost_long_ago_do_not_delay_declaring_another_lost() {
 #[test]
 fn deregistered_instances_do_not_count() {
     let mut machine = fleet(&["a", "a", "b"]);
-    machine.must(Command::DeregisterInstance { id: InstanceId::new(3), force: false });
+    machine.must_apply(Command::DeregisterInstance { id: InstanceId::new(3), force: false });
     assert_eq!(lost(&plan_after(&machine, &[(1, 60), (2, 60)])), [], "nobody else is heard");
 }

@@ -42,10 +42,10 @@ fn wanted(machine: &Machine) -> Vec<u128> {
 }
 
 /// Applies the planned commands, and returns the time at which the planner wants to run again.
-fn carry_out(machine: &mut Machine) -> Option<Timestamp> {
+fn apply_plan(machine: &mut Machine) -> Option<Timestamp> {
     let planned = plan(&machine.state, machine.now);
     for command in planned.commands {
-        machine.must(command);
+        machine.must_apply(command);
     }
     planned.next_wake
 }
@@ -53,15 +53,15 @@ fn carry_out(machine: &mut Machine) -> Option<Timestamp> {
 #[test]
 fn service_spot_tasks_get_their_notice_and_other_tasks_keep_running() {
     let mut machine = machine();
-    assert_eq!((carry_out(&mut machine), wanted(&machine)), (None, vec![1, 2, 3]));
+    assert_eq!((apply_plan(&mut machine), wanted(&machine)), (None, vec![1, 2, 3]));
     let interruption = Interruption { since: machine.now, by_hours: false };
-    machine.must(Command::PutAttributes(vec![(InstanceId::new(1), interruption.attributes())]));
+    machine.must_apply(Command::PutAttributes(vec![(InstanceId::new(1), interruption.attributes())]));
     // The service's task is stopped 30 seconds (the default stop timeout) before the Spot interruption notice expires.
     let last = Interruption::of(machine.state.instance(InstanceId::new(1)).unwrap()).unwrap().since;
     let last = last.plus(NOTICE - Duration::from_secs(30));
-    assert_eq!((carry_out(&mut machine), wanted(&machine)), (Some(last), vec![1, 3]));
+    assert_eq!((apply_plan(&mut machine), wanted(&machine)), (Some(last), vec![1, 3]));
     machine.now = last;
-    assert_eq!((carry_out(&mut machine), wanted(&machine)), (None, vec![3]));
+    assert_eq!((apply_plan(&mut machine), wanted(&machine)), (None, vec![3]));
     let stop = machine.state.task(TaskId::new(1)).and_then(|task| task.stop.clone()).unwrap();
     assert_eq!((stop.code, &*stop.reason), (StopCode::SpotInterruption, "Your Spot Task was interrupted."));
 }
@@ -74,16 +74,16 @@ fn spot_hours_start_interruptions_and_end_only_their_own() {
     let interruption = |machine: &Machine| Interruption::of(machine.state.instance(id).unwrap());
     machine.now = at(5);
     let night = Attributes::from_iter([(HOURS, Some("20:00-06:00"))]);
-    machine.must(Command::PutAttributes(vec![(id, night)]));
-    assert_eq!((carry_out(&mut machine), interruption(&machine)), (Some(at(6)), None));
+    machine.must_apply(Command::PutAttributes(vec![(id, night)]));
+    assert_eq!((apply_plan(&mut machine), interruption(&machine)), (Some(at(6)), None));
     machine.now = at(6);
-    assert_eq!(carry_out(&mut machine), Some(at(20)));
+    assert_eq!(apply_plan(&mut machine), Some(at(20)));
     assert_eq!(interruption(&machine), Some(Interruption { since: at(6), by_hours: true }));
     machine.now = at(20);
-    carry_out(&mut machine);
+    apply_plan(&mut machine);
     assert_eq!(interruption(&machine), None);
     let by_hand = Interruption { since: at(20), by_hours: false };
-    machine.must(Command::PutAttributes(vec![(id, by_hand.attributes())]));
-    carry_out(&mut machine);
+    machine.must_apply(Command::PutAttributes(vec![(id, by_hand.attributes())]));
+    apply_plan(&mut machine);
     assert_eq!(interruption(&machine), Some(by_hand), "who began it by hand ends it by hand");
 }

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 
 use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
-use crate::ecs::limits::REFUSAL_GROUPS;
-use crate::ecs::placement::refusal::{Reason, Refusal, Refused};
+use crate::ecs::limits::REJECTION_GROUPS;
+use crate::ecs::placement::rejection::{InstanceRejection, PlacementFailure, Reason};
 use crate::ecs::resource::Shortage;
 use crate::volume::obstacle::Obstacle;
 
 /// The reasons why each instance of the cluster rejected a task that could not be placed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Refusals {
-    refused: Vec<Refusal>,
+pub struct Rejections {
+    rejected: Vec<InstanceRejection>,
     /// The capacity provider whose instances were considered. `None` if the whole cluster was.
     provider: Option<String>,
 }
@@ -36,7 +36,7 @@ pub struct Failure {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Distance {
     /// The severity of the most severe rejection reason.
-    gravity: u8,
+    severity: u8,
     /// The number of rejection reasons.
     reasons: usize,
     /// How much of the task's requirements the instance lacks: the missing fraction of each resource, in millionths,
@@ -45,16 +45,16 @@ pub(super) struct Distance {
     instance: InstanceId,
 }
 
-// === impl Refusals ===
+// === impl Rejections ===
 
-impl Refusals {
+impl Rejections {
     /// Wraps the reasons why each registered instance rejected the task.
-    pub(crate) fn new(refused: Vec<Refusal>) -> Self {
-        Self { refused, provider: None }
+    pub(crate) fn new(rejected: Vec<InstanceRejection>) -> Self {
+        Self { rejected, provider: None }
     }
 
     /// Records that only the instances of this capacity provider were considered.
-    pub(super) fn among(self, provider: Option<&str>) -> Self {
+    pub(super) fn with_provider(self, provider: Option<&str>) -> Self {
         Self { provider: provider.map(str::to_owned), ..self }
     }
 
@@ -77,13 +77,13 @@ impl Refusals {
     }
 
     /// Iterates over each instance's rejection reasons, ordered by instance id.
-    pub fn iter(&self) -> impl Iterator<Item = &Refusal> {
-        self.refused.iter()
+    pub fn iter(&self) -> impl Iterator<Item = &InstanceRejection> {
+        self.rejected.iter()
     }
 
     /// Returns the rejection reasons of the instance that came closest to fitting the task.
-    pub fn closest(&self) -> Option<&Refusal> {
-        self.refused.iter().min_by_key(|refusal| refusal.distance())
+    pub fn closest(&self) -> Option<&InstanceRejection> {
+        self.rejected.iter().min_by_key(|rejection| rejection.distance())
     }
 
     /// Returns the text of the service event for this placement failure. Source: ECS service event messages.
@@ -92,7 +92,7 @@ impl Refusals {
         if let Some(reason) = closest.find(|reason| matches!(reason, Reason::Volume(..))) {
             return format!("(service {service}) is waiting for a volume: {}.", reason.detail());
         }
-        let why = if self.refused.is_empty() { format!("Reason: {}", self.cause()) } else { self.cause() };
+        let why = if self.rejected.is_empty() { format!("Reason: {}", self.cause()) } else { self.cause() };
         format!(
             "(service {service}) {EVENT} {why} For more information, see the Troubleshooting section of the Amazon ECS \
              Developer Guide."
@@ -100,7 +100,7 @@ impl Refusals {
     }
 
     /// Returns the stop reason for a task that timed out in the queue.
-    pub fn timeout(&self) -> String {
+    pub fn timeout_reason(&self) -> String {
         let why = match self.closest() {
             None => self.cause(),
             Some(closest) if closest.reasons.is_empty() => {
@@ -119,8 +119,8 @@ impl Refusals {
 
     /// Returns the `failures` of the API response: one for each ACTIVE instance.
     pub fn failures(&self) -> Vec<Failure> {
-        let active = self.refused.iter().filter(|refusal| refusal.is_active());
-        let failures: Vec<Failure> = active.map(Refusal::failure).collect();
+        let active = self.rejected.iter().filter(|rejection| rejection.is_active());
+        let failures: Vec<Failure> = active.map(InstanceRejection::failure).collect();
         if failures.is_empty() {
             let detail = format!("No ACTIVE container instances were found in the {}.", self.scope());
             return vec![Failure { instance: None, reason: "NO ACTIVE INSTANCES".to_owned(), detail }];
@@ -132,8 +132,8 @@ impl Refusals {
     /// once.
     pub fn groups(&self) -> Vec<(String, u32)> {
         let mut counts: BTreeMap<String, u32> = BTreeMap::new();
-        for refusal in self.refused.iter().filter(|refusal| !refusal.reasons.is_empty()) {
-            let mut gists: Vec<String> = refusal.reasons.iter().map(Reason::gist).collect();
+        for rejection in self.rejected.iter().filter(|rejection| !rejection.reasons.is_empty()) {
+            let mut gists: Vec<String> = rejection.reasons.iter().map(Reason::label).collect();
             gists.dedup();
             *counts.entry(gists.join(", ")).or_default() += 1;
         }
@@ -143,11 +143,11 @@ impl Refusals {
     }
 
     /// Returns the summary that is stored with a service when `unplaced` of its tasks could not be placed.
-    pub fn recorded(&self, at: Timestamp, unplaced: u32) -> Refused {
+    pub fn recorded(&self, at: Timestamp, unplaced: u32) -> PlacementFailure {
         let mut groups = self.groups();
-        groups.truncate(REFUSAL_GROUPS);
+        groups.truncate(REJECTION_GROUPS);
         let closest = self.closest().map(|closest| (closest.instance, closest.detail()));
-        Refused { at, unplaced, groups, closest }
+        PlacementFailure { at, unplaced, groups, closest }
     }
 
     /// Returns a one-line summary with the number of instances for each rejection reason.
@@ -155,7 +155,7 @@ impl Refusals {
         let Some(closest) = self.closest() else {
             return format!("the {} has no container instances", self.scope());
         };
-        let groups = Refused::text(&self.groups());
+        let groups = PlacementFailure::text(&self.groups());
         format!("cannot be placed: {groups}; closest {}: {}", closest.instance, closest.detail())
     }
 }
@@ -165,7 +165,7 @@ const EVENT: &str = "was unable to place a task because no container instance me
 
 /// Returns an event's text without the instance id, so that events that differ only in the instance can be
 /// deduplicated.
-pub(crate) fn gist(event: &str) -> String {
+pub(crate) fn dedup_key(event: &str) -> String {
     const BEFORE: &str = "(container-instance ";
     match event.split_once(BEFORE) {
         Some((head, tail)) => {
@@ -176,13 +176,13 @@ pub(crate) fn gist(event: &str) -> String {
     }
 }
 
-// === impl Refusal ===
+// === impl InstanceRejection ===
 
-impl Refusal {
+impl InstanceRejection {
     /// Returns the API failure for this instance. Its reason is the first rejection reason, and its detail lists them
     /// all.
     pub fn failure(&self) -> Failure {
-        let reason = self.reasons.first().map_or("AGENT", Reason::word);
+        let reason = self.reasons.first().map_or("AGENT", Reason::failure_code);
         Failure { instance: Some(self.instance), reason: reason.to_owned(), detail: self.detail() }
     }
 
@@ -204,7 +204,7 @@ impl Refusal {
 
     pub(super) fn distance(&self) -> Distance {
         Distance {
-            gravity: self.reasons.iter().map(Reason::gravity).max().unwrap_or(0),
+            severity: self.reasons.iter().map(Reason::severity).max().unwrap_or(0),
             reasons: self.reasons.len(),
             missing_ppm: self.reasons.iter().map(Reason::missing_ppm).sum(),
             instance: self.instance,
@@ -216,7 +216,7 @@ impl Refusal {
 
 impl Reason {
     /// Returns the ECS reason code used in `failures`. Source: ECS API failure reasons.
-    pub fn word(&self) -> &'static str {
+    pub fn failure_code(&self) -> &'static str {
         match self {
             Self::Missing => "MISSING",
             Self::NotActive(_) => "INACTIVE",
@@ -237,7 +237,7 @@ impl Reason {
     }
 
     /// Returns a short label for the rejection reason, without the amounts.
-    pub(super) fn gist(&self) -> String {
+    pub(super) fn label(&self) -> String {
         match self {
             Self::Missing => "missing".to_owned(),
             Self::NotActive(status) => status.as_str().to_owned(),
@@ -310,7 +310,7 @@ impl Reason {
 
     /// Ranks how hard the rejection reason is to resolve. Reasons that end with time or when a task stops rank lowest.
     /// Next come those that need an operator, and then those that need another host.
-    fn gravity(&self) -> u8 {
+    fn severity(&self) -> u8 {
         match self {
             Self::DistinctInstance | Self::Full(_) | Self::Short(_) | Self::AwaitsDaemon(_) => 0,
             Self::Attribute(_) | Self::MemberOf(_) | Self::Architecture { .. } => 1,

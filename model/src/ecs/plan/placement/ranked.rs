@@ -11,40 +11,40 @@ use crate::ecs::plan::ranking::{CellId, Ranking};
 use crate::ecs::resource::Requirements;
 
 /// The filter reason for an instance that fits the task but is reserved for a queued task.
-const KEPT: &str = "reserved for a queued task";
+const RESERVED_REASON: &str = "reserved for a queued task";
 
-pub(super) struct Ranked<'a> {
+pub(super) struct RankedCandidates<'a> {
     pub(super) needs: Requirements,
     pub(super) ranking: Ranking<'a>,
     /// The cell (leaf of the ranking tree) that each candidate instance belongs to, by candidate index.
     pub(super) cells: Vec<CellId>,
     /// The number of rejected candidate instances, keyed by their first rejection reason.
-    refused: BTreeMap<String, u32>,
+    rejected: BTreeMap<String, u32>,
 }
 
-// === impl Ranked ===
+// === impl RankedCandidates ===
 
-impl<'a> Ranked<'a> {
+impl<'a> RankedCandidates<'a> {
     pub(super) fn new(needs: &Requirements, ranking: Ranking<'a>, cells: Vec<CellId>) -> Self {
-        Self { needs: needs.clone(), ranking, cells, refused: BTreeMap::new() }
+        Self { needs: needs.clone(), ranking, cells, rejected: BTreeMap::new() }
     }
 
-    pub(super) fn refuse(&mut self, reason: &Reason) {
-        *self.refused.entry(reason.gist()).or_default() += 1;
+    pub(super) fn count_rejected(&mut self, reason: &Reason) {
+        *self.rejected.entry(reason.label()).or_default() += 1;
     }
 
-    pub(super) fn keep(&mut self) {
-        *self.refused.entry(KEPT.to_owned()).or_default() += 1;
+    pub(super) fn count_reserved(&mut self) {
+        *self.rejected.entry(RESERVED_REASON.to_owned()).or_default() += 1;
     }
 
     /// Returns the number of candidate instances that cannot take the task.
-    pub(super) fn refused(&self) -> u32 {
-        self.refused.values().sum()
+    pub(super) fn rejected(&self) -> u32 {
+        self.rejected.values().sum()
     }
 
     /// Returns the most frequent rejection reasons with their instance counts, most frequent first.
     pub(super) fn filtered(&self) -> Vec<(String, u32)> {
-        let mut filtered: Vec<(&String, &u32)> = self.refused.iter().collect();
+        let mut filtered: Vec<(&String, &u32)> = self.rejected.iter().collect();
         filtered.sort_by_key(|(_, instances)| std::cmp::Reverse(**instances));
         filtered.truncate(DECISION_FILTERS);
         filtered.into_iter().map(|(reason, instances)| (reason.clone(), *instances)).collect()

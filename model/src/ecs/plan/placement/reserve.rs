@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Candidate, Counted, Request};
+use super::{Candidate, CountScope, Request};
 use crate::core::id::{ClusterName, InstanceId, ServiceKey};
 use crate::ecs::resource::{Requirements, fits};
 use crate::ecs::service::Service;
@@ -19,10 +19,10 @@ use crate::ecs::view::fit::Conditions;
 use crate::state::State;
 
 /// Reserves the capacity that the cluster's daemon services need on each candidate instance.
-pub(super) fn set_aside<'a>(request: &Request<'a>, candidates: &mut [Candidate<'a>]) {
+pub(super) fn reserve_for_daemons<'a>(request: &Request<'a>, candidates: &mut [Candidate<'a>]) {
     let own: Option<&ServiceKey> = match request.counted {
-        Counted::Service { key, .. } => Some(key),
-        Counted::Group(_) => None,
+        CountScope::Service { key, .. } => Some(key),
+        CountScope::Group(_) => None,
     };
     // A candidate instance may be borrowed from another cluster, in which case that cluster's daemons apply to it.
     let mut clusters: Vec<&ClusterName> = candidates.iter().map(|one| &one.instance.cluster).collect();
@@ -67,7 +67,7 @@ fn is_daemon(view: &State, key: &ServiceKey) -> bool {
 
 /// A summary of a daemon service's tasks on one instance.
 #[derive(Default)]
-struct Here {
+struct DaemonUsage {
     is_wanted: bool,
     /// The resources held by the daemon's tasks that have not stopped yet.
     held: Requirements,
@@ -80,7 +80,7 @@ fn claim<'a>(view: &'a State, daemon: &'a Service, others_wait: bool, candidates
     let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints);
     // A halted deployment starts no tasks, so other tasks would wait for this daemon for ever.
     let is_coming = !primary.trouble.halted;
-    let mut on: BTreeMap<InstanceId, Here> = BTreeMap::new();
+    let mut on: BTreeMap<InstanceId, DaemonUsage> = BTreeMap::new();
     for task in view.tasks_of(&daemon.key) {
         let here = on.entry(task.instance).or_default();
         if !task.is_stopped() {

@@ -3,18 +3,18 @@
 
 use std::collections::BTreeSet;
 
-use super::{Placer, Refusal};
+use super::{InstanceRejection, Placer};
 use crate::core::id::InstanceId;
 use crate::ecs::resource::Requirements;
 use crate::ecs::task::Task;
-use crate::ecs::view::fit::Situation;
+use crate::ecs::view::fit::InstanceLoad;
 
 // === impl Placer ===
 
 impl Placer<'_> {
     /// Records a task that a different `Placer` placed on instance `id`. `same_group` says whether that task is in the
     /// task group being placed here.
-    pub(crate) fn note(&mut self, id: InstanceId, needs: &Requirements, same_group: bool) {
+    pub(crate) fn record_placement(&mut self, id: InstanceId, needs: &Requirements, same_group: bool) {
         let Some(at) = self.find(id) else { return };
         let candidate = &mut self.candidates[at];
         let instance = candidate.instance;
@@ -27,9 +27,9 @@ impl Placer<'_> {
     }
 
     /// Excludes the instances in `kept` from further placements.
-    pub(crate) fn keep_free(&mut self, kept: &BTreeSet<InstanceId>) {
+    pub(crate) fn reserve(&mut self, kept: &BTreeSet<InstanceId>) {
         for candidate in &mut self.candidates {
-            candidate.is_kept = kept.contains(&candidate.instance.id);
+            candidate.is_reserved = kept.contains(&candidate.instance.id);
         }
         self.ranked = None;
     }
@@ -44,10 +44,11 @@ impl Placer<'_> {
             let tasks = self.request.view.tasks_on(id).filter(|task| leaves(task));
             tasks.for_each(|task| held.subtract(&task.held));
             let now = self.situation(candidate);
-            let then = Situation { held: &held, tasks: 0, group: 0, ..now };
-            if self.conditions.admit(&then, needs) {
-                let refusal = Refusal { instance: id, reasons: self.conditions.reasons(&now, needs) };
-                nearest.push((refusal.distance(), id));
+            let then = InstanceLoad { reserved: &held, tasks: 0, group: 0, ..now };
+            if self.conditions.are_met(&then, needs) {
+                let rejection =
+                    InstanceRejection { instance: id, reasons: self.conditions.reasons(&now, needs) };
+                nearest.push((rejection.distance(), id));
             }
         }
         nearest.sort_by(|one, other| one.0.cmp(&other.0));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use super::{Counted, Placer, Reason, Request, in_force, interval};
+use super::{CountScope, Placer, Reason, Request, effective_strategies, interval};
 use crate::core::id::{ClusterName, DeploymentId, InstanceId, TaskId};
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::limits::TASKS_PER_INSTANCE;
@@ -14,7 +14,7 @@ use crate::ecs::resource::{Requirements, Shortage, fits};
 use crate::ecs::task::{DesiredStatus, Owner, Task};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::fixture::{
-    CLUSTER, Dice, Machine, definition, instance, service, service_key, service_task, task,
+    CLUSTER, Machine, SeededRng, definition, instance, service, service_key, service_task, task,
 };
 use crate::state::State;
 
@@ -37,10 +37,10 @@ const SEED: u64 = 7;
 const ARCHITECTURES: [&str; 2] = ["x86_64", "arm64"];
 
 /// A predicate that says whether an instance matches a `memberOf` expression.
-type Means = fn(&State, &ContainerInstance) -> bool;
+type InstancePredicate = fn(&State, &ContainerInstance) -> bool;
 
 /// `memberOf` expressions, each with an equivalent predicate.
-const EXPRESSIONS: [(&str, Means); 5] = [
+const EXPRESSIONS: [(&str, InstancePredicate); 5] = [
     ("attribute:rack == 1", |_, instance| instance.attribute("rack") == Some("1")),
     ("attribute:rack != 1", |_, instance| instance.attribute("rack") != Some("1")),
     ("attribute:ecs.availability-zone in [a, b] or attribute:ssd exists", |_, instance| {
@@ -56,20 +56,21 @@ fn has_group(state: &State, instance: &ContainerInstance, group: &str) -> bool {
     state.tasks_on(instance.id).any(|task| !task.is_stopped() && &*task.group == group)
 }
 
-fn case(dice: &mut Dice) -> Case {
+fn case(seeded_rng: &mut SeededRng) -> Case {
     let mut machine = Machine::new();
     let mut definitions = ["web", "batch"].map(|family| {
-        let mut definition = definition(family, 1, dice.small(400), dice.small(400));
-        if dice.percent(25) {
+        let mut definition = definition(family, 1, seeded_rng.small(400), seeded_rng.small(400));
+        if seeded_rng.percent(25) {
             definition.facts.containers[0].tcp_ports = [8000].into_iter().collect();
         }
-        if dice.percent(25) {
+        if seeded_rng.percent(25) {
             definition.facts.required_attributes = vec!["ssd".into()];
         }
-        if dice.percent(15) {
-            definition.facts.cpu_architecture = Some((*dice.pick(&ARCHITECTURES)).into());
+        if seeded_rng.percent(15) {
+            definition.facts.cpu_architecture = Some((*seeded_rng.pick(&ARCHITECTURES)).into());
         }
-        definition.facts.containers[0].gpus = if dice.percent(15) { 1 + dice.small(2) } else { 0 };
+        definition.facts.containers[0].gpus =
+            if seeded_rng.percent(15) { 1 + seeded_rng.small(2) } else { 0 };
         definition
     });
     // The same placer handles both task definitions, but reads the required attributes and CPU architecture from only
@@ -79,39 +80,39 @@ fn case(dice: &mut Dice) -> Case {
     definitions[1].facts.cpu_architecture = first.cpu_architecture;
     definitions.iter().for_each(|definition| machine.define(definition));
     machine.create(&service("web", 1, &definitions[0].key));
-    let hosts = dice.below(14);
+    let hosts = seeded_rng.below(14);
     for number in 1..=hosts {
-        machine.register(host(u128::from(number), dice));
+        machine.register(host(u128::from(number), seeded_rng));
     }
-    let leaving = populate(&mut machine, hosts, &definitions, dice);
+    let leaving = populate(&mut machine, hosts, &definitions, seeded_rng);
     for number in 1..=hosts {
         let id = InstanceId::new(u128::from(number));
-        if dice.percent(10) {
+        if seeded_rng.percent(10) {
             let command = crate::ecs::command::SetInstanceStatus::new(vec![id], InstanceStatus::Draining);
-            machine.must(crate::command::Command::SetInstanceStatus(command));
+            machine.must_apply(crate::command::Command::SetInstanceStatus(command));
         }
-        if dice.percent(10) {
-            machine.must(crate::command::Command::SetInstanceConnected { id, connected: false });
+        if seeded_rng.percent(10) {
+            machine.must_apply(crate::command::Command::SetInstanceConnected { id, connected: false });
         }
     }
-    let rules = rules(dice);
-    let zone = dice.percent(20).then_some("b");
-    Case { machine, rules, definitions, leaving, zone, of_service: dice.percent(50) }
+    let rules = rules(seeded_rng);
+    let zone = seeded_rng.percent(20).then_some("b");
+    Case { machine, rules, definitions, leaving, zone, of_service: seeded_rng.percent(50) }
 }
 
-fn host(number: u128, dice: &mut Dice) -> ContainerInstance {
-    let zone = *dice.pick(&["a", "b", "c"]);
-    let mut host = instance(number, zone, dice.small(2000), dice.small(2000));
-    if dice.percent(10) {
+fn host(number: u128, seeded_rng: &mut SeededRng) -> ContainerInstance {
+    let zone = *seeded_rng.pick(&["a", "b", "c"]);
+    let mut host = instance(number, zone, seeded_rng.small(2000), seeded_rng.small(2000));
+    if seeded_rng.percent(10) {
         host.attributes.remove(crate::ecs::attribute::AVAILABILITY_ZONE);
     }
-    if dice.percent(80) {
-        host.attributes.put(crate::ecs::attribute::CPU_ARCHITECTURE, Some(*dice.pick(&ARCHITECTURES)));
+    if seeded_rng.percent(80) {
+        host.attributes.put(crate::ecs::attribute::CPU_ARCHITECTURE, Some(*seeded_rng.pick(&ARCHITECTURES)));
     }
-    host.capacity.gpu_ids = (0..dice.below(4)).map(|number| format!("gpu-{number}")).collect();
+    host.capacity.gpu_ids = (0..seeded_rng.below(4)).map(|number| format!("gpu-{number}")).collect();
     for name in ["rack", "ssd"] {
-        if dice.percent(60) {
-            host.attributes.put(name, Some(*dice.pick(&["1", "2"])));
+        if seeded_rng.percent(60) {
+            host.attributes.put(name, Some(*seeded_rng.pick(&["1", "2"])));
         }
     }
     host
@@ -123,7 +124,7 @@ fn populate(
     machine: &mut Machine,
     hosts: u64,
     definitions: &[TaskDefinition; 2],
-    dice: &mut Dice,
+    dice: &mut SeededRng,
 ) -> BTreeSet<TaskId> {
     let owner = machine.state.service(&service_key("web")).expect("the service was created").clone();
     let mut leaving = BTreeSet::new();
@@ -137,7 +138,10 @@ fn populate(
         };
         let service = task.service().map(|key| (key, owner.generation));
         let tasks = vec![task];
-        machine.must(crate::command::Command::StartTasks(crate::ecs::command::StartTasks { service, tasks }));
+        machine.must_apply(crate::command::Command::StartTasks(crate::ecs::command::StartTasks {
+            service,
+            tasks,
+        }));
         let id = TaskId::new(id);
         if machine.state.task(id).is_none() {
             continue;
@@ -149,7 +153,7 @@ fn populate(
                 leaving.insert(id);
             }
             3 => {
-                machine.must(crate::command::Command::StopTasks(crate::ecs::command::StopTasks {
+                machine.must_apply(crate::command::Command::StopTasks(crate::ecs::command::StopTasks {
                     service: None,
                     tasks: vec![id],
                     code: crate::ecs::task::StopCode::UserInitiated,
@@ -162,7 +166,7 @@ fn populate(
     leaving
 }
 
-fn rules(dice: &mut Dice) -> PlacementRules {
+fn rules(seeded_rng: &mut SeededRng) -> PlacementRules {
     let all = [
         Strategy::Spread(SpreadField::Instance),
         Strategy::Spread(SpreadField::Attribute(crate::ecs::attribute::AVAILABILITY_ZONE.into())),
@@ -171,10 +175,11 @@ fn rules(dice: &mut Dice) -> PlacementRules {
         Strategy::Binpack(PackField::Memory),
         Strategy::Random,
     ];
-    let strategy = (0..dice.below(6)).map(|_| dice.pick(&all).clone()).collect();
-    let mut constraints = if dice.percent(20) { vec![Constraint::DistinctInstance] } else { Vec::new() };
-    if dice.percent(30) {
-        let (text, _) = *dice.pick(&EXPRESSIONS);
+    let strategy = (0..seeded_rng.below(6)).map(|_| seeded_rng.pick(&all).clone()).collect();
+    let mut constraints =
+        if seeded_rng.percent(20) { vec![Constraint::DistinctInstance] } else { Vec::new() };
+    if seeded_rng.percent(30) {
+        let (text, _) = *seeded_rng.pick(&EXPRESSIONS);
         constraints.push(Constraint::MemberOf(text.into()));
     }
     PlacementRules { constraints, strategy }
@@ -245,7 +250,7 @@ impl Case {
             }
             Strategy::Random => (0..=placed).map(|turn| interval(SEED, instance.id, turn)).sum(),
         };
-        in_force(&self.rules.strategy).iter().map(rank).collect()
+        effective_strategies(&self.rules.strategy).iter().map(rank).collect()
     }
 
     /// Returns the best instance, found by a full scan of the state after all earlier placements.
@@ -287,7 +292,8 @@ impl Case {
         prop_assert!(!is_complete || decision.fitting + filtered == decision.asked, "{:?}", decision);
         let instance = state.instance(chosen).expect("the chosen instance exists");
         prop_assert_eq!(&*decision.zone, instance.zone());
-        let strategies = in_force(&self.rules.strategy).iter().zip(self.ranks(state, instance, 0));
+        let strategies =
+            effective_strategies(&self.rules.strategy).iter().zip(self.ranks(state, instance, 0));
         let expected: Vec<(Strategy, u64)> = strategies
             .filter(|(strategy, _)| **strategy != Strategy::Random)
             .map(|(strategy, rank)| (strategy.clone(), rank))
@@ -331,7 +337,7 @@ proptest! {
 
     #[test]
     fn places_where_a_full_scan_would(seed in any::<u64>()) {
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         let case = case(&mut dice);
         // The optimised placer reads the state only once. The full scan that it is compared with needs a copy of the
         // state to which every placement is applied.
@@ -339,8 +345,8 @@ proptest! {
         let key = service_key("web");
         let cluster = ClusterName::new(CLUSTER);
         let counted = match case.of_service {
-            true => Counted::Service { key: &key, leaving: &case.leaving },
-            false => Counted::Group("g"),
+            true => CountScope::Service { key: &key, leaving: &case.leaving },
+            false => CountScope::Group("g"),
         };
         let definitions = &case.definitions;
         let mut placer = Placer::new(&Request {
@@ -368,10 +374,10 @@ proptest! {
                 Err(refusals) => {
                     prop_assert_eq!(expected, None, "the refusal is justified");
                     prop_assert_eq!(refusals.iter().count(), applied.state.instances().count());
-                    for refusal in refusals.iter() {
-                        let instance = applied.state.instance(refusal.instance).expect("the rejecting instance exists");
-                        prop_assert!(!refusal.reasons.is_empty());
-                        for reason in &refusal.reasons {
+                    for rejection in refusals.iter() {
+                        let instance = applied.state.instance(rejection.instance).expect("the rejecting instance exists");
+                        prop_assert!(!rejection.reasons.is_empty());
+                        for reason in &rejection.reasons {
                             prop_assert!(is_true(reason, instance, &needs), "{:?} of {:?}", reason, instance);
                         }
                     }

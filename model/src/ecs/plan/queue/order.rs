@@ -18,43 +18,43 @@ use crate::state::State;
 type Class = (Reverse<i32>, Reverse<bool>);
 
 /// The unit of fair sharing: a task's `startedBy` value and its group.
-type Party<'a> = (Option<&'a str>, &'a str);
+type FairShareKey<'a> = (Option<&'a str>, &'a str);
 
 /// The queued tasks of a cluster, yielded in scheduling order.
-pub(super) struct Line<'a> {
+pub(super) struct QueueOrder<'a> {
     /// The queued tasks, oldest first, grouped by class (priority and reservation) and by party (`startedBy` and
     /// group). No inner map is empty.
-    waiting: BTreeMap<Class, BTreeMap<Party<'a>, Oldest<'a>>>,
+    waiting: BTreeMap<Class, BTreeMap<FairShareKey<'a>, TasksByAge<'a>>>,
     /// The share of the cluster's resources held by the standalone tasks of each party (`startedBy` and group), in
     /// millionths.
-    shares: BTreeMap<Party<'a>, u64>,
+    shares: BTreeMap<FairShareKey<'a>, u64>,
     total: Requirements,
 }
 
 /// Tasks ordered by creation time, oldest first.
-type Oldest<'a> = BTreeMap<(Timestamp, TaskId), &'a Task>;
+type TasksByAge<'a> = BTreeMap<(Timestamp, TaskId), &'a Task>;
 
-fn party(task: &Task) -> Party<'_> {
+fn fair_share_key(task: &Task) -> FairShareKey<'_> {
     (task.started_by.as_deref(), &task.group)
 }
 
-// === impl Line ===
+// === impl QueueOrder ===
 
-impl<'a> Line<'a> {
+impl<'a> QueueOrder<'a> {
     pub(super) fn new(view: &'a State, cluster: &'a ClusterName) -> Self {
         let mut line =
             Self { waiting: BTreeMap::new(), shares: BTreeMap::new(), total: total(view, cluster) };
         let mut parties = BTreeSet::new();
         for task in view.queued_in(cluster).filter(|task| task.deployment().is_none()) {
-            parties.insert(party(task));
+            parties.insert(fair_share_key(task));
             let class = (Reverse(priority(task)), Reverse(claimed_at(task).is_some()));
             let of_class = line.waiting.entry(class).or_default();
-            of_class.entry(party(task)).or_default().insert((task.created_at, task.id), &**task);
+            of_class.entry(fair_share_key(task)).or_default().insert((task.created_at, task.id), &**task);
         }
         if parties.len() > 1 {
             let one_off = view.standalone_tasks(cluster).filter(|task| task.is_placed());
-            for task in one_off.filter(|task| parties.contains(&party(task))) {
-                line.add(party(task), &task.held);
+            for task in one_off.filter(|task| parties.contains(&fair_share_key(task))) {
+                line.add(fair_share_key(task), &task.held);
             }
         }
         line
@@ -64,16 +64,16 @@ impl<'a> Line<'a> {
     pub(super) fn next(&mut self) -> Option<&'a Task> {
         let mut class = self.waiting.first_entry()?;
         let parties = class.get_mut();
-        let share = |party: &Party<'a>| self.shares.get(party).copied().unwrap_or(0);
-        let turn = |(party, tasks): (&Party<'a>, &Oldest<'a>)| {
+        let share = |fair_share_key: &FairShareKey<'a>| self.shares.get(fair_share_key).copied().unwrap_or(0);
+        let turn = |(fair_share_key, tasks): (&FairShareKey<'a>, &TasksByAge<'a>)| {
             let oldest = tasks.first_key_value().map(|(age, _)| *age);
-            (share(party), oldest, *party)
+            (share(fair_share_key), oldest, *fair_share_key)
         };
-        let (_, _, party) = parties.iter().map(turn).min()?;
-        let tasks = parties.get_mut(&party)?;
+        let (_, _, fair_share_key) = parties.iter().map(turn).min()?;
+        let tasks = parties.get_mut(&fair_share_key)?;
         let (_, task) = tasks.pop_first()?;
         if tasks.is_empty() {
-            parties.remove(&party);
+            parties.remove(&fair_share_key);
         }
         if parties.is_empty() {
             class.remove();
@@ -83,17 +83,17 @@ impl<'a> Line<'a> {
 
     /// Counts a newly placed task towards the fair share of the tasks with the same `startedBy` and group.
     pub(super) fn count(&mut self, task: &'a Task) {
-        self.add(party(task), &task.needs);
+        self.add(fair_share_key(task), &task.needs);
     }
 
-    fn add(&mut self, party: Party<'a>, held: &Requirements) {
+    fn add(&mut self, fair_share_key: FairShareKey<'a>, held: &Requirements) {
         let share = |held: u32, total: u32| u64::from(held) * 1_000_000 / u64::from(total).max(1);
         let cpu = share(held.cpu_units, self.total.cpu_units);
         let memory = share(held.memory_mib, self.total.memory_mib);
         let gpus = share(held.gpus, self.total.gpus);
         let disk = share(held.disk_mib, self.total.disk_mib);
         // Add at least 1, so that fair sharing also works for tasks that need no resources.
-        *self.shares.entry(party).or_default() += cpu.max(memory).max(gpus).max(disk).max(1);
+        *self.shares.entry(fair_share_key).or_default() += cpu.max(memory).max(gpus).max(disk).max(1);
     }
 }
 

@@ -11,7 +11,7 @@ use crate::core::id::InstanceId;
 use crate::ecs::command::QueueTasks;
 use crate::ecs::task::{DesiredStatus, Queueing, TaskStatus};
 use crate::ecs::task_definition::TaskDefinition;
-use crate::fixture::{CLUSTER, Dice, Machine, definition, instance, task};
+use crate::fixture::{CLUSTER, Machine, SeededRng, definition, instance, task};
 use crate::state::invariant::check;
 
 /// A simulated cluster with its task queue.
@@ -56,7 +56,7 @@ impl World {
         task.scheduling.queue = Some(Queueing { priority, deadline, claimed_at: None });
         let id = task.id;
         let queue = QueueTasks { cluster: CLUSTER.into(), tasks: vec![task] };
-        self.machine.must(Command::QueueTasks(queue));
+        self.machine.must_apply(Command::QueueTasks(queue));
         id
     }
 
@@ -69,14 +69,14 @@ impl World {
         let mut placed = Vec::new();
         for _ in 0..100 {
             let plan = self.plan();
-            if plan.is_quiet() {
+            if plan.has_no_commands() {
                 return placed;
             }
             for command in plan.commands {
                 if let Command::PlaceTasks(place) = &command {
                     placed.extend(place.placings.iter().map(|placing| placing.task));
                 }
-                let outcome = self.machine.must(command);
+                let outcome = self.machine.must_apply(command);
                 if let crate::command::Outcome::Started { refused } = outcome {
                     assert_eq!(refused, Vec::new(), "what was planned fits");
                 }
@@ -121,7 +121,7 @@ fn a_queued_task_is_provisioning_until_placed_with_a_decision() {
     let placed = world.machine.state.task(first).expect("the task exists");
     let decision = placed.scheduling.decision.as_ref().expect("the placement decision was recorded");
     assert_eq!((decision.asked, decision.fitting), (1, 1));
-    assert!(world.plan().is_quiet(), "there is no room for the second");
+    assert!(world.plan().has_no_commands(), "there is no room for the second");
     world.machine.end(first);
     assert_eq!(world.settle(), [second]);
 }
@@ -135,7 +135,7 @@ fn higher_priorities_come_first_then_the_oldest() {
     let older = world.queue(&errand, "a", 0);
     world.wait(Duration::from_secs(1));
     let younger = world.queue(&errand, "a", 0);
-    assert!(world.plan().is_quiet());
+    assert!(world.plan().has_no_commands());
     world.machine.register(instance(9, "a", 400, 1000));
     assert_eq!(world.settle(), [high, older, younger, low]);
 }
@@ -162,7 +162,7 @@ fn a_task_that_fits_nowhere_does_not_block_the_queue() {
     let huge = world.queue(&huge, "a", 100);
     let small: Vec<TaskId> = (0..3).map(|_| world.queue(&small, "b", 0)).collect();
     assert_eq!(world.settle(), small);
-    world.wait(PATIENCE * 10);
+    world.wait(CLAIM_DELAY * 10);
     let errand = world.define("errand", 70);
     let errand = world.queue(&errand, "b", 0);
     assert_eq!(world.settle(), [errand], "nothing is kept free for what would fit nowhere anyway");
@@ -180,7 +180,7 @@ fn small_tasks_do_not_starve_a_large_task() {
     let begun = world.machine.now;
     // Every second the oldest small task ends, and a new small task is queued to replace it.
     while world.is_waiting(large) {
-        assert!(world.machine.now.since(begun) < PATIENCE * 4, "it starves");
+        assert!(world.machine.now.since(begun) < CLAIM_DELAY * 4, "it starves");
         world.wait(Duration::from_secs(1));
         running.push(world.queue(&small, "small", 0));
         let oldest =
@@ -189,7 +189,7 @@ fn small_tasks_do_not_starve_a_large_task() {
         world.machine.end(oldest);
         world.settle();
     }
-    assert!(world.machine.now.since(begun) >= PATIENCE, "others pass it as long as it is no trouble");
+    assert!(world.machine.now.since(begun) >= CLAIM_DELAY, "others pass it as long as it is no trouble");
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_claim_does_not_hold_up_a_higher_priority() {
     let first = world.queue(&small, "s", 0);
     world.settle();
     let large = world.queue(&large, "l", 0);
-    world.wait(PATIENCE);
+    world.wait(CLAIM_DELAY);
     let passing = world.queue(&small, "s", 0);
     assert_eq!(world.settle(), [passing]);
     let claimed = world.machine.state.task(large).and_then(|task| task.scheduling.queue?.claimed_at);
@@ -211,8 +211,8 @@ fn a_claim_does_not_hold_up_a_higher_priority() {
         let task = world.machine.state.task(id).expect("the task exists");
         super::position(&world.machine.state, task, world.machine.now)
     };
-    assert_eq!(position(&world, large), Some(Position { before: 0, waiting: 2, kept: 1 }));
-    assert_eq!(position(&world, next), Some(Position { before: 1, waiting: 2, kept: 0 }));
+    assert_eq!(position(&world, large), Some(Position { before: 0, waiting: 2, reserved_instances: 1 }));
+    assert_eq!(position(&world, next), Some(Position { before: 1, waiting: 2, reserved_instances: 0 }));
     assert_eq!(position(&world, passing), None);
     let urgent = world.queue(&small, "s", 1);
     assert_eq!(world.settle(), [urgent]);
@@ -231,7 +231,7 @@ fn a_timed_out_task_names_the_closest_instance_in_its_stop_reason() {
     let (hasty, patient) =
         (world.queue_until(&errand, "a", 0, Some(deadline)), world.queue_until(&errand, "a", 0, None));
     let plan = world.plan();
-    assert!(plan.is_quiet());
+    assert!(plan.has_no_commands());
     assert_eq!(plan.next_wake, Some(deadline));
     world.wait(Duration::from_secs(10));
     world.settle();
@@ -267,7 +267,7 @@ fn a_task_can_be_taken_out_of_the_queue() {
     let errand = world.define("errand", 100);
     let id = world.queue(&errand, "a", 0);
     let (code, reason) = (StopCode::UserInitiated, "Task stopped by user".to_owned());
-    world.machine.must(Command::StopTasks(StopTasks { service: None, tasks: vec![id], code, reason }));
+    world.machine.must_apply(Command::StopTasks(StopTasks { service: None, tasks: vec![id], code, reason }));
     let task = world.machine.state.task(id).expect("the stopped task is retained");
     assert!(task.is_stopped() && !task.is_placed());
     assert_eq!(world.plan(), Plan::default());
@@ -289,39 +289,41 @@ fn a_queue_is_bounded() {
         Command::QueueTasks(QueueTasks { cluster: CLUSTER.into(), tasks: tasks.collect() })
     };
     for _ in 0..crate::ecs::limits::QUEUED_TASKS / TASKS_PER_COMMAND {
-        world.machine.must(batch(TASKS_PER_COMMAND));
+        world.machine.must_apply(batch(TASKS_PER_COMMAND));
     }
     let refused = world.machine.apply(batch(1)).expect_err("the queue is full");
     assert!(refused.to_string().contains("has 10000 tasks; the limit is 10000"), "{refused}");
 }
 
 /// Generates a random fleet and queue, in which some tasks are placed, some end, and time advances.
-fn any_world(dice: &mut Dice) -> World {
-    let hosts: Vec<u32> = (0..dice.below(5)).map(|_| dice.small(400)).collect();
+fn any_world(seeded_rng: &mut SeededRng) -> World {
+    let hosts: Vec<u32> = (0..seeded_rng.below(5)).map(|_| seeded_rng.small(400)).collect();
     let mut world = World::new(&hosts);
     let kinds: Vec<TaskDefinition> = (0..4)
         .map(|kind| {
-            let mut definition = definition(&format!("kind-{kind}"), 1, 1 + dice.small(200), 1);
-            if dice.percent(25) {
+            let mut definition = definition(&format!("kind-{kind}"), 1, 1 + seeded_rng.small(200), 1);
+            if seeded_rng.percent(25) {
                 definition.facts.containers[0].tcp_ports = [8000].into_iter().collect();
             }
             world.machine.define(&definition);
             definition
         })
         .collect();
-    for _ in 0..dice.below(40) {
-        let (kind, party) = (dice.pick(&kinds).clone(), *dice.pick(&["a", "b", "c"]));
-        let deadline = dice.percent(20).then(|| world.machine.now.plus(Duration::from_secs(dice.below(200))));
+    for _ in 0..seeded_rng.below(40) {
+        let (kind, party) = (seeded_rng.pick(&kinds).clone(), *seeded_rng.pick(&["a", "b", "c"]));
+        let deadline = seeded_rng
+            .percent(20)
+            .then(|| world.machine.now.plus(Duration::from_secs(seeded_rng.below(200))));
         world.queue_until(
             &kind,
             party,
-            dice.small(2).try_into().expect("the priority fits in i32"),
+            seeded_rng.small(2).try_into().expect("the priority fits in i32"),
             deadline,
         );
-        if dice.percent(30) {
+        if seeded_rng.percent(30) {
             world.settle();
         }
-        if dice.percent(30) {
+        if seeded_rng.percent(30) {
             let placed: Vec<TaskId> = world
                 .machine
                 .state
@@ -330,11 +332,11 @@ fn any_world(dice: &mut Dice) -> World {
                 .map(|task| task.id)
                 .collect();
             if !placed.is_empty() {
-                let id = *dice.pick(&placed);
+                let id = *seeded_rng.pick(&placed);
                 world.machine.end(id);
             }
         }
-        world.wait(Duration::from_secs(dice.below(30)));
+        world.wait(Duration::from_secs(seeded_rng.below(30)));
     }
     world
 }
@@ -344,7 +346,7 @@ proptest! {
 
     #[test]
     fn never_overcommits_and_places_every_task_that_fits(seed in any::<u64>()) {
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         let mut world = any_world(&mut dice);
         // `settle` checks after every command that no placement is rejected and no resource is allocated twice.
         world.settle();
@@ -352,7 +354,7 @@ proptest! {
         let claims = state.queued_in(&CLUSTER.into()).any(|task| {
             task.scheduling.queue.is_some_and(|queue| queue.claimed_at.is_some())
         });
-        let mut kinds = Kinds::new(state, &world.machine.state.cluster(&CLUSTER.into()).expect("the cluster exists").name, 0);
+        let mut kinds = Placers::new(state, &world.machine.state.cluster(&CLUSTER.into()).expect("the cluster exists").name, 0);
         for task in state.queued_in(&CLUSTER.into()) {
             prop_assert!(claims || kinds.place(task).is_none(), "{} would fit", task.id);
         }
@@ -360,7 +362,7 @@ proptest! {
 
     #[test]
     fn equal_sized_tasks_are_placed_in_priority_order(seed in any::<u64>()) {
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         let mut world = World::new(&[]);
         let errand = world.define("errand", 100);
         let mut priorities: BTreeMap<TaskId, i32> = BTreeMap::new();
@@ -379,7 +381,7 @@ proptest! {
 
     #[test]
     fn identical_parties_differ_by_at_most_one_placed_task(seed in any::<u64>()) {
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         let hosts: Vec<u32> = (0..1 + dice.below(3)).map(|_| 100 * dice.small(6)).collect();
         let mut world = World::new(&hosts);
         let errand = world.define("errand", 100);

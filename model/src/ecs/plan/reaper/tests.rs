@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{FORGOTTEN_PER_PLAN, plan};
+use super::{REMOVALS_PER_PLAN, plan};
 use crate::command::Command;
 use crate::core::id::{ClusterName, InstanceId, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
@@ -13,7 +13,7 @@ use crate::state::invariant::check;
 fn step(machine: &mut Machine) -> Plan {
     let plan = plan(&machine.state, machine.now, &policy());
     for command in &plan.commands {
-        machine.must(command.clone());
+        machine.must_apply(command.clone());
     }
     assert_eq!(check(&machine.state), Vec::<String>::new());
     plan
@@ -52,13 +52,13 @@ fn stopped_tasks_are_removed_after_the_retention_period() {
     machine.end(TaskId::new(2));
 
     let plan = step(&mut machine);
-    assert!(plan.is_quiet());
+    assert!(plan.has_no_commands());
     assert_eq!(plan.next_wake, Some(machine.now.plus(Duration::from_secs(1800))));
     machine.now = machine.now.plus(Duration::from_secs(1800));
     step(&mut machine);
     assert!(machine.state.task(TaskId::new(1)).is_none());
     assert!(machine.state.task(TaskId::new(2)).is_some());
-    assert!(step(&mut machine).is_quiet());
+    assert!(step(&mut machine).has_no_commands());
 }
 
 #[test]
@@ -68,8 +68,8 @@ fn instances_and_clusters_are_removed_after_their_contents() {
     machine.define(&web);
     machine.register(instance(1, "a", 100, 100));
     machine.start(vec![task(1, 1, &web, "g")]);
-    machine.must(Command::DeregisterInstance { id: InstanceId::new(1), force: true });
-    machine.must(Command::DeleteCluster(ClusterName::new(crate::fixture::CLUSTER)));
+    machine.must_apply(Command::DeregisterInstance { id: InstanceId::new(1), force: true });
+    machine.must_apply(Command::DeleteCluster(ClusterName::new(crate::fixture::CLUSTER)));
     machine.now = machine.now.plus(Duration::from_secs(3600));
     let mut gone = Vec::new();
     for _ in 0..4 {
@@ -94,13 +94,13 @@ fn deleted_definitions_stay_as_long_as_anything_uses_them() {
     machine.register(instance(1, "a", 100, 100));
     machine.create(&service("web", 0, &web.key));
     machine.start(vec![task(1, 1, &web, "g")]);
-    machine.must(Command::DeregisterTaskDefinition(web.key.clone()));
-    machine.must(Command::DeleteTaskDefinitions(vec![web.key.clone()]));
-    assert!(step(&mut machine).is_quiet());
+    machine.must_apply(Command::DeregisterTaskDefinition(web.key.clone()));
+    machine.must_apply(Command::DeleteTaskDefinitions(vec![web.key.clone()]));
+    assert!(step(&mut machine).has_no_commands());
     machine.end(TaskId::new(1));
-    assert!(step(&mut machine).is_quiet(), "the service uses it");
-    machine.must(Command::DeleteService(service_key("web")));
-    assert!(step(&mut machine).is_quiet());
+    assert!(step(&mut machine).has_no_commands(), "the service uses it");
+    machine.must_apply(Command::DeleteService(service_key("web")));
+    assert!(step(&mut machine).has_no_commands());
     let mut ids = crate::core::id::Ids::from_seed(1);
     let retire = crate::ecs::plan::service::plan(
         &machine.state,
@@ -109,7 +109,7 @@ fn deleted_definitions_stay_as_long_as_anything_uses_them() {
         &policy(),
         &mut ids,
     );
-    retire.commands.into_iter().for_each(|command| drop(machine.must(command)));
+    retire.commands.into_iter().for_each(|command| drop(machine.must_apply(command)));
     step(&mut machine);
     assert!(machine.state.task_definition(&web.key).is_none());
 }
@@ -119,19 +119,19 @@ fn one_plan_removes_a_limited_number_of_resources() {
     let mut machine = Machine::new();
     let web = definition("web", 1, 0, 0);
     machine.define(&web);
-    let count = FORGOTTEN_PER_PLAN + 10;
+    let count = REMOVALS_PER_PLAN + 10;
     for (number, ids) in (1..=count).collect::<Vec<usize>>().chunks(TASKS_PER_COMMAND).enumerate() {
         let host = u128::try_from(number + 1).expect("the number fits in u128");
         machine.register(instance(host, "a", 1, 1));
         let number = |id: &usize| u128::try_from(*id).expect("the id fits in u128");
         machine.start(ids.iter().map(|id| task(number(id), host, &web, "g")).collect());
-        machine.must(Command::DeregisterInstance { id: InstanceId::new(host), force: true });
+        machine.must_apply(Command::DeregisterInstance { id: InstanceId::new(host), force: true });
     }
     machine.now = machine.now.plus(Duration::from_secs(3600));
     let first = step(&mut machine);
     assert_eq!(
         (first.commands.len(), first.next_wake),
-        (FORGOTTEN_PER_PLAN / TASKS_PER_COMMAND, Some(machine.now))
+        (REMOVALS_PER_PLAN / TASKS_PER_COMMAND, Some(machine.now))
     );
     assert_eq!(machine.state.task_count(), 10);
     step(&mut machine);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{SpreadField, State, Strategy, in_force};
+use super::{SpreadField, State, Strategy, effective_strategies};
 use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::ContainerInstance;
@@ -13,7 +13,7 @@ use crate::ecs::view::launch::is_in_pool;
 
 /// The minimum difference in task count between source and destination that justifies a move. With a difference of one,
 /// a move would only swap the two counts.
-const WORTH: u64 = 2;
+const MIN_IMBALANCE: u64 = 2;
 
 /// A service's task counts per zone, instance or other spread field.
 pub(super) struct Spread<'a> {
@@ -26,26 +26,26 @@ pub(super) struct Spread<'a> {
 /// each service.
 #[derive(Default)]
 pub(super) struct Hosts<'a> {
-    places: BTreeMap<Choice, BTreeSet<Place<'a>>>,
+    spread_keys: BTreeMap<CacheKey, BTreeSet<SpreadKey<'a>>>,
     /// The latest connection time of any usable instance, keyed by whether the service uses Fargate.
     last_joined: BTreeMap<bool, Option<Timestamp>>,
 }
 
 /// A cache key: whether the service uses Fargate, its capacity provider, and the attribute that it spreads by (`None`
 /// for instances).
-type Choice = (bool, Option<String>, Option<String>);
+type CacheKey = (bool, Option<String>, Option<String>);
 
 /// The task counts for one spread strategy.
 struct Level<'a> {
     field: &'a SpreadField,
-    counts: BTreeMap<Place<'a>, u64>,
+    counts: BTreeMap<SpreadKey<'a>, u64>,
     /// Whether some zone, instance or other attribute value can accept tasks, but had no tasks at the time of counting.
     has_empty: bool,
 }
 
 /// The key by which tasks are counted: an attribute value (such as a zone) or an instance.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Place<'a> {
+enum SpreadKey<'a> {
     Value(Option<&'a str>),
     Instance(InstanceId),
 }
@@ -55,28 +55,28 @@ enum Place<'a> {
 impl<'a> Hosts<'a> {
     /// Returns the latest connection time among the instances that can take the service's tasks.
     pub(super) fn last_joined(&mut self, view: &'a State, service: &'a Service) -> Option<Timestamp> {
-        *self.last_joined.entry(fargate::is_of(&service.spec)).or_insert_with(|| {
+        *self.last_joined.entry(fargate::is_fargate_service(&service.spec)).or_insert_with(|| {
             fargate::hosts_of(view, service).filter(|one| one.takes_tasks()).map(|one| one.connected_at).max()
         })
     }
 
     /// Returns the attribute values (such as zones) or instances over which one spread strategy can distribute tasks.
     /// Only instances of the capacity provider `pool` are considered.
-    fn places(
+    fn spread_keys(
         &mut self,
         view: &'a State,
         service: &'a Service,
         pool: Option<&str>,
         level: &Level<'a>,
-    ) -> &BTreeSet<Place<'a>> {
+    ) -> &BTreeSet<SpreadKey<'a>> {
         let attribute = match level.field {
             SpreadField::Instance => None,
             SpreadField::Attribute(name) => Some(name.to_string()),
         };
-        let choice = (fargate::is_of(&service.spec), pool.map(str::to_owned), attribute);
-        self.places.entry(choice).or_insert_with(|| {
+        let choice = (fargate::is_fargate_service(&service.spec), pool.map(str::to_owned), attribute);
+        self.spread_keys.entry(choice).or_insert_with(|| {
             let instances = fargate::hosts_of(view, service).filter(|instance| instance.takes_tasks());
-            instances.filter(|one| is_in_pool(one, pool)).map(|instance| level.place_of(instance)).collect()
+            instances.filter(|one| is_in_pool(one, pool)).map(|instance| level.key_of(instance)).collect()
         })
     }
 }
@@ -86,16 +86,17 @@ impl<'a> Hosts<'a> {
 impl<'a> Spread<'a> {
     /// Counts `tasks` for each spread strategy. A zone or instance without tasks counts as zero if it can accept tasks
     /// of the capacity provider `pool`.
-    pub(super) fn take(
+    pub(super) fn measure(
         view: &'a State,
         service: &'a Service,
         (hosts, pool): (&mut Hosts<'a>, Option<&str>),
         tasks: &[&'a Task],
     ) -> Self {
-        let fields = in_force(&service.placement.strategy).iter().map_while(|strategy| match strategy {
-            Strategy::Spread(field) => Some(field),
-            Strategy::Binpack(_) | Strategy::Random => None,
-        });
+        let fields =
+            effective_strategies(&service.placement.strategy).iter().map_while(|strategy| match strategy {
+                Strategy::Spread(field) => Some(field),
+                Strategy::Binpack(_) | Strategy::Random => None,
+            });
         let mut levels: Vec<Level<'a>> =
             fields.map(|field| Level { field, counts: BTreeMap::new(), has_empty: false }).collect();
         for level in &mut levels {
@@ -103,7 +104,7 @@ impl<'a> Spread<'a> {
                 .iter()
                 .filter_map(|task| view.instance(task.instance))
                 .for_each(|instance| level.add(instance));
-            let places = hosts.places(view, service, pool, level);
+            let places = hosts.spread_keys(view, service, pool, level);
             level.has_empty = places.iter().any(|place| !level.counts.contains_key(place));
         }
         Self { view, levels }
@@ -114,7 +115,7 @@ impl<'a> Spread<'a> {
         self.levels.iter().all(|level| {
             let most = level.counts.values().max().copied().unwrap_or(0);
             let least = level.counts.values().min().copied().filter(|_| !level.has_empty).unwrap_or(0);
-            most - least < WORTH
+            most - least < MIN_IMBALANCE
         })
     }
 
@@ -122,12 +123,12 @@ impl<'a> Spread<'a> {
     /// not improve the spread.
     pub(super) fn gain(&self, from: InstanceId, to: InstanceId) -> Option<String> {
         for level in &self.levels {
-            let (here, there) = (level.place(self.view, from)?, level.place(self.view, to)?);
+            let (here, there) = (level.key_by_id(self.view, from)?, level.key_by_id(self.view, to)?);
             if here == there {
                 continue;
             }
             let (most, least) = (level.count(here), level.count(there));
-            if most >= least + WORTH {
+            if most >= least + MIN_IMBALANCE {
                 return Some(level.text(here, there));
             }
             if most <= least {
@@ -142,7 +143,7 @@ impl<'a> Spread<'a> {
     /// Updates the counts for a task that moves from one instance to another.
     pub(super) fn shift(&mut self, from: InstanceId, to: InstanceId) {
         for level in &mut self.levels {
-            let places = level.place(self.view, from).zip(level.place(self.view, to));
+            let places = level.key_by_id(self.view, from).zip(level.key_by_id(self.view, to));
             let Some((here, there)) = places else { continue };
             if let Some(count) = level.counts.get_mut(&here) {
                 *count = count.saturating_sub(1);
@@ -156,29 +157,29 @@ impl<'a> Spread<'a> {
 
 impl<'a> Level<'a> {
     fn add(&mut self, instance: &'a ContainerInstance) {
-        let place = self.place_of(instance);
+        let place = self.key_of(instance);
         *self.counts.entry(place).or_default() += 1;
     }
 
-    fn place_of(&self, instance: &'a ContainerInstance) -> Place<'a> {
+    fn key_of(&self, instance: &'a ContainerInstance) -> SpreadKey<'a> {
         match self.field {
-            SpreadField::Instance => Place::Instance(instance.id),
-            SpreadField::Attribute(name) => Place::Value(instance.attribute(name)),
+            SpreadField::Instance => SpreadKey::Instance(instance.id),
+            SpreadField::Attribute(name) => SpreadKey::Value(instance.attribute(name)),
         }
     }
 
-    fn place(&self, view: &'a State, id: InstanceId) -> Option<Place<'a>> {
-        view.instance(id).map(|instance| self.place_of(instance))
+    fn key_by_id(&self, view: &'a State, id: InstanceId) -> Option<SpreadKey<'a>> {
+        view.instance(id).map(|instance| self.key_of(instance))
     }
 
-    fn count(&self, place: Place<'_>) -> u64 {
-        self.counts.get(&place).copied().unwrap_or(0)
+    fn count(&self, spread_key: SpreadKey<'_>) -> u64 {
+        self.counts.get(&spread_key).copied().unwrap_or(0)
     }
 
-    fn text(&self, here: Place<'_>, there: Place<'_>) -> String {
-        let name = |place: Place<'_>| match place {
-            Place::Value(value) => value.unwrap_or("none").to_owned(),
-            Place::Instance(id) => id.to_string(),
+    fn text(&self, here: SpreadKey<'_>, there: SpreadKey<'_>) -> String {
+        let name = |spread_key: SpreadKey<'_>| match spread_key {
+            SpreadKey::Value(value) => value.unwrap_or("none").to_owned(),
+            SpreadKey::Instance(id) => id.to_string(),
         };
         let what = match self.field {
             SpreadField::Instance => "instance",

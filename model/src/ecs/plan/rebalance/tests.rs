@@ -6,7 +6,7 @@ use std::time::Duration;
 use berth_proto::ecs::v1 as pb;
 use proptest::prelude::*;
 
-use super::{Scope, hindrance, plan, propose};
+use super::{Scope, ineligibility_reason, plan, propose};
 use crate::command::Command;
 use crate::core::id::{ClusterName, Ids, TaskId};
 use crate::core::wire::Wire;
@@ -14,7 +14,7 @@ use crate::ecs::command::TaskProtection;
 use crate::ecs::placement::{Constraint, PackField, PlacementRules, SpreadField, Strategy};
 use crate::ecs::service::{DeploymentBounds, Service};
 use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
-use crate::fixture::{CLUSTER, Dice, Machine, definition, instance, service, service_key};
+use crate::fixture::{CLUSTER, Machine, SeededRng, definition, instance, service, service_key};
 use crate::plan::{Plan, Policy};
 
 struct World {
@@ -70,7 +70,7 @@ impl World {
     }
 
     /// Simulates the agents: brings each reachable task to its desired status.
-    fn obey(&mut self) {
+    fn simulate_agents(&mut self) {
         let tasks: Vec<(TaskId, DesiredStatus, TaskStatus, bool)> = self
             .tasks()
             .filter(|task| self.machine.state.is_reachable(task))
@@ -94,14 +94,14 @@ impl World {
         let (now, policy) = (self.machine.now, self.policy.clone());
         let plan = crate::ecs::plan::service::plan(&self.machine.state, &key, now, &policy, &mut self.ids);
         for command in plan.commands {
-            self.machine.must(command);
+            self.machine.must_apply(command);
         }
         let plan = self.plan();
         let moves = plan.notes.len();
         for command in plan.commands {
-            self.machine.must(command);
+            self.machine.must_apply(command);
         }
-        self.obey();
+        self.simulate_agents();
         self.machine.now = self.machine.now.plus(Duration::from_secs(1));
         moves
     }
@@ -138,12 +138,12 @@ fn zones_are_evened_out_when_one_comes_back() {
     world.run(30);
     let id = crate::core::id::InstanceId::new(2);
     let connect = |connected| crate::command::Command::SetInstanceConnected { id, connected };
-    world.machine.must(connect(false));
+    world.machine.must_apply(connect(false));
     world.run(60);
     assert_eq!(world.by_instance()[&1], 8);
     // Simulate a reinstalled host: it reconnects without its earlier tasks.
     let lost: Vec<TaskId> = world.tasks().filter(|task| task.instance == id).map(|task| task.id).collect();
-    world.machine.must(connect(true));
+    world.machine.must_apply(connect(true));
     lost.into_iter().for_each(|task| world.machine.end(task));
     let (moves, least) = world.run(300);
     assert_eq!(world.by_instance(), BTreeMap::from([(1, 4), (2, 4)]));
@@ -157,7 +157,7 @@ fn protected_tasks_stay_where_they_are() {
     world.run(60);
     let until = world.machine.now.plus(Duration::from_secs(3600));
     let tasks: Vec<TaskId> = world.tasks().map(|task| task.id).collect();
-    world.machine.must(Command::ProtectTasks(TaskProtection { tasks, until: Some(until) }));
+    world.machine.must_apply(Command::ProtectTasks(TaskProtection { tasks, until: Some(until) }));
     world.machine.register(instance(2, "b", 1000, 1000));
     world.run(120);
     assert_eq!(world.by_instance(), BTreeMap::from([(1, 6)]));
@@ -183,12 +183,12 @@ fn automatic_rebalancing_waits_for_a_stable_period() {
     world.machine.register(instance(2, "b", 1000, 1000));
     let joined = world.machine.now;
     let plan = world.plan();
-    assert!(plan.is_quiet());
+    assert!(plan.has_no_commands());
     assert_eq!(plan.next_wake, Some(joined.plus(world.policy.rebalance_after)));
     let cluster = ClusterName::new(CLUSTER);
-    let asked = propose(&world.machine.state, &cluster, Scope::Asked(None), joined, &world.policy);
-    assert_eq!(asked.moves.len(), 1, "unless somebody asks");
-    assert_eq!(asked.moves[0].reason, "ecs.availability-zone a has 4 tasks, b has 0");
+    let requested = propose(&world.machine.state, &cluster, Scope::Requested(None), joined, &world.policy);
+    assert_eq!(requested.moves.len(), 1, "unless somebody asks");
+    assert_eq!(requested.moves[0].reason, "ecs.availability-zone a has 4 tasks, b has 0");
 }
 
 #[test]
@@ -204,17 +204,17 @@ fn the_move_limit_applies_across_all_services_of_a_cluster() {
             let (now, policy) = (world.machine.now, world.policy.clone());
             let plan =
                 crate::ecs::plan::service::plan(&world.machine.state, &key, now, &policy, &mut world.ids);
-            plan.commands.into_iter().for_each(|command| drop(world.machine.must(command)));
+            plan.commands.into_iter().for_each(|command| drop(world.machine.must_apply(command)));
         }
-        world.obey();
+        world.simulate_agents();
         world.machine.now = world.machine.now.plus(Duration::from_secs(1));
     }
     world.machine.register(instance(2, "b", 1000, 1000));
     world.machine.now = world.machine.now.plus(Duration::from_secs(60));
     let plan = world.plan();
     assert_eq!(plan.notes.len(), 3);
-    plan.commands.into_iter().for_each(|command| drop(world.machine.must(command)));
-    assert!(world.plan().is_quiet(), "three are on the move");
+    plan.commands.into_iter().for_each(|command| drop(world.machine.must_apply(command)));
+    assert!(world.plan().has_no_commands(), "three are on the move");
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn services_that_cannot_be_improved_take_turns_with_one_that_can() {
         for id in [2 * number, 2 * number + 1] {
             let mut task =
                 crate::fixture::service_task(id, 1, &definition, &service, service.deployments[0].id);
-            task.observed = crate::fixture::seen(1, TaskStatus::Running, world.machine.now);
+            task.observed = crate::fixture::observation(1, TaskStatus::Running, world.machine.now);
             world.machine.state.put_task(task);
         }
         world.machine.state.put_service(Service { steady: true, ..service });
@@ -272,7 +272,7 @@ fn some_service_settings_rule_out_rebalancing() {
         (Service { placement: constrained(of_kind), ..web }, None),
     ];
     for (service, expected) in rows {
-        assert_eq!(hindrance(&service), expected, "{:?}", service.placement);
+        assert_eq!(ineligibility_reason(&service), expected, "{:?}", service.placement);
     }
 }
 
@@ -281,7 +281,7 @@ proptest! {
 
     #[test]
     fn ends_balanced_and_never_drops_below_the_desired_count(seed in any::<u64>()) {
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         let zones = ["a", "b", "c"];
         let first = 1 + dice.below(3);
         let fleet: Vec<(u128, &str)> =

@@ -5,23 +5,23 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::{Order, Standing};
+use super::{Order, TaskCondition};
 use crate::ecs::attribute::AVAILABILITY_ZONE;
 use crate::ecs::placement::{PackField, SpreadField, Strategy};
-use crate::ecs::plan::placement::{in_force, shuffled};
+use crate::ecs::plan::placement::{effective_strategies, pseudo_random};
 use crate::ecs::task::Task;
-use crate::fixture::{Dice, Machine, START, definition, instance, task};
+use crate::fixture::{Machine, START, SeededRng, definition, instance, task};
 use crate::state::State;
 
 const SEED: u64 = 3;
 
-const STANDINGS: [Standing; 6] = [
-    Standing::Lost,
-    Standing::Draining,
-    Standing::Pending,
-    Standing::Unhealthy,
-    Standing::Warming,
-    Standing::Healthy,
+const CONDITIONS: [TaskCondition; 6] = [
+    TaskCondition::Lost,
+    TaskCondition::Draining,
+    TaskCondition::Pending,
+    TaskCondition::Unhealthy,
+    TaskCondition::Warming,
+    TaskCondition::Healthy,
 ];
 
 fn zones() -> Strategy {
@@ -45,7 +45,7 @@ fn machine(zones: &[&str], on: &[u128]) -> Machine {
     machine
 }
 
-fn order(state: &State, strategy: &[Strategy], standing: impl Fn(&Task) -> Standing) -> Vec<u128> {
+fn order(state: &State, strategy: &[Strategy], standing: impl Fn(&Task) -> TaskCondition) -> Vec<u128> {
     let tasks = || state.tasks().map(|task| &**task);
     let candidates = tasks().map(|task| (task, standing(task)));
     Order::new(state, strategy, SEED, tasks(), candidates).map(|task| task.id.number()).collect()
@@ -55,14 +55,14 @@ fn order(state: &State, strategy: &[Strategy], standing: impl Fn(&Task) -> Stand
 fn takes_from_the_fullest_zone_then_the_fullest_host_then_the_newest() {
     // Zone a has tasks 1, 2 and 3 on host 1, and task 4 on host 2. Zone b has task 5 on host 3.
     let machine = machine(&["a", "a", "b"], &[1, 1, 1, 2, 3]);
-    assert_eq!(order(&machine.state, &[], |_| Standing::Healthy), vec![3, 2, 4, 5, 1]);
+    assert_eq!(order(&machine.state, &[], |_| TaskCondition::Healthy), vec![3, 2, 4, 5, 1]);
 }
 
 #[test]
 fn stops_the_least_useful_tasks_first() {
     let machine = machine(&["a", "a", "b"], &[1, 1, 1, 2, 3, 3]);
     let standing =
-        |task: &Task| STANDINGS[usize::try_from(6 - task.id.number()).expect("the index fits in usize")];
+        |task: &Task| CONDITIONS[usize::try_from(6 - task.id.number()).expect("the index fits in usize")];
     assert_eq!(order(&machine.state, &[], standing), vec![6, 5, 4, 3, 2, 1]);
 }
 
@@ -70,21 +70,21 @@ fn stops_the_least_useful_tasks_first() {
 fn binpack_empties_the_emptiest_instance_first() {
     let machine = machine(&["a", "b"], &[1, 1, 1, 2, 2]);
     let strategy = [Strategy::Binpack(PackField::Cpu)];
-    assert_eq!(order(&machine.state, &strategy, |_| Standing::Healthy), vec![5, 4, 3, 2, 1]);
+    assert_eq!(order(&machine.state, &strategy, |_| TaskCondition::Healthy), vec![5, 4, 3, 2, 1]);
 }
 
 /// Returns the number of the next task to stop, found by a full scan.
 fn scan(
     state: &State,
     strategy: &[Strategy],
-    left: &[(&Arc<Task>, Standing)],
+    left: &[(&Arc<Task>, TaskCondition)],
     gone: &[&Task],
 ) -> Option<u128> {
     let best = left.iter().min_by_key(|(task, standing)| {
         let on = |task: &Task| state.instance(task.instance).expect("the task's instance exists");
         let instance = on(task);
         let sharing = |shares: &dyn Fn(&Task) -> bool| left.iter().filter(|(other, _)| shares(other)).count();
-        let ranks: Vec<i64> = in_force(strategy)
+        let ranks: Vec<i64> = effective_strategies(strategy)
             .iter()
             .map(|strategy| match strategy {
                 Strategy::Spread(SpreadField::Instance) => {
@@ -110,7 +110,7 @@ fn scan(
                     let taken = of(instance.held.cpu_units, instance.held.memory_mib);
                     -(offered - taken + freed + held(task))
                 }
-                Strategy::Random => i64::try_from(shuffled(SEED, task.id.number(), 0) >> 1)
+                Strategy::Random => i64::try_from(pseudo_random(SEED, task.id.number(), 0) >> 1)
                     .expect("a 63-bit value fits in i64"),
             })
             .collect();
@@ -124,7 +124,7 @@ proptest! {
 
     #[test]
     fn the_stop_order_matches_a_full_scan(seed in any::<u64>()) {
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         let mut machine = Machine::new();
         let definitions = [definition("web", 1, 10, 30), definition("batch", 1, 40, 20)];
         definitions.iter().for_each(|definition| machine.define(definition));
@@ -151,8 +151,8 @@ proptest! {
         let strategy: Vec<Strategy> = (0..dice.below(4)).map(|_| dice.pick(&all).clone()).collect();
 
         let state = &machine.state;
-        let mut left: Vec<(&Arc<Task>, Standing)> =
-            state.tasks().map(|task| (task, *dice.pick(&STANDINGS))).collect();
+        let mut left: Vec<(&Arc<Task>, TaskCondition)> =
+            state.tasks().map(|task| (task, *dice.pick(&CONDITIONS))).collect();
         let counted = || state.tasks().map(|task| &**task);
         let candidates = left.iter().map(|(task, standing)| (&***task, *standing));
         let mut gone: Vec<&Task> = Vec::new();

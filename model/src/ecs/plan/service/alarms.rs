@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use super::Round;
-use super::census::{Census, Part};
+use super::Planner;
 use super::health::started_at;
+use super::inventory::{Disposition, Inventory};
 use crate::cloudwatch::evaluate::AlarmState;
-use crate::cloudwatch::{Alarm, Subject};
+use crate::cloudwatch::{Alarm, AlarmInput};
 use crate::core::time::Timestamp;
 
 /// The time allowed for a metric data point to arrive and be evaluated after its timestamp.
@@ -21,16 +21,16 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// The result of checking the alarms of the deployment in progress.
 pub(super) enum Verdict {
     /// No alarm is configured, or none is firing.
-    Fine,
+    Clear,
     /// The named alarm is firing.
-    Rings(String),
+    Firing(String),
     /// The named alarm was already firing when the deployment began, so all alarms are ignored.
     Ignored(String),
 }
 
-// === impl Round ===
+// === impl Planner ===
 
-impl Round<'_, '_> {
+impl Planner<'_, '_> {
     fn watched(&self) -> impl Iterator<Item = &Alarm> {
         let names = self.service.settings.alarms.iter().flat_map(|alarms| &alarms.names);
         names.filter_map(|name| self.view.cloudwatch().alarm(name))
@@ -38,33 +38,33 @@ impl Round<'_, '_> {
 
     /// Checks the alarms of the deployment in progress.
     pub(super) fn alarms(&self) -> Verdict {
-        let Some(record) = self.record().filter(|record| record.is_forward()) else { return Verdict::Fine };
+        let Some(record) = self.record().filter(|record| record.is_forward()) else { return Verdict::Clear };
         let was = |alarm: &Alarm| self.view.cloudwatch().state_at(alarm, record.created_at);
         if let Some(before) = self.watched().find(|alarm| was(alarm) == AlarmState::Alarm) {
             return Verdict::Ignored(before.name.clone());
         }
         let rings = self.watched().find(|alarm| alarm.standing.state == AlarmState::Alarm);
-        rings.map_or(Verdict::Fine, |alarm| Verdict::Rings(alarm.name.clone()))
+        rings.map_or(Verdict::Clear, |alarm| Verdict::Firing(alarm.name.clone()))
     }
 
     /// Returns the end of the alarm bake time. An otherwise finished deployment waits until then, so that its alarms
     /// can detect a problem.
-    pub(super) fn baking_until(&self, census: &Census<'_>) -> Option<Timestamp> {
+    pub(super) fn baking_until(&self, inventory: &Inventory<'_>) -> Option<Timestamp> {
         // Deployments that shift traffic have their own `BakeTime` stage instead.
         let is_watched = self.shifting().is_none() && self.record().is_some_and(|record| record.is_forward());
         if !is_watched || matches!(self.alarms(), Verdict::Ignored(_)) {
             return None;
         }
-        let time = self.watched().map(needed).max()?;
-        let current = census.present.iter().filter(|present| present.part == Part::Current);
+        let time = self.watched().map(detection_time).max()?;
+        let current = inventory.live.iter().filter(|present| present.disposition == Disposition::Current);
         let newest = current.map(|present| started_at(present.task)).max()?;
         Some(newest.plus(time)).filter(|until| *until > self.now)
     }
 }
 
-fn needed(alarm: &Alarm) -> Duration {
+fn detection_time(alarm: &Alarm) -> Duration {
     match &alarm.subject {
-        Subject::Figures(watch) => watch.period.saturating_mul(watch.need.breaching) + DELAY,
-        Subject::Alarms(_) => MINUTE + DELAY,
+        AlarmInput::Figures(watch) => watch.period.saturating_mul(watch.need.breaching) + DELAY,
+        AlarmInput::Alarms(_) => MINUTE + DELAY,
     }
 }

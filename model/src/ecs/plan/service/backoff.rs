@@ -13,7 +13,7 @@ use crate::ecs::service::Deployment;
 use crate::plan::Policy;
 
 /// A service event reports a crash loop after this many consecutive crashes. Tasks that fail together count once.
-pub(super) const NOTABLE_CRASHES: u32 = 3;
+pub(super) const CRASH_LOOP_THRESHOLD: u32 = 3;
 
 /// Returns the earliest time at which crashed tasks may be replaced, or `None` if there is no backoff.
 pub(super) fn not_before(deployment: &Deployment, policy: &Policy) -> Option<Timestamp> {

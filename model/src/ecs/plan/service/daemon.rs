@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::census::is_crash_of_last_round;
-use super::health::{Examination, Fitness, started_at};
-use super::start::{Placed, Template};
-use super::{PLACEMENT_RETRY, backoff, completed, events, push_stops, refusal};
+use super::health::{HealthEvaluator, Readiness, started_at};
+use super::inventory::is_crash_of_last_round;
+use super::start::{PlacementResult, Template};
+use super::{PLACEMENT_RETRY, backoff, completed, events, placement_failure, push_stops};
 use crate::command::Command;
 use crate::core::id::{DeploymentId, Ids, InstanceId, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
@@ -28,10 +28,10 @@ use crate::ecs::capacity_provider::ATTRIBUTE;
 use crate::ecs::command::{AdvanceService, RolloutStep, StartTasks};
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::daemon::Settings;
-use crate::ecs::placement::refusal::Refusal;
-use crate::ecs::placement::{Decision, How, PlacementRules};
+use crate::ecs::placement::rejection::InstanceRejection;
+use crate::ecs::placement::{Decision, DecisionMethod, PlacementRules};
 use crate::ecs::plan::gpu;
-use crate::ecs::plan::placement::{Counted, Placer, Refusals, Request};
+use crate::ecs::plan::placement::{CountScope, Placer, Rejections, Request};
 use crate::ecs::service::{Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceAction};
 use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
 use crate::ecs::task_definition::TaskDefinition;
@@ -41,13 +41,13 @@ use crate::plan::{Plan, Policy};
 use crate::state::State;
 
 /// What happens to the deployment once every matching instance runs its daemon task.
-pub(super) enum End {
+pub(super) enum Completion {
     /// The deployment completes, because it is the one being rolled out. Holds the rollout step, if any, that marks the
     /// service deployment as finished.
     Reached(Option<RolloutStep>),
     /// The deployment does not complete yet, because a lifecycle hook has not finished or the bake time has not
     /// elapsed.
-    Kept,
+    Deferred,
 }
 
 /// Plans one ACTIVE DAEMON service. `primary` is the deployment whose tasks should be running now.
@@ -55,7 +55,7 @@ pub(super) fn plan(
     view: &State,
     service: &Service,
     primary: &Deployment,
-    end: End,
+    completion: Completion,
     now: Timestamp,
     policy: &Policy,
     ids: &mut Ids,
@@ -64,18 +64,18 @@ pub(super) fn plan(
         let notes = vec![format!("task definition {} no longer exists", primary.task_definition)];
         return Plan { notes, ..Plan::default() };
     };
-    let mut round = Round { view, service, primary, definition, now, policy, plan: Plan::default() };
-    let survey = round.survey();
+    let mut round = Planner { view, service, primary, definition, now, policy, plan: Plan::default() };
+    let survey = round.inventory();
     let mut texts = Vec::new();
     round.start(&survey, ids, &mut texts);
     let is_baking = round.is_baking();
     round.stop(&survey, is_baking, &mut texts);
-    round.advance(&survey, if is_baking { End::Kept } else { end }, texts);
+    round.advance(&survey, if is_baking { Completion::Deferred } else { completion }, texts);
     round.plan
 }
 
 /// The state of one planning pass over a DAEMON service.
-struct Round<'a> {
+struct Planner<'a> {
     view: &'a State,
     service: &'a Service,
     primary: &'a Deployment,
@@ -87,7 +87,7 @@ struct Round<'a> {
 
 /// A DAEMON service's instances and tasks, classified by the action that they need.
 #[derive(Default)]
-struct Survey {
+struct DaemonInventory {
     /// The number of instances that should run the daemon.
     matching: u32,
     /// The number of matching instances with a healthy task of any deployment.
@@ -114,18 +114,18 @@ struct Survey {
 
 /// The tasks of the service on one instance.
 #[derive(Default)]
-struct Here<'a> {
-    current: Vec<(&'a Task, Fitness)>,
-    old: Vec<(&'a Task, Fitness)>,
+struct InstanceTasks<'a> {
+    current: Vec<(&'a Task, Readiness)>,
+    old: Vec<(&'a Task, Readiness)>,
     /// Whether the instance has a daemon task that should stop but has not begun stopping.
     is_occupied: bool,
 }
 
-// === impl Round ===
+// === impl Planner ===
 
-impl<'a> Round<'a> {
-    fn survey(&mut self) -> Survey {
-        let mut survey = Survey::default();
+impl<'a> Planner<'a> {
+    fn inventory(&mut self) -> DaemonInventory {
+        let mut survey = DaemonInventory::default();
         let mut by_instance = self.tasks(&mut survey);
         let conditions = Conditions::new(&self.definition.facts, &self.service.placement.constraints);
         for instance in self.view.instances_in(&self.service.key.cluster) {
@@ -145,7 +145,7 @@ impl<'a> Round<'a> {
                     survey.add(instance.id, &here);
                 }
                 InstanceStatus::Active => survey.surplus.extend(here.wanted().map(|task| task.id)),
-                InstanceStatus::Draining => self.survey_draining(instance, &here, &mut survey),
+                InstanceStatus::Draining => self.classify_draining(instance, &here, &mut survey),
                 InstanceStatus::Inactive => {}
             }
         }
@@ -153,72 +153,78 @@ impl<'a> Round<'a> {
     }
 
     /// Groups the service's unstopped tasks by instance, and records their deployments and recent crashes in `survey`.
-    fn tasks(&mut self, survey: &mut Survey) -> BTreeMap<InstanceId, Here<'a>> {
+    fn tasks(&mut self, daemon_inventory: &mut DaemonInventory) -> BTreeMap<InstanceId, InstanceTasks<'a>> {
         let grace = self.service.spec.health_check_grace_period_seconds.unwrap_or(0);
         let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
-        let examination = Examination { now: self.now, policy: self.policy, grace, service: self.service };
+        let examination =
+            HealthEvaluator { now: self.now, policy: self.policy, grace, service: self.service };
         let view = self.view;
-        let mut by_instance: BTreeMap<InstanceId, Here<'a>> = BTreeMap::new();
+        let mut by_instance: BTreeMap<InstanceId, InstanceTasks<'a>> = BTreeMap::new();
         for task in view.tasks_of(&self.service.key) {
             if task.is_stopped() {
                 if is_crash_of_last_round(view, task, self.primary) {
-                    survey.crashed.insert(task.instance);
+                    daemon_inventory.crashed.insert(task.instance);
                 }
                 continue;
             }
             let Some(instance) = view.instance(task.instance) else { continue };
-            survey.deployments.extend(task.deployment());
+            daemon_inventory.deployments.extend(task.deployment());
             let here = by_instance.entry(task.instance).or_default();
             if task.desired == DesiredStatus::Stopped {
                 here.is_occupied |= task.observed.last_status <= TaskStatus::Running;
-                survey.is_leaving |= view.awaits_stop(task);
+                daemon_inventory.is_leaving |= view.awaits_stop(task);
                 continue;
             }
             let facts = view.task_definition(&task.definition).map(|definition| &definition.facts);
-            let verdict = examination.judge(task, facts, instance);
+            let verdict = examination.evaluate(task, facts, instance);
             if let Some(at) = verdict.changes_at {
                 self.plan.wake_at(at);
             }
             let is_current = task.deployment() == Some(self.primary.id);
             let list = if is_current { &mut here.current } else { &mut here.old };
-            list.push((task, verdict.fitness));
+            list.push((task, verdict.readiness));
         }
         by_instance
     }
 
     /// Classifies the daemon's tasks on a DRAINING instance. They stop only once all non-daemon tasks there have
     /// stopped.
-    fn survey_draining(&self, instance: &ContainerInstance, here: &Here<'_>, survey: &mut Survey) {
+    fn classify_draining(
+        &self,
+        instance: &ContainerInstance,
+        instance_tasks: &InstanceTasks<'_>,
+        daemon_inventory: &mut DaemonInventory,
+    ) {
         let is_daemon = |task: &Task| {
             let service = task.service().and_then(|key| self.view.service(&key));
             service.is_some_and(|service| service.is_daemon())
         };
         let mut others = self.view.tasks_on(instance.id).filter(|task| !task.is_stopped());
         if others.any(|task| !is_daemon(task)) {
-            survey.is_leaving |= here.wanted().next().is_some();
+            daemon_inventory.is_leaving |= instance_tasks.wanted().next().is_some();
         } else {
-            survey.surplus.extend(here.wanted().map(|task| task.id));
+            daemon_inventory.surplus.extend(instance_tasks.wanted().map(|task| task.id));
         }
     }
 
-    fn start(&mut self, survey: &Survey, ids: &mut Ids, texts: &mut Vec<NewEvent>) {
-        let mut vacant = survey.vacant.clone();
+    fn start(&mut self, daemon_inventory: &DaemonInventory, ids: &mut Ids, texts: &mut Vec<NewEvent>) {
+        let mut vacant = daemon_inventory.vacant.clone();
         if let Some(at) = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now) {
-            vacant.retain(|id| !survey.crashed.contains(id));
-            let waiting = survey.vacant.len() - vacant.len();
+            vacant.retain(|id| !daemon_inventory.crashed.contains(id));
+            let waiting = daemon_inventory.vacant.len() - vacant.len();
             if waiting > 0 {
                 self.plan.wake_at(at);
                 self.plan
                     .notes
                     .push(format!("{waiting} tasks are in backoff after {} crashes", self.primary.crashes));
-                if self.primary.crashes >= backoff::NOTABLE_CRASHES {
+                if self.primary.crashes >= backoff::CRASH_LOOP_THRESHOLD {
                     texts.push(events::crash_loop(self.service));
                 }
             }
         }
         let placed = self.place(&vacant, ids);
-        self.plan.commands.extend(refusal::to_record(self.service, &placed, self.now));
-        if let Some(refusals) = &placed.refusals {
+        self.plan.commands.extend(placement_failure::to_record(self.service, &placed, self.now));
+        if let Some(refusals) = &placed.rejections {
             self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
             self.plan.notes.push(refusals.summary());
             texts.push(
@@ -231,9 +237,9 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn place(&self, vacant: &[InstanceId], ids: &mut Ids) -> Placed {
+    fn place(&self, vacant: &[InstanceId], ids: &mut Ids) -> PlacementResult {
         if vacant.is_empty() {
-            return Placed::default();
+            return PlacementResult::default();
         }
         // No placement rules are needed: the instances already match the constraints, and this planner itself ensures
         // one task per instance.
@@ -245,16 +251,16 @@ impl<'a> Round<'a> {
             is_fargate: false,
             rules: &rules,
             facts: &self.definition.facts,
-            counted: Counted::Service { key: &self.service.key, leaving: &leaving },
+            counted: CountScope::Service { key: &self.service.key, leaving: &leaving },
             zone: None,
             seed: 0,
         });
         let template = Template::new(self.service, self.primary, self.definition, self.now);
-        let (mut placed, mut refused): (_, Vec<Refusal>) = (Placed::default(), Vec::new());
+        let (mut placed, mut refused): (_, Vec<InstanceRejection>) = (PlacementResult::default(), Vec::new());
         for id in vacant {
             match placer.place_on(*id, template.needs()) {
                 Ok(()) => placed.tasks.push(template.task(ids, *id, self.decision(*id))),
-                Err(refusal) => refused.push(refusal),
+                Err(rejection) => refused.push(rejection),
             }
         }
         gpu::assign(self.view, &mut placed.tasks);
@@ -265,13 +271,13 @@ impl<'a> Round<'a> {
             }
         }
         placed.unplaced = u32::try_from(refused.len()).unwrap_or(u32::MAX);
-        placed.refusals = (!refused.is_empty()).then(|| Refusals::new(refused));
+        placed.rejections = (!refused.is_empty()).then(|| Rejections::new(refused));
         placed
     }
 
     fn decision(&self, id: InstanceId) -> Decision {
         let zone = self.view.instance(id).map(|instance| instance.zone()).unwrap_or_default();
-        Decision::given(How::Daemon, zone)
+        Decision::predetermined(DecisionMethod::Daemon, zone)
     }
 
     /// Returns whether a managed daemon's deployment is in its bake time, counted from the newest task's start.
@@ -294,16 +300,16 @@ impl<'a> Round<'a> {
         true
     }
 
-    fn stop(&mut self, survey: &Survey, is_baking: bool, texts: &mut Vec<NewEvent>) {
-        let mut chosen = survey.surplus.clone();
-        let mut floor = self.service.bounds.floor(survey.matching);
+    fn stop(&mut self, daemon_inventory: &DaemonInventory, is_baking: bool, texts: &mut Vec<NewEvent>) {
+        let mut chosen = daemon_inventory.surplus.clone();
+        let mut floor = self.service.bounds.floor(daemon_inventory.matching);
         if self.service.key.name.daemon().is_some() {
-            floor = floor.min(survey.matching.saturating_sub(1));
+            floor = floor.min(daemon_inventory.matching.saturating_sub(1));
         }
-        let mut spare = survey.healthy.saturating_sub(floor);
+        let mut spare = daemon_inventory.healthy.saturating_sub(floor);
         let mut is_held = false;
         let is_paused = is_baking || self.primary.trouble.halted;
-        for (id, is_healthy) in survey.old.iter().filter(|_| !is_paused) {
+        for (id, is_healthy) in daemon_inventory.old.iter().filter(|_| !is_paused) {
             if *is_healthy && spare == 0 {
                 is_held = true;
                 continue;
@@ -313,25 +319,26 @@ impl<'a> Round<'a> {
         }
         let reason = events::scaling_reason(self.primary.id);
         push_stops(&mut self.plan, self.service, &chosen, &reason);
-        push_stops(&mut self.plan, self.service, &survey.unhealthy, events::UNHEALTHY_REASON);
-        let nothing_comes = survey.vacant.is_empty() && !survey.is_leaving && chosen.is_empty();
-        if is_held && nothing_comes && survey.healthy == survey.matching {
+        push_stops(&mut self.plan, self.service, &daemon_inventory.unhealthy, events::UNHEALTHY_REASON);
+        let nothing_comes =
+            daemon_inventory.vacant.is_empty() && !daemon_inventory.is_leaving && chosen.is_empty();
+        if is_held && nothing_comes && daemon_inventory.healthy == daemon_inventory.matching {
             texts.push(events::stuck(self.service).into());
         }
     }
 
-    fn advance(&mut self, survey: &Survey, end: End, texts: Vec<NewEvent>) {
+    fn advance(&mut self, daemon_inventory: &DaemonInventory, completion: Completion, texts: Vec<NewEvent>) {
         let service = self.service;
-        let is_done = self.plan.is_quiet()
-            && survey.settled == survey.matching
-            && survey.old.is_empty()
-            && !survey.is_leaving;
-        let is_reached = is_done && matches!(end, End::Reached(_));
+        let is_done = self.plan.has_no_commands()
+            && daemon_inventory.settled == daemon_inventory.matching
+            && daemon_inventory.old.is_empty()
+            && !daemon_inventory.is_leaving;
+        let is_reached = is_done && matches!(completion, Completion::Reached(_));
         let mut advance = AdvanceService { steady: is_reached, ..super::advance(service) };
         let is_over = |deployment: &&Deployment| {
             deployment.status != DeploymentStatus::Primary
                 && deployment.id != self.primary.id
-                && (is_done || !survey.deployments.contains(&deployment.id))
+                && (is_done || !daemon_inventory.deployments.contains(&deployment.id))
         };
         advance.ended = service.deployments.iter().filter(is_over).map(|deployment| deployment.id).collect();
         if is_reached && self.primary.rollout != Rollout::Completed {
@@ -341,10 +348,11 @@ impl<'a> Round<'a> {
         if is_reached && !service.steady {
             advance.events.push(events::steady(service));
         }
-        if let (true, End::Reached(Some(step))) = (is_done, end) {
+        if let (true, Completion::Reached(Some(step))) = (is_done, completion) {
             advance.steps.push(step);
         }
-        advance.desired_count = Some(survey.matching).filter(|count| *count != service.desired_count);
+        advance.desired_count =
+            Some(daemon_inventory.matching).filter(|count| *count != service.desired_count);
         let is_new = |event: &NewEvent| events::is_new(service, self.primary, self.now, event.message());
         advance.events.extend(texts.into_iter().filter(is_new));
         let is_nothing = advance.rollouts.is_empty()
@@ -358,38 +366,41 @@ impl<'a> Round<'a> {
     }
 }
 
-// === impl Survey ===
+// === impl DaemonInventory ===
 
-impl Survey {
+impl DaemonInventory {
     /// Decides which action an eligible instance and its daemon tasks need, and records them under that action.
-    fn add(&mut self, id: InstanceId, here: &Here<'_>) {
-        let is_healthy = |(_, fitness): &&(&Task, Fitness)| *fitness == Fitness::Healthy;
-        let healthy = here.current.iter().chain(&here.old).find(is_healthy);
+    fn add(&mut self, id: InstanceId, instance_tasks: &InstanceTasks<'_>) {
+        let is_healthy = |(_, fitness): &&(&Task, Readiness)| *fitness == Readiness::Healthy;
+        let healthy = instance_tasks.current.iter().chain(&instance_tasks.old).find(is_healthy);
         self.healthy += u32::from(healthy.is_some());
         // Keep the oldest task, since it has the longest record of working.
-        let keeper = here.current.iter().min_by_key(|(task, _)| (task.created_at, task.id));
+        let keeper = instance_tasks.current.iter().min_by_key(|(task, _)| (task.created_at, task.id));
         match keeper {
             Some((keeper, fitness)) => {
-                let others = here.wanted().filter(|task| task.id != keeper.id);
+                let others = instance_tasks.wanted().filter(|task| task.id != keeper.id);
                 self.surplus.extend(others.map(|task| task.id));
                 match fitness {
-                    Fitness::Unhealthy => self.unhealthy.push(keeper.id),
-                    Fitness::Healthy => self.settled += u32::from(here.wanted().count() == 1),
-                    Fitness::Pending | Fitness::Warming => {}
+                    Readiness::Unhealthy => self.unhealthy.push(keeper.id),
+                    Readiness::Healthy => self.settled += u32::from(instance_tasks.wanted().count() == 1),
+                    Readiness::Pending | Readiness::Warming => {}
                 }
             }
-            None if here.old.is_empty() && !here.is_occupied => self.vacant.push(id),
+            None if instance_tasks.old.is_empty() && !instance_tasks.is_occupied => self.vacant.push(id),
             None => {
-                let old = here.old.iter().map(|(task, fitness)| (task.id, *fitness == Fitness::Healthy));
+                let old = instance_tasks
+                    .old
+                    .iter()
+                    .map(|(task, fitness)| (task.id, *fitness == Readiness::Healthy));
                 self.old.extend(old);
             }
         }
     }
 }
 
-// === impl Here ===
+// === impl InstanceTasks ===
 
-impl<'a> Here<'a> {
+impl<'a> InstanceTasks<'a> {
     fn wanted(&self) -> impl Iterator<Item = &'a Task> + '_ {
         self.current.iter().chain(&self.old).map(|(task, _)| *task)
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::core::id::DeploymentId;
 use crate::core::time::Timestamp;
-use crate::ecs::capacity_provider::WAIT;
-use crate::ecs::plan::placement::gist;
+use crate::ecs::capacity_provider::CAPACITY_TIMEOUT;
+use crate::ecs::plan::placement::dedup_key;
 use crate::ecs::service::rollout::TaskFailure;
 use crate::ecs::service::shifting::ALL;
 use crate::ecs::service::{Deployment, NewEvent, Service, ServiceAction};
@@ -41,7 +41,7 @@ pub(super) fn waiting(service: &Service, supply: &str, why: &str) -> String {
 }
 
 pub(super) fn timed_out(service: &Service) -> NewEvent {
-    let (name, minutes) = (&service.key.name, WAIT.as_secs() / 60);
+    let (name, minutes) = (&service.key.name, CAPACITY_TIMEOUT.as_secs() / 60);
     ServiceAction::TaskPlacementFailure
         .with(format!("(service {name}) has stopped tasks that waited {minutes} minutes for capacity."))
 }
@@ -66,7 +66,7 @@ pub(super) fn alarms_ignored(service: &Service, deployment: DeploymentId, alarm:
 
 /// Returns the reason given when a deployment cannot start because a listener rule already splits traffic between both
 /// target groups.
-pub(super) fn is_divided(rule: &str, [one, other]: [&str; 2], share: u32) -> String {
+pub(super) fn traffic_already_split(rule: &str, [one, other]: [&str; 2], share: u32) -> String {
     let (left, right) = (percent(ALL - share), percent(share));
     format!(
         "the rule {rule} sends {left} % to {one} and {right} % to {other}. A deployment can only start when \
@@ -99,13 +99,17 @@ fn percent(share: u32) -> f64 {
 }
 
 /// The reason given when a deployment fails because no instance could ever run its tasks.
-pub(super) const NOWHERE: &str =
+pub(super) const NO_SUITABLE_INSTANCE: &str =
     "no container instance is large enough for a task, or has the attributes it requires.";
 
-/// Formats a failure reason as a `rolloutStateReason`: `NOWHERE` gets ECS's circuit breaker prefix, and other reasons
+/// Formats a failure reason as a `rolloutStateReason`: `NO_SUITABLE_INSTANCE` gets ECS's circuit breaker prefix, and other reasons
 /// are unchanged.
 pub(super) fn rollout_reason(reason: &str) -> String {
-    if reason == NOWHERE { format!("ECS deployment circuit breaker: {reason}") } else { reason.to_owned() }
+    if reason == NO_SUITABLE_INSTANCE {
+        format!("ECS deployment circuit breaker: {reason}")
+    } else {
+        reason.to_owned()
+    }
 }
 
 pub(super) fn failed(service: &Service, deployment: DeploymentId, reason: &str) -> String {
@@ -132,7 +136,7 @@ pub(super) fn rolling_back(service: &Service, to: DeploymentId) -> String {
 
 /// Returns the `rolloutStateReason` for the earlier deployment that a rollback puts back in progress.
 pub(super) fn rolling_back_reason(reason: &str, to: DeploymentId) -> String {
-    if reason == BREAKER || reason == NOWHERE {
+    if reason == BREAKER || reason == NO_SUITABLE_INSTANCE {
         format!("ECS deployment circuit breaker: rolling back to deploymentId {to}.")
     } else {
         format!("{reason} Rolling back to deploymentId {to}.")
@@ -172,7 +176,7 @@ pub(super) fn is_new(service: &Service, primary: &Deployment, now: Timestamp, ev
         return false;
     }
     let resolved = steady(service);
-    let said = gist(event);
+    let said = dedup_key(event);
     let recent = service
         .events
         .iter()
@@ -180,5 +184,5 @@ pub(super) fn is_new(service: &Service, primary: &Deployment, now: Timestamp, ev
         .take_while(|earlier| earlier.message != resolved.message())
         .take_while(|earlier| earlier.created_at >= primary.created_at)
         .take_while(|earlier| now.since(earlier.created_at) < REPEATED_AFTER);
-    !recent.map(|earlier| gist(&earlier.message)).any(|earlier| earlier == said)
+    !recent.map(|earlier| dedup_key(&earlier.message)).any(|earlier| earlier == said)
 }

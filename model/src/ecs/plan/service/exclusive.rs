@@ -5,11 +5,11 @@
 //! stopped, or their host's lease has expired. If a replacement needs a new instance, the old task keeps running until
 //! that instance is available.
 
-use super::census::{Census, Part, Present};
+use super::inventory::{Disposition, Inventory, LiveTask};
 use super::place::Shortfall;
-use super::{Round, events, push_stops};
+use super::{Planner, events, push_stops};
 use crate::ecs::lease;
-use crate::ecs::placement::refusal::Reason;
+use crate::ecs::placement::rejection::Reason;
 use crate::ecs::resource::fits;
 use crate::ecs::service::NewEvent;
 use crate::ecs::task::{DesiredStatus, Task};
@@ -19,12 +19,16 @@ use crate::volume::obstacle::Obstacle;
 
 const LOST_REASON: &str = "The container instance was lost, and the service runs at most one task.";
 
-// === impl Round ===
+// === impl Planner ===
 
-impl<'a> Round<'a, '_> {
+impl<'a> Planner<'a, '_> {
     /// Stops the tasks that must exit before their replacements start. Returns whether any of them may still be
     /// running.
-    pub(super) fn awaits_predecessors(&mut self, census: &Census<'a>, texts: &mut Vec<NewEvent>) -> bool {
+    pub(super) fn awaits_predecessors(
+        &mut self,
+        inventory: &Inventory<'a>,
+        texts: &mut Vec<NewEvent>,
+    ) -> bool {
         let (view, service) = (self.view, self.service);
         let Some(definition) = view.task_definition(&self.primary.task_definition) else { return false };
         let writes = volume::view::claims(view, Some(service), &definition.facts)
@@ -34,7 +38,7 @@ impl<'a> Round<'a, '_> {
             return false;
         }
         let mut is_waiting = false;
-        let leaving = census.not_staying();
+        let leaving = inventory.not_staying();
         for task in view.tasks_of(&service.key).filter(|task| task.is_placed() && !task.is_stopped()) {
             is_waiting |= if view.is_reachable(task) {
                 task.desired == DesiredStatus::Stopped
@@ -45,7 +49,7 @@ impl<'a> Round<'a, '_> {
             };
         }
         if is_waiting {
-            self.stop_predecessors(census, definition, texts);
+            self.stop_predecessors(inventory, definition, texts);
         }
         is_waiting
     }
@@ -83,23 +87,24 @@ impl<'a> Round<'a, '_> {
 
     fn stop_predecessors(
         &mut self,
-        census: &Census<'a>,
+        inventory: &Inventory<'a>,
         definition: &TaskDefinition,
         texts: &mut Vec<NewEvent>,
     ) {
         let desired = usize::try_from(self.service.desired_count).unwrap_or(usize::MAX);
-        let is_outgoing =
-            |present: &&Present<'_>| present.part != Part::Current && !self.is_protected(present);
-        let mut outgoing: Vec<&Present<'_>> = census.present.iter().filter(is_outgoing).collect();
-        let surplus = (census.present.len() - census.waiting().count()).saturating_sub(desired);
+        let is_outgoing = |live_task: &&LiveTask<'_>| {
+            live_task.disposition != Disposition::Current && !self.is_protected(live_task)
+        };
+        let mut outgoing: Vec<&LiveTask<'_>> = inventory.live.iter().filter(is_outgoing).collect();
+        let surplus = (inventory.live.len() - inventory.waiting().count()).saturating_sub(desired);
         // A running task is better than none, so keep the old task while its replacement cannot be placed.
-        if outgoing.len() > surplus && !self.can_replace(census, definition, texts) {
+        if outgoing.len() > surplus && !self.can_replace(inventory, definition, texts) {
             outgoing.truncate(surplus);
         }
-        let (mut replaced, mut unhealthy) = (census.orphans.clone(), Vec::new());
-        for present in outgoing {
-            if present.part == Part::Unhealthy { &mut unhealthy } else { &mut replaced }
-                .push(present.task.id);
+        let (mut replaced, mut unhealthy) = (inventory.orphans.clone(), Vec::new());
+        for live_task in outgoing {
+            if live_task.disposition == Disposition::Unhealthy { &mut unhealthy } else { &mut replaced }
+                .push(live_task.task.id);
         }
         push_stops(&mut self.plan, self.service, &replaced, &events::scaling_reason(self.primary.id));
         push_stops(&mut self.plan, self.service, &unhealthy, events::UNHEALTHY_REASON);
@@ -109,17 +114,19 @@ impl<'a> Round<'a, '_> {
     /// can.
     fn can_replace(
         &mut self,
-        census: &Census<'a>,
+        inventory: &Inventory<'a>,
         definition: &TaskDefinition,
         texts: &mut Vec<NewEvent>,
     ) -> bool {
         let (facts, launching) = (&definition.facts, self.launching());
-        let (view, needs, leaving) = (self.view, facts.requirements(), census.not_staying());
-        let count = u32::from(census.waiting().next().is_none());
-        let Some((pool, demand)) = self.demands(census, definition, count).pop_first() else { return false };
+        let (view, needs, leaving) = (self.view, facts.requirements(), inventory.not_staying());
+        let count = u32::from(inventory.waiting().next().is_none());
+        let Some((pool, demand)) = self.demands(inventory, definition, count).pop_first() else {
+            return false;
+        };
         let rules = launching.rules(pool);
-        let refusals = self.placer(&launching, &rules, facts, &leaving).answers(&needs);
-        let is_possible = refusals.iter().any(|refusal| {
+        let refusals = self.placer(&launching, &rules, facts, &leaving).reasons_by_instance(&needs);
+        let is_possible = refusals.iter().any(|rejection| {
             let is_temporary = |reason: &Reason| {
                 matches!(
                     reason,
@@ -130,7 +137,7 @@ impl<'a> Round<'a, '_> {
                 )
             };
             let instance =
-                view.instance(refusal.instance).filter(|_| refusal.reasons.iter().all(is_temporary));
+                view.instance(rejection.instance).filter(|_| rejection.reasons.iter().all(is_temporary));
             instance.is_some_and(|instance| {
                 let mut held = instance.held.clone();
                 view.tasks_on(instance.id)

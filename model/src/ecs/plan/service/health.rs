@@ -7,12 +7,12 @@ use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::service::Service;
 use crate::ecs::task::{Health, Task, TaskStatus};
 use crate::ecs::task_definition::Facts;
-use crate::elbv2::Standing;
+use crate::elbv2::TaskTargetStatus;
 use crate::plan::Policy;
 
 /// A service task's readiness to serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fitness {
+pub(super) enum Readiness {
     /// The task is not RUNNING: it is still starting or already stopping.
     Pending,
     /// The task is RUNNING, but fails its health check.
@@ -24,7 +24,7 @@ pub(super) enum Fitness {
 }
 
 /// The inputs for evaluating the health of a service's tasks.
-pub(super) struct Examination<'a> {
+pub(super) struct HealthEvaluator<'a> {
     pub(super) now: Timestamp,
     pub(super) policy: &'a Policy,
     /// The health check grace period: the time after a task's start during which failed health checks are ignored.
@@ -35,58 +35,65 @@ pub(super) struct Examination<'a> {
 
 /// The result of evaluating a task's health, and the time at which it will change without a new report.
 pub(super) struct Verdict {
-    pub(super) fitness: Fitness,
+    pub(super) readiness: Readiness,
     /// Whether the task's instance has just reconnected, and the agent has not had time to report the task's status.
     pub(super) is_settling: bool,
     pub(super) changes_at: Option<Timestamp>,
 }
 
-// === impl Examination ===
+// === impl HealthEvaluator ===
 
-impl Examination<'_> {
+impl HealthEvaluator<'_> {
     /// Evaluates the health of a task on a connected instance.
-    pub(super) fn judge(&self, task: &Task, facts: Option<&Facts>, instance: &ContainerInstance) -> Verdict {
+    pub(super) fn evaluate(
+        &self,
+        task: &Task,
+        facts: Option<&Facts>,
+        instance: &ContainerInstance,
+    ) -> Verdict {
         let settles_at = instance.connected_at.plus(self.policy.healthy_after);
         let is_settling = task.created_at < instance.connected_at && self.now < settles_at;
-        let (fitness, changes_at) = self.fitness(task, facts);
+        let (readiness, changes_at) = self.readiness(task, facts);
         if is_settling {
-            let fitness = match fitness {
-                Fitness::Healthy => Fitness::Warming,
-                Fitness::Pending | Fitness::Unhealthy | Fitness::Warming => fitness,
+            let readiness = match readiness {
+                Readiness::Healthy => Readiness::Warming,
+                Readiness::Pending | Readiness::Unhealthy | Readiness::Warming => readiness,
             };
-            return Verdict { fitness, is_settling, changes_at: Some(settles_at) };
+            return Verdict { readiness, is_settling, changes_at: Some(settles_at) };
         }
-        Verdict { fitness, is_settling, changes_at }
+        Verdict { readiness, is_settling, changes_at }
     }
 
-    fn fitness(&self, task: &Task, facts: Option<&Facts>) -> (Fitness, Option<Timestamp>) {
+    fn readiness(&self, task: &Task, facts: Option<&Facts>) -> (Readiness, Option<Timestamp>) {
         if task.observed.last_status != TaskStatus::Running {
-            return (Fitness::Pending, None);
+            return (Readiness::Pending, None);
         }
         let started_at = started_at(task);
         let is_checked = facts.is_some_and(Facts::has_health_check);
         let is_ill = task.observed.health == Health::Unhealthy;
         let is_balanced = self.service.balancers_of(task).next().is_some();
         match task.standing.filter(|_| is_balanced) {
-            None | Some(Standing::Released) if is_balanced && !is_ill => {
-                return (Fitness::Warming, None);
+            None | Some(TaskTargetStatus::Released) if is_balanced && !is_ill => {
+                return (Readiness::Warming, None);
             }
-            Some(Standing::Unhealthy) => return self.until(started_at.plus(self.grace), Fitness::Unhealthy),
+            Some(TaskTargetStatus::Unhealthy) => {
+                return self.until(started_at.plus(self.grace), Readiness::Unhealthy);
+            }
             // Without a container health check, passing the load balancer's health check is enough.
-            Some(Standing::Healthy) if !is_checked => return (Fitness::Healthy, None),
-            None | Some(Standing::Healthy | Standing::Released) => {}
+            Some(TaskTargetStatus::Healthy) if !is_checked => return (Readiness::Healthy, None),
+            None | Some(TaskTargetStatus::Healthy | TaskTargetStatus::Released) => {}
         }
         match task.observed.health {
-            Health::Healthy => (Fitness::Healthy, None),
-            Health::Unhealthy => self.until(started_at.plus(self.grace), Fitness::Unhealthy),
-            Health::Unknown if is_checked => (Fitness::Warming, None),
-            Health::Unknown => self.until(started_at.plus(self.policy.healthy_after), Fitness::Healthy),
+            Health::Healthy => (Readiness::Healthy, None),
+            Health::Unhealthy => self.until(started_at.plus(self.grace), Readiness::Unhealthy),
+            Health::Unknown if is_checked => (Readiness::Warming, None),
+            Health::Unknown => self.until(started_at.plus(self.policy.healthy_after), Readiness::Healthy),
         }
     }
 
     /// Returns the task's fitness: `Warming` until the time `at`, and the given value afterwards.
-    fn until(&self, at: Timestamp, then: Fitness) -> (Fitness, Option<Timestamp>) {
-        if self.now < at { (Fitness::Warming, Some(at)) } else { (then, None) }
+    fn until(&self, at: Timestamp, then: Readiness) -> (Readiness, Option<Timestamp>) {
+        if self.now < at { (Readiness::Warming, Some(at)) } else { (then, None) }
     }
 }
 

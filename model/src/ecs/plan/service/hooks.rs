@@ -5,21 +5,21 @@ use std::sync::Arc;
 
 use super::rollout::outcome;
 use super::start::Template;
-use super::{PLACEMENT_RETRY, Round, advance};
+use super::{PLACEMENT_RETRY, Planner, advance};
 use crate::command::Command;
 use crate::core::id::TaskId;
-use crate::ecs::capacity_provider::{self, Division};
+use crate::ecs::capacity_provider::{self, Distribution};
 use crate::ecs::command::{AdvanceService, RolloutStep, StartTasks, StopTasks};
 use crate::ecs::limits::QUEUED_TASKS;
 use crate::ecs::placement::PlacementRules;
-use crate::ecs::plan::placement::{Counted, Placer, Request};
+use crate::ecs::plan::placement::{CountScope, Placer, Request};
 use crate::ecs::service::rollout::{HookRun, HookStatus, ServiceDeployment, Stage};
 use crate::ecs::service::settings::{Hook, HookAction, HookTarget};
 use crate::ecs::service::{Deployment, Service};
 use crate::ecs::task::{DesiredStatus, Owner, Queueing, StopCode, Task};
 use crate::ecs::task_definition::TaskDefinition;
-use crate::ecs::view::capacity_provider::Supply;
-use crate::ecs::view::launch::{self, Launching};
+use crate::ecs::view::capacity_provider::CapacitySource;
+use crate::ecs::view::launch::{self, LaunchSettings};
 use crate::state::State;
 
 /// Whether the lifecycle hooks of a stage allow the deployment to leave that stage.
@@ -29,14 +29,14 @@ pub(super) enum Gate {
     /// A hook is still pending, and there is nothing to plan for it now.
     Closed,
     /// A hook is still pending, and a command for it was added to the plan.
-    Moves,
+    Progressing,
     /// A hook failed for the given reason, so the deployment cannot continue.
     Failed(String),
 }
 
 /// Returns a command that stops leftover lifecycle hook tasks: those that timed out, or whose service deployment has
 /// ended or was superseded.
-pub(super) fn stray(view: &State, service: &Service) -> Option<Command> {
+pub(super) fn stop_orphaned_tasks(view: &State, service: &Service) -> Option<Command> {
     let key = &service.key;
     let open: BTreeSet<TaskId> = service.records.current().map(open_tasks).unwrap_or_default();
     let is_stray = |task: &&Arc<Task>| {
@@ -55,25 +55,25 @@ pub(super) fn stray(view: &State, service: &Service) -> Option<Command> {
 }
 
 fn open_tasks(record: &ServiceDeployment) -> BTreeSet<TaskId> {
-    record.hooks.iter().filter(|run| !run.status.is_over()).filter_map(|run| run.task).collect()
+    record.hooks.iter().filter(|run| !run.status.is_terminal()).filter_map(|run| run.task).collect()
 }
 
 fn group(service: &Service) -> String {
     format!("hook:{}", service.key.name)
 }
 
-// === impl Round ===
+// === impl Planner ===
 
-impl Round<'_, '_> {
+impl Planner<'_, '_> {
     pub(super) fn stop_stray_hooks(&mut self) {
-        self.plan.commands.extend(stray(self.view, self.service));
+        self.plan.commands.extend(stop_orphaned_tasks(self.view, self.service));
     }
 
     /// Runs the lifecycle hooks of a stage. If several source revisions have tasks, the `ReconcileService` hooks run
     /// before the `PreScaleUp` hooks.
-    pub(super) fn pass(&mut self, record: &ServiceDeployment, stage: Stage) -> Gate {
+    pub(super) fn run_hooks(&mut self, record: &ServiceDeployment, stage: Stage) -> Gate {
         if stage == Stage::PreScaleUp && record.sources.len() > 1 {
-            let reconciled = self.pass(record, Stage::ReconcileService);
+            let reconciled = self.run_hooks(record, Stage::ReconcileService);
             if !matches!(reconciled, Gate::Open) {
                 return reconciled;
             }
@@ -89,7 +89,9 @@ impl Round<'_, '_> {
                 (HookStatus::Failed, _) | (HookStatus::TimedOut, HookAction::RollBack) => {
                     return Gate::Failed(failure(run, stage));
                 }
-                (HookStatus::AwaitingAction | HookStatus::InProgress, _) => return self.attend(run, hook),
+                (HookStatus::AwaitingAction | HookStatus::InProgress, _) => {
+                    return self.check_hook(run, hook);
+                }
             }
         }
         Gate::Open
@@ -118,20 +120,20 @@ impl Round<'_, '_> {
         self.step(RolloutStep::BeginHook(run))
     }
 
-    fn attend(&mut self, run: &HookRun, hook: &Hook) -> Gate {
+    fn check_hook(&mut self, run: &HookRun, hook: &Hook) -> Gate {
         if self.now >= run.expires_at {
             let reason = format!("It took longer than {} minutes.", hook.timeout.as_secs() / 60);
             return self.step(RolloutStep::EndHook { id: run.id, status: HookStatus::TimedOut, reason });
         }
         self.plan.wake_at(run.expires_at);
         match (&hook.target, run.task) {
-            (HookTarget::Task { .. }, Some(id)) => self.attend_task(run, hook, id),
+            (HookTarget::Task { .. }, Some(id)) => self.check_hook_task(run, hook, id),
             (HookTarget::Task { .. } | HookTarget::Pause | HookTarget::Webhook(_), _) => Gate::Closed,
         }
     }
 
     /// Starts a hook's task under the id chosen earlier, or records the hook's result once the task has stopped.
-    fn attend_task(&mut self, run: &HookRun, hook: &Hook, id: TaskId) -> Gate {
+    fn check_hook_task(&mut self, run: &HookRun, hook: &Hook, id: TaskId) -> Gate {
         let Some(task) = self.view.task(id) else { return self.start_hook(hook, id) };
         if !task.is_stopped() {
             return Gate::Closed;
@@ -159,8 +161,8 @@ impl Round<'_, '_> {
             return Gate::Failed(format!("The task definition {key} of a lifecycle hook no longer exists."));
         };
         let (view, cluster, group) = (self.view, &self.service.key.cluster, group(self.service));
-        let launching = Launching::of(view, self.service, self.target.id);
-        let pool = capacity_provider::pool(Division::new(launching.strategy, []).add());
+        let launching = LaunchSettings::of(view, self.service, self.target.id);
+        let pool = capacity_provider::pool(Distribution::new(launching.strategy, []).add());
         let rules = launching.rules(pool);
         let mut placer = Placer::new(&Request {
             view,
@@ -168,7 +170,7 @@ impl Round<'_, '_> {
             is_fargate: launching.is_fargate,
             rules: &rules,
             facts: &definition.facts,
-            counted: Counted::Group(&group),
+            counted: CountScope::Group(&group),
             zone: None,
             seed: self.ids.short(),
         });
@@ -180,7 +182,7 @@ impl Round<'_, '_> {
             }
             // Queue the task without a deadline, because the hook's own timeout ends the wait.
             Err(_)
-                if Supply::of(view, cluster, launching.is_fargate, pool).is_some()
+                if CapacitySource::of(view, cluster, launching.is_fargate, pool).is_some()
                     && view.queued_in(cluster).count() < QUEUED_TASKS =>
             {
                 task.scheduling.queue =
@@ -194,7 +196,7 @@ impl Round<'_, '_> {
         }
         task.scheduling.rules = (*rules != PlacementRules::default()).then(|| Arc::new((*rules).clone()));
         self.plan.commands.push(Command::StartTasks(StartTasks { service: None, tasks: vec![task] }));
-        Gate::Moves
+        Gate::Progressing
     }
 
     fn hook_task(&self, hook: &Hook, definition: &TaskDefinition, target: &Deployment, group: &str) -> Task {
@@ -215,7 +217,7 @@ impl Round<'_, '_> {
     fn step(&mut self, step: RolloutStep) -> Gate {
         let advance = AdvanceService { steps: vec![step], ..advance(self.service) };
         self.plan.commands.push(Command::AdvanceService(advance));
-        Gate::Moves
+        Gate::Progressing
     }
 }
 

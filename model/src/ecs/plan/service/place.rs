@@ -1,29 +1,29 @@
 //! Places a deployment's tasks on the instances of their capacity providers.
 //!
-//! A task that fits nowhere waits in PROVISIONING if instances can be added for it (see [`Supply`]). The waiting task
+//! A task that fits nowhere waits in PROVISIONING if instances can be added for it (see [`CapacitySource`]). The waiting task
 //! counts as a pending task of the deployment. The service's own planner places it before any new task, and stops it if
 //! its deadline passes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::census::Census;
-use super::start::{Placed, Template};
-use super::{PLACEMENT_RETRY, Round, events, push_stops, refusal};
+use super::inventory::Inventory;
+use super::start::{PlacementResult, Template};
+use super::{PLACEMENT_RETRY, Planner, events, placement_failure, push_stops};
 use crate::command::Command;
 use crate::core::id::TaskId;
 use crate::core::limits::TASKS_PER_COMMAND;
-use crate::ecs::capacity_provider::{self, Division, pool};
-use crate::ecs::command::{PlaceTasks, Placing, StartTasks, StopTasks};
+use crate::ecs::capacity_provider::{self, Distribution, pool};
+use crate::ecs::command::{PlaceTasks, QueuedPlacement, StartTasks, StopTasks};
 use crate::ecs::limits::QUEUED_TASKS;
 use crate::ecs::placement::PlacementRules;
 use crate::ecs::plan::gpu;
-use crate::ecs::plan::placement::{Counted, Placer, Refusals, Request};
+use crate::ecs::plan::placement::{CountScope, Placer, Rejections, Request};
 use crate::ecs::service::{NewEvent, ServiceAction};
 use crate::ecs::task::{StopCode, Task};
 use crate::ecs::task_definition::{Facts, TaskDefinition};
-use crate::ecs::view::capacity_provider::{Supply, is_pinned, strategy_hint};
-use crate::ecs::view::launch::{self, Launching};
+use crate::ecs::view::capacity_provider::{CapacitySource, is_pinned, strategy_hint};
+use crate::ecs::view::launch::{self, LaunchSettings};
 
 /// A summary of the tasks that a planning pass could not place.
 #[derive(Default)]
@@ -35,7 +35,7 @@ pub(super) struct Shortfall {
     /// The number of tasks that this plan adds to the queue.
     queued: usize,
     /// The reasons why the first unplaced task fits on no instance.
-    refusals: Option<Refusals>,
+    rejections: Option<Rejections>,
 }
 
 /// The tasks that need an instance of one capacity provider.
@@ -47,27 +47,27 @@ pub(super) struct Demand<'a> {
     pub(super) new: Vec<Task>,
 }
 
-// === impl Round ===
+// === impl Planner ===
 
-impl<'a> Round<'a, '_> {
-    pub(super) fn launching(&self) -> Launching<'a> {
-        Launching::of(self.view, self.service, self.primary.id)
+impl<'a> Planner<'a, '_> {
+    pub(super) fn launching(&self) -> LaunchSettings<'a> {
+        LaunchSettings::of(self.view, self.service, self.primary.id)
     }
 
     /// Stops the waiting tasks that are no longer needed. Returns whether there were any.
-    pub(super) fn dismiss_waiting(&mut self, census: &Census<'a>) -> bool {
-        let (mut kept, mut dismissed): (Vec<&Task>, Vec<&Task>) = census
+    pub(super) fn stop_surplus_waiting(&mut self, inventory: &Inventory<'a>) -> bool {
+        let (mut kept, mut dismissed): (Vec<&Task>, Vec<&Task>) = inventory
             .waiting()
             .partition(|task| task.deployment() == Some(self.primary.id) && !self.primary.trouble.halted);
         if !kept.is_empty() {
             let most = if self.service.settings.at_most_one { 1 } else { u32::MAX };
             let desired = usize::try_from(self.service.desired_count.min(most)).unwrap_or(usize::MAX);
-            let surplus = census.current().count().saturating_sub(desired).min(kept.len());
+            let surplus = inventory.current().count().saturating_sub(desired).min(kept.len());
             // Dismiss the newest tasks first, preserving the proportions of the capacity provider strategy.
             kept.sort_by_key(|task| task.created_at);
             let mut by_provider: BTreeMap<Option<&str>, Vec<&Task>> = BTreeMap::new();
             kept.into_iter().for_each(|task| by_provider.entry(task.provider()).or_default().push(task));
-            let mut division = Division::new(self.launching().strategy, census.current());
+            let mut division = Distribution::new(self.launching().strategy, inventory.current());
             for _ in 0..surplus {
                 let provider =
                     division.remove(|name| by_provider.get(&Some(name)).is_some_and(|it| !it.is_empty()));
@@ -82,15 +82,15 @@ impl<'a> Round<'a, '_> {
     /// Places the service's queued tasks and `count` new tasks.
     pub(super) fn place(
         &mut self,
-        census: &Census<'a>,
+        inventory: &Inventory<'a>,
         definition: &TaskDefinition,
         count: u32,
         texts: &mut Vec<NewEvent>,
     ) -> Shortfall {
-        let (launching, leaving) = (self.launching(), census.not_staying());
+        let (launching, leaving) = (self.launching(), inventory.not_staying());
         let needs = definition.facts.requirements();
         let (mut placed, mut shortfall) = (Vec::new(), Shortfall::default());
-        for (pool, mut demand) in self.demands(census, definition, count) {
+        for (pool, mut demand) in self.demands(inventory, definition, count) {
             let rules = launching.rules(pool);
             let mut placer = self.placer(&launching, &rules, &definition.facts, &leaving);
             let mut refusals = None;
@@ -111,7 +111,7 @@ impl<'a> Round<'a, '_> {
         let (waited, new): (Vec<Task>, Vec<Task>) =
             placed.into_iter().partition(|task| task.scheduling.queue.is_some());
         for tasks in waited.chunks(TASKS_PER_COMMAND) {
-            let placings = tasks.iter().map(Placing::of).collect();
+            let placings = tasks.iter().map(QueuedPlacement::of).collect();
             self.plan.commands.push(Command::PlaceTasks(PlaceTasks { placings, claim: None }));
         }
         self.push_starts(new);
@@ -122,15 +122,15 @@ impl<'a> Round<'a, '_> {
     /// Groups the service's queued tasks and `count` new tasks by capacity provider.
     pub(super) fn demands(
         &mut self,
-        census: &Census<'a>,
+        inventory: &Inventory<'a>,
         definition: &TaskDefinition,
         count: u32,
     ) -> BTreeMap<Option<&'a str>, Demand<'a>> {
         let mut demands: BTreeMap<Option<&'a str>, Demand<'a>> = BTreeMap::new();
-        let mut waiting: Vec<&'a Task> = census.current().filter(|task| task.is_queued()).collect();
+        let mut waiting: Vec<&'a Task> = inventory.current().filter(|task| task.is_queued()).collect();
         waiting.sort_by_key(|task| task.created_at);
         waiting.into_iter().for_each(|task| demands.entry(task.pool()).or_default().waiting.push(task));
-        let mut division = Division::new(self.launching().strategy, census.current());
+        let mut division = Distribution::new(self.launching().strategy, inventory.current());
         // Tasks of the same capacity provider are cloned from one template, so that they share the template's heap
         // allocations.
         let mut templates: BTreeMap<Option<&str>, Task> = BTreeMap::new();
@@ -152,19 +152,19 @@ impl<'a> Round<'a, '_> {
     pub(super) fn leave_unplaced(
         &mut self,
         (pool, demand): (Option<&str>, Demand<'a>),
-        refusals: Refusals,
+        rejections: Rejections,
         facts: &Facts,
         shortfall: &mut Shortfall,
         texts: &mut Vec<NewEvent>,
     ) {
         let (view, service, cluster) = (self.view, self.service, &self.service.key.cluster);
         let launching = self.launching();
-        let supply = Supply::of(view, cluster, launching.is_fargate, pool);
+        let supply = CapacitySource::of(view, cluster, launching.is_fargate, pool);
         let supply = supply.filter(|_| !is_pinned(view, cluster, Some(service), facts));
         let unplaced = demand.waiting.len() + demand.new.len();
         shortfall.unplaced += u32::try_from(unplaced).unwrap_or(u32::MAX);
-        let obstacle = supply.map(|supply| supply.obstacle(view, cluster)).unwrap_or_default();
-        self.expire(&demand.waiting, &format!("{}{obstacle}", refusals.timeout()), texts);
+        let obstacle = supply.map(|supply| supply.blocked_reason(view, cluster)).unwrap_or_default();
+        self.expire(&demand.waiting, &format!("{}{obstacle}", rejections.timeout_reason()), texts);
         if let Some(supply) = supply {
             let room = QUEUED_TASKS.saturating_sub(view.queued_in(cluster).count() + shortfall.queued);
             let mut new = demand.new;
@@ -175,31 +175,34 @@ impl<'a> Round<'a, '_> {
             shortfall.is_growing |= supply.can_grow(view, cluster);
             self.push_starts(new);
             texts.push(
-                events::waiting(service, &supply.name(), &format!("{}{obstacle}", refusals.cause())).into(),
+                events::waiting(service, &supply.name(), &format!("{}{obstacle}", rejections.cause())).into(),
             );
         } else {
             let hint = strategy_hint(view, cluster).filter(|_| pool.is_none() && !launching.is_fargate);
             let hint = hint.map(|hint| format!(" {hint}")).unwrap_or_default();
             texts.push(
                 ServiceAction::TaskPlacementFailure
-                    .with(format!("{}{hint}", refusals.event(service.key.name.as_str()))),
+                    .with(format!("{}{hint}", rejections.event(service.key.name.as_str()))),
             );
         }
         self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
-        self.plan.notes.push(refusals.summary());
-        shortfall.refusals.get_or_insert(refusals);
+        self.plan.notes.push(rejections.summary());
+        shortfall.rejections.get_or_insert(rejections);
     }
 
     /// Stores on the service why its tasks could not be placed, or clears the stored reason if all were placed.
     pub(super) fn record_shortfall(&mut self, shortfall: &mut Shortfall) {
-        let placed =
-            Placed { tasks: Vec::new(), unplaced: shortfall.unplaced, refusals: shortfall.refusals.take() };
-        self.plan.commands.extend(refusal::to_record(self.service, &placed, self.now));
+        let placed = PlacementResult {
+            tasks: Vec::new(),
+            unplaced: shortfall.unplaced,
+            rejections: shortfall.rejections.take(),
+        };
+        self.plan.commands.extend(placement_failure::to_record(self.service, &placed, self.now));
     }
 
     pub(super) fn placer<'p>(
         &mut self,
-        launching: &Launching<'_>,
+        launch_settings: &LaunchSettings<'_>,
         rules: &'p PlacementRules,
         facts: &'p Facts,
         leaving: &'p BTreeSet<TaskId>,
@@ -210,10 +213,10 @@ impl<'a> Round<'a, '_> {
         Placer::new(&Request {
             view: self.view,
             cluster: &self.service.key.cluster,
-            is_fargate: launching.is_fargate,
+            is_fargate: launch_settings.is_fargate,
             rules,
             facts,
-            counted: Counted::Service { key: &self.service.key, leaving },
+            counted: CountScope::Service { key: &self.service.key, leaving },
             zone: None,
             seed: self.ids.short(),
         })

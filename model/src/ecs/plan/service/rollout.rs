@@ -3,10 +3,10 @@
 //! This runs before any task is started or stopped, so that a failed deployment starts no more tasks.
 
 use super::alarms::Verdict;
-use super::census::{Census, Part};
-use super::health::{Fitness, started_at};
+use super::health::{Readiness, started_at};
 use super::hooks::Gate;
-use super::{Round, advance, events};
+use super::inventory::{Disposition, Inventory};
+use super::{Planner, advance, events};
 use crate::command::Command;
 use crate::core::id::TaskId;
 use crate::ecs::command::{AdvanceService, RolloutStep};
@@ -18,13 +18,13 @@ use crate::ecs::service::rollout::{
 use crate::ecs::service::{Deployment, Rollout, STABLE_RUN, Service};
 use crate::ecs::task::StopCode;
 use crate::ecs::task_definition::Facts;
-use crate::ecs::view::capacity_provider::Supply;
+use crate::ecs::view::capacity_provider::CapacitySource;
 use crate::ecs::view::fargate;
-use crate::ecs::view::launch::{Launching, is_in_pool};
+use crate::ecs::view::launch::{LaunchSettings, is_in_pool};
 use std::time::Duration;
 
 /// How long a deployment whose tasks fit on no instance waits for new instances before it is marked as failed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of consecutive image pull failures after which a deployment is marked as failed, even without a circuit
 /// breaker.
@@ -32,7 +32,7 @@ const PULL_FAILURES: u32 = 3;
 
 /// Returns the deployment whose tasks are kept running: the primary one, or the previous one while a lifecycle hook
 /// blocks the primary one from starting tasks.
-pub(super) fn in_force<'a>(service: &'a Service, primary: &'a Deployment) -> &'a Deployment {
+pub(super) fn effective_deployment<'a>(service: &'a Service, primary: &'a Deployment) -> &'a Deployment {
     let is_held = service.records.current().is_some_and(|record| {
         record.is_forward()
             && record.shift.strategy.is_none()
@@ -50,9 +50,9 @@ fn begins_with_hooks(service: &Service, record: &ServiceDeployment) -> bool {
     at(Stage::PreScaleUp) || (record.sources.len() > 1 && at(Stage::ReconcileService))
 }
 
-// === impl Round ===
+// === impl Planner ===
 
-impl Round<'_, '_> {
+impl Planner<'_, '_> {
     /// Returns the service deployment in progress, if any.
     pub(super) fn record(&self) -> Option<&ServiceDeployment> {
         self.service.records.current()
@@ -70,7 +70,7 @@ impl Round<'_, '_> {
 
     /// Returns whether old tasks are kept running because a `PostScaleUp` hook or a traffic shift has yet to validate
     /// their replacements. Even then, old tasks stop if they block new ones.
-    pub(super) fn spares_old(&self) -> bool {
+    pub(super) fn keeps_old_tasks(&self) -> bool {
         let has_hooks = || self.service.settings.hooks_at(Stage::PostScaleUp).next().is_some();
         let is_on_its_way = |record: &ServiceDeployment| record.is_forward() && record.stage < Stage::CleanUp;
         self.record().is_some_and(is_on_its_way) && (self.keeps_old() || has_hooks())
@@ -78,8 +78,8 @@ impl Round<'_, '_> {
 
     /// Advances the service deployment by one step. Returns true if the planning pass must end here, because further
     /// planning depends on that step.
-    pub(super) fn plan_rollout(&mut self, census: &Census<'_>, counts: &Counts) -> bool {
-        let unhealthy = newly_unhealthy(census);
+    pub(super) fn plan_rollout(&mut self, inventory: &Inventory<'_>, counts: &Counts) -> bool {
+        let unhealthy = newly_unhealthy(inventory);
         if !unhealthy.is_empty() {
             let mut tasks = unhealthy.iter().filter_map(|id| self.view.task(*id));
             // Count a task as long-running from half the crash loop threshold (`STABLE_RUN`). This leaves a margin,
@@ -87,14 +87,14 @@ impl Round<'_, '_> {
             let is_late = self.record().is_some()
                 && tasks.any(|task| self.now.since(started_at(task)) >= STABLE_RUN / 2);
             let step = if is_late { RolloutStep::UnhealthyLate } else { RolloutStep::Unhealthy };
-            return self.take(vec![step(unhealthy)]);
+            return self.push_steps(vec![step(unhealthy)]);
         }
-        let Some(record) = self.record().cloned() else { return self.reroute(census) };
-        if self.assign_groups() || self.reroute(census) {
+        let Some(record) = self.record().cloned() else { return self.reroute(inventory) };
+        if self.assign_groups() || self.reroute(inventory) {
             return true;
         }
         if let Some(back) = &record.rollback {
-            return self.plan_way_back(back, census);
+            return self.plan_rollback(back, inventory);
         }
         if self.shifting().is_some()
             && record.stage == Stage::CleanUp
@@ -106,15 +106,17 @@ impl Round<'_, '_> {
         }
         match record.stop_requested {
             Some(StopKind::RollBack) => {
-                return self.give_up("The service deployment was stopped with a rollback.", true);
+                return self.fail_deployment("The service deployment was stopped with a rollback.", true);
             }
-            Some(StopKind::Abort) => return self.give_up("The service deployment was aborted.", false),
+            Some(StopKind::Abort) => {
+                return self.fail_deployment("The service deployment was aborted.", false);
+            }
             None => {}
         }
         match self.alarms() {
-            Verdict::Rings(alarm) => {
+            Verdict::Firing(alarm) => {
                 let goes_back = self.service.settings.alarms.as_ref().is_some_and(|alarms| alarms.rollback);
-                return self.give_up(&events::alarm(&alarm), goes_back);
+                return self.fail_deployment(&events::alarm(&alarm), goes_back);
             }
             Verdict::Ignored(alarm) => {
                 let text = events::alarms_ignored(self.service, self.target.id, &alarm);
@@ -124,18 +126,19 @@ impl Round<'_, '_> {
                     return true;
                 }
             }
-            Verdict::Fine => {}
+            Verdict::Clear => {}
         }
         if let Some(breaker) = self.service.settings.breaker {
             let threshold = breaker.threshold.of(self.service.desired_count);
-            if record.failures >= threshold || (record.failures > 0 && self.fits_nowhere(census)) {
-                return self.give_up(events::BREAKER, breaker.rollback);
+            if record.failures >= threshold || (record.failures > 0 && self.fits_nowhere(inventory)) {
+                return self.fail_deployment(events::BREAKER, breaker.rollback);
             }
-            if breaker.reset_on_healthy_task && record.failures > 0 && has_recovered(census, &record, self) {
-                return self.take(vec![RolloutStep::ForgetFailures]);
+            if breaker.reset_on_healthy_task && record.failures > 0 && has_recovered(inventory, &record, self)
+            {
+                return self.push_steps(vec![RolloutStep::ForgetFailures]);
             }
-            if self.fits_nowhere(census) {
-                return self.give_up(events::NOWHERE, breaker.rollback);
+            if self.fits_nowhere(inventory) {
+                return self.fail_deployment(events::NO_SUITABLE_INSTANCE, breaker.rollback);
             }
         }
         self.plan_stage(&record, counts)
@@ -144,15 +147,15 @@ impl Round<'_, '_> {
     /// Marks a rollback as failed if it cannot succeed, or if its task failures reach the circuit breaker's threshold.
     /// Returns whether the rollback failed. The scheduler keeps starting the rollback's tasks regardless, because there
     /// is no better revision to run.
-    fn plan_way_back(&mut self, back: &Rollback, census: &Census<'_>) -> bool {
+    fn plan_rollback(&mut self, back: &Rollback, inventory: &Inventory<'_>) -> bool {
         let (service, target) = (self.service, self.target);
         let threshold = service.settings.breaker.map(|breaker| breaker.threshold.of(service.desired_count));
         let reason = if self.view.task_definition(&target.task_definition).is_none() {
             Some(format!("the task definition {} no longer exists.", target.task_definition))
         } else if threshold.is_some_and(|threshold| back.failures >= threshold) {
             Some(events::BREAKER.to_owned())
-        } else if self.now.since(back.started_at) >= PATIENCE {
-            self.hopeless(census)
+        } else if self.now.since(back.started_at) >= PLACEMENT_TIMEOUT {
+            self.failure_reason(inventory)
         } else {
             None
         };
@@ -171,20 +174,20 @@ impl Round<'_, '_> {
             return self.plan_shift(record, shifting, counts);
         }
         match record.stage {
-            Stage::PreScaleUp => match self.pass(record, Stage::PreScaleUp) {
-                Gate::Open => self.take(vec![RolloutStep::Enter(Stage::ScaleUp)]),
+            Stage::PreScaleUp => match self.run_hooks(record, Stage::PreScaleUp) {
+                Gate::Open => self.push_steps(vec![RolloutStep::Enter(Stage::ScaleUp)]),
                 Gate::Closed => false,
-                Gate::Moves => true,
-                Gate::Failed(reason) => self.give_up(&reason, true),
+                Gate::Progressing => true,
+                Gate::Failed(reason) => self.fail_deployment(&reason, true),
             },
-            Stage::ScaleUp if self.spares_old() && self.is_up(counts) => {
-                self.take(vec![RolloutStep::Enter(Stage::PostScaleUp)])
+            Stage::ScaleUp if self.keeps_old_tasks() && self.has_enough_healthy(counts) => {
+                self.push_steps(vec![RolloutStep::Enter(Stage::PostScaleUp)])
             }
-            Stage::PostScaleUp => match self.pass(record, Stage::PostScaleUp) {
-                Gate::Open => self.take(vec![RolloutStep::Enter(Stage::CleanUp)]),
+            Stage::PostScaleUp => match self.run_hooks(record, Stage::PostScaleUp) {
+                Gate::Open => self.push_steps(vec![RolloutStep::Enter(Stage::CleanUp)]),
                 Gate::Closed => false,
-                Gate::Moves => true,
-                Gate::Failed(reason) => self.give_up(&reason, true),
+                Gate::Progressing => true,
+                Gate::Failed(reason) => self.fail_deployment(&reason, true),
             },
             Stage::ReconcileService
             | Stage::ScaleUp
@@ -199,7 +202,7 @@ impl Round<'_, '_> {
     }
 
     /// Returns whether the primary deployment has enough healthy tasks to succeed.
-    pub(super) fn is_up(&self, counts: &Counts) -> bool {
+    pub(super) fn has_enough_healthy(&self, counts: &Counts) -> bool {
         let early = self.service.settings.early_success;
         let needed = early.map_or(counts.desired, |early| early.needed(counts.desired).min(counts.desired));
         counts.current_healthy >= needed
@@ -207,9 +210,9 @@ impl Round<'_, '_> {
 
     /// Returns whether enough tasks are healthy for the deployment to count as successful before it finishes. This
     /// applies only if the service has early success criteria.
-    pub(super) fn succeeds_early(&self, census: &Census<'_>, counts: &Counts) -> bool {
+    pub(super) fn succeeds_early(&self, inventory: &Inventory<'_>, counts: &Counts) -> bool {
         let Some(early) = self.service.settings.early_success else { return false };
-        let is_cleaned_up = || census.present.iter().all(|present| present.part != Part::Old);
+        let is_cleaned_up = || inventory.live.iter().all(|present| present.disposition != Disposition::Old);
         counts.current_healthy >= early.needed(counts.desired)
             && counts.current_healthy > 0
             && self.is_past_hooks()
@@ -219,7 +222,8 @@ impl Round<'_, '_> {
     /// Returns whether the service deployment in progress has no lifecycle hooks left to wait for.
     pub(super) fn is_past_hooks(&self) -> bool {
         let forward = self.record().filter(|record| record.is_forward());
-        !self.is_held() && forward.is_none_or(|record| record.stage == Stage::CleanUp || !self.spares_old())
+        !self.is_held()
+            && forward.is_none_or(|record| record.stage == Stage::CleanUp || !self.keeps_old_tasks())
     }
 
     /// Returns the step that ends the service deployment (or its rollback) successfully, for use once the primary
@@ -235,14 +239,14 @@ impl Round<'_, '_> {
         Some(RolloutStep::End { status, reason })
     }
 
-    pub(super) fn take(&mut self, steps: Vec<RolloutStep>) -> bool {
+    pub(super) fn push_steps(&mut self, steps: Vec<RolloutStep>) -> bool {
         let advance = AdvanceService { steps, steady: false, ..advance(self.service) };
         self.plan.commands.push(Command::AdvanceService(advance));
         true
     }
 
     /// Fails the deployment, and rolls it back if `goes_back` is set and there is an earlier revision to return to.
-    pub(super) fn give_up(&mut self, reason: &str, goes_back: bool) -> bool {
+    pub(super) fn fail_deployment(&mut self, reason: &str, goes_back: bool) -> bool {
         let (service, target) = (self.service, self.target);
         let mut advance = AdvanceService { steady: false, ..advance(service) };
         advance.rollouts.push((target.id, Rollout::Failed, events::rollout_reason(reason)));
@@ -254,8 +258,11 @@ impl Round<'_, '_> {
         let said = self.record().and_then(|record| record.first_failure.as_ref());
         let said =
             said.map_or_else(|| reason.to_owned(), |failure| format!("{reason} First: {}", failure.reason));
-        let good =
-            self.before().or_else(|| service.records.last_good(target.id)).filter(|_| goes_back).cloned();
+        let good = self
+            .previous_revision()
+            .or_else(|| service.records.last_good(target.id))
+            .filter(|_| goes_back)
+            .cloned();
         let is_there = |good: &ServiceRevision| self.view.task_definition(&good.task_definition).is_some();
         match good.as_ref().filter(|good| is_there(good)) {
             Some(good) => {
@@ -263,13 +270,13 @@ impl Round<'_, '_> {
                 advance.events.push(events::rolling_back(service, good.id).into());
                 advance.steps.push(RolloutStep::Say(said));
                 advance.steps.push(RolloutStep::RollBack { to: good.id, reason: text });
-                self.give_back(good.id, advance);
+                self.restore_traffic(good.id, advance);
                 return true;
             }
             None => {
-                let asked =
+                let requested =
                     self.record().is_some_and(|record| record.stop_requested == Some(StopKind::RollBack));
-                let status = if good.is_some() || asked {
+                let status = if good.is_some() || requested {
                     ServiceDeploymentStatus::RollbackFailed
                 } else {
                     ServiceDeploymentStatus::Stopped
@@ -283,12 +290,12 @@ impl Round<'_, '_> {
     }
 
     /// Returns whether the deployment being rolled out has no tasks, and a task would not fit even on an empty
-    /// instance. Returns false if the cluster has no instances, or if the deployment is younger than `PATIENCE`, since
+    /// instance. Returns false if the cluster has no instances, or if the deployment is younger than `PLACEMENT_TIMEOUT`, since
     /// more instances may still join.
-    fn fits_nowhere(&self, census: &Census<'_>) -> bool {
-        let is_due = self.now.since(self.target.created_at) >= PATIENCE;
+    fn fits_nowhere(&self, inventory: &Inventory<'_>) -> bool {
+        let is_due = self.now.since(self.target.created_at) >= PLACEMENT_TIMEOUT;
         let is_missing = self.service.desired_count > 0
-            && !census.present.iter().any(|present| present.task.deployment() == Some(self.target.id));
+            && !inventory.live.iter().any(|present| present.task.deployment() == Some(self.target.id));
         if !is_due || !is_missing || self.is_held() {
             return false;
         }
@@ -299,10 +306,10 @@ impl Round<'_, '_> {
     fn is_too_large(&self, facts: &Facts) -> bool {
         let needs = facts.requirements();
         let (view, cluster) = (self.view, &self.service.key.cluster);
-        let launching = Launching::of(view, self.service, self.target.id);
+        let launching = LaunchSettings::of(view, self.service, self.target.id);
         let (pools, is_fargate) = (launching.pools(), launching.is_fargate);
         // Do not give up yet: the capacity provider may still add an instance that is large enough for the task.
-        if pools.iter().any(|pool| Supply::of(view, cluster, is_fargate, *pool).is_some()) {
+        if pools.iter().any(|pool| CapacitySource::of(view, cluster, is_fargate, *pool).is_some()) {
             return false;
         }
         let instances = fargate::hosts(view, cluster, is_fargate).filter(|instance| instance.takes_tasks());
@@ -316,7 +323,7 @@ impl Round<'_, '_> {
 
     /// Returns the reason why the deployment cannot succeed at present, if there is one. The scheduler keeps trying,
     /// but reporting the reason lets clients stop waiting.
-    pub(super) fn hopeless(&self, census: &Census<'_>) -> Option<String> {
+    pub(super) fn failure_reason(&self, inventory: &Inventory<'_>) -> Option<String> {
         let deployment = self.target;
         if let Some(failure) = &deployment.trouble.last_failure {
             let cannot_pull = ["CannotPull", "CannotCreateContainerError"];
@@ -325,15 +332,15 @@ impl Round<'_, '_> {
                 return Some(format!("tasks failed to start: (task {}) {}", failure.task, failure.reason));
             }
         }
-        self.fits_nowhere(census).then(|| events::NOWHERE.to_owned())
+        self.fits_nowhere(inventory).then(|| events::NO_SUITABLE_INSTANCE.to_owned())
     }
 }
 
 /// Returns the tasks that fail their health checks and have not yet been counted as failures.
-fn newly_unhealthy(census: &Census<'_>) -> Vec<TaskId> {
-    let unhealthy = census.present.iter().filter(|present| {
-        present.part == Part::Unhealthy
-            && present.fitness == Fitness::Unhealthy
+fn newly_unhealthy(inventory: &Inventory<'_>) -> Vec<TaskId> {
+    let unhealthy = inventory.live.iter().filter(|present| {
+        present.disposition == Disposition::Unhealthy
+            && present.readiness == Readiness::Unhealthy
             && present.task.unhealthy_at.is_none()
     });
     unhealthy.map(|present| present.task.id).collect()
@@ -341,14 +348,16 @@ fn newly_unhealthy(census: &Census<'_>) -> Vec<TaskId> {
 
 /// Returns whether a task that started after the last failure has become healthy. In a crash loop, the task must also
 /// have run for `STABLE_RUN`.
-fn has_recovered(census: &Census<'_>, record: &ServiceDeployment, round: &Round<'_, '_>) -> bool {
-    let in_loop = round.target.crashes >= 2;
+fn has_recovered(inventory: &Inventory<'_>, record: &ServiceDeployment, planner: &Planner<'_, '_>) -> bool {
+    let in_loop = planner.target.crashes >= 2;
     let is_proof = |task: &crate::ecs::task::Task| {
         record.failed_at.is_none_or(|at| task.created_at >= at)
-            && (!in_loop || round.now.since(started_at(task)) >= STABLE_RUN)
+            && (!in_loop || planner.now.since(started_at(task)) >= STABLE_RUN)
     };
-    census.present.iter().any(|present| {
-        present.part == Part::Current && present.fitness == Fitness::Healthy && is_proof(present.task)
+    inventory.live.iter().any(|present| {
+        present.disposition == Disposition::Current
+            && present.readiness == Readiness::Healthy
+            && is_proof(present.task)
     })
 }
 

@@ -8,9 +8,9 @@ use crate::core::id::{Ids, InstanceId};
 use crate::core::tag::Tag;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
-use crate::ec2::network::Membership;
+use crate::ec2::network::AwsvpcConfig;
 use crate::ecs::placement::Decision;
-use crate::ecs::plan::placement::Refusals;
+use crate::ecs::plan::placement::Rejections;
 use crate::ecs::resource::Requirements;
 use crate::ecs::service::{Deployment, Service};
 use crate::ecs::task::{DesiredStatus, Observed, Owner, Scheduling, Task};
@@ -19,11 +19,11 @@ use crate::ecs::view::fargate;
 
 /// The result of a placement attempt: the placed tasks, and why the first unplaced task did not fit.
 #[derive(Default)]
-pub(super) struct Placed {
+pub(super) struct PlacementResult {
     pub(super) tasks: Vec<Task>,
     /// The number of tasks that could not be placed.
     pub(super) unplaced: u32,
-    pub(super) refusals: Option<Refusals>,
+    pub(super) rejections: Option<Rejections>,
 }
 
 /// The prototype from which the tasks of a deployment are created.
@@ -48,7 +48,7 @@ impl Template {
         let task = Task {
             id: crate::core::id::TaskId::new(0),
             cluster: service.key.cluster.clone(),
-            instance: InstanceId::NOWHERE,
+            instance: InstanceId::UNPLACED,
             definition: deployment.task_definition.clone(),
             owner: Owner::Service { name: service.key.name.clone(), deployment: deployment.id },
             group: Arc::from(format!("{kind}:{name}")),
@@ -116,17 +116,17 @@ fn tag(tag: &pb::Tag) -> Tag {
 
 /// Returns the network membership of a deployment's tasks, from its service revision if there is one, and otherwise
 /// from the service.
-fn membership(service: &Service, deployment: &Deployment) -> Option<Membership> {
+fn membership(service: &Service, deployment: &Deployment) -> Option<AwsvpcConfig> {
     let revision = service.records.revisions.get(&deployment.id);
     let spec = revision.map_or(&service.spec, |revision| &revision.spec);
-    Membership::of(spec.network_configuration.as_ref())
+    AwsvpcConfig::of(spec.network_configuration.as_ref())
 }
 
 /// Returns the service settings that a task copies only for API responses, or `None` if they all have their defaults.
 fn spec(service: &Service, deployment: &Deployment, definition: &TaskDefinition) -> Option<Wire<pb::Task>> {
     let of_service = service.launch_spec(deployment.id);
-    let mut spec = if fargate::is_of(of_service) {
-        fargate::shown(&definition.definition, of_service.platform_version())
+    let mut spec = if fargate::is_fargate_service(of_service) {
+        fargate::task_fields(&definition.definition, of_service.platform_version())
     } else {
         // An unset launch type means EC2, so EC2 need not be stored.
         let launch_type = of_service.launch_type.filter(|kind| *kind != i32::from(pb::LaunchType::Ec2));

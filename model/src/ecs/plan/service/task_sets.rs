@@ -1,7 +1,7 @@
 //! Plans services with an external deployment controller: keeps each task set at its share of the desired count.
 
-use super::census::Census;
-use super::{Plan, Policy, Round, events, push_stops};
+use super::inventory::Inventory;
+use super::{Plan, Planner, Policy, events, push_stops};
 use crate::command::Command;
 use crate::core::id::{DeploymentId, Ids, TaskId};
 use crate::core::time::Timestamp;
@@ -17,9 +17,9 @@ pub(super) fn plan(view: &State, service: &Service, now: Timestamp, policy: &Pol
     let mut all = Plan::default();
     let (mut stable, mut gone) = (Vec::new(), Vec::new());
     for set in &service.task_sets {
-        let alone = alone(service, set);
+        let alone = service_for_task_set(service, set);
         let Some(primary) = alone.deployments.first() else { continue };
-        let mut round = Round {
+        let mut round = Planner {
             view,
             service: &alone,
             primary,
@@ -57,7 +57,7 @@ pub(super) fn plan(view: &State, service: &Service, now: Timestamp, policy: &Pol
 }
 
 /// Returns a copy of the service whose only deployment is this task set, so that the regular planner can plan it.
-fn alone(service: &Service, set: &TaskSet) -> Service {
+fn service_for_task_set(service: &Service, set: &TaskSet) -> Service {
     let mut deployment = set.deployment.clone();
     deployment.status = DeploymentStatus::Primary;
     let mut spec = service.spec.to_owned_message();
@@ -96,20 +96,26 @@ fn orphans(view: &State, service: &Service) -> Vec<TaskId> {
     tasks.map(|task| task.id).collect()
 }
 
-// === impl Round ===
+// === impl Planner ===
 
-impl Round<'_, '_> {
+impl Planner<'_, '_> {
     /// Plans a service that has a single deployment or task set, and returns whether it is stable.
     pub(super) fn plan_task_set(&mut self) -> bool {
-        let census =
-            Census::take(self.view, self.service, self.primary, self.now, self.policy, Some(self.primary.id));
+        let census = Inventory::collect(
+            self.view,
+            self.service,
+            self.primary,
+            self.now,
+            self.policy,
+            Some(self.primary.id),
+        );
         if self.plan_rollout(&census, &census.counts(self.service)) {
             return false;
         }
-        let (texts, steps, _) = self.fill(&census);
+        let (texts, steps, _) = self.start_and_stop_tasks(&census);
         let is_new = |event: &NewEvent| events::is_new(self.service, self.primary, self.now, event.message());
         let events: Vec<NewEvent> = texts.into_iter().filter(is_new).collect();
-        let is_stable = self.plan.is_quiet() && census.is_all_well(self.service.desired_count);
+        let is_stable = self.plan.has_no_commands() && census.is_converged(self.service.desired_count);
         if !(events.is_empty() && steps.is_empty()) {
             let advance = AdvanceService { events, steps, ..super::advance(self.service) };
             self.plan.commands.push(Command::AdvanceService(advance));

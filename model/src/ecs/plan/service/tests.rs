@@ -30,8 +30,8 @@ mod rollback;
 mod rolling;
 mod rollout;
 mod routing;
-mod shift;
 mod task_sets;
+mod traffic_shift;
 
 /// A test state with the service `web`, its planner, and simulated agents that act only when the test calls `obey`.
 struct World {
@@ -68,7 +68,7 @@ impl World {
     fn step(&mut self) -> Plan {
         let plan = self.plan();
         for command in &plan.commands {
-            self.machine.must(command.clone());
+            self.machine.must_apply(command.clone());
         }
         plan
     }
@@ -77,7 +77,7 @@ impl World {
     fn settle(&mut self) -> Plan {
         for _ in 0..20 {
             let plan = self.step();
-            if plan.is_quiet() {
+            if plan.has_no_commands() {
                 return plan;
             }
         }
@@ -89,7 +89,7 @@ impl World {
     }
 
     /// Simulates the agents: brings each reachable task to its desired status. Returns whether anything changed.
-    fn obey(&mut self) -> bool {
+    fn simulate_agents(&mut self) -> bool {
         let revision = self.machine.revision;
         let tasks: Vec<(TaskId, bool)> = self
             .machine
@@ -109,10 +109,10 @@ impl World {
     }
 
     /// Runs the planner and the simulated agents, advancing time, until nothing changes any more.
-    fn come_to_rest(&mut self) {
+    fn run_until_idle(&mut self) {
         for _ in 0..200 {
             let plan = self.step();
-            if !self.obey() && plan.is_quiet() && plan.next_wake.is_none() {
+            if !self.simulate_agents() && plan.has_no_commands() && plan.next_wake.is_none() {
                 return;
             }
             self.wait(Duration::from_secs(1));
@@ -162,7 +162,7 @@ impl World {
             settings: None,
         };
         change(&mut update);
-        self.machine.must(Command::UpdateService(Box::new(update)));
+        self.machine.must_apply(Command::UpdateService(Box::new(update)));
     }
 
     fn scale(&mut self, desired: u32) {
@@ -188,12 +188,12 @@ impl World {
 
     fn set_status(&mut self, instance: u128, status: InstanceStatus) {
         let ids = vec![InstanceId::new(instance)];
-        self.machine.must(Command::SetInstanceStatus(SetInstanceStatus::new(ids, status)));
+        self.machine.must_apply(Command::SetInstanceStatus(SetInstanceStatus::new(ids, status)));
     }
 
     fn set_connected(&mut self, instance: u128, connected: bool) {
         let id = InstanceId::new(instance);
-        self.machine.must(Command::SetInstanceConnected { id, connected });
+        self.machine.must_apply(Command::SetInstanceConnected { id, connected });
     }
 }
 

@@ -15,20 +15,20 @@ fn container(essential: bool, depends_on: &[(usize, Condition)]) -> Container {
     }
 }
 
-fn at(stage: Stage) -> Seen {
-    Seen { stage, ..Seen::default() }
+fn at(stage: Stage) -> ObservedContainer {
+    ObservedContainer { stage, ..ObservedContainer::default() }
 }
 
-fn exited(exit_code: i32) -> Seen {
-    Seen { stage: Stage::Stopped, exit_code: Some(exit_code), ..Seen::default() }
+fn exited(exit_code: i32) -> ObservedContainer {
+    ObservedContainer { stage: Stage::Stopped, exit_code: Some(exit_code), ..ObservedContainer::default() }
 }
 
-fn run(containers: &[Container], seen: &[Seen]) -> Step {
+fn run(containers: &[Container], seen: &[ObservedContainer]) -> Step {
     let desired = Desired { status: DesiredStatus::Running, containers };
     next_step(desired, Observed { containers: seen, stopping: false, now_ms: 1_000 })
 }
 
-fn stopping(containers: &[Container], seen: &[Seen]) -> Step {
+fn stopping(containers: &[Container], seen: &[ObservedContainer]) -> Step {
     let desired = Desired { status: DesiredStatus::Stopped, containers };
     next_step(desired, Observed { containers: seen, stopping: true, now_ms: 1_000 })
 }
@@ -52,7 +52,7 @@ fn a_container_is_created_only_when_its_dependencies_are_satisfied() {
         (Condition::Complete, exited(1), true),
         (Condition::Success, exited(0), true),
         (Condition::Healthy, at(Stage::Running), false),
-        (Condition::Healthy, Seen { health: Health::Healthy, ..at(Stage::Running) }, true),
+        (Condition::Healthy, ObservedContainer { health: Health::Healthy, ..at(Stage::Running) }, true),
     ];
     for (condition, mut target, created) in rows {
         target.busy = (target.stage < Stage::Running).then_some(Action::Start);
@@ -73,7 +73,7 @@ fn an_essential_exit_stops_the_task_and_a_non_essential_one_does_not() {
 
 #[test]
 fn an_essential_container_that_cannot_be_launched_fails_the_start() {
-    let failed = Seen { failed: true, ..at(Stage::Stopped) };
+    let failed = ObservedContainer { failed: true, ..at(Stage::Stopped) };
     let containers = [container(true, &[]), container(false, &[])];
     let step = run(&containers, &[failed.clone(), at(Stage::Running)]);
     assert_eq!(step, Step::Stop(StopCause::FailedToStart(0)));
@@ -82,7 +82,7 @@ fn an_essential_container_that_cannot_be_launched_fails_the_start() {
 
 #[test]
 fn an_unsatisfiable_dependency_stops_the_task() {
-    let failed = Seen { failed: true, ..at(Stage::Stopped) };
+    let failed = ObservedContainer { failed: true, ..at(Stage::Stopped) };
     for (condition, target) in [
         (Condition::Success, exited(1)),
         (Condition::Healthy, exited(0)),
@@ -99,7 +99,7 @@ fn an_unsatisfiable_dependency_stops_the_task() {
 fn a_non_essential_container_with_an_unsatisfiable_dependency_is_discarded() {
     let containers =
         [container(true, &[]), container(false, &[(2, Condition::Success)]), container(false, &[])];
-    let pulling = Seen { busy: Some(Action::Pull), ..at(Stage::Waiting) };
+    let pulling = ObservedContainer { busy: Some(Action::Pull), ..at(Stage::Waiting) };
     for waiting in [at(Stage::Pulled), pulling] {
         let step = run(&containers, &[at(Stage::Running), waiting, exited(1)]);
         assert_eq!(step, Step::Act(vec![(1, Action::Discard)]));
@@ -110,7 +110,7 @@ fn a_non_essential_container_with_an_unsatisfiable_dependency_is_discarded() {
 fn dependents_give_up_after_the_start_timeout() {
     let mut containers = [container(true, &[(1, Condition::Healthy)]), container(false, &[])];
     containers[1].start_timeout_ms = Some(2_000);
-    let target = |started: i64| Seen { started_at_ms: Some(started), ..at(Stage::Running) };
+    let target = |started: i64| ObservedContainer { started_at_ms: Some(started), ..at(Stage::Running) };
     let step = run(&containers, &[at(Stage::Pulled), target(500)]);
     assert_eq!(step, Step::Wait { until_ms: Some(2_500) });
     let step = run(&containers, &[at(Stage::Pulled), target(-1_000)]);
@@ -130,9 +130,9 @@ fn containers_stop_in_reverse_order() {
 #[test]
 fn a_stop_waits_for_a_start_in_progress_but_not_for_a_pull() {
     let containers = [container(true, &[])];
-    let pulling = Seen { busy: Some(Action::Pull), ..at(Stage::Waiting) };
+    let pulling = ObservedContainer { busy: Some(Action::Pull), ..at(Stage::Waiting) };
     assert_eq!(stopping(&containers, &[pulling]), Step::Act(vec![(0, Action::Discard)]));
-    let starting = Seen { busy: Some(Action::Start), ..at(Stage::Created) };
+    let starting = ObservedContainer { busy: Some(Action::Start), ..at(Stage::Created) };
     assert_eq!(stopping(&containers, &[starting]), Step::Wait { until_ms: None });
 }
 
@@ -140,8 +140,11 @@ fn a_stop_waits_for_a_start_in_progress_but_not_for_a_pull() {
 fn a_restart_policy_restarts_a_container_that_ran_long_enough() {
     let mut containers = [container(true, &[])];
     containers[0].restart_policy = Some(RestartPolicy { period_ms: 60_000, ignored_exit_codes: vec![9] });
-    let ran =
-        |exit_code, for_ms| Seen { started_at_ms: Some(0), exited_at_ms: Some(for_ms), ..exited(exit_code) };
+    let ran = |exit_code, for_ms| ObservedContainer {
+        started_at_ms: Some(0),
+        exited_at_ms: Some(for_ms),
+        ..exited(exit_code)
+    };
     assert_eq!(run(&containers, &[ran(1, 60_000)]), Step::Act(vec![(0, Action::Start)]));
     assert_eq!(run(&containers, &[ran(1, 59_999)]), Step::Stop(StopCause::EssentialExited(0)));
     assert_eq!(run(&containers, &[ran(9, 60_000)]), Step::Stop(StopCause::EssentialExited(0)));
@@ -150,26 +153,26 @@ fn a_restart_policy_restarts_a_container_that_ran_long_enough() {
 #[test]
 fn cycles_and_dangling_dependencies_cannot_be_ordered() {
     let cycle = [container(true, &[(1, Condition::Start)]), container(true, &[(0, Condition::Start)])];
-    assert!(!can_be_ordered(&cycle));
-    assert!(!can_be_ordered(&[container(true, &[(7, Condition::Start)])]));
-    assert!(can_be_ordered(&[container(true, &[(1, Condition::Start)]), container(true, &[])]));
+    assert!(!is_valid_graph(&cycle));
+    assert!(!is_valid_graph(&[container(true, &[(7, Condition::Start)])]));
+    assert!(is_valid_graph(&[container(true, &[(1, Condition::Start)]), container(true, &[])]));
 }
 
 /// A simulated event for a container that is running or has an operation in progress.
 #[derive(Clone, Debug)]
-enum Fate {
+enum ContainerEvent {
     Succeeds,
     Fails,
     Exits(i32),
     TurnsHealthy,
 }
 
-fn fates() -> impl Strategy<Value = Vec<(usize, Fate)>> {
+fn container_events() -> impl Strategy<Value = Vec<(usize, ContainerEvent)>> {
     let fate = prop_oneof![
-        8 => Just(Fate::Succeeds),
-        1 => Just(Fate::Fails),
-        2 => (0..3).prop_map(Fate::Exits),
-        2 => Just(Fate::TurnsHealthy),
+        8 => Just(ContainerEvent::Succeeds),
+        1 => Just(ContainerEvent::Fails),
+        2 => (0..3).prop_map(ContainerEvent::Exits),
+        2 => Just(ContainerEvent::TurnsHealthy),
     ];
     proptest::collection::vec((0..5usize, fate), 1..120)
 }
@@ -193,22 +196,33 @@ fn tasks() -> impl Strategy<Value = Vec<Container>> {
     })
 }
 
-fn undergo(seen: &mut Seen, fate: &Fate) {
-    match (seen.busy.take(), fate) {
-        (Some(Action::Pull), Fate::Succeeds) => seen.stage = Stage::Pulled,
-        (Some(Action::Create), Fate::Succeeds) => seen.stage = Stage::Created,
-        (Some(Action::Start), Fate::Succeeds) => seen.stage = Stage::Running,
-        (Some(Action::Stop), _) => *seen = exited(137),
-        (Some(_), Fate::Fails) => *seen = Seen { failed: true, ..at(Stage::Stopped) },
-        (None, Fate::Exits(code)) if seen.stage == Stage::Running => *seen = exited(*code),
-        (None, Fate::TurnsHealthy) if seen.stage == Stage::Running => seen.health = Health::Healthy,
-        (busy, _) => seen.busy = busy,
+fn apply_event(observed_container: &mut ObservedContainer, container_event: &ContainerEvent) {
+    match (observed_container.busy.take(), container_event) {
+        (Some(Action::Pull), ContainerEvent::Succeeds) => observed_container.stage = Stage::Pulled,
+        (Some(Action::Create), ContainerEvent::Succeeds) => observed_container.stage = Stage::Created,
+        (Some(Action::Start), ContainerEvent::Succeeds) => observed_container.stage = Stage::Running,
+        (Some(Action::Stop), _) => *observed_container = exited(137),
+        (Some(_), ContainerEvent::Fails) => {
+            *observed_container = ObservedContainer { failed: true, ..at(Stage::Stopped) }
+        }
+        (None, ContainerEvent::Exits(code)) if observed_container.stage == Stage::Running => {
+            *observed_container = exited(*code)
+        }
+        (None, ContainerEvent::TurnsHealthy) if observed_container.stage == Stage::Running => {
+            observed_container.health = Health::Healthy
+        }
+        (busy, _) => observed_container.busy = busy,
     }
 }
 
 /// Applies the actions of one step to the observed container states in `seen`, and asserts that no action violates an
 /// invariant.
-fn carry_out(containers: &[Container], seen: &mut [Seen], stopping: bool, acts: &[(usize, Action)]) {
+fn apply_step(
+    containers: &[Container],
+    seen: &mut [ObservedContainer],
+    stopping: bool,
+    acts: &[(usize, Action)],
+) {
     let before = seen.to_vec();
     for (at, action) in acts {
         let discards_pull = before[*at].busy == Some(Action::Pull) && *action == Action::Discard;
@@ -236,13 +250,13 @@ fn carry_out(containers: &[Container], seen: &mut [Seen], stopping: bool, acts: 
             Action::Discard => {
                 assert!(before[*at].stage < Stage::Running);
                 assert!(stopping || !containers[*at].essential, "gave up what the task cannot do without");
-                seen[*at] = Seen { failed: !stopping, ..at_stopped() };
+                seen[*at] = ObservedContainer { failed: !stopping, ..at_stopped() };
             }
         }
     }
 }
 
-fn at_stopped() -> Seen {
+fn at_stopped() -> ObservedContainer {
     at(Stage::Stopped)
 }
 
@@ -250,12 +264,12 @@ proptest! {
     /// For any sequence of container events, no step violates an invariant, and a task whose desired status is STOPPED
     /// eventually finishes.
     #[test]
-    fn every_task_upholds_the_invariants_and_can_be_stopped(containers in tasks(), fates in fates()) {
-        let mut seen = vec![Seen::default(); containers.len()];
+    fn every_task_upholds_the_invariants_and_can_be_stopped(containers in tasks(), fates in container_events()) {
+        let mut seen = vec![ObservedContainer::default(); containers.len()];
         let mut is_stopping = false;
         let mut status = DesiredStatus::Running;
         let rounds = fates.len();
-        let drain = (0..containers.len()).cycle().take(40 * containers.len()).map(|at| (at, Fate::Succeeds));
+        let drain = (0..containers.len()).cycle().take(40 * containers.len()).map(|at| (at, ContainerEvent::Succeeds));
         for (round, (position, fate)) in fates.into_iter().chain(drain).enumerate() {
             if round >= rounds {
                 status = DesiredStatus::Stopped;
@@ -263,7 +277,7 @@ proptest! {
             for _ in 0..3 {
                 let desired = Desired { status, containers: &containers };
                 match next_step(desired, Observed { containers: &seen, stopping: is_stopping, now_ms: 0 }) {
-                    Step::Act(acts) => carry_out(&containers, &mut seen, is_stopping, &acts),
+                    Step::Act(acts) => apply_step(&containers, &mut seen, is_stopping, &acts),
                     Step::Stop(_) => {
                         prop_assert!(!is_stopping, "the cause of a stop is decided once");
                         is_stopping = true;
@@ -272,7 +286,7 @@ proptest! {
                     Step::Wait { .. } => {}
                 }
             }
-            undergo(&mut seen[position % containers.len()], &fate);
+            apply_event(&mut seen[position % containers.len()], &fate);
         }
         let desired = Desired { status, containers: &containers };
         let step = next_step(desired, Observed { containers: &seen, stopping: is_stopping, now_ms: 0 });

@@ -19,7 +19,7 @@ use crate::ec2::validate::vpc::usage;
 use crate::ecs::capacity_provider::CapacityProvider;
 use crate::ecs::view::capacity_provider::{group_name, group_of};
 use crate::state::State;
-use crate::validate::{Admission, given, unsupported};
+use crate::validate::{Admission, required_text, unsupported};
 
 /// The allowed range of `scaleInAfter`, in seconds. Source: ECS API, `InfrastructureOptimization`.
 const SCALE_IN_AFTER_S: std::ops::RangeInclusive<i32> = -1..=3600;
@@ -148,7 +148,7 @@ fn new_group(
 }
 
 fn checked(mut settings: pb::ManagedInstancesProvider) -> Result<pb::ManagedInstancesProvider, ApiError> {
-    given("infrastructureRoleArn", settings.infrastructure_role_arn.as_deref())?;
+    required_text("infrastructureRoleArn", settings.infrastructure_role_arn.as_deref())?;
     member::<pb::PropagateMiTags>("propagateTags", settings.propagate_tags)?;
     let repair = settings.auto_repair_configuration.and_then(|repair| repair.actions_status);
     member::<pb::AutoRepairActionsStatus>("autoRepairConfiguration.actionsStatus", repair)?;
@@ -158,7 +158,7 @@ fn checked(mut settings: pb::ManagedInstancesProvider) -> Result<pb::ManagedInst
     }
     let template = settings.instance_launch_template.as_mut();
     let template = template.ok_or_else(|| ApiError::invalid("instanceLaunchTemplate can not be blank."))?;
-    given("ec2InstanceProfileArn", template.ec2_instance_profile_arn.as_deref())?;
+    required_text("ec2InstanceProfileArn", template.ec2_instance_profile_arn.as_deref())?;
     let subnets = template.network_configuration.as_ref().map_or(0, |network| network.subnets.len());
     if !(1..=SUBNETS).contains(&subnets) {
         return Err(ApiError::invalid(format!("networkConfiguration must have 1 to {SUBNETS} subnets.")));

@@ -7,7 +7,7 @@ use berth_proto::ecs::v1 as pb;
 
 use crate::autoscaling::{Driver, Drivers, Group, Shape, driver, view};
 use crate::core::error::ApiError;
-use crate::core::pattern::is_like;
+use crate::core::pattern::matches_wildcard;
 use crate::state::State;
 
 /// The maximum length of a list of instance types. Source: ECS API, `InstanceRequirementsRequest.allowedInstanceTypes`.
@@ -22,7 +22,7 @@ pub(super) fn shapes(
     drivers: &Drivers,
 ) -> Result<Vec<String>, ApiError> {
     let driver = driver::select(drivers, Some(&group.driver)).map_err(ApiError::client)?;
-    let zones = view::zone::of_machines(group, view, drivers);
+    let zones = view::zone::machine_zones(group, view, drivers);
     let is_offered =
         |shape: &&Shape| shape.zones.is_empty() || shape.zones.iter().any(|it| zones.contains(it));
     let mut shapes: Vec<&Shape> = driver.shapes.iter().filter(is_offered).collect();
@@ -72,7 +72,7 @@ pub(super) fn shapes(
 fn is_named(shape: &Shape, patterns: &[String], driver: &Driver) -> bool {
     let mapped = driver.instance_types.iter().filter(|(_, to)| **to == shape.name).map(|(name, _)| name);
     let mut names = mapped.chain([&shape.name]);
-    names.any(|name| patterns.iter().any(|pattern| is_like(name, pattern)))
+    names.any(|name| patterns.iter().any(|pattern| matches_wildcard(name, pattern)))
 }
 
 fn meets(shape: &Shape, wanted: &pb::InstanceRequirementsRequest) -> bool {

@@ -44,7 +44,7 @@ fn check(items: &[pb::CapacityProviderStrategyItem]) -> Result<(), ApiError> {
 
 /// Validates a strategy for a cluster with the given `providers`, and returns it with default weights and bases filled
 /// in, as ECS shows it.
-pub(crate) fn of_cluster(
+pub(crate) fn check_for_cluster(
     items: &[pb::CapacityProviderStrategyItem],
     providers: &[String],
     view: &State,
@@ -68,7 +68,7 @@ pub(crate) fn of_cluster(
     if is_custom(items) && items.iter().enumerate().any(is_repeated) {
         return Err(ApiError::invalid("A capacity provider strategy cannot name a capacity provider twice."));
     }
-    Ok(filled(items))
+    Ok(with_defaults(items))
 }
 
 /// Returns whether a strategy item names a managed instances provider.
@@ -77,7 +77,9 @@ pub(crate) fn is_managed(item: &pb::CapacityProviderStrategyItem, view: &State) 
 }
 
 /// Returns a copy of the strategy in which omitted weights and bases are 0, as ECS fills them in.
-pub(crate) fn filled(items: &[pb::CapacityProviderStrategyItem]) -> Vec<pb::CapacityProviderStrategyItem> {
+pub(crate) fn with_defaults(
+    items: &[pb::CapacityProviderStrategyItem],
+) -> Vec<pb::CapacityProviderStrategyItem> {
     let filled = |item: &pb::CapacityProviderStrategyItem| pb::CapacityProviderStrategyItem {
         weight: Some(item.weight()),
         base: Some(item.base()),

@@ -11,11 +11,11 @@ use crate::core::id::{ClusterName, InstanceId};
 use crate::core::page::{self, Order};
 use crate::ecs::attribute::Attributes;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use crate::ecs::interruption::{HOURS, Hours, INTERRUPTED};
+use crate::ecs::interruption::{HOURS, INTERRUPTED, SpotHours};
 use crate::ecs::limits::ATTRIBUTES_PER_CALL;
 use crate::ecs::view::name;
 use crate::state::State;
-use crate::validate::{Accepted, Listed};
+use crate::validate::{Accepted, ListResult};
 
 const NAME_LENGTH: usize = 128;
 const VALUE_LENGTH: usize = 128;
@@ -31,7 +31,7 @@ pub fn put_attributes(request: &pb::PutAttributesRequest, view: &State) -> Accep
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     check_count(&request.attributes)?;
     let mut puts: BTreeMap<InstanceId, Attributes> = BTreeMap::new();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     for attribute in &request.attributes {
         let target = target(attribute, cluster, view)?;
         let (name, value) = (attribute.name(), attribute.value.as_deref());
@@ -40,13 +40,13 @@ pub fn put_attributes(request: &pb::PutAttributesRequest, view: &State) -> Accep
         if RESERVED.iter().any(|prefix| name.starts_with(prefix)) {
             return Err(ApiError::invalid(format!("The attribute {name} is reserved for the agent.")));
         }
-        if let (HOURS, Err(error)) = (name, value.unwrap_or_default().parse::<Hours>()) {
+        if let (HOURS, Err(error)) = (name, value.unwrap_or_default().parse::<SpotHours>()) {
             return Err(ApiError::invalid(format!("The value of attribute {name} is invalid: {error}.")));
         }
         puts.entry(target).or_default().put(name, value);
-        answer.push(render(view, cluster, target, name, value));
+        response.push(render(view, cluster, target, name, value));
     }
-    Ok((answer, Command::PutAttributes(puts.into_iter().collect())))
+    Ok((response, Command::PutAttributes(puts.into_iter().collect())))
 }
 
 /// Validates DeleteAttributes. The response lists the requested attributes with their values before the deletion.
@@ -57,20 +57,20 @@ pub fn delete_attributes(
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     check_count(&request.attributes)?;
     let mut deletes = BTreeSet::new();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     for attribute in &request.attributes {
         let target = target(attribute, cluster, view)?;
         check_name(attribute.name())?;
         deletes.insert((target, attribute.name().to_owned()));
         let own =
             view.instance(target).and_then(|instance| instance.custom_attributes.value(attribute.name()));
-        answer.push(render(view, cluster, target, attribute.name(), own));
+        response.push(render(view, cluster, target, attribute.name(), own));
     }
-    Ok((answer, Command::DeleteAttributes(deletes.into_iter().collect())))
+    Ok((response, Command::DeleteAttributes(deletes.into_iter().collect())))
 }
 
 /// Serves ListAttributes.
-pub fn list_attributes(request: &pb::ListAttributesRequest, view: &State) -> Listed<pb::Attribute> {
+pub fn list_attributes(request: &pb::ListAttributesRequest, view: &State) -> ListResult<pb::Attribute> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     if enums::member::<pb::TargetType>("targetType", request.target_type)?.is_none() {
         return Err(ApiError::invalid("targetType must be container-instance."));
@@ -86,14 +86,14 @@ pub fn list_attributes(request: &pb::ListAttributesRequest, view: &State) -> Lis
             wanted_name.is_none_or(|wanted| wanted == *name)
                 && wanted_value.is_none_or(|wanted| Some(wanted) == *value)
         });
-    let page = bounds.cut(found, Order::Ascending, |(id, name, _)| format!("{id}{name}"));
+    let page = bounds.paginate(found, Order::Ascending, |(id, name, _)| format!("{id}{name}"));
     let items =
         page.items.into_iter().map(|(id, name, value)| render(view, cluster, id, name, value)).collect();
     Ok(page::Page { items, next_token: page.next_token })
 }
 
 /// Validates and parses the attributes that an agent reports for its host.
-pub(super) fn of_agent(attributes: &[pb::Attribute]) -> Result<Attributes, ApiError> {
+pub(super) fn from_agent(attributes: &[pb::Attribute]) -> Result<Attributes, ApiError> {
     if attributes.len() > AGENT_ATTRIBUTES {
         return Err(ApiError::invalid(format!("At most {AGENT_ATTRIBUTES} attributes can be registered.")));
     }

@@ -9,7 +9,7 @@ use crate::core::id::{ClusterName, InstanceId};
 use crate::core::tag;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
-use crate::ec2::network::{Addressing, HOST_NETWORKS, Place, TASK_ENI};
+use crate::ec2::network::{Addressing, HOST_NETWORKS, InstanceNetwork, TASK_ENI};
 use crate::ecs::attribute::Attributes;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::resource::{Capacity, PortSet, Requirements};
@@ -37,17 +37,17 @@ pub fn register(
         tags: tag::render(&tag::parse(&request.tags)?),
         ..pb::ContainerInstance::default()
     };
-    let mut attributes = attributes::of_agent(&request.attributes)?;
+    let mut attributes = attributes::from_agent(&request.attributes)?;
     // An instance registered through the API has no block of task IP addresses, so it cannot run `awsvpc` tasks.
     attributes.remove(TASK_ENI);
-    offer(id, cluster, spec, (attributes, None), admission.now)
+    registration(id, cluster, spec, (attributes, None), admission.now)
 }
 
 /// Validates `Hello`, the first message of an agent session, which registers or reconnects the instance. The instance's
-/// address and address block in the task network come from the function [`place`].
+/// address and address block in the task network come from the function [`instance_network`].
 pub fn from_hello(
     hello: &agent::Hello,
-    place: Option<Place>,
+    place: Option<InstanceNetwork>,
     addressing: &Addressing,
     view: &State,
     now: Timestamp,
@@ -60,8 +60,8 @@ pub fn from_hello(
         registered_resources: hello.total_resources.clone(),
         ..pb::ContainerInstance::default()
     };
-    let mut attributes = attributes::of_agent(&hello.attributes)?;
-    if !place.is_some_and(|place| addressing.connects(&place)) {
+    let mut attributes = attributes::from_agent(&hello.attributes)?;
+    if !place.is_some_and(|place| addressing.can_reach_other_hosts(&place)) {
         // The host is not connected to the task network, so it cannot run tasks that need their own reachable IP
         // address.
         attributes.remove(TASK_ENI);
@@ -71,7 +71,7 @@ pub fn from_hello(
         let all = format!("{listed} {}", addressing.range);
         attributes.put(HOST_NETWORKS, Some(all.trim()));
     }
-    let (id, mut command) = offer(id, cluster, spec, (attributes, place), now)?;
+    let (id, mut command) = registration(id, cluster, spec, (attributes, place), now)?;
     if let Command::RegisterInstance(offer) = &mut command {
         offer.address = hello.address.parse().ok();
     }
@@ -80,16 +80,18 @@ pub fn from_hello(
 
 /// Returns the instance's address and address block in the task network. Returns `None` if its agent cannot assign IP
 /// addresses to tasks, or if no block is free. `whole` is the state of all regions.
-pub fn place(
+pub fn instance_network(
     hello: &agent::Hello,
     whole: &Installation,
     addressing: &Addressing,
-) -> Result<Option<Place>, ApiError> {
+) -> Result<Option<InstanceNetwork>, ApiError> {
     let id = id_of(hello)?;
     let is_able = hello.attributes.iter().any(|attribute| attribute.name() == TASK_ENI);
     let address = hello.address.parse().ok().filter(|_| is_able);
     let public_key = hello.public_key.parse().ok();
-    Ok(address.and_then(|address| Some(Place { address, block: addressing.choose(whole, id)?, public_key })))
+    Ok(address.and_then(|address| {
+        Some(InstanceNetwork { address, block: addressing.choose(whole, id)?, public_key })
+    }))
 }
 
 fn id_of(hello: &agent::Hello) -> Result<InstanceId, ApiError> {
@@ -98,11 +100,11 @@ fn id_of(hello: &agent::Hello) -> Result<InstanceId, ApiError> {
     hello.container_instance_id.parse().map_err(malformed)
 }
 
-fn offer(
+fn registration(
     id: InstanceId,
     cluster: &ClusterName,
     spec: pb::ContainerInstance,
-    (attributes, network): (Attributes, Option<Place>),
+    (attributes, network): (Attributes, Option<InstanceNetwork>),
     now: Timestamp,
 ) -> Accepted<InstanceId> {
     let instance = ContainerInstance {

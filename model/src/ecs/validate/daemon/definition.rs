@@ -15,10 +15,10 @@ use crate::ecs::validate::task_definition;
 use crate::ecs::view::daemon::{definition, definition_reference};
 use crate::ecs::view::name::DefinitionReference;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Listed, given, unsupported};
+use crate::validate::{Accepted, Admission, ListResult, required_text, unsupported};
 
 /// The result of DescribeDaemonTaskDefinition.
-pub enum Described<'a> {
+pub enum DescribeResult<'a> {
     /// A definition that is ACTIVE, or is deleted but possibly still in use.
     Stored(&'a TaskDefinition),
     /// A deleted definition, of which only the family and revision remain.
@@ -125,15 +125,15 @@ pub fn register(
 pub fn describe<'a>(
     request: &pb::DescribeDaemonTaskDefinitionRequest,
     view: &'a State,
-) -> Result<Described<'a>, ApiError> {
-    let reference = given("Daemon task definition", request.daemon_task_definition.as_deref())?;
+) -> Result<DescribeResult<'a>, ApiError> {
+    let reference = required_text("Daemon task definition", request.daemon_task_definition.as_deref())?;
     let reference = definition_reference(reference, view)?;
     match (definition(&reference, view), reference) {
-        (Some(found), _) => Ok(Described::Stored(found)),
+        (Some(found), _) => Ok(DescribeResult::Stored(found)),
         // Revision numbers are never reused, so a missing revision was deleted if its number is at most the family's
         // highest assigned number.
         (None, DefinitionReference::Exactly(key)) if key.revision <= view.last_revision(&key.family) => {
-            Ok(Described::Deleted(key))
+            Ok(DescribeResult::Deleted(key))
         }
         (None, _) => Err(ApiError::client("Unable to describe daemon task definition.")),
     }
@@ -141,7 +141,7 @@ pub fn describe<'a>(
 
 /// Validates DeleteDaemonTaskDefinition. The reaper removes the definition once no daemon uses it.
 pub fn delete(request: &pb::DeleteDaemonTaskDefinitionRequest, view: &State) -> Accepted<TaskDefinitionKey> {
-    let reference = given("Daemon task definition", request.daemon_task_definition.as_deref())?;
+    let reference = required_text("Daemon task definition", request.daemon_task_definition.as_deref())?;
     let DefinitionReference::Exactly(key) = definition_reference(reference, view)? else {
         return Err(ApiError::client("Revision is missing."));
     };
@@ -161,7 +161,7 @@ pub fn delete(request: &pb::DeleteDaemonTaskDefinitionRequest, view: &State) -> 
 pub fn list<'a>(
     request: &pb::ListDaemonTaskDefinitionsRequest,
     view: &'a State,
-) -> Listed<&'a Arc<TaskDefinition>> {
+) -> ListResult<&'a Arc<TaskDefinition>> {
     use pb::DaemonTaskDefinitionStatusFilter as Filter;
     let only_last = member::<pb::DaemonTaskDefinitionRevisionFilter>("revision", request.revision)?
         == Some(pb::DaemonTaskDefinitionRevisionFilter::LastRegistered);
@@ -189,5 +189,5 @@ pub fn list<'a>(
         found.dedup_by(|older, newer| older.key.family == newer.key.family);
     }
     // The separator is a space, because a space sorts before every character that a family name can contain.
-    Ok(bounds.cut(found, order, |it| format!("{} {:010}", it.key.family, it.key.revision)))
+    Ok(bounds.paginate(found, order, |it| format!("{} {:010}", it.key.family, it.key.revision)))
 }

@@ -9,10 +9,10 @@ use crate::core::page::{self, Order, Page};
 use crate::core::time::Timestamp;
 use crate::ecs::service::Service;
 use crate::ecs::service::rollout::{ServiceDeployment, ServiceDeploymentStatus, ServiceRevision};
-use crate::ecs::validate::service_deployment::Part;
+use crate::ecs::validate::service_deployment::ServiceItem;
 use crate::ecs::view::{daemon, name};
 use crate::state::State;
-use crate::validate::{Listed, check_names, failure, given};
+use crate::validate::{ListResult, check_names, failure, required_text};
 
 /// The maximum number of ARNs in one request. Source: ECS API, `DescribeDaemonDeployments` and
 /// `DescribeDaemonRevisions`.
@@ -21,14 +21,14 @@ const ARNS_PER_DESCRIBE: usize = 20;
 const LIST_RESULTS: usize = 20;
 
 /// The deployments or revisions that were found, and a `MISSING` failure for each ARN that was not found.
-pub type Described<'a, T> = Result<(Vec<Part<'a, T>>, Vec<pb::Failure>), ApiError>;
+pub type DescribeResult<'a, T> = Result<(Vec<ServiceItem<'a, T>>, Vec<pb::Failure>), ApiError>;
 
 /// Serves ListDaemonDeployments, newest first.
 pub fn list<'a>(
     request: &pb::ListDaemonDeploymentsRequest,
     view: &'a State,
-) -> Listed<Part<'a, ServiceDeployment>> {
-    let arn = given("Daemon", request.daemon_arn.as_deref())?;
+) -> ListResult<ServiceItem<'a, ServiceDeployment>> {
+    let arn = required_text("Daemon", request.daemon_arn.as_deref())?;
     name::check_scope(arn, view)?;
     let service = daemon::key(arn, view).and_then(|key| daemon::service(&key, view));
     // ECS does not declare DaemonNotFoundException for this operation.
@@ -43,10 +43,11 @@ pub fn list<'a>(
             && before.is_none_or(|before| deployment.created_at < before)
             && after.is_none_or(|after| deployment.created_at > after)
     });
-    let Page { items, next_token } = bounds.cut(matching, Order::Descending, |(index, deployment)| {
+    let Page { items, next_token } = bounds.paginate(matching, Order::Descending, |(index, deployment)| {
         format!("{:020}{index:06}", deployment.created_at.unix_ms())
     });
-    let items = items.into_iter().map(|(_, deployment)| Part { service, part: &**deployment }).collect();
+    let items =
+        items.into_iter().map(|(_, deployment)| ServiceItem { service, item: &**deployment }).collect();
     Ok(Page { items, next_token })
 }
 
@@ -54,7 +55,7 @@ pub fn list<'a>(
 pub fn describe<'a>(
     request: &pb::DescribeDaemonDeploymentsRequest,
     view: &'a State,
-) -> Described<'a, ServiceDeployment> {
+) -> DescribeResult<'a, ServiceDeployment> {
     let arns = &request.daemon_deployment_arns;
     check_names("Daemon deployments", arns, ARNS_PER_DESCRIBE)?;
     Ok(parts("daemon-deployment", arns, view, |service, id| service.records.get(id.parse().ok()?)))
@@ -64,7 +65,7 @@ pub fn describe<'a>(
 pub fn describe_revisions<'a>(
     request: &pb::DescribeDaemonRevisionsRequest,
     view: &'a State,
-) -> Described<'a, ServiceRevision> {
+) -> DescribeResult<'a, ServiceRevision> {
     let arns = &request.daemon_revision_arns;
     check_names("Daemon revisions", arns, ARNS_PER_DESCRIBE)?;
     Ok(parts("daemon-revision", arns, view, |service, number| {
@@ -96,12 +97,12 @@ fn parts<'a, T>(
     arns: &[String],
     view: &'a State,
     select: impl Fn(&'a Service, &str) -> Option<&'a T>,
-) -> (Vec<Part<'a, T>>, Vec<pb::Failure>) {
+) -> (Vec<ServiceItem<'a, T>>, Vec<pb::Failure>) {
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     for arn in arns {
-        let part = daemon::part(kind, arn, view).and_then(|(key, id)| {
+        let part = daemon::parse_child_arn(kind, arn, view).and_then(|(key, id)| {
             let service: &Service = view.service(&key)?;
-            Some(Part { service, part: select(service, id)? })
+            Some(ServiceItem { service, item: select(service, id)? })
         });
         match part {
             Some(part) => found.push(part),

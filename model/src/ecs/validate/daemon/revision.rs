@@ -17,7 +17,7 @@ use crate::ecs::service::settings::{Alarms, CircuitBreaker, DeploymentSettings};
 use crate::ecs::task_definition::TaskDefinitionStatus;
 use crate::ecs::view::{capacity_provider, daemon, name};
 use crate::state::State;
-use crate::validate::{check_names, given};
+use crate::validate::{check_names, required_text};
 
 /// The default `drainPercent`. With this value, a deployment runs in four batches.
 const DRAIN_PERCENT: f64 = 25.0;
@@ -25,7 +25,7 @@ const DRAIN_PERCENT: f64 = 25.0;
 const BAKE_MINUTES: i32 = 1440;
 
 /// The unvalidated fields that CreateDaemon and UpdateDaemon requests share.
-pub(super) struct Wanted<'a> {
+pub(super) struct RevisionRequest<'a> {
     definition: Option<&'a str>,
     providers: &'a [String],
     configuration: Option<&'a pb::DaemonDeploymentConfiguration>,
@@ -59,11 +59,11 @@ pub(super) fn provider_names(references: &[String], view: &State) -> Result<Vec<
     references.iter().map(short).collect()
 }
 
-// === impl Wanted ===
+// === impl RevisionRequest ===
 
 macro_rules! wanted_from {
     ($($request:ty),*) => {$(
-        impl<'a> From<&'a $request> for Wanted<'a> {
+        impl<'a> From<&'a $request> for RevisionRequest<'a> {
             fn from(request: &'a $request) -> Self {
                 Self {
                     definition: request.daemon_task_definition_arn.as_deref(),
@@ -81,14 +81,14 @@ macro_rules! wanted_from {
 
 wanted_from!(pb::CreateDaemonRequest, pb::UpdateDaemonRequest);
 
-impl Wanted<'_> {
+impl RevisionRequest<'_> {
     pub(super) fn check(
         &self,
         cluster: &Cluster,
         tags: Vec<pb::Tag>,
         view: &State,
     ) -> Result<Revision, ApiError> {
-        let definition = definition(given("Daemon task definition", self.definition)?, view)?;
+        let definition = definition(required_text("Daemon task definition", self.definition)?, view)?;
         let providers = providers(self.providers, cluster, view)?;
         let configuration = configuration(self.configuration)?;
         let propagate = match enums::member("propagateTags", self.propagate_tags)? {

@@ -46,7 +46,7 @@ impl World {
         let mut world = Self { machine: Machine::new(), ids: Ids::from_seed(1), broken: None };
         let capacity_providers = ["a", "b", "FARGATE"].map(str::to_owned).to_vec();
         let spec = Wire::new(pb::Cluster { capacity_providers, ..pb::Cluster::default() });
-        world.machine.must(Command::UpdateCluster(Cluster { spec, ..fixture::cluster() }));
+        world.machine.must_apply(Command::UpdateCluster(Cluster { spec, ..fixture::cluster() }));
         for (number, provider) in (1..).zip(providers) {
             world.join(number, provider);
         }
@@ -83,14 +83,14 @@ impl World {
         let base = json!({"family": "logs", "containerDefinitions": [{"name": "main", "image": "x", "memory": 100}]});
         let admission = self.admission();
         let (key, command) = definition::register(&message(&with(&base, changes)), self.view(), &admission)?;
-        self.machine.must(command);
+        self.machine.must_apply(command);
         Ok(key)
     }
 
     fn delete_definition(&mut self, reference: &str) -> Result<(), ApiError> {
         let (_, command) =
             definition::delete(&message(&json!({"daemonTaskDefinition": reference})), self.view())?;
-        self.machine.must(command);
+        self.machine.must_apply(command);
         Ok(())
     }
 
@@ -100,7 +100,7 @@ impl World {
             json!({"daemonName": "logs", "daemonTaskDefinitionArn": "logs:1", "capacityProviderArns": ["a"]});
         let mut admission = self.admission();
         let (_, command) = super::create(&message(&with(&base, changes)), self.view(), &mut admission)?;
-        Ok(command.map(|command| self.machine.must(command)).is_some())
+        Ok(command.map(|command| self.machine.must_apply(command)).is_some())
     }
 
     fn update(&mut self, changes: Json) -> Result<(), ApiError> {
@@ -108,13 +108,13 @@ impl World {
             json!({"daemonArn": ARN, "daemonTaskDefinitionArn": "logs", "capacityProviderArns": ["a"]});
         let mut admission = self.admission();
         let (_, command) = super::update(&message(&with(&base, changes)), self.view(), &mut admission)?;
-        self.machine.must(command);
+        self.machine.must_apply(command);
         Ok(())
     }
 
     fn delete(&mut self) -> Result<(), ApiError> {
         let (_, command) = super::delete(&message(&json!({"daemonArn": ARN})), self.view())?;
-        self.machine.must(command);
+        self.machine.must_apply(command);
         Ok(())
     }
 
@@ -126,11 +126,11 @@ impl World {
             let revision = self.machine.revision;
             for key in &keys {
                 for command in service::plan(&self.machine.state, key, now, &policy, &mut self.ids).commands {
-                    self.machine.must(command);
+                    self.machine.must_apply(command);
                 }
             }
             for command in reaper::plan(self.view(), now, &policy).commands {
-                self.machine.must(command);
+                self.machine.must_apply(command);
             }
             if self.machine.revision == revision {
                 return assert_eq!(invariant::check(&self.machine.state), Vec::<String>::new());

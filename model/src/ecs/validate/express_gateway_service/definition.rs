@@ -24,7 +24,7 @@ const MEMORY_MIB: &str = "512";
 
 /// The task settings in a request that creates or updates an Express service.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Tasks {
+pub(super) struct TaskSettings {
     pub(super) container: Option<pb::ExpressGatewayContainer>,
     pub(super) execution_role_arn: Option<String>,
     pub(super) task_role_arn: Option<String>,
@@ -35,9 +35,9 @@ pub(super) struct Tasks {
     pub(super) definition: Option<String>,
 }
 
-// === impl Tasks ===
+// === impl TaskSettings ===
 
-impl Tasks {
+impl TaskSettings {
     /// Extracts the task settings from a task definition, whether generated or supplied by the user.
     pub(super) fn of(definition: &TaskDefinition) -> Self {
         let own = &definition.definition;
@@ -64,7 +64,7 @@ impl Tasks {
     }
 
     /// Fills in the unset fields from `before`.
-    pub(super) fn over(self, before: Self) -> Self {
+    pub(super) fn merged_onto(self, before: Self) -> Self {
         Self {
             container: self.container.or(before.container),
             execution_role_arn: self.execution_role_arn.or(before.execution_role_arn),

@@ -22,7 +22,7 @@ const MEMORY: &str = "ECSServiceAverageMemoryUtilization";
 const REQUESTS: &str = "ALBRequestCountPerTarget";
 
 /// Returns the requested minimum task count, or the default.
-pub(super) fn fewest(given: Option<&pb::ExpressGatewayScalingTarget>) -> i32 {
+pub(super) fn min_tasks(given: Option<&pb::ExpressGatewayScalingTarget>) -> i32 {
     given.and_then(|given| given.min_task_count).unwrap_or(TASKS.0)
 }
 

@@ -5,13 +5,15 @@ use berth_proto::acm::v1 as acm;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::elb::v2 as elb;
 
-use super::next_of;
+use super::next_generation;
 use super::route::{header_is, host_is, label};
 use crate::acm::validate as certificates;
 use crate::command::Command;
 use crate::core::error::ApiError;
 use crate::ecs::gateway::{Command as Change, Gateway, Route};
-use crate::elbv2::attribute::{ACCESS_LOG_GROUP, ACCESS_LOG_PREFIX, ACCESS_LOGS, DESYNC, PROTECTED};
+use crate::elbv2::attribute::{
+    ACCESS_LOG_GROUP, ACCESS_LOG_PREFIX, ACCESS_LOGS, DELETION_PROTECTION, DESYNC,
+};
 use crate::elbv2::validate::{
     create_balancer, listener, modify_balancer_attributes, put, rule, set_security_groups,
 };
@@ -22,12 +24,12 @@ use crate::validate::Admission;
 use crate::validate::draft::Draft;
 
 /// The maximum number of characters of a gateway's name that are used to name the load balancer created for it.
-const LABEL: usize = 14;
+const MAX_LABEL_LENGTH: usize = 14;
 /// The plain HTTP port, on which an HTTPS gateway redirects clients to HTTPS.
 const PLAIN_PORT: i32 = 80;
 
 /// The listener of a gateway.
-pub(super) struct Front {
+pub(super) struct GatewayListener {
     /// The listener's ARN.
     pub(super) listener: String,
     port: u16,
@@ -52,11 +54,11 @@ pub(super) fn test_header(given: &pb::DescribeGatewayAlbConfiguration) -> pb::Ga
 /// Returns whether a certificate for the gateways' domain exists or can be issued.
 pub(super) fn has_certificate(view: &State, admission: &Admission) -> bool {
     let host = format!("any.{}", domain(view, &admission.domain));
-    admission.has_issuer || covering(&host, view, admission).is_some()
+    admission.has_issuer || certificate_for(&host, view, admission).is_some()
 }
 
 /// Returns the ARN of an issued, unexpired certificate that covers `host`. A wildcard matches exactly one DNS label.
-fn covering(host: &str, view: &State, admission: &Admission) -> Option<String> {
+fn certificate_for(host: &str, view: &State, admission: &Admission) -> Option<String> {
     let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}")).unwrap_or_default();
     let now_s = admission.now.unix_ms() / 1_000;
     let found = view.certificates().find(|known| {
@@ -71,13 +73,14 @@ fn covering(host: &str, view: &State, admission: &Admission) -> Option<String> {
 
 /// Ensures that the gateway (a managed load balancer) has a listener and, for HTTPS, a certificate for `host`. Returns
 /// the listener, and the certificate's ARN if it was newly requested for this host.
-pub(super) fn open(
+pub(super) fn ensure_listener(
     gateway: &Gateway,
     host: &str,
     draft: &mut Draft,
     admission: &mut Admission,
-) -> Result<(Front, Option<String>), ApiError> {
-    let (certificate, requested) = match (gateway.is_secure(), covering(host, draft.view(), admission)) {
+) -> Result<(GatewayListener, Option<String>), ApiError> {
+    let (certificate, requested) = match (gateway.is_secure(), certificate_for(host, draft.view(), admission))
+    {
         (false, _) => (None, None),
         (true, Some(known)) => (Some(known), None),
         (true, None) if admission.has_issuer => {
@@ -114,20 +117,26 @@ fn listen(
     certificate: Option<String>,
     draft: &mut Draft,
     admission: &mut Admission,
-) -> Result<Front, ApiError> {
+) -> Result<GatewayListener, ApiError> {
     let view = draft.view();
     let known = gateway.balancer.as_deref().and_then(|arn| view.elb().balancer(arn, view.scope()));
     let balancer = match known {
         Some(known) => known.clone(),
         None => create(gateway, draft, admission)?,
     };
-    let port = gateway.balancing().port();
+    let port = gateway.alb_configuration().port();
     let is_its = |listener: &&Listener| i32::from(listener.port) == port;
     let balancer = match (balancer.listeners.iter().find(is_its), certificate) {
         (None, certificate) => {
-            let actions = [nobody()];
-            let next =
-                listener::open(&balancer, port, certificate.as_deref(), &actions, draft.view(), admission)?;
+            let actions = [not_found_action()];
+            let next = listener::with_new_listener(
+                &balancer,
+                port,
+                certificate.as_deref(),
+                &actions,
+                draft.view(),
+                admission,
+            )?;
             draft.add(put(next.clone()))?;
             if certificate.is_some() && port != PLAIN_PORT {
                 redirect(&next, port, draft, admission)?;
@@ -146,7 +155,7 @@ fn listen(
         .iter()
         .find(is_its)
         .ok_or_else(|| ApiError::invalid("The gateway has no listener."))?;
-    Ok(Front {
+    Ok(GatewayListener {
         listener: balancer.listener_arn(found, draft.view().scope()),
         port: found.port,
         is_secure: is_secure(found.spec.protocol()),
@@ -171,14 +180,14 @@ fn redirect(
         }),
         ..elb::Action::default()
     };
-    match listener::open(balancer, PLAIN_PORT, None, &[action], draft.view(), admission) {
+    match listener::with_new_listener(balancer, PLAIN_PORT, None, &[action], draft.view(), admission) {
         Ok(next) => draft.add(crate::elbv2::validate::put(next)),
         Err(_taken) => Ok(()),
     }
 }
 
 /// Returns the listener's default action: a 404 response for host names that belong to no service.
-fn nobody() -> elb::Action {
+fn not_found_action() -> elb::Action {
     elb::Action {
         r#type: Some("fixed-response".to_owned()),
         fixed_response_config: Some(elb::FixedResponseConfig {
@@ -191,12 +200,12 @@ fn nobody() -> elb::Action {
 }
 
 fn create(gateway: &Gateway, draft: &mut Draft, admission: &mut Admission) -> Result<LoadBalancer, ApiError> {
-    let own = gateway.balancing();
+    let own = gateway.alb_configuration();
     let network = own.network_configuration.clone().unwrap_or_default();
     let is_internal = own.scheme() == pb::GatewayElbScheme::Internal;
     let with_tags = gateway.spec.propagate_tags() == pb::PropagateGatewayTags::Gateway;
     let tag = |tag: &pb::Tag| elb::Tag { key: tag.key.clone(), value: tag.value.clone() };
-    let label = label(&gateway.name, LABEL);
+    let label = label(&gateway.name, MAX_LABEL_LENGTH);
     let request = elb::CreateLoadBalancerRequest {
         name: Some(format!("ecs-gw-{label}-{:08x}", admission.ids.short() & 0xffff_ffff)),
         subnets: network.subnets,
@@ -211,7 +220,7 @@ fn create(gateway: &Gateway, draft: &mut Draft, admission: &mut Admission) -> Re
     let arn = arn.unwrap_or_default();
     configure(&arn, &gateway.spec, draft, admission)?;
     let gateway = draft.view().gateways().gateway(&gateway.name).unwrap_or(gateway);
-    let next = Gateway { balancer: Some(arn.clone()), ..next_of(gateway) };
+    let next = Gateway { balancer: Some(arn.clone()), ..next_generation(gateway) };
     draft.add(Command::Gateway(Change::Put(Box::new(next))))?;
     let view = draft.view();
     let made = view.elb().balancer(&arn, view.scope()).cloned();
@@ -228,8 +237,10 @@ pub(super) fn configure(
 ) -> Result<(), ApiError> {
     let own = spec.configuration.as_ref().and_then(|own| own.host_shared_alb.clone()).unwrap_or_default();
     let logs = own.access_logs.as_ref().and_then(|logs| logs.destination.as_ref()?.s3.clone());
-    let mut attributes =
-        vec![(PROTECTED, spec.deletion_protection().to_string()), (ACCESS_LOGS, logs.is_some().to_string())];
+    let mut attributes = vec![
+        (DELETION_PROTECTION, spec.deletion_protection().to_string()),
+        (ACCESS_LOGS, logs.is_some().to_string()),
+    ];
     if let Some(logs) = &logs {
         attributes.push((ACCESS_LOG_GROUP, logs.bucket().to_owned()));
         attributes.push((ACCESS_LOG_PREFIX, logs.prefix().to_owned()));
@@ -261,7 +272,7 @@ pub(super) fn change(
 ) -> Result<(), ApiError> {
     let Some(arn) = &next.balancer else { return Ok(()) };
     configure(arn, &next.spec, draft, admission)?;
-    let (before, after) = (known.balancing(), next.balancing());
+    let (before, after) = (known.alb_configuration(), next.alb_configuration());
     if before.network_configuration != after.network_configuration {
         let group =
             after.network_configuration.as_ref().and_then(|network| network.inbound_security_group.clone());
@@ -289,9 +300,9 @@ pub(super) fn change(
     Ok(())
 }
 
-// === impl Front ===
+// === impl GatewayListener ===
 
-impl Front {
+impl GatewayListener {
     /// Returns the URL at which clients reach `host` through this listener.
     pub(super) fn url(&self, host: &str) -> String {
         match (self.is_secure, self.port) {

@@ -10,7 +10,7 @@ use crate::core::time::Timestamp;
 use crate::ecs::gateway::{Gateway, Route};
 use crate::ecs::view::name;
 use crate::state::State;
-use crate::validate::given;
+use crate::validate::required_text;
 
 /// The page size, in load balancers. Source: ECS API, `DescribeGatewayResources.maxResults`.
 const PAGE: usize = 10;
@@ -18,7 +18,7 @@ const PAGE: usize = 10;
 /// Serves DescribeGateway, which describes an automatically managed load balancer.
 pub fn describe(request: &pb::DescribeGatewayRequest, view: &State) -> Result<pb::Gateway, ApiError> {
     let gateway = find(request.gateway.as_deref(), view)?;
-    let mut own = gateway.balancing();
+    let mut own = gateway.alb_configuration();
     own.current_alb_count = Some(i32::from(gateway.balancer.is_some()));
     Ok(pb::Gateway {
         gateway_arn: Some(gateway.arn(view.scope())),
@@ -44,7 +44,7 @@ pub fn describe_resources(
         security_group: group(gateway),
         gateway_route_arns: routes.map(|(_, route)| route.arn(view.scope())).collect(),
     });
-    let page = bounds.cut(made, Order::Ascending, |one| one.load_balancer_arn().to_owned());
+    let page = bounds.paginate(made, Order::Ascending, |one| one.load_balancer_arn().to_owned());
     Ok((gateway.arn(view.scope()), page))
 }
 
@@ -54,7 +54,7 @@ pub fn describe_route(
     view: &State,
     now: Timestamp,
 ) -> Result<pb::GatewayRoute, ApiError> {
-    let arn = given("Gateway route", request.gateway_route_arn.as_deref())?;
+    let arn = required_text("Gateway route", request.gateway_route_arn.as_deref())?;
     name::check_scope(arn, view)?;
     let found = view.gateways().routes().find(|(_, route)| route.arn(view.scope()) == arn);
     let missing = || ApiError::new(Exception::ResourceNotFound, format!("Gateway route not found: {arn}."));
@@ -96,7 +96,7 @@ pub fn connections(
     view: &State,
     now: Timestamp,
 ) -> Vec<pb::GatewayConnection> {
-    let used = view.gateways().routes_of(key).filter(|route| route.is_among(balancers));
+    let used = view.gateways().routes_of(key).filter(|route| route.is_used_by(balancers));
     used.map(|route| connection(key, route, view, now)).collect()
 }
 
@@ -106,7 +106,7 @@ pub fn connectors(
     balancers: &[pb::LoadBalancer],
     view: &State,
 ) -> Vec<pb::GatewayConnector> {
-    let used = view.gateways().routes_of(key).find(|route| route.is_among(balancers));
+    let used = view.gateways().routes_of(key).find(|route| route.is_used_by(balancers));
     used.map(|route| route.connector.to_owned_message()).into_iter().collect()
 }
 
@@ -137,12 +137,12 @@ fn connection(key: &ServiceKey, route: &Route, view: &State, now: Timestamp) -> 
 }
 
 fn group(gateway: &Gateway) -> Option<String> {
-    gateway.balancing().network_configuration.and_then(|network| network.inbound_security_group)
+    gateway.alb_configuration().network_configuration.and_then(|network| network.inbound_security_group)
 }
 
 fn listener(gateway: &Gateway, view: &State) -> Option<String> {
     let balancer = view.elb().balancer(gateway.balancer.as_ref()?, view.scope())?;
-    let port = gateway.balancing().port();
+    let port = gateway.alb_configuration().port();
     let found = balancer.listeners.iter().find(|listener| i32::from(listener.port) == port)?;
     Some(balancer.listener_arn(found, view.scope()))
 }

@@ -23,20 +23,20 @@ use crate::validate::draft::Draft;
 
 /// The maximum number of services behind one gateway (a managed load balancer). Each service needs two listener rules
 /// on it.
-const SERVICES: usize = RULES_PER_BALANCER / 2;
+const MAX_SERVICES: usize = RULES_PER_BALANCER / 2;
 /// The allowed deregistration delay, in seconds. Source: ECS API, `GatewayConnectorDeregistrationDelay`.
 const DELAY_S: std::ops::RangeInclusive<i32> = 0..=3_600;
 /// The maximum number of characters of a service's name that appear in its host name.
-const LABEL: usize = 40;
+const MAX_LABEL_LENGTH: usize = 40;
 
 /// The service to route to, and its task definition.
-pub(crate) type Wanted<'a> = (&'a ServiceKey, &'a TaskDefinition);
+pub(crate) type RoutedService<'a> = (&'a ServiceKey, &'a TaskDefinition);
 
 /// Creates or updates routes from the cluster's gateways to a port of a service. Returns the resulting entries for the
 /// service's `loadBalancers`.
 pub(crate) fn connect(
     given: &[pb::GatewayConnector],
-    wanted: Wanted<'_>,
+    routed_service: RoutedService<'_>,
     draft: &mut Draft,
     admission: &mut Admission,
 ) -> Result<Vec<pb::LoadBalancer>, ApiError> {
@@ -53,7 +53,7 @@ pub(crate) fn connect(
     let access = connector.filters.as_ref().map(|filters| filters.access_types.as_slice());
     let access = enums::members::<pb::AccessType>("accessTypes", access.unwrap_or_default())?;
     let is_asked = |gateway: &&Gateway| access.is_empty() || access.contains(&gateway.spec.access_type());
-    let cluster = &wanted.0.cluster;
+    let cluster = &routed_service.0.cluster;
     let gateways: Vec<Gateway> = draft.view().gateways_of(cluster).filter(is_asked).cloned().collect();
     if gateways.is_empty() {
         return Err(ApiError::invalid(format!(
@@ -64,11 +64,12 @@ pub(crate) fn connect(
     }
     let mut balancers = Vec::new();
     for gateway in &gateways {
-        let route = route(gateway, connector, wanted, draft, admission)?;
+        let route = route(gateway, connector, routed_service, draft, admission)?;
         balancers.push(route.balancer.to_owned_message());
-        let known = draft.view().gateways().routes_of(wanted.0).find(|known| known.gateway == gateway.name);
+        let known =
+            draft.view().gateways().routes_of(routed_service.0).find(|known| known.gateway == gateway.name);
         if known != Some(&route) {
-            let put = gateway::Command::PutRoute(wanted.0.clone(), Box::new(route));
+            let put = gateway::Command::PutRoute(routed_service.0.clone(), Box::new(route));
             draft.add(Command::Gateway(put))?;
         }
     }
@@ -80,14 +81,14 @@ pub(crate) fn connect(
 fn route(
     gateway: &Gateway,
     connector: &pb::GatewayConnector,
-    (key, definition): Wanted<'_>,
+    (key, definition): RoutedService<'_>,
     draft: &mut Draft,
     admission: &mut Admission,
 ) -> Result<Route, ApiError> {
     let (container, mapping) = tcp_port(definition, connector.port_name())?;
     let known = draft.view().gateways().routes_of(key).find(|known| known.gateway == gateway.name).cloned();
     let mut route = match known {
-        Some(known) if is_whole(&known, draft.view()) => {
+        Some(known) if is_intact(&known, draft.view()) => {
             if *known.connector != *connector {
                 change_groups(&known, connector, draft, admission)?;
             }
@@ -115,7 +116,7 @@ fn route(
 }
 
 /// Returns whether all of a route's target groups and listener rules still exist.
-fn is_whole(route: &Route, view: &State) -> bool {
+fn is_intact(route: &Route, view: &State) -> bool {
     let (tables, scope) = (view.elb(), view.scope());
     let has_groups = route.groups().iter().all(|arn| tables.group(arn, scope).is_some());
     has_groups && route.rules().iter().all(|arn| tables.rule(arn, scope).is_some())
@@ -124,18 +125,18 @@ fn is_whole(route: &Route, view: &State) -> bool {
 fn create(
     gateway: &Gateway,
     (connector, id): (&pb::GatewayConnector, u64),
-    (key, definition): Wanted<'_>,
+    (key, definition): RoutedService<'_>,
     draft: &mut Draft,
     admission: &mut Admission,
 ) -> Result<Route, ApiError> {
     let others = draft.view().gateways().routes().filter(|(of, _)| *of != key);
-    if others.filter(|(_, route)| route.gateway == gateway.name).count() >= SERVICES {
+    if others.filter(|(_, route)| route.gateway == gateway.name).count() >= MAX_SERVICES {
         return Err(ApiError::invalid(format!(
-            "The gateway {} has {SERVICES} services, which is the limit: associate another one with the cluster.",
+            "The gateway {} has {MAX_SERVICES} services, which is the limit: associate another one with the cluster.",
             gateway.name
         )));
     }
-    let label = label(key.name.as_str(), LABEL);
+    let label = label(key.name.as_str(), MAX_LABEL_LENGTH);
     let host = format!(
         "{label}-{:08x}.{}",
         id & 0xffff_ffff,
@@ -153,9 +154,9 @@ fn create(
             view.elb().groups().find(|known| known.name == name).map(|group| group.arn(view.scope())),
         );
     }
-    let (front, certificate) = load_balancer::open(gateway, &host, draft, admission)?;
+    let (front, certificate) = load_balancer::ensure_listener(gateway, &host, draft, admission)?;
     let priority = front.free_priority(draft.view());
-    let header = load_balancer::test_header(&gateway.balancing());
+    let header = load_balancer::test_header(&gateway.alb_configuration());
     let mut rules = Vec::new();
     for (priority, conditions) in
         [(priority, vec![host_is(&host), header_is(&header)]), (priority + 1, vec![host_is(&host)])]
@@ -342,11 +343,11 @@ pub(super) fn status(
     now: Timestamp,
 ) -> pb::GatewayRouteStatus {
     let certificate = route.certificate.as_ref().and_then(|arn| view.certificate(arn));
-    if !view.service(key).is_some_and(|service| route.is_wanted(service)) {
+    if !view.service(key).is_some_and(|service| route.is_in_use(service)) {
         return pb::GatewayRouteStatus::DeleteInProgress;
     }
     match certificate {
-        Some(known) if known.is_given_up(now) => pb::GatewayRouteStatus::CreateFailed,
+        Some(known) if known.has_timed_out(now) => pb::GatewayRouteStatus::CreateFailed,
         Some(known) if !known.is_issued() => pb::GatewayRouteStatus::CreateInProgress,
         _ => pb::GatewayRouteStatus::Active,
     }

@@ -10,7 +10,7 @@ use crate::servicediscovery::connect_network::RANGE;
 use crate::servicediscovery::validate::{command, id, is_domain};
 use crate::servicediscovery::view::alias;
 use crate::servicediscovery::view::connect::{discovery_name, free_address, port};
-use crate::servicediscovery::{Change, Name, Namespace, Tables, next_of};
+use crate::servicediscovery::{Change, CloudMapService, Namespace, Tables, next_generation};
 use crate::state::State;
 use crate::validate::{Admission, unsupported};
 
@@ -24,7 +24,7 @@ const DOMAIN_LENGTH: usize = 255;
 
 /// The Service Connect configuration to store, and the commands that create its discovery names.
 #[derive(Default)]
-pub(super) struct Connected {
+pub(super) struct ConnectSetup {
     pub(super) configuration: Option<pb::ServiceConnectConfiguration>,
     pub(super) names: Vec<Command>,
 }
@@ -35,11 +35,11 @@ pub(super) fn check(
     (key, definition): (&ServiceKey, Option<&TaskDefinition>),
     view: &State,
     admission: &mut Admission,
-) -> Result<Connected, ApiError> {
-    let Some(given) = given else { return Ok(Connected::default()) };
+) -> Result<ConnectSetup, ApiError> {
+    let Some(given) = given else { return Ok(ConnectSetup::default()) };
     if !given.enabled() {
         let off = pb::ServiceConnectConfiguration { enabled: Some(false), ..Default::default() };
-        return Ok(Connected { configuration: Some(off), names: Vec::new() });
+        return Ok(ConnectSetup { configuration: Some(off), names: Vec::new() });
     }
     let Some(definition) = definition else {
         return Err(unsupported("serviceConnectConfiguration of a service with task sets"));
@@ -55,20 +55,22 @@ pub(super) fn check(
         check_one(one, definition)?;
         check_tls(one.tls.as_ref(), view)?;
         if let Some(name) = name(one, key, (namespace, &tables), admission)? {
-            tables = tables.with(name.clone());
+            tables = tables.with_service(name.clone());
             names.push(command(Change::PutName(Box::new(name)), None));
         }
     }
     if !given.network_aliases.is_empty() {
         check_aliases(&given.network_aliases, definition)?;
-        let holder =
-            pb::ServiceConnectService { discovery_name: Some(alias::holder(key)), ..Default::default() };
+        let holder = pb::ServiceConnectService {
+            discovery_name: Some(alias::reservation_name(key)),
+            ..Default::default()
+        };
         let made = name(&holder, key, (namespace, &tables), admission)?;
         names.extend(made.map(|name| command(Change::PutName(Box::new(name)), None)));
     }
     let configuration =
         pb::ServiceConnectConfiguration { namespace: Some(namespace.arn(view.scope())), ..given.clone() };
-    Ok(Connected { configuration: Some(configuration), names })
+    Ok(ConnectSetup { configuration: Some(configuration), names })
 }
 
 /// Finds a namespace by name or ARN, or the cluster's default namespace if `given` is empty.
@@ -174,7 +176,7 @@ fn check_tls(given: Option<&pb::ServiceConnectTlsConfiguration>, view: &State) -
     if given.kms_key.is_some() {
         return Err(unsupported("kmsKey of tls (certificate keys are not stored)"));
     }
-    let own = view.scope().authority();
+    let own = view.scope().certificate_authority();
     let issuer = given.issuer_certificate_authority.as_ref();
     match issuer.map(pb::ServiceConnectTlsCertificateAuthority::aws_pca_authority_arn) {
         None => {
@@ -194,15 +196,15 @@ fn name(
     key: &ServiceKey,
     (namespace, tables): (&Namespace, &Tables),
     admission: &mut Admission,
-) -> Result<Option<Name>, ApiError> {
+) -> Result<Option<CloudMapService>, ApiError> {
     let discovery_name = discovery_name(given);
-    let known = tables.names_in(&namespace.id).find(|known| known.name == discovery_name);
-    let is_own = |known: &Name| known.owner.as_ref() == Some(key);
+    let known = tables.services_in(&namespace.id).find(|known| known.name == discovery_name);
+    let is_own = |known: &CloudMapService| known.owner.as_ref() == Some(key);
     match known {
         Some(known) if is_own(known) => return Ok(None),
         // Another service released this name, so take it over.
         Some(known) if known.owner.is_none() && known.endpoint.is_some() => {
-            return Ok(Some(Name { owner: Some(key.clone()), ..next_of(known) }));
+            return Ok(Some(CloudMapService { owner: Some(key.clone()), ..next_generation(known) }));
         }
         Some(_) => {
             let text = format!(
@@ -218,7 +220,7 @@ fn name(
         let text = format!("The Service Connect IP range {RANGE} is exhausted.");
         ApiError::new(Exception::LimitExceeded, text)
     })?;
-    Ok(Some(Name {
+    Ok(Some(CloudMapService {
         id: id("srv", &mut admission.ids),
         name: discovery_name.to_owned(),
         namespace: namespace.id.clone(),
@@ -227,11 +229,11 @@ fn name(
         owner: Some(key.clone()),
         endpoint: Some(endpoint),
         generation: 1,
-        ..Name::default()
+        ..CloudMapService::default()
     }))
 }
 
 /// Combines the service discovery commands in `names`, followed by `command`, into one Raft log entry.
-pub(crate) fn together(names: Vec<Command>, command: Command) -> Command {
+pub(crate) fn atomic_command(names: Vec<Command>, command: Command) -> Command {
     if names.is_empty() { command } else { Command::Together(names.into_iter().chain([command]).collect()) }
 }

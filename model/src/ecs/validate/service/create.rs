@@ -19,7 +19,7 @@ use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{Deployment, DeploymentBounds, Service, ServiceStatus};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::validate::gateway::route;
-use crate::ecs::validate::launch::{self, Launch, Launched};
+use crate::ecs::validate::launch::{self, Launch, ResolvedLaunch};
 use crate::ecs::view::{fargate, name};
 use crate::state::{Installation, State};
 use crate::validate::draft::Draft;
@@ -34,7 +34,8 @@ const ROLE_LENGTH: usize = 2_048;
 const FIRST_GENERATION: u64 = 1;
 
 /// A new service's task definition, launch settings and Service Connect configuration.
-type Deployed<'a> = (Option<&'a TaskDefinition>, Option<Launched>, Option<pb::ServiceConnectConfiguration>);
+type InitialDeployment<'a> =
+    (Option<&'a TaskDefinition>, Option<ResolvedLaunch>, Option<pb::ServiceConnectConfiguration>);
 
 /// Validates CreateService. A retry with the same client token and parameters succeeds and changes nothing.
 pub fn create(
@@ -65,7 +66,7 @@ pub fn create(
         }
     };
     let mut draft = Draft::new(view, admission);
-    let through_gateways = connected(request, (&key, definition), &mut draft, admission)?;
+    let through_gateways = with_gateway_routes(request, (&key, definition), &mut draft, admission)?;
     let (request, view) = (through_gateways.as_ref().unwrap_or(request), &draft.view().clone());
     load_balancer::check_service(
         &request.load_balancers,
@@ -85,10 +86,10 @@ pub fn create(
         definition,
     )?;
     strategy::check(&service.spec, &service.settings, view)?;
-    let service = rebalancing::created(request.availability_zone_rebalancing, service)?;
+    let service = rebalancing::with_default(request.availability_zone_rebalancing, service)?;
     check_existing(view, &service)?;
     check_quota(view, &key.cluster)?;
-    let command = connect::together(connected.names, Command::CreateService(Box::new(service)));
+    let command = connect::atomic_command(connected.names, Command::CreateService(Box::new(service)));
     Ok((key, draft.finish_with(command)))
 }
 
@@ -106,7 +107,7 @@ fn launch_type(request: &pb::CreateServiceRequest, cluster: &Cluster) -> Result<
 
 /// Creates the service's routes on ECS gateways (managed load balancers), and returns a copy of the request with those
 /// load balancers added. Returns `None` if the request has no `gatewayConnectors`.
-fn connected(
+fn with_gateway_routes(
     request: &pb::CreateServiceRequest,
     (key, definition): (&ServiceKey, Option<&TaskDefinition>),
     draft: &mut Draft,
@@ -115,7 +116,7 @@ fn connected(
     if request.gateway_connectors.is_empty() {
         return Ok(None);
     }
-    let definition = definition.filter(|_| by_whom(request) == pb::DeploymentControllerType::Ecs);
+    let definition = definition.filter(|_| controller_type(request) == pb::DeploymentControllerType::Ecs);
     let definition = definition.ok_or_else(|| {
         ApiError::invalid("gatewayConnectors are only supported with the ECS deployment controller.")
     })?;
@@ -200,7 +201,7 @@ fn controller(request: &pb::CreateServiceRequest) -> Result<Controller, ApiError
 }
 
 /// Returns `CodeDeploy` if the request selects that deployment controller, and `Ecs` otherwise.
-fn by_whom(request: &pb::CreateServiceRequest) -> pb::DeploymentControllerType {
+fn controller_type(request: &pb::CreateServiceRequest) -> pb::DeploymentControllerType {
     match request.deployment_controller.as_ref().map(|controller| controller.r#type()) {
         Some(pb::DeploymentControllerType::CodeDeploy) => pb::DeploymentControllerType::CodeDeploy,
         _ => pb::DeploymentControllerType::Ecs,
@@ -226,12 +227,12 @@ fn check_external(request: &pb::CreateServiceRequest) -> Result<(), ApiError> {
 fn build(
     request: &pb::CreateServiceRequest,
     key: ServiceKey,
-    (definition, launched, connected): Deployed<'_>,
+    (definition, launched, connected): InitialDeployment<'_>,
     view: &State,
     admission: &mut Admission,
 ) -> Result<Service, ApiError> {
     let is_daemon = request.scheduling_strategy() == pb::SchedulingStrategy::Daemon;
-    let is_fargate = launched.as_ref().is_some_and(Launched::is_fargate);
+    let is_fargate = launched.as_ref().is_some_and(ResolvedLaunch::is_fargate);
     if is_daemon && is_fargate {
         let message = "The daemon scheduling strategy is not supported with FARGATE launch type.";
         return Err(ApiError::invalid(message));
@@ -257,7 +258,7 @@ fn build(
     let spec = pb::Service {
         launch_type: launched
             .as_ref()
-            .map_or_else(|| Some(pb::LaunchType::Ec2.into()), Launched::shown_launch_type),
+            .map_or_else(|| Some(pb::LaunchType::Ec2.into()), ResolvedLaunch::shown_launch_type),
         platform_family: is_fargate.then(|| fargate::FAMILY.to_owned()),
         platform_version: launched.as_ref().and_then(|launched| launched.platform_version.clone()),
         capacity_provider_strategy: launched.map(|launched| launched.strategy).unwrap_or_default(),
@@ -275,7 +276,7 @@ fn build(
         scheduling_strategy: Some(scheduling(is_daemon).into()),
         deployment_controller: Some(pb::DeploymentController {
             r#type: Some(match controller {
-                Controller::Ecs => by_whom(request).into(),
+                Controller::Ecs => controller_type(request).into(),
                 Controller::External => pb::DeploymentControllerType::External.into(),
             }),
         }),

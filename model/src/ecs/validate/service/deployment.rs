@@ -12,7 +12,7 @@ use crate::state::State;
 
 /// A validated deployment configuration.
 #[derive(Clone)]
-pub(super) struct Parsed {
+pub(super) struct ParsedConfiguration {
     pub(super) bounds: DeploymentBounds,
     pub(super) settings: DeploymentSettings,
     /// The configuration as API responses show it.
@@ -27,7 +27,7 @@ pub(super) fn parse(
     current: Option<&Service>,
     defaults: DeploymentBounds,
     view: &State,
-) -> Result<Parsed, ApiError> {
+) -> Result<ParsedConfiguration, ApiError> {
     let in_force = current.map(|service| (service.bounds, service.settings.clone()));
     let (current_bounds, mut settings) =
         in_force.unwrap_or_else(|| (defaults, DeploymentSettings::default()));
@@ -65,12 +65,12 @@ pub(super) fn parse(
     }
     echo.maximum_percent = i32::try_from(bounds.maximum_percent).ok();
     echo.minimum_healthy_percent = i32::try_from(bounds.minimum_healthy_percent).ok();
-    Ok(Parsed { bounds, settings, echo })
+    Ok(ParsedConfiguration { bounds, settings, echo })
 }
 
-// === impl Parsed ===
+// === impl ParsedConfiguration ===
 
-impl Parsed {
+impl ParsedConfiguration {
     /// Rejects deployment settings for a service with task sets. Only the percentages are allowed, because tools send
     /// them by default.
     pub(super) fn check_controller(&self, controller: Controller) -> Result<(), ApiError> {

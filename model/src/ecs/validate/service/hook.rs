@@ -41,10 +41,10 @@ pub(super) fn parse(
     if given.len() > HOOKS {
         return Err(ApiError::invalid(format!("lifecycleHooks cannot have more than {HOOKS} elements.")));
     }
-    given.iter().map(|hook| one(hook, is_shifting, view)).collect()
+    given.iter().map(|hook| parse_hook(hook, is_shifting, view)).collect()
 }
 
-fn one(hook: &pb::DeploymentLifecycleHook, is_shifting: bool, view: &State) -> Result<Hook, ApiError> {
+fn parse_hook(hook: &pb::DeploymentLifecycleHook, is_shifting: bool, view: &State) -> Result<Hook, ApiError> {
     let kind =
         member::<pb::DeploymentLifecycleHookTargetType>("lifecycleHooks.targetType", hook.target_type)?;
     let is_pause = kind == Some(pb::DeploymentLifecycleHookTargetType::Pause);

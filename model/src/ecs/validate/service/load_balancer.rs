@@ -10,10 +10,10 @@ use crate::state::State;
 use crate::validate::unsupported;
 
 /// The maximum number of load balancers of a service. Source: ECS API, `CreateService.loadBalancers`.
-const MOST: usize = 5;
+const MAX_LOAD_BALANCERS: usize = 5;
 /// The maximum number of load balancers of a service with network aliases. It is higher than ECS's limit, because a
 /// Compose service needs one target group for each published port.
-const MOST_WITH_ALIASES: usize = 250;
+const MAX_LOAD_BALANCERS_WITH_ALIASES: usize = 250;
 
 /// Validates the `loadBalancers` of a service or task set against its task definition and the existing load balancers.
 pub(crate) fn check(
@@ -21,8 +21,10 @@ pub(crate) fn check(
     definition: &TaskDefinition,
     view: &State,
 ) -> Result<(), ApiError> {
-    if given.len() > MOST {
-        return Err(ApiError::invalid(format!("load balancers can have at most {MOST} items.")));
+    if given.len() > MAX_LOAD_BALANCERS {
+        return Err(ApiError::invalid(format!(
+            "load balancers can have at most {MAX_LOAD_BALANCERS} items."
+        )));
     }
     given.iter().try_for_each(|one| check_one(one, definition, view))
 }
@@ -36,7 +38,9 @@ pub(super) fn check_service(
     view: &State,
 ) -> Result<(), ApiError> {
     match definition {
-        Some(definition) if !alias::of(connect).is_empty() && given.len() <= MOST_WITH_ALIASES => {
+        Some(definition)
+            if !alias::of(connect).is_empty() && given.len() <= MAX_LOAD_BALANCERS_WITH_ALIASES =>
+        {
             given.iter().try_for_each(|one| check_one(one, definition, view))
         }
         Some(definition) => check(given, definition, view),
@@ -54,7 +58,7 @@ fn check_one(given: &pb::LoadBalancer, definition: &TaskDefinition, view: &State
     }
     let arn = given.target_group_arn();
     let group = target_group::find(arn, view).map_err(|error| ApiError::invalid(error.message))?;
-    if view.elb().users(arn).next().is_none() {
+    if view.elb().balancers_using(arn).next().is_none() {
         let text =
             format!("The target group with targetGroupArn {arn} does not have an associated load balancer.");
         return Err(ApiError::invalid(text));

@@ -7,17 +7,17 @@ use berth_proto::ecs::v1 as pb;
 use crate::core::enums::member;
 use crate::core::error::ApiError;
 use crate::core::wire::Wire;
-use crate::ecs::plan::rebalance::hindrance;
+use crate::ecs::plan::rebalance::ineligibility_reason;
 use crate::ecs::service::Service;
 
 /// Returns a new service with its rebalancing setting filled in. If the service cannot be rebalanced, the default is
 /// DISABLED and an explicit ENABLED is an error.
-pub(super) fn created(asked: Option<i32>, service: Service) -> Result<Service, ApiError> {
+pub(super) fn with_default(requested: Option<i32>, service: Service) -> Result<Service, ApiError> {
     use pb::AvailabilityZoneRebalancing::{Disabled, Enabled};
-    let setting = match asked_for(asked)? {
+    let setting = match parse_setting(requested)? {
         Some(Enabled) => check(&service).map(|()| Enabled)?,
         Some(Disabled) => Disabled,
-        None if hindrance(&service).is_none() => Enabled,
+        None if ineligibility_reason(&service).is_none() => Enabled,
         None => Disabled,
         Some(pb::AvailabilityZoneRebalancing::Unspecified) => Disabled,
     };
@@ -27,12 +27,14 @@ pub(super) fn created(asked: Option<i32>, service: Service) -> Result<Service, A
 }
 
 /// Parses a request's `availabilityZoneRebalancing`. Returns `None` if it is omitted.
-pub(super) fn asked_for(asked: Option<i32>) -> Result<Option<pb::AvailabilityZoneRebalancing>, ApiError> {
-    member::<pb::AvailabilityZoneRebalancing>("availabilityZoneRebalancing", asked)
+pub(super) fn parse_setting(
+    requested: Option<i32>,
+) -> Result<Option<pb::AvailabilityZoneRebalancing>, ApiError> {
+    member::<pb::AvailabilityZoneRebalancing>("availabilityZoneRebalancing", requested)
 }
 
 /// Returns an error if the service does not support Availability Zone rebalancing.
 pub(super) fn check(service: &Service) -> Result<(), ApiError> {
-    let Some(why) = hindrance(service) else { return Ok(()) };
+    let Some(why) = ineligibility_reason(service) else { return Ok(()) };
     Err(ApiError::invalid(format!("Availability Zone rebalancing cannot be ENABLED for the service: {why}.")))
 }

@@ -7,7 +7,7 @@ use crate::ecs::task_definition::TaskDefinition;
 use crate::state::State;
 
 /// The maximum number of service registries. Source: ECS API, `CreateService.serviceRegistries`.
-const MOST: usize = 1;
+const MAX_REGISTRIES: usize = 1;
 
 /// Validates the `serviceRegistries` of a service or task set against its task definition and the existing Cloud Map
 /// services.
@@ -16,8 +16,10 @@ pub(crate) fn check(
     definition: &TaskDefinition,
     view: &State,
 ) -> Result<(), ApiError> {
-    if given.len() > MOST {
-        return Err(ApiError::invalid(format!("service registries can have at most {MOST} items.")));
+    if given.len() > MAX_REGISTRIES {
+        return Err(ApiError::invalid(format!(
+            "service registries can have at most {MAX_REGISTRIES} items."
+        )));
     }
     given.iter().try_for_each(|one| check_one(one, definition, view))
 }

@@ -9,7 +9,7 @@ use pb::DeploymentStrategy as Strategy;
 use crate::core::enums::member;
 use crate::core::error::ApiError;
 use crate::ecs::service::settings::DeploymentSettings;
-use crate::ecs::service::shifting::{Shifting, Steps};
+use crate::ecs::service::shifting::{ShiftStrategy, Steps};
 use crate::elbv2::validate::target_group;
 use crate::elbv2::view::weight;
 use crate::state::State;
@@ -20,14 +20,14 @@ use crate::validate::unsupported;
 const LINEAR: (f64, f64, i32) = (3.0, 10.0, 6);
 const CANARY: (f64, f64, i32) = (0.1, 5.0, 10);
 /// The maximum bake time: one day.
-const MOST_MINUTES: i32 = 1_440;
+const MAX_BAKE_MINUTES: i32 = 1_440;
 
 /// Validates the strategy in `given` and merges it into `shown`, the current configuration that responses echo. Returns
 /// `None` for a rolling deployment.
 pub(super) fn parse(
     given: &pb::DeploymentConfiguration,
     shown: &mut pb::DeploymentConfiguration,
-) -> Result<Option<Shifting>, ApiError> {
+) -> Result<Option<ShiftStrategy>, ApiError> {
     if let Some(strategy) = member::<Strategy>("deploymentConfiguration.strategy", given.strategy)? {
         shown.strategy = Some(strategy.into());
     }
@@ -60,20 +60,20 @@ pub(super) fn parse(
     shown.canary_configuration = is_canary.then(|| given.canary_configuration.or(before).unwrap_or_default());
     let steps = if let Some(linear) = &mut shown.linear_configuration {
         let percent = linear.step_percent.get_or_insert(LINEAR.1);
-        let share = share("stepPercent", *percent, LINEAR.0)?;
+        let share = traffic_share("stepPercent", *percent, LINEAR.0)?;
         let pause = minutes("stepBakeTimeInMinutes", linear.step_bake_time_in_minutes, LINEAR.2)?;
         linear.step_bake_time_in_minutes = Some(pause);
         Steps::Linear { share, pause: duration(pause) }
     } else if let Some(canary) = &mut shown.canary_configuration {
         let percent = canary.canary_percent.get_or_insert(CANARY.1);
-        let share = share("canaryPercent", *percent, CANARY.0)?;
+        let share = traffic_share("canaryPercent", *percent, CANARY.0)?;
         let pause = minutes("canaryBakeTimeInMinutes", canary.canary_bake_time_in_minutes, CANARY.2)?;
         canary.canary_bake_time_in_minutes = Some(pause);
         Steps::Canary { share, pause: duration(pause) }
     } else {
         Steps::AtOnce
     };
-    Ok(Some(Shifting { steps, bake: duration(bake) }))
+    Ok(Some(ShiftStrategy { steps, bake: duration(bake) }))
 }
 
 fn name(strategy: Strategy) -> &'static str {
@@ -91,15 +91,15 @@ fn duration(minutes: i32) -> Duration {
 
 fn minutes(name: &str, given: Option<i32>, otherwise: i32) -> Result<i32, ApiError> {
     let minutes = given.unwrap_or(otherwise);
-    if (0..=MOST_MINUTES).contains(&minutes) {
+    if (0..=MAX_BAKE_MINUTES).contains(&minutes) {
         return Ok(minutes);
     }
-    Err(ApiError::invalid(format!("{name} must be between 0 and {MOST_MINUTES}, not {minutes}.")))
+    Err(ApiError::invalid(format!("{name} must be between 0 and {MAX_BAKE_MINUTES}, not {minutes}.")))
 }
 
 /// Converts a traffic percentage to thousandths, the finest supported resolution.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is within its bounds")]
-fn share(name: &str, percent: f64, least: f64) -> Result<u32, ApiError> {
+fn traffic_share(name: &str, percent: f64, least: f64) -> Result<u32, ApiError> {
     let share = (percent * 10.0).round();
     if (least..=100.0).contains(&percent) && (share / 10.0 - percent).abs() < 1e-6 {
         return Ok(share as u32);

@@ -27,14 +27,14 @@ impl Extras<'_> {
         if self.grace_period_seconds.is_some_and(|seconds| seconds < 0) {
             return Err(ApiError::invalid("healthCheckGracePeriodSeconds must not be negative."));
         }
-        let asked = [
+        let requested = [
             (!self.lattice.is_empty(), "A service with vpcLatticeConfigurations"),
             (
                 self.monitoring.is_some_and(|monitoring| !monitoring.metric_configurations.is_empty()),
                 "A service with monitoring",
             ),
         ];
-        match asked.into_iter().find(|(asked, _)| *asked) {
+        match requested.into_iter().find(|(requested, _)| *requested) {
             Some((_, what)) => Err(unsupported(what)),
             None => Ok(()),
         }

@@ -21,7 +21,7 @@ use crate::ecs::service::rollout::NewRecord;
 use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task_definition::TaskDefinition;
-use crate::ecs::validate::capacity_provider::strategy::filled;
+use crate::ecs::validate::capacity_provider::strategy::with_defaults;
 use crate::ecs::validate::gateway::route;
 use crate::ecs::validate::launch::{self, Launch};
 use crate::ecs::view::{fargate, name};
@@ -39,8 +39,8 @@ pub fn update(
     admission: &mut Admission,
 ) -> Accepted<ServiceKey> {
     let service = super::find(request.cluster.as_deref(), request.service.as_deref(), view)?;
-    if service.is_of_codedeploy() {
-        check_deployed(request, "CODE_DEPLOY", "Use AWS CodeDeploy to trigger a new deployment.")?;
+    if service.uses_codedeploy() {
+        reject_deployment_fields(request, "CODE_DEPLOY", "Use AWS CodeDeploy to trigger a new deployment.")?;
     }
     deploy(request, view, admission)
 }
@@ -57,7 +57,7 @@ pub(crate) fn deploy(
     }
     extras(request).check()?;
     if service.controller == Controller::External {
-        check_deployed(request, "EXTERNAL", TASK_SETS)?;
+        reject_deployment_fields(request, "EXTERNAL", TASK_SETS)?;
     }
     let parsed = request.deployment_configuration.as_ref();
     let parsed = parsed
@@ -73,7 +73,7 @@ pub(crate) fn deploy(
     let mut draft = Draft::new(view, admission);
     let own = definition.map(AsRef::as_ref);
     spec.load_balancers =
-        through_gateways(request, service, (spec.load_balancers, own), &mut draft, admission)?;
+        updated_balancers(request, service, (spec.load_balancers, own), &mut draft, admission)?;
     let view = &draft.view().clone();
     // Revalidate Service Connect even if it is unchanged, because a new task definition must still have the ports that
     // Service Connect uses.
@@ -116,11 +116,11 @@ pub(crate) fn deploy(
     let new_task_definition =
         definition.map_or(&service.task_definition, |definition| &definition.key).clone();
     let key = service.key.clone();
-    let is_fargate = fargate::is_of(&spec);
+    let is_fargate = fargate::is_fargate_service(&spec);
     let network = spec.network_configuration.as_ref();
     let rules = launch::rules(is_fargate, &spec.placement_constraints, &spec.placement_strategy, network)?;
     let bounds = parsed.as_ref().map(|parsed| parsed.bounds).filter(|bounds| *bounds != service.bounds);
-    if rebalancing::asked_for(request.availability_zone_rebalancing)?
+    if rebalancing::parse_setting(request.availability_zone_rebalancing)?
         == Some(pb::AvailabilityZoneRebalancing::Enabled)
     {
         let bounds = bounds.unwrap_or(service.bounds);
@@ -140,13 +140,13 @@ pub(crate) fn deploy(
         }),
         settings: parsed.map(|parsed| parsed.settings).filter(|settings| *settings != service.settings),
     };
-    let command = connect::together(connected.names, Command::UpdateService(Box::new(command)));
+    let command = connect::atomic_command(connected.names, Command::UpdateService(Box::new(command)));
     Ok((key, draft.finish_with(command)))
 }
 
 /// Returns the service's load balancers after an update, including those of its gateway routes. A new deployment
 /// resolves the gateway connectors again, because the cluster's gateways or the port may have changed.
-fn through_gateways(
+fn updated_balancers(
     request: &pb::UpdateServiceRequest,
     service: &Service,
     (balancers, definition): (Vec<pb::LoadBalancer>, Option<&TaskDefinition>),
@@ -154,13 +154,13 @@ fn through_gateways(
     admission: &mut Admission,
 ) -> Result<Vec<pb::LoadBalancer>, ApiError> {
     let key = &service.key;
-    let routes = draft.view().gateways().routes_of(key).filter(|route| route.is_wanted(service));
+    let routes = draft.view().gateways().routes_of(key).filter(|route| route.is_in_use(service));
     let known: Vec<Route> = routes.cloned().collect();
     let given = request.gateway_connectors.as_ref().map(|list| list.items.clone());
     if known.is_empty() && given.as_ref().is_none_or(Vec::is_empty) {
         return Ok(balancers);
     }
-    let own = draft.view().own_balancers(key, &balancers);
+    let own = draft.view().user_balancers(key, &balancers);
     let is_left = draft.view().gateways_of(&key.cluster).next().is_none();
     let is_deployed = request.force_new_deployment() || request.task_definition.is_some();
     if is_deployed && is_left && given.is_none() {
@@ -176,7 +176,7 @@ fn through_gateways(
         return Ok(own.into_iter().chain(made).collect());
     };
     let definition =
-        definition.filter(|_| service.controller == Controller::Ecs && !service.is_of_codedeploy());
+        definition.filter(|_| service.controller == Controller::Ecs && !service.uses_codedeploy());
     let definition = definition.ok_or_else(|| {
         ApiError::invalid("gatewayConnectors are only supported with the ECS deployment controller.")
     })?;
@@ -201,7 +201,7 @@ fn extras(request: &pb::UpdateServiceRequest) -> Extras<'_> {
 fn spec(
     request: &pb::UpdateServiceRequest,
     service: &Service,
-    parsed: Option<&deployment::Parsed>,
+    parsed: Option<&deployment::ParsedConfiguration>,
 ) -> Result<pb::Service, ApiError> {
     let mut spec = service.spec.to_owned_message();
     if let Some(list) = &request.placement_constraints {
@@ -230,12 +230,12 @@ fn spec(
     if let Some(list) = &request.capacity_provider_strategy {
         // If the capacity provider strategy is cleared, the service falls back to the equivalent launch type, FARGATE
         // or EC2.
-        spec.launch_type = match (list.items.is_empty(), fargate::is_of(&spec)) {
+        spec.launch_type = match (list.items.is_empty(), fargate::is_fargate_service(&spec)) {
             (true, true) => Some(pb::LaunchType::Fargate.into()),
             (true, false) => spec.launch_type.or(Some(pb::LaunchType::Ec2 as i32)),
             (false, _) => None,
         };
-        spec.capacity_provider_strategy = filled(&list.items);
+        spec.capacity_provider_strategy = with_defaults(&list.items);
         if is_custom(&list.items) {
             // The previous Fargate platform version does not apply to user-created capacity providers.
             spec.platform_version = request.platform_version.clone().filter(|version| !version.is_empty());
@@ -244,7 +244,7 @@ fn spec(
     if let Some(propagate) = enums::member::<pb::PropagateTags>("propagateTags", request.propagate_tags)? {
         spec.propagate_tags = Some(propagate.into());
     }
-    if let Some(setting) = rebalancing::asked_for(request.availability_zone_rebalancing)? {
+    if let Some(setting) = rebalancing::parse_setting(request.availability_zone_rebalancing)? {
         spec.availability_zone_rebalancing = Some(setting.into());
     }
     if request.restart_policy.is_some() {
@@ -270,7 +270,11 @@ const TASK_SETS: &str = "Use task sets instead.";
 
 /// Rejects changes that need a deployment, for a service whose deployments are controlled by CodeDeploy or through task
 /// sets.
-fn check_deployed(request: &pb::UpdateServiceRequest, by: &str, instead: &str) -> Result<(), ApiError> {
+fn reject_deployment_fields(
+    request: &pb::UpdateServiceRequest,
+    by: &str,
+    instead: &str,
+) -> Result<(), ApiError> {
     let given = [
         (request.task_definition.as_deref().is_some_and(|text| !text.is_empty()), "task definition"),
         (request.network_configuration.is_some(), "network configuration"),
@@ -281,11 +285,11 @@ fn check_deployed(request: &pb::UpdateServiceRequest, by: &str, instead: &str) -
     ];
     match given.into_iter().find(|(is_given, _)| *is_given) {
         None => Ok(()),
-        Some((_, what)) => Err(not_here(what, by, instead)),
+        Some((_, what)) => Err(wrong_controller(what, by, instead)),
     }
 }
 
-fn not_here(what: &str, by: &str, instead: &str) -> ApiError {
+fn wrong_controller(what: &str, by: &str, instead: &str) -> ApiError {
     ApiError::invalid(format!(
         "Unable to update {what} on services with a {by} deployment controller. {instead}"
     ))

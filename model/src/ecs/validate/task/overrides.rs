@@ -45,14 +45,14 @@ pub(super) fn facts(
             definition.definition.container_definitions.iter().find(|one| one.name() == change.name());
         change_container(container, defined.ok_or_else(unknown)?, change)?;
     }
-    require(&mut facts, overrides);
+    add_required_attributes(&mut facts, overrides);
     check_sizes(&facts)?;
     Ok(facts)
 }
 
 /// Returns the overrides for storage. The task's `cpu` and `memory` are converted to CPU units and MiB, as in a stored
 /// definition, because agents parse only plain numbers. Omitted sizes stay unset.
-pub(super) fn in_units(overrides: &pb::TaskOverride, facts: &Facts) -> pb::TaskOverride {
+pub(super) fn normalized(overrides: &pb::TaskOverride, facts: &Facts) -> pb::TaskOverride {
     let size = |given: &Option<String>, found: Option<u32>| {
         let is_given = given.as_deref().is_some_and(|text| !text.is_empty());
         found.filter(|_| is_given).map(|amount| amount.to_string())
@@ -119,7 +119,7 @@ fn change_container(
 }
 
 /// Adds the instance attributes that a task's overrides need to its placement requirements.
-fn require(facts: &mut Facts, overrides: &pb::TaskOverride) {
+fn add_required_attributes(facts: &mut Facts, overrides: &pb::TaskOverride) {
     let role = overrides.task_role_arn.as_deref().is_some_and(|role| !role.is_empty());
     let files = overrides.container_overrides.iter().any(|change| !change.environment_files.is_empty());
     let needed =

@@ -19,7 +19,7 @@ use crate::state::State;
 const PRIORITIES: std::ops::RangeInclusive<i32> = -1000..=1000;
 
 /// The maximum queue timeout: one week.
-const LONGEST_WAIT_S: i32 = 7 * 24 * 3600;
+const MAX_TIMEOUT_S: i32 = 7 * 24 * 3600;
 
 /// Validates RunTask's queue options. Returns `None` if the request has none.
 pub(super) fn parse(
@@ -36,12 +36,12 @@ pub(super) fn parse(
     }
     let deadline = match options.timeout_seconds {
         None => None,
-        Some(seconds) if (1..=LONGEST_WAIT_S).contains(&seconds) => {
+        Some(seconds) if (1..=MAX_TIMEOUT_S).contains(&seconds) => {
             Some(now.plus(Duration::from_secs(u64::from(seconds.unsigned_abs()))))
         }
         Some(seconds) => {
             return Err(ApiError::invalid(format!(
-                "queue.timeoutSeconds must be between 1 and {LONGEST_WAIT_S}, is {seconds}."
+                "queue.timeoutSeconds must be between 1 and {MAX_TIMEOUT_S}, is {seconds}."
             )));
         }
     };

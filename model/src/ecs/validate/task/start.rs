@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use berth_proto::ecs::v1 as pb;
 
-use super::template::{Call, Template};
+use super::template::{TaskParams, Template};
 use super::{queue, token};
 use crate::command::Command;
 use crate::core::error::ApiError;
@@ -14,13 +14,13 @@ use crate::ecs::capacity_provider;
 use crate::ecs::cluster::Cluster;
 use crate::ecs::command::StartTasks;
 use crate::ecs::limits::TASKS_PER_RUN;
-use crate::ecs::placement::{Decision, How, PlacementRules};
+use crate::ecs::placement::{Decision, DecisionMethod, PlacementRules};
 use crate::ecs::plan::gpu;
-use crate::ecs::plan::placement::{Counted, Failure, Placer, Request};
+use crate::ecs::plan::placement::{CountScope, Failure, Placer, Request};
 use crate::ecs::resource::Requirements;
 use crate::ecs::task::Task;
 use crate::ecs::validate::launch::Launch;
-use crate::ecs::view::capacity_provider::{Supply, is_pinned};
+use crate::ecs::view::capacity_provider::{CapacitySource, is_pinned};
 use crate::ecs::view::{fargate, name};
 use crate::state::State;
 use crate::validate::{Admission, check_names};
@@ -37,7 +37,7 @@ pub struct Start {
     /// already started the tasks.
     pub command: Option<Command>,
     /// The tasks for the response: those in `command`, or those that an earlier call with the same client token
-    /// started. Tasks that are rejected when the command is applied are never created: see [`super::refusal`].
+    /// started. Tasks that are rejected when the command is applied are never created: see [`super::rejection`].
     pub tasks: Vec<TaskId>,
     /// The reasons why the remaining tasks could not be placed.
     pub failures: Vec<pb::Failure>,
@@ -47,11 +47,11 @@ pub struct Start {
 pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission) -> Result<Start, ApiError> {
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?;
     let count = task_count(request)?;
-    let template = of_run(request, cluster).template(&cluster.name, view, admission)?;
+    let template = run_task_params(request, cluster).template(&cluster.name, view, admission)?;
     let cluster = &cluster.name;
-    let token = token::Call::of(request, cluster, view, &admission.installation)?;
+    let token = token::IdempotencyKey::of(request, cluster, view, &admission.installation)?;
     if let Some(call) = token {
-        let started = call.started(view, cluster)?;
+        let started = call.started_tasks(view, cluster)?;
         if !started.is_empty() {
             return Ok(Start {
                 cluster: cluster.clone(),
@@ -71,7 +71,7 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
         by_pool.entry(capacity_provider::pool(provider)).or_default().push(provider);
     }
     let may_wait = |pool| {
-        Supply::of(view, cluster, template.is_fargate, pool).is_some()
+        CapacitySource::of(view, cluster, template.is_fargate, pool).is_some()
             && !is_pinned(view, cluster, None, &template.facts)
     };
     if fargate::hosts(view, cluster, template.is_fargate).next().is_none()
@@ -80,7 +80,7 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
         return Err(ApiError::invalid("No Container Instances were found in your cluster."));
     }
     let seed = admission.ids.short();
-    let mut start = Placed::default();
+    let mut start = PlacementResult::default();
     for (pool, providers) in by_pool {
         let rules = template.rules_in(pool);
         let mut placer = Placer::new(&request_of(&template, &rules, view, seed));
@@ -90,7 +90,7 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
         for provider in providers {
             let (instance, decision) = match placer.decide(&template.needs) {
                 Ok((instance, decision)) => (instance, Some(Arc::new(decision))),
-                Err(_) if queue.is_some() => (InstanceId::NOWHERE, None),
+                Err(_) if queue.is_some() => (InstanceId::UNPLACED, None),
                 // The remaining tasks of this capacity provider are identical, so they would fail for the same reasons.
                 Err(refusals) => {
                     start.failures.extend(refusals.failures());
@@ -114,7 +114,7 @@ pub(crate) fn with_placement<T>(
     ask: impl FnOnce(&Request<'_>, &Requirements) -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?;
-    let template = of_run(request, cluster).template(&cluster.name, view, admission)?;
+    let template = run_task_params(request, cluster).template(&cluster.name, view, admission)?;
     let seed = admission.ids.short();
     let rules = template.rules_in(capacity_provider::pool(template.division().add()));
     ask(&request_of(&template, &rules, view, seed), &template.needs)
@@ -128,20 +128,20 @@ pub fn start(
 ) -> Result<Start, ApiError> {
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?;
     check_names("Container instances", &request.container_instances, TASKS_PER_RUN)?;
-    let template = of_start(request, cluster).template(&cluster.name, view, admission)?;
+    let template = start_task_params(request, cluster).template(&cluster.name, view, admission)?;
     let cluster = &cluster.name;
     let placing = request_of(&template, &template.rules, view, 0);
     let mut placer = Placer::new(&placing);
-    let mut start = Placed::default();
+    let mut start = PlacementResult::default();
     for reference in &request.container_instances {
         let instance = name::instance(reference, cluster, view)?;
         match placer.place_on(instance, &template.needs) {
             Ok(()) => {
                 let zone = view.instance(instance).map(|instance| instance.zone()).unwrap_or_default();
-                let decision = Decision::given(How::Named, zone);
+                let decision = Decision::predetermined(DecisionMethod::Named, zone);
                 start.tasks.push(template.task(admission.ids.task(), instance, Some(decision)));
             }
-            Err(refusal) => start.failures.push(refusal.failure()),
+            Err(rejection) => start.failures.push(rejection.failure()),
         }
     }
     Ok(start.finish(&template, view))
@@ -167,14 +167,14 @@ fn request_of<'a>(
         is_fargate: template.is_fargate,
         rules,
         facts: &template.facts,
-        counted: Counted::Group(&template.group),
+        counted: CountScope::Group(&template.group),
         zone: None,
         seed,
     }
 }
 
-fn of_run<'a>(request: &'a pb::RunTaskRequest, cluster: &'a Cluster) -> Call<'a> {
-    Call {
+fn run_task_params<'a>(request: &'a pb::RunTaskRequest, cluster: &'a Cluster) -> TaskParams<'a> {
+    TaskParams {
         task_definition: request.task_definition.as_deref(),
         launch: Launch {
             launch_type: request.launch_type,
@@ -198,8 +198,8 @@ fn of_run<'a>(request: &'a pb::RunTaskRequest, cluster: &'a Cluster) -> Call<'a>
     }
 }
 
-fn of_start<'a>(request: &'a pb::StartTaskRequest, cluster: &'a Cluster) -> Call<'a> {
-    Call {
+fn start_task_params<'a>(request: &'a pb::StartTaskRequest, cluster: &'a Cluster) -> TaskParams<'a> {
+    TaskParams {
         task_definition: request.task_definition.as_deref(),
         launch: Launch {
             // StartTask names the container instances to use, so the launch type is always EC2.
@@ -226,14 +226,14 @@ fn of_start<'a>(request: &'a pb::StartTaskRequest, cluster: &'a Cluster) -> Call
 
 /// The result of placement: the placed tasks, and the failures of the others.
 #[derive(Default)]
-struct Placed {
+struct PlacementResult {
     tasks: Vec<Task>,
     failures: Vec<Failure>,
 }
 
-// === impl Placed ===
+// === impl PlacementResult ===
 
-impl Placed {
+impl PlacementResult {
     fn finish(mut self, template: &Template<'_>, view: &State) -> Start {
         gpu::assign(view, &mut self.tasks);
         let arn = |id| view.instance_arn(id, template.cluster);

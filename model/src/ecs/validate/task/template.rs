@@ -12,15 +12,15 @@ use crate::core::id::{ClusterName, InstanceId, TaskId};
 use crate::core::tag::{self, Tag};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
-use crate::ec2::network::Membership;
-use crate::ecs::capacity_provider::Division;
+use crate::ec2::network::AwsvpcConfig;
+use crate::ecs::capacity_provider::Distribution;
 use crate::ecs::placement::{Decision, PlacementRules};
 use crate::ecs::resource::Requirements;
 use crate::ecs::task::{DesiredStatus, Observed, Owner, Scheduling, Task, tags};
 use crate::ecs::task_definition::{Facts, TaskDefinition};
 use crate::ecs::validate::launch::{self, Launch};
 use crate::ecs::validate::task_definition::size::is_fargate_size;
-use crate::ecs::view::launch::{assign, confined};
+use crate::ecs::view::launch::{assign, restrict_to_pool};
 use crate::ecs::view::{fargate, name};
 use crate::state::State;
 use crate::validate::Admission;
@@ -30,7 +30,7 @@ const GROUP_LENGTH: usize = 255;
 const REFERENCE_LENGTH: usize = 1024;
 
 /// The request fields that RunTask and StartTask share.
-pub(super) struct Call<'a> {
+pub(super) struct TaskParams<'a> {
     pub(super) task_definition: Option<&'a str>,
     pub(super) launch: Launch<'a>,
     pub(super) group: Option<&'a str>,
@@ -68,16 +68,16 @@ pub(super) struct Template<'a> {
     spec: Option<Wire<pb::Task>>,
     traceparent: Option<Arc<str>>,
     /// The placement rules to store with each task. `None` if there are no rules.
-    kept_rules: Option<Arc<PlacementRules>>,
-    network: Option<Arc<Membership>>,
+    stored_rules: Option<Arc<PlacementRules>>,
+    network: Option<Arc<AwsvpcConfig>>,
     /// The `configuredAtLaunch` volume that outlives the task as a persistent volume.
     retained_volume: Option<String>,
     now: Timestamp,
 }
 
-// === impl Call ===
+// === impl TaskParams ===
 
-impl Call<'_> {
+impl TaskParams<'_> {
     pub(super) fn template<'a>(
         &self,
         cluster: &'a ClusterName,
@@ -101,7 +101,7 @@ impl Call<'_> {
             None => format!("family:{}", definition.key.family),
             Some(group) => group.to_owned(),
         };
-        let overridden = self.overrides.map(|given| overrides::in_units(given, &facts));
+        let overridden = self.overrides.map(|given| overrides::normalized(given, &facts));
         let overridden = overridden.filter(|overrides| *overrides != pb::TaskOverride::default());
         Ok(Template {
             cluster,
@@ -116,9 +116,9 @@ impl Call<'_> {
             is_fargate: launched.is_fargate(),
             providers: launched.strategy,
             traceparent: admission.traceparent.as_deref().map(Arc::from),
-            kept_rules: (rules != PlacementRules::default()).then(|| Arc::new(rules.clone())),
+            stored_rules: (rules != PlacementRules::default()).then(|| Arc::new(rules.clone())),
             rules,
-            network: Membership::of(self.launch.network).map(Arc::new),
+            network: AwsvpcConfig::of(self.launch.network).map(Arc::new),
             retained_volume: volume::validate::launch::check_task(self.volumes, definition)?,
             now: admission.now,
         })
@@ -171,19 +171,19 @@ fn check_size(facts: &Facts) -> Result<(), ApiError> {
 // === impl Template ===
 
 impl Template<'_> {
-    /// Returns a `Division`, which chooses the capacity provider for each successive task.
-    pub(super) fn division(&self) -> Division<'_> {
-        Division::new(&self.providers, [])
+    /// Returns a `Distribution`, which chooses the capacity provider for each successive task.
+    pub(super) fn division(&self) -> Distribution<'_> {
+        Distribution::new(&self.providers, [])
     }
 
     /// Returns the placement rules for a task that must run on the instances of the capacity provider `pool`.
     pub(super) fn rules_in(&self, pool: Option<&str>) -> Cow<'_, PlacementRules> {
-        confined(Cow::Borrowed(&self.rules), pool)
+        restrict_to_pool(Cow::Borrowed(&self.rules), pool)
     }
 
     /// Builds a task that is assigned to a capacity provider, but not yet to an instance.
     pub(super) fn unplaced(&self, id: TaskId, provider: Option<&str>, view: &State) -> Task {
-        let mut task = self.task(id, InstanceId::NOWHERE, None);
+        let mut task = self.task(id, InstanceId::UNPLACED, None);
         assign(view, &mut task, provider);
         if let Some(pool) = task.pool() {
             let rules = self.rules_in(Some(pool)).into_owned();
@@ -218,7 +218,7 @@ impl Template<'_> {
             stop: None,
             observed: Observed::default(),
             scheduling: Scheduling {
-                rules: self.kept_rules.clone(),
+                rules: self.stored_rules.clone(),
                 decision,
                 volumes: retained.collect(),
                 ..Scheduling::default()

@@ -23,16 +23,16 @@ const TOKEN_LENGTH: usize = 64;
 
 /// The identity of an idempotent RunTask call, from which its task ids are derived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Call {
+pub(super) struct IdempotencyKey {
     /// A hash of the cluster, its region and the client token.
     token: u128,
     /// A hash of the request parameters. It forms the lower half of the id of every task that the call starts.
     parameters: u128,
 }
 
-// === impl Call ===
+// === impl IdempotencyKey ===
 
-impl Call {
+impl IdempotencyKey {
     /// Returns the hashes that identify a RunTask request and its retries, or `None` if it has no client token.
     pub(super) fn of(
         request: &pb::RunTaskRequest,
@@ -53,27 +53,27 @@ impl Call {
         // finds the same tasks across an upgrade.
         let id = if view.region().is_none() { installation.cluster_id() } else { "" };
         let name = format!("{id}\0{cluster}\0{token}{region}");
-        let parameters = spread(fnv128(&request.encode_to_vec())) >> 64;
+        let parameters = mix_hash(fnv128(&request.encode_to_vec())) >> 64;
         Ok(Some(Self { token: fnv128(name.as_bytes()), parameters }))
     }
 
     /// Returns the id of the task at index `place` in the call.
     pub(super) fn id(self, place: usize) -> TaskId {
-        TaskId::new(self.upper(place) | self.parameters)
+        TaskId::new(self.id_upper_half(place) | self.parameters)
     }
 
     /// Returns the upper 64 bits of the task id for the call's task number `place`. They do not depend on the request
     /// parameters.
-    fn upper(self, place: usize) -> u128 {
+    fn id_upper_half(self, place: usize) -> u128 {
         let place = u128::try_from(place).unwrap_or(u128::MAX);
-        spread(self.token.wrapping_add(place)) << 64
+        mix_hash(self.token.wrapping_add(place)) << 64
     }
 
     /// Returns the tasks that this call has already started, or a conflict error if the token was used with other
     /// parameters.
-    pub(super) fn started(self, view: &State, cluster: &ClusterName) -> Result<Vec<TaskId>, ApiError> {
+    pub(super) fn started_tasks(self, view: &State, cluster: &ClusterName) -> Result<Vec<TaskId>, ApiError> {
         let of_place = |place: usize| {
-            let first = self.upper(place);
+            let first = self.id_upper_half(place);
             let range = TaskId::new(first)..=TaskId::new(first | u128::from(u64::MAX));
             view.tasks.range(range).map(|(id, _)| *id)
         };
@@ -90,6 +90,6 @@ impl Call {
 }
 
 /// Mixes a hash so that every output bit depends on every input bit.
-fn spread(hash: u128) -> u128 {
+fn mix_hash(hash: u128) -> u128 {
     Ids::from_seed(hash).number()
 }

@@ -17,7 +17,7 @@ const PATH_LENGTH: usize = 4_095;
 const ENVIRONMENT_FILES: usize = 10;
 const IGNORED_EXIT_CODES: usize = 50;
 /// The reserved prefix of the Docker labels by which an agent identifies its own containers and volumes.
-const AGENTS_LABELS: &str = "berth.";
+const RESERVED_LABEL_PREFIX: &str = "berth.";
 
 /// Validates the container list and each container in it, and fills in defaults.
 pub(super) fn normalize(
@@ -137,7 +137,7 @@ fn check_environment(container: &pb::ContainerDefinition) -> Result<(), ApiError
         if secret.name().is_empty() || secret.value_from().is_empty() {
             return Err(invalid_setting(name, "A secret needs a name and a valueFrom."));
         }
-        if is_secret_file(secret.name()) && !is_path_of_a_file(secret.name()) {
+        if is_secret_file(secret.name()) && !is_valid_file_path(secret.name()) {
             let problem = format!("'{}' is not a valid path for a secret file.", secret.name());
             return Err(invalid_setting(name, problem));
         }
@@ -155,7 +155,7 @@ fn check_environment(container: &pb::ContainerDefinition) -> Result<(), ApiError
 
 /// Returns whether `path` is an absolute file path within the length limit. It must contain no colon or NUL character,
 /// and no component may be empty, `.` or `..`.
-pub(super) fn is_path_of_a_file(path: &str) -> bool {
+pub(super) fn is_valid_file_path(path: &str) -> bool {
     let parts = path.strip_prefix('/').unwrap_or_default().split('/');
     path.len() <= PATH_LENGTH
         && parts.into_iter().all(|part| !matches!(part, "" | "." | ".."))
@@ -165,12 +165,12 @@ pub(super) fn is_path_of_a_file(path: &str) -> bool {
 /// Rejects container or volume labels that are reserved for the agent.
 pub(super) fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), ApiError> {
     match labels.keys().find(|label| {
-        label.starts_with(AGENTS_LABELS) && !crate::volume::validate::definition::is_label(label)
+        label.starts_with(RESERVED_LABEL_PREFIX) && !crate::volume::validate::definition::is_label(label)
     }) {
         None => Ok(()),
         Some(label) => Err(ApiError::client(format!(
             "The label '{label}' is not allowed in task definitions: labels that begin with \
-             '{AGENTS_LABELS}' are reserved for the agent."
+             '{RESERVED_LABEL_PREFIX}' are reserved for the agent."
         ))),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use berth_proto::ecs::v1 as pb;
 
-use super::container::is_path_of_a_file;
+use super::container::is_valid_file_path;
 use super::invalid_setting;
 use crate::core::error::ApiError;
 
@@ -79,7 +79,7 @@ fn check_mounts(container: &pb::ContainerDefinition, options: &pb::DockerOptions
     let mut seen: BTreeSet<&str> = container.secrets.iter().map(pb::Secret::name).collect();
     for path in options.files.iter().map(pb::DockerFile::path).chain(options.tmpfs.keys().map(String::as_str))
     {
-        if !is_path_of_a_file(path) {
+        if !is_valid_file_path(path) {
             return Err(format!("'{path}' is not a normalized absolute path."));
         }
         if !seen.insert(path) {

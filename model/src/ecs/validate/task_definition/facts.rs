@@ -120,21 +120,21 @@ pub(super) fn is_ecr_image(image: &str) -> bool {
 
 /// Returns the sorted names of the attributes that an instance must have to run the task definition.
 fn required_attributes(definition: &pb::TaskDefinition) -> Vec<String> {
-    let mut required = Required::default();
-    required.of_task(definition);
+    let mut required = RequiredAttributes::default();
+    required.add_task(definition);
     for container in &definition.container_definitions {
-        required.of_container(container, !definition.execution_role_arn().is_empty());
+        required.add_container(container, !definition.execution_role_arn().is_empty());
     }
-    definition.volumes.iter().for_each(|volume| required.of_volume(volume));
+    definition.volumes.iter().for_each(|volume| required.add_volume(volume));
     required.0.into_iter().collect()
 }
 
 #[derive(Default)]
-struct Required(BTreeSet<String>);
+struct RequiredAttributes(BTreeSet<String>);
 
-// === impl Required ===
+// === impl RequiredAttributes ===
 
-impl Required {
+impl RequiredAttributes {
     fn capability(&mut self, name: &str) {
         self.0.insert(format!("{CAPABILITY}{name}"));
     }
@@ -144,11 +144,11 @@ impl Required {
     }
 
     /// Requires Docker API version `1.<minor>`, the version that introduced a feature which the definition uses.
-    fn engine(&mut self, minor: u8) {
+    fn docker_api(&mut self, minor: u8) {
         self.agent(&format!("docker-remote-api.1.{minor}"));
     }
 
-    fn of_task(&mut self, definition: &pb::TaskDefinition) {
+    fn add_task(&mut self, definition: &pb::TaskDefinition) {
         if !definition.task_role_arn().is_empty() {
             self.agent("task-iam-role");
             if definition.network_mode() == pb::NetworkMode::Host {
@@ -156,7 +156,7 @@ impl Required {
             }
         }
         if definition.network_mode() == pb::NetworkMode::Awsvpc {
-            self.engine(18);
+            self.docker_api(18);
             self.capability("task-eni");
         }
         if definition.pid_mode.is_some() || definition.ipc_mode.is_some() {
@@ -170,7 +170,7 @@ impl Required {
         }
     }
 
-    fn of_container(&mut self, container: &pb::ContainerDefinition, execution_role: bool) {
+    fn add_container(&mut self, container: &pb::ContainerDefinition, execution_role: bool) {
         if is_ecr_image(container.image()) {
             self.agent("ecr-auth");
             if execution_role {
@@ -181,19 +181,19 @@ impl Required {
             self.capability("private-registry-authentication.secretsmanager");
         }
         if container.memory_reservation.is_some() {
-            self.engine(21);
+            self.docker_api(21);
         }
         if container.working_directory.as_deref().is_some_and(|path| !path.is_empty()) {
-            self.engine(17);
+            self.docker_api(17);
         }
         if container.privileged() {
             self.agent("privileged-container");
         }
         if !container.ulimits.is_empty() || !container.docker_labels.is_empty() {
-            self.engine(18);
+            self.docker_api(18);
         }
         if container.health_check.is_some() {
-            self.engine(29);
+            self.docker_api(29);
             self.capability("container-health-check");
         }
         if !container.depends_on.is_empty() {
@@ -209,7 +209,7 @@ impl Required {
             self.capability("env-files.s3");
         }
         for secret in &container.secrets {
-            self.capability(&format!("secrets.{}.environment-variables", store(secret)));
+            self.capability(&format!("secrets.{}.environment-variables", secret_store(secret)));
             if is_secret_file(secret.name()) {
                 self.0.insert(SECRET_FILES.to_owned());
             }
@@ -218,17 +218,17 @@ impl Required {
             self.0.insert(DOCKER_OPTIONS.to_owned());
             self.0.extend((!options.files.is_empty()).then(|| SECRET_FILES.to_owned()));
         }
-        self.of_linux(container);
-        self.of_log(container, execution_role);
+        self.add_linux(container);
+        self.add_log(container, execution_role);
     }
 
-    fn of_linux(&mut self, container: &pb::ContainerDefinition) {
+    fn add_linux(&mut self, container: &pb::ContainerDefinition) {
         if let Some(parameters) = &container.linux_parameters {
             if parameters.init_process_enabled() {
-                self.engine(25);
+                self.docker_api(25);
             }
             if parameters.shared_memory_size.is_some() || !parameters.tmpfs.is_empty() {
-                self.engine(22);
+                self.docker_api(22);
             }
         }
         for option in &container.docker_security_options {
@@ -244,7 +244,7 @@ impl Required {
         }
     }
 
-    fn of_log(&mut self, container: &pb::ContainerDefinition, execution_role: bool) {
+    fn add_log(&mut self, container: &pb::ContainerDefinition, execution_role: bool) {
         if let Some(router) = &container.firelens_configuration {
             self.capability(&format!("firelens.{}", router.r#type().aws_name()));
             if let Some(kind) = router.options.get("config-file-type") {
@@ -254,29 +254,29 @@ impl Required {
         let Some(log) = &container.log_configuration else { return };
         let driver = log.log_driver();
         self.agent(&format!("logging-driver.{}", driver.aws_name()));
-        self.engine(if driver == pb::LogDriver::Awslogs { 19 } else { 18 });
+        self.docker_api(if driver == pb::LogDriver::Awslogs { 19 } else { 18 });
         if driver == pb::LogDriver::Awslogs && execution_role {
             self.capability("execution-role-awslogs");
         }
         if log.options.contains_key("awslogs-create-group") {
-            self.engine(29);
+            self.docker_api(29);
         }
         if log.options.contains_key("mode") || log.options.contains_key("max-buffer-size") {
-            self.engine(28);
+            self.docker_api(28);
         }
         for secret in &log.secret_options {
-            self.capability(&format!("secrets.{}.bootstrap.log-driver", store(secret)));
+            self.capability(&format!("secrets.{}.bootstrap.log-driver", secret_store(secret)));
         }
     }
 
-    fn of_volume(&mut self, volume: &pb::Volume) {
+    fn add_volume(&mut self, volume: &pb::Volume) {
         if let Some(docker) = &volume.docker_volume_configuration {
             let driver = docker.driver.as_deref().filter(|driver| !driver.is_empty()).unwrap_or("local");
-            self.engine(25);
+            self.docker_api(25);
             self.capability(&format!("docker-plugin.{driver}"));
         }
         if let Some(efs) = &volume.efs_volume_configuration {
-            self.engine(25);
+            self.docker_api(25);
             self.capability("efs");
             if efs.authorization_config.is_some() {
                 self.capability("efsAuth");
@@ -296,6 +296,6 @@ impl Required {
 
 /// Returns the name that capability attributes use for a secret's store: `asm` for a Secrets Manager ARN, otherwise
 /// `ssm` for a Systems Manager parameter.
-fn store(secret: &pb::Secret) -> &'static str {
+fn secret_store(secret: &pb::Secret) -> &'static str {
     if secret.value_from().split(':').nth(2) == Some("secretsmanager") { "asm" } else { "ssm" }
 }

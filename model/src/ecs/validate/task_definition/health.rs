@@ -9,17 +9,17 @@ use crate::core::error::ApiError;
 
 /// The allowed range and default of a numeric health check field, in seconds or attempts. Source: ECS API,
 /// `HealthCheck`.
-struct Member {
+struct FieldRule {
     name: &'static str,
     range: RangeInclusive<i32>,
     default: Option<i32>,
 }
 
-const INTERVAL: Member = Member { name: "interval", range: 5..=300, default: Some(30) };
-const TIMEOUT: Member = Member { name: "timeout", range: 2..=60, default: Some(5) };
-const RETRIES: Member = Member { name: "retries", range: 1..=10, default: Some(3) };
+const INTERVAL: FieldRule = FieldRule { name: "interval", range: 5..=300, default: Some(30) };
+const TIMEOUT: FieldRule = FieldRule { name: "timeout", range: 2..=60, default: Some(5) };
+const RETRIES: FieldRule = FieldRule { name: "retries", range: 1..=10, default: Some(3) };
 /// The start period has no default: it is off unless set.
-const START_PERIOD: Member = Member { name: "startPeriod", range: 0..=300, default: None };
+const START_PERIOD: FieldRule = FieldRule { name: "startPeriod", range: 0..=300, default: None };
 
 pub(super) fn normalize(container: &mut pb::ContainerDefinition) -> Result<(), ApiError> {
     let name = container.name().to_owned();
@@ -42,9 +42,9 @@ pub(super) fn normalize(container: &mut pb::ContainerDefinition) -> Result<(), A
     START_PERIOD.normalize(&mut check.start_period, &name)
 }
 
-// === impl Member ===
+// === impl FieldRule ===
 
-impl Member {
+impl FieldRule {
     fn normalize(&self, value: &mut Option<i32>, container: &str) -> Result<(), ApiError> {
         if value.is_none() {
             *value = self.default;

@@ -17,7 +17,7 @@ const PORT_NAME_LENGTH: usize = 64;
 /// Checks the containers against the network mode, and fills in ECS's defaults for their port mappings.
 pub(super) fn normalize(definition: &mut pb::TaskDefinition) -> Result<(), ApiError> {
     let mode = definition.network_mode();
-    let mut taken = Taken::default();
+    let mut taken = UsedPorts::default();
     for container in &mut definition.container_definitions {
         check_mode(mode, container)?;
         let name = container.name().to_owned();
@@ -27,7 +27,7 @@ pub(super) fn normalize(definition: &mut pb::TaskDefinition) -> Result<(), ApiEr
                 None => normalize_port(mode, mapping, &name)?,
                 Some(range) => check_range(mode, mapping, &range, &name)?,
             }
-            taken.take(mode, mapping)?;
+            taken.reserve(mode, mapping)?;
         }
         let ranges = container.port_mappings.iter().filter(|mapping| mapping.container_port_range.is_some());
         if ranges.count() > RANGES_PER_CONTAINER {
@@ -147,7 +147,7 @@ fn check_name(mapping: &pb::PortMapping, container: &str) -> Result<(), ApiError
 
 /// The names and ports that the task's earlier port mappings already use, across all its containers.
 #[derive(Default)]
-struct Taken {
+struct UsedPorts {
     names: BTreeSet<String>,
     /// The ports in use, as `(is_udp, port)`. They are host ports in bridge mode, and ports of the task's shared
     /// network namespace in other modes.
@@ -156,22 +156,22 @@ struct Taken {
     ranges: Vec<(bool, PortRange)>,
 }
 
-// === impl Taken ===
+// === impl UsedPorts ===
 
-impl Taken {
-    fn take(&mut self, mode: pb::NetworkMode, mapping: &pb::PortMapping) -> Result<(), ApiError> {
+impl UsedPorts {
+    fn reserve(&mut self, mode: pb::NetworkMode, mapping: &pb::PortMapping) -> Result<(), ApiError> {
         if let Some(name) = mapping.name.as_ref().filter(|name| !self.names.insert((*name).clone())) {
             let message = format!("The port mapping name '{name}' is already used in task.");
             return Err(ApiError::client(message));
         }
         let udp = mapping.protocol() == pb::TransportProtocol::Udp;
         match mapping.container_port_range.as_deref().and_then(|range| range.parse().ok()) {
-            Some(range) => self.take_range(udp, range),
-            None => self.take_port(mode, udp, mapping.host_port()),
+            Some(range) => self.reserve_range(udp, range),
+            None => self.reserve_port(mode, udp, mapping.host_port()),
         }
     }
 
-    fn take_port(&mut self, mode: pb::NetworkMode, udp: bool, host_port: i32) -> Result<(), ApiError> {
+    fn reserve_port(&mut self, mode: pb::NetworkMode, udp: bool, host_port: i32) -> Result<(), ApiError> {
         let port = u16::try_from(host_port).unwrap_or(0);
         if port == 0 || self.ports.insert((udp, port)) {
             return Ok(());
@@ -180,7 +180,7 @@ impl Taken {
         Err(ApiError::client(format!("{what} port {port} is used multiple times in task.")))
     }
 
-    fn take_range(&mut self, udp: bool, range: PortRange) -> Result<(), ApiError> {
+    fn reserve_range(&mut self, udp: bool, range: PortRange) -> Result<(), ApiError> {
         if self.ranges.iter().any(|(other_udp, other)| *other_udp == udp && other.overlaps(range)) {
             let message = format!("In range {range} a container port is used multiple times in task.");
             return Err(ApiError::client(message));

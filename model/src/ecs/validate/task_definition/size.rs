@@ -6,21 +6,21 @@ use crate::core::error::ApiError;
 const CPU_UNITS: std::ops::RangeInclusive<u32> = 128..=196_608;
 /// The minimum memory limit with which Docker starts a container. Source: ECS API, `ContainerDefinition.memory`.
 pub(crate) const MEMORY_MIB_MIN: u32 = 6;
-const WHERE_TO_READ: &str =
+const TROUBLESHOOTING_HINT: &str =
     "For more information, see the Troubleshooting section of the Amazon ECS Developer Guide.";
 
 /// Parses a task's `cpu`, such as `1024`, `1 vCPU` or `.5vcpu`, into CPU units.
 pub fn cpu_units(text: &str) -> Result<u32, ApiError> {
     quantity(text, "vcpu")
         .filter(|units| CPU_UNITS.contains(units))
-        .ok_or_else(|| ApiError::client(format!("Invalid 'cpu' setting for task. {WHERE_TO_READ}")))
+        .ok_or_else(|| ApiError::client(format!("Invalid 'cpu' setting for task. {TROUBLESHOOTING_HINT}")))
 }
 
 /// Parses a task's `memory`, such as `1024`, `1 GB` or `0.5gb`, into MiB.
 pub fn memory_mib(text: &str) -> Result<u32, ApiError> {
     quantity(text, "gb")
         .filter(|mib| *mib >= MEMORY_MIB_MIN)
-        .ok_or_else(|| ApiError::client(format!("Invalid 'memory' setting for task. {WHERE_TO_READ}")))
+        .ok_or_else(|| ApiError::client(format!("Invalid 'memory' setting for task. {TROUBLESHOOTING_HINT}")))
 }
 
 /// Returns whether Fargate supports this combination of CPU and memory. With 8 and 16 vCPUs, memory goes in steps of 4

@@ -10,7 +10,7 @@ use crate::command::{Command, Outcome};
 use crate::core::error::ApiError;
 use crate::core::id::{Ids, InstanceId, ServiceKey};
 use crate::ec2::subnet;
-use crate::ecs::capacity_provider::{ATTRIBUTE, WAIT};
+use crate::ecs::capacity_provider::{ATTRIBUTE, CAPACITY_TIMEOUT};
 use crate::ecs::plan::queue;
 use crate::ecs::task::Task;
 use crate::ecs::validate::{capacity_provider, cluster, container_instance, service, task};
@@ -71,7 +71,7 @@ fn delete_cluster(world: &mut World, name: &str) -> String {
 
 fn associate(world: &mut World, cluster: &str, providers: &[&str], default: &[&str]) -> String {
     let request = json!({"cluster": cluster, "capacityProviders": providers, "defaultCapacityProviderStrategy": items(default)});
-    let accepted = capacity_provider::put_of_cluster(&message(&request), &world.state);
+    let accepted = capacity_provider::put_cluster_providers(&message(&request), &world.state);
     verdict(commit(world, accepted))
 }
 
@@ -79,7 +79,7 @@ fn items(providers: &[&str]) -> Json {
     providers.iter().map(|name| json!({"capacityProvider": name, "weight": 1})).collect()
 }
 
-fn of_group(name: &str, group: &str, scaling: &str) -> Json {
+fn asg_provider(name: &str, group: &str, scaling: &str) -> Json {
     let arn =
         format!("arn:aws:autoscaling:us-east-1:000000000000:autoScalingGroup:x:autoScalingGroupName/{group}");
     json!({"name": name, "autoScalingGroupProvider": {"autoScalingGroupArn": arn, "managedScaling": {"status": scaling}}})
@@ -139,23 +139,24 @@ fn update_service(world: &mut World, request: Json) -> Result<pb::Service, ApiEr
 
 /// Returns a world with the task definition `web` and two capacity providers: `pool`, which has an Auto Scaling group
 /// and managed scaling, and `hand`, which has neither.
-fn provided() -> World {
+fn world_with_providers() -> World {
     let mut world = World::new();
     world.web();
     group(&mut world, "machines", false);
-    create(&mut world, &of_group("pool", "machines", "ENABLED")).expect("the provider is created");
-    create(&mut world, &of_group("hand", "made-up", "DISABLED")).expect("the provider is created");
+    create(&mut world, &asg_provider("pool", "machines", "ENABLED")).expect("the provider is created");
+    create(&mut world, &asg_provider("hand", "made-up", "DISABLED")).expect("the provider is created");
     assert_eq!(associate(&mut world, "default", &["pool", "hand", "FARGATE"], &[]), "ok");
     world
 }
 
 #[test]
 fn only_an_existing_group_is_limited_to_one_provider_and_cluster() {
-    let mut world = provided();
+    let mut world = world_with_providers();
     assert!(
-        verdict(create(&mut world, &of_group("second", "machines", "ENABLED"))).contains("provider: pool.")
+        verdict(create(&mut world, &asg_provider("second", "machines", "ENABLED")))
+            .contains("provider: pool.")
     );
-    create(&mut world, &of_group("second", "made-up", "ENABLED")).expect("the provider is created");
+    create(&mut world, &asg_provider("second", "made-up", "ENABLED")).expect("the provider is created");
     world.cluster("other");
     assert!(
         associate(&mut world, "other", &["pool"], &[]).ends_with("already associated with cluster: default.")
@@ -168,23 +169,24 @@ fn only_an_existing_group_is_limited_to_one_provider_and_cluster() {
 
 #[test]
 fn termination_protection_needs_managed_scaling_and_instance_protection() {
-    let mut world = provided();
+    let mut world = world_with_providers();
     group(&mut world, "safe", true);
     let protection = json!({"autoScalingGroupProvider": {"managedTerminationProtection": "ENABLED"}});
     let refused = verdict(update(&mut world, &with(&protection, json!({"name": "pool"}))));
     assert!(refused.contains("must have instance protection from scale in enabled"), "{refused}");
-    let refused = verdict(create(&mut world, &with(&of_group("p", "safe", "DISABLED"), protection.clone())));
+    let refused =
+        verdict(create(&mut world, &with(&asg_provider("p", "safe", "DISABLED"), protection.clone())));
     assert!(refused.contains("managed scaling must be enabled"), "{refused}");
-    create(&mut world, &of_group("p", "safe", "ENABLED")).expect("the provider is created");
+    create(&mut world, &asg_provider("p", "safe", "ENABLED")).expect("the provider is created");
     update(&mut world, &with(&protection, json!({"name": "p"}))).expect("the update is accepted");
     let provider = world.state.capacity_provider("p").expect("the provider exists");
-    assert!(settings(provider).protects);
+    assert!(settings(provider).protects_instances);
     assert_eq!(provider.spec.update_status(), pb::CapacityProviderUpdateStatus::UpdateComplete);
 }
 
 #[test]
 fn claim_20_a_provider_in_use_is_not_removed_and_its_user_is_named() {
-    let mut world = provided();
+    let mut world = world_with_providers();
     create_service(&mut world, json!({"desiredCount": 0, "capacityProviderStrategy": items(&["hand"])}))
         .expect("the service is created");
     let (tasks, _) = run(&mut world, json!({"capacityProviderStrategy": items(&["pool"])}));
@@ -201,7 +203,7 @@ fn claim_20_a_provider_in_use_is_not_removed_and_its_user_is_named() {
 
 #[test]
 fn run_task_splits_by_provider_and_queues_only_with_managed_scaling() {
-    let mut world = provided();
+    let mut world = world_with_providers();
     let refused = verdict(decide_run(&mut world, json!({"capacityProviderStrategy": items(&["hand"])})));
     assert!(refused.contains("No Container Instances were found"), "{refused}");
     let both = json!({"count": 4, "capacityProviderStrategy": items(&["pool", "hand"])});
@@ -225,7 +227,7 @@ fn run_task_splits_by_provider_and_queues_only_with_managed_scaling() {
         .expect("the queued task has a placement explanation")
         .summary;
     assert!(summary.contains("New instances come from the capacity provider pool."), "{summary}");
-    let late = queue::plan(&world.state, &cluster, now.plus(WAIT), &mut Ids::from_seed(1));
+    let late = queue::plan(&world.state, &cluster, now.plus(CAPACITY_TIMEOUT), &mut Ids::from_seed(1));
     let [Command::StopTasks(stop)] = late.commands.as_slice() else { panic!("{late:?}") };
     assert!(stop.tasks.len() == 4 && stop.reason.contains("your capacity provider pool"), "{stop:?}");
     let joined = host(&mut world, "pool");
@@ -237,7 +239,7 @@ fn run_task_splits_by_provider_and_queues_only_with_managed_scaling() {
 
 #[test]
 fn a_task_is_queued_if_another_request_takes_its_capacity_first() {
-    let mut world = provided();
+    let mut world = world_with_providers();
     host(&mut world, "pool");
     let ten = json!({"count": 10, "capacityProviderStrategy": items(&["pool"])});
     for start in [decide_run(&mut world, ten.clone()), decide_run(&mut world, ten)] {
@@ -251,7 +253,7 @@ fn a_task_is_queued_if_another_request_takes_its_capacity_first() {
 
 #[test]
 fn a_default_strategy_applies_once_its_providers_have_a_group_or_a_host() {
-    let mut world = provided();
+    let mut world = world_with_providers();
     world.instance("default");
     assert_eq!(associate(&mut world, "default", &["pool", "hand"], &["hand"]), "ok");
     assert_eq!(run(&mut world, json!({})).0[0].provider(), None);
@@ -273,7 +275,7 @@ fn a_default_strategy_applies_once_its_providers_have_a_group_or_a_host() {
 
 #[test]
 fn a_service_changes_between_launch_types_and_strategies() {
-    let mut world = provided();
+    let mut world = world_with_providers();
     world.register(&json!({
         "family": "web", "networkMode": "awsvpc", "cpu": "256", "memory": "512",
         "containerDefinitions": [{"name": "web", "image": "nginx"}],
@@ -335,7 +337,7 @@ fn requirements_select_the_shapes_of_managed_instances() {
 
 #[test]
 fn managed_instances_belong_to_their_cluster_and_own_their_group() {
-    let mut world = provided();
+    let mut world = world_with_providers();
     create(&mut world, &managed("m", Json::Null)).expect("the provider is created");
     assert_eq!(used_by(&world.state, "m").map(|name| name.as_str()), Some("default"));
     world.cluster("other");
@@ -363,7 +365,7 @@ fn managed_instances_belong_to_their_cluster_and_own_their_group() {
     let provider = world.state.capacity_provider("m").expect("the provider exists");
     let group = group_of(&world.state, provider).expect("the provider has a group").clone();
     assert_eq!(
-        (settings(provider).idle, group.instance_types),
+        (settings(provider).scale_in_after, group.instance_types),
         (Some(Duration::MAX), vec!["arm".to_owned()])
     );
     assert!(delete_cluster(&mut world, "default").starts_with("ClusterContainsCapacityProviderException"));

@@ -111,13 +111,14 @@ fn only_an_instance_with_an_address_block_advertises_task_eni() {
     };
     let (now, addressing) = (Timestamp::from_unix_ms(5), Addressing::DEFAULT);
     let place = |hello: &agent::Hello, world: &World| {
-        container_instance::place(hello, &world.state, &addressing).expect("the instance id is valid")
+        container_instance::instance_network(hello, &world.state, &addressing)
+            .expect("the instance id is valid")
     };
     let unreachable = agent::Hello { address: String::new(), ..hello.clone() };
     let unable = agent::Hello { attributes: Vec::new(), ..hello.clone() };
     assert_eq!((place(&unreachable, &world), place(&unable, &world)), (None, None));
     let given = place(&hello, &world).expect("an address block is free");
-    assert!(addressing.range.holds(given.block));
+    assert!(addressing.range.contains_block(given.block));
     for (place, says_so) in [(None, false), (Some(given), true)] {
         let (id, command) = container_instance::from_hello(&hello, place, &addressing, &world.state, now)
             .expect("the request is valid");
@@ -133,8 +134,8 @@ fn only_an_instance_with_an_address_block_advertises_task_eni() {
     let keyed = agent::Hello { public_key: PublicKey::new([7; 32]).to_string(), ..hello.clone() };
     let odd = agent::Hello { public_key: "none".into(), ..hello.clone() };
     for (hello, says_so) in [(hello, false), (odd, false), (keyed, true)] {
-        let place =
-            container_instance::place(&hello, &world.state, &addressing).expect("the instance id is valid");
+        let place = container_instance::instance_network(&hello, &world.state, &addressing)
+            .expect("the instance id is valid");
         assert_eq!(
             place.map(|place| (place.block, place.public_key.is_some())),
             Some((given.block, says_so))
@@ -221,8 +222,8 @@ fn attributes_are_put_listed_and_deleted() {
     for (attribute, expected) in rows {
         assert_eq!(verdict(put(attribute.clone(), &world)), expected, "{attribute}");
     }
-    let (answer, command) = put(json!({}), &world).expect("the request is valid");
-    assert!(answer[0].target_id().ends_with(&id));
+    let (response, command) = put(json!({}), &world).expect("the request is valid");
+    assert!(response[0].target_id().ends_with(&id));
     world.apply(command);
     let list = |request: Json, world: &World| {
         let request = with(&json!({"targetType": "container-instance"}), request);

@@ -38,7 +38,7 @@ fn update(world: &mut World, changes: Json) -> pb::ExpressGatewayServiceConfigur
 fn an_image_and_a_port_are_enough() {
     let mut world = World::new();
     let key = create(&mut world, json!({})).expect("a service");
-    let shown = express::shown(&key, &world.state).expect("the service can be described");
+    let shown = express::render_service(&key, &world.state).expect("the service can be described");
     let own = &shown.active_configurations[0];
     assert!(own.ingress_paths[0].endpoint().starts_with("http://web-"), "{own:?}");
     assert_eq!((own.cpu(), own.memory(), own.health_check_path()), ("256", "512", "/ping"));

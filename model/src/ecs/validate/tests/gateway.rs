@@ -18,7 +18,7 @@ use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
 
 /// Returns a test world with the task definition `web`, which maps one TCP port and one UDP port.
-fn shop() -> World {
+fn world_with_definition() -> World {
     let mut world = World::new();
     register(&mut world, 8080);
     world
@@ -35,7 +35,7 @@ fn register(world: &mut World, port: u16) {
     }));
 }
 
-fn make(world: &mut World, changes: Json) -> Result<String, ApiError> {
+fn create_gateway(world: &mut World, changes: Json) -> Result<String, ApiError> {
     let request = json!({
         "name": "edge", "infrastructureRoleArn": "arn:aws:iam::000000000000:role/infra",
         "configuration": {"hostSharedAlb": {}},
@@ -109,8 +109,8 @@ fn balancers(world: &World) -> Vec<&LoadBalancer> {
 
 #[test]
 fn gateway_resources_are_created_and_deleted_with_the_service() {
-    let mut world = shop();
-    make(&mut world, json!({})).expect("a gateway");
+    let mut world = world_with_definition();
+    create_gateway(&mut world, json!({})).expect("a gateway");
     assert!(balancers(&world).is_empty(), "nobody needs one yet");
     associate(&mut world, "edge");
     let (web, other) = (
@@ -121,18 +121,22 @@ fn gateway_resources_are_created_and_deleted_with_the_service() {
     assert!(found.url.starts_with("http://web-"), "{}", found.url);
     assert!(found.url.ends_with(".ecs.us-east-1.berth.example"), "{}", found.url);
     assert!(route(&world, &other).host.starts_with("other-one-"));
-    let told = Names::of(&world.state).with_balancers(&world.state, "berth.example").whole().balancers;
+    let reported = Names::of(&world.state).with_balancers(&world.state, "berth.example").snapshot().balancers;
     let at_proxy = |name: &&Name| name.endpoint == connect_network::PROXY.to_string();
-    assert_eq!(told.iter().filter(at_proxy).count(), 3, "tasks find both, and the load balancer: {told:?}");
-    assert!(told.iter().any(|name| name.name == found.host));
-    let asked = DescribeNamesRequest { names: vec![found.host.clone()], ..Default::default() };
-    let described = describe(&asked, &world.state, "berth.example").expect("the name exists");
+    assert_eq!(
+        reported.iter().filter(at_proxy).count(),
+        3,
+        "tasks find both, and the load balancer: {reported:?}"
+    );
+    assert!(reported.iter().any(|name| name.name == found.host));
+    let requested = DescribeNamesRequest { names: vec![found.host.clone()], ..Default::default() };
+    let described = describe(&requested, &world.state, "berth.example").expect("the name exists");
     assert_eq!(described.names[0].services, ["default/web"]);
     let listener = |world: &World| balancers(world)[0].listeners[0].clone();
     assert_eq!((balancers(&world).len(), listener(&world).port, listener(&world).rules.len()), (1, 80, 4));
     let spec = &world.state.service(&web).expect("a service").spec.load_balancers;
     assert_eq!((spec.len(), spec[0].container_port()), (1, 8080));
-    assert!(world.state.own_balancers(&web, spec).is_empty(), "the service did not name it");
+    assert!(world.state.user_balancers(&web, spec).is_empty(), "the service did not name it");
 
     delete(&mut world, &other);
     assert_eq!((listener(&world).rules.len(), world.state.elb().groups().count()), (2, 2));
@@ -157,8 +161,8 @@ fn gateway_resources_are_created_and_deleted_with_the_service() {
 
 #[test]
 fn a_route_follows_service_updates_until_its_connector_is_removed() {
-    let mut world = shop();
-    make(&mut world, json!({})).expect("a gateway");
+    let mut world = world_with_definition();
+    create_gateway(&mut world, json!({})).expect("a gateway");
     associate(&mut world, "edge");
     let key = create(&mut world, "web", json!({})).expect("a service");
     let before = route(&world, &key);
@@ -194,9 +198,9 @@ fn a_route_follows_service_updates_until_its_connector_is_removed() {
 
 #[test]
 fn gateways_use_https_when_a_certificate_issuer_is_configured() {
-    let mut world = shop();
+    let mut world = world_with_definition();
     world.has_issuer = true;
-    make(&mut world, json!({})).expect("a gateway");
+    create_gateway(&mut world, json!({})).expect("a gateway");
     associate(&mut world, "edge");
     let (web, other) = (
         create(&mut world, "web", json!({})).expect("a service"),
@@ -243,9 +247,9 @@ fn invalid_gateways_and_connectors_are_rejected_up_front() {
         (json!({}), invalid("A gateway with the name edge already exists.")),
         (json!({"name": "Edge"}), "ok".to_owned()),
     ];
-    let mut world = shop();
+    let mut world = world_with_definition();
     for (changes, expected) in rows {
-        assert_eq!(verdict(make(&mut world, changes.clone())), expected, "{changes}");
+        assert_eq!(verdict(create_gateway(&mut world, changes.clone())), expected, "{changes}");
     }
     assert_eq!(
         verdict(create(&mut world, "web", json!({}))),
@@ -286,8 +290,8 @@ fn invalid_gateways_and_connectors_are_rejected_up_front() {
 
 #[test]
 fn a_service_still_deploys_after_its_cluster_leaves_the_gateway() {
-    let mut world = shop();
-    make(&mut world, json!({})).expect("a gateway");
+    let mut world = world_with_definition();
+    create_gateway(&mut world, json!({})).expect("a gateway");
     associate(&mut world, "edge");
     let key = create(&mut world, "web", json!({})).expect("a service");
     let leave = message(&json!({"gateway": "edge", "cluster": "default"}));

@@ -37,7 +37,7 @@ fn try_update(world: &mut World, request: &Json) -> Result<ServiceUpdate, ApiErr
 }
 
 /// Returns a test world that contains the service `web`.
-fn served() -> World {
+fn world_with_service() -> World {
     let mut world = World::new();
     world.web();
     create(&mut world, &web());
@@ -260,7 +260,7 @@ fn the_default_strategy_applies_only_to_compatible_definitions() {
         "capacityProviders": ["FARGATE", "FARGATE_SPOT"],
         "defaultCapacityProviderStrategy": [{"capacityProvider": "FARGATE_SPOT"}],
     });
-    let put = capacity_provider::put_of_cluster(&message(&request), &world.state);
+    let put = capacity_provider::put_cluster_providers(&message(&request), &world.state);
     world.apply(put.expect("a cluster").1);
     let network = json!({"awsvpcConfiguration": {"subnets": ["subnet-1"]}});
     let fargate = with(&web(), json!({"taskDefinition": "fargate", "networkConfiguration": network}));
@@ -349,7 +349,7 @@ fn unsupported_features_are_rejected_only_when_enabled() {
 #[test]
 fn creating_again_is_harmless_only_with_the_same_token_and_parameters() {
     const NOT_IDEMPOTENT: &str = "InvalidParameterException: Creation of service was not idempotent.";
-    let mut world = served();
+    let mut world = world_with_service();
     let rows = [
         (json!({}), "ok"),
         (json!({"clientToken": "u"}), NOT_IDEMPOTENT),
@@ -375,7 +375,7 @@ fn creating_again_is_harmless_only_with_the_same_token_and_parameters() {
 
 #[test]
 fn only_some_fields_start_a_deployment() {
-    let mut world = served();
+    let mut world = world_with_service();
     let starts = |world: &mut World, request: Json| {
         try_update(world, &request).expect("the request is valid").deployment.is_some()
     };
@@ -415,7 +415,7 @@ fn an_absent_field_is_unchanged_and_an_empty_list_clears() {
 
 #[test]
 fn invalid_updates_and_deletions_are_rejected() {
-    let mut world = served();
+    let mut world = world_with_service();
     let rows = [
         (json!({"service": "gone"}), "ServiceNotFoundException: Service not found."),
         (json!({"service": ""}), "InvalidParameterException: Service can not be blank."),

@@ -21,7 +21,7 @@ fn run(world: &mut World, request: &Json) -> Result<Start, ApiError> {
 }
 
 /// Returns a test world with one container instance and the task definition `web`.
-fn furnished() -> World {
+fn world_with_instance() -> World {
     let mut world = World::new();
     world.instance("default");
     world.web();
@@ -37,7 +37,7 @@ fn only_task(start: Start) -> Task {
 
 #[test]
 fn run_task_rejects_the_requests_that_ecs_rejects() {
-    let mut world = furnished();
+    let mut world = world_with_instance();
     world.register(&json!({
         "family": "vpc",
         "networkMode": "awsvpc",
@@ -153,7 +153,7 @@ fn run_task_fails_in_a_cluster_without_instances() {
 
 #[test]
 fn tasks_combine_the_definition_and_the_request() {
-    let mut world = furnished();
+    let mut world = world_with_instance();
     let task = only_task(run(&mut world, &json!({})).expect("the request is valid"));
     assert_eq!(&*task.group, "family:web");
     assert_eq!((task.started_by, task.overrides, task.needs.memory_mib), (None, None, 100));
@@ -182,7 +182,7 @@ fn tasks_combine_the_definition_and_the_request() {
 
 #[test]
 fn tasks_that_do_not_fit_are_failures_and_the_rest_start() {
-    let mut world = furnished();
+    let mut world = world_with_instance();
     let memory = json!({"overrides": {"memory": "400"}, "count": 3});
     let start = run(&mut world, &memory).expect("the request is valid");
     assert_eq!(start.tasks.len(), 2);
@@ -200,7 +200,7 @@ fn tasks_that_do_not_fit_are_failures_and_the_rest_start() {
 
 #[test]
 fn a_client_token_starts_its_tasks_once() {
-    let mut world = furnished();
+    let mut world = world_with_instance();
     let request = json!({"clientToken": "t", "count": 2});
     let first = run(&mut world, &request).expect("the request is valid");
     let racing = run(&mut world, &request).expect("the request is valid");
@@ -229,7 +229,7 @@ fn a_client_token_starts_its_tasks_once() {
 
 #[test]
 fn start_task_places_tasks_on_the_named_instances() {
-    let mut world = furnished();
+    let mut world = world_with_instance();
     let instance = world.instance("default");
     world.cluster("other");
     let elsewhere = world.instance("other");
@@ -261,7 +261,7 @@ fn start_task_places_tasks_on_the_named_instances() {
 
 #[test]
 fn tasks_are_stopped_described_and_listed() {
-    let mut world = furnished();
+    let mut world = world_with_instance();
     let started = run(&mut world, &json!({"count": 2, "startedBy": "me"})).expect("the request is valid");
     world.apply(started.command.expect("the tasks fit"));
     let [first, second] = started.tasks[..] else { panic!("two tasks") };
@@ -324,7 +324,7 @@ fn queued_tasks_wait_instead_of_being_rejected() {
 
 #[test]
 fn queue_priority_and_timeout_are_range_checked() {
-    let mut world = furnished();
+    let mut world = world_with_instance();
     let rows = [
         (json!({}), "ok"),
         (json!({"priority": 1001}), "queue.priority must be between -1000 and 1000, is 1001."),
@@ -340,7 +340,7 @@ fn queue_priority_and_timeout_are_range_checked() {
 
 #[test]
 fn a_queued_run_task_is_idempotent() {
-    let mut world = furnished();
+    let mut world = world_with_instance();
     let request = json!({"count": 2, "clientToken": "once", "queue": {}});
     let first = run(&mut world, &request).expect("the request is valid");
     world.apply(first.command.expect("a command queues the tasks"));
@@ -355,7 +355,7 @@ fn a_queued_run_task_is_idempotent() {
 
 #[test]
 fn a_cluster_without_hosts_borrows_shared_hosts_for_fargate_tasks() {
-    let mut world = furnished();
+    let mut world = world_with_instance();
     world.cluster("empty");
     let key = world.register(&json!({
         "family": "small", "networkMode": "awsvpc", "cpu": "256", "memory": "512",

@@ -1,14 +1,14 @@
 //! Tests each placement condition, using an instance that fails only that condition. Also tests that `apply` checks the
 //! conditions again.
 
-use super::{Conditions, Situation};
+use super::{Conditions, InstanceLoad};
 use crate::command::{Command, Outcome};
 use crate::core::id::{InstanceId, ServiceName, TaskId};
 use crate::ecs::attribute::CPU_ARCHITECTURE;
 use crate::ecs::command::StartTasks;
 use crate::ecs::container_instance::InstanceStatus;
 use crate::ecs::limits::TASKS_PER_INSTANCE;
-use crate::ecs::placement::refusal::Reason;
+use crate::ecs::placement::rejection::Reason;
 use crate::ecs::placement::{Constraint, PlacementRules};
 use crate::ecs::resource::Shortage;
 use crate::ecs::task_definition::TaskDefinition;
@@ -40,7 +40,7 @@ fn names_the_one_condition_that_fails() {
     let daemon = ServiceName::new("logs");
 
     type Change<'a> =
-        Box<dyn Fn(&mut crate::ecs::container_instance::ContainerInstance, &mut Situation<'a>) + 'a>;
+        Box<dyn Fn(&mut crate::ecs::container_instance::ContainerInstance, &mut InstanceLoad<'a>) + 'a>;
     let tasks = u32::try_from(TASKS_PER_INSTANCE).expect("the limit fits in a u32");
     let rows: Vec<(Change<'_>, Option<Reason>)> = vec![
         (Box::new(|_, _| {}), None),
@@ -76,18 +76,18 @@ fn names_the_one_condition_that_fails() {
         ),
         (Box::new(|_, situation| situation.group = 1), Some(Reason::DistinctInstance)),
         (
-            Box::new(|_, situation| situation.awaits = Some(&daemon)),
+            Box::new(|_, situation| situation.awaited_daemon = Some(&daemon)),
             Some(Reason::AwaitsDaemon(daemon.clone())),
         ),
     ];
     for (change, expected) in rows {
         let mut changed = good.clone();
-        let mut situation = Situation::of(&view, &good);
+        let mut situation = InstanceLoad::of(&view, &good);
         change(&mut changed, &mut situation);
-        let situation = Situation { instance: &changed, ..situation };
+        let situation = InstanceLoad { instance: &changed, ..situation };
         let reasons = conditions.reasons(&situation, &needs);
         assert_eq!(reasons, expected.clone().into_iter().collect::<Vec<_>>());
-        assert_eq!(conditions.admit(&situation, &needs), expected.is_none());
+        assert_eq!(conditions.are_met(&situation, &needs), expected.is_none());
     }
 }
 
@@ -109,10 +109,10 @@ fn apply_rejects_tasks_whose_constraints_no_longer_hold() {
         Outcome::Started { refused } => refused.into_iter().flat_map(|one| one.reasons).collect::<Vec<_>>(),
         other => panic!("{other:?}"),
     };
-    let refused = reasons(machine.must(start(vec![first.clone()])));
+    let refused = reasons(machine.must_apply(start(vec![first.clone()])));
     assert_eq!(refused, [Reason::MemberOf("attribute:rack == 1".into())]);
     let attributes = crate::ecs::attribute::Attributes::from_iter([("rack", Some("1"))]);
-    machine.must(Command::PutAttributes(vec![(InstanceId::new(1), attributes)]));
-    let refused = reasons(machine.must(start(vec![first, second])));
+    machine.must_apply(Command::PutAttributes(vec![(InstanceId::new(1), attributes)]));
+    let refused = reasons(machine.must_apply(start(vec![first, second])));
     assert_eq!(refused, [Reason::DistinctInstance], "the first took the instance");
 }

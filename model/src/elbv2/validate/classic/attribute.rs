@@ -10,7 +10,7 @@ use super::derive::Edit;
 use super::find;
 use crate::core::error::ApiError;
 use crate::elbv2::attribute::{
-    ACCESS_LOG_GROUP, ACCESS_LOG_PREFIX, ACCESS_LOGS, HTTP2, IDLE_TIMEOUT, KEEP_HOST,
+    ACCESS_LOG_GROUP, ACCESS_LOG_PREFIX, ACCESS_LOGS, HTTP2, IDLE_TIMEOUT, PRESERVE_HOST,
 };
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
@@ -24,7 +24,7 @@ const DRAINING_S: RangeInclusive<i32> = 1..=3_600;
 /// moment to learn that a task is stopping.
 const WITHOUT_DRAINING_S: i32 = 5;
 /// The maximum length of an access log's bucket name or prefix, which become parts of log group and log stream names.
-const LOG_NAME: usize = 256;
+const MAX_LOG_NAME_LENGTH: usize = 256;
 
 /// Returns the result of the Classic DescribeLoadBalancerAttributes.
 pub fn describe(name: &str, view: &State) -> Result<pb::LoadBalancerAttributes, ApiError> {
@@ -88,11 +88,11 @@ pub(super) fn defaults() -> pb::LoadBalancerAttributes {
 
 /// Maps Classic attributes to those of the underlying ELBv2 load balancer. A Classic Load Balancer does not support
 /// HTTP/2, and preserves the `Host` header.
-pub(super) fn of_balancer(attributes: &pb::LoadBalancerAttributes) -> BTreeMap<String, String> {
+pub(super) fn to_elbv2(attributes: &pb::LoadBalancerAttributes) -> BTreeMap<String, String> {
     let log = attributes.access_log.clone().unwrap_or_default();
     let all = [
         (HTTP2, false.to_string()),
-        (KEEP_HOST, true.to_string()),
+        (PRESERVE_HOST, true.to_string()),
         (IDLE_TIMEOUT, attributes.connection_settings.unwrap_or_default().idle_timeout().to_string()),
         (ACCESS_LOGS, log.enabled().to_string()),
         (ACCESS_LOG_GROUP, log.s3_bucket_name().to_owned()),
@@ -122,11 +122,12 @@ fn check_access_log(log: &pb::AccessLog) -> Result<(), ApiError> {
     if log.emit_interval.is_some_and(|minutes| ![5, 60].contains(&minutes)) {
         return Err(ApiError::invalid("EmitInterval must be 5 or 60"));
     }
-    let is_name =
-        |text: &str| text.len() <= LOG_NAME && text.bytes().all(|byte| (0x20..=0x7e).contains(&byte));
+    let is_name = |text: &str| {
+        text.len() <= MAX_LOG_NAME_LENGTH && text.bytes().all(|byte| (0x20..=0x7e).contains(&byte))
+    };
     if !is_name(log.s3_bucket_name()) || !is_name(log.s3_bucket_prefix()) {
         return Err(ApiError::invalid(format!(
-            "S3BucketName and S3BucketPrefix can have at most {LOG_NAME} printable characters"
+            "S3BucketName and S3BucketPrefix can have at most {MAX_LOG_NAME_LENGTH} printable characters"
         )));
     }
     if log.enabled() && log.s3_bucket_name().is_empty() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use berth_proto::classic::v1 as pb;
 use berth_proto::elb::v2 as elb;
 
-use super::super::{access_log_group, listener, next, put, tag, too_many};
+use super::super::{access_log_group, listener, next_generation, put, tag, too_many};
 use super::instance::Probe;
 use super::{attribute, policy};
 use crate::command::Command;
@@ -33,7 +33,7 @@ impl Edit {
     pub(super) fn of(balancer: &LoadBalancer) -> Self {
         let classic = balancer.classic.clone().unwrap_or_default();
         Self {
-            balancer: next(balancer),
+            balancer: next_generation(balancer),
             description: classic.description.to_owned_message(),
             attributes: classic.attributes.to_owned_message(),
         }
@@ -51,7 +51,7 @@ impl Edit {
         view: &State,
         admission: &mut Admission,
     ) -> Result<Vec<Command>, ApiError> {
-        self.balancer.settings.attributes = attribute::of_balancer(&self.attributes);
+        self.balancer.settings.attributes = attribute::to_elbv2(&self.attributes);
         let (mut commands, mut listeners) = (Vec::new(), Vec::new());
         let mut group_count = view.elb().groups.len();
         for described in &self.description.listener_descriptions {
@@ -74,7 +74,8 @@ impl Edit {
             }
         }
         for new in &listeners {
-            self.balancer.address = listener::free(new.port, &self.balancer, Some(admission), view)?;
+            self.balancer.address =
+                listener::address_for_port(new.port, &self.balancer, Some(admission), view)?;
         }
         let old = std::mem::replace(&mut self.balancer.listeners, listeners);
         let removed = old.iter().filter(|old| self.balancer.listeners.iter().all(|new| new.port != old.port));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use berth_proto::classic::v1 as pb;
 use berth_proto::elb::v2 as elb;
 
-use super::super::{next, put, replace_security_groups, replace_subnets};
+use super::super::{next_generation, put, replace_security_groups, replace_subnets};
 use super::derive::Edit;
 use super::find;
 use crate::core::error::{ApiError, Exception};
@@ -41,7 +41,7 @@ pub fn change_subnets(name: &str, add: &[String], remove: &[String], view: &Stat
     let request = elb::SetSubnetsRequest { subnets: subnets.clone(), ..elb::SetSubnetsRequest::default() };
     if subnets.is_empty() {
         // An empty subnet list is allowed, because Terraform detaches the old subnets before it attaches the new ones.
-        let mut next = next(balancer);
+        let mut next = next_generation(balancer);
         next.spec = Wire::new(elb::LoadBalancer {
             availability_zones: Vec::new(),
             ..balancer.spec.to_owned_message()

@@ -17,17 +17,19 @@ use crate::validate::{Accepted, Admission};
 const NAME_LENGTH: usize = 255;
 /// The maximum stickiness duration of a target group, in seconds. Also used for a policy without an expiration period,
 /// which on AWS lasts for the browser session.
-const LONGEST_S: i64 = 604_800;
+const MAX_DURATION_S: i64 = 604_800;
 
 /// Validates CreateLBCookieStickinessPolicy.
-pub fn create_for_own_cookie(
+pub fn create_for_lb_cookie(
     request: &pb::CreateLbCookieStickinessPolicyRequest,
     view: &State,
     admission: &mut Admission,
 ) -> Accepted<()> {
-    let mut edit = with_room(request.load_balancer_name(), request.policy_name(), view)?;
-    if !(0..=LONGEST_S).contains(&request.cookie_expiration_period()) {
-        return Err(ApiError::invalid(format!("CookieExpirationPeriod must be between 0 and {LONGEST_S}")));
+    let mut edit = edit_for_new_policy(request.load_balancer_name(), request.policy_name(), view)?;
+    if !(0..=MAX_DURATION_S).contains(&request.cookie_expiration_period()) {
+        return Err(ApiError::invalid(format!(
+            "CookieExpirationPeriod must be between 0 and {MAX_DURATION_S}"
+        )));
     }
     edit.description.policies.get_or_insert_default().lb_cookie_stickiness_policies.push(
         pb::LbCookieStickinessPolicy {
@@ -44,7 +46,7 @@ pub fn create_for_app_cookie(
     view: &State,
     admission: &mut Admission,
 ) -> Accepted<()> {
-    let mut edit = with_room(request.load_balancer_name(), request.policy_name(), view)?;
+    let mut edit = edit_for_new_policy(request.load_balancer_name(), request.policy_name(), view)?;
     let attribute = |(key, value)| elb::Attribute { key: Some(key), value: Some(value) };
     let attributes: Vec<_> = app_cookie(request.cookie_name()).into_iter().map(attribute).collect();
     Kind::Group.set(&BTreeMap::new(), &attributes)?;
@@ -132,8 +134,11 @@ pub(super) fn stickiness(
     }
     let own = policies.lb_cookie_stickiness_policies.iter().find(|policy| policy.policy_name() == name);
     let seconds = own.and_then(|policy| policy.cookie_expiration_period).filter(|seconds| *seconds > 0);
-    [(STICKY.to_owned(), true.to_string()), (STICKY_S.to_owned(), seconds.unwrap_or(LONGEST_S).to_string())]
-        .into()
+    [
+        (STICKY.to_owned(), true.to_string()),
+        (STICKY_S.to_owned(), seconds.unwrap_or(MAX_DURATION_S).to_string()),
+    ]
+    .into()
 }
 
 fn app_cookie(name: &str) -> BTreeMap<String, String> {
@@ -142,7 +147,7 @@ fn app_cookie(name: &str) -> BTreeMap<String, String> {
 }
 
 /// Starts an edit of a Classic Load Balancer, after checking that a new policy called `name` can be added to it.
-fn with_room(balancer: &str, name: &str, view: &State) -> Result<Edit, ApiError> {
+fn edit_for_new_policy(balancer: &str, name: &str, view: &State) -> Result<Edit, ApiError> {
     let edit = Edit::of(find(balancer, view)?);
     if !(1..=NAME_LENGTH).contains(&name.len())
         || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')

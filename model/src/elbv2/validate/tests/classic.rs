@@ -21,7 +21,9 @@ fn name() -> Option<String> {
 }
 
 fn change<T>(world: &mut World, decide: impl FnOnce(&State, &mut Admission) -> Accepted<T>) -> T {
-    make(world, |view, admission| decide(view, admission).map(|(subject, command)| (subject, Some(command))))
+    commit(world, |view, admission| {
+        decide(view, admission).map(|(subject, command)| (subject, Some(command)))
+    })
 }
 
 /// Returns a test world with a Classic Load Balancer `old`, which has HTTP on port 80 and TCP on port 5432.
@@ -53,7 +55,7 @@ fn listeners_health_checks_and_policies_reach_the_proxies() {
         policy_name: Some("sticky".into()),
         cookie_expiration_period: Some(600),
     };
-    change(&mut world, |view, admission| policy::create_for_own_cookie(&sticky, view, admission));
+    change(&mut world, |view, admission| policy::create_for_lb_cookie(&sticky, view, admission));
     let set = classic::SetLoadBalancerPoliciesOfListenerRequest {
         load_balancer_name: name(),
         load_balancer_port: Some(80),
@@ -107,7 +109,7 @@ fn classic_resources_are_hidden_from_elbv2_and_deleted_together() {
     };
     change(&mut world, |view, admission| listeners::create(&more, view, admission));
     assert!(world.try_apply(stale).is_err(), "it would leave the new listener's target group behind");
-    make(&mut world, |view, admission| api::delete(&delete, view, admission));
+    commit(&mut world, |view, admission| api::delete(&delete, view, admission));
     assert!(world.state.elb().is_empty());
 }
 
@@ -161,7 +163,7 @@ fn a_task_is_behind_the_listeners_of_its_host_ports() {
         health: Health::Unknown,
         last_log_lines: Vec::new(),
     }];
-    let places = crate::elbv2::view::target::places(&world.state, &service, &task);
+    let places = crate::elbv2::view::target::target_endpoints(&world.state, &service, &task);
     let [(group, address)] = places.as_slice() else { panic!("{places:?}") };
     assert!(group.contains("targetgroup/classic.old.80/"), "{group}");
     assert_eq!(address.to_string(), "10.0.0.7:8080");

@@ -3,13 +3,13 @@
 
 use berth_proto::elb::v2 as pb;
 
-use super::make;
-use crate::elbv2::compatibility::understood;
+use super::commit;
+use crate::elbv2::compatibility::downgrade_table;
 use crate::elbv2::validate;
 use crate::elbv2::view::table::table;
 use crate::state::State;
 use crate::validate::tests::world::{World, verdict};
-use crate::validate::{Admission, Decided};
+use crate::validate::{Admission, MaybeAccepted};
 
 fn group(world: &mut World, protocol: &str) -> String {
     let request = pb::CreateTargetGroupRequest {
@@ -19,7 +19,7 @@ fn group(world: &mut World, protocol: &str) -> String {
         target_type: Some("ip".into()),
         ..pb::CreateTargetGroupRequest::default()
     };
-    let name = make(world, |state, admission| validate::target_group::create(&request, state, admission));
+    let name = commit(world, |state, admission| validate::target_group::create(&request, state, admission));
     let made =
         world.state.elb().groups().find(|group| group.name == name).expect("the target group was created");
     made.arn(world.state.scope())
@@ -31,7 +31,7 @@ fn balancer(world: &mut World) -> String {
         r#type: Some("network".into()),
         ..pb::CreateLoadBalancerRequest::default()
     };
-    let name = make(world, |state, admission| validate::create_balancer(&request, state, admission));
+    let name = commit(world, |state, admission| validate::create_balancer(&request, state, admission));
     let made = world
         .state
         .elb()
@@ -45,7 +45,7 @@ fn listener(
     (balancer, protocol, group): (&str, &str, &str),
     view: &State,
     admission: &mut Admission,
-) -> Decided<validate::listener::Subject> {
+) -> MaybeAccepted<validate::listener::ListenerKey> {
     let action = pb::Action {
         r#type: Some("forward".into()),
         target_group_arn: Some(group.into()),
@@ -83,9 +83,9 @@ fn a_tcp_udp_listener_becomes_two_listeners_in_the_routing_table() {
     let mut world = World::new();
     let balancer = balancer(&mut world);
     let group = group(&mut world, "TCP_UDP");
-    make(&mut world, |state, admission| listener((&balancer, "TCP_UDP", &group), state, admission));
+    commit(&mut world, |state, admission| listener((&balancer, "TCP_UDP", &group), state, admission));
     let are_datagrams = |level| {
-        let listeners = understood(table(&world.state), level, true).listeners;
+        let listeners = downgrade_table(table(&world.state), level, true).listeners;
         listeners.iter().map(|listener| listener.is_datagram).collect::<Vec<_>>()
     };
     assert_eq!(are_datagrams(2), [false, true]);

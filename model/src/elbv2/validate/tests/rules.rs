@@ -3,11 +3,11 @@
 use berth_proto::elb::v2 as pb;
 use berth_proto::traffic::v1 as wire;
 
-use super::{balanced, make};
+use super::{commit, create_web_balancer};
 use crate::command::{Command, Outcome};
 use crate::core::error::ApiError;
 use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
-use crate::elbv2::compatibility::understood;
+use crate::elbv2::compatibility::downgrade_table;
 use crate::elbv2::validate::{self, listener, rule, tag, target, target_group};
 use crate::elbv2::view::table::table;
 use crate::state::State;
@@ -58,10 +58,10 @@ fn create(world: &mut World, priority: i32, conditions: Vec<pb::RuleCondition>) 
 #[test]
 fn a_legacy_condition_is_returned_with_its_per_field_config() {
     let mut world = World::new();
-    balanced(&mut world);
+    create_web_balancer(&mut world);
     let arn =
         create(&mut world, 10, vec![condition("path-pattern", &["/a/*"])]).expect("the request is valid");
-    let shown = rule::shown_by_arn(std::slice::from_ref(&arn), &world.state).expect("the rule exists");
+    let shown = rule::describe_by_arn(std::slice::from_ref(&arn), &world.state).expect("the rule exists");
     assert_eq!(shown[0].priority(), "10");
     let config =
         shown[0].conditions[0].path_pattern_config.as_ref().expect("the per-field configuration is set");
@@ -78,7 +78,7 @@ fn a_legacy_condition_is_returned_with_its_per_field_config() {
 #[test]
 fn invalid_rules_are_rejected_and_the_default_cannot_be_deleted() {
     let mut world = World::new();
-    balanced(&mut world);
+    create_web_balancer(&mut world);
     create(&mut world, 10, vec![condition("path-pattern", &["/a"])]).expect("the request is valid");
     let path = || vec![condition("path-pattern", &["/b"])];
     let rows = [
@@ -107,7 +107,7 @@ fn invalid_rules_are_rejected_and_the_default_cannot_be_deleted() {
 #[test]
 fn rules_swap_priorities_in_one_call() {
     let mut world = World::new();
-    balanced(&mut world);
+    create_web_balancer(&mut world);
     let one = create(&mut world, 1, vec![condition("path-pattern", &["/1"])]).expect("the request is valid");
     let two = create(&mut world, 2, vec![condition("path-pattern", &["/2"])]).expect("the request is valid");
     let pair =
@@ -125,17 +125,17 @@ fn rules_swap_priorities_in_one_call() {
 #[test]
 fn an_older_proxy_gets_no_listener_that_it_would_serve_incorrectly() {
     let mut world = World::new();
-    balanced(&mut world);
-    assert_eq!(understood(table(&world.state), 0, true).listeners.len(), 1);
+    create_web_balancer(&mut world);
+    assert_eq!(downgrade_table(table(&world.state), 0, true).listeners.len(), 1);
     create(&mut world, 1, vec![condition("path-pattern", &["/1"])]).expect("the request is valid");
-    assert_eq!(understood(table(&world.state), 0, true).listeners.len(), 0);
-    assert_eq!(understood(table(&world.state), 1, true).listeners[0].rules.len(), 2);
+    assert_eq!(downgrade_table(table(&world.state), 0, true).listeners.len(), 0);
+    assert_eq!(downgrade_table(table(&world.state), 1, true).listeners[0].rules.len(), 2);
 }
 
 #[test]
 fn rules_and_target_group_changes_need_feature_level_4() {
     let mut world = World::new();
-    let group = balanced(&mut world);
+    let group = create_web_balancer(&mut world);
     let level = |command: Command| command.level();
     let request = pb::CreateRuleRequest {
         listener_arn: Some(listener_arn(&world)),
@@ -157,7 +157,7 @@ fn rules_and_target_group_changes_need_feature_level_4() {
 }
 
 /// Returns the security group `front`, which allows TCP traffic to `port` from the CIDR block `from`.
-pub(crate) fn lets_in(port: u16, from: &str) -> SecurityGroup {
+pub(crate) fn group_allowing(port: u16, from: &str) -> SecurityGroup {
     let peer = Peer::Addresses(from.parse().expect("a valid CIDR block"));
     SecurityGroup {
         id: "sg-1".into(),
@@ -173,10 +173,10 @@ pub(crate) fn lets_in(port: u16, from: &str) -> SecurityGroup {
 #[test]
 fn security_groups_restrict_the_sources_of_a_listener() {
     let mut world = World::new();
-    balanced(&mut world);
+    create_web_balancer(&mut world);
     let arn =
         world.state.elb().balancers().next().expect("the load balancer was created").arn(world.state.scope());
-    world.apply(Command::PutSecurityGroup(Box::new(lets_in(80, "10.0.0.0/8"))));
+    world.apply(Command::PutSecurityGroup(Box::new(group_allowing(80, "10.0.0.0/8"))));
     let set = pb::SetSecurityGroupsRequest {
         load_balancer_arn: Some(arn),
         security_groups: vec!["front".into()],
@@ -194,7 +194,7 @@ fn security_groups_restrict_the_sources_of_a_listener() {
 #[test]
 fn a_manually_registered_target_is_routed_to_and_reports_health() {
     let mut world = World::new();
-    let group = balanced(&mut world);
+    let group = create_web_balancer(&mut world);
     let named = |id: &str, port| pb::TargetDescription { id: Some(id.into()), port, ..Default::default() };
     let request = |targets| pb::RegisterTargetsRequest { target_group_arn: Some(group.clone()), targets };
     let register = request(vec![named("10.0.0.1", None), named("10.0.0.2", Some(81))]);
@@ -215,7 +215,7 @@ fn a_manually_registered_target_is_routed_to_and_reports_health() {
         said("10.0.0.9:80", wire::TargetHealth::Draining, ""),
     ];
     let reports = [wire::Report { targets, ..Default::default() }];
-    let told = |targets: Vec<pb::TargetDescription>| {
+    let reported = |targets: Vec<pb::TargetDescription>| {
         let request = pb::DescribeTargetHealthRequest { target_group_arn: Some(group.clone()), targets };
         let all = target::health(&request, &world.state, &reports).expect("the target group exists");
         let one = |one: pb::TargetHealthDescription| {
@@ -233,8 +233,8 @@ fn a_manually_registered_target_is_routed_to_and_reports_health() {
         row("10.0.0.2", "unhealthy", "Target.ResponseCodeMismatch"),
         row("10.0.0.9", "draining", "Target.DeregistrationInProgress"),
     ];
-    assert_eq!(told(Vec::new()), expected);
-    assert_eq!(told(vec![named("10.0.0.7", None)]), [row("10.0.0.7", "unused", "Target.NotRegistered")]);
+    assert_eq!(reported(Vec::new()), expected);
+    assert_eq!(reported(vec![named("10.0.0.7", None)]), [row("10.0.0.7", "unused", "Target.NotRegistered")]);
     let deregister = pb::DeregisterTargetsRequest {
         target_group_arn: Some(group.clone()),
         targets: vec![named("10.0.0.1", None)],
@@ -246,7 +246,7 @@ fn a_manually_registered_target_is_routed_to_and_reports_health() {
 #[test]
 fn a_protected_load_balancer_cannot_be_deleted() {
     let mut world = World::new();
-    balanced(&mut world);
+    create_web_balancer(&mut world);
     let arn = Some(
         world.state.elb().balancers().next().expect("the load balancer was created").arn(world.state.scope()),
     );
@@ -266,14 +266,14 @@ fn a_protected_load_balancer_cannot_be_deleted() {
 #[test]
 fn splitting_traffic_over_sticky_groups_needs_group_stickiness() {
     let mut world = World::new();
-    let one = balanced(&mut world);
+    let one = create_web_balancer(&mut world);
     let request = pb::CreateTargetGroupRequest {
         name: Some("other".into()),
         protocol: Some("HTTP".into()),
         port: Some(80),
         ..Default::default()
     };
-    make(&mut world, |view, admission| target_group::create(&request, view, admission));
+    commit(&mut world, |view, admission| target_group::create(&request, view, admission));
     let other =
         world.state.elb().groups().find(|group| group.name == "other").expect("the target group was created");
     let other = other.arn(world.state.scope());

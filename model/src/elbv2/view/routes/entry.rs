@@ -33,7 +33,7 @@ pub(super) enum Value {
 }
 
 /// A routing table entry, rendered for one particular proxy.
-pub(super) struct Rendered<'a> {
+pub(super) struct RenderedEntry<'a> {
     entry: &'a Entry,
     /// The encoded proxy-specific fields that are appended to the shared body. Protobuf decoding merges them into the
     /// message.
@@ -83,7 +83,7 @@ impl Entry {
         self.handover.is_none() && self.checkers.as_ref().is_some_and(|all| all.iter().all(|id| id != proxy))
     }
 
-    pub(super) fn render(&self, proxy: &str, clients: &Clients) -> Rendered<'_> {
+    pub(super) fn render(&self, proxy: &str, clients: &Clients) -> RenderedEntry<'_> {
         let suffix = match (&self.value, &self.policy) {
             (Value::Listener(_), Some(policy)) => {
                 policy.additions(clients).map(|additions| additions.written()).unwrap_or_default()
@@ -96,13 +96,13 @@ impl Entry {
         let handover = self.handover.as_ref().map(|it| (&it.restored, &it.stopping));
         let is_common = suffix.is_empty() && handover.is_none();
         let version = if is_common { self.hash } else { hash(&(self.hash, &suffix, handover)) };
-        Rendered { entry: self, suffix, version }
+        RenderedEntry { entry: self, suffix, version }
     }
 }
 
-// === impl Rendered ===
+// === impl RenderedEntry ===
 
-impl Rendered<'_> {
+impl RenderedEntry<'_> {
     pub(super) fn message(&self, key: u64) -> wire::Entry {
         let kind = match self.entry.value {
             Value::Listener(_) => wire::EntryKind::Listener,

@@ -74,7 +74,7 @@ impl Index {
 
     /// Returns the keys of the routing table entries that may be specific to `proxy`, because of the health checks that
     /// it runs or the client tasks on its host.
-    pub(super) fn particular(&self, proxy: &str, clients: &Clients) -> BTreeSet<u64> {
+    pub(super) fn proxy_specific_keys(&self, proxy: &str, clients: &Clients) -> BTreeSet<u64> {
         let features = clients.callers().map(Feature::Caller).chain([Feature::Checker(proxy)]);
         let mentions = |feature: u64| self.mentions.range((feature, 0)..=(feature, u64::MAX));
         features.flat_map(|feature| mentions(hash(&feature))).map(|(_, key)| *key).collect()

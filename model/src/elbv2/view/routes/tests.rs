@@ -12,13 +12,13 @@ use super::*;
 use crate::command::Command;
 use crate::core::id::{InstanceId, TaskId};
 use crate::core::wire::Wire;
-use crate::ec2::network::Membership;
+use crate::ec2::network::AwsvpcConfig;
 use crate::ec2::security_group::{Protocol, Rule, SecurityGroup};
 use crate::ecs::command::{StartTasks, StopTasks, TaskReport};
 use crate::ecs::task::{Observed, StopCode, Task, TaskStatus};
 use crate::ecs::validate::{cluster, service};
-use crate::elbv2::health::HealthNote;
-use crate::elbv2::validate::tests::balanced;
+use crate::elbv2::health::HealthUpdate;
+use crate::elbv2::validate::tests::create_web_balancer;
 use crate::elbv2::{self, Target};
 use crate::fixture::{self, START};
 use crate::validate::tests::json::message;
@@ -59,7 +59,7 @@ impl Shop {
                 needed.map(|name| (name.as_str(), None)).collect(),
             )]));
         }
-        let group = balanced(&mut world);
+        let group = create_web_balancer(&mut world);
         for number in 0..3 {
             let network = json!({"subnets": ["subnet-1"], "securityGroups": [format!("sg-{number}")]});
             let mut request = json!({
@@ -90,12 +90,13 @@ impl Shop {
         let definition = state.task_definition(&owner.task_definition).expect("registered");
         let task =
             fixture::service_task(self.tasks.into(), host.into(), definition, owner, owner.deployments[0].id);
-        let network = Membership { security_groups: vec![format!("sg-{service}")], ..Membership::default() };
+        let network =
+            AwsvpcConfig { security_groups: vec![format!("sg-{service}")], ..AwsvpcConfig::default() };
         let (id, by) = (task.id, Some((owner.key.clone(), owner.generation)));
         let tasks = vec![Task { network: Some(Arc::new(network)), ..task }];
         self.world.apply(Command::StartTasks(StartTasks { service: by, tasks }));
         let address = Some(Ipv4Addr::new(10, 0, host, self.tasks));
-        self.report(id, Observed { address, ..fixture::seen(1, TaskStatus::Running, START) });
+        self.report(id, Observed { address, ..fixture::observation(1, TaskStatus::Running, START) });
         id
     }
 
@@ -121,7 +122,7 @@ impl Shop {
         let rule = Rule::new(Protocol::Tcp, Some((80, 8080)), Peer::Group(format!("sg-{from}")));
         let group = SecurityGroup {
             generation: self.world.state.security_group(&id).map_or(1, |known| known.generation + 1),
-            egress: vec![if is_strict { rule.clone() } else { Rule::everything() }],
+            egress: vec![if is_strict { rule.clone() } else { Rule::allow_all() }],
             ingress: vec![rule],
             name: id.clone(),
             id: id.clone(),
@@ -140,7 +141,7 @@ impl Shop {
                 return;
             }
             3 => return self.stop(task),
-            4 => return self.report(task, fixture::seen(2, TaskStatus::Stopped, START)),
+            4 => return self.report(task, fixture::observation(2, TaskStatus::Stopped, START)),
             5 | 6 => return self.put_group(one, other, kind == 6),
             7 => Command::SetInstanceConnected {
                 id: InstanceId::new(u128::from(one) + 1),
@@ -167,7 +168,7 @@ impl Shop {
             }
             _ => {
                 let (checkers, id) = (vec![format!("h{one}")], tables.groups["web"].id);
-                let note = HealthNote { group: "web".to_owned(), id, checkers, verdicts: Vec::new() };
+                let note = HealthUpdate { group: "web".to_owned(), id, checkers, verdicts: Vec::new() };
                 Command::Elb(elbv2::Command::NoteHealth(vec![note]))
             }
         };
@@ -185,13 +186,20 @@ struct Proxy {
 impl Proxy {
     /// Computes the update that the publisher and the session would send after `routes` changed, and applies it to this
     /// simulated proxy.
-    fn follow(&mut self, name: &str, routes: &mut Routes, old: &Table, changed: &Changed) -> wire::Update {
-        let known = self.sent.as_ref().map(|(_, known)| known).filter(|it| !changed.affects(name, &it.host));
+    fn follow(
+        &mut self,
+        name: &str,
+        routes: &mut Routes,
+        old: &Table,
+        route_changes: &RouteChanges,
+    ) -> wire::Update {
+        let known =
+            self.sent.as_ref().map(|(_, known)| known).filter(|it| !route_changes.affects(name, &it.host));
         let fresh = || Subscriber { id: name.to_owned(), has_keys: true, host: routes.host(name) };
         let proxy = known.cloned().unwrap_or_else(fresh);
         let table = routes.table();
         let update = match &self.sent {
-            Some((_, was)) if *was == proxy && !table.since(old).affects(&proxy) => {
+            Some((_, was)) if *was == proxy && !table.diff_since(old).affects(&proxy) => {
                 return wire::Update::default();
             }
             Some((old, was)) => table.update(&proxy, old, was),
@@ -225,7 +233,7 @@ impl Proxy {
 }
 
 /// Normalises a routing table for comparison: sorts it, and clears the health fields that the reference table lacks.
-fn normal(mut table: wire::Table) -> wire::Table {
+fn normalize(mut table: wire::Table) -> wire::Table {
     table.listeners.sort_by_key(|listener| (listener.address.clone(), listener.port));
     table.target_groups.sort_by_key(|group| group.arn.clone());
     for listener in &mut table.listeners {
@@ -251,10 +259,10 @@ fn expected(state: &State, host: usize) -> wire::Table {
             table.target_groups.retain(|group| group.arn != listener.shares[0].target_group);
         }
     }
-    normal(table)
+    normalize(table)
 }
 
-fn update(routes: &mut Routes, state: &State) -> (Table, Changed) {
+fn update(routes: &mut Routes, state: &State) -> (Table, RouteChanges) {
     (routes.table().clone(), routes.update(state, START, &|_| String::new()))
 }
 
@@ -284,12 +292,12 @@ proptest! {
                 let name = format!("h{host}");
                 proxy.follow(&name, &mut routes, &old, &changed);
                 let expected = expected(&shop.world.state, host);
-                prop_assert_eq!(&normal(proxy.table()), &expected, "{}", name);
+                prop_assert_eq!(&normalize(proxy.table()), &expected, "{}", name);
                 let (sent, known) = (&proxy.sent.as_ref().unwrap().1, proxy.digests());
                 prop_assert_eq!(routes.table().resume(sent, &known), wire::Update::default(), "{} resumes", name);
                 let mut whole = wire::Table::default();
                 routes.table().fill(sent, &mut whole);
-                prop_assert_eq!(&normal(whole), &expected, "the whole table of {}", name);
+                prop_assert_eq!(&normalize(whole), &expected, "the whole table of {}", name);
                 let is_followed = shop.world.state.elb().health("web").is_some_and(|it| !it.checkers.contains(&name));
                 prop_assert_eq!(proxy.table().target_groups.iter().any(|it| it.is_checked_elsewhere), is_followed);
             }
@@ -311,7 +319,7 @@ fn a_change_reaches_only_the_proxies_that_need_it_and_a_reconnect_resends_nothin
     assert_eq!(follow(&shop, &mut routes, &mut proxies), [5, 4], "three listeners, and the groups in use");
     shop.world.cluster("unrelated");
     let (old, _) = update(&mut routes, &shop.world.state);
-    assert!(routes.table().since(&old).is_empty());
+    assert!(routes.table().diff_since(&old).is_empty());
     shop.start(1, 3);
     assert_eq!(follow(&shop, &mut routes, &mut proxies), [1, 0], "no task on h2 may call it");
     shop.start(0, 3);
@@ -336,7 +344,7 @@ fn a_reconnect_renders_only_the_entries_that_mention_its_host() {
     update(&mut routes, &shop.world.state);
     let particular = ["h1", "h2", "h3"].map(|name| {
         let clients = routes.host(name).clients;
-        routes.table().index.particular(name, &clients).len()
+        routes.table().index.proxy_specific_keys(name, &clients).len()
     });
     assert_eq!(particular, [2, 3, 0], "the listener and the group of one port, and h2 checks a group");
 }

@@ -8,7 +8,7 @@ use berth_proto::routes::{bucket, digests};
 use berth_proto::traffic::v1 as wire;
 use imbl::OrdMap;
 
-use super::entry::{Entry, Rendered, Value};
+use super::entry::{Entry, RenderedEntry, Value};
 use super::index::{Index, plain_version};
 use crate::core::diff::changes;
 use crate::servicediscovery::view::admission::Clients;
@@ -16,13 +16,13 @@ use crate::servicediscovery::view::admission::Clients;
 /// One version of a region's routing table.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
-    entries: OrdMap<u64, Shared>,
+    entries: OrdMap<u64, SharedEntry>,
     pub(super) index: Index,
 }
 
 /// The entries that differ between two versions of a routing table, with their old and new values.
 #[derive(Debug)]
-pub struct Difference<'a>(Vec<[Option<&'a Shared>; 2]>);
+pub struct Difference<'a>(Vec<[Option<&'a SharedEntry>; 2]>);
 
 /// A proxy that receives routing updates.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -45,9 +45,9 @@ pub struct Host {
 
 /// A shared routing table entry that is compared by pointer.
 #[derive(Clone, Debug)]
-struct Shared(Arc<Entry>);
+struct SharedEntry(Arc<Entry>);
 
-impl PartialEq for Shared {
+impl PartialEq for SharedEntry {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -62,19 +62,19 @@ impl Table {
         if self.entries.get(&key).is_none_or(|known| *known.0 != entry) {
             self.remove(key);
             self.index.add(key, &entry);
-            self.entries.insert(key, Shared(Arc::new(entry)));
+            self.entries.insert(key, SharedEntry(Arc::new(entry)));
         }
         key
     }
 
     pub(super) fn remove(&mut self, key: u64) {
-        if let Some(Shared(old)) = self.entries.remove(&key) {
+        if let Some(SharedEntry(old)) = self.entries.remove(&key) {
             self.index.remove(key, &old);
         }
     }
 
     /// Returns the entries that have changed since the version `old`.
-    pub fn since<'a>(&'a self, old: &'a Self) -> Difference<'a> {
+    pub fn diff_since<'a>(&'a self, old: &'a Self) -> Difference<'a> {
         Difference(changes(&old.entries, &self.entries).map(|(_, old, new)| [old, new]).collect())
     }
 
@@ -88,7 +88,8 @@ impl Table {
                 let policy = self.entries.get(key).and_then(|entry| entry.0.policy.as_ref());
                 policy.is_some_and(|policy| policy.distinguishes(before, now))
             };
-            let [then, next] = [before, now].map(|clients| self.index.particular(&proxy.id, clients));
+            let [then, next] =
+                [before, now].map(|clients| self.index.proxy_specific_keys(&proxy.id, clients));
             keys.extend(then.union(&next).copied().filter(is_affected));
         }
         let mut update = wire::Update::default();
@@ -120,7 +121,7 @@ impl Table {
 
     /// Returns the digest that `proxy` has for each hash bucket of entries when its table is up to date.
     fn digests(&self, proxy: &Subscriber) -> Vec<u64> {
-        let keys = self.index.particular(&proxy.id, &proxy.host.clients);
+        let keys = self.index.proxy_specific_keys(&proxy.id, &proxy.host.clients);
         let entries: Vec<_> =
             keys.into_iter().filter_map(|key| Some((key, self.entries.get(&key)?))).collect();
         let own = entries.iter().filter_map(|(key, entry)| Some((*key, proxy.render(Some(entry))?.version)));
@@ -133,7 +134,7 @@ impl Table {
 
     /// Adds all entries to `table`, for an older proxy that receives whole tables and checks every target.
     pub fn fill(&self, proxy: &Subscriber, table: &mut wire::Table) {
-        for Shared(entry) in self.entries.values().filter(|entry| proxy.needs(entry)) {
+        for SharedEntry(entry) in self.entries.values().filter(|entry| proxy.needs(entry)) {
             match &entry.value {
                 Value::Listener(listener) => {
                     let mut listener = (**listener).clone();
@@ -167,7 +168,7 @@ impl Difference<'_> {
         self.0.iter().any(|pair| match pair {
             // Often a target group differs only in which proxies run its health checks. That affects only the proxies
             // that start or stop checking it.
-            [Some(Shared(old)), Some(Shared(new))]
+            [Some(SharedEntry(old)), Some(SharedEntry(new))]
                 if old.checkers != new.checkers && old.hash == new.hash =>
             {
                 old.handover != new.handover
@@ -181,11 +182,11 @@ impl Difference<'_> {
 // === impl Subscriber ===
 
 impl Subscriber {
-    fn needs(&self, entry: &Shared) -> bool {
+    fn needs(&self, entry: &SharedEntry) -> bool {
         entry.0.is_for(self.has_keys, &self.host.clients)
     }
 
-    fn render<'a>(&self, entry: Option<&'a Shared>) -> Option<Rendered<'a>> {
+    fn render<'a>(&self, entry: Option<&'a SharedEntry>) -> Option<RenderedEntry<'a>> {
         entry.filter(|entry| self.needs(entry)).map(|entry| entry.0.render(&self.id, &self.host.clients))
     }
 }

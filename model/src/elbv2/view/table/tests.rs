@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::elbv2::view::target::{places, registered};
-use crate::servicediscovery::view::connect::{self, is_of_names};
+use crate::elbv2::view::target::{registered, target_endpoints};
+use crate::servicediscovery::view::connect::{self, is_service_connect_target};
 
 /// Builds the whole routing table of a region from scratch, without target health results or private keys. Tests
 /// compare the incrementally updated table with it.
@@ -14,22 +14,22 @@ pub(crate) fn table(view: &State) -> wire::Table {
     let used: BTreeSet<&str> = tables.balancers().flat_map(LoadBalancer::groups).collect();
     let of = |balancer| listeners(view, balancer);
     let (named, mut named_groups) = connect::listeners(view);
-    let passage = connect::passage(&named_groups);
-    let listeners = tables.balancers().flat_map(of).chain(named).chain(passage).collect();
+    let tunnel = connect::tunnel_listener(&named_groups);
+    let listeners = tables.balancers().flat_map(of).chain(named).chain(tunnel).collect();
     let secure = named_groups.iter().filter(|group| group.is_secure).map(|group| group.arn.clone());
     let secure: BTreeSet<String> = secure.collect();
     let mut hosts: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
     let mut targets: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut zones: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
-    for service in view.services().filter(|service| service.is_balanced() || service.is_connected()) {
+    for service in view.services().filter(|service| service.is_balanced() || service.has_connect_ports()) {
         let serving = view.tasks_of(&service.key).filter(|task| task.is_running() && view.is_reachable(task));
         for task in serving {
             let zone = view.instance(task.instance).map(|host| host.zone()).unwrap_or_default();
-            for place in places(view, service, task) {
-                let (is_named, (group, address)) = (is_of_names(&place), place);
+            for place in target_endpoints(view, service, task) {
+                let (is_named, (group, address)) = (is_service_connect_target(&place), place);
                 if secure.contains(&group) {
                     // Skip a task whose host address is unknown, because it could only be reached unencrypted.
-                    let Some(host) = view.host_of(task) else { continue };
+                    let Some(host) = view.host_address_of(task) else { continue };
                     hosts.entry(group.clone()).or_default().insert(address.to_string(), host.to_string());
                 }
                 if is_named && !zone.is_empty() {

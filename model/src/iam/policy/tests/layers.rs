@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{ANA, USER, document};
-use crate::iam::policy::{Attached, Caller, Context, Decision, Document, Kind, Policies, Request, evaluate};
+use crate::iam::policy::{
+    AttachedPolicy, Caller, Context, Decision, Document, Kind, Policies, Request, evaluate,
+};
 
 const ROLE: &str = "arn:aws:iam::000000000000:role/team/web";
 const SESSION: &str = "arn:aws:sts::000000000000:assumed-role/web/one";
@@ -22,8 +24,8 @@ fn identity(word: &str) -> Option<Document> {
     Some(document(&json!({"Effect": effect, "Action": action, "Resource": "*"}), Kind::Identity))
 }
 
-fn attached(document: &Document) -> Attached<'_> {
-    Attached { name: "test", document }
+fn attached(document: &Document) -> AttachedPolicy<'_> {
+    AttachedPolicy { name: "test", document }
 }
 
 /// Evaluates a request and returns the type of policy that decided it, prefixed with `+` for an allow, `!` for an

@@ -5,8 +5,8 @@ use proptest::sample::{Index, select};
 use serde_json::{Value, json};
 
 use super::{ANA, allows, document};
-use crate::core::pattern::is_like;
-use crate::iam::policy::{Attached, Context, Kind, Policies, Request, evaluate};
+use crate::core::pattern::matches_wildcard;
+use crate::iam::policy::{AttachedPolicy, Context, Kind, Policies, Request, evaluate};
 
 const SAMPLE: &str = r#"{"Version": "2012-10-17", "Statement": [{"Sid": "é\u00e9", "Effect": "Allow",
 "Action": ["ecs:*"], "NotResource": "arn:${aws:username, 'a'}/*", "Condition": {"IpAddress": {"a": "10.0.0.0/8"},
@@ -29,8 +29,8 @@ fn statements() -> impl Strategy<Value = Vec<Value>> {
 /// evaluator.
 fn expected(statements: &[Value], action: &str, resource: &str) -> bool {
     let covers = |statement: &Value, name: &str, text: &str| match statement[name].as_str() {
-        Some(pattern) => is_like(text, pattern),
-        None => !is_like(text, statement[format!("Not{name}")].as_str().unwrap()),
+        Some(pattern) => matches_wildcard(text, pattern),
+        None => !matches_wildcard(text, statement[format!("Not{name}")].as_str().unwrap()),
     };
     let applying =
         statements.iter().filter(|it| covers(it, "Action", action) && covers(it, "Resource", resource));
@@ -45,7 +45,7 @@ proptest! {
     fn wildcards_match_like_the_reference(pattern in "[abé*?]{0,7}", text in "[abé]{0,7}") {
         let statement = json!({"Effect": "Allow", "Action": "*", "Resource": format!("arn:{pattern}")});
         let allowed = allows(&document(&statement, Kind::Identity), "a:B", &format!("arn:{text}"), &[]);
-        prop_assert_eq!(allowed, is_like(&text, &pattern));
+        prop_assert_eq!(allowed, matches_wildcard(&text, &pattern));
     }
 
     #[test]
@@ -55,7 +55,7 @@ proptest! {
         resource in "arn:[xy]{1,2}",
     ) {
         let documents = layers.clone().map(|statements| document(&statements.into(), Kind::Identity));
-        let [one, other, boundary, session] = documents.each_ref().map(|document| Attached { name: "", document });
+        let [one, other, boundary, session] = documents.each_ref().map(|document| AttachedPolicy { name: "", document });
         let request = Request { caller: ANA, action: &action, resource: &resource, context: &Context::default() };
         let holds = |statements: &[Value]| expected(statements, &action, &resource);
         let mut policies = Policies { identity: vec![one, other], ..Policies::default() };

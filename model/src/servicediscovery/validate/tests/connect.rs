@@ -8,17 +8,17 @@ use crate::core::id::ServiceKey;
 use crate::ecs::command::{AdvanceService, RolloutStep};
 use crate::ecs::service::rollout::Stage;
 use crate::ecs::validate::{cluster, service};
-use crate::elbv2::compatibility::understood;
-use crate::elbv2::validate::tests::rules::lets_in;
+use crate::elbv2::compatibility::downgrade_table;
+use crate::elbv2::validate::tests::rules::group_allowing;
 use crate::elbv2::view::table::table;
 use crate::servicediscovery::view::dns::Names;
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
 
 /// Creates a cluster with the default Service Connect namespace `shop`, and a web server's task definition.
-fn shop() -> World {
+fn world_with_namespace() -> World {
     let mut world = World::new();
-    meet_in(&mut world, "default", "shop");
+    set_default_namespace(&mut world, "default", "shop");
     let ports = json!([
         {"containerPort": 8080, "name": "http", "appProtocol": "http"},
         {"containerPort": 53, "name": "names", "protocol": "udp"},
@@ -30,7 +30,7 @@ fn shop() -> World {
     world
 }
 
-fn meet_in(world: &mut World, cluster: &str, namespace: &str) {
+fn set_default_namespace(world: &mut World, cluster: &str, namespace: &str) {
     let request = json!({"cluster": cluster, "serviceConnectDefaults": {"namespace": namespace}});
     let mut admission = world.admission();
     let (_, command) = cluster::update(&message(&request), &world.state, &mut admission)
@@ -53,22 +53,22 @@ fn named(alias: Json) -> Json {
 }
 
 /// Returns the DNS names that tasks can resolve, each with its virtual IP.
-fn told(world: &World) -> Vec<(String, String)> {
-    let whole = Names::of(&world.state).whole();
+fn resolvable_names(world: &World) -> Vec<(String, String)> {
+    let whole = Names::of(&world.state).snapshot();
     whole.names.into_iter().map(|name| (name.name, name.endpoint)).collect()
 }
 
 fn names(world: &World) -> Vec<String> {
-    told(world).into_iter().map(|(name, _)| name).collect()
+    resolvable_names(world).into_iter().map(|(name, _)| name).collect()
 }
 
 #[test]
 fn a_port_has_a_name_and_virtual_ip_until_its_service_is_deleted() {
-    let mut world = shop();
+    let mut world = world_with_namespace();
     let alias = json!({"clientAliases": [{"port": 80, "dnsName": "Web"}]});
     let (key, command) = create(&mut world, "web", &named(alias)).expect("the service is accepted");
     world.apply(command);
-    let told = told(&world);
+    let told = resolvable_names(&world);
     let [(plain, address), (full, same)] = told.as_slice() else { panic!("{told:?}") };
     assert_eq!((plain.as_str(), full.as_str(), address), ("web", "web.shop", same));
 
@@ -78,7 +78,7 @@ fn a_port_has_a_name_and_virtual_ip_until_its_service_is_deleted() {
     let http = listener.http.as_ref().expect("the listener has HTTP settings");
     assert_eq!((http.request_timeout_s, http.idle_timeout_s), (15, 300));
     assert_eq!(served.target_groups.len(), 1);
-    let older = understood(served, 4, true);
+    let older = downgrade_table(served, 4, true);
     assert!(older.listeners.is_empty() && older.target_groups.is_empty(), "older proxies are not told");
 
     let request = json!({"cluster": "default", "service": key.name.to_string(), "force": true});
@@ -94,17 +94,16 @@ fn a_port_has_a_name_and_virtual_ip_until_its_service_is_deleted() {
 
 #[test]
 fn a_tls_port_is_served_only_by_proxies_that_support_the_mtls_tunnel() {
-    let mut world = shop();
-    let issuer =
-        json!({"issuerCertificateAuthority": {"awsPcaAuthorityArn": world.state.scope().authority()}});
+    let mut world = world_with_namespace();
+    let issuer = json!({"issuerCertificateAuthority": {"awsPcaAuthorityArn": world.state.scope().certificate_authority()}});
     let (_, command) =
         create(&mut world, "web", &named(json!({"tls": issuer}))).expect("the service is accepted");
     assert_eq!(command.level(), 11);
     world.apply(command);
     let served = table(&world.state);
-    let [port, passage] = served.listeners.as_slice() else { panic!("{served:?}") };
-    assert!(!port.is_passage && passage.is_passage && served.target_groups[0].is_secure);
-    for older in [understood(served.clone(), 5, true), understood(served, 6, false)] {
+    let [port, tunnel] = served.listeners.as_slice() else { panic!("{served:?}") };
+    assert!(!port.is_passage && tunnel.is_passage && served.target_groups[0].is_secure);
+    for older in [downgrade_table(served.clone(), 5, true), downgrade_table(served, 6, false)] {
         assert!(older.listeners.is_empty() && older.target_groups.is_empty(), "{older:?}");
     }
 }
@@ -112,13 +111,13 @@ fn a_tls_port_is_served_only_by_proxies_that_support_the_mtls_tunnel() {
 #[test]
 fn after_a_restore_proxies_keep_the_targets_of_stateless_services_for_a_limited_time() {
     let at = |seconds: i64| crate::core::time::Timestamp::from_unix_ms(seconds * 1_000);
-    let mut world = shop();
+    let mut world = world_with_namespace();
     let (key, command) = create(&mut world, "web", &named(json!({}))).expect("the service is accepted");
     world.apply(command);
     let kept =
         |world: &World, seconds| crate::elbv2::view::handover::target_groups(&world.state, at(seconds)).len();
     assert_eq!(kept(&world, 1), 0, "nothing was restored");
-    world.state.go_on_at(1_000, at(0));
+    world.state.resume_at(1_000, at(0));
     assert_eq!([1, 119, 120].map(|seconds| kept(&world, seconds)), [1, 1, 0]);
     let mut single = (**world.state.service(&key).unwrap()).clone();
     single.bounds.maximum_percent = 100;
@@ -127,7 +126,7 @@ fn after_a_restore_proxies_keep_the_targets_of_stateless_services_for_a_limited_
 
 #[test]
 fn invalid_or_unsupported_configurations_are_rejected() {
-    let mut world = shop();
+    let mut world = world_with_namespace();
     let one = |change: Json| named(change);
     let invalid = |text: &str| format!("InvalidParameterException: {text}");
     let later = |what: &str| format!("UnsupportedFeatureException: {what} is not supported yet.");
@@ -168,7 +167,7 @@ fn invalid_or_unsupported_configurations_are_rejected() {
 
 #[test]
 fn the_second_of_two_concurrent_claims_of_a_name_is_rejected() {
-    let mut world = shop();
+    let mut world = world_with_namespace();
     let first = create(&mut world, "first", &named(json!({}))).expect("the discovery name is free");
     let second = create(&mut world, "second", &named(json!({})))
         .expect("the name is free until the first command is applied");
@@ -183,8 +182,8 @@ fn the_second_of_two_concurrent_claims_of_a_name_is_rejected() {
 
 #[test]
 fn an_ambiguous_alias_resolves_only_with_its_namespace() {
-    let mut world = shop();
-    meet_in(&mut world, "default", "other");
+    let mut world = world_with_namespace();
+    set_default_namespace(&mut world, "default", "other");
     let alias = |namespace: &str| {
         with(
             &named(json!({"clientAliases": [{"port": 80, "dnsName": "web"}]})),
@@ -197,13 +196,13 @@ fn an_ambiguous_alias_resolves_only_with_its_namespace() {
     }
     assert_eq!(names(&world), ["web.other", "web.shop"]);
     let stands: std::collections::BTreeSet<_> =
-        told(&world).into_iter().map(|(_, address)| address).collect();
+        resolvable_names(&world).into_iter().map(|(_, address)| address).collect();
     assert_eq!(stands.len(), 2);
 }
 
 #[test]
 fn security_groups_of_the_tasks_restrict_who_may_connect() {
-    let mut world = shop();
+    let mut world = world_with_namespace();
     let (_, made) = create(&mut world, "web", &named(json!({}))).expect("the service is accepted");
     world.apply(made);
     let restricted = |world: &World| {
@@ -211,7 +210,7 @@ fn security_groups_of_the_tasks_restrict_who_may_connect() {
         served.listeners.iter().map(|one| (one.is_restricted, one.sources.clone())).collect::<Vec<_>>()
     };
     assert_eq!(restricted(&world), [(false, Vec::new())], "a group that nobody made restricts nothing");
-    world.apply(Command::PutSecurityGroup(Box::new(lets_in(8080, "10.1.0.0/16"))));
+    world.apply(Command::PutSecurityGroup(Box::new(group_allowing(8080, "10.1.0.0/16"))));
     assert_eq!(
         restricted(&world),
         [(true, vec!["10.1.0.0/16".to_owned()])],
@@ -221,7 +220,7 @@ fn security_groups_of_the_tasks_restrict_who_may_connect() {
 
 #[test]
 fn a_canary_gets_its_traffic_share_and_all_requests_with_the_header() {
-    let mut world = shop();
+    let mut world = world_with_namespace();
     let tests = json!({"header": {"name": "x-try", "value": {"exact": "yes"}}});
     let alias = json!({"clientAliases": [{"port": 80, "testTrafficRules": tests}]});
     let (key, command) = create(&mut world, "web", &named(alias)).expect("the service is accepted");

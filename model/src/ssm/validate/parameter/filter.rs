@@ -2,7 +2,7 @@
 
 use berth_proto::ssm::v1 as pb;
 
-use super::validation;
+use super::validation_error;
 use crate::core::error::ApiError;
 use crate::ssm::parameter::{Parameter, ParameterVersion};
 
@@ -12,7 +12,7 @@ const LABEL: &str = "Label";
 
 /// Converts a legacy `ParametersFilter` to a `ParameterStringFilter`. Legacy filters match names by prefix, and other
 /// values exactly.
-pub(super) fn of_older_form(filter: &pb::ParametersFilter) -> pb::ParameterStringFilter {
+pub(super) fn from_legacy(filter: &pb::ParametersFilter) -> pb::ParameterStringFilter {
     let option = if filter.key() == "Name" { "BeginsWith" } else { "Equals" };
     pb::ParameterStringFilter {
         key: filter.key.clone(),
@@ -32,13 +32,13 @@ pub(super) fn check(filters: &[pb::ParameterStringFilter]) -> Result<(), ApiErro
 }
 
 /// Rejects filters that `GetParametersByPath` does not support.
-pub(super) fn check_of_path(filters: &[pb::ParameterStringFilter]) -> Result<(), ApiError> {
+pub(super) fn check_for_path(filters: &[pb::ParameterStringFilter]) -> Result<(), ApiError> {
     check_with(filters, |key, option| matches!((key, option), ("Type" | "KeyId" | LABEL, "" | "Equals")))
 }
 
 /// Returns whether a parameter matches all of `filters`.
-pub(super) fn pass(filters: &[pb::ParameterStringFilter], parameter: &Parameter) -> bool {
-    filters.iter().all(|filter| passes(filter, parameter))
+pub(super) fn matches_all(filters: &[pb::ParameterStringFilter], parameter: &Parameter) -> bool {
+    filters.iter().all(|filter| matches_filter(filter, parameter))
 }
 
 /// Returns the parameter version that has one of the labels in the `Label` filters.
@@ -57,12 +57,12 @@ fn check_with(
     match filters.iter().find(|filter| !is_known(filter.key(), filter.option())) {
         None => Ok(()),
         Some(other) => {
-            Err(validation(format!("The filter {} {} is not supported.", other.key(), other.option())))
+            Err(validation_error(format!("The filter {} {} is not supported.", other.key(), other.option())))
         }
     }
 }
 
-fn passes(filter: &pb::ParameterStringFilter, parameter: &Parameter) -> bool {
+fn matches_filter(filter: &pb::ParameterStringFilter, parameter: &Parameter) -> bool {
     let latest = parameter.latest();
     if let Some(key) = filter.key().strip_prefix(TAG) {
         let tag = parameter.tags.get(key);

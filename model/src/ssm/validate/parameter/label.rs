@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use berth_proto::ssm::v1 as pb;
 
-use super::{missing_version, validation};
+use super::{missing_version, validation_error};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::ssm::command::LabelParameter;
 use crate::ssm::parameter::{Parameter, ParameterVersion};
 use crate::state::State;
-use crate::validate::Decided;
+use crate::validate::MaybeAccepted;
 
 /// The maximum length of a label. Source: SSM API, `ParameterLabel`.
 const LENGTH: usize = 100;
 
 /// The result of `LabelParameterVersion`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Labelled {
+pub struct LabelResult {
     /// The number of the version that was labelled.
     pub version: u64,
     /// The requested labels that are invalid and were not added.
@@ -27,7 +27,7 @@ pub struct Labelled {
 
 /// The result of `UnlabelParameterVersion`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unlabelled {
+pub struct UnlabelResult {
     /// The labels that were removed from the version.
     pub removed: Vec<String>,
     /// The requested labels that the version did not have.
@@ -35,7 +35,7 @@ pub struct Unlabelled {
 }
 
 /// Validates `LabelParameterVersion`. Invalid labels are skipped and listed in the result; the valid ones are added.
-pub fn add(request: &pb::LabelParameterVersionRequest, view: &State) -> Decided<Labelled> {
+pub fn add(request: &pb::LabelParameterVersionRequest, view: &State) -> MaybeAccepted<LabelResult> {
     let known = find(request.name(), view)?;
     let version = match request.parameter_version {
         None => known.latest(),
@@ -44,23 +44,23 @@ pub fn add(request: &pb::LabelParameterVersionRequest, view: &State) -> Decided<
     let mut labels = parse(&request.labels)?;
     let invalid = labels.extract_if(.., |label| !is_label(label)).collect();
     known.check_label_limit(version.version, &labels)?;
-    let labelled = Labelled { version: version.version, invalid };
+    let labelled = LabelResult { version: version.version, invalid };
     Ok((labelled, change(known, version, labels, Vec::new())))
 }
 
 /// Validates `UnlabelParameterVersion`.
-pub fn remove(request: &pb::UnlabelParameterVersionRequest, view: &State) -> Decided<Unlabelled> {
+pub fn remove(request: &pb::UnlabelParameterVersionRequest, view: &State) -> MaybeAccepted<UnlabelResult> {
     let known = find(request.name(), view)?;
     let number = request.parameter_version.ok_or_else(|| {
         let text = "1 validation error detected: Value null at 'parameterVersion' failed to satisfy constraint: Member must \
                     not be null";
-        validation(text)
+        validation_error(text)
     })?;
     let version = find_version(known, number)?;
     let (removed, invalid): (Vec<_>, Vec<_>) =
         parse(&request.labels)?.into_iter().partition(|label| version.labels.contains(label));
     let command = change(known, version, Vec::new(), removed.clone());
-    Ok((Unlabelled { removed, invalid }, command))
+    Ok((UnlabelResult { removed, invalid }, command))
 }
 
 fn change(
@@ -93,7 +93,7 @@ fn parse(labels: &[String]) -> Result<Vec<String>, ApiError> {
              equal to 1]",
             labels.join(", ")
         );
-        return Err(validation(text));
+        return Err(validation_error(text));
     }
     let is_first = |(at, label): &(usize, &String)| !labels[..*at].contains(label);
     Ok(labels.iter().enumerate().filter(is_first).map(|(_, label)| label.clone()).collect())

@@ -24,7 +24,7 @@ pub fn add(request: &pb::AddTagsToResourceRequest, view: &State) -> Accepted<()>
     let keys: BTreeSet<_> = known.tags.keys().chain(set.keys()).collect();
     if keys.len() > TAGS_PER_RESOURCE {
         let text = format!("A parameter can have at most {TAGS_PER_RESOURCE} tags, not {}.", keys.len());
-        return Err(super::validation(text));
+        return Err(super::validation_error(text));
     }
     Ok(((), change(known, set, Vec::new())))
 }
@@ -46,7 +46,7 @@ pub fn list(request: &pb::ListTagsForResourceRequest, view: &State) -> Result<Ve
 /// Validates the tags of a request and returns them as a map.
 pub(super) fn parse(tags: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
     let parsed = tag::of_pairs(tags.iter().map(|tag| (tag.key(), tag.value())));
-    parsed.map_err(|refused| super::validation(refused.message))
+    parsed.map_err(|refused| super::validation_error(refused.message))
 }
 
 fn change(known: &Parameter, set: BTreeMap<String, String>, removed: Vec<String>) -> Command {

@@ -6,7 +6,7 @@ use berth_model::core::arn::Scope;
 use berth_model::core::id::DeploymentId;
 use berth_model::ecs::service::{Deployment, DeploymentStatus, Rollout, Service};
 use berth_model::ecs::view::fargate::version_number;
-use berth_model::ecs::view::task_count::{self, Tally};
+use berth_model::ecs::view::task_count::{self, TaskCounts};
 use berth_model::servicediscovery::view::connect;
 use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
@@ -16,7 +16,7 @@ use super::super::{count, text, time};
 /// The numbers of tasks that should be running, by deployment. A task with desired status STOPPED does not count,
 /// because its agent may never report that it has stopped.
 #[derive(Debug, Default)]
-pub(crate) struct Counts(BTreeMap<DeploymentId, Tally>);
+pub(crate) struct Counts(BTreeMap<DeploymentId, TaskCounts>);
 
 // === impl Counts ===
 
@@ -27,7 +27,7 @@ impl Counts {
     }
 
     /// Returns the counts summed over all deployments.
-    pub(super) fn total(&self) -> Tally {
+    pub(super) fn total(&self) -> TaskCounts {
         self.0.values().copied().sum()
     }
 
@@ -37,7 +37,7 @@ impl Counts {
         (tasks.running, tasks.pending)
     }
 
-    fn tasks(&self, id: DeploymentId) -> Tally {
+    fn tasks(&self, id: DeploymentId) -> TaskCounts {
         self.0.get(&id).copied().unwrap_or_default()
     }
 }
@@ -72,7 +72,7 @@ pub(super) fn deployments(
             platform_version: launch.platform_version.as_deref().map(|text| version_number(text).to_owned()),
             platform_family: launch.platform_family.clone(),
             network_configuration: spec.network_configuration.clone(),
-            service_connect_configuration: connect::shown(service, deployment.id),
+            service_connect_configuration: connect::deployment_configuration(service, deployment.id),
             volume_configurations: service
                 .records
                 .revisions

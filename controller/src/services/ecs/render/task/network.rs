@@ -1,6 +1,6 @@
 //! Renders a task's IP address as API messages. ECS shows it as an attachment of the task, and on every container.
 
-use berth_model::ec2::network::{self, Membership, Source};
+use berth_model::ec2::network::{self, AwsvpcConfig, Source};
 use berth_model::ecs::task::{Task, TaskStatus};
 use berth_proto::ecs::v1 as pb;
 
@@ -25,7 +25,7 @@ pub(super) fn interfaces(task: &Task) -> Vec<pb::NetworkInterface> {
     address.map(interface).into_iter().collect()
 }
 
-fn attachment(task: &Task, membership: &Membership) -> pb::Attachment {
+fn attachment(task: &Task, awsvpc_config: &AwsvpcConfig) -> pb::Attachment {
     let address = task.observed.address;
     let status = match (task.observed.last_status, address) {
         (TaskStatus::Stopped, _) => "DELETED",
@@ -36,7 +36,7 @@ fn attachment(task: &Task, membership: &Membership) -> pb::Attachment {
         (_, None) => "ATTACHING",
     };
     let interface = task.scheduling.interface.as_deref();
-    let subnet = interface.map(|interface| &interface.subnet_id).or_else(|| membership.subnets.first());
+    let subnet = interface.map(|interface| &interface.subnet_id).or_else(|| awsvpc_config.subnets.first());
     let mut details = vec![("subnetId", subnet.cloned().unwrap_or_default())];
     let reason = interface.and_then(|interface| match &interface.source {
         Source::Instance(reason) => Some(reason.clone()),
@@ -46,7 +46,7 @@ fn attachment(task: &Task, membership: &Membership) -> pb::Attachment {
     });
     details.extend(reason.map(|reason| (OUTSIDE_SUBNET, reason)));
     if let Some(address) = address {
-        let hardware = network::hardware_text(network::hardware_address(address));
+        let hardware = network::format_mac_address(network::mac_address_for(address));
         details.extend([
             ("networkInterfaceId", network::interface_id(task.id)),
             ("macAddress", hardware),

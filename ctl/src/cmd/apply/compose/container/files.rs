@@ -25,16 +25,20 @@ const HASH_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("the constant is
 /// store.
 pub(super) fn map(mapping: &mut Mapping<'_>) -> Vec<(String, Vec<u8>)> {
     let mut stored = BTreeMap::new();
-    for (kind, folder) in [("secrets", "/run/secrets"), ("configs", "/")] {
+    for (kind, dir) in [("secrets", "/run/secrets"), ("configs", "/")] {
         for mount in items(&mapping.service[kind]) {
             let key = text(&mount["source"]);
             let (path, source) = (format!("{kind}.{key}"), &mapping.project.model[kind][key]);
-            mapping.only(&path, mount, &["source", "target", "uid", "gid", "mode"]);
-            mapping.only(&path, source, &["name", "file", "environment", "content", "external", "labels"]);
+            mapping.allow_only(&path, mount, &["source", "target", "uid", "gid", "mode"]);
+            mapping.allow_only(
+                &path,
+                source,
+                &["name", "file", "environment", "content", "external", "labels"],
+            );
             if !source["labels"].is_null() {
                 mapping.no_effect(&format!("{path}.labels"), "they are not stored");
             }
-            let mut file = file(mapping, &path, folder, mount, source);
+            let mut file = file(mapping, &path, dir, mount, source);
             if source["external"] == true {
                 file.secret_ids.push(text(&source["name"]).to_owned());
             } else {
@@ -58,14 +62,8 @@ pub(super) fn map(mapping: &mut Mapping<'_>) -> Vec<(String, Vec<u8>)> {
     stored.into_iter().collect()
 }
 
-fn file(
-    mapping: &mut Mapping<'_>,
-    path: &str,
-    folder: &str,
-    mount: &Value,
-    source: &Value,
-) -> ecs::DockerFile {
-    let target = Path::new(folder).join(text(mount.get("target").unwrap_or_else(|| &mount["source"])));
+fn file(mapping: &mut Mapping<'_>, path: &str, dir: &str, mount: &Value, source: &Value) -> ecs::DockerFile {
+    let target = Path::new(dir).join(text(mount.get("target").unwrap_or_else(|| &mount["source"])));
     let mode = mount["mode"].as_str().map(|mode| i32::from_str_radix(mode, 8).unwrap_or(i32::MAX));
     if mode > Some(0o777) {
         mapping.reject(&format!("{path}.mode"), "must be at most 0777; write it with a leading zero");
@@ -75,8 +73,8 @@ fn file(
     let file = ecs::DockerFile {
         path: Some(mapping.mount_point(path, &target.to_string_lossy())),
         mode: mode.or_else(|| is_executable.then_some(0o555)),
-        uid: mapping.within(&format!("{path}.uid"), &mount["uid"], 0..=i32::MAX),
-        gid: mapping.within(&format!("{path}.gid"), &mount["gid"], 0..=i32::MAX),
+        uid: mapping.number_in_range(&format!("{path}.uid"), &mount["uid"], 0..=i32::MAX),
+        gid: mapping.number_in_range(&format!("{path}.gid"), &mount["gid"], 0..=i32::MAX),
         ..Default::default()
     };
     if !source["file"].is_null() && mode.or(file.uid).or(file.gid).is_some() {

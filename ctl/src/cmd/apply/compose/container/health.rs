@@ -15,7 +15,7 @@ const TIMEOUT_MS: i32 = 30_000;
 
 pub(super) fn map(mapping: &mut Mapping<'_>) {
     let check = &mapping.service["healthcheck"];
-    mapping.only("healthcheck", check, &KEYS);
+    mapping.allow_only("healthcheck", check, &KEYS);
     let is_awaited =
         mapping.others().any(|other| other["depends_on"][mapping.key]["condition"] == "service_healthy");
     if check["disable"] == true || check["test"][0] == "NONE" {

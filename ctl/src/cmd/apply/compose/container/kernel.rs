@@ -54,7 +54,7 @@ fn sysctls(mapping: &mut Mapping<'_>) {
 fn ulimits(mapping: &mut Mapping<'_>) {
     for (name, limit) in entries(&mapping.service["ulimits"]) {
         let path = format!("ulimits.{name}");
-        mapping.only(&path, limit, &["soft", "hard"]);
+        mapping.allow_only(&path, limit, &["soft", "hard"]);
         let [soft, hard] = ["soft", "hard"].map(|key| {
             if limit.is_object() { limit[key].as_i64().unwrap_or(0) } else { limit.as_i64().unwrap_or(0) }
         });
@@ -84,7 +84,7 @@ fn devices(mapping: &mut Mapping<'_>) {
         _ => None,
     };
     for device in items(&mapping.service["devices"]) {
-        mapping.only("devices", device, &["source", "target", "permissions"]);
+        mapping.allow_only("devices", device, &["source", "target", "permissions"]);
         let source = text(&device["source"]);
         let is_absolute =
             source.starts_with('/') && device["target"].as_str().is_none_or(|path| path.starts_with('/'));
@@ -110,13 +110,13 @@ fn tmpfs(mapping: &mut Mapping<'_>) {
         mapping.docker.tmpfs.insert(path, options.to_owned());
     }
     for mount in items(&mapping.service["volumes"]).filter(|mount| mount["type"] == "tmpfs") {
-        mapping.only("volumes", mount, &["type", "target", "read_only", "tmpfs"]);
-        mapping.only("volumes.tmpfs", &mount["tmpfs"], &["size", "mode"]);
+        mapping.allow_only("volumes", mount, &["type", "target", "read_only", "tmpfs"]);
+        mapping.allow_only("volumes.tmpfs", &mount["tmpfs"], &["size", "mode"]);
         let options = [
             mount["read_only"].as_bool().map(|_| "ro".to_owned()),
             mount["tmpfs"]["size"].as_str().map(|bytes| format!("size={bytes}")),
             mapping
-                .within("volumes.tmpfs.mode", &mount["tmpfs"]["mode"], 0..=0o7777)
+                .number_in_range("volumes.tmpfs.mode", &mount["tmpfs"]["mode"], 0..=0o7777)
                 .map(|mode| format!("mode={mode:o}")),
         ];
         let path = mapping.mount_point("volumes", text(&mount["target"]));

@@ -86,7 +86,7 @@ impl<'a> Mapping<'a> {
     }
 
     /// Rejects the keys of a mapping that are not in `known`.
-    pub(super) fn only(&mut self, path: &str, value: &Value, known: &[&str]) {
+    pub(super) fn allow_only(&mut self, path: &str, value: &Value, known: &[&str]) {
         for (key, _) in entries(value).filter(|(key, _)| !known.contains(&key.as_str())) {
             self.reject(&format!("{path}.{key}"), "is not supported");
         }
@@ -106,11 +106,16 @@ impl<'a> Mapping<'a> {
     }
 
     pub(super) fn integer(&mut self, path: &str, range: RangeInclusive<i32>) -> Option<i32> {
-        self.within(path, self.at(path), range)
+        self.number_in_range(path, self.at(path), range)
     }
 
     /// Parses a number or a numeric string, if it is set. Rejects a value outside `range`.
-    pub(super) fn within(&mut self, path: &str, value: &Value, range: RangeInclusive<i32>) -> Option<i32> {
+    pub(super) fn number_in_range(
+        &mut self,
+        path: &str,
+        value: &Value,
+        range: RangeInclusive<i32>,
+    ) -> Option<i32> {
         let number = value.as_i64().or_else(|| text(value).parse().ok());
         let number =
             number.and_then(|number| i32::try_from(number).ok()).filter(|number| range.contains(number));

@@ -8,10 +8,10 @@ use super::mapping::{Mapping, owned};
 /// The memory reserved for a container that has neither a memory limit nor a reservation.
 const DEFAULT_MEMORY_MIB: i32 = 128;
 /// The minimum container memory in both Docker and ECS.
-const LEAST_MEMORY_MIB: i32 = 6;
+const MIN_MEMORY_MIB: i32 = 6;
 /// The range of a task's CPU limit. Source: ECS API, `RegisterTaskDefinition`.
-const LEAST_CPU_UNITS: i32 = 128;
-const MOST_CPUS: f64 = 192.0;
+const MIN_CPU_UNITS: i32 = 128;
+const MAX_CPUS: f64 = 192.0;
 /// Docker's default CPU shares and CPU period.
 const CPU_SHARES: i32 = 1_024;
 const CPU_PERIOD_US: i32 = 100_000;
@@ -22,7 +22,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
         ("deploy.resources.limits", &["cpus", "memory", "pids"]),
         ("deploy.resources.reservations", &["cpus", "memory", "devices"]),
     ] {
-        mapping.only(path, mapping.at(path), known);
+        mapping.allow_only(path, mapping.at(path), known);
     }
     cpu(mapping);
     memory(mapping);
@@ -50,11 +50,11 @@ fn cpu(mapping: &mut Mapping<'_>) {
         (path, cpus) = ("cpu_quota", Some(f64::from(quota) / f64::from(period)));
     }
     let limit = cpus.and_then(|cpus| units(mapping, path, cpus));
-    if limit.is_some_and(|limit| limit < LEAST_CPU_UNITS) {
+    if limit.is_some_and(|limit| limit < MIN_CPU_UNITS) {
         mapping.note(path, "is raised to the minimum of 0.125 CPUs");
     }
     // ECS enforces a CPU limit only for a whole task.
-    mapping.task.cpu = limit.map(|limit| limit.max(LEAST_CPU_UNITS).to_string());
+    mapping.task.cpu = limit.map(|limit| limit.max(MIN_CPU_UNITS).to_string());
     let path = "deploy.resources.reservations.cpus";
     mapping.container.cpu = mapping.at(path).as_f64().and_then(|cpus| units(mapping, path, cpus));
     if limit.is_some() && mapping.container.cpu > limit {
@@ -76,18 +76,17 @@ fn cpu(mapping: &mut Mapping<'_>) {
 }
 
 fn units(mapping: &mut Mapping<'_>, path: &str, cpus: f64) -> Option<i32> {
-    if !(0.0..=MOST_CPUS).contains(&cpus) {
-        mapping.reject(path, &format!("must be between 0 and {MOST_CPUS} CPUs"));
+    if !(0.0..=MAX_CPUS).contains(&cpus) {
+        mapping.reject(path, &format!("must be between 0 and {MAX_CPUS} CPUs"));
         return None;
     }
     Some((cpus * 1_024.0).ceil() as i32)
 }
 
 fn memory(mapping: &mut Mapping<'_>) {
-    let limit =
-        mib(mapping, either(mapping, "mem_limit", "deploy.resources.limits.memory"), LEAST_MEMORY_MIB);
+    let limit = mib(mapping, either(mapping, "mem_limit", "deploy.resources.limits.memory"), MIN_MEMORY_MIB);
     let path = either(mapping, "mem_reservation", "deploy.resources.reservations.memory");
-    let reserved = mib(mapping, path, LEAST_MEMORY_MIB);
+    let reserved = mib(mapping, path, MIN_MEMORY_MIB);
     if limit.is_some() && reserved > limit {
         mapping.reject(path, "must not exceed the memory limit");
     }
@@ -121,7 +120,7 @@ fn gpus(mapping: &mut Mapping<'_>) {
     let mut total = 0_i32;
     for path in ["gpus", "deploy.resources.reservations.devices"] {
         for request in items(mapping.at(path)) {
-            mapping.only(path, request, &["driver", "count", "capabilities"]);
+            mapping.allow_only(path, request, &["driver", "count", "capabilities"]);
             if !matches!(text(&request["driver"]), "" | "nvidia")
                 || items(&request["capabilities"])
                     .any(|name| !matches!(text(name), "gpu" | "compute" | "utility"))
@@ -131,7 +130,8 @@ fn gpus(mapping: &mut Mapping<'_>) {
                     "supports only the driver nvidia with the capabilities gpu, compute and utility",
                 );
             }
-            let count = mapping.within(&format!("{path}.count"), &request["count"], -1..=64).unwrap_or(0);
+            let count =
+                mapping.number_in_range(&format!("{path}.count"), &request["count"], -1..=64).unwrap_or(0);
             if count == -1 {
                 mapping.note(path, "reserves one GPU for each task instead of all; set `count` for more");
             }

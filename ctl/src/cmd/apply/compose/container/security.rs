@@ -53,7 +53,7 @@ fn security_option(mapping: &mut Mapping<'_>, option: &str) {
         }
         // Docker's API takes the content of the seccomp profile, not its path.
         ("seccomp", path) => {
-            let bytes = load::read_file(&mapping.project.folder.join(path));
+            let bytes = load::read_file(&mapping.project.dir.join(path));
             match bytes.and_then(|bytes| Ok(serde_json::from_slice::<serde_json::Value>(&bytes)?)) {
                 Ok(profile) => mapping.container.docker_security_options.push(format!("seccomp={profile}")),
                 Err(error) => mapping.reject("security_opt", &format!("cannot read {path}: {error}")),

@@ -6,15 +6,14 @@ use super::*;
 
 /// Converts a Compose service `web` with the given `keys` to a task definition. The project's secret `key` has the
 /// content `secret`.
-fn map_with(keys: &str, others: &str, secret: &[u8]) -> (Mapped, Report) {
-    let folder = tempfile::tempdir().unwrap();
+fn map_with(keys: &str, others: &str, secret: &[u8]) -> (MappedDefinition, Report) {
+    let dir = tempfile::tempdir().unwrap();
     let file = format!(
         "name: shop\nsecrets: {{key: {{file: key}}}}\nservices: {{web: {{image: web, {keys}}}, {others}}}"
     );
-    std::fs::write(folder.path().join("compose.yaml"), file).unwrap();
-    std::fs::write(folder.path().join("key"), secret).unwrap();
-    let host =
-        load::Host { current_folder: folder.path().into(), environment: [].into(), read: &load::read_file };
+    std::fs::write(dir.path().join("compose.yaml"), file).unwrap();
+    std::fs::write(dir.path().join("key"), secret).unwrap();
+    let host = load::Host { current_dir: dir.path().into(), environment: [].into(), read: &load::read_file };
     let project = load::load_from(&load::Options::default(), &host).unwrap();
     assert!(
         entries(&project.model["services"]["web"]).all(|(key, _)| KEYS.contains(&key.as_str())
@@ -24,8 +23,8 @@ fn map_with(keys: &str, others: &str, secret: &[u8]) -> (Mapped, Report) {
     (definition(&project, "web", "shop-web", &mut report), report)
 }
 
-fn options(mapped: &Mapped) -> ecs::DockerOptions {
-    mapped.definition.container_definitions[0].docker_options.clone().unwrap_or_default()
+fn options(mapped_definition: &MappedDefinition) -> ecs::DockerOptions {
+    mapped_definition.definition.container_definitions[0].docker_options.clone().unwrap_or_default()
 }
 
 #[test]

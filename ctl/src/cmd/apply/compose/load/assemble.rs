@@ -7,7 +7,7 @@ use std::rc::Rc;
 use serde_json::{Value, json};
 
 use super::convert::Converter;
-use super::limits::{DEPTH, VALUE_COST};
+use super::limits::{MAX_DEPTH, VALUE_COST};
 use super::merge::{merge, reset};
 use super::reader::Reader;
 use super::schema::{PROJECT, SERVICE};
@@ -24,14 +24,14 @@ pub(super) struct Source {
 /// The directory and variables with which Compose files are resolved. An included project has its own scope.
 #[derive(Clone, Copy)]
 pub(super) struct Scope<'a> {
-    pub(super) folder: &'a Path,
+    pub(super) dir: &'a Path,
     pub(super) variables: &'a Variables,
     /// The chain of files whose `include` led to this scope.
     pub(super) parents: &'a [PathBuf],
 }
 
 /// Resolves `extends`, reading each referenced file only once.
-struct Bases<'a, 'h> {
+struct ExtendsResolver<'a, 'h> {
     scope: Scope<'a>,
     reader: &'a mut Reader<'h>,
     files: BTreeMap<PathBuf, Rc<Document>>,
@@ -53,7 +53,7 @@ pub(super) fn model(
                 let own = std::mem::replace(&mut document.value, included);
                 overlay(&mut document.value, own, &document.resets, reader)?;
             }
-            Bases { scope, reader, files: BTreeMap::new() }.extend_all(&mut document);
+            ExtendsResolver { scope, reader, files: BTreeMap::new() }.extend_all(&mut document);
             overlay(&mut model, document.value, &document.resets, reader)?;
         }
     }
@@ -72,7 +72,7 @@ pub(super) fn model(
 
 impl Source {
     pub(super) fn read(path: PathBuf, reader: &mut Reader<'_>) -> Result<Self, String> {
-        let text = reader.required(&path)?;
+        let text = reader.read_required(&path)?;
         Self::parse(path, &text, reader)
     }
 
@@ -86,9 +86,9 @@ impl Source {
     }
 }
 
-// === impl Bases ===
+// === impl ExtendsResolver ===
 
-impl Bases<'_, '_> {
+impl ExtendsResolver<'_, '_> {
     fn extend_all(&mut self, document: &mut Document) {
         let mut extended = Vec::new();
         for (name, _) in
@@ -104,8 +104,10 @@ impl Bases<'_, '_> {
     }
 
     fn service(&mut self, document: &Document, name: &str, depth: usize) -> Result<Value, String> {
-        if depth > DEPTH {
-            return Err(format!("services extend each other in a cycle, or more than {DEPTH} levels deep"));
+        if depth > MAX_DEPTH {
+            return Err(format!(
+                "services extend each other in a cycle, or more than {MAX_DEPTH} levels deep"
+            ));
         }
         let service =
             document.value["services"].get(name).ok_or_else(|| format!("there is no service `{name}`"))?;
@@ -133,11 +135,7 @@ impl Bases<'_, '_> {
         }
         let mut whole = Document::default();
         for mut document in Source::read(path.to_owned(), self.reader)?.documents {
-            prepare(
-                &mut document,
-                Scope { folder: path.parent().unwrap_or(path), ..self.scope },
-                self.reader,
-            );
+            prepare(&mut document, Scope { dir: path.parent().unwrap_or(path), ..self.scope }, self.reader);
             overlay(&mut whole.value, document.value, &document.resets, self.reader)?;
             whole.resets = document.resets;
         }
@@ -149,7 +147,7 @@ impl Bases<'_, '_> {
 
 fn prepare(document: &mut Document, scope: Scope<'_>, reader: &mut Reader<'_>) {
     interpolate::document(&mut document.value, "", scope.variables, reader);
-    document.value = Converter { folder: scope.folder, reader }.value(document.value.take(), &PROJECT, "");
+    document.value = Converter { dir: scope.dir, reader }.value(document.value.take(), &PROJECT, "");
 }
 
 fn overlay(
@@ -171,14 +169,16 @@ fn include(entry: &Value, scope: Scope<'_>, reader: &mut Reader<'_>) -> Result<V
         .map_err(|error| format!("include: {error}"))?;
     let paths: Vec<PathBuf> = items(&entry["path"]).map(|path| text(path).into()).collect();
     let first = paths.first().ok_or("include: `path` is missing")?;
-    if scope.parents.contains(first) || scope.parents.len() > DEPTH {
-        return Err(format!("{} is included in a cycle, or more than {DEPTH} levels deep", first.display()));
+    if scope.parents.contains(first) || scope.parents.len() > MAX_DEPTH {
+        return Err(format!(
+            "{} is included in a cycle, or more than {MAX_DEPTH} levels deep",
+            first.display()
+        ));
     }
-    let folder =
-        entry["project_directory"].as_str().map(Path::new).or_else(|| first.parent()).unwrap_or(first);
+    let dir = entry["project_directory"].as_str().map(Path::new).or_else(|| first.parent()).unwrap_or(first);
     let mut variables = Variables::new();
     if items(&entry["env_file"]).next().is_none() {
-        dotenv::File::optional(&folder.join(".env")).read(&[scope.variables], &mut variables, reader)?;
+        dotenv::File::optional(&dir.join(".env")).read(&[scope.variables], &mut variables, reader)?;
     }
     for path in items(&entry["env_file"]) {
         dotenv::File::required(Path::new(text(path))).read(&[scope.variables], &mut variables, reader)?;
@@ -188,5 +188,5 @@ fn include(entry: &Value, scope: Scope<'_>, reader: &mut Reader<'_>) -> Result<V
         .spend(scope.variables.iter().map(|(name, value)| VALUE_COST + name.len() + value.len()).sum())?;
     variables.extend(scope.variables.clone());
     let sources = paths.iter().map(|path| Source::read(path.clone(), reader)).collect::<Result<_, _>>()?;
-    model(sources, Scope { folder, variables: &variables, ..scope }, reader)
+    model(sources, Scope { dir, variables: &variables, ..scope }, reader)
 }

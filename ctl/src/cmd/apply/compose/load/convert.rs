@@ -10,10 +10,10 @@ use serde_json::{Map, Value, json};
 use super::reader::{Reader, clean};
 use super::schema::{Kind, Shape};
 use super::tree::{self, items, set_default, text};
-use super::{short, units, words};
+use super::{shell_split, short_syntax, units};
 
 pub(super) struct Converter<'a, 'h> {
-    pub(super) folder: &'a Path,
+    pub(super) dir: &'a Path,
     pub(super) reader: &'a mut Reader<'h>,
 }
 
@@ -21,7 +21,7 @@ pub(super) struct Converter<'a, 'h> {
 /// merged, because such values can override others.
 pub(super) fn omit_defaults(value: &mut Value, shape: &Shape) {
     match (shape, value) {
-        (Shape::Kept(inner) | Shape::Special(_, inner), value) => omit_defaults(value, inner),
+        (Shape::KeepZero(inner) | Shape::Special(_, inner), value) => omit_defaults(value, inner),
         (Shape::List(item), Value::Array(list)) => list.iter_mut().for_each(|one| omit_defaults(one, item)),
         (Shape::Map(item), Value::Object(map)) => map.values_mut().for_each(|one| omit_defaults(one, item)),
         (Shape::Ulimit, Value::Object(map)) => map.retain(|_, limit| *limit != 0),
@@ -39,7 +39,7 @@ fn is_default(value: &Value, shape: &Shape) -> bool {
         (Shape::Special(_, inner), _) => is_default(value, inner),
         (Shape::Any | Shape::Command, _) => false,
         (_, Value::Null) => true,
-        (Shape::Kept(_) | Shape::Record(_), _) => false,
+        (Shape::KeepZero(_) | Shape::Record(_), _) => false,
         (Shape::Size, _) => value == "0",
         (_, Value::Bool(flag)) => !flag,
         (_, Value::Number(_)) => value == 0,
@@ -71,7 +71,7 @@ impl Converter<'_, '_> {
                 let bits = value.as_u64().or_else(|| u64::from_str_radix(text(&value), 8).ok());
                 format!("0{:o}", bits.ok_or("expected an octal mode such as 0440")?).into()
             }
-            Shape::Path => self.reader.absolute(self.folder, &string(&value)?)?.into(),
+            Shape::Path => self.reader.absolute(self.dir, &string(&value)?)?.into(),
             Shape::Command | Shape::Test if value.is_array() => strings(&value)?.into(),
             Shape::Command => self.command(&string(&value)?, path)?,
             Shape::Test => json!(["CMD-SHELL", string(&value)?]),
@@ -82,7 +82,7 @@ impl Converter<'_, '_> {
             Shape::Ulimit => integer(&value)?.into(),
             Shape::List(item) => self.list(value, item, path)?,
             Shape::Map(_) | Shape::Record(_) => self.mapping(value, shape, path)?,
-            Shape::Kept(inner) => self.convert(value, inner, path)?,
+            Shape::KeepZero(inner) => self.convert(value, inner, path)?,
             Shape::Special(kind, inner) => {
                 let long = self.long_syntax(value, *kind)?;
                 let mut value = self.convert(long, inner, path)?;
@@ -112,7 +112,7 @@ impl Converter<'_, '_> {
         let mut list = Vec::new();
         for item in written.into_iter().filter(|item| !item.is_null()) {
             let expanded = if matches!(shape, Shape::Special(Kind::Port, _)) && !item.is_object() {
-                let ports = string(&item).and_then(|spec| short::ports(&spec, self.reader));
+                let ports = string(&item).and_then(|spec| short_syntax::ports(&spec, self.reader));
                 self.reader.record(path, ports).unwrap_or_default()
             } else {
                 vec![item]
@@ -124,7 +124,7 @@ impl Converter<'_, '_> {
     }
 
     fn command(&mut self, line: &str, path: &str) -> Result<Value, String> {
-        let (words, operator) = words::split(line)?;
+        let (words, operator) = shell_split::split(line)?;
         if let Some(operator) = operator {
             self.reader.warn(format!(
                 "{path}: everything from `{operator}` on is ignored, as in Docker Compose. Use `sh -c` to run a shell."
@@ -141,8 +141,8 @@ impl Converter<'_, '_> {
             (Kind::ShortFor(key), Value::String(_)) => json!({key: value}),
             (Kind::Build, Value::String(_)) => json!({"context": value}),
             (Kind::Secret | Kind::Config, Value::String(_)) => json!({"source": value}),
-            (Kind::Volume, Value::String(spec)) => short::volume(spec, self.reader)?,
-            (Kind::Device, Value::String(spec)) => short::device(spec)?,
+            (Kind::Volume, Value::String(spec)) => short_syntax::volume(spec, self.reader)?,
+            (Kind::Device, Value::String(spec)) => short_syntax::device(spec)?,
             (Kind::Networks, Value::Array(_)) => named(Value::Null)?,
             (Kind::Dependencies, Value::Array(_)) => {
                 named(json!({"condition": "service_started", "required": true}))?
@@ -168,7 +168,7 @@ impl Converter<'_, '_> {
     /// Fills in the defaults and paths that do not depend on other files.
     fn complete(&self, value: &mut Value, kind: Kind) -> Result<(), String> {
         let resolve =
-            |path: &mut Value| self.reader.absolute(self.folder, text(path)).map(|full| *path = full.into());
+            |path: &mut Value| self.reader.absolute(self.dir, text(path)).map(|full| *path = full.into());
         match kind {
             Kind::Port => {
                 set_default(value, "protocol", "tcp");

@@ -17,14 +17,14 @@ const OVERRIDES: [&str; 4] = [
     "docker-compose.override.yaml",
 ];
 
-pub(super) struct Found {
+pub(super) struct ProjectFiles {
     pub(super) files: Vec<PathBuf>,
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
     pub(super) variables: Variables,
 }
 
-pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Found, String> {
-    let current = &reader.host.current_folder;
+pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<ProjectFiles, String> {
+    let current = &reader.host.current_dir;
     let absolute =
         |path: &Path| if path == Path::new("-") { path.to_owned() } else { clean(&current.join(path)) };
     let folder_of = |files: &[PathBuf]| {
@@ -53,18 +53,18 @@ pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Foun
     if files.is_empty() {
         files = search(current, reader)?;
     }
-    let folder = folder_of(&files);
-    if folder != start && env_files.is_empty() {
-        add_variables(&[], &folder, &mut variables, reader)?;
+    let dir = folder_of(&files);
+    if dir != start && env_files.is_empty() {
+        add_variables(&[], &dir, &mut variables, reader)?;
     }
-    Ok(Found { files, folder, variables })
+    Ok(ProjectFiles { files, dir, variables })
 }
 
 /// Returns the project name as it was given, and its normalised form.
 pub(super) fn name(
     options: &Options,
     sources: &[Source],
-    folder: &Path,
+    dir: &Path,
     variables: &Variables,
     reader: &mut Reader<'_>,
 ) -> Result<(String, String), String> {
@@ -78,7 +78,7 @@ pub(super) fn name(
             let template = name.as_str().ok_or("name: expected a string")?;
             interpolate::text(template, &[variables], reader).map_err(|error| format!("name: {error}"))?
         }
-        (None, None) => folder.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+        (None, None) => dir.file_name().unwrap_or_default().to_string_lossy().into_owned(),
     };
     let mut name = given.to_lowercase();
     name.retain(|char| char.is_ascii_alphanumeric() || "_-".contains(char));
@@ -110,7 +110,7 @@ fn list<'a>(variables: &'a Variables, name: &str, separator: &'a str) -> impl It
 /// precedence.
 fn add_variables(
     files: &[PathBuf],
-    folder: &Path,
+    dir: &Path,
     variables: &mut Variables,
     reader: &mut Reader<'_>,
 ) -> Result<(), String> {
@@ -118,7 +118,7 @@ fn add_variables(
     let switch =
         reader.host.environment.get("COMPOSE_DISABLE_ENV_FILE").map(|text| text.to_ascii_lowercase());
     if files.is_empty() && !matches!(switch.as_deref(), Some("1" | "t" | "true")) {
-        dotenv::File::optional(&folder.join(".env")).read(&[variables], &mut found, reader)?;
+        dotenv::File::optional(&dir.join(".env")).read(&[variables], &mut found, reader)?;
     }
     for path in files {
         dotenv::File::required(path).read(&[variables], &mut found, reader)?;
@@ -129,9 +129,9 @@ fn add_variables(
 }
 
 fn search(start: &Path, reader: &mut Reader<'_>) -> Result<Vec<PathBuf>, String> {
-    for folder in start.ancestors() {
-        if let Some(file) = first_of(folder, FILES, reader)? {
-            return Ok(std::iter::once(file).chain(first_of(folder, OVERRIDES, reader)?).collect());
+    for dir in start.ancestors() {
+        if let Some(file) = first_of(dir, FILES, reader)? {
+            return Ok(std::iter::once(file).chain(first_of(dir, OVERRIDES, reader)?).collect());
         }
     }
     Err(format!("there is no compose.yaml in {} or its parent folders; name a file with -f", start.display()))
@@ -140,7 +140,7 @@ fn search(start: &Path, reader: &mut Reader<'_>) -> Result<Vec<PathBuf>, String>
 fn first_of(folder: &Path, names: [&str; 4], reader: &mut Reader<'_>) -> Result<Option<PathBuf>, String> {
     let mut found = Vec::new();
     for name in names {
-        found.extend(reader.optional(&folder.join(name))?.map(|_| name));
+        found.extend(reader.read_optional(&folder.join(name))?.map(|_| name));
     }
     if let [first, _, ..] = found[..] {
         reader.warn(format!("Found {}. Using {first}.", found.join(" and ")));

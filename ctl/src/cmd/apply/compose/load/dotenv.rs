@@ -34,9 +34,9 @@ impl<'a> File<'a> {
         reader: &mut Reader<'_>,
     ) -> Result<(), String> {
         let text = if self.is_required {
-            reader.required(self.path)?
+            reader.read_required(self.path)?
         } else {
-            reader.optional(self.path)?.unwrap_or_default()
+            reader.read_optional(self.path)?.unwrap_or_default()
         };
         let shown = self.path.display();
         let mut rest = text.trim_start();

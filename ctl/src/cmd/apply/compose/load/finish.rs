@@ -27,10 +27,10 @@ pub(super) fn select(model: &mut Value, active: &[String]) -> Vec<String> {
     disabled
 }
 
-pub(super) fn services(model: &mut Value, folder: &Path, variables: &Variables, reader: &mut Reader<'_>) {
+pub(super) fn services(model: &mut Value, dir: &Path, variables: &Variables, reader: &mut Reader<'_>) {
     for (name, service) in entries_mut(model, "services") {
         defaults(service);
-        build(service, folder, variables);
+        build(service, dir, variables);
         dependencies(service);
         let read = env_files(service, variables, reader);
         reader.record(&format!("services.{name}.env_file"), read);
@@ -79,9 +79,9 @@ fn references(uses: &Value) -> impl Iterator<Item = String> {
     entries(uses).map(|(key, _)| key.clone()).chain(sources)
 }
 
-fn build(service: &mut Value, folder: &Path, variables: &Variables) {
+fn build(service: &mut Value, dir: &Path, variables: &Variables) {
     let Some(build) = service.get_mut("build").filter(|build| build.is_object()) else { return };
-    set_default(build, "context", folder.to_string_lossy());
+    set_default(build, "context", dir.to_string_lossy());
     if build["dockerfile_inline"].is_null() {
         set_default(build, "dockerfile", "Dockerfile");
     }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::limits::DEPTH;
+use super::limits::MAX_DEPTH;
 use super::reader::Reader;
 use super::{Variables, tree};
 
@@ -41,8 +41,8 @@ fn nested(
     reader: &mut Reader<'_>,
     depth: usize,
 ) -> Result<String, String> {
-    if depth > DEPTH {
-        return Err(format!("variables are nested more than {DEPTH} levels deep"));
+    if depth > MAX_DEPTH {
+        return Err(format!("variables are nested more than {MAX_DEPTH} levels deep"));
     }
     let (mut output, mut rest) = (String::new(), template);
     while let Some((before, after)) = rest.split_once('$') {

@@ -5,11 +5,11 @@
 pub(super) const FILE_BYTES: usize = 4 << 20;
 // Manual section: CLI.
 /// The maximum nesting depth of YAML values, variables, `extends` and `include` in a Compose project.
-pub(super) const DEPTH: usize = 32;
+pub(super) const MAX_DEPTH: usize = 32;
 /// The maximum length of a mapping key. YAML has the same limit for keys without `?`.
 pub(super) const KEY_BYTES: usize = 1_024;
 /// The maximum number of errors, and of warnings, to report. Later ones are dropped.
-pub(super) const MESSAGES: usize = 200;
+pub(super) const MAX_MESSAGES: usize = 200;
 /// The bytes that each value counts against the size limit for loading a Compose project, on top of the length of its
 /// text.
 pub(super) const VALUE_COST: usize = 64;

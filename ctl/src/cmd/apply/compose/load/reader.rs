@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
 use super::Host;
-use super::limits::{Budget, FILE_COST, MESSAGES};
+use super::limits::{Budget, FILE_COST, MAX_MESSAGES};
 
 pub(super) struct Reader<'a> {
     pub(super) host: &'a Host<'a>,
@@ -54,7 +54,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a text file. Returns `None` if the file does not exist.
-    pub(super) fn optional(&mut self, path: &Path) -> Result<Option<String>, String> {
+    pub(super) fn read_optional(&mut self, path: &Path) -> Result<Option<String>, String> {
         self.budget.spend(FILE_COST)?;
         match (self.host.read)(path) {
             Ok(bytes) => self.budget.spend(bytes.len()).map(|()| Some(decode(&bytes))),
@@ -63,26 +63,26 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(super) fn required(&mut self, path: &Path) -> Result<String, String> {
-        self.optional(path)?.ok_or_else(|| format!("cannot read {}: no such file", path.display()))
+    pub(super) fn read_required(&mut self, path: &Path) -> Result<String, String> {
+        self.read_optional(path)?.ok_or_else(|| format!("cannot read {}: no such file", path.display()))
     }
 
     /// Makes a path from a Compose file absolute, relative to `folder`. Expands a leading `~`.
-    pub(super) fn absolute(&self, folder: &Path, path: &str) -> Result<String, String> {
+    pub(super) fn absolute(&self, dir: &Path, path: &str) -> Result<String, String> {
         let joined = match path.strip_prefix('~') {
             Some(rest) => {
                 let home = self.host.environment.get("HOME").ok_or("cannot expand `~`: HOME is not set")?;
                 PathBuf::from(format!("{home}/{rest}"))
             }
             None if path.starts_with('/') => return Ok(path.to_owned()),
-            None => folder.join(path),
+            None => dir.join(path),
         };
         clean(&joined).into_os_string().into_string().map_err(|_| "the path is not valid UTF-8".to_owned())
     }
 }
 
 fn add(messages: &mut Vec<String>, message: String) {
-    if messages.len() < MESSAGES && !messages.contains(&message) {
+    if messages.len() < MAX_MESSAGES && !messages.contains(&message) {
         messages.push(message);
     }
 }

@@ -3,8 +3,8 @@
 //! Source: the Compose specification. A key that is not listed is passed through unchanged.
 
 use Shape::{
-    Bool, Command, Duration, Environment, Float, Integer, Kept, List, Map, Mode, Pairs, Path, Record, Size,
-    Special, Text,
+    Bool, Command, Duration, Environment, Float, Integer, KeepZero, List, Map, Mode, Pairs, Path, Record,
+    Size, Special, Text,
 };
 
 /// The fields of a record. Each pair holds space-separated keys and the value type that those keys share.
@@ -40,7 +40,7 @@ pub(super) enum Shape {
     Map(&'static Shape),
     Record(Fields),
     /// A value that is printed even if it is zero or false, because such a value differs from an unset one.
-    Kept(&'static Shape),
+    KeepZero(&'static Shape),
     /// A value type that has its own short syntax, defaults or merge rule.
     Special(Kind, &'static Shape),
 }
@@ -66,7 +66,7 @@ pub(super) enum Kind {
 
 pub(super) static PROJECT: Shape = Record(&[
     ("include", List(&INCLUDE)),
-    ("services", Kept(&Map(&SERVICE))),
+    ("services", KeepZero(&Map(&SERVICE))),
     ("networks", Map(&Special(Kind::Resource, &NETWORK))),
     ("volumes", Map(&Special(Kind::Resource, &VOLUME))),
     ("secrets configs", Map(&Special(Kind::Resource, &FILE))),
@@ -77,9 +77,9 @@ pub(super) const SERVICE: Shape = Record(&[
     ("cgroup cgroup_parent cpuset ipc pid uts userns_mode isolation runtime", Text),
     ("mac_address network_mode restart stop_signal", Text),
     ("oom_kill_disable privileged read_only stdin_open tty use_api_socket", Bool),
-    ("attach init", Kept(&Bool)),
+    ("attach init", KeepZero(&Bool)),
     ("cpu_count cpu_period cpu_quota cpu_shares oom_score_adj pids_limit", Integer),
-    ("scale", Kept(&Integer)),
+    ("scale", KeepZero(&Integer)),
     ("cpus cpu_percent", Float),
     ("mem_limit mem_reservation memswap_limit mem_swappiness shm_size", Size),
     ("stop_grace_period", Duration),
@@ -124,7 +124,7 @@ const BUILD: Shape = Record(&[
     ("ulimits", Map(&Shape::Ulimit)),
     ("secrets", List(&Special(Kind::ShortFor("source"), &FILE_MOUNT))),
 ]);
-const DEPENDENCY: Shape = Record(&[("condition", Text), ("restart", Bool), ("required", Kept(&Bool))]);
+const DEPENDENCY: Shape = Record(&[("condition", Text), ("restart", Bool), ("required", KeepZero(&Bool))]);
 const ATTACHMENT: Shape = Record(&[
     ("aliases link_local_ips", List(&Text)),
     ("interface_name ipv4_address ipv6_address mac_address", Text),
@@ -136,7 +136,7 @@ const PORT: Shape =
 const MOUNT: Shape = Record(&[
     ("type source target consistency", Text),
     ("read_only", Bool),
-    ("bind", Record(&[("selinux propagation recursive", Text), ("create_host_path", Kept(&Bool))])),
+    ("bind", Record(&[("selinux propagation recursive", Text), ("create_host_path", KeepZero(&Bool))])),
     ("volume", Record(&[("labels", Pairs), ("nocopy", Bool), ("subpath", Text)])),
     ("tmpfs", Record(&[("size", Size), ("mode", Integer)])),
 ]);
@@ -150,23 +150,23 @@ const DEVICE_REQUEST: Shape = Record(&[
 const HEALTH_CHECK: Shape = Record(&[
     ("test", Shape::Test),
     ("interval timeout start_period start_interval", Duration),
-    ("retries", Kept(&Integer)),
+    ("retries", KeepZero(&Integer)),
     ("disable", Bool),
 ]);
 const DEPLOY: Shape = Record(&[
     ("mode endpoint_mode", Text),
-    ("replicas", Kept(&Integer)),
+    ("replicas", KeepZero(&Integer)),
     ("labels", Pairs),
     ("update_config rollback_config", UPDATE),
     ("resources", Record(&[("limits reservations", RESOURCES)])),
     (
         "restart_policy",
-        Record(&[("condition", Text), ("delay window", Duration), ("max_attempts", Kept(&Integer))]),
+        Record(&[("condition", Text), ("delay window", Duration), ("max_attempts", KeepZero(&Integer))]),
     ),
     ("placement", Record(&[("constraints", List(&Text)), ("max_replicas_per_node", Integer)])),
 ]);
 const UPDATE: Shape = Record(&[
-    ("parallelism", Kept(&Integer)),
+    ("parallelism", KeepZero(&Integer)),
     ("delay monitor", Duration),
     ("failure_action order", Text),
     ("max_failure_ratio", Float),
@@ -181,14 +181,14 @@ const NETWORK: Shape = Record(&[
     ("name driver", Text),
     ("driver_opts labels", Pairs),
     ("external internal attachable", Bool),
-    ("enable_ipv4 enable_ipv6", Kept(&Bool)),
+    ("enable_ipv4 enable_ipv6", KeepZero(&Bool)),
     ("ipam", Record(&[("driver", Text), ("config", List(&Special(Kind::Pool, &POOL))), ("options", Pairs)])),
 ]);
 const POOL: Shape = Record(&[("subnet gateway ip_range", Text), ("aux_addresses", Pairs)]);
 const VOLUME: Shape = Record(&[("name driver", Text), ("driver_opts labels", Pairs), ("external", Bool)]);
 const FILE: Shape = Record(&[
     ("name environment driver template_driver", Text),
-    ("content", Kept(&Text)),
+    ("content", KeepZero(&Text)),
     ("file", Path),
     ("driver_opts labels", Pairs),
     ("external", Bool),
@@ -205,7 +205,7 @@ impl Shape {
                 .find(|(keys, _)| keys.split(' ').any(|known| known == key))
                 .map_or(&Self::Any, |(_, shape)| shape),
             List(item) | Map(item) => item,
-            Kept(inner) | Special(_, inner) => inner.child(key),
+            KeepZero(inner) | Special(_, inner) => inner.child(key),
             _ => &Self::Any,
         }
     }

@@ -14,7 +14,7 @@ fn project<T: AsRef<[u8]>>(files: &[(&str, T)]) -> Result<Project, String> {
         let found = files.iter().find(|(name, _)| Path::new("/shop").join(name) == path);
         found.map(|(_, content)| content.as_ref().to_vec()).ok_or_else(|| io::ErrorKind::NotFound.into())
     };
-    let host = Host { current_folder: "/shop".into(), environment: Variables::new(), read: &read };
+    let host = Host { current_dir: "/shop".into(), environment: Variables::new(), read: &read };
     load_from(&Options::default(), &host).map_err(|errors| errors.join("\n"))
 }
 
@@ -143,7 +143,7 @@ proptest! {
     #[test]
     fn a_quoted_value_is_read_as_written(value in "[ -~é\n]{0,20}") {
         let quoted = value.replace('\\', "\\\\").replace('"', "\\\"");
-        prop_assert_eq!(words::split(&format!("\"{quoted}\"")), Ok((vec![value.clone()], None)));
+        prop_assert_eq!(shell_split::split(&format!("\"{quoted}\"")), Ok((vec![value.clone()], None)));
         let project = with_env_file(format!("A=\"{}\" # note", quoted.replace('$', "\\$")).as_bytes()).unwrap();
         prop_assert_eq!(&project.model["services"]["web"]["environment"]["A"], &value);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use berth_yaml::{Content, Node, core_schema};
 use serde_json::{Map, Number, Value};
 
-use super::limits::{Budget, DEPTH, KEY_BYTES, VALUE_COST};
+use super::limits::{Budget, KEY_BYTES, MAX_DEPTH, VALUE_COST};
 
 /// A YAML document, or a part of one.
 #[derive(Clone, Default)]
@@ -51,8 +51,8 @@ pub(super) fn parse_with(text: &str, scalars: Scalars, budget: &mut Budget) -> R
 
 impl Builder<'_> {
     fn value(&mut self, node: &Node, depth: usize) -> Result<Document, String> {
-        if depth > DEPTH {
-            return Err(error_at(node, &format!("values are nested more than {DEPTH} levels deep")));
+        if depth > MAX_DEPTH {
+            return Err(error_at(node, &format!("values are nested more than {MAX_DEPTH} levels deep")));
         }
         if self.scalars == Scalars::Text && node.tag().is_some_and(|tag| tag.starts_with('!')) {
             return Err(error_at(

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Map, Value, json};
 
 use super::node::{self, Node};
-use super::{Build, Draft, Kind, arn, reference};
+use super::{Build, Kind, TemplateBuilder, arn, reference};
 
 const FLUENT_BIT: &str = "public.ecr.aws/aws-observability/aws-for-fluent-bit:stable";
 const ROUTER_FIELDS: [&str; 8] = [
@@ -26,18 +26,18 @@ const READ_PARAMETER: &str = "ssm:GetParameters";
 pub(super) type Variables = BTreeMap<String, Value>;
 
 /// Records the ports of `image.port` and of the sidecars. Load balancers may add further ports later.
-pub(super) fn collect_ports(manifest: &Node<'_>, draft: &mut Draft<'_>) {
-    if matches!(draft.kind, Kind::Web | Kind::Backend) {
+pub(super) fn collect_ports(manifest: &Node<'_>, template_builder: &mut TemplateBuilder<'_>) {
+    if matches!(template_builder.kind, Kind::Web | Kind::Backend) {
         let port = manifest.get("image").get("port");
-        if draft.kind == Kind::Web && !port.is_set() {
+        if template_builder.kind == Kind::Web && !port.is_set() {
             port.error("is missing");
         }
-        let name = &draft.workload.name;
-        draft.ports.extend(port.port().map(|port| (name.clone(), port, "tcp".to_owned())));
+        let name = &template_builder.workload.name;
+        template_builder.ports.extend(port.port().map(|port| (name.clone(), port, "tcp".to_owned())));
     }
     for (name, sidecar) in manifest.get("sidecars").entries() {
         let given = port_and_protocol(&sidecar.get("port"), &["tcp", "udp"]);
-        draft.ports.extend(given.map(|(port, protocol)| (name.to_owned(), port, protocol)));
+        template_builder.ports.extend(given.map(|(port, protocol)| (name.to_owned(), port, protocol)));
     }
 }
 
@@ -52,26 +52,33 @@ pub(super) fn port_and_protocol(given: &Node<'_>, protocols: &[&str]) -> Option<
 
 /// Returns the workload's container definitions. `common` holds the environment variables that Copilot gives to every
 /// container.
-pub(super) fn definitions(manifest: &Node<'_>, common: &Variables, draft: &mut Draft<'_>) -> Vec<Value> {
+pub(super) fn definitions(
+    manifest: &Node<'_>,
+    common: &Variables,
+    template_builder: &mut TemplateBuilder<'_>,
+) -> Vec<Value> {
     let (name, image, storage) =
-        (draft.workload.name.clone(), manifest.get("image"), manifest.get("storage"));
+        (template_builder.workload.name.clone(), manifest.get("image"), manifest.get("storage"));
     let mounts = storage.get("volumes").entries().iter().map(|(name, volume)| mount(name, volume)).collect();
-    let mut main = container(&name, (manifest, &image), (common, mounts), draft);
-    main["Image"] = location(&name, &image, draft);
-    main["RepositoryCredentials"] = credentials(&image.get("credentials"), draft);
+    let mut main = container(&name, (manifest, &image), (common, mounts), template_builder);
+    main["Image"] = location(&name, &image, template_builder);
+    main["RepositoryCredentials"] = credentials(&image.get("credentials"), template_builder);
     main["ReadonlyRootFilesystem"] = storage.get("readonly_fs").boolean().into();
-    let router = log_router(&manifest.get("logging"), &mut main, common, draft);
+    let router = log_router(&manifest.get("logging"), &mut main, common, template_builder);
     let mut all = vec![main];
     all.extend(router);
     for (name, given) in manifest.get("sidecars").entries() {
         let points = given.get("mount_points").items();
         let mounts =
             points.iter().map(|point| mount(point.get("source_volume").required_text(), point)).collect();
-        let mut sidecar = container(name, (&given, &given), (common, mounts), draft);
+        let mut sidecar = container(name, (&given, &given), (common, mounts), template_builder);
         let image = given.get("image");
-        sidecar["Image"] =
-            if image.is_map() { location(name, &image, draft) } else { image.required_text().into() };
-        sidecar["RepositoryCredentials"] = credentials(&given.get("credentialsParameter"), draft);
+        sidecar["Image"] = if image.is_map() {
+            location(name, &image, template_builder)
+        } else {
+            image.required_text().into()
+        };
+        sidecar["RepositoryCredentials"] = credentials(&given.get("credentialsParameter"), template_builder);
         sidecar["Essential"] = given.get("essential").boolean().into();
         all.push(sidecar);
     }
@@ -84,7 +91,7 @@ fn container(
     name: &str,
     (given, image): (&Node<'_>, &Node<'_>),
     (common, mounts): (&Variables, Vec<Value>),
-    draft: &mut Draft<'_>,
+    template_builder: &mut TemplateBuilder<'_>,
 ) -> Value {
     let mut common = common.clone();
     if !mounts.is_empty() {
@@ -97,7 +104,7 @@ fn container(
     let dependencies = image.get("depends_on").entries().into_iter().map(|(other, condition)| {
         json!({"ContainerName": other, "Condition": condition.one_of(&["START", "HEALTHY", "COMPLETE", "SUCCESS"])})
     });
-    let ports = draft.ports.iter().filter(|(owner, ..)| owner == name).map(|(_, port, protocol)| {
+    let ports = template_builder.ports.iter().filter(|(owner, ..)| owner == name).map(|(_, port, protocol)| {
         json!({"ContainerPort": port, "Protocol": protocol, "Name": format!("{protocol}-{port}")})
     });
     let ports: Vec<Value> = ports.collect();
@@ -105,8 +112,8 @@ fn container(
         "Name": name,
         "EntryPoint": words(&given.get("entrypoint")),
         "Command": words(&given.get("command")),
-        "Environment": environment(given, common, draft),
-        "Secrets": secrets(&given.get("secrets"), draft),
+        "Environment": environment(given, common, template_builder),
+        "Secrets": secrets(&given.get("secrets"), template_builder),
         "PortMappings": ports,
         "MountPoints": mounts,
         "DockerLabels": Some(texts(&image.get("labels"))).filter(|labels| !labels.is_empty()),
@@ -117,7 +124,7 @@ fn container(
 }
 
 /// Returns the image named by `location`. An image from `build` is left unset until it has been pushed.
-fn location(container: &str, image: &Node<'_>, draft: &mut Draft<'_>) -> Value {
+fn location(container: &str, image: &Node<'_>, template_builder: &mut TemplateBuilder<'_>) -> Value {
     let (build, location) = (image.get("build"), image.get("location"));
     if build.is_set() == location.is_set() {
         image.error("needs either `build` or `location`");
@@ -135,7 +142,12 @@ fn location(container: &str, image: &Node<'_>, draft: &mut Draft<'_>) -> Value {
     flags.extend(build.field("target").text().map(|target| format!("--target={target}")));
     flags.extend(build.field("cache_from").texts().iter().map(|image| format!("--cache-from={image}")));
     let dockerfile = dockerfile.unwrap_or_else(|| context.join("Dockerfile"));
-    draft.workload.builds.push(Build { container: container.to_owned(), context, dockerfile, flags });
+    template_builder.workload.builds.push(Build {
+        container: container.to_owned(),
+        context,
+        dockerfile,
+        flags,
+    });
     Value::Null
 }
 
@@ -144,10 +156,13 @@ fn relative(path: &str) -> PathBuf {
     Path::new(path.trim_start_matches('/')).to_owned()
 }
 
-fn credentials(given: &Node<'_>, draft: &mut Draft<'_>) -> Value {
+fn credentials(given: &Node<'_>, template_builder: &mut TemplateBuilder<'_>) -> Value {
     let Some(secret) = given.text() else { return Value::Null };
-    let secret =
-        if secret.starts_with("arn:") { literal_secret(secret, draft) } else { named_secret(secret, draft) };
+    let secret = if secret.starts_with("arn:") {
+        literal_secret(secret, template_builder)
+    } else {
+        named_secret(secret, template_builder)
+    };
     json!({"CredentialsParameter": secret})
 }
 
@@ -167,9 +182,9 @@ fn texts(given: &Node<'_>) -> Map<String, Value> {
 }
 
 /// Returns a container's environment variables. As in ECS, `variables` take precedence over `env_file`.
-fn environment(given: &Node<'_>, common: Variables, draft: &Draft<'_>) -> Vec<Value> {
+fn environment(given: &Node<'_>, common: Variables, template_builder: &TemplateBuilder<'_>) -> Vec<Value> {
     let (file, mut all) = (given.get("env_file"), Variables::new());
-    match file.text().map(|path| (draft.target.read)(path.trim_start_matches('/'))) {
+    match file.text().map(|path| (template_builder.target.read)(path.trim_start_matches('/'))) {
         Some(Ok(text)) => {
             let lines = text.lines().map(str::trim_start).filter(|line| !line.starts_with('#'));
             let pairs = lines.filter_map(|line| line.split_once('=')).filter(|(name, _)| !name.is_empty());
@@ -189,12 +204,12 @@ fn environment(given: &Node<'_>, common: Variables, draft: &Draft<'_>) -> Vec<Va
     all.into_iter().map(|(name, value)| json!({"Name": name, "Value": value})).collect()
 }
 
-fn secrets(given: &Node<'_>, draft: &mut Draft<'_>) -> Vec<Value> {
+fn secrets(given: &Node<'_>, template_builder: &mut TemplateBuilder<'_>) -> Vec<Value> {
     let source = |(name, secret): (&str, Node<'_>)| {
         let source = match secret.field("secretsmanager").text() {
-            Some(name) => named_secret(name, draft),
+            Some(name) => named_secret(name, template_builder),
             None if secret.is_map() => secret.text_or_import(),
-            None => literal_secret(secret.required_text(), draft),
+            None => literal_secret(secret.required_text(), template_builder),
         };
         json!({"Name": name, "ValueFrom": source})
     };
@@ -202,25 +217,27 @@ fn secrets(given: &Node<'_>, draft: &mut Draft<'_>) -> Vec<Value> {
 }
 
 /// Resolves a Secrets Manager secret given as `NAME` or `NAME:KEY:STAGE:VERSION`.
-fn named_secret(given: &str, draft: &mut Draft<'_>) -> Value {
+fn named_secret(given: &str, template_builder: &mut TemplateBuilder<'_>) -> Value {
     let name = given.split(':').next().unwrap_or_default();
     let resources =
         ["", "-??????"].map(|suffix| (READ_SECRET, arn("secretsmanager", &format!("secret:{name}{suffix}"))));
-    draft.readable.extend(resources);
+    template_builder.readable.extend(resources);
     arn("secretsmanager", &format!("secret:{given}"))
 }
 
 /// Resolves a secret given as the name of an SSM parameter, or as the ARN of a parameter or secret.
-fn literal_secret(given: &str, draft: &mut Draft<'_>) -> Value {
+fn literal_secret(given: &str, template_builder: &mut TemplateBuilder<'_>) -> Value {
     let parts: Vec<&str> = given.split(':').collect();
     match parts.as_slice() {
         ["arn", _, "secretsmanager", _, _, _, _, ..] => {
-            draft
+            template_builder
                 .readable
                 .extend(["", "-??????"].map(|suffix| (READ_SECRET, (parts[..7].join(":") + suffix).into())));
         }
-        ["arn", _, "ssm", _, _, _, ..] => draft.readable.push((READ_PARAMETER, parts[..6].join(":").into())),
-        [name, ..] => draft
+        ["arn", _, "ssm", _, _, _, ..] => {
+            template_builder.readable.push((READ_PARAMETER, parts[..6].join(":").into()))
+        }
+        [name, ..] => template_builder
             .readable
             .push((READ_PARAMETER, arn("ssm", &format!("parameter/{}", name.trim_start_matches('/'))))),
         [] => {}
@@ -239,7 +256,7 @@ fn health_check(given: &Node<'_>) -> Option<Value> {
         json!({
             "Command": Some(given.get("command").texts()).filter(|command| !command.is_empty()).unwrap_or_else(default),
             "Interval": given.get("interval").seconds().unwrap_or(10),
-            "Retries": given.get("retries").whole_number().unwrap_or(2),
+            "Retries": given.get("retries").integer().unwrap_or(2),
             "Timeout": given.get("timeout").seconds().unwrap_or(5),
             "StartPeriod": given.get("start_period").seconds().unwrap_or(0),
         })
@@ -260,20 +277,20 @@ fn log_router(
     given: &Node<'_>,
     main: &mut Value,
     common: &Variables,
-    draft: &mut Draft<'_>,
+    template_builder: &mut TemplateBuilder<'_>,
 ) -> Option<Value> {
     ROUTER_FIELDS.iter().find(|field| given.get(field).is_set())?;
     main["LogConfiguration"] = json!({
         "LogDriver": "awsfirelens",
         "Options": Some(texts(&given.get("destination"))).filter(|options| !options.is_empty()),
-        "SecretOptions": secrets(&given.get("secretOptions"), draft),
+        "SecretOptions": secrets(&given.get("secretOptions"), template_builder),
     });
     let file = given.get("configFilePath").text();
     Some(json!({
         "Name": "firelens_log_router",
         "Image": given.get("image").text().unwrap_or(FLUENT_BIT),
-        "Environment": environment(given, common.clone(), draft),
-        "Secrets": secrets(&given.get("secrets"), draft),
+        "Environment": environment(given, common.clone(), template_builder),
+        "Secrets": secrets(&given.get("secrets"), template_builder),
         "FirelensConfiguration": {"Type": "fluentbit", "Options": {
             "enable-ecs-log-metadata": given.get("enableMetadata").boolean().unwrap_or(true).to_string(),
             "config-file-type": file.map(|_| "file"),

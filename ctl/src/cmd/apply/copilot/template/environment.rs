@@ -14,7 +14,7 @@ const GROUP: &str = "EnvironmentSecurityGroup";
 
 /// Selects one of an environment's two load balancers: public or internal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Side {
+pub(crate) enum Scheme {
     Public,
     Internal,
 }
@@ -86,9 +86,9 @@ pub(crate) fn environment(text: Option<&str>, target: Target<'_>) -> Result<Envi
     Ok(Environment { notes: report.finish(&document)?, ..environment })
 }
 
-// === impl Side ===
+// === impl Scheme ===
 
-impl Side {
+impl Scheme {
     pub(crate) const ALL: [Self; 2] = [Self::Public, Self::Internal];
 
     /// Returns the prefix of this load balancer's resource and output names.
@@ -104,7 +104,7 @@ impl Side {
 
 impl Environment {
     /// Returns the environment's CloudFormation template, with the load balancers in `sides`.
-    pub(crate) fn template(&self, target: Target<'_>, sides: &BTreeSet<Side>) -> Value {
+    pub(crate) fn template(&self, target: Target<'_>, sides: &BTreeSet<Scheme>) -> Value {
         let insights = if self.has_insights { "enabled" } else { "disabled" };
         let mut stack = Stack { target, resources: Map::new(), outputs: Map::new() };
         stack.add(
@@ -126,7 +126,7 @@ impl Environment {
                 "SecurityGroupEgress": self.egress,
             }),
         );
-        stack.admit("IngressFromSelf", GROUP, GROUP);
+        stack.allow_ingress("IngressFromSelf", GROUP, GROUP);
         let namespace = json!({"Name": target.namespace(), "Vpc": attribute(GROUP, "VpcId")});
         stack.add("Namespace", "ServiceDiscovery::PrivateDnsNamespace", namespace);
         stack.export("ClusterId", reference("Cluster"));
@@ -138,7 +138,7 @@ impl Environment {
         }
         // Create the public listener first. Without virtual IPs, both load balancers use the hosts' addresses, and the
         // listener created first gets the port.
-        if sides.len() == Side::ALL.len() {
+        if sides.len() == Scheme::ALL.len() {
             stack.resources["InternalHTTPListener"]["DependsOn"] = "PublicHTTPListener".into();
         }
         assemble(
@@ -149,21 +149,21 @@ impl Environment {
         )
     }
 
-    pub(super) fn has_https(&self, side: Side) -> bool {
-        !self.balancer(side).certificates.is_empty()
+    pub(super) fn has_https(&self, scheme: Scheme) -> bool {
+        !self.balancer(scheme).certificates.is_empty()
     }
 
-    fn balancer(&self, side: Side) -> &Balancer {
-        match side {
-            Side::Public => &self.public,
-            Side::Internal => &self.internal,
+    fn balancer(&self, scheme: Scheme) -> &Balancer {
+        match scheme {
+            Scheme::Public => &self.public,
+            Scheme::Internal => &self.internal,
         }
     }
 
-    fn add_balancer(&self, side: Side, stack: &mut Stack<'_>) {
-        let (settings, prefix) = (self.balancer(side), side.prefix());
+    fn add_balancer(&self, scheme: Scheme, stack: &mut Stack<'_>) {
+        let (settings, prefix) = (self.balancer(scheme), scheme.prefix());
         let (id, group) = (format!("{prefix}LoadBalancer"), format!("{prefix}SecurityGroup"));
-        let listeners = &[("HTTP", 80), ("HTTPS", 443)][..if self.has_https(side) { 2 } else { 1 }];
+        let listeners = &[("HTTP", 80), ("HTTPS", 443)][..if self.has_https(scheme) { 2 } else { 1 }];
         let ingress = settings.sources.iter().flat_map(|cidr| {
             listeners.iter().map(move |(_, port)| json!({"CidrIp": cidr, "IpProtocol": "tcp", "FromPort": port, "ToPort": port}))
         });
@@ -176,13 +176,13 @@ impl Environment {
                 "SecurityGroupIngress": ingress.collect::<Vec<_>>(),
             }),
         );
-        stack.admit(&format!("IngressFrom{prefix}"), GROUP, &group);
+        stack.allow_ingress(&format!("IngressFrom{prefix}"), GROUP, &group);
         stack.add(
             &id,
             "ElasticLoadBalancingV2::LoadBalancer",
             json!({
                 "Type": "application",
-                "Scheme": if side == Side::Public { "internet-facing" } else { "internal" },
+                "Scheme": if scheme == Scheme::Public { "internet-facing" } else { "internal" },
                 "Subnets": settings.subnets,
                 "SecurityGroups": [attribute(&group, "GroupId")],
             }),
@@ -211,8 +211,8 @@ impl Environment {
         }
         stack.export(&format!("{id}DNS"), attribute(&id, "DNSName"));
         stack.export(&format!("{id}FullName"), attribute(&id, "LoadBalancerFullName"));
-        if side == Side::Internal {
-            stack.admit("InternalIngressFromTasks", &group, GROUP);
+        if scheme == Scheme::Internal {
+            stack.allow_ingress("InternalIngressFromTasks", &group, GROUP);
             let vpc = json!({"VPCId": attribute(GROUP, "VpcId"), "VPCRegion": reference("AWS::Region")});
             stack.add(
                 "InternalZone",
@@ -243,7 +243,7 @@ impl Stack<'_> {
         self.outputs.insert(name.to_owned(), json!({"Value": value, "Export": export}));
     }
 
-    fn admit(&mut self, id: &str, group: &str, source: &str) {
+    fn allow_ingress(&mut self, id: &str, group: &str, source: &str) {
         self.add(
             id,
             "EC2::SecurityGroupIngress",

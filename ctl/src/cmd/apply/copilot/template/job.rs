@@ -4,11 +4,11 @@
 use serde_json::json;
 
 use super::node::Node;
-use super::{Draft, reference};
+use super::{TemplateBuilder, reference};
 use crate::cmd::apply::compose::load::duration;
 
 /// Copilot's limit on the retries of a job.
-const RETRIES: i32 = 10;
+const MAX_RETRIES: i32 = 10;
 
 /// When and how a job runs. Its task definition and security groups are outputs of its stack.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,8 +20,8 @@ pub(crate) struct Job {
     pub(crate) subnets: Vec<String>,
 }
 
-pub(super) fn add(manifest: &Node<'_>, draft: &mut Draft<'_>) {
-    let (subnets, groups) = draft.network(manifest);
+pub(super) fn add(manifest: &Node<'_>, template_builder: &mut TemplateBuilder<'_>) {
+    let (subnets, groups) = template_builder.network(manifest);
     let schedule = manifest.get("on").get("schedule");
     let expected = "five cron fields, @hourly, @daily, @weekly, @monthly, @yearly, @every with whole minutes, cron(…), rate(…) or none";
     let expression =
@@ -31,13 +31,13 @@ pub(super) fn add(manifest: &Node<'_>, draft: &mut Draft<'_>) {
             duration(text).ok().filter(|timeout| timeout.subsec_nanos() == 0 && !timeout.is_zero())?;
         i32::try_from(timeout.as_secs()).ok()
     });
-    let retries = manifest.get("retries").parse(&format!("between 0 and {RETRIES}"), |text| {
-        text.parse().ok().filter(|retries| (0..=RETRIES).contains(retries))
+    let retries = manifest.get("retries").parse(&format!("between 0 and {MAX_RETRIES}"), |text| {
+        text.parse().ok().filter(|retries| (0..=MAX_RETRIES).contains(retries))
     });
-    draft.workload.job =
+    template_builder.workload.job =
         Some(Job { expression, timeout_s: timeout.unwrap_or(0), retries: retries.unwrap_or(0), subnets });
-    draft.output("TaskDefinition", reference("TaskDefinition"));
-    draft.output("SecurityGroups", json!({"Fn::Join": [",", groups]}));
+    template_builder.output("TaskDefinition", reference("TaskDefinition"));
+    template_builder.output("SecurityGroups", json!({"Fn::Join": [",", groups]}));
 }
 
 /// Converts a Copilot schedule to EventBridge's syntax. The controller validates the field values.
@@ -69,14 +69,14 @@ pub(super) fn expression(schedule: &str) -> Option<String> {
     let (day, weekday) = match (is_any(day), is_any(weekday)) {
         (true, true) => ("*", "?".to_owned()),
         (false, true) => (day, "?".to_owned()),
-        (true, false) => ("?", weekday.split(',').map(from_one).collect::<Vec<_>>().join(",")),
+        (true, false) => ("?", weekday.split(',').map(one_based_weekdays).collect::<Vec<_>>().join(",")),
         (false, false) => return None,
     };
     Some(format!("cron({minute} {hour} {day} {month} {weekday} *)"))
 }
 
 /// Converts cron weekdays, which count from 0, to EventBridge's, which count from 1. A `/step` suffix is unchanged.
-fn from_one(part: &str) -> String {
+fn one_based_weekdays(part: &str) -> String {
     let (days, step) = part.split_at(part.find('/').unwrap_or(part.len()));
     let next =
         |day: &str| day.parse::<u8>().map_or_else(|_| day.to_owned(), |day| (u16::from(day) + 1).to_string());

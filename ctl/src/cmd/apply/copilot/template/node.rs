@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::cmd::apply::compose::load::{duration, entries};
 
 /// The maximum number of errors, and of notes, to report. Later ones are dropped.
-const MESSAGES: usize = 100;
+const MAX_MESSAGES: usize = 100;
 
 /// The errors and notes collected while reading a manifest, and which of its fields were read.
 #[derive(Default)]
@@ -110,7 +110,7 @@ impl<'a> Node<'a> {
     }
 
     /// Returns the raw value, and marks it and all its children as read.
-    pub(super) fn whole(&self) -> &'a Value {
+    pub(super) fn raw(&self) -> &'a Value {
         self.report.consumed.borrow_mut().insert(address(self.value));
         self.value
     }
@@ -147,7 +147,7 @@ impl<'a> Node<'a> {
         self.parse(&expected, |text| choices.iter().copied().find(|choice| choice.eq_ignore_ascii_case(text)))
     }
 
-    pub(super) fn whole_number(&self) -> Option<i64> {
+    pub(super) fn integer(&self) -> Option<i64> {
         self.parse("a whole number that is not negative", |text| {
             text.parse::<i32>().ok().filter(|it| *it >= 0)
         })
@@ -198,7 +198,7 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn error(&self, problem: &str) {
-        self.whole();
+        self.raw();
         add(&self.report.errors, format!("`{}` {problem}", self.path));
     }
 
@@ -233,7 +233,7 @@ fn address(value: &Value) -> usize {
 
 fn add(messages: &RefCell<Vec<String>>, message: String) {
     let mut messages = messages.borrow_mut();
-    if messages.len() < MESSAGES && !messages.contains(&message) {
+    if messages.len() < MAX_MESSAGES && !messages.contains(&message) {
         messages.push(message);
     }
 }

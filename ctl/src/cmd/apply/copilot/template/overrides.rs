@@ -5,11 +5,11 @@ use serde_json::Value;
 use super::node::Node;
 
 /// The maximum number of steps in an override path. No property of a task definition is nested this deeply.
-const STEPS: usize = 12;
+const MAX_PATH_STEPS: usize = 12;
 
 pub(super) fn apply(rules: &Node<'_>, definition: &mut Value) {
     for rule in rules.items() {
-        let (path, value) = (rule.get("path"), rule.get("value").whole());
+        let (path, value) = (rule.get("path"), rule.get("value").raw());
         let steps: Vec<&str> = path.required_text().split('.').collect();
         let is_fixed = match steps.as_slice() {
             ["Family" | "NetworkMode" | "RuntimePlatform" | "ContainerDefinitions", ..] => true,
@@ -18,7 +18,7 @@ pub(super) fn apply(rules: &Node<'_>, definition: &mut Value) {
         };
         if is_fixed {
             path.error("names a property that cannot be overridden");
-        } else if steps.len() <= STEPS
+        } else if steps.len() <= MAX_PATH_STEPS
             && let Some(place) = steps.iter().copied().try_fold(&mut *definition, enter)
         {
             place.clone_from(value);

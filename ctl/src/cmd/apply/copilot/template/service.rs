@@ -2,33 +2,34 @@
 
 use serde_json::{Value, json};
 
-use super::balancer::{self, Attached};
+use super::balancer::{self, Attachments};
 use super::node::Node;
-use super::{Draft, Kind, attribute, join, reference};
+use super::{Kind, TemplateBuilder, attribute, join, reference};
 
 const NO_QUEUES: &str = "is not supported: Berth does not offer SQS";
 
-pub(super) fn add(manifest: &Node<'_>, draft: &mut Draft<'_>) {
-    let (subnets, groups) = draft.network(manifest);
-    let attached = balancer::add(manifest, draft);
-    if draft.kind == Kind::Worker {
+pub(super) fn add(manifest: &Node<'_>, template_builder: &mut TemplateBuilder<'_>) {
+    let (subnets, groups) = template_builder.network(manifest);
+    let attached = balancer::add(manifest, template_builder);
+    if template_builder.kind == Kind::Worker {
         manifest.get("subscribe").reject(NO_QUEUES);
         manifest.get("type").note("is Worker Service, but it has no queue, and COPILOT_QUEUE_URI is not set");
     }
-    let own_port =
-        || (draft.kind != Kind::Worker).then(|| manifest.get("image").get("port").port()).flatten();
+    let own_port = || {
+        (template_builder.kind != Kind::Worker).then(|| manifest.get("image").get("port").port()).flatten()
+    };
     let port = attached.port.or_else(own_port);
     let (count, exec) = (manifest.get("count"), manifest.get("exec"));
     let (desired, strategy) = if count.is_map() {
-        scaled(&count, &attached, draft)
+        scaled(&count, &attached, template_builder)
     } else {
-        (count.whole_number().unwrap_or(1).into(), on_demand())
+        (count.integer().unwrap_or(1).into(), on_demand())
     };
-    let deployment = deployment(&manifest.get("deployment"), draft);
-    let registries: Vec<Value> = port.map(|port| registry(port, draft)).into_iter().collect();
+    let deployment = deployment(&manifest.get("deployment"), template_builder);
+    let registries: Vec<Value> = port.map(|port| registry(port, template_builder)).into_iter().collect();
     let service = json!({
-        "ServiceName": draft.workload.name,
-        "Cluster": draft.target.import("ClusterId"),
+        "ServiceName": template_builder.workload.name,
+        "Cluster": template_builder.target.import("ClusterId"),
         "TaskDefinition": reference("TaskDefinition"),
         "DesiredCount": desired,
         "CapacityProviderStrategy": strategy,
@@ -39,11 +40,11 @@ pub(super) fn add(manifest: &Node<'_>, draft: &mut Draft<'_>) {
         "LoadBalancers": attached.groups,
         "HealthCheckGracePeriodSeconds": attached.grace_period_s,
         "ServiceRegistries": registries,
-        "ServiceConnectConfiguration": connect(&manifest.get("network").get("connect"), port, draft),
+        "ServiceConnectConfiguration": connect(&manifest.get("network").get("connect"), port, template_builder),
     });
-    draft.add("Service", "ECS::Service", service);
+    template_builder.add("Service", "ECS::Service", service);
     if !attached.routes.is_empty() {
-        draft.resources["Service"]["DependsOn"] = attached.routes.into();
+        template_builder.resources["Service"]["DependsOn"] = attached.routes.into();
     }
 }
 
@@ -52,22 +53,22 @@ fn on_demand() -> Value {
 }
 
 /// Adds the Cloud Map service that provides the DNS name `NAME.ENVIRONMENT.APPLICATION.local`.
-fn registry(port: i64, draft: &mut Draft<'_>) -> Value {
+fn registry(port: i64, template_builder: &mut TemplateBuilder<'_>) -> Value {
     let name = json!({
-        "Name": draft.workload.name,
-        "NamespaceId": draft.target.import("ServiceDiscoveryNamespaceID"),
+        "Name": template_builder.workload.name,
+        "NamespaceId": template_builder.target.import("ServiceDiscoveryNamespaceID"),
         "DnsConfig": {"RoutingPolicy": "MULTIVALUE", "DnsRecords": [{"Type": "A", "TTL": 10}, {"Type": "SRV", "TTL": 10}]},
         "HealthCheckCustomConfig": {"FailureThreshold": 1},
     });
-    draft.add("DiscoveryService", "ServiceDiscovery::Service", name);
+    template_builder.add("DiscoveryService", "ServiceDiscovery::Service", name);
     json!({"RegistryArn": attribute("DiscoveryService", "Arn"), "Port": port})
 }
 
-fn connect(given: &Node<'_>, port: Option<i64>, draft: &Draft<'_>) -> Value {
+fn connect(given: &Node<'_>, port: Option<i64>, template_builder: &TemplateBuilder<'_>) -> Value {
     if !given.is_enabled() {
         return json!({"Enabled": false});
     }
-    let (name, alias) = (&draft.workload.name, given.field("alias"));
+    let (name, alias) = (&template_builder.workload.name, given.field("alias"));
     if port.is_none() {
         alias.reject("needs a port");
     }
@@ -75,10 +76,10 @@ fn connect(given: &Node<'_>, port: Option<i64>, draft: &Draft<'_>) -> Value {
         let alias = json!({"Port": port, "DnsName": alias.text().unwrap_or(name)});
         json!({"PortName": format!("tcp-{port}"), "DiscoveryName": format!("{name}-sc"), "ClientAliases": [alias]})
     });
-    json!({"Enabled": true, "Namespace": draft.target.namespace(), "Services": server.as_slice()})
+    json!({"Enabled": true, "Namespace": template_builder.target.namespace(), "Services": server.as_slice()})
 }
 
-fn deployment(given: &Node<'_>, draft: &mut Draft<'_>) -> Value {
+fn deployment(given: &Node<'_>, template_builder: &mut TemplateBuilder<'_>) -> Value {
     let recreates = given.get("rolling").one_of(&["default", "recreate"]) == Some("recreate");
     let alarms = given.get("rollback_alarms");
     let mut names: Vec<Value> =
@@ -90,12 +91,12 @@ fn deployment(given: &Node<'_>, draft: &mut Draft<'_>) -> Value {
         let Some(threshold) = alarms.field(field).number() else { continue };
         let id = format!("CopilotRollback{id}Alarm");
         let alarm = json!({
-            "AlarmName": format!("{}-{id}", draft.full_name()),
+            "AlarmName": format!("{}-{id}", template_builder.full_name()),
             "Namespace": "AWS/ECS",
             "MetricName": metric,
             "Dimensions": [
-                {"Name": "ClusterName", "Value": draft.target.stack()},
-                {"Name": "ServiceName", "Value": draft.workload.name},
+                {"Name": "ClusterName", "Value": template_builder.target.stack()},
+                {"Name": "ServiceName", "Value": template_builder.workload.name},
             ],
             "ComparisonOperator": "GreaterThanOrEqualToThreshold",
             "DatapointsToAlarm": 2,
@@ -104,7 +105,7 @@ fn deployment(given: &Node<'_>, draft: &mut Draft<'_>) -> Value {
             "Statistic": "Average",
             "Threshold": threshold,
         });
-        draft.add(&id, "CloudWatch::Alarm", alarm);
+        template_builder.add(&id, "CloudWatch::Alarm", alarm);
         names.push(reference(&id));
     }
     json!({
@@ -116,15 +117,19 @@ fn deployment(given: &Node<'_>, draft: &mut Draft<'_>) -> Value {
 }
 
 /// Returns the desired count and the capacity provider strategy, for a manifest whose `count` is a map.
-fn scaled(count: &Node<'_>, attached: &Attached, draft: &mut Draft<'_>) -> (Value, Value) {
+fn scaled(
+    count: &Node<'_>,
+    attachments: &Attachments,
+    template_builder: &mut TemplateBuilder<'_>,
+) -> (Value, Value) {
     let (spot, range) = (json!({"CapacityProvider": "FARGATE_SPOT", "Weight": 1}), count.get("range"));
     count.get("queue_delay").reject(NO_QUEUES);
-    if let Some(tasks) = count.get("spot").whole_number() {
+    if let Some(tasks) = count.get("spot").integer() {
         range.reject("cannot be combined with `spot`");
         return (tasks.into(), json!([spot]));
     }
     let bounds = if range.is_map() {
-        range.get("min").whole_number().zip(range.get("max").whole_number())
+        range.get("min").integer().zip(range.get("max").integer())
     } else {
         let bound = |text: &str| text.trim().parse::<u16>().ok().map(i64::from);
         range.text().and_then(|text| text.split_once('-')).and_then(|(min, max)| bound(min).zip(bound(max)))
@@ -133,10 +138,11 @@ fn scaled(count: &Node<'_>, attached: &Attached, draft: &mut Draft<'_>) -> (Valu
         range.error("must be such as 1-10, or have `min` and `max`");
         return (Value::Null, Value::Null);
     };
-    draft.workload.range = Some((min, max));
-    draft.parameters.insert("DesiredCount".to_owned(), json!({"Type": "Number"}));
-    let id = join(&[format!("service/{}/", draft.target.stack()).into(), attribute("Service", "Name")]);
-    draft.add(
+    template_builder.workload.range = Some((min, max));
+    template_builder.parameters.insert("DesiredCount".to_owned(), json!({"Type": "Number"}));
+    let id =
+        join(&[format!("service/{}/", template_builder.target.stack()).into(), attribute("Service", "Name")]);
+    template_builder.add(
         "ScalableTarget",
         "ApplicationAutoScaling::ScalableTarget",
         json!({
@@ -147,8 +153,8 @@ fn scaled(count: &Node<'_>, attached: &Attached, draft: &mut Draft<'_>) -> (Valu
             "MaxCapacity": max,
         }),
     );
-    policies(count, attached, draft);
-    let strategy = match range.field("spot_from").whole_number() {
+    policies(count, attachments, template_builder);
+    let strategy = match range.field("spot_from").integer() {
         Some(from) if from >= min => {
             json!([spot, {"CapacityProvider": "FARGATE", "Weight": 0, "Base": (from - 1).max(0)}])
         }
@@ -158,12 +164,12 @@ fn scaled(count: &Node<'_>, attached: &Attached, draft: &mut Draft<'_>) -> (Valu
     (reference("DesiredCount"), strategy)
 }
 
-fn policies(count: &Node<'_>, attached: &Attached, draft: &mut Draft<'_>) {
+fn policies(count: &Node<'_>, attachments: &Attachments, template_builder: &mut TemplateBuilder<'_>) {
     let predefined = |kind: &str| ("PredefinedMetricSpecification", json!({"PredefinedMetricType": kind}));
     let of_balancer = |metric: &str, statistic: &str| {
-        let (side, group) = draft.workload.side.zip(attached.main_group.as_ref())?;
+        let (side, group) = template_builder.workload.scheme.zip(attachments.main_group.as_ref())?;
         let dimensions = json!([
-            {"Name": "LoadBalancer", "Value": draft.target.import(&format!("{}LoadBalancerFullName", side.prefix()))},
+            {"Name": "LoadBalancer", "Value": template_builder.target.import(&format!("{}LoadBalancerFullName", side.prefix()))},
             {"Name": "TargetGroup", "Value": attribute(group, "TargetGroupFullName")},
         ]);
         let metric = json!({"Namespace": "AWS/ApplicationELB", "MetricName": metric, "Statistic": statistic, "Dimensions": dimensions});
@@ -192,7 +198,7 @@ fn policies(count: &Node<'_>, attached: &Attached, draft: &mut Draft<'_>) {
             let general = count.get("cooldown").get(direction).seconds();
             given.field("cooldown").get(direction).seconds().or(general)
         };
-        draft.add(
+        template_builder.add(
             &format!("{id}Scaling"),
             "ApplicationAutoScaling::ScalingPolicy",
             json!({

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::container::{self, Variables};
 use super::node::Node;
-use super::{APPLICATION_TAG, Draft, ENVIRONMENT_TAG, attribute, join, overrides, reference};
+use super::{APPLICATION_TAG, ENVIRONMENT_TAG, TemplateBuilder, attribute, join, overrides, reference};
 
 /// Copilot's defaults for a task's CPU, memory and log retention.
 const CPU_UNITS: i64 = 256;
@@ -13,25 +13,24 @@ const RETENTION_DAYS: i64 = 30;
 /// The ephemeral storage that every Fargate task has by default. ECS rejects this size as an explicit setting.
 const EPHEMERAL_GIB: i64 = 20;
 
-pub(super) fn add(manifest: &Node<'_>, draft: &mut Draft<'_>) {
-    let topics = topics(&manifest.get("publish"), draft);
-    let common = common_variables(&topics, draft);
-    let (storage, retention) =
-        (manifest.get("storage"), manifest.get("logging").get("retention").whole_number());
-    let group = format!("/copilot/{}", draft.full_name());
-    draft.add(
+pub(super) fn add(manifest: &Node<'_>, template_builder: &mut TemplateBuilder<'_>) {
+    let topics = topics(&manifest.get("publish"), template_builder);
+    let common = common_variables(&topics, template_builder);
+    let (storage, retention) = (manifest.get("storage"), manifest.get("logging").get("retention").integer());
+    let group = format!("/copilot/{}", template_builder.full_name());
+    template_builder.add(
         "LogGroup",
         "Logs::LogGroup",
         json!({"LogGroupName": group, "RetentionInDays": retention.unwrap_or(RETENTION_DAYS)}),
     );
-    let ephemeral = storage.get("ephemeral").whole_number().filter(|size| *size != EPHEMERAL_GIB);
-    let containers = container::definitions(manifest, &common, draft);
+    let ephemeral = storage.get("ephemeral").integer().filter(|size| *size != EPHEMERAL_GIB);
+    let containers = container::definitions(manifest, &common, template_builder);
     let mut definition = json!({
-        "Family": draft.full_name(),
+        "Family": template_builder.full_name(),
         "NetworkMode": "awsvpc",
         "RequiresCompatibilities": ["FARGATE"],
-        "Cpu": manifest.get("cpu").whole_number().unwrap_or(CPU_UNITS).to_string(),
-        "Memory": manifest.get("memory").whole_number().unwrap_or(MEMORY_MIB).to_string(),
+        "Cpu": manifest.get("cpu").integer().unwrap_or(CPU_UNITS).to_string(),
+        "Memory": manifest.get("memory").integer().unwrap_or(MEMORY_MIB).to_string(),
         "RuntimePlatform": platform(&manifest.get("platform")),
         "EphemeralStorage": ephemeral.map(|size| json!({"SizeInGiB": size})),
         "ExecutionRoleArn": attribute("ExecutionRole", "Arn"),
@@ -40,15 +39,15 @@ pub(super) fn add(manifest: &Node<'_>, draft: &mut Draft<'_>) {
         "ContainerDefinitions": containers,
     });
     overrides::apply(&manifest.get("taskdef_overrides"), &mut definition);
-    draft.add("TaskDefinition", "ECS::TaskDefinition", definition);
+    template_builder.add("TaskDefinition", "ECS::TaskDefinition", definition);
     // Retain replaced revisions, because a job's schedule refers to the previous revision until the stack update
     // completes.
-    draft.resources["TaskDefinition"]["UpdateReplacePolicy"] = "Retain".into();
-    roles(&topics, draft);
+    template_builder.resources["TaskDefinition"]["UpdateReplacePolicy"] = "Retain".into();
+    roles(&topics, template_builder);
 }
 
 /// Adds the workload's SNS topics to the template, and returns their names and references.
-fn topics(publish: &Node<'_>, draft: &mut Draft<'_>) -> Vec<(String, Value)> {
+fn topics(publish: &Node<'_>, template_builder: &mut TemplateBuilder<'_>) -> Vec<(String, Value)> {
     let mut all = Vec::new();
     for topic in publish.get("topics").items() {
         let is_plain =
@@ -63,24 +62,28 @@ fn topics(publish: &Node<'_>, draft: &mut Draft<'_>) -> Vec<(String, Value)> {
             topic.get("fifo").error("is not supported: topics are not ordered");
         }
         let id = format!("Topic{}", name.replace('-', "DASH").replace('_', "UNDERSCORE"));
-        draft.add(&id, "SNS::Topic", json!({"TopicName": format!("{}-{name}", draft.full_name())}));
+        template_builder.add(
+            &id,
+            "SNS::Topic",
+            json!({"TopicName": format!("{}-{name}", template_builder.full_name())}),
+        );
         all.push((name.to_owned(), reference(&id)));
     }
     all
 }
 
-fn common_variables(topics: &[(String, Value)], draft: &Draft<'_>) -> Variables {
-    let target = draft.target;
+fn common_variables(topics: &[(String, Value)], template_builder: &TemplateBuilder<'_>) -> Variables {
+    let target = template_builder.target;
     let mut all = vec![
         ("COPILOT_APPLICATION_NAME", target.application.into()),
         ("COPILOT_ENVIRONMENT_NAME", target.environment.into()),
-        ("COPILOT_SERVICE_NAME", draft.workload.name.as_str().into()),
+        ("COPILOT_SERVICE_NAME", template_builder.workload.name.as_str().into()),
         ("COPILOT_SERVICE_DISCOVERY_ENDPOINT", target.namespace().into()),
     ];
     all.extend(
-        draft
+        template_builder
             .workload
-            .side
+            .scheme
             .map(|side| ("COPILOT_LB_DNS", target.import(&format!("{}LoadBalancerDNS", side.prefix())))),
     );
     if !topics.is_empty() {
@@ -121,7 +124,7 @@ fn volume(name: &str, given: &Node<'_>) -> Value {
     json!({"Name": name, "EFSVolumeConfiguration": {"FilesystemId": id.text_or_import(), "RootDirectory": efs.field("root_dir").text()}})
 }
 
-fn roles(topics: &[(String, Value)], draft: &mut Draft<'_>) {
+fn roles(topics: &[(String, Value)], template_builder: &mut TemplateBuilder<'_>) {
     // Allow reading secrets by their Copilot tags, as Copilot does. This is the only way to grant access to a
     // `from_cfn` secret, whose ARN is not known here.
     let tagged = json!({
@@ -129,14 +132,14 @@ fn roles(topics: &[(String, Value)], draft: &mut Draft<'_>) {
         "Action": ["secretsmanager:GetSecretValue", "ssm:GetParameters"],
         "Resource": "*",
         "Condition": {"StringEquals": {
-            format!("aws:ResourceTag/{APPLICATION_TAG}"): draft.target.application,
-            format!("aws:ResourceTag/{ENVIRONMENT_TAG}"): draft.target.environment,
+            format!("aws:ResourceTag/{APPLICATION_TAG}"): template_builder.target.application,
+            format!("aws:ResourceTag/{ENVIRONMENT_TAG}"): template_builder.target.environment,
         }},
     });
     let mut statements = vec![tagged];
     for action in ["secretsmanager:GetSecretValue", "ssm:GetParameters"] {
         let mut resources: Vec<&Value> = Vec::new();
-        for (_, resource) in draft.readable.iter().filter(|(of, _)| *of == action) {
+        for (_, resource) in template_builder.readable.iter().filter(|(of, _)| *of == action) {
             resources.extend(Some(resource).filter(|resource| !resources.contains(resource)));
         }
         statements.extend(
@@ -146,12 +149,12 @@ fn roles(topics: &[(String, Value)], draft: &mut Draft<'_>) {
     let mut execution = role(&statements);
     let managed = "arn:${AWS::Partition}:iam::aws:policy/service-role/AmazonECSTaskExecutionRolePolicy";
     execution["ManagedPolicyArns"] = json!([{"Fn::Sub": managed}]);
-    draft.add("ExecutionRole", "IAM::Role", execution);
+    template_builder.add("ExecutionRole", "IAM::Role", execution);
     let mut statements = vec![json!({"Effect": "Deny", "Action": "iam:*", "Resource": "*"})];
     statements.extend(
         topics.iter().map(|(_, arn)| json!({"Effect": "Allow", "Action": "sns:Publish", "Resource": arn})),
     );
-    draft.add("TaskRole", "IAM::Role", role(&statements));
+    template_builder.add("TaskRole", "IAM::Role", role(&statements));
 }
 
 fn role(statements: &[Value]) -> Value {

@@ -1,20 +1,22 @@
 //! Tests the texts of placement failures, and which instance counts as the closest match.
 
-use super::super::explain::gist;
-use super::super::{Reason, Refusal, Refusals};
+use super::super::explain::dedup_key;
+use super::super::{InstanceRejection, Reason, Rejections};
 use crate::core::id::InstanceId;
 use crate::ecs::container_instance::InstanceStatus;
-use crate::ecs::placement::refusal::Refused;
+use crate::ecs::placement::rejection::PlacementFailure;
 use crate::ecs::resource::Shortage;
 use crate::fixture::START;
 
 /// An instance number and the reasons why that instance rejects the task.
 type Row<'a> = (u128, &'a [Reason]);
 
-fn refusals(rows: &[Row<'_>]) -> Refusals {
-    let refusal =
-        |(id, reasons): &Row<'_>| Refusal { instance: InstanceId::new(*id), reasons: reasons.to_vec() };
-    Refusals::new(rows.iter().map(refusal).collect())
+fn rejections(rows: &[Row<'_>]) -> Rejections {
+    let rejection = |(id, reasons): &Row<'_>| InstanceRejection {
+        instance: InstanceId::new(*id),
+        reasons: reasons.to_vec(),
+    };
+    Rejections::new(rows.iter().map(rejection).collect())
 }
 
 fn memory(needed: u32, free: u32) -> Reason {
@@ -67,12 +69,12 @@ fn events_and_failures_use_the_ecs_wording() {
         ),
     ];
     for (reasons, text, word) in rows {
-        let refusals = refusals(&[(1, reasons)]);
+        let refusals = rejections(&[(1, reasons)]);
         let closest = format!("The closest matching (container-instance {id}) {text}.");
         assert_eq!(refusals.event("web"), event_about(&closest));
         assert_eq!(refusals.failures()[0].reason, word);
     }
-    let empty = refusals(&[]);
+    let empty = rejections(&[]);
     assert_eq!(empty.event("web"), event_about("Reason: No Container Instances were found in your cluster."));
     assert_eq!(empty.failures()[0].reason, "NO ACTIVE INSTANCES");
 }
@@ -81,7 +83,7 @@ fn events_and_failures_use_the_ecs_wording() {
 fn api_failures_leave_out_draining_instances() {
     let draining = Reason::NotActive(InstanceStatus::Draining);
     let also_full = [draining.clone(), memory(9, 1)];
-    let refusals = refusals(&[(1, &[draining]), (2, &also_full)]);
+    let refusals = rejections(&[(1, &[draining]), (2, &also_full)]);
     assert_eq!(refusals.failures()[0].reason, "NO ACTIVE INSTANCES");
     assert!(refusals.event("web").contains("encountered error \"INACTIVE\""));
 }
@@ -100,37 +102,37 @@ fn the_closest_instance_has_the_smallest_shortfall() {
         (&[(2, &[memory(9, 1)]), (1, &[memory(9, 1)])], 1),
     ];
     for (rows, expected) in rows {
-        let closest = refusals(rows).closest().map(|refusal| refusal.instance.number());
+        let closest = rejections(rows).closest().map(|rejection| rejection.instance.number());
         assert_eq!(closest, Some(expected), "{rows:?}");
     }
 }
 
 #[test]
 fn counts_instances_by_rejection_reason() {
-    let refusals = refusals(&[(1, &[memory(8, 4)]), (2, &[memory(8, 1)]), (3, &[Reason::Disconnected])]);
+    let refusals = rejections(&[(1, &[memory(8, 4)]), (2, &[memory(8, 1)]), (3, &[Reason::Disconnected])]);
     let expected = "cannot be placed: 2 instances: memory; 1: agent not connected; closest \
                     00000000000000000000000000000001: memory 8 MiB needed, 4 MiB free";
     assert_eq!(refusals.summary(), expected);
     let both = [cpu(9, 1), memory(8, 4), Reason::Short(Shortage::TcpPort(8080))];
-    let refusals = refusals_of_many(&both);
+    let refusals = rejections_of_many(&both);
     assert_eq!(
-        Refused::text(&refusals.groups()),
+        PlacementFailure::text(&refusals.groups()),
         "5 instances: port 8080 taken; 2: cpu, memory, port 8080 taken"
     );
     let recorded = refusals.recorded(START, 3);
-    let later = Refused { at: START.plus(std::time::Duration::from_secs(1)), ..recorded.clone() };
-    assert!(recorded.says_the_same(&later));
-    assert!(!recorded.says_the_same(&Refused { unplaced: 4, ..recorded.clone() }));
+    let later = PlacementFailure { at: START.plus(std::time::Duration::from_secs(1)), ..recorded.clone() };
+    assert!(recorded.eq_ignoring_time(&later));
+    assert!(!recorded.eq_ignoring_time(&PlacementFailure { unplaced: 4, ..recorded.clone() }));
 }
 
-fn refusals_of_many(both: &[Reason]) -> Refusals {
+fn rejections_of_many(both: &[Reason]) -> Rejections {
     let port = &both[2..];
-    refusals(&[(1, both), (2, both), (3, port), (4, port), (5, port), (6, port), (7, port)])
+    rejections(&[(1, both), (2, both), (3, port), (4, port), (5, port), (6, port), (7, port)])
 }
 
 #[test]
 fn events_that_differ_only_in_the_instance_are_duplicates() {
-    let about = |id, reason| refusals(&[(id, &[reason])]).event("web");
-    assert_eq!(gist(&about(1, memory(2, 1))), gist(&about(2, memory(9, 3))));
-    assert_ne!(gist(&about(1, memory(2, 1))), gist(&about(1, cpu(2, 1))));
+    let about = |id, reason| rejections(&[(id, &[reason])]).event("web");
+    assert_eq!(dedup_key(&about(1, memory(2, 1))), dedup_key(&about(2, memory(9, 3))));
+    assert_ne!(dedup_key(&about(1, memory(2, 1))), dedup_key(&about(1, cpu(2, 1))));
 }

@@ -17,7 +17,7 @@ fn spread_out(machine: &Machine, strategy: Vec<Strategy>, count: usize) -> BTree
         is_fargate: false,
         rules: &rules,
         facts: &facts,
-        counted: Counted::Service { key: &key, leaving: &leaving },
+        counted: CountScope::Service { key: &key, leaving: &leaving },
         zone: None,
         seed: SEED,
     });
@@ -91,7 +91,7 @@ fn the_task_limit_per_instance_applies_to_tasks_of_any_size() {
         is_fargate: false,
         rules: &rules,
         facts: &facts,
-        counted: Counted::Group("g"),
+        counted: CountScope::Group("g"),
         zone: None,
         seed: SEED,
     });
@@ -112,15 +112,15 @@ fn place_on_considers_only_the_named_instance() {
         is_fargate: false,
         rules: &rules,
         facts: &facts,
-        counted: Counted::Group("g"),
+        counted: CountScope::Group("g"),
         zone: None,
         seed: SEED,
     });
     let needs = Requirements { cpu_units: 600, ..facts.requirements() };
     assert_eq!(placer.place_on(InstanceId::new(1), &needs), Ok(()));
-    let refusal = placer.place_on(InstanceId::new(1), &needs).expect_err("only 400 CPU units are left");
-    assert_eq!(refusal.reasons, vec![Reason::Short(Shortage::Cpu { needed: 600, free: 400 })]);
-    assert_eq!(refusal.failure().reason, "RESOURCE:CPU");
-    let refusal = placer.place_on(InstanceId::new(77), &needs).expect_err("the instance does not exist");
-    assert_eq!(refusal.failure().reason, "MISSING");
+    let rejection = placer.place_on(InstanceId::new(1), &needs).expect_err("only 400 CPU units are left");
+    assert_eq!(rejection.reasons, vec![Reason::Short(Shortage::Cpu { needed: 600, free: 400 })]);
+    assert_eq!(rejection.failure().reason, "RESOURCE:CPU");
+    let rejection = placer.place_on(InstanceId::new(77), &needs).expect_err("the instance does not exist");
+    assert_eq!(rejection.failure().reason, "MISSING");
 }

@@ -12,72 +12,73 @@ use crate::core::id::{DeploymentId, TaskId};
 use crate::ecs::container_instance::InstanceStatus;
 use crate::ecs::service::DeploymentBounds;
 use crate::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
-use crate::fixture::{Dice, START, service_task};
+use crate::fixture::{START, SeededRng, service_task};
 use crate::plan::Plan;
 use crate::state::invariant::check;
 
-fn any_bounds(dice: &mut Dice) -> DeploymentBounds {
-    percent(*dice.pick(&[0, 34, 50, 66, 100]), *dice.pick(&[100, 125, 150, 200]))
+fn any_bounds(seeded_rng: &mut SeededRng) -> DeploymentBounds {
+    percent(*seeded_rng.pick(&[0, 34, 50, 66, 100]), *seeded_rng.pick(&[100, 125, 150, 200]))
 }
 
 /// Generates a service in a random state, with tasks in any status from up to three live deployments and one that has
 /// ended.
-fn any_world(dice: &mut Dice) -> World {
-    let mut world = World::with(dice.small(8), any_bounds(dice));
-    let checked = dice.percent(30);
-    for _ in 0..dice.below(3) {
+fn any_world(seeded_rng: &mut SeededRng) -> World {
+    let mut world = World::with(seeded_rng.small(8), any_bounds(seeded_rng));
+    let checked = seeded_rng.percent(30);
+    for _ in 0..seeded_rng.below(3) {
         world.deploy(|definition| definition.facts.containers[0].health_check = checked);
     }
-    for number in 1..=dice.below(16) {
-        add_task(&mut world, u128::from(number), dice);
+    for number in 1..=seeded_rng.below(16) {
+        add_task(&mut world, u128::from(number), seeded_rng);
     }
     for number in 1..=6 {
-        if dice.percent(15) {
+        if seeded_rng.percent(15) {
             world.set_status(number, InstanceStatus::Draining);
         }
-        if dice.percent(15) {
+        if seeded_rng.percent(15) {
             world.set_connected(number, false);
         }
-        if dice.percent(15) {
+        if seeded_rng.percent(15) {
             world.set_connected(number, false);
             world.set_connected(number, true);
         }
-        world.wait(Duration::from_millis(dice.below(2500)));
+        world.wait(Duration::from_millis(seeded_rng.below(2500)));
     }
-    if dice.percent(10) {
+    if seeded_rng.percent(10) {
         world.scale(0);
     }
     world
 }
 
-fn add_task(world: &mut World, number: u128, dice: &mut Dice) {
+fn add_task(world: &mut World, number: u128, seeded_rng: &mut SeededRng) {
     let service = world.service().clone();
     let deployments: Vec<DeploymentId> =
         service.deployments.iter().map(|deployment| deployment.id).chain([DeploymentId::new(77)]).collect();
-    let deployment = *dice.pick(&deployments);
+    let deployment = *seeded_rng.pick(&deployments);
     let revision = service.deployment(deployment).map_or(1, |known| known.task_definition.revision);
     let definition = crate::fixture::definition("web", revision, 100, 100);
-    let on = 1 + u128::from(dice.below(6));
+    let on = 1 + u128::from(seeded_rng.below(6));
     let task = service_task(number, on, &definition, &service, deployment);
     world.machine.start(vec![Task { created_at: world.machine.now, ..task }]);
     let id = TaskId::new(number);
-    if dice.percent(70) {
+    if seeded_rng.percent(70) {
         world.machine.run(id);
-        let health = *dice.pick(&[Health::Unknown, Health::Unknown, Health::Healthy, Health::Unhealthy]);
+        let health =
+            *seeded_rng.pick(&[Health::Unknown, Health::Unknown, Health::Healthy, Health::Unhealthy]);
         world.machine.observe(id, |observed| observed.health = health);
     }
-    if dice.percent(10) {
+    if seeded_rng.percent(10) {
         world.machine.observe(id, |observed| observed.last_status = TaskStatus::Stopping);
     }
-    if dice.percent(15) {
-        world.machine.must(Command::StopTasks(crate::ecs::command::StopTasks {
+    if seeded_rng.percent(15) {
+        world.machine.must_apply(Command::StopTasks(crate::ecs::command::StopTasks {
             service: None,
             tasks: vec![id],
             code: crate::ecs::task::StopCode::UserInitiated,
             reason: String::new(),
         }));
     }
-    world.wait(Duration::from_millis(dice.below(1500)));
+    world.wait(Duration::from_millis(seeded_rng.below(1500)));
 }
 
 /// Counts healthy tasks independently of the planner. Only tasks of existing deployments on connected instances count.
@@ -152,7 +153,7 @@ pub(super) fn step_within_bounds(world: &mut World) -> Result<bool, TestCaseErro
         prop_assert!(task.desired == DesiredStatus::Running, "{id} was told already");
     }
     prop_assert!(check(&world.machine.state).is_empty());
-    Ok(plan.is_quiet())
+    Ok(plan.has_no_commands())
 }
 
 proptest! {
@@ -160,7 +161,7 @@ proptest! {
 
     #[test]
     fn planning_stays_within_the_percentages_and_terminates(seed in any::<u64>()) {
-        let mut world = any_world(&mut Dice::new(seed));
+        let mut world = any_world(&mut SeededRng::new(seed));
         let mut rounds = 0;
         while !step_within_bounds(&mut world)? {
             rounds += 1;
@@ -170,7 +171,7 @@ proptest! {
 
     #[test]
     fn any_service_reaches_a_steady_state(seed in any::<u64>()) {
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         let mut world = any_world(&mut dice);
         // Restore all instances, and choose percentages that allow the deployment to progress.
         for number in 1..=6 {
@@ -187,7 +188,7 @@ proptest! {
         let mut now = world.machine.now;
         for _ in 0..300 {
             let is_quiet = step_within_bounds(&mut world)?;
-            let is_idle = !world.obey() && is_quiet;
+            let is_idle = !world.simulate_agents() && is_quiet;
             let wake = world.plan().next_wake;
             if is_idle && wake.is_none() {
                 break;

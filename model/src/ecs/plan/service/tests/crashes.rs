@@ -72,7 +72,7 @@ fn a_crash_looping_deployment_does_not_complete_between_crashes() {
     let mut world = World::new(1);
     for _ in 0..4 {
         world.settle();
-        world.obey();
+        world.simulate_agents();
         world.wait(Duration::from_secs(20));
         world.settle();
         crash_all(&mut world);
@@ -84,7 +84,7 @@ fn a_crash_looping_deployment_does_not_complete_between_crashes() {
     // visible.
     assert_eq!(completions, 1);
     world.settle();
-    world.obey();
+    world.simulate_agents();
     world.wait(Duration::from_secs(59));
     world.settle();
     assert!(!world.service().steady);

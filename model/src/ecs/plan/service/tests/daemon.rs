@@ -12,9 +12,9 @@ use crate::core::wire::Wire;
 use crate::ecs::attribute::Attributes;
 use crate::ecs::command::StopTasks;
 use crate::ecs::container_instance::InstanceStatus;
-use crate::ecs::placement::refusal::Reason;
+use crate::ecs::placement::rejection::Reason;
 use crate::ecs::placement::{Constraint, PlacementRules};
-use crate::ecs::plan::placement::{Counted, Placer, Request};
+use crate::ecs::plan::placement::{CountScope, Placer, Request};
 use crate::ecs::service::{DeploymentBounds, Rollout, Service};
 use crate::ecs::task::{StopCode, TaskStatus};
 use crate::fixture::{CLUSTER, Machine, definition, instance, service, service_key, task};
@@ -51,7 +51,7 @@ fn running(world: &World) -> usize {
 #[test]
 fn a_daemon_follows_instances_that_join_and_leave() {
     let mut world = world(percent(0, 100));
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!([1, 2, 3].map(|number| world.wanted_on(number)), [1, 1, 1]);
     assert_eq!(world.service().desired_count, 3);
     assert!(world.service().steady);
@@ -59,24 +59,24 @@ fn a_daemon_follows_instances_that_join_and_leave() {
 
     world.machine.register(instance(4, "b", 1000, 1000));
     assert!(!world.service().steady, "it has something to do again");
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(world.wanted_on(4), 1);
     assert_eq!(world.service().desired_count, 4);
 
-    world.machine.must(Command::DeregisterInstance { id: InstanceId::new(4), force: true });
-    world.come_to_rest();
+    world.machine.must_apply(Command::DeregisterInstance { id: InstanceId::new(4), force: true });
+    world.run_until_idle();
     assert_eq!(world.service().desired_count, 3);
 }
 
 #[test]
 fn a_lost_instance_keeps_its_daemon_task_when_it_returns() {
     let mut world = world(percent(0, 100));
-    world.come_to_rest();
+    world.run_until_idle();
     let before: Vec<TaskId> = world.wanted().iter().map(|task| task.id).collect();
     world.set_connected(2, false);
-    world.come_to_rest();
+    world.run_until_idle();
     world.set_connected(2, true);
-    world.come_to_rest();
+    world.run_until_idle();
     let after: Vec<TaskId> = world.wanted().iter().map(|task| task.id).collect();
     assert_eq!(before, after, "nothing was taken down");
 }
@@ -88,23 +88,23 @@ fn leaves_instances_that_no_longer_match() {
         let attributes = Attributes::from_iter([("kind", Some("gpu"))]);
         Command::PutAttributes(vec![(InstanceId::new(number), attributes)])
     };
-    world.machine.must(gpu(1));
-    world.machine.must(gpu(2));
+    world.machine.must_apply(gpu(1));
+    world.machine.must_apply(gpu(2));
     let constraints = vec![Constraint::MemberOf("attribute:kind == gpu".into())];
     let rules = PlacementRules { constraints, ..PlacementRules::default() };
     world.update(|update| update.placement = Some(rules));
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!([1, 2, 3].map(|number| world.wanted_on(number)), [1, 1, 0]);
-    world.machine.must(Command::DeleteAttributes(vec![(InstanceId::new(1), "kind".into())]));
-    world.machine.must(gpu(3));
-    world.come_to_rest();
+    world.machine.must_apply(Command::DeleteAttributes(vec![(InstanceId::new(1), "kind".into())]));
+    world.machine.must_apply(gpu(3));
+    world.run_until_idle();
     assert_eq!([1, 2, 3].map(|number| world.wanted_on(number)), [0, 1, 1]);
 }
 
 #[test]
 fn stops_last_on_a_draining_instance() {
     let mut world = world(percent(0, 100));
-    world.come_to_rest();
+    world.run_until_idle();
     let other = definition("other", 1, 100, 100);
     world.machine.define(&other);
     world.machine.start(vec![task(900, 1, &other, "g")]);
@@ -112,12 +112,12 @@ fn stops_last_on_a_draining_instance() {
     world.set_status(1, InstanceStatus::Draining);
     for _ in 0..5 {
         world.step();
-        world.obey();
+        world.simulate_agents();
         world.wait(Duration::from_secs(5));
     }
     assert_eq!(world.wanted_on(1), 1, "a task is still there");
     world.machine.end(TaskId::new(900));
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(world.wanted_on(1), 0);
     assert_eq!(world.service().desired_count, 2);
 }
@@ -125,12 +125,12 @@ fn stops_last_on_a_draining_instance() {
 #[test]
 fn a_deployment_stops_before_starting_and_keeps_the_minimum_healthy() {
     let mut world = world(percent(50, 100));
-    world.come_to_rest();
+    world.run_until_idle();
     let id = world.deploy(|_| {});
     let mut least = usize::MAX;
     for _ in 0..60 {
         world.step();
-        world.obey();
+        world.simulate_agents();
         for number in 1..=3 {
             assert!(world.wanted_on(number) <= 1, "never two on an instance");
         }
@@ -145,7 +145,7 @@ fn a_deployment_stops_before_starting_and_keeps_the_minimum_healthy() {
 #[test]
 fn crash_backoff_applies_only_to_the_instance_of_the_crash() {
     let mut world = world(percent(0, 100));
-    world.come_to_rest();
+    world.run_until_idle();
     let crashing = world.wanted()[0].id;
     let on = world.task(crashing).instance;
     for _ in 0..3 {
@@ -172,12 +172,12 @@ fn place_app(view: &State, cpu_units: u32) -> Result<InstanceId, Vec<Reason>> {
         is_fargate: false,
         rules: &rules,
         facts: &app.facts,
-        counted: Counted::Service { key: &key, leaving: &leaving },
+        counted: CountScope::Service { key: &key, leaving: &leaving },
         zone: None,
         seed: 0,
     });
-    let refused = |refusals: crate::ecs::plan::placement::Refusals| {
-        refusals.iter().flat_map(|refusal| refusal.reasons.clone()).collect()
+    let refused = |refusals: crate::ecs::plan::placement::Rejections| {
+        refusals.iter().flat_map(|rejection| rejection.reasons.clone()).collect()
     };
     placer.place(&app.facts.requirements()).map_err(refused)
 }
@@ -185,7 +185,7 @@ fn place_app(view: &State, cpu_units: u32) -> Result<InstanceId, Vec<Reason>> {
 #[test]
 fn a_daemon_starts_first_and_its_resources_are_reserved() {
     let mut world = world(percent(0, 100));
-    world.come_to_rest();
+    world.run_until_idle();
     for number in 1..=3 {
         world.set_status(number, InstanceStatus::Draining);
     }
@@ -205,7 +205,7 @@ fn a_daemon_starts_first_and_its_resources_are_reserved() {
         .expect("instance 9 has a daemon task")
         .id;
     world.machine.run(id);
-    world.machine.must(Command::StopTasks(StopTasks {
+    world.machine.must_apply(Command::StopTasks(StopTasks {
         service: None,
         tasks: vec![id],
         code: StopCode::UserInitiated,
@@ -231,7 +231,7 @@ fn reports_which_instance_has_no_room() {
     assert_eq!(refused.closest, Some((InstanceId::new(1), "cpu 100 needed, 50 free".to_owned())));
     assert!(world.messages().iter().any(|text| text.contains("has insufficient CPU units available")));
     world.machine.end(TaskId::new(900));
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(world.wanted_on(1), 1);
     assert_eq!(world.service().refused, None);
 }
@@ -239,22 +239,22 @@ fn reports_which_instance_has_no_room() {
 #[test]
 fn a_lost_instance_does_not_count_towards_the_desired_count() {
     let mut world = world(percent(0, 100));
-    world.come_to_rest();
+    world.run_until_idle();
     world.lose(3);
-    world.come_to_rest();
-    assert_eq!((world.shown(), world.service().desired_count), ((2, 0, 1), 2));
+    world.run_until_idle();
+    assert_eq!((world.reported_counts(), world.service().desired_count), ((2, 0, 1), 2));
 }
 
 #[test]
 fn a_deployment_skips_an_impaired_instance_until_it_recovers() {
     let mut world = world(percent(0, 100));
-    world.come_to_rest();
+    world.run_until_idle();
     world.set_health(1, super::impaired::HUNG_RUNTIME);
     let new = Some(world.deploy(|_| {}));
     let updated = |world: &World| world.wanted().iter().filter(|task| task.deployment() == new).count();
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!((running(&world), updated(&world), world.service().steady), (3, 2, true));
     world.set_health(1, crate::ecs::instance_health::Checks::default());
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!((running(&world), updated(&world)), (3, 3));
 }

@@ -22,7 +22,7 @@ fn reports_a_placement_failure_once_and_resumes_when_there_is_room() {
     assert!(world.messages()[0].contains("has insufficient memory available"));
 
     world.machine.register(instance(7, "a", 1000, 8000));
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!((world.wanted_on(7), about(&world)), (2, 1));
 }
 

@@ -19,8 +19,8 @@ fn tasks_that_are_unhealthy_after_a_long_grace_period_trip_the_breaker() {
             assert!(command.at_level(11).level() <= 11, "older controllers can apply it");
         }
         world.settle();
-        world.obey();
-        for task in world.of(bad) {
+        world.simulate_agents();
+        for task in world.task_ids_of(bad) {
             world.machine.observe(task, |observed| observed.health = Health::Unhealthy);
         }
         assert!(step >= 12 || world.record().failures == 0, "nothing fails within the grace period");

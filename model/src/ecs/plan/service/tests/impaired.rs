@@ -12,7 +12,7 @@ pub(super) const HUNG_RUNTIME: Checks = Checks { is_runtime_impaired: true, prox
 
 impl World {
     pub(super) fn set_health(&mut self, instance: u128, checks: Checks) {
-        self.machine.must(Command::SetInstanceHealth(InstanceId::new(instance), checks));
+        self.machine.must_apply(Command::SetInstanceHealth(InstanceId::new(instance), checks));
     }
 
     /// Simulates a minute during which instance 1 can neither start nor stop a container.
@@ -44,11 +44,11 @@ fn a_hung_host_gets_no_tasks_until_it_recovers() {
     {
         let mut world = World::new(6);
         world.set_health(1, checks);
-        world.come_to_rest();
+        world.run_until_idle();
         assert_eq!(world.wanted_on(1), expected, "{checks:?}");
         world.set_health(1, Checks::default());
         world.scale(12);
-        world.come_to_rest();
+        world.run_until_idle();
         assert!(world.wanted_on(1) > expected, "{checks:?}");
     }
 }
@@ -56,7 +56,7 @@ fn a_hung_host_gets_no_tasks_until_it_recovers() {
 #[test]
 fn healthy_tasks_stay_on_a_host_with_a_hung_runtime() {
     let mut world = World::new(6);
-    world.come_to_rest();
+    world.run_until_idle();
     world.set_health(1, HUNG_RUNTIME);
     world.run_with_hung_runtime();
     assert_eq!((world.wanted().len(), world.wanted_on(1), world.stopping().len()), (6, 1, 0));
@@ -65,7 +65,7 @@ fn healthy_tasks_stay_on_a_host_with_a_hung_runtime() {
 #[test]
 fn a_deployment_completes_elsewhere_without_recording_a_stop() {
     let mut world = World::new(6);
-    world.come_to_rest();
+    world.run_until_idle();
     world.deploy(|_| {});
     world.settle();
     assert_eq!(world.wanted_on(1), 2, "the new task was placed before the hang was detected");

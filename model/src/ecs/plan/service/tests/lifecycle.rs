@@ -19,7 +19,7 @@ fn starts_the_desired_tasks_and_reports_a_steady_state() {
     let mut world = World::new(3);
     world.settle();
     assert_eq!(world.wanted().len(), 3);
-    world.obey();
+    world.simulate_agents();
     let plan = world.settle();
     assert_eq!(plan.next_wake, Some(world.machine.now.plus(world.policy.healthy_after)));
     assert!(!world.service().steady);
@@ -65,7 +65,7 @@ fn spreads_tasks_over_zones_and_sets_their_group_and_owner() {
 #[test]
 fn plans_nothing_for_a_steady_service() {
     let mut world = World::new(4);
-    world.come_to_rest();
+    world.run_until_idle();
     for _ in 0..3 {
         world.wait(Duration::from_secs(1000));
         let plan = world.plan();
@@ -76,9 +76,9 @@ fn plans_nothing_for_a_steady_service() {
 #[test]
 fn follows_the_desired_count() {
     let mut world = World::new(2);
-    world.come_to_rest();
+    world.run_until_idle();
     world.scale(5);
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(world.wanted().len(), 5);
     world.scale(0);
     world.settle();
@@ -89,16 +89,16 @@ fn follows_the_desired_count() {
         assert_eq!(stop.code, StopCode::ServiceSchedulerInitiated);
         assert_eq!(*stop.reason, *format!("Scaling activity initiated by (deployment {id})"));
     }
-    world.come_to_rest();
+    world.run_until_idle();
     assert!(world.service().steady);
 }
 
 #[test]
 fn a_task_stopped_by_a_user_is_replaced() {
     let mut world = World::new(2);
-    world.come_to_rest();
+    world.run_until_idle();
     let victim = world.wanted()[0].id;
-    world.machine.must(Command::StopTasks(crate::ecs::command::StopTasks {
+    world.machine.must_apply(Command::StopTasks(crate::ecs::command::StopTasks {
         service: None,
         tasks: vec![victim],
         code: StopCode::UserInitiated,
@@ -106,7 +106,7 @@ fn a_task_stopped_by_a_user_is_replaced() {
     }));
     world.settle();
     assert_eq!(world.wanted().len(), 2);
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(world.messages().last(), Some(&"(service web) has reached a steady state."));
 }
 
@@ -169,25 +169,25 @@ fn tasks_get_propagated_and_managed_tags() {
 #[test]
 fn a_deleted_service_stops_its_tasks_and_retires() {
     let mut world = World::new(3);
-    world.come_to_rest();
-    world.machine.must(Command::DeleteService(service_key("web")));
+    world.run_until_idle();
+    world.machine.must_apply(Command::DeleteService(service_key("web")));
     world.settle();
     assert_eq!(world.service().status, ServiceStatus::Draining);
     assert_eq!((world.wanted().len(), world.stopping().len()), (0, 3));
-    world.obey();
+    world.simulate_agents();
     world.settle();
     assert_eq!(world.service().status, ServiceStatus::Inactive);
-    assert!(world.plan().is_quiet());
+    assert!(world.plan().has_no_commands());
 }
 
 #[test]
 fn a_deleted_service_does_not_wait_for_lost_instances() {
     let mut world = World::new(6);
-    world.come_to_rest();
+    world.run_until_idle();
     world.set_connected(1, false);
-    world.machine.must(Command::DeleteService(service_key("web")));
+    world.machine.must_apply(Command::DeleteService(service_key("web")));
     world.settle();
-    world.obey();
+    world.simulate_agents();
     world.settle();
     assert_eq!(world.service().status, ServiceStatus::Inactive);
     assert_eq!(world.stopping().len(), 1, "it stops when its instance is back");

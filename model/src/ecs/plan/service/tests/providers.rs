@@ -14,7 +14,7 @@ use crate::ecs::command::{ChangeTaskSets, RollBackService, TaskSetChange};
 use crate::ecs::isolation;
 use crate::ecs::plan::rebalance;
 use crate::ecs::service::settings::DeploymentSettings;
-use crate::ecs::service::shifting::{Shifting, Steps};
+use crate::ecs::service::shifting::{ShiftStrategy, Steps};
 use crate::ecs::service::task_set::{Controller, TaskSet, TaskSetStatus};
 use crate::ecs::service::{Deployment, Service};
 use crate::ecs::view::fargate;
@@ -63,10 +63,10 @@ impl World {
             });
             let provider =
                 CapacityProvider { name: name.to_owned(), cluster: None, created_at: machine.now, spec };
-            machine.must(Command::PutCapacityProvider(Box::new(provider)));
+            machine.must_apply(Command::PutCapacityProvider(Box::new(provider)));
             if is_scaling {
                 let group = Group { name: name.to_owned(), max: 10, ..Group::default() };
-                machine.must(autoscaling::Command::PutGroup(Box::new(group)).into());
+                machine.must_apply(autoscaling::Command::PutGroup(Box::new(group)).into());
             }
         }
         let web = definition("web", 1, 100, 100);
@@ -89,11 +89,11 @@ impl World {
     }
 
     /// Runs the planner and the simulated agents for a minute. Tasks may still be queued afterwards, which
-    /// `come_to_rest` does not allow.
+    /// `run_until_idle` does not allow.
     fn pass(&mut self) {
         for _ in 0..30 {
             self.settle();
-            self.obey();
+            self.simulate_agents();
             self.wait(Duration::from_secs(2));
         }
         self.settle();
@@ -128,7 +128,7 @@ impl World {
             deployment: DeploymentId::new(99),
             record: record(99),
         };
-        self.machine.must(Command::RollBackService(Box::new(back)));
+        self.machine.must_apply(Command::RollBackService(Box::new(back)));
     }
 
     fn has_event(&self, text: &str) -> bool {
@@ -141,7 +141,7 @@ fn roomy(desired: u32, items: Items<'_>) -> World {
     for (number, provider) in (1..).zip(["a", "b", "fixed", ""]) {
         world.host(number, provider, 40);
     }
-    world.come_to_rest();
+    world.run_until_idle();
     world
 }
 
@@ -151,10 +151,10 @@ fn tasks_are_divided_by_the_strategy_at_every_desired_count() {
     assert_eq!(world.running_in(["a", "b"]), [4, 6]);
     for (desired, expected) in [(6, [3, 3]), (18, [6, 12]), (3, [3, 0]), (1, [1, 0]), (7, [4, 3])] {
         world.scale(desired);
-        world.come_to_rest();
+        world.run_until_idle();
         assert_eq!(world.running_in(["a", "b"]), expected, "{desired} tasks");
     }
-    assert!(world.wanted().iter().all(|task| !fargate::is_one(task)));
+    assert!(world.wanted().iter().all(|task| !fargate::is_fargate_task(task)));
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_lost_task_is_replaced_at_its_own_provider() {
     let mut world = roomy(4, &[("a", 0, 1), ("b", 0, 1)]);
     world.host(5, "a", 10);
     world.set_connected(1, false);
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!((world.wanted_on(5), world.wanted_on(2)), (2, 2));
 }
 
@@ -183,7 +183,7 @@ fn an_event_warns_that_a_service_without_a_strategy_never_scales_out() {
     let mut world = World::provided(1, &[]);
     let listed = pb::Cluster { capacity_providers: vec!["fixed".into(), "a".into()], ..Default::default() };
     let cluster = crate::ecs::cluster::Cluster { spec: Wire::new(listed), ..crate::fixture::cluster() };
-    world.machine.must(Command::UpdateCluster(cluster));
+    world.machine.must_apply(Command::UpdateCluster(cluster));
     world.pass();
     assert_eq!(world.queued(), 0);
     assert!(
@@ -197,10 +197,10 @@ fn an_event_warns_that_a_service_without_a_strategy_never_scales_out() {
 fn a_service_moves_between_providers_and_a_rollback_moves_it_back() {
     let mut world = roomy(2, &[]);
     world.switch_to(&[("a", 0, 1)]);
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(world.running_in(["", "a", "b"]), [0, 2, 0]);
     world.switch_to(&[("b", 0, 1)]);
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(world.running_in(["", "a", "b"]), [0, 0, 2]);
     for (revision, expected) in [(2, [0, 2, 0]), (1, [2, 0, 0])] {
         let mut world = World {
@@ -210,7 +210,7 @@ fn a_service_moves_between_providers_and_a_rollback_moves_it_back() {
             ..world
         };
         world.roll_back_to(revision);
-        world.come_to_rest();
+        world.run_until_idle();
         assert_eq!(world.running_in(["", "a", "b"]), expected);
         assert_eq!(world.service().spec.launch_type.is_some(), revision == 1);
     }
@@ -221,14 +221,14 @@ fn a_rollback_to_fargate_restores_its_placement_rules() {
     let mut world =
         World::provided_with(1, &[("FARGATE", 0, 1)], |service| service.placement = fargate::rules());
     world.host(1, "a", 10);
-    world.come_to_rest();
+    world.run_until_idle();
     world.update(|update| update.placement = Some(Default::default()));
     world.switch_to(&[("a", 0, 1)]);
-    world.come_to_rest();
-    assert!(!fargate::is_one(world.wanted()[0]));
+    world.run_until_idle();
+    assert!(!fargate::is_fargate_task(world.wanted()[0]));
     world.roll_back_to(1);
-    world.come_to_rest();
-    assert!(fargate::is_one(world.wanted()[0]));
+    world.run_until_idle();
+    assert!(fargate::is_fargate_task(world.wanted()[0]));
     assert_eq!(world.service().placement, fargate::rules());
 }
 
@@ -236,8 +236,8 @@ fn a_rollback_to_fargate_restores_its_placement_rules() {
 fn the_blue_revision_stays_on_its_provider_while_green_waits() {
     let mut world = World::provided(2, &[("a", 0, 1)]);
     world.host(1, "a", 2);
-    world.come_to_rest();
-    let shifting = Some(Shifting { steps: Steps::AtOnce, bake: Duration::ZERO });
+    world.run_until_idle();
+    let shifting = Some(ShiftStrategy { steps: Steps::AtOnce, bake: Duration::ZERO });
     world.update(|update| update.settings = Some(DeploymentSettings { shifting, ..Default::default() }));
     world.switch_to(&[("b", 0, 1)]);
     world.pass();
@@ -251,7 +251,7 @@ fn the_blue_revision_stays_on_its_provider_while_green_waits() {
     world.pass();
     assert_eq!((world.running_in(["a", "b"]), world.queued()), ([2, 0], 2));
     world.host(2, "b", 2);
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(world.running_in(["a", "b"]), [0, 2]);
 }
 
@@ -262,7 +262,11 @@ fn each_task_set_has_its_own_strategy() {
     });
     let change = |world: &mut World, change| {
         let (key, generation) = (service_key("web"), world.service().generation);
-        world.machine.must(Command::ChangeTaskSets(Box::new(ChangeTaskSets { key, generation, change })));
+        world.machine.must_apply(Command::ChangeTaskSets(Box::new(ChangeTaskSets {
+            key,
+            generation,
+            change,
+        })));
     };
     for (number, provider) in [(1, "a"), (2, "b")] {
         let now = world.machine.now;
@@ -295,10 +299,10 @@ fn rebalancing_stays_within_a_provider() {
         World::provided_with(6, &[("a", 0, 2), ("b", 0, 1)], |service| service.bounds = percent(100, 200));
     world.host(1, "a", 10);
     world.host(2, "b", 10);
-    world.come_to_rest();
+    world.run_until_idle();
     world.host(3, "", 10);
     let moves = |world: &World| {
-        let (state, scope) = (&world.machine.state, rebalance::Scope::Asked(None));
+        let (state, scope) = (&world.machine.state, rebalance::Scope::Requested(None));
         rebalance::propose(state, &CLUSTER.into(), scope, world.machine.now, &world.policy).moves
     };
     assert!(moves(&world).is_empty(), "the empty host has no provider");
@@ -309,8 +313,8 @@ fn rebalancing_stays_within_a_provider() {
         [(InstanceId::new(2), InstanceId::new(4))]
     );
     for command in rebalance::commands(&world.machine.state, &moves, world.machine.now, &mut world.ids) {
-        world.machine.must(command);
+        world.machine.must_apply(command);
     }
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!((world.running_in(["a", "b"]), world.wanted_on(4)), ([4, 2], 1));
 }

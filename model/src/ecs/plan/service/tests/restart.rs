@@ -12,7 +12,7 @@ fn runs(max_attempts: Option<i32>, codes: &[Option<i32>]) -> (usize, usize) {
     let restart_policy = Some(pb::ServiceRestartPolicy { only_on_failure: Some(true), max_attempts });
     let spec = pb::Service { restart_policy, ..world.service().spec.to_owned_message() };
     world.update(|update| update.spec = Some(Wire::new(spec)));
-    world.come_to_rest();
+    world.run_until_idle();
     for code in codes {
         let (id, at) = (world.wanted()[0].id, world.machine.now);
         world.machine.observe(id, |observed| {
@@ -25,7 +25,7 @@ fn runs(max_attempts: Option<i32>, codes: &[Option<i32>]) -> (usize, usize) {
         });
         world.settle();
         world.machine.end(id);
-        world.come_to_rest();
+        world.run_until_idle();
     }
     let has_failed = codes.iter().any(|code| *code != Some(0));
     assert_eq!(world.service().deployments[0].trouble.last_failure.is_some(), has_failed, "{codes:?}");

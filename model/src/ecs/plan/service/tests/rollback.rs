@@ -43,8 +43,8 @@ fn a_rollback_whose_tasks_also_fail_is_marked_as_failed() {
     assert!(world.messages().contains(&said.as_str()), "{:?}", world.messages());
     assert_eq!(world.service().primary().map(|primary| primary.rollout), Some(Rollout::Failed));
     // The failures may have been transient, so the last good revision is retried indefinitely.
-    world.come_to_rest();
-    assert_eq!(world.of(good).len(), 2);
+    world.run_until_idle();
+    assert_eq!(world.task_ids_of(good).len(), 2);
     assert_eq!(world.service().primary().map(|primary| primary.rollout), Some(Rollout::Completed));
     assert_eq!(world.record().status, ServiceDeploymentStatus::RollbackFailed);
 }
@@ -55,7 +55,7 @@ fn a_rollback_fails_without_an_earlier_revision() {
     world.settle();
     let (key, id) = (world.service().key.clone(), world.record().id);
     let kind = StopKind::RollBack;
-    world.machine.must(Command::StopServiceDeployment(StopServiceDeployment { key, id, kind }));
+    world.machine.must_apply(Command::StopServiceDeployment(StopServiceDeployment { key, id, kind }));
     world.settle();
     assert_eq!(world.record().status, ServiceDeploymentStatus::RollbackFailed);
 }
@@ -63,11 +63,11 @@ fn a_rollback_fails_without_an_earlier_revision() {
 #[test]
 fn a_deployment_that_succeeds_ends_at_its_last_stage() {
     let mut world = World::new(2);
-    world.come_to_rest();
+    world.run_until_idle();
     world.deploy(|_| {});
     world.settle();
     assert_eq!(world.record().stage, Stage::ScaleUp);
-    world.come_to_rest();
+    world.run_until_idle();
     let record = world.record();
     assert_eq!((record.status, record.stage), (ServiceDeploymentStatus::Successful, Stage::CleanUp));
 }

@@ -13,9 +13,9 @@ use crate::core::wire::Wire;
 use crate::ecs::command::StopServiceDeployment;
 use crate::ecs::service::rollout::{ServiceDeploymentStatus, Stage, StopKind};
 use crate::ecs::service::settings::DeploymentSettings;
-use crate::ecs::service::shifting::{Shifting, Steps};
+use crate::ecs::service::shifting::{ShiftStrategy, Steps};
 use crate::ecs::validate::{service, service_deployment};
-use crate::elbv2::{self, Listener, Rule, Standing, Target, TargetGroup};
+use crate::elbv2::{self, Listener, Rule, Target, TargetGroup, TaskTargetStatus};
 use crate::validate::Admission;
 
 const PAUSE: Duration = Duration::from_secs(4);
@@ -47,7 +47,7 @@ impl World {
     fn exposed() -> Self {
         let mut world = Self::balanced(Steps::AtOnce);
         let group = TargetGroup { name: "unrelated".to_owned(), id: 3, ..TargetGroup::default() };
-        world.machine.must(Command::Elb(elbv2::Command::CreateGroup(Box::new(group))));
+        world.machine.must_apply(Command::Elb(elbv2::Command::CreateGroup(Box::new(group))));
         world.act(Action::Single(0));
         world.serve(SETTLE_SECONDS);
         world
@@ -79,7 +79,11 @@ impl World {
             Action::Single(group) => self.deploy_behind(group, None, None),
             Action::Stop(kind) => {
                 let (key, id) = (self.service().key.clone(), self.record().id);
-                self.machine.must(Command::StopServiceDeployment(StopServiceDeployment { key, id, kind }));
+                self.machine.must_apply(Command::StopServiceDeployment(StopServiceDeployment {
+                    key,
+                    id,
+                    kind,
+                }));
             }
             Action::RollBack => {
                 let (mut admission, cluster) = (self.admission(), self.service().key.cluster.to_string());
@@ -90,7 +94,7 @@ impl World {
                     &self.machine.state,
                     &mut admission,
                 );
-                self.machine.must(accepted.expect("an earlier revision exists").1);
+                self.machine.must_apply(accepted.expect("an earlier revision exists").1);
             }
             Action::Listen(id, weights) => {
                 let default_actions = self.forward(weights);
@@ -125,7 +129,7 @@ impl World {
         let mut spec = self.service().spec.to_owned_message();
         spec.load_balancers =
             vec![ecs::LoadBalancer { target_group_arn, advanced_configuration, ..Default::default() }];
-        let shifting = steps.map(|steps| Shifting { steps, bake: PAUSE });
+        let shifting = steps.map(|steps| ShiftStrategy { steps, bake: PAUSE });
         self.update(|update| {
             update.spec = Some(Wire::new(spec));
             update.settings = Some(DeploymentSettings { shifting, ..DeploymentSettings::default() });
@@ -149,7 +153,7 @@ impl World {
             self.machine.state.elb().balancers().next().expect("the load balancer was created").clone();
         balancer.generation += 1;
         change(&mut balancer.listeners);
-        self.machine.must(Command::Elb(elbv2::Command::PutBalancer(Box::new(balancer))));
+        self.machine.must_apply(Command::Elb(elbv2::Command::PutBalancer(Box::new(balancer))));
     }
 
     fn listeners(&self) -> &[Listener] {
@@ -159,10 +163,11 @@ impl World {
     /// Returns the service's target groups that receive traffic but have no healthy task.
     fn empty_routes(&self) -> Vec<&str> {
         let is_served = |group: &str| {
-            let healthy = self.wanted().into_iter().filter(|task| task.standing == Some(Standing::Healthy));
+            let healthy =
+                self.wanted().into_iter().filter(|task| task.standing == Some(TaskTargetStatus::Healthy));
             healthy.flat_map(|task| self.service().balancers_of(task)).any(|(_, own)| own == group)
         };
-        let routes = self.listeners().iter().flat_map(Listener::actions).flat_map(elbv2::shares);
+        let routes = self.listeners().iter().flat_map(Listener::actions).flat_map(elbv2::group_weights);
         let used = routes.filter(|(group, weight)| *weight > 0 && !group.contains("unrelated"));
         used.map(|(group, _)| group).filter(|group| !is_served(group)).collect()
     }
@@ -181,7 +186,7 @@ impl World {
     fn allows(&self, action: Action) -> bool {
         let service = self.service();
         let owns = |at: usize| service.target_groups().any(|group| group == self.groups()[at]);
-        let is_assigned = self.record().stage != Stage::PreScaleUp || self.record().status.is_over();
+        let is_assigned = self.record().stage != Stage::PreScaleUp || self.record().status.is_terminal();
         match action {
             Action::Listen(_, weights) | Action::Rule(_, weights) => {
                 (0..2).all(|at| weights[at] == 0 || owns(at))
@@ -222,7 +227,7 @@ fn a_first_canary_rollback_restores_listeners_and_allows_redeploying() {
     let mut admission = world.admission();
     let (_, command) =
         service::update(&request, &world.machine.state, &mut admission).expect("the update is accepted");
-    world.machine.must(command);
+    world.machine.must_apply(command);
     assert_eq!(world.service().target_groups().count(), 2);
 }
 
@@ -242,7 +247,7 @@ fn a_rollback_is_carried_out_without_an_outage_at_every_stage() {
     for seconds in 0..SETTLE_SECONDS {
         let mut world = World::exposed();
         world.without_outage(Action::Deploy(Some(CANARY)), seconds);
-        if world.record().status.is_over() {
+        if world.record().status.is_terminal() {
             break;
         }
         world.without_outage(Action::Stop(StopKind::RollBack), 5);
@@ -255,7 +260,7 @@ fn an_unrelated_target_group_keeps_its_proportion() {
     let mut world = World::exposed();
     world.act(Action::Listen(3, [1, 0, 1]));
     world.without_outage(Action::Deploy(Some(CANARY)), 3);
-    let weights = elbv2::shares(&world.listeners()[2].spec.default_actions).map(|(_, weight)| weight);
+    let weights = elbv2::group_weights(&world.listeners()[2].spec.default_actions).map(|(_, weight)| weight);
     assert_eq!(weights.collect::<Vec<_>>(), [700, 299, 999]);
 }
 
@@ -265,7 +270,7 @@ fn only_the_named_rule_leaves_a_target_group_that_has_other_targets() {
     let mut blue = world.machine.state.elb().groups().next().expect("the target group was created").clone();
     blue.generation += 1;
     blue.targets.push(Target { id: "10.0.0.1".into(), port: 80, zone: "a".into() });
-    world.machine.must(Command::Elb(elbv2::Command::PutGroup(Box::new(blue))));
+    world.machine.must_apply(Command::Elb(elbv2::Command::PutGroup(Box::new(blue))));
     world.act(Action::Deploy(Some(Steps::AtOnce)));
     world.serve(SETTLE_SECONDS);
     assert_eq!(world.shares(), [1_000, 0]);

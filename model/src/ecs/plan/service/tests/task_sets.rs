@@ -28,7 +28,7 @@ fn world(desired: u32) -> World {
 
 fn change(world: &mut World, change: TaskSetChange) {
     let (key, generation) = (service_key("web"), world.service().generation);
-    world.machine.must(Command::ChangeTaskSets(Box::new(ChangeTaskSets { key, generation, change })));
+    world.machine.must_apply(Command::ChangeTaskSets(Box::new(ChangeTaskSets { key, generation, change })));
 }
 
 fn add(world: &mut World, number: u64, percent: u32) -> DeploymentId {
@@ -59,18 +59,18 @@ fn each_task_set_keeps_its_share_and_reports_when_stable() {
     world.settle();
     assert_eq!((tasks_of(&world, blue), tasks_of(&world, green)), (3, 2));
     assert!(world.service().task_sets.iter().all(|set| !set.stable));
-    world.come_to_rest();
+    world.run_until_idle();
     assert!(world.service().task_sets.iter().all(|set| set.stable));
     change(&mut world, TaskSetChange::Scale { id: green, basis_points: 10_000 });
     world.settle();
     assert_eq!(tasks_of(&world, green), 3);
     assert!(!world.service().task_sets[1].stable);
     let one = world.wanted()[0].id;
-    world.come_to_rest();
+    world.run_until_idle();
     world.machine.end(one);
     world.settle();
     world.wait(Duration::from_secs(1));
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!((tasks_of(&world, blue), tasks_of(&world, green)), (3, 3), "what ends is replaced");
 }
 
@@ -79,7 +79,7 @@ fn promoting_sets_the_definition_and_deleting_waits_for_the_tasks() {
     let mut world = world(2);
     let blue = add(&mut world, 1, 100);
     let green = add(&mut world, 2, 100);
-    world.come_to_rest();
+    world.run_until_idle();
     change(&mut world, TaskSetChange::Promote(green));
     assert_eq!(world.service().task_definition, definition("web", 1, 1, 1).key);
     let statuses: Vec<_> = world.service().task_sets.iter().map(|set| (set.id(), set.status)).collect();
@@ -88,7 +88,7 @@ fn promoting_sets_the_definition_and_deleting_waits_for_the_tasks() {
     world.settle();
     assert_eq!(tasks_of(&world, blue), 0);
     assert_eq!(world.service().task_sets.len(), 2, "its tasks are stopping");
-    world.come_to_rest();
+    world.run_until_idle();
     let left: Vec<_> = world.service().task_sets.iter().map(TaskSet::id).collect();
     assert_eq!((left, tasks_of(&world, green)), (vec![green], 2));
 }
@@ -97,7 +97,7 @@ fn promoting_sets_the_definition_and_deleting_waits_for_the_tasks() {
 fn lost_tasks_count_for_their_own_task_set() {
     let mut world = world(6);
     let sets = [add(&mut world, 1, 100), add(&mut world, 2, 50)];
-    world.come_to_rest();
+    world.run_until_idle();
     let running = |world: &World| {
         let tallies = task_count::of_service(&world.machine.state, world.service());
         sets.map(|id| tallies[&id].running)
@@ -105,7 +105,7 @@ fn lost_tasks_count_for_their_own_task_set() {
     assert_eq!(running(&world), [6, 3]);
     world.lose(1);
     assert_eq!(running(&world), [6, 3], "nothing has their places yet");
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(running(&world), [6, 3]);
-    assert_eq!(world.shown().2, 3, "a third of all is lost");
+    assert_eq!(world.reported_counts().2, 3, "a third of all is lost");
 }

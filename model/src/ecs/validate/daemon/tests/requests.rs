@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use super::{ARN, World};
 use crate::core::limits::SERVICE_DEPLOYMENTS;
 use crate::ecs::limits::DAEMONS_PER_CLUSTER;
-use crate::ecs::validate::daemon::definition::{self, Described};
+use crate::ecs::validate::daemon::definition::{self, DescribeResult};
 use crate::ecs::validate::daemon::{deployment, list};
 use crate::ecs::validate::{service, service_deployment, task_definition};
 use crate::ecs::view::name;
@@ -79,7 +79,7 @@ fn daemons_and_their_history_are_limited_and_paginated() {
     let own = world.daemon();
     assert!(world.view().daemons().get(&own.key).unwrap().revisions.keys().eq(own.records.revisions.keys()));
     let page = deployment::list(&message(&json!({"daemonArn": ARN})), world.view()).unwrap();
-    assert_eq!((page.items.len(), page.items[0].part.id), (20, own.records.deployments.back().unwrap().id));
+    assert_eq!((page.items.len(), page.items[0].item.id), (20, own.records.deployments.back().unwrap().id));
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn definitions_are_filtered_and_deleted_once_unused() {
     }
     let describe =
         |reference| definition::describe(&message(&json!({"daemonTaskDefinition": reference})), world.view());
-    assert!(matches!(describe("logs:1"), Ok(Described::Stored(_))));
-    assert!(matches!(describe("metrics:1"), Ok(Described::Deleted(_))));
+    assert!(matches!(describe("logs:1"), Ok(DescribeResult::Stored(_))));
+    assert!(matches!(describe("metrics:1"), Ok(DescribeResult::Deleted(_))));
     assert!(describe("metrics:2").is_err() && describe("metrics").is_err());
 }

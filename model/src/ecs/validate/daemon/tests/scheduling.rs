@@ -6,7 +6,7 @@ use super::{ARN, World};
 use crate::core::id::InstanceId;
 use crate::ecs::service::rollout::ServiceDeploymentStatus as Status;
 use crate::ecs::validate::daemon::find;
-use crate::ecs::view::daemon::{Hosts, hosts};
+use crate::ecs::view::daemon::{HostCounts, host_counts};
 use crate::fixture;
 
 impl World {
@@ -40,8 +40,8 @@ fn a_daemon_runs_on_its_providers_hosts_until_it_is_deleted() {
 
     world.join(4, "a");
     let revision = world.daemon().deployments[0].id;
-    let expected = Hosts { running: 2, draining: 0, without_daemon: 1 };
-    assert_eq!(hosts(world.daemon(), revision, world.view()), [("a", expected)]);
+    let expected = HostCounts { running: 2, draining: 0, without_daemon: 1 };
+    assert_eq!(host_counts(world.daemon(), revision, world.view()), [("a", expected)]);
     world.run(10);
     assert_eq!(world.count(1), 3);
 

@@ -7,7 +7,7 @@ use crate::autoscaling::tuning::Tuning;
 use crate::autoscaling::{self, Group};
 use crate::command::Command;
 use crate::core::id::{ClusterName, InstanceId};
-use crate::ecs::capacity_provider::{ATTRIBUTE, WAIT, constraint};
+use crate::ecs::capacity_provider::{ATTRIBUTE, CAPACITY_TIMEOUT, constraint};
 use crate::ecs::cluster::Cluster;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::isolation;
@@ -29,7 +29,7 @@ impl World {
     /// Returns the number of queued tasks for which an Auto Scaling group must add capacity.
     fn demand_on(&self, group: &str, cluster: &str) -> usize {
         let state = &self.machine.state;
-        capacity_provider::waiting(
+        capacity_provider::queued_tasks(
             state,
             state.asg().group(group).expect("the group exists"),
             &cluster.into(),
@@ -40,7 +40,7 @@ impl World {
     fn change_group(&mut self, name: &str, change: impl FnOnce(&mut Group)) {
         let mut group = Group::clone(self.machine.state.asg().group(name).expect("the group exists"));
         change(&mut group);
-        self.machine.must(autoscaling::Command::PutGroup(Box::new(group)).into());
+        self.machine.must_apply(autoscaling::Command::PutGroup(Box::new(group)).into());
     }
 
     fn back_fargate(&mut self, name: &str, cluster: &str) {
@@ -50,7 +50,7 @@ impl World {
             cluster: Some(cluster.into()),
             candidate: None,
         };
-        self.machine.must(note.into());
+        self.machine.must_apply(note.into());
     }
 }
 
@@ -70,17 +70,20 @@ fn tasks_wait_and_are_placed_as_hosts_arrive() {
     let state = &world.machine.state;
     assert_eq!(capacity_provider::rules_of(world.wanted()[0], state).constraints, [constraint("a")]);
     assert_eq!(
-        task_count::of_service(state, world.service()).into_values().sum::<task_count::Tally>().pending,
+        task_count::of_service(state, world.service()).into_values().sum::<task_count::TaskCounts>().pending,
         5
     );
     let said = "(service web) is waiting for capacity from the capacity provider a. No Container Instances were found";
     assert_eq!(world.messages().iter().filter(|message| message.starts_with(said)).count(), 1);
     world.host(1, "a", 3);
-    assert!(queue::plan(&world.machine.state, &CLUSTER.into(), world.machine.now, &mut world.ids).is_quiet());
+    assert!(
+        queue::plan(&world.machine.state, &CLUSTER.into(), world.machine.now, &mut world.ids)
+            .has_no_commands()
+    );
     world.step();
     assert_eq!((world.wanted_on(1), world.queued()), (3, 2));
     world.host(2, "a", 3);
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(world.wanted().iter().map(|task| task.id).collect::<Vec<_>>(), ids);
     assert!(world.service().steady && world.service().refused.is_none());
 }
@@ -97,7 +100,7 @@ fn scale_in_and_deletion_stop_waiting_tasks_first() {
         (world.running_in(["a"]), world.demand_on("a", CLUSTER), world.demand_on("b", CLUSTER)),
         ([2], 0, 2)
     );
-    world.machine.must(Command::DeleteService(service_key("web")));
+    world.machine.must_apply(Command::DeleteService(service_key("web")));
     world.pass();
     assert_eq!(world.service().status, ServiceStatus::Inactive);
     assert_eq!(world.machine.state.queues().count(), 0);
@@ -108,13 +111,13 @@ fn a_deployment_stops_nothing_while_its_tasks_wait_and_keeps_its_maximum() {
     for (minimum, maximum, waiting) in [(100, 200, 4), (50, 200, 4), (0, 150, 2)] {
         let mut world = World::provided_with(4, A, |service| service.bounds = percent(minimum, maximum));
         world.host(1, "a", 4);
-        world.come_to_rest();
+        world.run_until_idle();
         let new = world.deploy(|_| {});
         world.pass();
         assert_eq!((world.running_in(["a"]), world.queued()), ([4], waiting), "{minimum} to {maximum} %");
         assert_eq!(world.wanted().iter().filter(|task| task.deployment() == Some(new)).count(), waiting);
         world.host(2, "a", 4);
-        world.come_to_rest();
+        world.run_until_idle();
         assert!(world.wanted().iter().all(|task| task.deployment() == Some(new)));
     }
 }
@@ -123,10 +126,10 @@ fn a_deployment_stops_nothing_while_its_tasks_wait_and_keeps_its_maximum() {
 fn a_group_that_cannot_grow_deploys_within_the_percentages() {
     let mut world = World::provided_with(4, A, |service| service.bounds = percent(50, 200));
     world.host(1, "a", 4);
-    world.come_to_rest();
+    world.run_until_idle();
     world.change_group("a", |group| group.max = 0);
     let new = world.deploy(|_| {});
-    world.come_to_rest();
+    world.run_until_idle();
     assert!(world.wanted().iter().all(|task| task.deployment() == Some(new)));
     assert!(world.has_event("The group a has reached its maximum size of 0."));
 }
@@ -145,7 +148,7 @@ fn a_new_deployment_stops_the_waiting_tasks_of_the_previous_one() {
 fn a_drain_waits_for_the_replacements_and_can_be_cancelled() {
     let mut world = World::provided_with(2, A, |service| service.bounds = percent(0, 150));
     world.host(1, "a", 2);
-    world.come_to_rest();
+    world.run_until_idle();
     for (status, waiting) in
         [(InstanceStatus::Draining, 1), (InstanceStatus::Active, 0), (InstanceStatus::Draining, 1)]
     {
@@ -154,7 +157,7 @@ fn a_drain_waits_for_the_replacements_and_can_be_cancelled() {
         assert_eq!((world.wanted_on(1), world.queued()), (2, waiting));
     }
     world.host(2, "a", 2);
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(world.wanted_on(2), 2);
 }
 
@@ -164,19 +167,19 @@ fn a_task_fails_after_its_waiting_time_and_counts_for_the_circuit_breaker() {
         CircuitBreaker { rollback: true, reset_on_healthy_task: true, threshold: Threshold::Count(2) };
     let mut world = World::provided_with(1, A, |service| service.settings.breaker = Some(breaker));
     world.host(1, "a", 1);
-    world.come_to_rest();
+    world.run_until_idle();
     let new = world.deploy(|definition| definition.facts.containers[0].memory_mib = 200);
     world.pass();
     assert_eq!(world.service().primary().map(|it| (it.id, it.rollout)), Some((new, Rollout::InProgress)));
     let first =
         world.wanted().iter().find(|task| task.is_queued()).expect("a task is queued for a larger host").id;
-    world.wait(WAIT);
+    world.wait(CAPACITY_TIMEOUT);
     world.pass();
     let stop = world.task(first).stop_reason().expect("the task has stopped");
     assert_eq!(stop.code, StopCode::TaskFailedToStart);
     assert!(stop.reason.contains("insufficient memory"), "{}", stop.reason);
     assert_eq!((world.queued(), world.service().primary().map(|it| it.failed_tasks)), (1, Some(1)));
-    world.wait(WAIT);
+    world.wait(CAPACITY_TIMEOUT);
     world.pass();
     assert!(
         world.has_event("waited 30 minutes") && world.has_event("rolling back"),
@@ -194,7 +197,7 @@ fn a_failed_deployment_stops_requesting_hosts() {
     world.pass();
     world.scale(2);
     world.pass();
-    world.wait(WAIT - Duration::from_secs(90));
+    world.wait(CAPACITY_TIMEOUT - Duration::from_secs(90));
     world.pass();
     assert!(world.service().primary().is_some_and(|it| it.trouble.halted));
     assert_eq!(world.queued(), 0);
@@ -211,7 +214,7 @@ fn at_most_one_task_runs_until_its_replacement_has_a_host() {
     let mut world = World::provided_with(1, A, |service| service.settings.at_most_one = true);
     world.pass();
     fenced(&mut world, 1);
-    world.come_to_rest();
+    world.run_until_idle();
     for (status, waiting) in
         [(InstanceStatus::Draining, 1), (InstanceStatus::Active, 0), (InstanceStatus::Draining, 1)]
     {
@@ -222,7 +225,7 @@ fn at_most_one_task_runs_until_its_replacement_has_a_host() {
     fenced(&mut world, 2);
     world.settle();
     assert_eq!((world.stopping().len(), world.queued()), (1, 1), "the old task has not exited yet");
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!((world.wanted_on(2), world.wanted().len()), (1, 1));
 }
 
@@ -236,7 +239,7 @@ fn a_task_whose_volume_is_on_a_host_does_not_wait_for_another() {
     world.pass();
     assert_eq!(world.demand_on("a", CLUSTER), 1, "a new volume can be anywhere");
     world.host(1, "a", 1);
-    world.come_to_rest();
+    world.run_until_idle();
     let volume = world.machine.state.volume(&CLUSTER.into(), "data").expect("the volume was created");
     assert_eq!(volume.host, Some(InstanceId::new(1)));
     world.set_status(1, InstanceStatus::Draining);
@@ -267,7 +270,7 @@ fn the_task_of_a_hook_waits_for_a_host_of_the_provider() {
     for command in
         queue::plan(&world.machine.state, &CLUSTER.into(), world.machine.now, &mut world.ids).commands
     {
-        world.machine.must(command);
+        world.machine.must_apply(command);
     }
     assert_eq!(world.machine.state.tasks_on(InstanceId::new(2)).count(), 1);
 }
@@ -279,7 +282,7 @@ fn fargate_tasks_wait_for_one_backing_group_even_in_another_cluster() {
     world.pass();
     assert_eq!(world.queued(), 0, "nothing backs Fargate");
     let shared = ClusterName::new("shared");
-    world.machine.must(Command::CreateCluster(Cluster { name: shared.clone(), ..cluster() }));
+    world.machine.must_apply(Command::CreateCluster(Cluster { name: shared.clone(), ..cluster() }));
     world.back_fargate("a", "shared");
     world.pass();
     assert_eq!(world.demand_on("a", "shared"), 2);
@@ -292,6 +295,6 @@ fn fargate_tasks_wait_for_one_backing_group_even_in_another_cluster() {
     world.back_fargate("b", CLUSTER);
     assert_eq!((world.demand_on("a", "shared"), world.demand_on("b", CLUSTER)), (0, 1));
     world.host(2, "b", 1);
-    world.come_to_rest();
+    world.run_until_idle();
     assert_eq!(world.running_in(["FARGATE_SPOT"]), [2]);
 }

@@ -51,23 +51,27 @@ fn finish_hook(world: &mut World, exit_code: i32) -> TaskId {
 #[test]
 fn a_migration_gates_the_first_task_of_a_deployment() {
     let mut world = World::new(2);
-    world.come_to_rest();
+    world.run_until_idle();
     let old = world.service().primary().expect("the service has a primary deployment").id;
     world.configure(migration());
     let new = world.deploy(|_| {});
     world.settle();
     world.wait(Duration::from_secs(60));
     world.settle();
-    assert_eq!((world.of(old).len(), world.of(new).len()), (2, 0), "nothing starts before it is through");
-    let lost = world.of(old)[0];
+    assert_eq!(
+        (world.task_ids_of(old).len(), world.task_ids_of(new).len()),
+        (2, 0),
+        "nothing starts before it is through"
+    );
+    let lost = world.task_ids_of(old)[0];
     world.machine.end(lost);
     world.settle();
-    assert_eq!(world.of(old).len(), 2, "what crashes meanwhile is replaced by its like");
+    assert_eq!(world.task_ids_of(old).len(), 2, "what crashes meanwhile is replaced by its like");
     let task = finish_hook(&mut world, 0);
     let definition = world.task(task).definition.clone();
     assert_eq!(Some(&definition), world.service().deployment(new).map(|known| &known.task_definition));
-    world.come_to_rest();
-    assert_eq!((world.of(old).len(), world.of(new).len()), (0, 2));
+    world.run_until_idle();
+    assert_eq!((world.task_ids_of(old).len(), world.task_ids_of(new).len()), (0, 2));
     assert_eq!(world.record().status, ServiceDeploymentStatus::Successful);
     assert_eq!(world.record().hooks[0].status, HookStatus::Succeeded);
 }
@@ -75,15 +79,15 @@ fn a_migration_gates_the_first_task_of_a_deployment() {
 #[test]
 fn a_failed_migration_rolls_back_before_any_task_starts() {
     let mut world = World::new(2);
-    world.come_to_rest();
+    world.run_until_idle();
     let old = world.service().primary().expect("the service has a primary deployment").id;
-    let before = world.of(old);
+    let before = world.task_ids_of(old);
     world.configure(migration());
     let new = world.deploy(|_| {});
     world.settle();
     finish_hook(&mut world, 1);
-    world.come_to_rest();
-    assert_eq!((world.of(old), world.of(new)), (before, Vec::new()));
+    world.run_until_idle();
+    assert_eq!((world.task_ids_of(old), world.task_ids_of(new)), (before, Vec::new()));
     let record = world.record();
     assert_eq!(record.status, ServiceDeploymentStatus::RollbackSuccessful);
     assert!(record.hooks[0].reason.contains("exit code 1"), "{:?}", record.hooks);
@@ -93,7 +97,7 @@ fn a_failed_migration_rolls_back_before_any_task_starts() {
 #[test]
 fn a_migration_is_stopped_when_another_deployment_takes_over() {
     let mut world = World::new(1);
-    world.come_to_rest();
+    world.run_until_idle();
     world.configure(migration());
     world.deploy(|_| {});
     world.settle();
@@ -109,16 +113,16 @@ fn a_migration_is_stopped_when_another_deployment_takes_over() {
 #[test]
 fn a_pause_after_scale_up_keeps_the_old_tasks_until_continued() {
     let mut world = World::new(2);
-    world.come_to_rest();
+    world.run_until_idle();
     let old = world.service().primary().expect("the service has a primary deployment").id;
     world.configure(hook(HookTarget::Pause, Stage::PostScaleUp));
     let new = world.deploy(|_| {});
     for _ in 0..30 {
         world.settle();
-        world.obey();
+        world.simulate_agents();
         world.wait(Duration::from_secs(1));
     }
-    assert_eq!((world.of(old).len(), world.of(new).len()), (2, 2));
+    assert_eq!((world.task_ids_of(old).len(), world.task_ids_of(new).len()), (2, 2));
     let (id, run) = (world.record().id, world.record().hooks[0].clone());
     assert_eq!(run.status, HookStatus::AwaitingAction);
     let key = world.service().key.clone();
@@ -128,9 +132,9 @@ fn a_pause_after_scale_up_keeps_the_old_tasks_until_continued() {
         hook: run.id,
         action: HookAction::Continue,
     };
-    world.machine.must(Command::ContinueServiceDeployment(go_on));
-    world.come_to_rest();
-    assert_eq!((world.of(old).len(), world.of(new).len()), (0, 2));
+    world.machine.must_apply(Command::ContinueServiceDeployment(go_on));
+    world.run_until_idle();
+    assert_eq!((world.task_ids_of(old).len(), world.task_ids_of(new).len()), (0, 2));
     assert_eq!(world.record().status, ServiceDeploymentStatus::Successful);
 }
 
@@ -141,7 +145,7 @@ fn a_timed_out_hook_applies_its_timeout_action() {
         (HookAction::RollBack, ServiceDeploymentStatus::RollbackSuccessful),
     ] {
         let mut world = World::new(1);
-        world.come_to_rest();
+        world.run_until_idle();
         let mut settings = hook(HookTarget::Pause, Stage::PreScaleUp);
         settings.hooks[0].on_timeout = action;
         world.configure(settings);
@@ -149,7 +153,7 @@ fn a_timed_out_hook_applies_its_timeout_action() {
         world.settle();
         world.wait(Duration::from_secs(3600));
         world.settle();
-        world.come_to_rest();
+        world.run_until_idle();
         assert_eq!(world.record().status, expected, "{action:?}");
         assert_eq!(world.record().hooks[0].status, HookStatus::TimedOut);
     }

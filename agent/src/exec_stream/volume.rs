@@ -1,0 +1,246 @@
+//! Serves a controller's requests to probe, export, import and remove a persistent volume.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::volume::Source;
+use berth_proto::agent::v1 as wire;
+use berth_proto::agent::v1::volume_access::Action;
+use futures::StreamExt as _;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::output::OutputSender;
+use super::{Inputs, StreamError, StreamResult, command};
+use crate::pause::PauseContainers;
+use crate::runtime::access::ExecOptions;
+use crate::runtime::{self, Runtime, Status};
+use crate::volume::registry::{Registry, State};
+use crate::volume::tool::EMPTY;
+use crate::volume::toolbox::{self, IfMissing, Toolbox};
+
+/// A simulated host's response to a storage probe. All simulated hosts share one storage, so moving a volume copies
+/// nothing.
+const SIMULATED_STORAGE: &str = "simulated 0";
+/// The interval between attempts to remove the leftovers of failed imports, and the timeout of each attempt.
+const SWEEP_PERIOD: Duration = Duration::from_secs(15);
+const SWEEP_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Gives exec streams access to the persistent volumes of this host.
+#[derive(Clone)]
+pub struct Volumes {
+    runtime: Arc<dyn Runtime>,
+    pauses: Arc<PauseContainers>,
+    registry: Registry,
+    /// The volume sources (host paths or Docker volume names) that requests are currently using.
+    busy: Arc<Mutex<BTreeSet<String>>>,
+}
+
+// === impl Volumes ===
+
+impl Volumes {
+    #[must_use]
+    pub fn new(runtime: Arc<dyn Runtime>, pauses: Arc<PauseContainers>, registry: Registry) -> Self {
+        Self { runtime, pauses, registry, busy: Arc::default() }
+    }
+
+    /// Periodically removes the Docker volumes of imports that were interrupted by a crash, a full disk or a Docker
+    /// failure. Runs until shutdown.
+    pub async fn sweep(self, token: CancellationToken) -> Result<(), Infallible> {
+        let sweeps = async {
+            loop {
+                let staged = self.registry.staged().await.unwrap_or_default();
+                for source in staged.iter().filter_map(Source::from_message) {
+                    if self.busy.lock().insert(source.as_str().to_owned()) {
+                        self.release(&source).await;
+                    }
+                }
+                tokio::time::sleep(SWEEP_PERIOD).await;
+            }
+        };
+        token.run_until_cancelled(sweeps).await.unwrap_or(Ok(()))
+    }
+
+    pub(super) async fn serve(
+        &self,
+        access: &wire::VolumeAccess,
+        inputs: &mut Inputs,
+        output_sender: &OutputSender,
+    ) -> StreamResult {
+        let volume = access.volume.clone().unwrap_or_default();
+        let source = Source::from_message(&volume).ok_or_else(|| failed("the volume has no source"))?;
+        if !self.busy.lock().insert(source.as_str().to_owned()) {
+            return Err(failed("another request is still using the volume"));
+        }
+        let ended = self.run_action(access.action(), (&volume, &source), inputs, output_sender).await;
+        self.release(&source).await;
+        ended
+    }
+
+    /// Removes any partly imported copy that a failed import left for `source`, and marks the source as not busy.
+    async fn release(&self, source: &Source) {
+        if let Ok(Err(error)) = timeout(SWEEP_TIMEOUT, Box::pin(self.remove_staged(source))).await {
+            tracing::info!(
+                ?error,
+                volume = source.as_str(),
+                "cannot remove the volume of a failed import yet"
+            );
+        }
+        self.busy.lock().remove(source.as_str());
+    }
+
+    /// Removes the volume that was created for a failed import, unless it contains files that the import did not write.
+    async fn remove_staged(&self, source: &Source) -> Result<(), StreamError> {
+        let staged = self.registry.staged().await.map_err(failed)?;
+        if !staged.iter().any(|volume| Source::from_message(volume).as_ref() == Some(source)) {
+            return Ok(());
+        }
+        let (runtime, name) = (&*self.runtime, source.as_str());
+        toolbox::remove_of(runtime, source).await?;
+        if runtime.has_volume(name).await? {
+            let toolbox = Toolbox::start(runtime, &self.pauses, source, IfMissing::Create).await?;
+            let options = ExecOptions { command: toolbox.command("abandon"), ..ExecOptions::default() };
+            let mut streams = runtime.exec(&toolbox.runtime_id, &options).await?;
+            let mut printed = Vec::new();
+            while let Some(Ok((_, bytes))) = streams.output.next().await {
+                printed.extend_from_slice(&bytes);
+            }
+            let code = command::exit_code(runtime, &streams.id).await;
+            toolbox.remove(runtime).await;
+            let printed = String::from_utf8_lossy(&printed);
+            if code != Ok(0) || printed.trim().is_empty() {
+                return Err(failed(format!("the volume tool failed: {}", printed.trim())));
+            }
+            if printed.trim() == EMPTY {
+                runtime.remove_volume(name).await?;
+                if runtime.has_volume(name).await? {
+                    return Err(failed("a container still refers to it"));
+                }
+            }
+        }
+        self.registry.unstage(source).await.map_err(failed)
+    }
+
+    async fn run_action(
+        &self,
+        action: Action,
+        (volume, source): (&wire::PersistentVolume, &Source),
+        inputs: &mut Inputs,
+        output_sender: &OutputSender,
+    ) -> StreamResult {
+        let (tool, missing) = match action {
+            Action::Unspecified => return Err(failed("the agent is too old for this request")),
+            Action::Adopt => return self.mark(volume, State::Imported).await,
+            Action::Retire => return self.mark(volume, State::Retired).await,
+            Action::Remove => return self.remove(volume, source).await,
+            Action::Probe if self.runtime.is_simulated() => {
+                return output_sender
+                    .send_bytes(wire::LogSource::Stdout, SIMULATED_STORAGE.into())
+                    .await
+                    .map(|()| 0);
+            }
+            _ if self.runtime.is_simulated() => return Err(failed("a simulated instance has no files")),
+            Action::Probe => ("probe", IfMissing::Fail),
+            Action::Export => ("export", IfMissing::Fail),
+            Action::ExportLive => ("export-live", IfMissing::Fail),
+            Action::Import if !self.registry.is_disposable(volume).await.map_err(failed)? => {
+                ("import", IfMissing::Create)
+            }
+            Action::Import | Action::Replace => ("replace", IfMissing::Create),
+        };
+        if matches!(action, Action::Export | Action::ExportLive) {
+            self.registry.check(volume).await.map_err(failed)?;
+        }
+        let needs_quiet = !matches!(action, Action::Probe | Action::ExportLive);
+        if needs_quiet && self.containers(volume).await?.iter().any(|it| it.status == Status::Running) {
+            return Err(failed("a container is still using the volume"));
+        }
+        let runtime = &*self.runtime;
+        if let (IfMissing::Create, Source::Docker(name)) = (missing, source)
+            && !runtime.has_volume(name).await?
+        {
+            self.mark(volume, State::Staged).await?;
+        }
+        let toolbox = match Toolbox::start(runtime, &self.pauses, source, missing).await {
+            Err(runtime::Error::NotFound(_)) if action == Action::Probe => return Ok(0),
+            toolbox => toolbox?,
+        };
+        let wanted = wire::Command { arguments: toolbox.command(tool), ..wire::Command::default() };
+        let mut ended = command::run(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender).await;
+        if missing == IfMissing::Create {
+            if ended == Ok(0) {
+                ended = self.commit(volume, &toolbox, output_sender).await;
+            }
+            if ended != Ok(0) {
+                // If discarding fails too, the next import removes the partly unpacked files.
+                let _ = self.run_to_end(&toolbox, "discard", output_sender).await;
+            }
+        }
+        toolbox.remove(runtime).await;
+        ended
+    }
+
+    async fn commit(
+        &self,
+        volume: &wire::PersistentVolume,
+        toolbox: &Toolbox,
+        output_sender: &OutputSender,
+    ) -> StreamResult {
+        self.mark(volume, State::Incomplete).await?;
+        match self.run_to_end(toolbox, "commit", output_sender).await? {
+            0 => self.mark(volume, State::Imported).await,
+            code => Ok(code),
+        }
+    }
+
+    /// Runs a volume tool action to completion, even if the controller disconnects.
+    async fn run_to_end(
+        &self,
+        toolbox: &Toolbox,
+        action: &str,
+        output_sender: &OutputSender,
+    ) -> StreamResult {
+        let options = ExecOptions { command: toolbox.command(action), ..ExecOptions::default() };
+        let mut streams = self.runtime.exec(&toolbox.runtime_id, &options).await?;
+        while let Some(Ok((_, bytes))) = streams.output.next().await {
+            let _ = output_sender.send_bytes(wire::LogSource::Stderr, bytes.to_vec()).await;
+        }
+        command::exit_code(&*self.runtime, &streams.id).await
+    }
+
+    async fn remove(&self, volume: &wire::PersistentVolume, source: &Source) -> StreamResult {
+        self.mark(volume, State::Retired).await?;
+        let Source::Docker(name) = source else { return Ok(0) };
+        if !self.registry.is_disposable(volume).await.map_err(failed)? {
+            // Keep the data, because another persistent volume uses the same source.
+            return Ok(0);
+        }
+        // Docker keeps a volume for as long as any container refers to it, running or not.
+        for container in self.containers(volume).await?.iter().filter(|it| it.status != Status::Running) {
+            self.runtime.remove(&container.runtime_id).await?;
+        }
+        self.runtime.remove_volume(name).await?;
+        if self.runtime.has_volume(name).await? {
+            return Err(failed(format!("other containers refer to the Docker volume {name}")));
+        }
+        self.mark(volume, State::Removed).await
+    }
+
+    async fn mark(&self, volume: &wire::PersistentVolume, state: State) -> StreamResult {
+        self.registry.mark(volume, state).await.map(|()| 0).map_err(failed)
+    }
+
+    async fn containers(
+        &self,
+        volume: &wire::PersistentVolume,
+    ) -> Result<Vec<runtime::ListedContainer>, StreamError> {
+        Ok(crate::volume::containers(&*self.runtime, std::slice::from_ref(volume)).await?)
+    }
+}
+
+fn failed(error: impl ToString) -> StreamError {
+    StreamError::Failed(error.to_string())
+}

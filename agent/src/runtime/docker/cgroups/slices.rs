@@ -1,0 +1,46 @@
+//! Manages cgroups as systemd slice units, through `systemctl`, on hosts where systemd owns the cgroups.
+
+use crate::program::run;
+
+/// The suffix of a slice unit's name.
+pub(super) const SUFFIX: &str = ".slice";
+/// The root systemd slice. Unlike other slices, its name is not a prefix of its children's names.
+const ROOT: &str = "-.slice";
+
+/// Returns the unit name of a child slice. systemd derives a slice's parent from its name.
+pub(super) fn child(parent: &str, name: &str) -> String {
+    if parent == ROOT {
+        return format!("{name}{SUFFIX}");
+    }
+    format!("{}-{name}{SUFFIX}", parent.trim_end_matches(SUFFIX))
+}
+
+/// Returns a slice's directory, relative to the root of a cgroup hierarchy.
+pub(super) fn path(slice: &str) -> String {
+    if slice == ROOT {
+        return String::new();
+    }
+    let name = slice.trim_end_matches(SUFFIX);
+    let ends = name.match_indices('-').map(|(at, _)| at).chain([name.len()]);
+    ends.map(|end| format!("{}{SUFFIX}", &name[..end])).collect::<Vec<_>>().join("/")
+}
+
+/// Creates a slice with these properties. It is not an error if the slice exists. The slice is started before its
+/// limits are set, so that a partly created slice can be found by its directory.
+pub(super) async fn create(slice: &str, properties: &[String]) -> Result<(), String> {
+    systemctl(&["start", slice]).await?;
+    let properties = properties.iter().map(String::as_str);
+    let set: Vec<&str> = ["set-property", "--runtime", slice].into_iter().chain(properties).collect();
+    systemctl(&set).await
+}
+
+/// Removes a systemd slice and stops everything in it. Its directory is removed last.
+pub(super) async fn remove(slice: &str) -> Result<(), String> {
+    // Without `--no-reload`, systemd would needlessly reload all other units.
+    systemctl(&["revert", "--no-reload", slice]).await?;
+    systemctl(&["stop", slice]).await
+}
+
+async fn systemctl(arguments: &[&str]) -> Result<(), String> {
+    run("systemctl", &[&["--no-ask-password", "--quiet"], arguments].concat(), "").await.map(drop)
+}
