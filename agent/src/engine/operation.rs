@@ -22,6 +22,7 @@ use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::Instrument as _;
 
+use self::kind::{CREATE, NETWORK, OperationKind, PULL, START, VOLUME, go_duration};
 use super::{Options, Parts, runtime_backoff};
 use crate::controllers::Controllers;
 use crate::dns::Dns;
@@ -42,6 +43,7 @@ use crate::task_files::TaskFiles;
 use crate::volume::registry::Registry;
 
 mod exclusive;
+mod kind;
 mod launch;
 mod listening;
 mod log_tail;
@@ -460,44 +462,5 @@ fn span_of(action: Action, task: &str, container: &str) -> tracing::Span {
         Action::Create => tracing::info_span!("create container", task, container),
         Action::Start => tracing::info_span!("start container", task, container),
         Action::Stop | Action::Discard => tracing::info_span!("stop container", task, container),
-    }
-}
-
-/// The timeout for one type of operation, and the wording of its ECS error messages.
-struct OperationKind {
-    error_name: &'static str,
-    status: &'static str,
-    timeout: Duration,
-}
-
-const PULL: OperationKind =
-    OperationKind { error_name: "CannotPullContainerError", status: "pulled", timeout: limits::PULL_TIMEOUT };
-const CREATE: OperationKind = OperationKind {
-    error_name: "CannotCreateContainerError",
-    status: "created",
-    timeout: limits::CREATE_TIMEOUT,
-};
-const START: OperationKind = OperationKind {
-    error_name: "CannotStartContainerError",
-    status: "started",
-    timeout: limits::START_TIMEOUT,
-};
-const NETWORK: OperationKind = OperationKind {
-    error_name: "ResourceInitializationError",
-    status: "provisioned",
-    timeout: limits::CREATE_TIMEOUT,
-};
-const VOLUME: OperationKind = OperationKind {
-    error_name: "CannotCreateVolumeError",
-    status: "created",
-    timeout: limits::CREATE_TIMEOUT,
-};
-
-/// Formats a duration as the ECS agent does, such as `4m0s`.
-fn go_duration(duration: Duration) -> String {
-    let (minutes, seconds) = (duration.as_secs() / 60, duration.as_secs() % 60);
-    match (minutes / 60, minutes % 60) {
-        (0, minutes) => format!("{minutes}m{seconds}s"),
-        (hours, minutes) => format!("{hours}h{minutes}m{seconds}s"),
     }
 }
