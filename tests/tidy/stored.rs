@@ -10,9 +10,9 @@ use super::assert_clean;
 use super::boundaries::module_path;
 use super::files::{SourceFile, root, rust};
 
-/// The feature level of the newest recorded storage format. The lock file also assigns this feature level to every
-/// older field and variant name. New names need a higher one.
-const RELEASED_LEVEL: u32 = 17;
+/// The newest feature level that installations may already run. New field and variant names need a higher one. The
+/// lock file records level 17 for all names up to that level.
+const RELEASED_LEVEL: u32 = 18;
 
 /// The name of a stored type or struct variant, and the name of one of its fields or variants.
 type Name = (String, String);
