@@ -4,7 +4,7 @@
 //! agent over an in-process connection and acknowledges the agent's reports.
 
 #[path = "../tests/session/controller.rs"]
-#[allow(dead_code, reason = "the tests of the session use all of it")]
+#[allow(dead_code, reason = "the session tests use the rest")]
 mod controller;
 
 use std::io::Write as _;

@@ -2,7 +2,7 @@
 //! acknowledged write is synced to it. Prints one line per measurement.
 //!
 //! `cargo bench -p berth-controller --bench consensus`
-#![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
+#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
 use std::net::SocketAddr;
 use std::sync::Arc;

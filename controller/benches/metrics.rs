@@ -2,7 +2,7 @@
 //! controller. Prints one line per measurement.
 //!
 //! `cargo bench -p berth-controller --bench metrics`
-#![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
+#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
 use std::path::Path;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! Prints one line per measurement.
 //!
 //! `cargo bench -p berth-controller --bench transcode`
-#![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
+#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
 use std::hint::black_box;
 use std::time::Duration;

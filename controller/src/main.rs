@@ -79,7 +79,7 @@ async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
     Ok(if shutdown.failed() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-#[expect(clippy::print_stderr, reason = "there is no log before there is a configuration")]
+#[expect(clippy::print_stderr, reason = "logging starts only after the configuration is loaded")]
 fn print_error(message: &str) {
     eprintln!("{message}");
 }

@@ -178,12 +178,12 @@ fn resident_bytes() -> u64 {
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap_or(0) * 1024
 }
 
-#[expect(clippy::disallowed_methods, reason = "a bench measures time, nothing is decided by it")]
+#[expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 fn now() -> Instant {
     Instant::now()
 }
 
-#[expect(clippy::print_stdout, reason = "its output is what it is for")]
+#[expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 fn print_line(line: &str) {
     println!("{line}");
 }

@@ -206,7 +206,7 @@ fn ratio(used: usize, least: usize) -> String {
     format!("{:.2}x", used as f64 / least.max(1) as f64)
 }
 
-#[expect(clippy::print_stdout, reason = "its output is what it is for")]
+#[expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 fn print_line(line: &str) {
     println!("{line}");
 }

@@ -120,7 +120,7 @@ async fn ready(State(readiness): State<Readiness>) -> (StatusCode, String) {
 
 impl Readiness {
     /// Creates a [`Readiness`] that starts as not ready.
-    #[expect(clippy::new_without_default, reason = "not ready is a statement, not a default")]
+    #[expect(clippy::new_without_default, reason = "callers should create the not-ready state explicitly")]
     pub fn new() -> Self {
         let said = watch::Sender::new(Ready { ready: false, reason: "starting".to_owned() });
         Self { state: Arc::new(said), probe: Arc::default() }

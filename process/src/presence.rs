@@ -24,7 +24,7 @@ pub enum Status {
 
 /// A guard that advertises the proxy's presence on this host until it is dropped.
 #[derive(Debug)]
-pub struct PresenceGuard(#[expect(dead_code, reason = "its being there is what counts")] UnixDatagram);
+pub struct PresenceGuard(#[expect(dead_code, reason = "the socket only has to stay open")] UnixDatagram);
 
 fn name(deployment: &str, region: Option<&str>) -> Option<SocketAddr> {
     let region = region.unwrap_or_default();

@@ -69,7 +69,10 @@ struct Process {
 
 impl Shutdown {
     /// Creates the root scope. A process should have only one.
-    #[expect(clippy::new_without_default, reason = "a second tree is never what was meant")]
+    #[expect(
+        clippy::new_without_default,
+        reason = "a default would create a second shutdown scope by accident"
+    )]
     pub fn new() -> Self {
         let token = CancellationToken::new();
         let process = Arc::new(Process { token: token.clone(), failed: AtomicBool::new(false) });

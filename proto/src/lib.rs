@@ -5,7 +5,7 @@
 //! ([`latency`], [`routes`]) are written by hand. This crate must not depend on any other crate of the workspace.
 #![forbid(unsafe_code)]
 #![allow(clippy::allow_attributes_without_reason, reason = "attributes of the generated code")]
-#![cfg_attr(test, allow(dead_code, reason = "what the generated code calls"))]
+#![cfg_attr(test, allow(dead_code, reason = "only generated code calls it"))]
 
 /// Includes a file that the build script generated. These files are large, so they are left out when the crate is
 /// compiled again with `cfg(test)` for linting. Tests that need them are integration tests.

@@ -76,7 +76,7 @@ fn read<M: Portable>(message: &[u8]) -> Result<M, Status> {
     M::read(message).map_err(unreadable)
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "what map_err gives")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn unreadable(error: DecodeError) -> Status {
     Status::internal(error.to_string())
 }

@@ -99,13 +99,13 @@ async fn main() {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "figures are what it is run for")]
+#[expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 fn report(what: &str, figure: &str) {
     println!("{what:<52} {figure:>16}");
 }
 
 fn rate(count: usize, duration: Duration) -> String {
-    #[expect(clippy::cast_precision_loss, reason = "a count of tasks has no more than 52 bits")]
+    #[expect(clippy::cast_precision_loss, reason = "task counts are below 2^52")]
     let rate = count as f64 / duration.as_secs_f64();
     format!("{rate:.1}/s")
 }

@@ -210,7 +210,7 @@ impl Run {
 }
 
 /// Prints the results, with one column per fleet size and the ratio of the largest to the smallest.
-#[expect(clippy::print_stdout, reason = "figures are what it is run for")]
+#[expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 fn print_table(columns: &[(usize, Results)]) {
     let (Some((_, first)), Some((_, last))) = (columns.first(), columns.last()) else { return };
     let sizes: String = columns.iter().map(|(hosts, _)| format!(" {hosts:>10}")).collect();
@@ -224,7 +224,7 @@ fn print_table(columns: &[(usize, Results)]) {
 }
 
 /// Prints progress, because a run takes minutes and may fail before its final table.
-#[expect(clippy::print_stderr, reason = "progress is for the person who waits")]
+#[expect(clippy::print_stderr, reason = "shows progress")]
 fn progress(hosts: usize, text: &str) {
     eprintln!("scale, {hosts} hosts: {text}");
 }

@@ -152,7 +152,7 @@ impl Shop {
         .await;
     }
 
-    #[expect(clippy::print_stderr, reason = "a failure of this long test has to show how far it came")]
+    #[expect(clippy::print_stderr, reason = "a failure of this long test should show the last step")]
     async fn verify(&self, step: &str) -> Result<()> {
         eprintln!("verifying {step}");
         self.berth("service wait shop-db shop-queue shop-web shop-worker --timeout 4m").await?;

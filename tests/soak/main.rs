@@ -118,7 +118,7 @@ fn verdict(samples: &[Sample]) -> ExitCode {
     if memory || disk { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-#[expect(clippy::print_stdout, reason = "figures are what it is run for")]
+#[expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 fn print_line(line: &str) {
     println!("{line}");
 }

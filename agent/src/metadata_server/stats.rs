@@ -86,7 +86,7 @@ fn with_rates(before: &Sample, now: Sample) -> Value {
     let mut stats = now.stats;
     let rate = |name: &str| {
         let grown = sum_networks(&stats, name).saturating_sub(sum_networks(&before.stats, name));
-        #[expect(clippy::cast_precision_loss, reason = "a rate in bytes a second is not exact anyway")]
+        #[expect(clippy::cast_precision_loss, reason = "a rate in bytes per second need not be exact")]
         let rate = grown as f64 / seconds;
         if rate.is_finite() { rate } else { 0.0 }
     };

@@ -11,7 +11,7 @@ const NAME: &[u8] = b"berth-task-network";
 
 /// The lock on the host's task network, released when dropped.
 #[derive(Debug)]
-pub(super) struct Lock(#[expect(dead_code, reason = "its being there is what counts")] UnixListener);
+pub(super) struct Lock(#[expect(dead_code, reason = "the socket only has to stay open")] UnixListener);
 
 // === impl Lock ===
 

@@ -47,7 +47,7 @@ impl HostSampler {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a share is read to a tenth of a percent at best")]
+#[expect(clippy::cast_precision_loss, reason = "the percentage is shown with one decimal")]
 fn percent(part: u64, all: u64) -> f64 {
     if all == 0 { 0.0 } else { 100.0 * part as f64 / all as f64 }
 }

@@ -125,7 +125,7 @@ impl overlap::Log for MemoryDisk {
         let done = if self.acks_before_sync { done.send(Ok(())).err().and(None) } else { Some(done) };
         #[expect(
             clippy::disallowed_methods,
-            reason = "it stands for the disk, and a simulated crash ends it"
+            reason = "the task simulates the disk, and must end with a simulated crash"
         )]
         tokio::spawn(async move {
             sync.await;

@@ -53,7 +53,9 @@ enum Source {
 }
 
 /// A permit to submit one proposal.
-pub(crate) struct SubmitPermit(#[expect(dead_code, reason = "held, never looked at")] OwnedSemaphorePermit);
+pub(crate) struct SubmitPermit(
+    #[expect(dead_code, reason = "the permit is held until it is dropped")] OwnedSemaphorePermit,
+);
 
 /// The reason why a proposal has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,7 +14,7 @@ const MICROS: f64 = 1e6;
 pub struct Histogram(pub BTreeMap<usize, f64>);
 
 /// Returns the lower and upper bound of a bucket, in seconds.
-#[expect(clippy::cast_precision_loss, reason = "minutes in microseconds")]
+#[expect(clippy::cast_precision_loss, reason = "latencies in microseconds are far below 2^53")]
 fn bounds(bucket: usize) -> (f64, f64) {
     (latency::begin(bucket) as f64 / MICROS, latency::begin(bucket + 1) as f64 / MICROS)
 }

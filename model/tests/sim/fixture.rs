@@ -1,7 +1,7 @@
 //! Minimal valid test fixtures, and a state machine that applies commands to a state.
 //!
 //! The unit tests, the simulation and the benchmark all include this file, so it uses only the crate's public API.
-#![allow(dead_code, reason = "each of its users takes what it needs")]
+#![allow(dead_code, reason = "each user of the fixture needs only a part of it")]
 
 use std::sync::Arc;
 

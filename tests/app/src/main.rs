@@ -117,7 +117,7 @@ fn take_memory(mib: usize) -> Vec<u8> {
     memory
 }
 
-#[expect(clippy::print_stdout, reason = "what it prints is what the tests of logs read")]
+#[expect(clippy::print_stdout, reason = "the log tests read this output")]
 fn print_line(line: &str) {
     println!("{line}");
 }

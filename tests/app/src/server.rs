@@ -128,7 +128,7 @@ impl Server {
 }
 
 /// Uses this much CPU time, also on a busy machine.
-#[expect(clippy::disallowed_methods, reason = "there is no tokio whose time could be another")]
+#[expect(clippy::disallowed_methods, reason = "this program does not use tokio's clock")]
 fn work(time: Duration) {
     // A gap longer than this between two readings of the clock means that the thread was preempted or throttled.
     const LONGEST_STEP: Duration = Duration::from_micros(100);

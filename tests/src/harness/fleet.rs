@@ -330,7 +330,7 @@ impl Fleet {
 }
 
 impl Drop for Fleet {
-    #[expect(clippy::print_stderr, reason = "the logs are what a failed test leaves to its reader")]
+    #[expect(clippy::print_stderr, reason = "a failed test prints the logs")]
     fn drop(&mut self) {
         if !self.finished && std::thread::panicking() {
             for daemon in self.daemons() {

@@ -240,7 +240,7 @@ pub(super) fn require(what: &str, check: impl FnOnce() -> bool) -> bool {
 
 /// Prints a skip message, and appends it to the list of skipped tests (`BERTH_SKIP_LIST`) that `make test` summarises
 /// at the end.
-#[expect(clippy::print_stderr, reason = "a skipped test has to be seen")]
+#[expect(clippy::print_stderr, reason = "a skipped test must be visible")]
 fn record(line: &str) {
     eprintln!("{line}");
     let Some(list) = std::env::var_os("BERTH_SKIP_LIST").map(PathBuf::from) else { return };

@@ -243,7 +243,7 @@ fn time(value: &Value) -> Option<prost_types::Timestamp> {
     }
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "checked to be within the years that a Timestamp has")]
+#[expect(clippy::cast_possible_truncation, reason = "checked to be within the range of a Timestamp")]
 fn seconds(seconds: f64) -> Option<prost_types::Timestamp> {
     // The range of `google.protobuf.Timestamp`: the years 1 to 9999.
     if !(-62_135_596_800.0..=253_402_300_799.0).contains(&seconds) {

@@ -103,7 +103,7 @@ impl Operator {
             Self::Multiply => Some(one * other),
             Self::Divide => Some(one / other),
             Self::Power => Some(one.powf(other)),
-            #[expect(clippy::float_cmp, reason = "that is what it asks")]
+            #[expect(clippy::float_cmp, reason = "the operator compares exactly")]
             Self::Equal => truth(one == other),
             #[expect(clippy::float_cmp, reason = "as above")]
             Self::NotEqual => truth(one != other),

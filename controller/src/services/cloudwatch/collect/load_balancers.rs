@@ -40,7 +40,7 @@ pub(super) struct RequestStats {
     latency_us: u64,
 }
 
-#[expect(clippy::cast_precision_loss, reason = "counts of a minute")]
+#[expect(clippy::cast_precision_loss, reason = "counts per minute are far below 2^53")]
 pub(super) const fn number(count: u64) -> f64 {
     count as f64
 }

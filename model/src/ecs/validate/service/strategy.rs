@@ -98,7 +98,7 @@ fn minutes(name: &str, given: Option<i32>, otherwise: i32) -> Result<i32, ApiErr
 }
 
 /// Converts a traffic percentage to thousandths, the finest supported resolution.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is within its bounds")]
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the range was checked")]
 fn traffic_share(name: &str, percent: f64, least: f64) -> Result<u32, ApiError> {
     let share = (percent * 10.0).round();
     if (least..=100.0).contains(&percent) && (share / 10.0 - percent).abs() < 1e-6 {
