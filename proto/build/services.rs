@@ -48,7 +48,7 @@ fn server(code: &mut String, service: &Service) -> std::fmt::Result {
     writeln!(code, "    }}\n    #[derive(Clone, Copy, Debug)]\n    pub struct Service;")?;
     writeln!(code, "    impl Named for Service {{ const NAME: &'static str = {:?}; }}", full_name(service))?;
     writeln!(code, "    impl<T: {name}> Methods<T> for Service {{")?;
-    writeln!(code, "        fn method(path: &str) -> Option<fn(Arc<T>, Call) -> Answering> {{")?;
+    writeln!(code, "        fn method(path: &str) -> Option<fn(Arc<T>, Call) -> ResponseFuture> {{")?;
     writeln!(code, "            Some(match path {{")?;
     for method in &service.methods {
         let name = &method.name;

@@ -299,21 +299,21 @@ fn end_minute(until: Timestamp) -> u32 {
 // === impl RegionMetrics ===
 
 impl RegionMetrics {
-    /// Returns the storage keys of a metric that match the predicate `is_asked`.
-    fn keys(&self, metric: &Metric, is_asked: impl Fn(&Key) -> bool) -> Vec<Key> {
+    /// Returns the storage keys of a metric that match the predicate `is_wanted`.
+    fn keys(&self, metric: &Metric, is_wanted: impl Fn(&Key) -> bool) -> Vec<Key> {
         let head = self.store.0.head.lock();
         let first = Key { region: self.region.clone(), metric: metric.clone(), unit: String::new() };
         let of_metric = head.known.range(first..).map(|(key, _)| key);
         let of_metric = of_metric.take_while(|key| key.region == self.region && key.metric == *metric);
-        of_metric.filter(|key| is_asked(key)).cloned().collect()
+        of_metric.filter(|key| is_wanted(key)).cloned().collect()
     }
 }
 
 impl Source for RegionMetrics {
     fn points(&self, metric: &Metric, unit: &str, from: Timestamp, until: Timestamp) -> Vec<Point> {
-        let is_asked = |key: &Key| key.bucket().is_none() && (unit.is_empty() || key.unit == unit);
+        let is_wanted = |key: &Key| key.bucket().is_none() && (unit.is_empty() || key.unit == unit);
         let mut all: BTreeMap<u32, Stats> = BTreeMap::new();
-        for key in self.keys(metric, is_asked) {
+        for key in self.keys(metric, is_wanted) {
             for (minute, stats) in self.store.minutes(&key, minute(from), end_minute(until)) {
                 let known = all.entry(minute).or_default();
                 *known = known.merge(stats);

@@ -75,20 +75,20 @@ impl<T: Transport, S> Client<T, S> {
         request: Request<Q>,
         path: &'static str,
     ) -> impl Future<Output = Result<Response<A>, Status>> {
-        self.answer(request.map(|message| message.written()), path)
+        self.call_encoded(request.map(|message| message.written()), path)
     }
 
-    async fn answer<A: Portable>(
+    async fn call_encoded<A: Portable>(
         &mut self,
         request: Request<Vec<u8>>,
         path: &'static str,
     ) -> Result<Response<A>, Status> {
-        let response = self.ask(request, path).await?;
+        let response = self.send_encoded(request, path).await?;
         let message = read(response.get_ref())?;
         Ok(response.map(|_| message))
     }
 
-    async fn ask(
+    async fn send_encoded(
         &mut self,
         request: Request<Vec<u8>>,
         path: &'static str,

@@ -41,7 +41,7 @@ pub trait Named {
 /// Maps the methods of a gRPC service to the implementation `T`.
 pub trait Methods<T>: Named {
     /// Returns the handler for a request path, or `None` for an unknown method.
-    fn method(path: &str) -> Option<fn(Arc<T>, Call) -> Answering>;
+    fn method(path: &str) -> Option<fn(Arc<T>, Call) -> ResponseFuture>;
 }
 
 /// Checks an encoded request before it is decoded. Middleware puts a `&'static dyn Check` into the request's extensions.
@@ -77,7 +77,7 @@ pub struct Call {
 }
 
 /// The future of a call's HTTP response.
-pub type Answering = BoxFuture<http::Response<Body>, Infallible>;
+pub type ResponseFuture = BoxFuture<http::Response<Body>, Infallible>;
 
 /// The future that a unary method returns.
 type Reply<'a, A> = Pin<Box<dyn Future<Output = Result<Response<A>, Status>> + Send + 'a>>;
@@ -166,13 +166,13 @@ impl<T, S: Named> NamedService for Server<T, S> {
 impl<T, S: Methods<T>> Service<http::Request<Body>> for Server<T, S> {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = Answering;
+    type Future = ResponseFuture;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Answering {
+    fn call(&mut self, request: http::Request<Body>) -> ResponseFuture {
         match S::method(request.uri().path()) {
             Some(method) => method(Arc::clone(&self.served), Call { request, limits: self.limits }),
             None => Box::pin(async { Ok(Status::unimplemented("").into_http()) }),
@@ -184,14 +184,14 @@ impl<T, S: Methods<T>> Service<http::Request<Body>> for Server<T, S> {
 
 impl Call {
     /// Serves a unary call: one request and one response.
-    pub(crate) fn unary<T: Send + Sync + 'static>(self, served: Arc<T>, method: Unary<T>) -> Answering {
+    pub(crate) fn unary<T: Send + Sync + 'static>(self, served: Arc<T>, method: Unary<T>) -> ResponseFuture {
         let mut grpc = self.grpc(Whole);
         let method = move |request| async move { method(&served, request)?.await };
         Box::pin(async move { Ok(grpc.unary(Once(Some(method)), self.request).await) })
     }
 
     /// Serves a call with one request and a stream of responses.
-    pub fn server_streaming<Q, A, M, R, F>(self, method: F) -> Answering
+    pub fn server_streaming<Q, A, M, R, F>(self, method: F) -> ResponseFuture
     where
         Q: Portable,
         A: Stream<Item = Result<M, Status>> + Send + 'static,
@@ -208,7 +208,7 @@ impl Call {
     }
 
     /// Serves a call with a stream of requests and one response.
-    pub fn client_streaming<Q, A, R, F>(self, method: F) -> Answering
+    pub fn client_streaming<Q, A, R, F>(self, method: F) -> ResponseFuture
     where
         Q: Portable,
         A: Portable,
@@ -220,7 +220,7 @@ impl Call {
     }
 
     /// Serves a bidirectional streaming call.
-    pub fn streaming<Q, A, M, R, F>(self, method: F) -> Answering
+    pub fn streaming<Q, A, M, R, F>(self, method: F) -> ResponseFuture
     where
         Q: Portable,
         A: Stream<Item = Result<M, Status>> + Send + 'static,

@@ -17,10 +17,10 @@ pub(crate) type Endpoints = (SocketAddrV4, Ipv4Addr);
 
 /// The active UDP flows, keyed by listener port and endpoints. The least recently used flow is evicted first.
 #[derive(Debug)]
-pub(crate) struct Flows(Mutex<LruCache<(u16, Endpoints), Kept>>);
+pub(crate) struct Flows(Mutex<LruCache<(u16, Endpoints), FlowEntry>>);
 
 #[derive(Debug)]
-struct Kept {
+struct FlowEntry {
     flow: Weak<Flow>,
     /// Dropping this sender ends the flow.
     _end: oneshot::Sender<()>,
@@ -45,7 +45,7 @@ impl Flows {
 
     /// Adds a flow. `end` is dropped when the flow is evicted or replaced.
     pub(crate) fn insert(&self, port: u16, flow: &Arc<Flow>, end: oneshot::Sender<()>) {
-        self.0.lock().put((port, flow.endpoints), Kept { flow: Arc::downgrade(flow), _end: end });
+        self.0.lock().put((port, flow.endpoints), FlowEntry { flow: Arc::downgrade(flow), _end: end });
     }
 }
 

@@ -72,7 +72,7 @@ impl Fleet {
         Some(NetworkUpdate::Delta(delta))
     }
 
-    /// Adds to a task network update from [`Self::news`] the new digest of each part of the network that it changes.
+    /// Adds to a task network update from [`Self::update_since`] the new digest of each part of the network that it changes.
     pub fn add_digests(
         &self,
         network_update: &mut NetworkUpdate,

@@ -94,7 +94,7 @@ impl Fleet {
         self.member_state_mut(member).is_partitioned = true;
     }
 
-    /// Ends the network partition that [`Self::cut_off`] created.
+    /// Ends the network partition that [`Self::partition`] created.
     ///
     /// # Panics
     /// If the fleet runs on loopback.
