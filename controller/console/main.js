@@ -1,6 +1,6 @@
 // The frame: who is logged in, which page is open, and the way to everything else.
 
-import { html, render, useEffect, useRef, useState } from './view.js';
+import { html, render, useEffect, useLayoutEffect, useRef, useState } from './view.js';
 import { chooseRegion, follow, login, logout, onLoggedOut, pause, session } from './api.js';
 import { Careful, Commands, Fault, Life, count, to, useDenial } from './ui.js';
 import { Audit } from './audit.js';
@@ -80,7 +80,8 @@ function place() {
 
 function usePlace() {
   const [now, setNow] = useState(place);
-  useEffect(() => {
+  // `useEffect` would run after the links are shown, and miss a click in between.
+  useLayoutEffect(() => {
     const moved = () => {
       setNow(place());
       document.querySelector('main')?.focus({ preventScroll: true });

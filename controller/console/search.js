@@ -1,6 +1,6 @@
 // `/` finds anything by its name, wherever somebody is.
 
-import { html, useEffect, useRef, useState } from './view.js';
+import { html, useLayoutEffect, useRef, useState } from './view.js';
 import { clusters, families, instances, load, services } from './cluster.js';
 import { jobsOf } from './schedules.js';
 import { visibleStacks } from './stacks.js';
@@ -41,7 +41,7 @@ export function Search() {
   const [list, setList] = useState([]);
   const [at, setAt] = useState(0);
   const field = useRef();
-  useEffect(() => {
+  useLayoutEffect(() => {
     const pressed = event => {
       const isWriting = event.target.closest?.('input, textarea, select, dialog');
       if (event.key !== '/' || isWriting || event.ctrlKey || event.metaKey) return;

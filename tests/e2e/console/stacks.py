@@ -19,6 +19,15 @@ Outputs:
   Definition: {Value: !Ref Report}
 """
 UNSUPPORTED = TEMPLATE.replace("Resources:\n", "Resources:\n  Database: {Type: AWS::RDS::DBInstance}\n")
+# A link must work from the moment that it is shown.
+CLICK_STACKS_AT_ONCE = """
+new MutationObserver((_, observer) => {
+  const link = document.querySelector('a[href="#/stacks"]');
+  if (!link) return;
+  observer.disconnect();
+  link.click();
+}).observe(document, { childList: true, subtree: true });
+"""
 
 
 def state(person, text):
@@ -26,7 +35,6 @@ def state(person, text):
 
 
 def create_stack(person):
-    person.click("Stacks")
     person.click("Create stack")
     person.fill("Stack name", "reports")
     person.fill("Template, JSON or YAML", UNSUPPORTED)
@@ -82,6 +90,7 @@ def schedule(person):
 
 
 with Person(sys.argv[2]) as user:
+    user.call("Page.addScriptToEvaluateOnNewDocument", source=CLICK_STACKS_AT_ONCE)
     user.open(sys.argv[1])
     create_stack(user)
     update_stack(user)
