@@ -23,8 +23,8 @@ TESTS = Path(__file__).resolve().parent
 DURATIONS = TESTS / "durations.txt"
 CORES = len(os.sched_getaffinity(0))
 
-# Tests that start a cluster mostly wait, but with more of them at once, two cores are too slow for the timeouts under test.
-SLOTS = int(os.environ.get("BERTH_TEST_SLOTS", 4))
+# Three jobs and the idle-priority tests keep two cores busy. A fourth shortens nothing, and brings tests closer to their timeouts.
+SLOTS = int(os.environ.get("BERTH_TEST_SLOTS", 3))
 # Each test of these binaries is a job of its own. Any other binary is one job.
 CLUSTER_BINARIES = {"api", "e2e"}
 # These use no real time, so they run at idle priority, on whatever CPU time the other tests leave.
