@@ -24,7 +24,7 @@
 //!
 //! A flush is one write to the journal and one `fdatasync` of it. Only the [log writer](log_store) flushes. It performs
 //! every write and acknowledges writes in order of arrival. Each change also goes to sled, which is synced when the
-//! journal is full ([`disk::DiskStore::sync`]). sled's own `flush()` survives a killed process but not a machine crash, so
+//! journal is full ([`disk::Disk::sync`]). sled's own `flush()` survives a killed process but not a machine crash, so
 //! an `fdatasync` of its `db` file follows. After a failed flush the contents of the device are unknown, so nothing is
 //! acknowledged any more: openraft stops, and the process exits.
 //!

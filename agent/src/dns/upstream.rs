@@ -204,7 +204,7 @@ pub(super) async fn write(stream: &mut TcpStream, message: &[u8]) -> std::io::Re
     stream.write_all(&[&length.to_be_bytes(), message].concat()).await
 }
 
-/// Reads a length-prefixed DNS message, the counterpart of [`write`].
+/// Reads a length-prefixed DNS message, the counterpart of [`write()`].
 pub(super) async fn read_one(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     let length = stream.read_u16().await?;
     let mut message = vec![0; length.into()];

@@ -49,7 +49,7 @@ use crate::region::{Regions, SelectedRegion};
 /// The size of the prefix of a gRPC message: its compression flag and its length.
 const PREFIX_BYTES: usize = 5;
 
-/// Marks a response that has passed through the [`record`] layer.
+/// Marks a response that has passed through the [`record()`] layer.
 #[derive(Clone, Copy)]
 struct Audited;
 

@@ -166,7 +166,7 @@ impl Authorizer {
         self.decide(call, message, &mut drop)
     }
 
-    /// Runs [`Self::health_check`] on a protobuf-encoded request.
+    /// Runs [`Self::probe`] on a protobuf-encoded request.
     pub(crate) fn probe_encoded(&self, call: Call<'_>, message: &[u8]) -> Result<(), Error> {
         let decoded = self.operations.get(call.path).and_then(|operation| operation.decode(message));
         self.probe(call, decoded.as_deref().unwrap_or(&()))

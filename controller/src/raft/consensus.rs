@@ -271,7 +271,7 @@ impl Consensus {
     }
 
     /// Returns this controller's local state for validating a write, and the condition on which the write may be
-    /// applied. Unlike [`Self::write_condition`], this does not query the leader. Returns `None` unless this is a follower whose
+    /// applied. Unlike [`Self::basis`], this does not query the leader. Returns `None` unless this is a follower whose
     /// state is probably current.
     pub async fn local_basis(&self) -> Option<(View, Condition)> {
         let view = self.view();

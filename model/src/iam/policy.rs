@@ -1,6 +1,6 @@
 //! AWS's policy language: policy documents, and how a set of documents allows or denies a request.
 //!
-//! A [`Document`] is parsed once, when it is written or loaded, and keeps its text byte for byte. [`evaluate`] is a
+//! A [`Document`] is parsed once, when it is written or loaded, and keeps its text byte for byte. [`evaluate()`] is a
 //! pure function that does a bounded amount of work. A stored document that does not parse denies every request.
 
 use std::fmt;

@@ -1,7 +1,7 @@
 //! A wall clock that is checked against the monotonic clock.
 //!
 //! It follows the host's clock while the two agree. After a jump it continues on the monotonic clock, until the host's
-//! clock is corrected or the owner decides to [follow](Bounded::accept_host_time) the jump.
+//! clock is corrected or the owner decides to follow the jump.
 //!
 //! Even a jump that was followed may be wrong, and a deletion cannot be undone. So ages are measured with a second
 //! time, the *expiry time*, which ignores a long forward jump for several more hours.

@@ -188,7 +188,7 @@ pub(super) const fn named(property: &'static str, length: usize) -> Option<Namin
     Some(Naming { property, length, is_lowercase: false, is_unique: true })
 }
 
-/// Like [`cloud_map`], but generated names are in lower case.
+/// Like [`named`], but generated names are in lower case.
 pub(super) const fn named_in_lowercase(property: &'static str, length: usize) -> Option<Naming> {
     Some(Naming { property, length, is_lowercase: true, is_unique: true })
 }

@@ -173,7 +173,7 @@ impl Handlers {
         self.shared().parts.addressing.range
     }
 
-    /// Serves a read like [`Self::parse`], but from a `Catalog` of the region's VPC resources, including those of the
+    /// Serves a read like [`Self::read`], but from a `Catalog` of the region's VPC resources, including those of the
     /// default VPC.
     pub(super) async fn read_vpc<Q: ScopedRequest<Scope = State>, A>(
         &self,

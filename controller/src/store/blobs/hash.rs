@@ -24,7 +24,7 @@ pub(crate) fn verified(content: ByteStream, digest: Digest) -> ByteStream {
     verified_with(content, digest, |_| std::future::ready(()))
 }
 
-/// Verifies `content` as [`token_cache`] does, and calls `report` with whether the digest matched, before yielding the
+/// Verifies `content` as [`verified`] does, and calls `report` with whether the digest matched, before yielding the
 /// last chunk or the error.
 pub(super) fn verified_with<F: Future<Output = ()> + Send + 'static>(
     content: ByteStream,

@@ -42,7 +42,7 @@ pub struct Findings<'a> {
     /// The tokens of the orphaned machines that are old enough to delete.
     pub expired: Vec<String>,
     /// The machines that the driver did not list as alive, with their regions. Confirm each with the driver's `get`
-    /// before calling [`collected_metrics`].
+    /// before calling [`observed`].
     pub unconfirmed: Vec<(&'a State, &'a Machine)>,
 }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Exception, Kind};
 
-/// An EC2 error code. See [`Self::name`] for AWS's spelling.
+/// An EC2 error code. See `name_and_kind` for AWS's spelling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Ec2Error {
     TemplateIdNotFound,

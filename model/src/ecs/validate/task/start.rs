@@ -37,7 +37,8 @@ pub struct Start {
     /// already started the tasks.
     pub command: Option<Command>,
     /// The tasks for the response: those in `command`, or those that an earlier call with the same client token
-    /// started. Tasks that are rejected when the command is applied are never created: see [`super::rejection`].
+    /// started. Tasks that are rejected when the command is applied are never created: see
+    /// [`super::placement_failures`].
     pub tasks: Vec<TaskId>,
     /// The reasons why the remaining tasks could not be placed.
     pub failures: Vec<pb::Failure>,
