@@ -33,8 +33,8 @@ pub(super) fn with_grouped_help(root: Command) -> Command {
 }
 
 /// Renders one group of subcommands as the help text of a dummy command, so that clap styles and wraps it.
-fn list(root: &Command, heading: &'static str, names: &[&str]) -> String {
-    let commands = names.iter().filter_map(|name| root.find_subcommand(name)).cloned();
+fn list(root: &Command, heading: &'static str, names: &[&'static str]) -> String {
+    let commands = names.iter().filter_map(|name| Some(summary(name, root.find_subcommand(name)?)));
     let help = Command::new("berth")
         .subcommands(commands.enumerate().map(|(position, command)| command.display_order(position)))
         .subcommand_help_heading(heading)
@@ -44,6 +44,14 @@ fn list(root: &Command, heading: &'static str, names: &[&str]) -> String {
         .help_template("{all-args}")
         .render_help();
     format!("{}\n", help.ansi())
+}
+
+/// Copies only what the list shows of a command. Every run of the CLI builds the help, and copying each command with all
+/// its subcommands and flags would double the startup time.
+fn summary(name: &'static str, command: &Command) -> Command {
+    // clap takes only static strings as aliases.
+    let aliases = command.get_visible_aliases().map(|alias| &*alias.to_owned().leak());
+    Command::new(name).about(command.get_about().cloned().unwrap_or_default()).visible_aliases(aliases)
 }
 
 #[cfg(test)]
