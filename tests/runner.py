@@ -108,8 +108,10 @@ def run(job: Job) -> Outcome:
         status, seconds = process.wait(), time.monotonic() - began
         log.seek(0)
         output, skipped = log.read(), skips.read().splitlines()
-    passed, failed, ignored = map(int, (RESULT.findall(output) or [(0, 0, 0)])[-1])
-    if status != 0 and failed == 0:
+    results = RESULT.findall(output)
+    passed, failed, ignored = map(int, results[-1]) if results else (0, 0, 0)
+    # A binary that crashes or exits early reports no failed test.
+    if failed == 0 and (status != 0 or not results):
         failed = 1
         output += f"\n---- {job.test or job.binary} stdout ----\nthread main panicked at exit: status {status}\n{output[-2000:]}\nfailures:\n"
     # A test that skips itself returns normally, so it was counted as passed.
