@@ -159,7 +159,7 @@ pub fn require_aws_provider() -> Option<PathBuf> {
     let installed =
         || script("conda-program.sh", &["terraform-provider-aws=6.46.0", "terraform-provider-aws_v*"]);
     let provider = std::env::var_os("BERTH_AWS_PROVIDER").map(PathBuf::from).or_else(installed);
-    require("Terraform's AWS provider (`make setup`, or set BERTH_AWS_PROVIDER)", || provider.is_some())
+    require("Terraform's AWS provider (install micromamba, or set BERTH_AWS_PROVIDER)", || provider.is_some())
         .then_some(provider)?
 }
 
