@@ -178,8 +178,8 @@ impl Cleanup {
         for container in &listed {
             let is_dead = !active.contains(&task_of(container)) && !self.is_running(container).await?;
             let id = &container.runtime_id;
-            // Check last whether unsent logs delay the removal (`has_unsent_logs`): the first such check starts the timeout for
-            // sending them to the OpenTelemetry collector.
+            // Call `has_unsent_logs` last, because its first call for a container starts the timeout for sending that
+            // container's logs to the OpenTelemetry collector.
             if !is_dead || !self.is_due(id, wait).await? || self.has_unsent_logs(id) {
                 kept.insert(task_of(container));
                 continue;

@@ -107,7 +107,7 @@ impl Drop for ConnectionGuard<'_> {
 /// The delay between retries of a call to the controllers.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Calls the current controller, retrying on transient errors. Returns `None` if the timeout `patience` expires first.
+/// Calls the current controller, retrying on transient errors. Returns `None` if `timeout` expires first.
 pub(crate) async fn call_with_retries<T, F>(
     controllers: &Controllers,
     timeout: Duration,

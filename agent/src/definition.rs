@@ -45,8 +45,8 @@ pub struct Interner {
 // === impl Definition ===
 
 impl Definition {
-    /// Merges the overrides and computes the derived fields. An invalid definition is recorded in `fault`, so that it
-    /// fails its tasks instead of the agent.
+    /// Merges the overrides and computes the derived fields. If the definition is invalid, the reason is recorded in
+    /// `invalid_reason`, so that its tasks fail instead of the agent.
     #[must_use]
     pub fn new(message: ecs::TaskDefinition, overrides: Option<ecs::TaskOverride>) -> Self {
         let containers = overrides::merge(&message.container_definitions, overrides.as_ref());

@@ -70,7 +70,7 @@ pub struct Dns {
     deployment: String,
     table: Mutex<wire::Names>,
     /// The encoded updates that the DNS resolver process has not received, or `None` if it needs the whole table.
-    /// Always lock the `told` mutex before this one.
+    /// Always lock the `table` mutex before this one.
     updates: Mutex<Option<Vec<Vec<u8>>>>,
     changed: Notify,
     /// Whether a resolver serves this installation, or `None` while that is unknown.

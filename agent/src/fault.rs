@@ -133,8 +133,8 @@ impl Faults {
     async fn sweep(&self, engine: &engine::Handle) -> Result<bool, String> {
         let _turn = self.change_lock.lock().await;
         let observed = kernel::observe().await?;
-        // Query the active tasks after reading the injected faults from the kernel, so that every running task with
-        // such a fault is listed as active.
+        // Read the injected faults from the kernel first, and the active tasks second. In the other order, a task that
+        // started in between would seem inactive, and its faults would be removed.
         let Some(active) = engine.active().await else { return Ok(true) };
         let is_wanted = |table: &str| {
             table.strip_prefix(&self.prefix).is_none_or(|task_id| active.tasks.contains(task_id))

@@ -215,7 +215,8 @@ fn fluent_bit(
     section(&mut text, "OUTPUT", [entry("Name", "null"), entry("Match", HEALTH)]);
     for (position, container, log) in sources(containers) {
         let mut entries = output(position, log, |variable| format!("${{{variable}}}"));
-        // Without a `Name` option there is no output plugin, and only the included file can define outputs.
+        // Write an output section only if the container's log options name an output plugin with `Name`. Otherwise its
+        // output can only come from the configuration file that the user includes.
         if entries.iter().any(|(name, _)| name.eq_ignore_ascii_case("name")) {
             entries.push(entry("Match", &format!("{container}-firelens*")));
             section(&mut text, "OUTPUT", entries);

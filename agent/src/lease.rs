@@ -17,8 +17,8 @@ use crate::program;
 
 pub mod guard;
 
-/// The host's lease for running `atMostOne` tasks. The default value has no guard process, because simulated containers
-/// end with their agent.
+/// The host's lease for running `atMostOne` tasks. The default value is for simulated hosts. It starts no process to
+/// enforce the lease, because simulated containers end with their agent.
 #[derive(Debug, Default)]
 pub struct Lease {
     expires_at: watch::Sender<Duration>,

@@ -41,9 +41,9 @@ pub struct DesiredTask {
     pub builtin_images: BuiltinImages,
 }
 
-/// References to images in the built-in registry. All values of this type compare equal, because creating or deleting a
-/// repository changes them without changing the generation of the agent's task manifest. The agent must not reject the
-/// manifest for that difference.
+/// References to images in the built-in registry. All values of this type compare equal. Creating or deleting a
+/// repository changes these references but not the manifest's generation, and the agent would otherwise reject the
+/// manifest for having the same generation but different content.
 #[derive(Debug, Default)]
 pub struct BuiltinImages(Vec<String>);
 

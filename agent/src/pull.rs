@@ -63,9 +63,10 @@ impl Registry {
         wire::ImageUse { container_instance_id, image: image.to_owned(), workload: Some(workload) }
     }
 
-    /// Authorises the use of an image and returns its digest, which is empty with `authorize_only`.
+    /// Asks a controller to authorise the use of an image, and returns the image's digest. The digest is empty if
+    /// `authorize_only` is set.
     ///
-    /// Every launch calls this, so it uses the session's connection.
+    /// This is called for every container launch, so it reuses the session's connection instead of opening a new one.
     pub(crate) async fn resolve(
         &self,
         image_use: &wire::ImageUse,

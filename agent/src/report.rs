@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 
 use crate::limits;
 
-/// Task reports, and proposals to stop tasks that are not in the manifest, that no controller has received yet.
+/// The messages that no controller has received yet: task reports, and proposals to stop tasks that are not in the
+/// manifest.
 #[derive(Debug, Default)]
 pub struct Outbox {
     state: Mutex<State>,

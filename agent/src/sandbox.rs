@@ -201,7 +201,7 @@ impl Invocation {
         }
         let started = self.runsc("start").args(&self.arguments).status().map_err(reported)?;
         fs::remove_file(SOCKET).map_err(reported)?;
-        // The caller may have disconnected, which does not affect the container.
+        // Ignore the error: the caller may have disconnected, which does not affect the container.
         let _ = caller.write_all(&[code(started)]);
         drop((caller, listener));
         if !started.success() {

@@ -58,7 +58,8 @@ const TEMP_FILE: &str = "unfinished.tmp";
 /// The delay before a failed backup is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The number of bytes after which a large backup is synced again, because it may share a disk with the Raft log.
+/// How many bytes of a backup are written between syncs. A large backup is synced in steps, because one long sync could
+/// stall the Raft log on the same disk.
 const SYNC_BYTES: u64 = 16 << 20;
 
 /// Creates a backup of `view`. If `images` is set, the backup includes the blobs that the state references.

@@ -24,8 +24,8 @@ pub(crate) async fn run_for_request<T: Send + 'static>(work: impl FnOnce() -> T 
     run_in(Some(&REQUESTS), work).await
 }
 
-/// Runs work immediately, outside the concurrency limits, such as a routing update. The caller must limit the
-/// concurrency.
+/// Runs work such as a routing update immediately, bypassing the concurrency limits. The caller must enforce its own
+/// limit.
 pub(crate) async fn run_now<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     run_in(None, work).await
 }

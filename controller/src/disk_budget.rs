@@ -93,8 +93,8 @@ impl DiskSpace {
         self.free >= floor.saturating_add(bytes)
     }
 
-    /// Returns the size, at most `most`, to which a store may grow without using Raft's reserve. `used` is the store's
-    /// current size.
+    /// Returns the size to which a store may grow without using the disk space reserved for Raft, capped at `most`.
+    /// `used` is the store's current size.
     pub(crate) fn allowance(self, used: u64, most: u64) -> u64 {
         (used + self.free).saturating_sub(self.reserve()).min(most)
     }

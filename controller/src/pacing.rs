@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 /// The number of sessions that may run at once. After each such batch, all other ready tokio tasks get to run.
 const BATCH: usize = 4;
 
-/// Once sessions have worked for this long, all further session work pauses for as long as that work took.
+/// The length of a burst of session work. After a burst, all sessions pause for as long as the burst took.
 const BURST: Duration = Duration::from_millis(5);
 
 /// The maximum pause between two bursts of work for sessions. The cap matters after the process was suspended, because

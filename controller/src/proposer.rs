@@ -102,7 +102,8 @@ impl Proposer {
         Ok((revision, reply?))
     }
 
-    /// Proposes a command once, if `condition` holds. Otherwise it fails with [`ProposeError::NoLeader`].
+    /// Makes one attempt to propose a command, provided that `condition` holds. If the condition does not hold, fails
+    /// with [`ProposeError::NoLeader`].
     pub(crate) async fn propose_if(
         &self,
         condition: Condition,

@@ -87,7 +87,8 @@ pub(crate) struct RegionalKey<K> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WholeRegion;
 
-/// The running reconcilers of a service. Each also runs at its own interval, so it need not be notified of changes.
+/// The running reconcilers of a service. Each reconciler also runs periodically, so handling change notifications is
+/// optional.
 pub(crate) trait Group: std::fmt::Debug + Send + Sync {
     /// Returns the latest status of each reconciler.
     fn statuses(&self) -> Vec<Status>;
@@ -98,7 +99,7 @@ pub(crate) trait Group: std::fmt::Debug + Send + Sync {
     /// Triggers a reconcile run for every resource, because changes were missed.
     fn wake_all(&self) {}
 
-    /// Notifies the reconcilers of a new view. Many commands produce no [`Change`].
+    /// Notifies the reconcilers that the state has changed. This is needed because many commands produce no [`Change`].
     fn view_changed(&self) {}
 }
 

@@ -58,7 +58,7 @@ pub struct Environment<L> {
     pub listen: L,
     /// The listener for metrics and health checks. `None` in a simulated network.
     pub ops_listen: Option<net::TcpListen>,
-    /// Opens the listener of the AWS endpoint, once there is an API to serve.
+    /// The function that opens the AWS endpoint's listener. It is called later in startup, once the API can be served.
     pub bind: fn(SocketAddr) -> io::Result<L>,
     /// The connector for calls to other controllers.
     pub connector: Connector,
@@ -258,8 +258,7 @@ pub async fn run<L: Listen>(
     entered
 }
 
-/// Returns what the flags and the identity file specify about this controller's Raft cluster, before any stored data is
-/// read.
+/// Builds the Raft cluster options from the command-line flags and the identity file, before any stored data is read.
 fn origin(config: &Config, identity: &ClusterIdentity) -> ClusterOptions {
     ClusterOptions {
         cluster_id: identity.cluster_id.clone(),

@@ -188,7 +188,8 @@ impl Client {
     }
 
     /// Opens an exec stream into a container, and returns its input and output. It uses a dedicated connection, so that
-    /// a slow reader blocks no other stream. A retry does not open a second stream, because `start` has an id.
+    /// a slow reader blocks no other stream. A retry does not open a second stream, because it reuses the id in
+    /// `start`.
     pub(crate) async fn open_exec_stream(
         &self,
         start: ConduitStart,

@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::failure::{Failure, OrUsage as _};
 use crate::json::{self, HasDescriptor};
 
-/// The maximum size of what YAML aliases add to a document. It is far more than any request can hold.
+/// The maximum number of bytes that expanding YAML aliases may add to a document. The limit is far larger than any
+/// valid request.
 const ALIAS_BYTES: usize = 64 << 20;
 
 /// The maximum size of an input file. API documents are far smaller, so a larger file is probably the wrong one.

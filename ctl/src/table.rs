@@ -22,8 +22,8 @@ pub(crate) enum Visibility {
     Always,
     /// The column is shown if the terminal is wide enough. Columns with a higher number are dropped first.
     IfRoom(u8),
-    /// A last column that holds sentences. As with `IfRoom`, it is shown only if the terminal is wide enough. It takes
-    /// the remaining width, and its text wraps.
+    /// A column of sentences, which comes last, takes the remaining width and wraps its text. As with `IfRoom`, it is
+    /// shown only if the terminal is wide enough.
     Wrapped(u8),
     /// Shown only with `-o wide`.
     Wide,

@@ -1,7 +1,7 @@
 //! Tests a machine driver against the driver contract, using two real machines.
 //!
-//! The machines are tagged with an installation that does not exist and never join, so the check can run beside a live
-//! installation. The check stops at the first broken rule, and always deletes what it created.
+//! The machines never join, and are tagged with the id of a nonexistent installation, so the check can run beside a
+//! live installation. The check stops at the first broken rule, and always deletes what it created.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

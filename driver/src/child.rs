@@ -104,8 +104,8 @@ fn name(command: &Command) -> String {
     command.as_std().get_program().to_string_lossy().into_owned()
 }
 
-/// Kills a process group when dropped. The group's leader must not have been reaped yet, because another group could
-/// then have reused the id.
+/// Kills a process group when dropped. This is safe only until the group's leader is reaped, because after that another
+/// group may reuse the id.
 struct ProcessGroupGuard(Option<Pid>);
 
 impl Drop for ProcessGroupGuard {

@@ -71,7 +71,7 @@ pub struct Shape {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Create {
-    /// The machine's name and the idempotency key. The host joins under this name.
+    /// The machine's name, which is also the request's idempotency key. The host joins under this name.
     pub token: String,
     /// The Auto Scaling group's name.
     pub group: String,

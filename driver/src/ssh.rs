@@ -153,8 +153,8 @@ impl Ssh {
     async fn release(&self, member: &Member, token: &str) -> Result<(), Error> {
         let powers_off = member.power_off.is_some();
         let status = match self.connection.release(member, token, powers_off).await {
-            // Power the unreachable machine on to query it. An earlier call may have released it, or it may simply have
-            // lost power, and only the machine knows which.
+            // Power on the unreachable machine and try again. It may be off because an earlier call released it, or
+            // because it lost power while claimed. Only the machine itself stores which is the case.
             Err(Failure::Unreachable(_)) if member.power_on.is_some() => {
                 self.wake(member).await?;
                 self.connection.release(member, token, powers_off).await?

@@ -1,5 +1,5 @@
-//! Fuzzes JWT verification, with a token on the first line of the input and a key set after it. The same text is also
-//! tried as a host's token and key, and as a CA pin.
+//! Fuzzes JWT verification. The first line of the input is the token, and the rest is the key set. The two parts are
+//! also verified as a host's token and key, and the first line is parsed as a pinned CA fingerprint.
 #![no_main]
 
 use berth_process::jwt::{KeySet, Token};

@@ -1,5 +1,5 @@
-//! Fuzzes the proxy's HTTP relay against hyper, with the same request and response. The input is one byte for the read
-//! size, the request, a zero byte, and the response.
+//! Fuzzes the proxy's HTTP relay by comparing it with hyper on the same request and response. The input consists of one
+//! byte that sets the read size, then the request, a zero byte and the response.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -20,8 +20,8 @@ pub struct Tables {
     /// Whether strict mode is on, in which a role without a policy has no permissions.
     #[serde(default)]
     pub(crate) is_strict: bool,
-    /// The names of the roles in audit mode, each with its role id if the role existed in IAM. A recreated role has a
-    /// different id, so its policies are enforced.
+    /// The names of the roles in audit mode, each with its role id if the role existed in IAM. A role that is deleted
+    /// and recreated gets a different id, so it is no longer in audit mode.
     #[serde(default)]
     pub(crate) audited: OrdMap<String, Option<String>>,
 }

@@ -118,7 +118,7 @@ pub struct TargetTracking {
     /// The target value of the metric.
     pub target: f64,
     /// The cooldown after a scale-out. During the cooldown, the policy scales out again only if it needs more tasks
-    /// than that scale-out set.
+    /// than the desired count that the previous scale-out set.
     pub out_cooldown: Duration,
     /// The cooldown after a scale-in, during which the policy does not scale in again.
     pub in_cooldown: Duration,

@@ -181,7 +181,7 @@ pub enum Command {
     PutDashboard(Box<Dashboard>),
     /// Deletes dashboards.
     DeleteDashboards(Vec<String>),
-    /// Queues a notification for one of an alarm's URL actions in the outbox (the queue of outgoing deliveries).
+    /// Adds a notification to the outbox (the queue of outgoing deliveries), for an alarm action that is a URL.
     Notify(Notification),
 }
 

@@ -157,7 +157,7 @@ pub struct Settings {
 /// A command that changes the load balancing state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates a load balancer, or replaces it with its next generation.
+    /// Creates or updates a load balancer. An update must increment the generation.
     PutBalancer(Box<LoadBalancer>),
     /// Deletes the named load balancer and its listeners.
     DeleteBalancer(String),
@@ -165,7 +165,7 @@ pub enum Command {
     CreateGroup(Box<TargetGroup>),
     /// Deletes the named target group. Rejected if a listener forwards to it.
     DeleteGroup(String),
-    /// Replaces a target group with its next generation.
+    /// Updates a target group. The update must increment the generation.
     PutGroup(Box<TargetGroup>),
     /// Assigns virtual IPs to proxies.
     HoldAddresses(Vec<(Ipv4Addr, Holder)>),

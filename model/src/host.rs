@@ -74,12 +74,12 @@ pub struct Host {
     /// The id of the token that the host joined with.
     pub token_id: String,
     pub agent: PublicKey,
-    /// `None` if the host has no proxy key.
+    /// The public key of the host's proxy, if it has one.
     pub proxy: Option<PublicKey>,
     /// The host's container instance. `None` until the agent's first session.
     pub instance: Option<InstanceId>,
     pub joined_at: Timestamp,
-    /// `None` unless the host was revoked.
+    /// When the host was revoked, or `None` if it has not been.
     pub revoked_at: Option<Timestamp>,
 }
 

@@ -74,8 +74,8 @@ pub struct Schedule {
     pub spec: Wire<pb::CreateScheduleRequest>,
     /// When the schedule fires.
     pub timing: Timing,
-    /// The target that the schedule invokes. If the target has no role, Berth runs the task itself, which `PutJob` has
-    /// already authorised.
+    /// The target that the schedule invokes. If the target has no IAM role, Berth runs its task without assuming one,
+    /// because the launch was already authorised in `PutJob`.
     pub target: Arc<Target>,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
@@ -95,11 +95,11 @@ pub enum JobKey {
 /// A change to schedule groups, schedules or job histories.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates a group, or replaces it with its next generation.
+    /// Creates or updates a schedule group. An update must increment the generation.
     PutGroup(Group),
     /// Deletes a group with its schedules.
     DeleteGroup(String),
-    /// Creates a schedule, or replaces it with its next generation.
+    /// Creates or updates a schedule. An update must increment the generation.
     PutSchedule(Schedule),
     /// Deletes a schedule, if it is still at this generation. Its run history is retained.
     DeleteSchedule { group: String, name: String, generation: Generation },

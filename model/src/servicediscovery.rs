@@ -42,7 +42,7 @@ pub struct Tables {
 /// A Cloud Map namespace, within which service names are unique.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespace {
-    /// `ns-` and 16 letters and digits.
+    /// The namespace's id: `ns-` followed by 16 letters and digits.
     pub id: String,
     /// The namespace's name, which is the suffix of its services' DNS names.
     pub name: String,
@@ -74,7 +74,7 @@ pub enum Kind {
 /// A Cloud Map service: a name that resolves to instances.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct CloudMapService {
-    /// `srv-` and 16 letters and digits.
+    /// The Cloud Map service's id: `srv-` followed by 16 letters and digits.
     pub id: String,
     /// The Cloud Map service's name, which is unique within the namespace.
     pub name: String,

@@ -158,8 +158,8 @@ pub struct State {
 // === impl State ===
 
 impl State {
-    /// Returns whether the region can be dropped. That requires it to have no resources. It must also have no record of
-    /// a task definition family, because revision numbers must not be reused.
+    /// Returns whether the region can be deleted: it has no resources and no record of any task definition family.
+    /// Those records must be kept, because revision numbers must not be reused.
     pub(crate) fn is_vacant(&self) -> bool {
         // Destructure without `..`, so that adding a table is a compile error until it is handled here. Otherwise the
         // new table's data could be dropped with the region.

@@ -37,8 +37,8 @@ pub struct Volume {
     pub epoch: Revision,
     /// Whether a container has mounted the volume. If so, a missing copy on the host is an error.
     pub has_data: bool,
-    /// Whether an operator chose the volume's host. If so, it does not matter where tasks ran before the volume became
-    /// persistent.
+    /// Whether an operator chose the volume's host. If so, placement ignores where tasks mounted the data before the
+    /// volume became persistent.
     pub is_host_chosen: bool,
     /// The services that have mounted the volume.
     pub services: BTreeSet<ServiceName>,

@@ -24,11 +24,12 @@ use crate::token::{HostKey, Key, Signer};
 const FILE: &str = "credential.json";
 const KIND: &str = "credential";
 
-/// The number of host keys retained. With weekly renewal, a backup up to a year old contains one of them.
+/// The number of host keys retained. With weekly renewal, controllers restored from a backup up to a year old still
+/// accept one of these keys.
 const RETAINED_KEYS: usize = 53;
 
 /// The interval between periodic credential refreshes. It can be long, because every new session also triggers a
-/// refresh. All steps of a key rotation except one restart the controllers, and so start new sessions.
+/// refresh. During a key rotation, every step but one restarts the controllers, which starts new sessions.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -79,9 +79,9 @@ impl Shutdown {
         Self { process, token, tasks: Arc::new(Registry::root()) }
     }
 
-    /// Forces the process to exit `EXIT_DEADLINE` after the root scope is cancelled. Drained tasks finish in time, but a
-    /// library may still be reorganising its files, or a trace collector may not respond. Exiting loses nothing,
-    /// because writes are acknowledged only once they are on disk.
+    /// Forces the process to exit `EXIT_DEADLINE` after the root scope is cancelled. Berth's own tasks finish before
+    /// then, but the exit could be held up by a library that is reorganising its files, or by an unresponsive trace
+    /// collector. Exiting loses nothing, because writes are acknowledged only once they are on disk.
     pub fn enforce_exit_deadline(&self) {
         self.end_process_within(EXIT_DEADLINE);
     }

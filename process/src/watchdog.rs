@@ -1,11 +1,13 @@
 //! Ends a process that makes no progress, so that its supervisor restarts it.
 //!
-//! A task sends probes through the main loops of the process. A thread outside every runtime watches that task, so it
-//! also detects a deadlock of all runtime threads. The thread counts its own ticks instead of measuring time, so
-//! stopping or suspending the process costs only one tick. Each round of probes also sends a keep-alive to systemd
-//! (`WatchdogSec=`), which covers a process that is never resumed.
+//! An async task sends liveness probes through the main loops of the process. A thread outside every runtime watches
+//! that task, so it also detects a deadlock of all runtime threads. The thread counts its own ticks instead of
+//! measuring time, so a pause or suspension of the process counts as only one tick and is not mistaken for a hang. Each
+//! round of probes also sends a keep-alive to systemd (`WatchdogSec=`), so systemd catches a process that is never
+//! resumed.
 //!
-//! Probes do not depend on other processes, because a restart does not bring back a quorum or a container runtime.
+//! Probes do not depend on other processes, because restarting this process would not bring back a quorum or a
+//! container runtime.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
@@ -31,8 +33,8 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// The name that the watchdog reports as stuck when no liveness probe is in progress, which means that the task that
-/// runs the probes is itself not being scheduled.
+/// The component name that the watchdog reports if it times out while no liveness probe is in progress. In that case
+/// the task that runs the probes is itself not being scheduled.
 const RUNTIME: &str = "the runtime's threads";
 
 /// A liveness probe. Its future completes once a component of the process has made progress.

@@ -74,8 +74,8 @@ fn messages(pool: &DescriptorPool) -> impl Iterator<Item = MessageDescriptor> {
         .filter(|message| message.package_name().starts_with("berth.") && !message.is_map_entry())
 }
 
-/// Generates a `Portable` impl for every message. Most messages other than RPC requests and responses occur only inside
-/// other messages. Their impls are therefore `#[inline]`, and compiled only where used.
+/// Generates a `Portable` impl for every message. Messages other than RPC requests and responses mostly occur only
+/// nested in other messages, so their impls are `#[inline]` and compiled only where used.
 fn portable(pool: &DescriptorPool) -> Result<String, std::fmt::Error> {
     let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
     let carried: Vec<_> = methods.flat_map(|method| [method.input(), method.output()]).collect();

@@ -26,7 +26,8 @@ use crate::control::session::{Observer, Session};
 use crate::threads::Threads;
 use crate::{control, limits, system_host_name, write_ready_file};
 
-/// A target group whose updates all simulated proxies count, so that a benchmark can time them.
+/// A target group that a benchmark watches. Every simulated proxy records its updates of this group, so that the
+/// benchmark can time how fast they propagate.
 struct WatchedGroup {
     /// The part of the watched group's ARN that contains its name.
     resource: Option<String>,

@@ -222,7 +222,7 @@ async fn requests_are_balanced_and_carry_forwarded_headers() {
 async fn a_pooled_connection_closed_by_the_target_fails_no_request() {
     // The server closes each connection without announcing it, like a target that restarts.
     let server = Server::start(|_| ok("once").map(|(response, _)| (response, false)));
-    // Health checks are off, because their connections would also count as closed.
+    // Disable health checks, because the server would include their connections in its count of closed connections.
     let (_traffic, port, shutdown) = start_with(|port| unchecked(port, &server)).await;
     for request in [&[GET], &[POST], &[GET], &[POST], &[POST]] {
         let closed = server.closed.load(Ordering::SeqCst);

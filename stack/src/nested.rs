@@ -197,8 +197,8 @@ impl Type for NestedStack {
             Err(failure) if failure.message.contains("_IN_PROGRESS") => return Ok(waiting()),
             result => result?,
         };
-        // Repeating `DeleteStack` with the same token starts no new attempt, so a failure that persists belongs to this
-        // step.
+        // Repeating `DeleteStack` with the same token starts no new attempt. So if the stack is `DELETE_FAILED` both
+        // before and after the call, this step's deletion has failed.
         match describe(context.api, &physical_resource.id).await? {
             Some(after)
                 if after["StackStatus"] == "DELETE_FAILED" && stack["StackStatus"] == "DELETE_FAILED" =>

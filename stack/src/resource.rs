@@ -104,7 +104,7 @@ pub struct Context<'a> {
     pub is_retry: bool,
     /// Whether the stack is rolling back.
     pub is_rollback: bool,
-    /// When a replacement is being created, the old resource, which is deleted later in the cleanup phase.
+    /// The old resource, if this step creates its replacement. The old resource is deleted later, in the cleanup phase.
     pub replaces: Option<&'a PhysicalResource>,
     /// The resource's `UpdatePolicy`.
     pub update_policy: Option<&'a Value>,
@@ -156,7 +156,8 @@ pub trait Type: Send + Sync {
     /// Whether `Fn::GetAtt` may name this attribute.
     fn has_attribute(&self, name: &str) -> bool;
 
-    /// Whether a change of this top-level property from `old` to `new` needs a new resource. In a change set, a value may be a function.
+    /// Whether changing this top-level property from `old` to `new` requires replacing the resource. In a change set,
+    /// either value may be an unevaluated intrinsic function.
     fn is_replaced_by(&self, property: &str, old: Option<&Value>, new: Option<&Value>) -> bool;
 
     /// Returns the property that holds the resource's custom name, if names must be unique. A replacement that keeps

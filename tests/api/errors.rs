@@ -34,8 +34,8 @@ async fn a_controller_without_a_quorum_fails_every_request() {
     fleet.allow_disturbance();
     fleet.kill(Member::Controller(1));
     fleet.kill(Member::Controller(2));
-    // Wait for the survivor to step down. Until a leader notices that it has lost its quorum, it proposes writes whose
-    // outcome is unknown.
+    // Wait for the remaining controller to step down as leader. Until a leader notices that it has lost its quorum, it
+    // proposes writes whose outcome is unknown.
     until("the survivor is not the leader", Duration::from_secs(60), async || {
         let log = fleet.log(Member::Controller(0));
         let count = |text| log.matches(text).count();

@@ -36,7 +36,7 @@ async fn the_grpc_examples_deploy_services() {
     let fleet = super::fleet().await;
     let path = format!("{}:{}", std::env::var("PATH").unwrap(), grpcurl.parent().unwrap().display());
     let clients = clients(&python, &fleet, "grpc").with("PATH", &path);
-    // Use the flags of deploy/go-program.sh, which has already compiled Go's standard library with them.
+    // Use the same Go flags as deploy/go-program.sh, so that the standard library that it compiled is reused.
     clients.with("GOFLAGS", "'-gcflags=all=-N -l -dwarf=false'").run("manual.py").await;
     for service in ["from-grpcurl", "from-python", "from-go"] {
         fleet.running(service, 2).await.unwrap();

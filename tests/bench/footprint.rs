@@ -25,9 +25,9 @@ pub(crate) async fn measure() {
     tasks().await;
 }
 
-/// Reports the leader's memory as services are added one by one. Its retained Raft log and its caches are bounded, and
-/// fill up during the first services. Memory per task is not reported, because later services add too little compared
-/// with the free memory that the allocator retains.
+/// Reports the leader's memory as services are added one by one. The leader's retained Raft log and caches are bounded,
+/// and fill up while the first services are added. Memory per task is not reported, because the growth from later
+/// services is too small compared with the free memory that the allocator retains.
 async fn tasks() {
     let builder = Fleet::builder().controllers(1).agents(1).simulated();
     let fleet = builder.agent_flag(&format!("--sim-count {INSTANCES}")).start().await;

@@ -61,10 +61,11 @@ trait Orchestrator: Sized {
 
     async fn create(&self, host: usize, service: Service<'_>) -> Result<()>;
 
-    /// Starts all new containers at once, before old ones stop. They count as healthy after five seconds.
+    /// Updates the service by starting all new containers at once, before the old containers stop. A new container
+    /// counts as healthy after five seconds.
     async fn update(&self, host: usize, service: Service<'_>) -> Result<()>;
 
-    /// Fails until the service's newest deployment has succeeded.
+    /// Returns an error unless the service's newest deployment has succeeded.
     async fn deployed(&self, host: usize, name: &str) -> Result<()>;
 
     async fn delete(&self, host: usize, name: &str) -> Result<()>;

@@ -1,10 +1,10 @@
 //! Compares Berth's proxy with HAProxy and nginx: CPU time and p99 latency per request, and memory per idle connection.
 //!
-//! Each proxy has one thread for clients on the first core. h2load and the targets share the second. The proxies take
-//! turns in every round, and the results are medians of the rounds.
+//! Each proxy serves clients with one thread on the first core. h2load and the targets share the second core. The
+//! proxies take turns in every round, and the results are medians of the rounds.
 //!
-//! `BERTH_BENCH_CASES=h2/500,idle` selects cases (`h1`, `tls` or `h2` with `/1` or `/500`, `idle`, `changes`), and
-//! `BERTH_BENCH_ROUNDS` sets the number of rounds.
+//! `BERTH_BENCH_CASES` selects the cases, for example `h2/500,idle`. A case is `idle`, `changes`, or a protocol (`h1`,
+//! `tls` or `h2`) followed by the number of targets (`/1` or `/500`). `BERTH_BENCH_ROUNDS` sets the number of rounds.
 
 mod idle;
 mod load;

@@ -1,9 +1,9 @@
-//! Measures what a fleet costs its three controllers, with task addresses, DNS names, metrics and a proxy on every
-//! host.
+//! Measures the load that a fleet puts on its three controllers, with task addresses, DNS names, metrics and a proxy on
+//! every host.
 //!
-//! `harness::simulation` describes what is simulated, and its `workload` what runs. `BERTH_SCALE_HOSTS` lists the sizes
-//! (100,1000), `BERTH_SCALE_IDLE_SECONDS` is the length of the idle phase (60), and `BERTH_SCALE_TIMEOUT_SECONDS`
-//! limits each step (300).
+//! `harness::simulation` describes what is simulated, and its `workload` module describes the services that run.
+//! `BERTH_SCALE_HOSTS` lists the fleet sizes (default 100,1000), `BERTH_SCALE_IDLE_SECONDS` is the length of the idle
+//! phase (default 60), and `BERTH_SCALE_TIMEOUT_SECONDS` limits each step (default 300).
 
 mod meter;
 
@@ -116,9 +116,9 @@ impl Run {
         Ok(())
     }
 
-    /// Measures the reconnection of all hosts, counting CPU and bytes until every host is up to date. Idle usage during
-    /// that time is subtracted. Otherwise a larger fleet would be penalised twice, because it both uses more when idle
-    /// and takes longer.
+    /// Measures the reconnection of all hosts, counting CPU time and bytes until every host is up to date. Idle usage
+    /// during that time is subtracted. Otherwise a larger fleet would be penalised twice: it uses more when idle, and
+    /// it takes longer to reconnect.
     async fn reconnect(&mut self) -> Result<()> {
         let mut rounds = Vec::new();
         for _ in 0..RECONNECTS {
@@ -189,8 +189,8 @@ impl Run {
         self.simulation.workload.await_steady(&self.simulation.fleet.api(), self.timeout).await
     }
 
-    /// Records the hosts declared lost, the stopped tasks and the Raft terms. Only one extra election is expected,
-    /// because the benchmark kills one leader and no host or task.
+    /// Records the number of hosts declared lost, stopped tasks and Raft terms. The benchmark kills one leader but no
+    /// host or task, so the only expected effect is one extra election.
     async fn count_side_effects(&mut self) -> Result<()> {
         let fleet = &self.simulation.fleet;
         let leader = Member::Controller(fleet.leader().await);

@@ -28,7 +28,8 @@ use crate::violation::{Alarm, Check};
 const PERIOD: Duration = Duration::from_secs(1);
 const KEY_LIFETIME_S: u64 = 10;
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// The timeout of a read at another controller. It is short, so that a hung controller does not stall all clients.
+/// The timeout of follow-up requests, such as the read from another controller after a write. It is short, so that one
+/// hung controller does not stall all clients.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A handle to the clients of a chaos run and their records. Cheap to clone.

@@ -67,7 +67,7 @@ pub(crate) struct Cluster {
     pub(crate) topology: Arc<Mutex<Topology>>,
     pub(crate) kernel: Kernel,
     pub(crate) alarm: Alarm,
-    /// Notes on restarts that were not caused by an injected fault, but do not count as violations.
+    /// Notes about restarts that no injected fault caused, but that do not count as violations.
     pub(crate) notes: Vec<String>,
     pub(crate) apis: Vec<Api>,
     pub(crate) logs: PathBuf,

@@ -17,8 +17,8 @@ use crate::kernel::{self, Container};
 use crate::schedule::{Cut, Disk, Fault, HOSTS, Kind, Program};
 
 const EFFECT_DEADLINE: Duration = Duration::from_secs(60);
-/// How far in the future a probe token is dated. A controller rejects the token and says how early it is, which reveals
-/// the controller's time.
+/// How far in the future a token is dated in order to read a controller's clock. The controller rejects the token and
+/// reports how early it is, which reveals the controller's time.
 const PROBE_LEAD_S: i64 = 86_400;
 
 /// A fault that is in effect.
@@ -209,8 +209,8 @@ async fn partition(cluster: &Cluster, host: usize, cut: Cut, position: usize) ->
     if cut == Cut::Isolated {
         ports.extend([(0, host + 1), (host + 1, 0)]);
     }
-    // Each new network fault gets an nftables chain that runs before those of earlier faults. Its counters then see the
-    // test connection that verifies the fault.
+    // Each new network fault gets an nftables chain that runs before the chains of earlier faults. This ensures that
+    // the new chain counts the packets of the test connection that verifies the fault.
     let table = format!("bridge fault{position}");
     let mut script = format!(
         "add table {table}; add chain {table} cut {{ type filter hook forward priority {}; }}",

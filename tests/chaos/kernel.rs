@@ -46,7 +46,7 @@ pub(crate) fn addresses(pid: u32) -> BTreeSet<Ipv4Addr> {
     local_addresses(&fs::read_to_string(format!("/proc/{pid}/net/fib_trie")).unwrap_or_default())
 }
 
-/// Whether an address is in the default range for tasks, 100.64.0.0/10.
+/// Whether an address is in the range that the cluster gives tasks, 100.64.0.0/10.
 pub(crate) fn is_task_address(address: Ipv4Addr) -> bool {
     matches!(address.octets(), [100, 64..128, ..])
 }

@@ -8,7 +8,8 @@ use berth_process::entropy::Entropy;
 
 pub(crate) const HOSTS: usize = 3;
 
-/// The sizes of clock jumps, in seconds. Tokens allow a minute of skew, so the larger jumps also cut a host off.
+/// The sizes of clock jumps, in seconds. Authentication tokens allow a minute of clock skew, so the larger jumps also
+/// make the host's authentication fail.
 const CLOCK_STEPS: [i64; 4] = [20, 50, 600, 3_600];
 
 /// How long faults stay active, in seconds. The shortest value is below every timeout, and the longest exceeds the
@@ -74,8 +75,8 @@ pub(crate) enum Change {
 pub(crate) struct Fault {
     pub(crate) kind: Kind,
     pub(crate) target: Target,
-    /// The delay before this fault, counted from the previous fault or, for the first one, from the operator's change
-    /// that precedes it.
+    /// The delay between the previous fault and this one. For a round's first fault, it is counted from the operator's
+    /// change.
     pub(crate) delay: Duration,
     /// A number that selects the container that the fault affects, or the size of a clock jump.
     pub(crate) choice: usize,

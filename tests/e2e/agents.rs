@@ -42,7 +42,7 @@ async fn a_gracefully_stopped_agent_gets_no_new_tasks_and_loses_none() {
     let before = fleet.all_containers().unwrap();
     fleet.stop(Member::Agent(0)).await;
     let instance = fleet.instance(0).to_owned();
-    // The deadline is half the heartbeat timeout, so only the agent's own shutdown notice can meet it.
+    // The deadline is half the heartbeat timeout, so the wait succeeds only if the agent itself reported its shutdown.
     until("it has said that it ends", std::time::Duration::from_secs(5), async || {
         let instances = fleet.api().instances().await?;
         let ended = instances.iter().find(|it| it.container_instance_arn().ends_with(&instance));

@@ -42,7 +42,8 @@ async fn the_trail_outlives_every_disk_that_it_was_written_to() {
         fleet.start(controller).await;
         until("the new disk has copied the trail", SOON, async || {
             ensure!(fleet.metric(controller, "berth_audit_whole").await? > 0.0, "not yet");
-            // Wait until this controller votes again, or losing the next one would cost the quorum.
+            // Wait until this controller is a voter again. Otherwise replacing the next controller would lose the
+            // quorum.
             crate::recovery::ensure_voters(&fleet, 3).await
         })
         .await;

@@ -164,7 +164,7 @@ async fn a_faulty_driver_causes_events_and_never_a_deleted_or_leaked_machine() {
     let driver = fleet.test_driver();
     driver.set("create", Fault::PauseAfter);
     capacity(&fleet, "create pool --min 1 --max 3 --shape small --idle 1h").await;
-    // The machine may join before the driver call times out. The call then needs no retry.
+    // The machine may join before the driver's `create` call times out, in which case the call is not retried.
     machines(&fleet, 1, "IN_SERVICE").await;
 
     driver.set("create", Fault::PauseBefore);

@@ -25,8 +25,8 @@ async fn a_rolling_update_never_has_fewer_healthy_tasks_than_the_minimum() {
         Ok(())
     })
     .await;
-    // Start a new probe of the service's tasks, because the first one recorded too low a count while it was still
-    // discovering them.
+    // Start a new probe of the service's tasks. The first probe's minimum healthy count is too low, because it includes
+    // the time before the probe had found all tasks.
     let probe = fleet.probe("web");
     fleet.register("web", "2", &[("DRAIN_MS", "200")]).await.unwrap();
     fleet.deploy_newest("web").await.unwrap();

@@ -102,8 +102,8 @@ async fn a_local_machine_survives_interrupted_calls_and_leaves_nothing() {
         ..Create::default()
     };
 
-    // Interrupt the `create` call a little later in each attempt, until the machine runs. The assertions below must
-    // hold wherever the interruption falls.
+    // Cancel the `create` call a little later in each attempt, until one attempt completes. The assertions below must
+    // hold no matter where the calls were interrupted.
     let one = request("one");
     let mut limit = Duration::from_millis(10);
     until("a create completes", LATER, async || {

@@ -150,7 +150,8 @@ async fn a_host_network_fault_spares_the_agent_and_ends_with_its_task() {
     };
     assert_eq!(faults(&fleet), 1);
 
-    // Restart the agent: despite the fault, it must open a new session and receive the task's stop over it.
+    // Restart the agent. Despite the network fault, it must open a new controller session and receive the request to
+    // stop the task.
     fleet.kill(Member::Agent(0));
     fleet.start(Member::Agent(0)).await;
     let request = ecs::StopTaskRequest { task: Some(arn), ..Default::default() };

@@ -69,7 +69,7 @@ async fn a_secret_whose_name_is_a_path_is_a_file_in_memory_and_nowhere_else() {
     if !require_docker() || !require_shell_image() {
         return;
     }
-    // With this short cleanup wait, the agent checks every second for what it can remove.
+    // With this short cleanup wait, the agent runs its cleanup every second.
     let fleet =
         Fleet::builder().controllers(1).agents(1).agent_flag("--container-cleanup-wait 5s").start().await;
     fleet.berth(&["parameter", "put", "db", "opens-the-door"]).await.unwrap();

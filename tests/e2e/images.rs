@@ -147,7 +147,8 @@ async fn a_tags_old_image_is_removed_once_no_task_uses_it() {
     for _ in 0..2 {
         push_new(&registry, "app:latest");
         if let Some((_, before)) = runs.last() {
-            // Restore the local tag that the agent had pulled: the push used the same Docker daemon and removed it.
+            // Restore the local tag of the image that the agent pulled. The push removed that tag, because the test and
+            // the agent share one Docker daemon.
             Engine::local().docker(&["tag", before.trim(), &image]).unwrap();
         }
         let arn = fleet.start_task_on("web", 0).await.unwrap();

@@ -114,7 +114,7 @@ async fn a_replacement_controller_copies_existing_logs() {
     let log_is_there = async |fleet: &Fleet| ensure_lines(&fleet.berth(&["logs", &id]).await?, LINES);
     until("all of the log is there", LATER, async || log_is_there(&fleet).await).await;
     fleet.start(Member::Controller(2)).await;
-    // Lose one of the two controllers that store the log permanently, and replace it with a new controller.
+    // Permanently remove one of the two controllers that store the log, and replace it with a new controller.
     fleet.kill(Member::Controller(0));
     let lost = fleet.controller_address(0).to_owned();
     until("the lost one is taken out", LATER, async || {

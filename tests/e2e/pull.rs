@@ -144,7 +144,8 @@ async fn a_service_prefetches_and_pins(fleet: &Fleet, laptop: &Laptop) {
 }
 
 async fn a_download_survives_its_controller(fleet: &mut Fleet, large: &Value) {
-    // Every connection to a controller stalls after 4 MB, so the download cannot end before the kill.
+    // Stall every connection to a controller after 4 MB, so that the download cannot finish before the test kills the
+    // controller.
     let rule = |controller| {
         let address = fleet.address(Member::Controller(controller));
         format!("ip saddr {address} ct reply bytes > 4000000 counter drop;")

@@ -24,11 +24,11 @@ use super::{LATER, SOON};
 
 /// The request path that makes the test application use 5 ms of CPU time.
 const WORK: &str = "/busy?ms=5";
-/// Requests per second at low load. The 10 % CPU target allows each task 12.5 ms of CPU time per second. This rate
-/// needs a fifth of what two tasks are allowed.
+/// Requests per second at low load. The 10 % CPU target allows each task 12.5 ms of CPU time per second. This rate uses
+/// a fifth of the allowance of two tasks.
 const LOW_RATE: u64 = 1;
-/// Requests per second at high load. Serving them takes three times the CPU that the scaling target allows three tasks,
-/// so the service scales out even if the machine is too busy to serve every request.
+/// Requests per second at high load. This rate needs three times the CPU time that three tasks would use at the scaling
+/// target, so the service scales out even if the machine is too busy to serve every request.
 const HIGH_RATE: u64 = 24;
 
 /// How long to wait for the current minute to end and its metrics to become readable.
@@ -158,8 +158,8 @@ async fn a_service_scales_out_under_load_and_keeps_its_count_after_failover() {
     let said = fleet.berth(&flags("4")).await.expect("auto scaling is configured");
     assert!(said.contains("2 to 4") && said.contains("ECSServiceAverageCPUUtilization"), "{said}");
     let desired = async || anyhow::Ok(fleet.api().service("shop").await?.desired_count());
-    // The two tasks are still in their startup period when this wait begins, and leave it during the wait. At low load
-    // the service must not scale out.
+    // The service must not scale out at low load, either during or after its two tasks' startup period. That period
+    // ends during this check.
     throughout("two are enough", Duration::from_secs(40), async || {
         ensure!(desired().await? == 2, "{:?}", fleet.berth(&["service", "scaling", "shop"]).await);
         Ok(())
@@ -248,8 +248,8 @@ async fn a_service_scales_out_under_load_and_keeps_its_count_after_failover() {
     let leader = fleet.leader().await;
     fleet.kill(Member::Controller(leader));
     until("another leads", SOON, async || fleet.find_leader().await.map(drop)).await;
-    // The new leader has not seen the load peak. Once the maximum task count is raised, it could scale the service in
-    // or out. It must leave the count unchanged.
+    // The new leader has not seen the load peak, and must leave the task count unchanged. Raise the maximum, so that
+    // scaling out is possible as well as scaling in.
     until("the maximum is raised", SOON, async || fleet.berth(&flags("6")).await).await;
     throughout("it stays as it is", Duration::from_secs(15), async || {
         let now = fleet.api().service("shop").await?.desired_count();

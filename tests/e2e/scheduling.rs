@@ -51,8 +51,8 @@ async fn a_rebalance_after_a_host_joins_drops_no_request() {
         Ok(())
     })
     .await;
-    // Start a new probing client, because the first one recorded fewer than six tasks while it was still discovering
-    // them.
+    // Start a new probe of the service's tasks. The first probe's minimum healthy count is below six, because it
+    // includes the time before the probe had found all tasks.
     let probe = fleet.probe("web");
     until("the new host has its share", LATER, async || {
         let tasks = fleet.running("web", 6).await?;

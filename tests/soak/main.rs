@@ -34,8 +34,8 @@ async fn main() -> ExitCode {
     let minutes = std::env::args().nth(1).and_then(|minutes| minutes.parse().ok()).unwrap_or(10);
     let length = Duration::from_secs(60 * minutes);
     let end = Instant::now() + length;
-    // Shorten task retention and snapshot early. The defaults (days, and 128 MiB of Raft log) would look like a leak in
-    // a run of minutes.
+    // Keep stopped tasks only briefly, and take Raft snapshots more often. With the defaults (days of retention, and
+    // 128 MiB of Raft log), normal growth would look like a leak in a run of minutes.
     let mut fleet = Fleet::builder()
         .simulated()
         .agent_flag("--sim-count 10")

@@ -55,7 +55,8 @@ fn no_layer_of_the_model_imports_a_higher_layer() {
 fn upward_imports(files: &[SourceFile]) -> Vec<String> {
     let mut found = Vec::new();
     for (from, targets) in imports("model", files) {
-        // `apply` must give the same result for a log entry in every version, while planning and validation may change.
+        // `apply` must not import planning or validation code. That code may change between versions, but `apply` must
+        // give the same result for a Raft log entry in every version.
         let decides =
             |to: &str| from.ends_with("apply") && (to.ends_with("plan") || to.ends_with("validate"));
         let upward = targets.iter().filter(|(to, _)| layer(to) > layer(&from) || decides(to));

@@ -10,8 +10,8 @@ use super::assert_clean;
 use super::boundaries::module_path;
 use super::files::{SourceFile, root, rust};
 
-/// The newest feature level that installations may already run. New field and variant names need a higher one. The
-/// lock file records level 17 for all names up to that level.
+/// The newest feature level that installations may already run. New field and variant names need a higher level. In the
+/// lock file, all names from level 17 or earlier are recorded as level 17.
 const RELEASED_LEVEL: u32 = 18;
 
 /// The name of a stored type or struct variant, and the name of one of its fields or variants.

@@ -1,5 +1,6 @@
-//! Converts nodes to JSON by the core schema of YAML 1.2, in which `yes` and `22:22` are strings. Unlike in that schema,
-//! digits with a leading zero, such as an account id, are a string too, and `0b` starts a binary number.
+//! Converts nodes to JSON by the core schema of YAML 1.2, in which `yes` and `22:22` are strings. There are two
+//! deviations from that schema: digits with a leading zero, such as an account id, are a string, and `0b` starts a
+//! binary number.
 
 use std::collections::BTreeSet;
 

@@ -71,7 +71,8 @@ pub fn parse_single(text: &str, alias_budget: &mut usize) -> Result<Node, Error>
 
 impl Reader<'_> {
     fn event(&mut self) -> Result<Event, Error> {
-        // libyaml-safer 0.3 panics on `[!tag, …]`. The parser is not used after an error.
+        // Catch the panic of libyaml-safer 0.3 on `[!tag, …]`. This is safe because the parser is not used after an
+        // error.
         let mut event = catch_unwind(AssertUnwindSafe(|| self.parser.parse()))
             .map_err(|_| self.error("a tag needs a value, as in `!tag null`"))?
             .map_err(|error| syntax_error(&error, self.text))?;

@@ -94,8 +94,9 @@ impl HostedZones {
         let private = candidates().filter(|(_, zone)| vpc_id.is_none() && !zone.vpc_ids.is_empty());
         private.chain(candidates().filter(|(_, zone)| zone.vpc_ids.is_empty())).find_map(|(domain, zone)| {
             let sets = zone.sets(name)?;
-            // Clients query both A and AAAA records. If the name has only one type, answer for the other too: some
-            // clients fail if an upstream server says that the name does not exist.
+            // Clients query both A and AAAA records. If the name has only one of these types, return an empty answer
+            // for the other type instead of forwarding the query. An upstream server could say that the name does not
+            // exist, which makes some clients fail.
             let is_address = |number: u32| [Rtype::A, Rtype::AAAA].map(code).contains(&number);
             let has_other = is_address(code(kind)) && sets.iter().any(|set| is_address(set.kind));
             select(sets, kind, chance)

@@ -75,8 +75,8 @@ pub(super) fn respond(
     let Some(entry) = entry else {
         return to_reply(negative_response(&message, Rcode::NOERROR, (domain, zone)));
     };
-    // A Service Connect name resolves to this host's proxy endpoint if a proxy is running, or if its traffic must go
-    // through the fallback relay.
+    // A Service Connect name resolves to this host's proxy endpoint if a proxy is running. Without a proxy, it does so
+    // only if the service's traffic must go through the agent's fallback relay.
     let through = entry.endpoint.filter(|_| has_proxy || entry.needs_relay()).map(Instance::for_endpoint);
     let reported = through.as_ref().map_or_else(|| choose_instances(&entry, chance), |one| vec![one]);
     if entry.is_shared && reported.is_empty() {
@@ -129,8 +129,8 @@ pub(super) fn from_hosted_zones(
     let found = table.hosted.find(&name, requested.qtype(), client, chance);
     let sets = match found.filter(|_| !matches!(table.find(&name), Lookup::Entry(_)))? {
         ZoneLookup::Records(sets) => sets,
-        // A name that the hosted zone lacks may belong to a Cloud Map namespace inside that zone, so do not answer
-        // here.
+        // The hosted zone lacks this name, but the name belongs to a Cloud Map namespace. Leave the answer to the
+        // namespace lookup.
         ZoneLookup::Missing(_) if table.zone(&name).is_some() => return None,
         ZoneLookup::Missing(domain) => {
             return Some(to_reply(negative_response(&message, Rcode::NXDOMAIN, (domain, STANDALONE_ZONE))));

@@ -20,7 +20,8 @@ pub(super) struct Table {
     parents: BTreeMap<String, usize>,
     /// The address, port and name of each Service Connect endpoint that has instances.
     relayed: BTreeSet<((Ipv4Addr, u16), String)>,
-    /// Address sets, split into /24 blocks. Maps the key of each block to the last octets of its addresses.
+    /// Sets of IP addresses, stored in /24 blocks. Maps each block's key to the last octets of the set's addresses in
+    /// that block.
     sets: BTreeMap<String, Vec<u8>>,
     /// Network aliases, which resolve differently for each client.
     pub(super) aliases: Aliases,
@@ -186,7 +187,8 @@ pub(super) fn suffixes(name: &str) -> impl Iterator<Item = &str> {
 // === impl Instance ===
 
 impl Instance {
-    /// Creates a placeholder instance for a proxy endpoint, which is returned instead of the real instances.
+    /// Creates a placeholder instance with the proxy's address. DNS responses list it instead of the service's real
+    /// instances.
     pub(super) fn for_endpoint(address: Ipv4Addr) -> Self {
         Self {
             id: String::new(),

@@ -37,15 +37,15 @@ pub(crate) async fn set_diverted(is_on: bool) -> bool {
     DIVERSION.set(if is_on { &[(ADDRESS, STANDARD_PORT)] } else { &[] }).await
 }
 
-/// Runs the standby credentials server for the agent whose endpoint settings are stored in `folder`. Does nothing
-/// unless that agent serves the standard port, 80. Never returns.
+/// Runs the standby credentials server for the agent whose endpoint settings are stored in `dir`. Does nothing unless
+/// that agent serves the standard port, 80. Never returns.
 pub(crate) async fn run(dir: &Path) -> Infallible {
     if let Some(known) = load_stored(&dir.join(FILE)).filter(|known| known.port == PORT)
         && let Some(files) = TaskFiles::open(&known.instance_id)
         && let Ok(listen) = net::bind((PROXY, PORT).into())
     {
         let (routes, scope) = (router(IdSigner::new(&known.key_hex), files).into(), Shutdown::new());
-        // Neither future completes, because the server has no TLS setup that could fail.
+        // Neither future ever completes: the server returns only if its TLS setup fails, and it does not use TLS.
         let _ = tokio::join!(net::serve_as(Protocol::Http1, routes, listen, None, &scope), watch_agent());
     }
     std::future::pending().await

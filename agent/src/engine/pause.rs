@@ -50,7 +50,8 @@ impl EventLoop {
     pub(super) fn on_pause_exit(&mut self, runtime_id: &str) {
         let pauses = self.operator.pauses().clone();
         if let Some(id) = pauses.task_of(runtime_id) {
-            // When a sandbox exits, its containers exit too, and each reports its own reason.
+            // If the exited container is a gVisor sandbox, do nothing: the containers inside it exit too, and each
+            // reports its own exit reason.
             if pauses.sandbox(&id).as_deref() == Some(runtime_id) {
                 return;
             }

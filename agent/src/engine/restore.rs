@@ -37,8 +37,8 @@ impl EventLoop {
         let orphans = self.tasks.values().filter(|task| {
             task.manifest_status() == ManifestStatus::Orphan && !task.is_finished() && !task.is_stopping()
         });
-        // Do not offer to keep running service tasks that the controller no longer lists while another task is waiting
-        // for resources. The waiting task may need the resources that they hold.
+        // The agent normally offers to keep running the service tasks that the controller no longer lists. Make no such
+        // offer while another task is waiting for resources, because it may need the resources that those tasks hold.
         let services =
             orphans.clone().filter(|_| self.waiting.is_empty()).filter_map(stateless_service).collect();
         let orphans: Vec<_> = orphans.map(|task| task.desired().id.clone()).collect();

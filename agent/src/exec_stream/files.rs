@@ -60,7 +60,8 @@ pub(super) async fn write(
         let sender = sender;
         loop {
             match inputs.message().await.ok().flatten().map(|message| message.input) {
-                // If the runtime has stopped reading the archive, `written` returns the reason.
+                // Sending fails if the runtime has stopped reading the archive. Ignore that here, because the `written`
+                // future returns the cause.
                 Some(Some(Input::Bytes(bytes))) => drop(sender.send(Ok(bytes.into())).await),
                 Some(Some(Input::End(_))) => break,
                 Some(Some(Input::Size(_)) | None) => {}

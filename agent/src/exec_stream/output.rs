@@ -46,7 +46,7 @@ impl OutputSender {
             Err(StreamError::Failed(error)) => wire::ConduitOutput { error, ..self.message() },
             Err(StreamError::Disconnected) => return,
         };
-        // The client may have disconnected.
+        // Ignore a failed send, because the client may have disconnected.
         let _ = self.send(last).await;
     }
 

@@ -175,7 +175,8 @@ impl Volumes {
                 ended = self.commit(volume, &toolbox, output_sender).await;
             }
             if ended != Ok(0) {
-                // If discarding fails too, the next import removes the partly unpacked files.
+                // Ignore a failure to discard the failed import's partly unpacked files, because the next import
+                // removes them.
                 let _ = self.run_to_end(&toolbox, "discard", output_sender).await;
             }
         }

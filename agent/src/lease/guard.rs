@@ -23,8 +23,8 @@ use crate::runtime::{self, Runtime, Status, label};
 /// The first argument that makes the agent's binary run as the process that enforces the host's lease.
 pub const COMMAND: &str = "lease-guard";
 const PERIOD: Duration = Duration::from_secs(1);
-/// The timeout for listing containers in Docker. This timeout plus `PERIOD` is well below the safety margin that the
-/// controllers wait after a lease expires.
+/// The timeout for listing containers in Docker. This timeout plus `PERIOD` is well below the extra time that the
+/// controllers wait, as a safety margin, after a lease expires.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The running containers that need the host's lease, by runtime id. Each has a pidfd of its main process, if that

@@ -41,7 +41,7 @@ struct State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PauseState {
-    /// The container may be paused, for example by a previous agent process.
+    /// It is not known whether the container is paused. For example, a previous agent process may have paused it.
     Unknown,
     Running,
     Paused,
@@ -112,7 +112,7 @@ impl Backpressure {
                     );
                 }
             }
-            // The container may have exited.
+            // Pausing can fail because the container has already exited.
             Err(error) => {
                 tracing::debug!(runtime_id = self.runtime_id, %error, "cannot pause a container");
             }

@@ -102,15 +102,16 @@ impl Buffer {
         match self.mode {
             Mode::NonBlocking => false,
             Mode::Blocking => true,
-            // While the reader is catching up, do not wait, and skip the backlog check: it is too slow to repeat for
-            // every event.
+            // Until `non_blocking_until`, the log reader is catching up and does not wait for buffer space. Skip
+            // measuring the backlog until then, because that is too slow to repeat for every event.
             Mode::Spooled
                 if self.state.lock().non_blocking_until.is_some_and(|until| Instant::now() < until) =>
             {
                 false
             }
             Mode::Spooled => {
-                // If the size of the backlog is unknown, the runtime may discard unread data at any time.
+                // If the size of the backlog is unknown, do not wait for buffer space, because the runtime may discard
+                // unread data at any time.
                 let is_kept =
                     self.backlog.unread().await.is_some_and(|unread| {
                         unread.bytes <= unread.max_bytes - unread.max_bytes / FREE_ONE_IN

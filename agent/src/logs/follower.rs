@@ -167,7 +167,8 @@ impl Follower {
     }
 
     async fn deliver(&self, events: Vec<wire::ContainerLogEvent>) {
-        // Limit concurrent sends, because a batch in flight is in memory twice. The semaphore is never closed.
+        // Limit concurrent sends, because each batch is held in memory twice while it is being sent. Acquiring cannot
+        // fail, because the semaphore is never closed.
         let _turn = self.pipeline.senders.acquire().await;
         self.pipeline.sink.deliver(&self.options, events, self.pipeline.backoff()).await;
     }

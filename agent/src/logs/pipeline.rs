@@ -139,8 +139,8 @@ impl Pipeline {
         self.followed.lock().contains_key(runtime_id)
     }
 
-    /// Abandons a container's unsent log events once the `patience` timeout has elapsed, measured from the first call
-    /// for that container.
+    /// Abandons a container's unsent log events once `timeout` has elapsed, measured from the first call for that
+    /// container.
     pub(super) fn give_up_after(&self, timeout: Duration, runtime_id: &str) {
         if let Some(known) = self.followed.lock().get_mut(runtime_id) {
             let now = Instant::now();

@@ -64,8 +64,8 @@ impl Server {
         let Some(task_id) = self.endpoint.credentials(id) else { return unknown() };
         let is_over = match self.parts.engine.task(task_id).await {
             Some(task) => task.is_finished,
-            // The task is unknown. Treat it as finished only if the engine still runs: during a shutdown, the engine
-            // stops before this server.
+            // The task engine did not return the task. That means the task has finished, unless the engine itself has
+            // stopped: during a shutdown, the engine stops before this server.
             None => self.parts.engine.active().await.is_some(),
         };
         if is_over {

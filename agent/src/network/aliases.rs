@@ -8,8 +8,8 @@ use berth_proto::agent::v1 as wire;
 use super::virtual_ip::VirtualIps;
 use super::{Member, Network, State};
 
-/// How long to wait, before starting a container, for the controllers to list its task as a member of its alias
-/// networks. After that, the container starts anyway.
+/// How long a container's start waits for the controllers to list its task as a member of the networks in which it can
+/// use DNS aliases. After that, the container starts anyway.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 // === impl Network ===

@@ -33,7 +33,7 @@ impl Namespace {
         let (reply, response) = oneshot::channel();
         let thread = std::thread::Builder::new().name("task namespace".to_owned());
         let spawned = thread.spawn(move || {
-            // The caller may have stopped waiting.
+            // Ignore a failed send, because the caller may have stopped waiting.
             let _ = reply.send(self.enter().and_then(|()| block_on(work)));
         });
         spawned.map_err(|error| format!("start a thread: {error}"))?;
@@ -51,7 +51,8 @@ impl Namespace {
                 let reported = |error: std::io::Error| format!("open {path}: {error}");
                 let namespace = File::open(&path).map_err(reported)?;
                 let own = std::fs::metadata(OWN).map_err(reported)?;
-                // If the process has exited, its id may have been reused by a process in the agent's namespace.
+                // Refuse to enter the agent's own namespace. The target process may have exited, and a process in the
+                // agent's namespace may have reused its PID.
                 if namespace.metadata().map_err(reported)?.ino() == own.ino() {
                     return Err(format!("{path} is the agent's own namespace"));
                 }

@@ -1,8 +1,8 @@
-//! The task network and the resolver of a simulated instance (`--sim-full`). Neither touches the kernel.
+//! The task network and the DNS resolver of a simulated instance (`--sim-full`). Neither touches the kernel.
 //!
-//! The controllers send a simulated instance everything that they send a real one. It retains only its own address
-//! block and the digests that resume a session: a thousand copies of the fleet's peers and DNS names would not fit into
-//! one process.
+//! The controllers send a simulated instance the same updates as a real one. The instance retains only its own address
+//! block and the digests needed to resume a session, because a thousand copies of the fleet's peers and DNS names would
+//! not fit into one process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -26,7 +26,7 @@ pub(super) struct Subnet {
     pub(super) has_balancer: bool,
 }
 
-/// A port that proxies serve.
+/// A port on which Berth's proxies listen.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Listener {
     /// The listener's address, or `None` for every address of every host.

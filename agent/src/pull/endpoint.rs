@@ -191,8 +191,8 @@ async fn manifest(State(served): State<Arc<EndpointState>>, Path(digest): Path<S
     ([(CONTENT_TYPE, manifest.media_type)], [(DIGEST_HEADER, digest)], manifest.content).into_response()
 }
 
-/// Serves a blob. Its size comes from the manifest, so the headers are sent even while the request is queued at a
-/// controller.
+/// Serves a blob. The manifest gives the blob's size, so the response headers can be sent at once, even if the
+/// controller has queued the download.
 async fn blob(State(served): State<Arc<EndpointState>>, Path(digest): Path<String>) -> Response {
     let Some(size) = served.size(&digest) else { return unknown("BLOB_UNKNOWN") };
     let content =

@@ -90,7 +90,7 @@ async fn send(endpoint: &Endpoint, request: &str, password: &str) -> String {
         format!("{request} HTTP/1.1\r\nHost: a\r\nConnection: close\r\nAuthorization: Basic {login}\r\n\r\n");
     connection.write_all(head.as_bytes()).await.unwrap();
     let mut response = String::new();
-    // An aborted download resets the connection.
+    // Ignore read errors, because an aborted download resets the connection.
     let _ = connection.read_to_string(&mut response).await;
     response
 }

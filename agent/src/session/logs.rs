@@ -29,8 +29,8 @@ pub(super) struct Logs {
     open: Arc<Mutex<HashMap<String, CancellationToken>>>,
 }
 
-/// A named stream type. tonic requires a `'static` stream, and the compiler fails to infer that for a boxed trait
-/// object.
+/// A wrapper that gives the log chunk stream a concrete type. tonic requires a `'static` stream, and the compiler fails
+/// to infer that for a boxed trait object.
 struct Chunks(BoxStream<'static, wire::LogChunk>);
 
 // === impl Logs ===
@@ -101,7 +101,8 @@ impl Stream for Chunks {
 /// Finds the containers of a finished task. The task engine no longer tracks them, but they stay in the container
 /// runtime for a while so that their logs can be read.
 async fn locate_finished(request: &wire::OpenLogs, runtime: &dyn Runtime) -> Vec<ContainerRef> {
-    // If the container runtime is unavailable, the logs cannot be read either.
+    // If listing fails, return no containers: while the container runtime is unavailable, their logs cannot be read
+    // anyway.
     let listed_container = runtime.list().await.unwrap_or_default();
     let label = |listed_container: &ListedContainer, name: &str| {
         listed_container.labels.get(name).cloned().unwrap_or_default()

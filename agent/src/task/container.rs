@@ -177,8 +177,8 @@ impl Container {
         }
     }
 
-    /// Abandons the container's launch while the task continues. It is marked as failed, so that it is not mistaken for
-    /// a container that has run.
+    /// Abandons the container's launch while the task continues. The container is marked as failed, so that it is not
+    /// mistaken for one that has run.
     pub(super) fn abandon_launch(&mut self, reason: &str) {
         self.begin(Action::Discard);
         self.observed.failed = true;

@@ -1,7 +1,7 @@
 //! The durable record of this host's copies of persistent volumes.
 //!
-//! The controllers' state can be restored from an old backup, but this record is never rolled back. So it decides
-//! whether a task may start on a copy, and whether a copy may be overwritten.
+//! The controllers' state can be restored from an old backup, but this record is never rolled back. The agent therefore
+//! relies on this record to decide whether a task may use a copy, and whether a copy may be overwritten.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -49,7 +49,7 @@ struct Entry {
 // === impl Registry ===
 
 impl Registry {
-    /// Returns the record of an instance, which is stored in its agent's data directory.
+    /// Creates a handle to an instance's record of volume copies, which is a file in the agent's data directory.
     #[must_use]
     pub fn new(dir: &Path, instance_id: &str) -> Self {
         Self(Some(Arc::new(Mutex::new(dir.join(format!("volumes-{instance_id}.json"))))))

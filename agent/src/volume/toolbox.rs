@@ -44,7 +44,8 @@ pub(crate) async fn remove_leftovers(runtime: &dyn Runtime) {
     }
 }
 
-/// Removes all of the volume tool's containers for a volume source. No request may be working on that source.
+/// Removes all of the volume tool's containers for a volume source. The caller must ensure that no request is using
+/// that source.
 pub(crate) async fn remove_of(runtime: &dyn Runtime, source: &Source) -> Result<(), Error> {
     for container in runtime.list().await? {
         if container.labels.get(label::TOOLBOX).is_some_and(|label| label == source.as_str()) {
@@ -130,7 +131,7 @@ async fn launch(pause_containers: &PauseContainers, source: &Source) -> Result<C
         labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         definition: ecs::ContainerDefinition {
             image: Some(pause_containers.image().await.map_err(Error::Rejected)?.to_owned()),
-            // SELinux would deny access to the host's binaries.
+            // Disable SELinux labelling, because SELinux would deny the container access to the host's binaries.
             docker_security_options: vec!["label=disable".to_owned()],
             ..ecs::ContainerDefinition::default()
         },

@@ -12,7 +12,8 @@ use crate::host::{Host, shell, task};
 #[tokio::test]
 async fn an_oom_kill_is_reported_as_out_of_memory() {
     let Some(mut host) = Host::start("an_oom_kill_is_reported_as_out_of_memory").await else { return };
-    // With cgroup v1, containerd starts watching for OOM kills only after the process has started.
+    // Sleep before using up the memory: with cgroup v1, containerd starts watching for OOM kills only after the process
+    // has started.
     let mut greedy = shell("greedy", "sleep 1; exec tail /dev/zero");
     greedy.memory = Some(16);
     greedy.linux_parameters = Some(ecs::LinuxParameters { max_swap: Some(0), ..Default::default() });

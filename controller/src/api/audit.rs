@@ -88,7 +88,7 @@ pub(crate) async fn record_auth_failures(
     response
 }
 
-/// The middleware layer that wraps authorisation, and records changes, secret reads and denials.
+/// The middleware layer that wraps authorisation. It records calls that make changes, read secrets or are denied.
 pub(crate) async fn record(
     State((trail, regions)): State<(Trail, Regions)>,
     mut request: Request,
@@ -150,7 +150,8 @@ impl InFlightCall {
         if status.is_some() || operation.is_stream || !operation.kind.may_be_event() {
             return response;
         }
-        // The handler has returned, so the single response message is already in memory.
+        // Collecting the body does not wait: the handler has returned, so its single response message is already in
+        // memory.
         let (parts, body) = response.into_parts();
         let body = match body.collect().await {
             Ok(body) => body,

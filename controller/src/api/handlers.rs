@@ -278,7 +278,8 @@ impl Shared {
         let seed = self.parts.entropy.u128();
         let region = caller.region.as_ref();
         let mut lost = 0;
-        // A write needs no quorum read to confirm the leader: committing its entry confirms the leader.
+        // A write needs no quorum read first, because committing its log entry proves that the leader is still the
+        // leader.
         let mut basis = self.first_view(caller).await;
         loop {
             let (view, condition) = match basis.take() {

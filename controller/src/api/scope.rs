@@ -44,7 +44,7 @@ impl Scope for Installation {
     }
 }
 
-/// A request paired with the name of one of its several resources.
+/// A request that names several resources, paired with the name of one of them.
 impl<Q: Send + Sync> ScopedRequest for (String, Q) {
     type Scope = State;
 }

@@ -20,7 +20,7 @@ pub(crate) trait Transport: Send + Sync {
         input: &Value,
     ) -> Result<Value, Failure>;
 
-    /// Returns an error sentence for each field of `input` that the operation does not have or does not accept.
+    /// Returns an error message for each field of `input` that the operation does not have or does not accept.
     fn unknown_fields(&self, service: &str, operation: &str, input: &Value) -> Vec<String>;
 
     /// Returns the field names of an operation's request, or `None` if the operation is not served.

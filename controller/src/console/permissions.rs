@@ -134,7 +134,7 @@ impl Console {
                 "/berth.jobs.v1.Jobs/DescribeJob",
                 &berth_proto::jobs::v1::DescribeJobRequest { name: key.to_string() },
             ),
-            // A notification that the history changed reveals no resource name.
+            // A change to the event history is always visible, because its notification contains no resource name.
             Change::History => true,
             Change::Manifest(_) => false,
         }

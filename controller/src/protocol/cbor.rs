@@ -99,8 +99,8 @@ fn member(field_schema: &FieldSchema, document: &Value) -> Cbor {
     }
 }
 
-/// Converts a JSON value to CBOR according to its schema type. A JSON number may be a timestamp, and `2` may be a
-/// double.
+/// Converts a JSON value to CBOR according to its schema type. The schema is needed because a JSON number such as `2`
+/// may be an integer, a double or a timestamp.
 fn value(shape: &Shape, document: &Value) -> Cbor {
     let double = || Cbor::Float(document.as_f64().unwrap_or_default());
     match shape {

@@ -27,7 +27,7 @@ use crate::region::SelectedRegion;
 pub(crate) use super::body::{BodyBudget, discard};
 pub(crate) use super::fault::Fault;
 
-/// The response to a JSON API call, as the console makes them.
+/// The response to a JSON API call, such as a call from the web console.
 pub(crate) enum DirectResponse {
     /// The JSON document of a unary response.
     Unary(Vec<u8>),

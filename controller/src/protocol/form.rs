@@ -98,7 +98,8 @@ impl Node {
             (Cardinality::Map, _) => self.map(&field_schema.shape, unknown),
             // Clients encode an empty list as an empty value.
             (_, Some(text)) if text.is_empty() => Value::Array(Vec::new()),
-            // A scalar where a list belongs stays a string, which the JSON reader rejects like any other type mismatch.
+            // If a scalar is given where a list is expected, keep it as a string. The JSON reader then rejects it like
+            // any other type mismatch.
             (_, Some(text)) => Value::String(text.clone()),
             (_, None) => {
                 let list = self.parts.get(&Part::Name("member".to_owned())).unwrap_or(self);

@@ -43,7 +43,7 @@ pub(crate) struct Internal {
     pub(crate) entropy: Entropy,
 }
 
-/// Converts a document to the names and types of the schema.
+/// Converts the field names and value types of a JSON document to those of the API schema.
 #[derive(Default)]
 struct Converter {
     path: Vec<String>,

@@ -68,8 +68,8 @@ impl Dialect {
     }
 }
 
-/// Errors of a service that AWS migrated away from the query protocol. Its clients still identify them by their query
-/// error codes.
+/// The exceptions of a service that AWS migrated away from the query protocol. That service's clients still identify
+/// these exceptions by their query protocol error codes.
 const RENAMED: [&str; 5] = [
     "InvalidParameterValueException",
     "MissingRequiredParameterException",

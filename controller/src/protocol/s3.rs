@@ -79,7 +79,7 @@ struct RequestContext {
     response_headers: Mutex<HeaderMap>,
 }
 
-/// Wraps an `RequestContext` to implement the s3s service traits.
+/// Wraps a `RequestContext` to implement the s3s service traits.
 struct Service(Arc<RequestContext>);
 
 /// Middleware that serves requests that are signed for S3, in the `Authorization` header or as a presigned URL.
@@ -101,7 +101,8 @@ async fn serve(endpoint: Arc<Endpoint>, claim: Claim, request: Request) -> Respo
     let served = respond(endpoint, claim, request, body.clone(), &id).await;
     let mut response = served.unwrap_or_else(error::response);
     if expects_continue && !body.was_read() {
-        // The client may or may not still send the body, so the connection cannot be reused.
+        // The client sent `Expect: 100-continue` and its body was not read. It may still send the body, so the
+        // connection cannot be reused.
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     } else if !response.status().is_success() {
         super::body::discard(body.rest()).await;

@@ -47,8 +47,9 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             heartbeat: NonZeroDuration::from_millis(100),
-            // A follower detects a dead leader after 500 to 800 ms, plus at most one tick of 150 ms, so in under a
-            // second. A follower that waits half a second for its disk is still not considered lost.
+            // A follower detects a dead leader in under a second: 500 to 800 ms, plus at most one tick of 150 ms. These
+            // timeouts are still long enough for a follower to wait half a second for its disk without being considered
+            // lost.
             election_timeout_min: NonZeroDuration::from_millis(250),
             election_timeout_max: NonZeroDuration::from_millis(400),
             snapshot_every_entries: 20_000,
@@ -122,7 +123,8 @@ impl Config {
             cluster_name: "berth".to_owned(),
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: election_timeout,
-            // openraft picks the election timeout from a half-open range, so this range leaves it exactly one value.
+            // openraft picks the election timeout from a half-open range, so a maximum of one more than the minimum
+            // makes it pick the minimum.
             election_timeout_max: election_timeout + 1,
             install_snapshot_timeout: millis(self.install_snapshot_timeout),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every_entries),

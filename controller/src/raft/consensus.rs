@@ -66,7 +66,7 @@ pub struct Setup {
     pub peer_key: AccessKey,
     /// The cluster to start in: its id, seed addresses, and the join and recovery options.
     pub cluster: ClusterOptions,
-    /// Reports why this controller is not ready while it cannot participate in the cluster.
+    /// The readiness status. While this controller cannot participate in the cluster, the reason is reported here.
     pub readiness: Readiness,
     /// The shutdown scope in which the background tasks of consensus are spawned.
     pub shutdown: Shutdown,
@@ -115,7 +115,7 @@ struct Inner {
     address: String,
     config: Config,
     bounded_clock: BoundedClock,
-    /// The host's clock with its jumps filtered out, as provided by `bounded`.
+    /// The host's clock with its jumps filtered out, as provided by `bounded_clock`.
     clock: Clock,
     comparison: ComparisonResults,
     time: ClusterTime,
@@ -243,8 +243,8 @@ impl Consensus {
 
     /// Returns a view that contains every write that any controller acknowledged before this call.
     pub async fn linearize(&self) -> Result<View, ReadError> {
-        // Raft may be blocked on the full disk. This is the only controller, so no other can have acknowledged a write,
-        // and the local view is current.
+        // If the disk is full, Raft may be blocked. In a cluster of one controller the local state is current anyway,
+        // because no other controller can have acknowledged a write.
         if self.is_alone_on_full_disk(0) && self.0.leadership.borrow().is_leader {
             return Ok(self.view());
         }

@@ -66,8 +66,8 @@ pub(super) async fn follow(
             // every relevant change except a lost quorum, which the timeout catches.
             let _ = tokio::time::timeout(config.heartbeat.get(), server.changed()).await;
         }
-        // Cancel-safe. An error means that openraft has stopped. Unless it panicked, it reports the reason in its
-        // metrics first.
+        // Cancel-safe. An error means that openraft has stopped. Unless openraft panicked, it has already reported the
+        // reason in its metrics.
         if metrics.changed().await.is_err() {
             leadership.send_replace(Leadership { term: now.term, ..Leadership::default() });
             return if stopping.is_cancelled() { Ok(()) } else { ended(Fatal::Panicked) };

@@ -208,8 +208,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Returns the last known commit index from the disk. The index is ignored if it was stored without the entry that
-    /// it refers to.
+    /// Returns the commit index that is stored on disk, or `None` if it points beyond the end of the log.
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
         let committed = self.writer.committed();
         let last = self.tail.lock().last();

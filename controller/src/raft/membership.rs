@@ -176,7 +176,8 @@ impl Consensus {
             let replaced: Vec<_> =
                 self.previous_ids_at(id, address).into_iter().filter(|one| voters.remove(one)).collect();
             voters.insert(id);
-            // Swap the voters in one change, so that the replaced controller never counts as an extra, missing vote.
+            // Add the new voter and remove the one it replaces in a single change, so that the dead controller never
+            // increases the quorum size.
             self.change(ChangeMembers::ReplaceAllVoters(voters), false).await?;
             info!(controller_id = %id, address, ?replaced, "a controller was added");
             let former = self.previous_ids_at(id, address);

@@ -129,7 +129,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         }
         let permit = self.commits.permit(&request.vote, request.leader_commit);
         if tokio::time::timeout_at(began + timeout, permit).await.is_err() {
-            // This controller's own disk caused the delay, so the follower is not marked as unreachable.
+            // The timeout came from waiting for this controller's own disk, so do not mark the follower as unreachable.
             let action = RPCTypes::AppendEntries;
             return Err(RPCError::Timeout(Timeout { action, id: self.id, target: self.target, timeout }));
         }

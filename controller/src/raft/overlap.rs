@@ -44,9 +44,10 @@ pub(super) struct OverlappedLog<L> {
     unsynced: VecDeque<(u64, Syncing)>,
 }
 
-/// Controls when a controller that was the leader before its restart starts an election. A single voter starts one
-/// immediately. With several voters, this disables elections and returns `true`, and the caller must enable them later.
-/// Otherwise, this controller's short timeout as a candidate would depose a new leader that has not contacted it yet.
+/// Controls when a controller that was the leader before its restart starts an election. If it is the only voter, it
+/// starts one immediately. If there are several voters, this function disables elections and returns `true`, and the
+/// caller must enable them later. Without that delay, this controller's short election timeout as a candidate would
+/// make it depose a new leader that has not contacted it yet.
 pub(super) async fn suspend_elections(raft: &OpenRaft, id: ControllerId) -> bool {
     let voters = raft.with_raft_state(move |state| {
         let has_led = state.vote_ref().leader_id.node_id == id;

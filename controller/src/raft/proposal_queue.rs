@@ -187,8 +187,8 @@ fn reject_future_commands(batch: &mut Vec<Submission>, time: &ClusterTime) {
 
 /// Writes a batch as one log entry, and sends each proposer its result.
 async fn write(raft: &Raft<TypeConfig>, leader_status: &LeaderStatus, mut batch: Vec<Submission>) {
-    // There must be no await between this check and `client_write`, so that openraft receives the entry before it can
-    // lose a term and win another.
+    // There must be no await between checking the commands' preconditions and `client_write`. Otherwise this controller
+    // could lose its leadership and win a later term before openraft receives the entry.
     let is_outdated =
         |submission: &mut Submission| submission.condition.is_some_and(|it| !leader_status.accepts(it));
     reject_all(batch.extract_if(.., is_outdated).collect(), SubmitError::NotProposed);

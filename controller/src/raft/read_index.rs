@@ -4,8 +4,8 @@
 //! confirms with a quorum that it is still the leader. A follower queries the leader. Reads that arrive during a round
 //! wait for the next one, because a round only serves reads that began before it.
 //!
-//! The index for validating a write needs no quorum. The write may be committed only in the leader's term, which cannot
-//! happen if the leader was replaced.
+//! An index that is used to validate a write needs no quorum confirmation. The write may be committed only in the
+//! leader's current term, so it cannot be committed if that leader has been replaced.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use crate::limits::READS_IN_FLIGHT;
 #[derive(Clone)]
 pub(super) struct ReadIndex(mpsc::Sender<Waiter>);
 
-/// The reason why a query for the read index failed. A read may wait for the next query.
+/// The reason why a query for the read index failed. Depending on the reason, the read is retried with the next query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum RoundError {
     #[error("there is no leader")]

@@ -300,7 +300,7 @@ async fn build_data_dir(
     standing
         .write(&draft)
         .and_then(|()| fs::write(draft.join(MARKER_FILE), note))
-        // Write an empty file in place of the one that records how far the old log was synced.
+        // Replace the old log's watermark file, which records how far that log was synced, with an empty file.
         .and_then(|()| fs::write(draft.join(log_store::SYNCED), []))
         .and_then(|()| sync_dir(&draft))
         .and_then(|()| fs::rename(&draft, dir.join(COMPLETE_DIR)))

@@ -44,7 +44,7 @@ use super::{ControllerId, SnapshotMeta, identity, recovery};
 pub(super) struct CheckedDataDir {
     pub(super) stores: Stores,
     pub(super) membership_file: MembershipFile,
-    /// The addresses to send a join request to, regardless of the command-line flags.
+    /// If set, this controller must send a join request to these addresses, regardless of its command-line flags.
     pub(super) joining: Option<Vec<String>>,
 }
 
@@ -78,7 +78,7 @@ enum Verdict {
     Join,
     /// Quarantine the data for the given reason, and replicate the state from the other controllers.
     Quarantine(String),
-    /// The controller must not vote or serve requests while this reason applies.
+    /// Wait, for the given reason. Meanwhile the controller must not vote or serve requests.
     Wait(String),
 }
 

@@ -1,13 +1,14 @@
-//! Decides when a jump of the host's clock becomes cluster time. Also persists expiry time, the clock for age-based
+//! Decides when cluster time follows a jump of the host's clock. Also persists expiry time, the clock for age-based
 //! deletions, across restarts.
 //!
 //! A jump is followed at once if it brings this controller in line with a majority whose clocks have not jumped. That
-//! happens when its clock was corrected, or its host was suspended. If a majority has jumped together, the jump cannot
-//! be verified, and it is followed after a delay. This includes a cluster of one controller. Any other jump is never
-//! followed.
+//! happens when this controller's clock was corrected, or its host was suspended. If the clocks of a majority have
+//! jumped together, as is always the case in a cluster of one controller, the jump cannot be verified and is followed
+//! after a delay. Any other jump is never followed.
 //!
-//! A controller that starts with a wrong clock has seen no jump. The others reject its tokens until the clock is
-//! corrected, and the commands that it issued before then must never be sent: see [`ClusterTime::is_in_future`].
+//! A controller that starts with a wrong clock has seen no jump. The other controllers reject its tokens until the
+//! clock is corrected, and the commands that it issued before then must never be sent: see
+//! [`ClusterTime::is_in_future`].
 
 use std::path::Path;
 use std::time::Duration;
@@ -32,8 +33,8 @@ pub(crate) struct ClusterTime {
     feed: Feed,
 }
 
-/// How long a clock jump must last before it is followed, if no controller with a steady clock confirms it. A time
-/// daemon corrects most errors within this time.
+/// How long a jump of the host's clock must last before cluster time follows it, if no controller with a steady clock
+/// confirms the new time. A time daemon corrects most errors within this delay.
 const UNCONFIRMED_DELAY: Duration = Duration::from_secs(300);
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);

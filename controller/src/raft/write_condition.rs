@@ -22,8 +22,8 @@ use super::{ControllerId, OpenRaft};
 /// The precondition under which a leader may accept a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Accept the command only in this Raft term. The command was validated against a state that held all of this
-    /// term's commits as of some moment after the write began.
+    /// Accept the command only in this Raft term. The command was validated against a state that included everything
+    /// this term had committed when the write began.
     Term(u64),
     /// Accept the command only if this revision, on which it was validated, is still the newest committed one.
     Revision(Revision),

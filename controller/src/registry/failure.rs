@@ -71,7 +71,8 @@ impl From<Fault> for Failure {
             "InvalidLayerPart" => Code::RangeInvalid,
             "InvalidLayer" | "ImageDigestDoesNotMatch" => Code::DigestInvalid,
             "InvalidRequest" => Code::BlobUploadInvalid,
-            // Names, tags and digests were validated when the path was parsed, so the manifest is what is invalid.
+            // These errors must be about the manifest, because names, tags and digests were already validated when the
+            // path was parsed.
             "InvalidParameter" | "Serialization" => Code::ManifestInvalid,
             "RequestEntityTooLarge" => Code::ManifestTooLarge,
             "ImageAlreadyExists" => Code::ManifestExists,

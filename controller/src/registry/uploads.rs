@@ -38,7 +38,7 @@ pub(super) async fn start(call: &Call<'_>, name: &str, body: &mut Body) -> Resul
         ..plain.clone()
     };
     let started: pb::InitiateLayerUploadResponse = match call.ecr("InitiateLayerUpload", &request).await {
-        // A client that may not read the other repository uploads the blob instead.
+        // If the client may not read the repository to mount the blob from, fall back to a normal upload.
         Err(failure) if failure.code == Code::Denied && mount.is_some() => {
             call.ecr("InitiateLayerUpload", &plain).await?
         }

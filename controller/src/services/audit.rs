@@ -26,7 +26,8 @@ const SEARCH_TIME: Duration = Duration::from_secs(8);
 /// The maximum length of a principal. It exceeds `role/` plus any IAM name.
 const PRINCIPAL_BYTES: usize = 256;
 
-/// The latest reason and the first and last time seen, keyed by principal, action, resource and verdict.
+/// A summary of audit records. For each combination of principal, action, resource and verdict, it holds the latest
+/// reason and the times of the first and last call.
 #[derive(Default)]
 struct Summary {
     entries: BTreeMap<[String; 4], (String, Timestamp, Timestamp)>,

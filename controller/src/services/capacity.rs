@@ -54,7 +54,7 @@ impl Capacity for Handlers {
             return Ok(Response::new(pb::DescribeCapacityGroupResponse::default()));
         };
         let (drivers, now) = (self.drivers(), self.shared().now());
-        // Use a blocking thread: the explanation bin-packs every waiting task, which can take a second.
+        // Use a blocking thread, because describing the group bin-packs every waiting task, which can take a second.
         let described =
             tokio::task::spawn_blocking(move || render::description(&group, &view, &drivers, now));
         described.await.map(Response::new).map_err(|_| Status::internal("The group could not be described."))

@@ -53,8 +53,8 @@ impl SecurityTokens for Handlers {
         request: Request<pb::GetSessionTokenRequest>,
     ) -> RpcResult<pb::GetSessionTokenResponse> {
         let principal = caller(&request)?;
-        // Reject role sessions: the new session would belong to the access key that assumed the role, which may have
-        // more permissions.
+        // Reject callers that use an assumed role: the new credentials would belong to the access key that assumed the
+        // role, which may have more permissions than the role.
         if principal.role_session().is_some() {
             return Err(denied("Cannot call GetSessionToken with session credentials").into());
         }
@@ -156,8 +156,8 @@ impl SecurityTokens for Handlers {
     }
 }
 
-/// Checks that a web identity may assume the role. A role without a policy has administrator rights, so this is denied
-/// unless the role is in audit mode, where denials are only recorded.
+/// Checks that a web identity may assume the role. A role without a policy has administrator rights, so assuming such a
+/// role is denied. If the role is in audit mode, the denial is only recorded.
 fn check_web_role(
     name: &str,
     arn: &str,

@@ -89,7 +89,8 @@ impl Sessions {
             let view = views.latest();
             let mut has_published = false;
             if !is_current(&followers, &view) {
-                // The first iteration computes every DNS name, which takes too long for the threads that run Raft.
+                // Use a compute thread: the first iteration computes every DNS name, which would block Raft's threads
+                // for too long.
                 let domain = domain.clone();
                 followers = crate::compute::run_now(move || follow(followers, &view, &domain)).await;
                 has_published = self.publish_names(&followers);

@@ -34,7 +34,7 @@ const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub struct Leases(Arc<Mutex<Inner>>);
 
-/// The leases of container instances. Its `Duration` values are readings of a clock that starts at zero and does not
+/// The leases of container instances. The `Duration` fields are times on a clock that starts at zero and does not
 /// advance while the controller is stalled.
 #[derive(Debug)]
 struct Inner {
@@ -46,8 +46,8 @@ struct Inner {
     suspects: BTreeSet<InstanceId>,
     /// The times of the last few reconnections by instances that had missed their heartbeats.
     reconnects: VecDeque<Duration>,
-    /// When at least [`RECOVERY_INSTANCES`] previously silent instances last reconnected within one
-    /// [`RECOVERY_WINDOW`].
+    /// The time of the last mass reconnection, in which at least [`RECOVERY_INSTANCES`] instances that had missed their
+    /// heartbeats reconnected within one [`RECOVERY_WINDOW`].
     recovering_at: Option<Duration>,
 }
 
@@ -107,10 +107,10 @@ impl Leases {
         }
     }
 
-    /// Returns each connected instance whose lease was not renewed within `window`, with the length of its silence.
+    /// Returns each connected instance whose lease was not renewed within `window`, with how long it has been silent.
     ///
-    /// Recently renewed instances are left out. Otherwise the planner would see every instance as silent all the time,
-    /// and would never declare one lost.
+    /// Recently renewed instances must be left out: the planner treats every listed instance as silent, and declares
+    /// none lost if all are silent.
     pub fn silent(&self, state: &State, window: Duration) -> BTreeMap<InstanceId, Duration> {
         let mut leases = self.0.lock();
         let now = leases.advance();

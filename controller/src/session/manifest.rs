@@ -144,7 +144,7 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
     }
 }
 
-/// Returns a task's security groups, and the groups that admit proxies to its ports.
+/// Returns a task's own security groups, plus the implicit groups that allow proxies to reach its ports.
 fn groups(state: &State, task: &Task, network: &AwsvpcConfig) -> Vec<String> {
     let ports = connect::proxy_groups(state, task);
     network.security_groups.iter().cloned().chain(ports).collect()

@@ -11,8 +11,8 @@ use berth_model::elbv2::view::handover;
 use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
 
-/// How long an old task keeps running once its service has healthy tasks again after a restore. Meanwhile, proxies stop
-/// routing to the task and its requests finish.
+/// After a restore from a backup, how long an old task keeps running once its service has healthy tasks again. This
+/// lets proxies stop routing to the task, and lets its requests finish.
 const DRAIN: Duration = Duration::from_secs(5);
 
 /// The task stops that are deferred after a restore, until the tasks' services have healthy tasks again (see

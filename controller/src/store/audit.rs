@@ -28,8 +28,8 @@ pub(crate) const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// The interval between deletions of expired audit records. Each pass removes up to 20,000 records.
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 
-/// A record of the first time in a day or an hour that a principal used an action on a resource. A record with an empty
-/// `action` means that the limit on records was reached.
+/// A record that a principal used an action on a resource. It is stored at most once a day if the action was allowed,
+/// and once an hour otherwise. An empty `action` means that the limit on records was reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Activity {

@@ -106,7 +106,7 @@ pub enum Error {
     /// The request body was interrupted or stalled. The upload retains the bytes that arrived.
     #[error("cannot read the request body")]
     Body(#[source] io::Error),
-    /// This controller, or too many of the others, are out of disk space. The upload is discarded.
+    /// Disk space has run out on this controller, or on too many other controllers. The upload is discarded.
     #[error("the blob store is full")]
     Full,
     /// This controller has reached its limit of concurrent uploads.
@@ -136,7 +136,7 @@ pub enum StartError {
     Bucket(#[source] Box<object_store::Error>),
 }
 
-/// Writes blobs into a data directory before a controller runs on it.
+/// Imports blobs into a data directory, before a controller is started on that directory.
 pub(crate) struct Import(Arc<Disk>);
 
 struct Store {
@@ -289,7 +289,7 @@ impl Default for Settings {
         Self {
             bucket: None,
             max_bytes: None,
-            // The grace period is longer than any image push takes from its first layer to its manifest.
+            // The grace period must outlast any image push, from uploading the first layer to storing the manifest.
             grace: Duration::from_secs(6 * 3_600),
             sweep_every: Duration::from_secs(600),
             scrub_every: Duration::from_secs(7 * 24 * 3_600),

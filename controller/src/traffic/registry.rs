@@ -143,8 +143,8 @@ impl ProxyRegistry {
         self.proxies.values().filter(|known| known.is_open || known.is_restarting(now)).map(beat).collect()
     }
 
-    /// Returns the last full report of each proxy, for a leader below feature level 17. The reports include the
-    /// counters, so pending increases are cleared.
+    /// Returns the last full report of each proxy, to send to the leader while the feature level is below 17. Clears
+    /// the pending counter increases, because full reports already include the counters.
     pub(super) fn take_reports(&mut self) -> Vec<pb::Report> {
         self.counters.clear();
         for known in self.proxies.values_mut() {
@@ -213,8 +213,8 @@ impl ProxyEntry {
         let mut seen = BTreeSet::new();
         for target in &report.targets {
             let key = (target.target_group.clone(), target.address.clone());
-            // A full report may list a replaced, still draining target after its successor at the same address. Use the
-            // first entry.
+            // A full report may list two targets at one address: the new target first, and then the draining target
+            // that it replaced. Use the first entry.
             if !seen.insert(key.clone()) {
                 continue;
             }

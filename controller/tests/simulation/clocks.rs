@@ -89,8 +89,9 @@ fn a_command_from_before_a_clock_correction_does_not_move_cluster_time() {
         world.step_clock(restarted, 300);
         world.restart(restarted);
         sleep(Duration::from_secs(1)).await;
-        // While partitioned, the controller cannot confirm that its clock was corrected. It authenticates the agent by
-        // the corrected host clock, but timestamps the registration by the clock that it started with.
+        // While partitioned, the controller cannot confirm with its peers that its clock was corrected. So it
+        // authenticates the agent with the corrected host clock, but timestamps the registration with the wrong clock
+        // that it started with.
         world.others(restarted).for_each(|other| world.delay(restarted, other));
         world.step_clock(restarted, 0);
         let agent = Agent::new(&world, HOME, 1).start(restarted);

@@ -24,7 +24,7 @@ fn the_default_election_timeout_tolerates_stalls_and_fails_over_quickly() {
         world.crash(leader);
         let began = Instant::now();
         api.at((leader + 1) % 3).must_call("ecs.CreateCluster", json!({"cluster_name": "after"})).await;
-        // One election takes less than a second. This leaves room for a split vote.
+        // One election takes less than a second, so a two-second limit leaves room for a split vote.
         assert!(began.elapsed() < Duration::from_secs(2), "the first write took {:?}", began.elapsed());
     });
 }
@@ -81,8 +81,8 @@ fn leader_crashes_during_a_scale_up_start_no_extra_tasks() {
 fn a_controller_that_starts_alone_waits_for_a_quorum() {
     scenario(3, async |world| {
         (0..3).for_each(|controller| world.crash(controller));
-        // Controller 0 is the one with `--bootstrap`. Wait longer than a proposal may take: the run fails if the
-        // controller exits meanwhile.
+        // Restart only controller 0, which has `--bootstrap`, and wait longer than the proposal timeout. The test fails
+        // if the controller exits meanwhile.
         world.restart(0);
         sleep(Duration::from_secs(30)).await;
         world.heal();

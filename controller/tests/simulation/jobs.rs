@@ -31,8 +31,8 @@ const JOBS: [&str; 7] =
 static FAULT: OnceLock<Fault> = OnceLock::new();
 static IS_REPAIRED: AtomicBool = AtomicBool::new(false);
 
-/// The background jobs that have started a run with no injected fault. Each entry also records whether that run was for
-/// a resource that the test targets with faults.
+/// The background jobs that have started a run without an injected fault, each with whether the run was for one of the
+/// resources that the test injects faults into.
 static STARTED: Mutex<BTreeSet<(&str, bool)>> = Mutex::new(BTreeSet::new());
 
 #[derive(Clone, Copy)]

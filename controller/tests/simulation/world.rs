@@ -300,7 +300,7 @@ impl World {
         }
     }
 
-    /// Replaces a text in the log of a crashed controller with another of the same length.
+    /// Corrupts the Raft log of a crashed controller, by replacing one string with another of the same length.
     pub(crate) fn tamper(&self, controller: usize, from: &'static str, to: &'static str) {
         let disk = self.0.machines[controller].disk.clone();
         let replace = move |bytes: &mut [u8]| {

@@ -1,4 +1,4 @@
-//! `berth host`: the credentials of hosts.
+//! `berth host`: manages the credentials of hosts.
 
 use berth_proto::host::v1::{
     ListHostsRequest, ListHostsResponse, RevokeHostRequest, UpdateSharedKeysRequest,

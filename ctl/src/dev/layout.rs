@@ -63,8 +63,8 @@ fn memory_total_mib(meminfo: &str) -> Option<u64> {
     line.trim().trim_end_matches("kB").trim().parse::<u64>().ok().map(|kib| kib / 1024)
 }
 
-/// Returns the state of a new dev cluster. `free_port` returns its argument if that port is free, and otherwise another
-/// port.
+/// Builds the state of a new dev cluster. The `free_port` callback takes a preferred port, and returns that port if it
+/// is free or else another free port.
 pub(super) fn new_state(
     dev_options: &DevOptions,
     host: Host,

@@ -15,8 +15,8 @@ use crate::failure::{Failure, OrUsage as _};
 /// How often to check whether a stopping process has exited.
 const POLL: Duration = Duration::from_millis(50);
 
-/// The number of attempts to identify a process. A new process lacks its command line in `/proc` only for microseconds,
-/// so the attempts outlast that gap.
+/// The number of attempts to identify a process by its command line. Retries are needed because a new process has no
+/// command line in `/proc` for a few microseconds.
 const INSPECT_ATTEMPTS: u32 = 10;
 const INSPECT_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -43,8 +43,8 @@ fn find_in(program: &str, own_folder: &Path, path: &OsStr) -> Result<PathBuf, Fa
 }
 
 /// Runs `berth-agent --remove-task-network` to clean up this host's task network. Errors are ignored, because two
-/// failures are expected: another agent may still use the network, or the user may lack the privileges needed to create
-/// one.
+/// failures are expected: another agent may still use the network, or the user may lack the privileges to have created
+/// a network at all.
 pub(super) fn remove_task_network() {
     if let Ok(agent) = find("berth-agent") {
         let _ = Command::new(agent).arg("--remove-task-network").stdin(Stdio::null()).output();

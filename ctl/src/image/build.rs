@@ -112,8 +112,8 @@ impl Build {
 
     async fn run(&self, output: &Output, name: &str, architecture: Architecture) -> Result<Source, Failure> {
         let architecture = architecture.oci_name();
-        // Give the image two tags. The fixed tag retains the image and its build cache. The unique tag is used for the
-        // export, because a concurrent build may move the fixed tag.
+        // Give the image two tags. The fixed tag keeps Docker from discarding the image and its build cache. The unique
+        // tag is used to export the image, because a concurrent build may move the fixed tag.
         let lasting = format!("berth-build/{name}:{architecture}");
         let unique = format!("{lasting}-{:032x}", Entropy::system().u128());
         let platform = format!("--platform=linux/{architecture}");

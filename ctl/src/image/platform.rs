@@ -33,8 +33,8 @@ impl Architecture {
         }
     }
 
-    /// Returns the architecture of the cluster's hosts, or of its capacity groups if it has no hosts. If that gives no
-    /// single architecture, returns `local`, for which Docker builds without emulation.
+    /// Returns the architecture of the cluster's hosts, or of its capacity groups if it has no hosts. If there are
+    /// several architectures or none, returns the `local` architecture, for which Docker builds without emulation.
     pub(super) async fn of_cluster(session: &Session, local: Self) -> Result<Self, Failure> {
         let other = if local == Self::Amd64 { Self::Arm64 } else { Self::Amd64 };
         if local.has_hosts(session).await? {

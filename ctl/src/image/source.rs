@@ -20,7 +20,7 @@ pub(crate) struct Source {
 // === impl Source ===
 
 impl Source {
-    /// Exports an image from the local Docker, and returns one source for each of its platforms.
+    /// Exports an image from the local Docker, and returns one `Source` for each of the image's platforms.
     pub(crate) async fn of_docker(output: &Output, image: &str) -> Result<Vec<Self>, Failure> {
         let _progress = Progress::start(output, "exporting the image from Docker");
         Self::all(docker::save(image).await?).or_usage(|| "reading the archive of `docker save`".to_owned())

@@ -5,8 +5,8 @@ const LEVELS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇',
 const HEIGHT: usize = 8;
 
 /// Returns the lines of a bar chart with one bar per data point, scaled from zero (or the lowest negative value) to the
-/// highest value. A missing data point leaves a gap. `ends` are the labels below the first and last bars. Bars are as
-/// wide as fits into `room` characters.
+/// highest value. A missing data point leaves a gap. `ends` holds the labels below the first and last bars. The bars
+/// are widened to fill at most `room` characters in total.
 pub(crate) fn columns(figures: &[Option<f64>], ends: [&str; 2], room: usize) -> Vec<String> {
     let thick = (room / figures.len().max(1)).max(1);
     let highest = figures.iter().flatten().copied().fold(0.0, f64::max);

@@ -20,8 +20,8 @@ use crate::time::unix_ms;
 use crate::traffic_shift::TrafficShifts;
 use crate::view::service::{lost, primary, timed_event_line};
 
-/// How long before the start of the wait an event may be dated and still be shown. This margin prevents slight clock
-/// skew between the CLI and the controller from hiding the events of the preceding request.
+/// Events up to this much older than the start of the wait are still shown. Otherwise slight clock skew between the CLI
+/// and the controller could hide the events of the request that preceded the wait.
 const CLOCK_SKEW_MS: i64 = 1_000;
 
 /// The number of consecutive failed attempts to start tasks after which the CLI stops waiting. Without a circuit

@@ -1,7 +1,8 @@
 //! Compares `berth apply --print-config` with `docker compose config` on the projects in `ctl/tests/compose`.
 //!
-//! In those files, `=== TITLE` starts a project and `--- PATH` one of its files. Each `$ [VARIABLE=VALUE]… [FLAG]…` line
-//! before the first file is one run; without any, there is a single plain run.
+//! In the test files there, `=== TITLE` starts a project and `--- PATH` starts a file of that project. Each `$
+//! [VARIABLE=VALUE]… [FLAG]…` line before the project's first file defines one run. A project without such lines is run
+//! once, with no variables or flags.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! Finds the reply in the output of an `exec` driver: the last line that starts with `{`.
 //!
 //! If that line is malformed, the call fails. An earlier line is never used instead, because it could be a progress
-//! message or an empty page.
+//! message or an empty page of results.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

@@ -45,8 +45,8 @@ pub(super) struct Files {
 pub(super) fn uuid(token: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, format!("berth:{token}").as_bytes());
     let hex = hex::encode(digest);
-    // Format the digest as a version 8 UUID (RFC 9562). The `uuid` crate would overwrite digits instead of inserting
-    // them, and existing domains would no longer be found.
+    // Format the digest as a version 8 UUID (RFC 9562) by inserting the version and variant digits. The `uuid` crate
+    // overwrites digits instead, which would change the UUIDs, so existing domains would no longer be found.
     format!("{}-{}-8{}-8{}-{}", &hex[..8], &hex[8..12], &hex[12..15], &hex[15..18], &hex[18..30])
 }
 
@@ -131,7 +131,8 @@ impl Domain {
         let state = match self.state.split_once(" (").unwrap_or_default() {
             ("running" | "idle" | "no state", _) => State::Running,
             ("paused", "starting up)") => State::Starting,
-            // libvirt pauses a domain only briefly for these operations, so it counts as running.
+            // Treat the domain as running, because libvirt pauses it only briefly to migrate, save, dump or snapshot
+            // it.
             ("paused", "migrating)" | "saving)" | "dumping)" | "creating snapshot)") => State::Running,
             ("in shutdown", _) => State::Stopping,
             _ => State::Stopped,

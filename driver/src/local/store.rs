@@ -19,8 +19,8 @@ use crate::{limits, validate};
 
 const RECORD: &str = "machine.json";
 const PID: &str = "init.pid";
-/// A marker file that is written once the machine has booted, and so can keep running even if the `create` call is
-/// dropped.
+/// A marker file that is written once the machine has booted. From then on, the machine keeps running even if the
+/// `create` call is dropped.
 const BOOTED: &str = "booted";
 const DELETING: &str = "deleting";
 /// A marker file that keeps the network in place while there are no machines. Its name is not a valid machine token, so

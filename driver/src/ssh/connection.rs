@@ -48,7 +48,8 @@ const LOCAL_FAULTS: [&str; 2] = ["No user exists for uid", "command-line"];
 
 pub(super) struct Connection {
     arguments: Vec<String>,
-    /// The configuration and state directories, shell-quoted, as the first arguments of `begin` in `machine.sh`.
+    /// The configuration and state directories, shell-quoted. They are passed as the first arguments to the `begin`
+    /// function of `machine.sh`.
     directories: String,
     /// The working directory for power commands.
     base: PathBuf,

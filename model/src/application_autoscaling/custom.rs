@@ -1,8 +1,8 @@
 //! Target tracking on custom metrics, which users publish to CloudWatch or compute with metric math.
 //!
-//! These metrics have one data point per minute, so it takes three minutes to detect too few tasks and fifteen to
-//! detect too many, as with the alarms that represent such a policy. Data points from before the last scaling activity
-//! do not reflect the current task count, and are ignored.
+//! These metrics have one data point per minute. A scale-out takes three minutes of data and a scale-in fifteen,
+//! matching the CloudWatch alarms of a target tracking policy. Data points from before the last scaling activity do not
+//! reflect the current task count, and are ignored.
 
 use std::time::Duration;
 

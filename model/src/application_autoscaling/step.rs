@@ -15,8 +15,8 @@ pub struct StepScaling {
     pub steps: Vec<Step>,
     /// The minimum number of tasks that a percentage adjustment adds or removes (`MinAdjustmentMagnitude`).
     pub least: u32,
-    /// The cooldown: for this long after an adjustment, the policy's next adjustment takes the earlier one into
-    /// account.
+    /// The cooldown after a scaling activity. During the cooldown, a further adjustment is calculated from the task
+    /// count before that activity.
     pub cooldown: Duration,
     /// How the alarm's latest data points are combined into one value.
     pub aggregation: Aggregation,

@@ -75,7 +75,7 @@ fn put(context: &mut Context<'_>, group: &Group) -> Reply {
 fn remove(context: &mut Context<'_>, name: &str) -> Reply {
     let tables = &mut context.state.asg;
     if tables.machines_of(name).next().is_some() {
-        // The group's removal is out of date: the group has launched a machine since the removal was planned.
+        // Reject as stale: the group has launched a machine since the group's removal was planned.
         return Err(Rejection::Stale {
             seen: 0,
             current: tables.group(name).map_or(0, |group| group.generation),

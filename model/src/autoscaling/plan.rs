@@ -89,8 +89,8 @@ struct Planner<'a> {
     machines: Vec<&'a Machine>,
     /// The machines that have tasks, or that waiting tasks are about to use.
     busy: BTreeSet<&'a str>,
-    /// The machine that would be removed to pack the tasks onto fewer machines, and the time since which it has been
-    /// the candidate.
+    /// The candidate for consolidation: the machine whose tasks would fit on the other machines, and the time at which
+    /// it became the candidate.
     candidate: Option<(String, Timestamp)>,
     now: Timestamp,
     ids: Ids,
@@ -142,8 +142,8 @@ impl<'a> Planner<'a> {
     }
 
     fn record(&mut self, cluster: Option<ClusterName>) {
-        // Record no candidate for consolidation if this planner run changes the group, because such a run does not
-        // search for one.
+        // Clear the machine chosen for consolidation if this planner run changes the group, because such a run skips
+        // the search for that machine.
         let candidate = if self.plan.has_no_commands() { self.candidate.take() } else { None };
         if (&cluster, &candidate) != (&self.status.cluster, &self.status.candidate) {
             self.plan
@@ -164,8 +164,8 @@ impl<'a> Planner<'a> {
         at <= self.now
     }
 
-    /// Adds a command that changes the group, unless this planner run already has a command. A dropped command is
-    /// planned again in the next run.
+    /// Adds a command that changes the group. If this planner run already has a command, the new command is dropped,
+    /// and the next run plans it again.
     fn change(&mut self, command: Command) {
         if self.plan.has_no_commands() {
             self.plan.commands.push(command.into());

@@ -285,8 +285,8 @@ impl StackEditor<'_> {
         let number = stack.events.last().map_or(1, |last| last.number + 1);
         let operation = stack.operation.as_ref().map(|it| (it.id.clone(), it.client_token.clone()));
         stack.events.push_back(Arc::new(Event { number, at: self.now, operation, ..event }));
-        // Drop at most one old event per new event. A stack's event limit shrinks as its resources are deleted, and
-        // their events must not all disappear at once.
+        // Drop at most one old event per new event. A stack's event limit shrinks as its resources are deleted, so
+        // trimming to the limit would discard many events at once.
         if stack.events.len() > EVENTS + EVENTS_PER_RESOURCE * (stack.resources.len() + stack.retired.len()) {
             stack.events.pop_front();
         }

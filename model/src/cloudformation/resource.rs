@@ -23,7 +23,7 @@ pub struct Resource {
     pub properties: Sealed,
     /// The stack tags that the resource's last create, update or delete step used.
     pub tags: BTreeMap<String, String>,
-    /// The previous properties and tags, while an update has not completed.
+    /// The resource's properties and tags from before an update. Set only until the update completes.
     pub before: Option<(Sealed, BTreeMap<String, String>)>,
     /// The logical ids of the resources that this resource depends on. They are deleted after it.
     pub depends_on: Vec<String>,

@@ -116,7 +116,7 @@ pub struct Operation {
     /// Whether a deletion retains resources that fail to delete.
     pub is_forced: bool,
     /// Whether the operation may import an existing resource instead of creating it. This applies only if the template
-    /// gives the resource a custom name and retains it.
+    /// gives the resource a custom name and a deletion policy that retains it.
     pub may_import: bool,
     /// The timeout for creating the stack.
     pub timeout_minutes: Option<u32>,

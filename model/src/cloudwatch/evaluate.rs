@@ -172,8 +172,7 @@ mod tests {
     #[test]
     fn alarm_states_match_the_user_guide() {
         use super::AlarmState::{Alarm, InsufficientData, Ok};
-        // Stands for the alarm's previous state. As an expected result, this value means that the state does not
-        // change.
+        // A placeholder for the alarm's previous state. A row that expects `KEEP` expects the state to stay unchanged.
         const KEEP: AlarmState = InsufficientData;
         // Columns: evaluation periods, data points to alarm, the data points, and the expected states for missing,
         // ignore, breaching and notBreaching.

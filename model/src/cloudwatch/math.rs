@@ -134,8 +134,8 @@ impl Expression {
                 let mut result = first.value(scope)?;
                 for (operator, operand) in rest {
                     let operand = operand.value(scope)?;
-                    // Count the cost against the budget: the operator reads each operand once for every time series in
-                    // the opposite operand.
+                    // Charge the work to the evaluation's budget of data points. A binary operator reads each operand
+                    // once per time series in the other operand.
                     let visits =
                         |one: &Value, other: &Value| one.cost().saturating_mul(other.series().len().max(1));
                     scope.budget.charge(visits(&result, &operand).max(visits(&operand, &result)))?;

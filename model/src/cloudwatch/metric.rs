@@ -75,7 +75,7 @@ pub trait Source {
     /// that has samples. An empty `unit` selects all units.
     fn points(&self, metric: &Metric, unit: &str, from: Timestamp, until: Timestamp) -> Vec<Point>;
 
-    /// Returns the units in which a metric has samples. The empty unit stands for all units together.
+    /// Returns the units in which a metric has samples. An empty string means all units combined.
     fn units(&self, _metric: &Metric) -> Vec<String> {
         vec![String::new()]
     }

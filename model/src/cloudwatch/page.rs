@@ -1,7 +1,8 @@
 //! Pagination of GetMetricData. A page holds the next data points of all series, in time order.
 //!
-//! An evaluation has a budget of data points. Queries that exceed it are evaluated in windows, each a part of the time
-//! range. That is only correct if no value depends on data at other times; otherwise the queries are rejected.
+//! One evaluation may compute only a limited number of data points. Queries that exceed this budget are evaluated in
+//! windows, each a part of the time range. Splitting the range is only correct if no value depends on data at other
+//! times; otherwise the queries are rejected.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -102,12 +103,13 @@ impl<'a> Paginator<'a> {
                 });
             }
         }
-        // A small result is evaluated in full for every page, so that pagination does not end with empty pages.
+        // Split only a large result into time windows. A small result is re-evaluated in full for each page, which
+        // avoids empty pages at the end.
         let is_large = beyond.is_some() || left.iter().map(Series::len).sum::<usize>() > self.budget / 16;
         let is_split = is_large && !responses.needs_whole_range;
         let next = self.merge(&mut left, &mut parts).map(|(at, series)| {
-            // The next time window is twice as long as the time that this page covers, which is likely to fill the next
-            // page.
+            // Make the next time window twice as long as the time span of this page, so that the window probably has
+            // enough data points to fill the next page.
             let covered = at.since(start).max(start.since(at)).max(RESOLUTION);
             Cursor { at, series, window: is_split.then(|| covered.saturating_mul(2)) }
         });

@@ -280,8 +280,8 @@ fn step(view: &State, alarm: &Alarm, action: &str, now: Timestamp, ids: &mut Ids
     });
     let last = last.filter(|last| now.since(last.at) < steps.cooldown);
     let desired = service.desired_count;
-    // During the cooldown, the step applies to the desired count from before the last scaling activity. So tasks are
-    // added only if this step is larger than that activity's.
+    // During the cooldown, apply the step adjustment to the desired count from before the last scaling activity. Tasks
+    // are then added only if this adjustment is larger than the previous adjustment.
     let to = target.bounds.clamp(steps.apply(last.map_or(desired, |last| last.from), distance));
     let is_allowed = match to.cmp(&desired) {
         std::cmp::Ordering::Greater => !target.suspended.scaling_out,

@@ -19,8 +19,8 @@ use crate::core::wire::Wire;
 const PERIOD: Duration = Duration::from_secs(300);
 /// The valid periods below one minute, in seconds. Source: CloudWatch API, `MetricStat.Period`.
 const SHORT_PERIODS_S: [i32; 5] = [1, 5, 10, 20, 30];
-/// The time span of a stored metric that can be read for the cost of one data point in a query's budget. Reading takes
-/// time, but the data does not stay in memory.
+/// Reading this time span of a stored metric counts as one data point against a query's budget. Reads are cheap in the
+/// budget because they take time but do not keep the data in memory.
 const READ_PER_POINT: Duration = Duration::from_secs(16 * 60);
 /// The cost of a search in the evaluation's budget: for each metric tested, this many bytes of the search expression
 /// count as one data point.

@@ -132,8 +132,8 @@ pub fn rename(request: &pb::UpdateApplicationRequest, view: &State) -> MaybeAcce
         });
     }
     let commands = vec![
-        // Store the application unchanged, only to check its generation. This rejects the whole Raft log entry if a
-        // deployment group has changed since validation.
+        // Write the application back unchanged, only to trigger the generation check. If a deployment group has changed
+        // since validation, that check rejects the whole Raft log entry.
         put(known.clone()),
         Command::CodeDeploy(Box::new(Change::DeleteApplication(known.name.clone()))),
         put(renamed),

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Returns `first` doubled `doublings` times, but at most `longest`. `apply` stores times that it computes with this, so
-/// the results must never change.
+/// Returns `first` doubled `doublings` times, but at most `longest`. The results must never change, because `apply`
+/// uses this function to compute times that are stored in the replicated state.
 pub fn exponential(first: Duration, longest: Duration, doublings: u32) -> Duration {
     first.saturating_mul(2_u32.saturating_pow(doublings)).min(longest)
 }

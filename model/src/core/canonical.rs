@@ -132,7 +132,7 @@ impl Serializer for &mut Hasher {
     }
 
     fn serialize_f64(self, value: f64) -> HashResult {
-        // The bits of a computed NaN depend on the processor.
+        // Hash all NaNs as the same value, because the bit pattern of a computed NaN depends on the processor.
         let bits = if value.is_nan() { u64::MAX } else { value.to_bits() };
         self.scalar(bits != 0, Tag::Float, &bits.to_le_bytes());
         Ok(())

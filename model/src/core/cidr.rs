@@ -4,7 +4,8 @@ use ipnet::IpNet;
 
 /// Parses `ADDRESS/PREFIX`. The address keeps its host bits.
 ///
-/// Stored policies and event patterns may spell a prefix as `/008` or `/+8`, which `IpNet::from_str` rejects.
+/// `IpNet::from_str` is not used, because it rejects prefixes such as `/008` or `/+8`, which stored policies and event
+/// patterns may contain.
 pub fn parse(text: &str) -> Option<IpNet> {
     let (address, prefix) = text.split_once('/')?;
     IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok()

@@ -25,7 +25,7 @@ pub use s3::S3Error;
 pub use sns::SnsError;
 pub use stack::StackError;
 
-/// An AWS exception type. The errors that only one service has are in an enum of their own.
+/// An AWS exception type. Exceptions that are specific to one service are in a separate enum for that service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Exception {
     InvalidParameter,

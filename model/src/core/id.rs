@@ -12,7 +12,8 @@ use uuid::fmt::Hyphenated;
 /// The index of a Raft log entry, which is also the version of the whole state after that entry.
 pub type Revision = u64;
 
-/// Counts the changes to one object's desired state. A planner's command carries the generation that the planner read.
+/// A counter of the changes to one object's desired state. A planner's command carries the generation that the planner
+/// read, so that a stale command can be rejected.
 pub type Generation = u64;
 
 /// The error for a string that is not a valid identifier of the expected type.

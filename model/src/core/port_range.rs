@@ -19,8 +19,8 @@ pub struct ParsePortRangeError;
 // === impl PortRange ===
 
 impl PortRange {
-    /// Creates the range of `first` and the `further` ports after it. Returns `None` if the range would be a single
-    /// port, start at 0 or go past 65535.
+    /// Creates a range that starts at `first` and has `further` more ports. Returns `None` if the range would be a
+    /// single port, start at 0 or go past 65535.
     pub fn new(first: u16, further: u16) -> Option<Self> {
         let last = first.checked_add(further)?;
         (first > 0 && further > 0).then_some(Self { first, last })

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::command::{Command, Envelope};
 use crate::state::Installation;
 
-/// The largest expected difference between the timestamp of a `ResetTime` command and that of a command still in
-/// flight. It exceeds the time that a proposal may take.
+/// The largest expected difference between the timestamps of a `ResetTime` command and of another command still in
+/// flight. This is longer than a Raft proposal may take.
 const IN_FLIGHT: Duration = Duration::from_secs(60);
 
 /// Records the time of a command that was applied.

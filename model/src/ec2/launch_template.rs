@@ -67,8 +67,8 @@ pub struct Version {
     pub receipt: Option<IdempotencyRecord>,
     /// The template data, as the caller gave it.
     pub data: Wire<pb::LaunchTemplateData>,
-    /// The `ImageId`. If that names a Systems Manager parameter, the AMI id that the parameter held when the version
-    /// was created.
+    /// The version's `ImageId`. If `ImageId` names a Systems Manager parameter, this is the AMI id that the parameter
+    /// held when the version was created.
     pub image_id: Option<String>,
     /// The ECS settings parsed from the user data.
     pub settings: Settings,

@@ -124,8 +124,8 @@ impl SecurityGroup {
         }
     }
 
-    /// Returns whether the security group uses a feature that is available only from the feature level that introduced
-    /// VPCs.
+    /// Returns whether the security group uses a feature that was introduced together with VPCs, and so needs the same
+    /// feature level.
     pub fn needs_vpcs(&self) -> bool {
         let is_new = |rule: &Rule| {
             rule.icmp.is_some()

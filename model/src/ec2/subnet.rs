@@ -1,11 +1,11 @@
 //! Subnet ids, whose format shows the kind of subnet without a lookup.
 //!
 //! The id of a zone's default subnet encodes the zone's name. Subnets that users create have a separate prefix. A spare
-//! subnet is the default subnet of a zone letter (the `a` of `us-east-1a`) that has no zone yet, and it is treated as a
-//! user-created subnet. Any other id is foreign: Berth did not issue it.
+//! subnet is the default subnet of a zone name, such as `us-east-1c`, that is not mapped to a real zone yet. It is
+//! treated as a user-created subnet. An id in any other format was not issued by Berth.
 
-/// The fixed digits that follow the type prefix in the ids that [`id`] generates, and that hardly any AWS id has in
-/// that position. They are followed by a name, encoded in hexadecimal.
+/// The marker digits after the type prefix in the ids that [`id`] generates. Hardly any AWS id has these digits in that
+/// position. The rest of the id is a name, encoded in hexadecimal.
 const ID_MARKER: &str = "be27be";
 
 /// The id prefix of subnets that users create. The whole id has 17 digits, as on AWS.
@@ -48,13 +48,14 @@ pub fn id(kind: &str, name: &str) -> String {
 /// Returns the zone name encoded in a default subnet's id, or `None` for any other id.
 pub(crate) fn zone(id: &str) -> Option<String> {
     let digits = id.strip_prefix("subnet-")?.strip_prefix(ID_MARKER)?;
-    // Unlike `hex::decode`, this accepts a pair such as `+a`. Controllers of all versions must read an id alike.
+    // Unlike `hex::decode`, this parser accepts a pair such as `+a`. That must not change, because all controller
+    // versions must decode an id in the same way.
     let bytes = digits.as_bytes().chunks(2).map(|pair| {
         let pair = core::str::from_utf8(pair).ok().filter(|pair| pair.len() == 2)?;
         u8::from_str_radix(pair, 16).ok()
     });
     let zone = String::from_utf8(bytes.collect::<Option<_>>()?).ok()?;
-    // The name is put in single quotes in a placement expression, so it must not contain one.
+    // Reject a zone name that contains a single quote, because placement expressions enclose the name in single quotes.
     (!zone.is_empty() && !zone.contains('\'')).then_some(zone)
 }
 

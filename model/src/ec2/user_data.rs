@@ -23,8 +23,8 @@ const CLUSTER: &str = "ECS_CLUSTER";
 const ATTRIBUTES: &str = "ECS_INSTANCE_ATTRIBUTES";
 /// The maximum nesting depth of archives, MIME parts and scripts within scripts.
 const MAX_DEPTH: u8 = 5;
-/// The precedence rank of a value found in a shell variable. If a setting occurs several times, the lowest rank wins. A
-/// value in a script's output has the script's nesting depth as its rank.
+/// The precedence rank of a value found in a shell variable. If a setting occurs several times, the lowest rank wins.
+/// Values in a script's output take precedence, because their rank is the script's nesting depth.
 const VARIABLE_RANK: u8 = MAX_DEPTH + 1;
 /// The lowest-priority rank, for a setting that the user data mentions in an unsupported form, such as a `sed`
 /// expression. Every other occurrence of the setting takes precedence.

@@ -3,7 +3,7 @@
 //! All resources are in one table, keyed by id. The default VPC's resources exist implicitly, and are stored when they
 //! are first changed. `apply` ensures that every reference resolves to a resource and that no two resources conflict.
 
-// `core::net` has the address type without any I/O.
+// Import the address type from `core::net`, which contains no I/O.
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -75,7 +75,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             hosts.drain(..hosts.len().saturating_sub(HOSTS));
         }
     }
-    // Snapshots omit empty tables. Clear the registry host names too, so that the state equals its restored snapshot.
+    // Snapshots omit a registry that has no repositories or cache rules. Clear its host names too, so that restoring a
+    // snapshot gives the same state.
     if context.state.ecr.is_empty() {
         context.state.ecr.hosts.clear();
     }

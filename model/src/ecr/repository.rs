@@ -45,7 +45,7 @@ pub struct Repository {
     pub(super) image_entries: usize,
 }
 
-/// A repository's tag mutability, which decides the image tags that can be overwritten.
+/// A repository's tag mutability, which determines which image tags can be overwritten.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mutability {
     /// Whether tags are immutable, except for those that match `exclusions`.

@@ -53,7 +53,8 @@ pub fn cache_rule<'a>(prefix: &str, region: &'a State) -> Result<&'a CacheRule, 
     })
 }
 
-/// Returns the images in `doomed` that can be deleted. An image is kept if a remaining index lists it.
+/// Returns the images in `doomed` that can be deleted. An image is kept if it is listed in an image index that is not
+/// being deleted.
 pub(crate) fn unlisted(repository: &Repository, mut doomed: BTreeSet<Digest>) -> BTreeSet<Digest> {
     let mut survivors: Vec<&Image> =
         repository.visible().filter(|(digest, _)| !doomed.contains(digest)).map(|(_, image)| image).collect();

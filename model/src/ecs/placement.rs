@@ -33,7 +33,8 @@ pub enum Constraint {
 /// A placement strategy, which ranks the instances on which a task fits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Strategy {
-    /// Prefers instances in the zone (or with another value of a field) that has the fewest tasks of the group.
+    /// Spreads tasks over the values of a field, such as the zone. Prefers instances whose value has the fewest tasks
+    /// of the task group.
     Spread(SpreadField),
     /// Prefers the instance with the least free amount of a resource.
     Binpack(PackField),

@@ -176,7 +176,7 @@ pub struct ContainerObservation {
     /// The digest of the container's image. Empty if unknown.
     pub image_digest: String,
     pub last_status: ContainerStatus,
-    /// `None` until the container has exited.
+    /// The container's exit code. `None` until the container has exited.
     pub exit_code: Option<i32>,
     /// Why the container failed. Empty if it did not fail.
     pub reason: String,

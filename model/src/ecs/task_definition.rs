@@ -22,7 +22,7 @@ pub struct TaskDefinition {
     pub definition: Wire<pb::TaskDefinition>,
     /// The requirements and settings derived from the definition, which planners read.
     pub facts: Facts,
-    /// Tags, which the API returns beside the definition.
+    /// The revision's tags. The API returns them in a separate field from the definition.
     pub tags: Vec<Tag>,
     pub registered_at: Timestamp,
     /// The principal that registered this revision.

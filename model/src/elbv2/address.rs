@@ -62,7 +62,7 @@ impl Pool {
 // === impl Audience ===
 
 impl Audience {
-    /// Returns whether `address` is in a range that these clients use to reach services.
+    /// Returns whether `address` is in a range that is reachable by this kind of client.
     fn may_reach(self, address: Ipv4Addr) -> bool {
         match self {
             Self::Loopback => address.is_loopback(),

@@ -119,8 +119,8 @@ fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
     APPLIED
 }
 
-/// Wakes the service reconciler for each service with a target group that starts to receive traffic. The service's
-/// tasks may be in its other (alternate) target group.
+/// Wakes the service reconciler for each service that has a target group which now starts to receive traffic. The
+/// reconciler may have to act, because the service's tasks may be in its other (alternate) target group.
 fn wake_services(context: &mut Context<'_>, before: Option<&LoadBalancer>, after: &LoadBalancer) {
     fn with_traffic(balancer: &LoadBalancer) -> BTreeSet<&str> {
         let all = balancer.listeners.iter().flat_map(Listener::actions).flat_map(group_weights);
@@ -175,8 +175,9 @@ pub(crate) fn record_target_statuses(context: &mut Context<'_>, notes: &[TaskTar
     let mut any = false;
     for note in notes {
         let known = context.state.tasks.get_mut(&note.task);
-        // Ignore an update that does not match the task's desired status. A health verdict from before the stop request
-        // may arrive late, and must not overwrite the record that the task is now allowed to stop.
+        // Ignore a load balancer status update that is inconsistent with the task's desired status. A health check
+        // result from before the stop request may arrive late, and must not overwrite the status that allows the task
+        // to stop.
         let is_late = |task: &Task| {
             (note.standing == TaskTargetStatus::Released) != (task.desired == DesiredStatus::Stopped)
         };

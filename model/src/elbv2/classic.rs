@@ -21,7 +21,7 @@ const GROUP_PREFIX: &str = "classic.";
 /// The settings of a Classic Load Balancer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Classic {
-    /// The listeners, policies and health check, and the instances and zones that were added by name.
+    /// The Classic Load Balancer's listeners, policies and health check, and its explicitly added instances and zones.
     pub description: Wire<pb::LoadBalancerDescription>,
     /// The load balancer's attributes, with defaults filled in.
     pub attributes: Wire<pb::LoadBalancerAttributes>,

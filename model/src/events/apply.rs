@@ -220,7 +220,8 @@ fn put_targets(context: &mut Context<'_>, key: &RuleKey, targets: &BTreeMap<Stri
     }
     for (id, text) in replaced {
         record_history(context, key, &text);
-        // Reset the rate limit on history entries, so that a user who repairs a target sees its next failure at once.
+        // Reset the rate limit on history entries, so that if the updated target fails again, the user sees the failure
+        // at once.
         context.state.events.outbox.status_mut(&key.origin(&id)).noted_at = None;
     }
     store(context, rule)

@@ -32,11 +32,11 @@ pub enum Command {
     RemoveTargets { key: RuleKey, ids: Vec<String> },
     /// Removes and sets tags of a bus or a rule.
     Tag { resource: TaggedResource, put: BTreeMap<String, String>, remove: Vec<String> },
-    /// Stores the next generation of a connection.
+    /// Creates or updates an EventBridge connection.
     PutConnection(Box<Connection>),
     /// Deletes the connection with this name.
     DeleteConnection(String),
-    /// Stores the next generation of an API destination.
+    /// Creates or updates an API destination.
     PutDestination(Box<ApiDestination>),
     /// Deletes the API destination with this name.
     DeleteDestination(String),

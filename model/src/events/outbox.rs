@@ -123,7 +123,7 @@ impl Outbox {
         &self.queues
     }
 
-    /// Returns the delivery status of every origin that has had a delivery.
+    /// Returns the delivery status of every sender (such as a rule's target or a schedule) that has had a delivery.
     pub fn statuses(&self) -> &OrdMap<Origin, Status> {
         &self.statuses
     }
@@ -139,7 +139,7 @@ impl Outbox {
         self.queues.get(origin).map_or(0, |queue| queue.pending.len())
     }
 
-    /// Returns whether the delivery with this token is pending, by a linear search of the origin's queue.
+    /// Returns whether the delivery with this idempotency token is pending, by a linear search of the sender's queue.
     pub fn contains(&self, origin: &Origin, token: &str) -> bool {
         self.queues.get(origin).is_some_and(|queue| queue.pending.values().any(|it| it.token == token))
     }
@@ -246,7 +246,7 @@ impl Origin {
         }
     }
 
-    /// Returns the origin's `aws:SourceArn` for trust and resource policies. As on AWS, a schedule uses the ARN of its
+    /// Returns the sender's `aws:SourceArn` for trust and resource policies. As on AWS, a schedule uses the ARN of its
     /// schedule group.
     pub fn source_arn(&self, scope: &Scope) -> String {
         let Scope { partition, region, account } = scope;

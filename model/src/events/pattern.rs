@@ -102,7 +102,8 @@ impl Object {
             let wrap = |inner, name| (name, Field::Object(Self { fields: vec![inner], any_of: Vec::new() }));
             object.fields.push(names.fold(innermost, wrap));
         }
-        // Compare plain values before nested objects: they are the cheapest to compare, and decide most events.
+        // Compare plain values before nested objects, because plain values are cheaper to compare and decide the result
+        // for most events.
         object.fields.sort_by_key(|(_, field)| matches!(field, Field::Object(_)));
         Ok(object)
     }

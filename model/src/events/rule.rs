@@ -86,7 +86,7 @@ impl RuleKey {
         arn(scope, &format!("rule/{self}"))
     }
 
-    /// Returns the outbox origin for deliveries to the rule's target with the id `target`.
+    /// Returns the key of the queue that holds pending deliveries to the rule's target with the id `target`.
     pub fn origin(&self, target: &str) -> Origin {
         Origin::Rule { rule: self.clone(), target: target.to_owned() }
     }

@@ -27,7 +27,7 @@ fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(Exception::Validation, message)
 }
 
-/// Converts an error of shared validation code, which uses ECS's exception, into EventBridge's validation error.
+/// Converts an error from shared validation code, which returns ECS exceptions, into EventBridge's validation error.
 fn as_validation(error: ApiError) -> ApiError {
     invalid(error.message)
 }

@@ -13,7 +13,7 @@ pub struct AccessKey {
     pub id: String,
     /// The secret, encrypted with the installation's encryption key.
     pub sealed_secret: Vec<u8>,
-    /// Determines which calls the key may make.
+    /// The key's role, which determines the calls that it may make.
     pub role: Role,
     pub created_at: Timestamp,
     pub status: KeyStatus,

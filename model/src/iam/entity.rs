@@ -12,7 +12,7 @@ use crate::iam::policy::Document;
 /// The fields that users, groups, managed policies and instance profiles have in common.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// Unique among entities of its type, ignoring case.
+    /// The entity's name, which is unique among entities of its type, ignoring case.
     pub name: String,
     /// The IAM path, which starts and ends with a slash.
     pub path: String,

@@ -65,8 +65,8 @@ pub struct ParseError {
 struct ParsedPolicy {
     text: Box<str>,
     statements: Result<Vec<Statement>, ParseError>,
-    /// For each [`Kind`], the error that makes the statements invalid as that kind of policy, if any. Stored text does
-    /// not record its kind.
+    /// For each [`Kind`], the error that makes the statements invalid as that kind of policy, if any. All kinds are
+    /// checked, because a stored policy does not record its kind.
     kind_errors: [Option<ParseError>; 4],
 }
 

@@ -7,8 +7,8 @@ use crate::iam::policy::{AttachedPolicy, Caller, Context, Document, Policies, Re
 /// The action that a trust policy must allow.
 pub const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
 
-/// The standard OIDC claims. Claims are case-sensitive and condition keys are not, so these must be protected from
-/// custom claims that differ only in case.
+/// The standard OIDC claims. Claim names are case-sensitive but condition keys are not, so a custom claim such as `SUB`
+/// must not be allowed to override one of these.
 const STANDARD_CLAIMS: [&str; 5] = ["amr", "aud", "azp", "iss", "sub"];
 
 /// A web identity: the holder of a verified OIDC token.

@@ -85,8 +85,9 @@ impl Filter {
         &self.unit
     }
 
-    /// Returns the dimensions and value of the sample for a log message. A message that does not match gives the
-    /// default value, if there is one. A match that lacks a selected field gives `None`.
+    /// Returns the dimensions and value of the metric sample for a log message. For a message that does not match,
+    /// returns the filter's default value, if any. Returns `None` if a matching message lacks a field that the value or
+    /// a dimension refers to.
     pub fn sample(&self, message: &str) -> Option<(BTreeMap<String, String>, f64)> {
         let Some(fields) = self.pattern.extract(message) else {
             return Some((BTreeMap::new(), self.default?));

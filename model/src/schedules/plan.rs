@@ -199,7 +199,8 @@ impl Round<'_> {
         let mut busy: Vec<&mut Run> =
             self.runs.values_mut().filter(|other| other.is_active() && other.attempts > 0).collect();
         let Some(first) = busy.first().map(|other| other.id) else { return true };
-        // A starting run may have a `RunTask` call in flight, whose task is not known yet and so cannot be stopped.
+        // A run in the `Starting` status may have a `RunTask` call in flight. Its task is not known yet, and so cannot
+        // be stopped.
         let is_starting = busy.iter().any(|other| other.status == Status::Starting);
         match (self.history.policy.overlap, newer) {
             (Overlap::Allow, _) => return true,

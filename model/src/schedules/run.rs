@@ -67,7 +67,7 @@ pub struct Run {
     pub attempts: u32,
     /// When the run's first target was invoked.
     pub started_at: Option<Timestamp>,
-    /// `None` while the run is active.
+    /// When the run ended, or `None` while it is active.
     pub ended_at: Option<Timestamp>,
     /// The tokens of the run's deliveries that are still in the outbox.
     pub pending: Vec<String>,
@@ -103,7 +103,7 @@ pub enum Status {
     NoCapacity,
     /// The job's role is not allowed to invoke the target.
     Denied,
-    /// It was too late to start the run.
+    /// The run did not start, for example because its scheduled time was too far in the past.
     Missed,
     /// The run was skipped because another run was active.
     Overlap,

@@ -22,7 +22,7 @@ pub struct Timing {
     pub end: Option<Timestamp>,
     /// The reference time of a `rate(...)` expression, which fires at this time and at whole periods after it.
     pub origin: Timestamp,
-    /// When the job was last created, enabled or rescheduled. Only later times fire.
+    /// When the job was last created, enabled or rescheduled. The job fires only after this time.
     pub since: Timestamp,
 }
 

@@ -8,7 +8,8 @@ use berth_proto::agent::v1 as wire;
 use crate::core::checksum;
 use crate::ec2::network::Block;
 
-/// The prefix length by which an address set is split into entries: all its addresses in one /24 block share an entry.
+/// The prefix length by which a set of IP addresses is split into entries of the DNS name table. Addresses in the same
+/// /24 block share an entry.
 pub(super) const SET_PREFIX: u8 = 24;
 
 /// Handles an update that replaces whole hash partitions (`parts`) of the DNS name table. Marks the agent's `known`

@@ -94,8 +94,8 @@ pub(crate) fn build_http(
 ) -> Result<(Namespace, Command), ApiError> {
     let new =
         NewNamespace { kind: Kind::Http, name, request_id: "", description: "", tags: &[], properties: None };
-    // The caller is another AWS service, which reports `InvalidParameterException` instead of Cloud Map's
-    // `InvalidInput`.
+    // This function is called on behalf of another AWS service, so return `InvalidParameterException` instead of Cloud
+    // Map's `InvalidInput`.
     let reported = |error: ApiError| ApiError::invalid(error.message);
     check_name(name, Kind::Http).map_err(reported)?;
     if view.discovery().namespaces().count() >= NAMESPACES {

@@ -38,8 +38,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             for arn in subscriptions.iter().filter(|arn| state.sns.subscriptions.contains_key(*arn)) {
                 let target = Arc::new(Target::plain(Destination::Subscriber(arn.clone())));
                 let delivery = Delivery::new(id.clone(), target, Arc::clone(payload), context.now);
-                // A full outbox counts the message as dropped for this subscription. The other subscriptions still get
-                // the message.
+                // If the outbox is full, the message is counted as dropped for this subscription. The other
+                // subscriptions still get the message.
                 let _ =
                     state.events.outbox.enqueue(&Origin::Subscription(arn.clone()), delivery, context.now);
             }

@@ -24,8 +24,8 @@ impl Installation {
         }
     }
 
-    /// Returns the region that holds a referenced resource. If `reference` is an ARN that names a region, that is the
-    /// result. Otherwise the result is `home`.
+    /// Returns the region that holds a referenced resource: the region in `reference` if it is an ARN with a region,
+    /// and otherwise `home`.
     pub fn region_of_reference(&self, reference: &str, home: &RegionView) -> RegionView {
         match region_of(reference)
             .filter(|region| !region.is_empty() && !home.is_region_named(&Region::new(region)))

@@ -168,8 +168,8 @@ fn advance(context: &mut Context<'_>, mut volume: Volume, step: &Step) {
         }
     }
     if operation.phase >= Phase::Succeeded {
-        // Raising the volume's version (epoch) invalidates the copies that this operation made, unless a task has used
-        // them.
+        // The operation has ended, so raise the volume's version (epoch). Any leftover copies that the operation made
+        // then count as outdated, unless a task has used them.
         volume.epoch = context.revision;
     }
     put(context, Volume { operation: Some(operation), ..volume });

@@ -231,8 +231,8 @@ fn check_movable(volume: &Volume) -> Result<(), ApiError> {
     )))
 }
 
-/// Rejects an operation if an unrelated task mounts the volume's source. An operation stops only the volume's own
-/// tasks, so that task would keep writing.
+/// Rejects a volume operation if a task mounts the same Docker volume or host path, but not as this persistent volume.
+/// The operation would not stop that task, so the task would keep writing.
 fn check_no_other_users(volume: &Volume, view: &State) -> Result<(), ApiError> {
     let own: BTreeSet<_> = view::users(view, volume).map(|(task, _)| task.id).collect();
     let tasks = volume.host.into_iter().flat_map(|host| view.tasks_on(host));

@@ -110,8 +110,8 @@ pub fn mounts(view: &State, task: &Task, source: &Source) -> bool {
 /// Returns the host on which any of `tasks` last mounted the given Docker volume or host path, before it became a
 /// persistent volume.
 ///
-/// Several Compose projects may mount a source of the same name. So the preferred task definition family is the one
-/// whose name shares the longest prefix with the volume's name.
+/// Several Compose projects may mount a Docker volume or host path of the same name. To choose among them, this prefers
+/// the task whose task definition family shares the longest prefix with the persistent volume's name.
 pub fn earlier_host<'a>(
     view: &State,
     tasks: impl Iterator<Item = &'a Task>,

@@ -70,8 +70,8 @@ impl World {
         let policy = Policy {
             healthy_after: Duration::from_secs(1 + rng.below(5)),
             instance_lost_after: Duration::from_secs(5 + rng.below(10)),
-            // Deleting an expired resource wakes its service's planner, which can mask a missing wake-up. With the
-            // longer of the two retention periods, nothing is deleted during the run.
+            // Deleting an expired resource wakes its service's planner, which can mask a missing wake-up. So some runs
+            // use a retention period long enough that nothing is deleted.
             retention: Duration::from_secs(*rng.pick(&[90, 3600])),
             crash_backoff_cap: Duration::from_secs(20),
             rebalance_after: Duration::from_secs(1 + rng.below(6)),

@@ -1,10 +1,10 @@
 //! A wall clock that is checked against the monotonic clock.
 //!
-//! It follows the host's clock while the two agree. After a jump it continues on the monotonic clock, until the host's
-//! clock is corrected or the owner decides to follow the jump.
+//! It follows the host's clock while the two agree. If the host's clock jumps, this clock keeps advancing with the
+//! monotonic clock, until the host's clock is corrected or the calling code accepts the jump.
 //!
-//! Even a jump that was followed may be wrong, and a deletion cannot be undone. So ages are measured with a second
-//! time, the *expiry time*, which ignores a long forward jump for several more hours.
+//! Even an accepted jump may be wrong, and deleting data cannot be undone. So the age of data is measured with a
+//! separate clock, the *expiry time*, which ignores a long forward jump for several more hours.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,8 @@ pub struct BoundedClock(Arc<Shared>);
 #[serde(rename_all = "camelCase")]
 pub struct Expiry {
     pub unix_ms: i64,
-    /// How much longer the expiry time ignores a forward jump of the host's clock, or 0 if it is not ignoring one.
+    /// The remaining time for which the clock for deleting data by age ignores a forward jump of the host's clock. 0 if
+    /// no jump is being ignored.
     pub hold_ms: u64,
 }
 

@@ -23,7 +23,7 @@ const NOTATION: Notation = Notation {
 // === impl NonZeroBytes ===
 
 impl NonZeroBytes {
-    /// Returns `None` if `bytes` is zero.
+    /// Creates a size in bytes. Returns `None` if `bytes` is zero.
     pub const fn new(bytes: u64) -> Option<Self> {
         match NonZeroU64::new(bytes) {
             Some(bytes) => Some(Self(bytes)),

@@ -182,8 +182,8 @@ async fn a_peer_that_vanished_is_noticed_by_pings() {
     let shutdown = Shutdown::new();
     let (dialled, accepted) = mpsc::unbounded_channel::<BoxedIo>();
     start(Pipes(accepted), None, &shutdown);
-    // The client's pipe ends at `mute`. Once the stream is open, the test stops reading that end to simulate a cut
-    // cable.
+    // `mute` is the far end of the client's pipe. Once the stream is open, the test stops reading from `mute` to
+    // simulate a cut cable.
     let (near, mute) = tokio::io::duplex(64 << 10);
     let (inner, far) = tokio::io::duplex(64 << 10);
     dialled.send(Box::new(far)).unwrap();

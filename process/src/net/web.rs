@@ -28,7 +28,7 @@ impl WebConnector {
         Ok(Self(TlsConnector::from(Arc::new(tls::web_config(extra_pem)?))))
     }
 
-    /// The TLS settings, for an HTTP client library.
+    /// Returns this connector's TLS settings, for use with an HTTP client library.
     pub fn tls_config(&self) -> rustls::ClientConfig {
         rustls::ClientConfig::clone(self.0.config())
     }

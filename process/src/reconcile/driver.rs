@@ -113,8 +113,8 @@ impl<K: Key> Driver<K> {
                 biased;
                 // Cancel-safe: the token stays cancelled.
                 () = token.cancelled() => return,
-                // Cancel-safe: a due tick stays pending. This branch comes before the one for finished reconcile runs,
-                // which could otherwise starve the rare ticks.
+                // Cancel-safe: a tick that is due stays pending. The resync timer is polled first, because a steady
+                // stream of finished reconcile runs could otherwise starve it.
                 _ = resync.tick() => self.wake_keys(),
                 // Cancel-safe: a reconcile run stays in `in_flight` until `next` returns it.
                 Some(ended) = self.in_flight.next(), if !self.in_flight.is_empty() => self.finish(ended),

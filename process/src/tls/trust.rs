@@ -37,7 +37,7 @@ impl Trust {
         Ok(())
     }
 
-    /// The configuration for a new connection.
+    /// Returns the TLS client configuration for a new connection, with the currently trusted CAs.
     pub fn config(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.0.read())
     }

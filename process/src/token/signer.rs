@@ -27,7 +27,7 @@ pub struct Signer {
     proof: Option<MetadataValue<Ascii>>,
     session: Option<MetadataValue<Ascii>>,
     current: Arc<Mutex<CurrentKey>>,
-    /// The controller with which the credential should be refreshed.
+    /// Signals a request to refresh the credential. The value is the controller to contact.
     refresh: Arc<watch::Sender<Option<String>>>,
 }
 

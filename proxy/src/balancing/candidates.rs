@@ -36,8 +36,8 @@ pub(super) struct Candidates {
     /// How many health changes the target group had seen when these lists of targets were built.
     version: u64,
     expires: Option<Instant>,
-    /// For each hash bucket of client addresses, its target's index in `healthy` plus one. 0 until a client that hashes
-    /// to the bucket has connected.
+    /// Caches the target of each hash bucket of client addresses, as the target's index in `healthy` plus one. An entry
+    /// is 0 until a client that hashes to its bucket has connected.
     slots: OnceLock<Box<[AtomicU32]>>,
 }
 

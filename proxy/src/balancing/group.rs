@@ -83,14 +83,14 @@ impl Group {
         Arc::clone(&self.config.lock())
     }
 
-    /// Returns whether `told` equals the group's current configuration.
+    /// Returns whether `reported` equals the group's current configuration.
     pub(crate) fn has_config(&self, reported: &Arc<wire::TargetGroup>) -> bool {
         let own = self.config();
         Arc::ptr_eq(&own, reported) || own == *reported
     }
 
-    /// Returns whether the received group `told` has the same balancing settings as this one. If so, only the targets
-    /// need updating ([`Self::set_targets`]).
+    /// Returns whether the received group `reported` has the same balancing settings as this one. If so, only the
+    /// targets need updating ([`Self::set_targets`]).
     pub(crate) fn has_settings_of(&self, reported: &wire::TargetGroup) -> bool {
         let own = self.config();
         let numbers = |it: &wire::TargetGroup| {

@@ -35,8 +35,8 @@ pub(crate) enum Reuse {
     /// Any pooled connection may be used, because the request can be retried if the target has just closed that
     /// connection.
     Any,
-    /// A pooled connection, but only after the runtime has had a chance to notice that the target closed it. Used for
-    /// requests that cannot be retried.
+    /// A pooled connection may be used, but only after the async runtime has had a chance to notice whether the target
+    /// closed it. Used for requests that cannot be retried.
     Checked,
     /// No pooled connection. Used for a request's last attempt, which must not fail on yet another connection that the
     /// target has closed.

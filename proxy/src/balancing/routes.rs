@@ -22,8 +22,8 @@ use crate::tls::server::ListenerTls;
 /// A routing table, compiled for lookups.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
-    /// The TCP listeners, by socket address. A listener on 0.0.0.0 serves every address that is not in `owned` and has
-    /// no listener on that port.
+    /// The TCP listeners, by socket address. A listener on 0.0.0.0 serves every address that is not in `virtual_ips`
+    /// and has no listener of its own on that port.
     listeners: BTreeMap<SocketAddrV4, Arc<Listener>>,
     /// The UDP listeners, by socket address.
     udp_listeners: BTreeMap<SocketAddrV4, Arc<Listener>>,
@@ -77,7 +77,8 @@ pub(crate) struct Listener {
     denied_sources: Vec<CidrBlock>,
     is_internal: bool,
     pub(crate) is_secure: bool,
-    /// `None` for a plaintext listener, and for a TLS listener that has no usable certificate.
+    /// The listener's TLS configuration. `None` for a plaintext listener, and for a TLS listener that has no usable
+    /// certificate.
     pub(crate) tls: Option<Arc<ListenerTls>>,
     /// The idle timeout of a listener that forwards connections without parsing them. `None` for an HTTP listener.
     pub(crate) stream: Option<Duration>,

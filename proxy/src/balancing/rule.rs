@@ -95,9 +95,10 @@ pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> R
     let strict = first(head, &normal.path).ok_or(ProxyError::NoTarget)?;
     let mut chosen = &rules[strict];
     for loose in path::lenient_forms(&normal.path) {
-        // A looser interpretation of the path may select a later rule than the normalised path did, but only if it has
-        // dot segments, which can escape the matched path. Otherwise the original match stands: `/projects/a%2Fb` may
-        // legitimately match a rule only in its encoded form.
+        // A target may interpret the path more loosely than the RFC does. If that interpretation matches a later rule
+        // than the normalised path did, consider that rule only if the path has dot segments, which can escape the
+        // matched path. Otherwise keep the original match: `/projects/a%2Fb` may legitimately match a rule only in its
+        // encoded form.
         let Some(at) = first(head, &loose.path).filter(|at| *at < strict || loose.had_dot_segments) else {
             continue;
         };

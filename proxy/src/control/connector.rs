@@ -1,6 +1,7 @@
 //! Connections to controllers, which fail quickly when the controller's host is unreachable.
 //!
-//! A virtual IP can move only to a proxy that has a session, and HTTP/2 pings need up to ten seconds to notice a partition.
+//! Fast failure matters because a virtual IP can move only to a proxy that has a session with a controller. HTTP/2
+//! pings alone would need up to ten seconds to notice a partition.
 
 use std::io;
 use std::sync::Arc;

@@ -105,8 +105,8 @@ impl Replica {
         }
     }
 
-    /// Applies an update to the entries. Returns the changed target groups if nothing else has changed, and otherwise
-    /// `None`.
+    /// Applies an update to the routing table's entries. If only target groups changed, returns those groups. Otherwise
+    /// returns `None`.
     fn merge(&mut self, table: &wire::Table, traffic: &Traffic) -> Option<Vec<Arc<wire::TargetGroup>>> {
         let update = table.update.as_ref()?;
         let (mut groups, mut has_more) = (Vec::new(), update.has_settings);

@@ -1,9 +1,9 @@
 //! The proxy's session with any controller that responds. The proxy receives routing table changes, and sends changes
 //! of target health and counters.
 //!
-//! A controller that has not sent an incremental update yet may run an older Berth version, which expects full reports.
-//! While the proxy waits for its first table it sends only heartbeats, because a controller that delays the table is
-//! busy.
+//! The proxy sends full reports until the controller has sent an incremental update, because the controller may run an
+//! older Berth version that expects them. While the proxy waits for its first table it sends only heartbeats, to avoid
+//! adding load to a controller that is already busy.
 
 use std::time::Duration;
 
@@ -121,7 +121,7 @@ impl Session {
         tokio::select! {
             // Cancel-safe: the other branch never completes.
             () = Box::pin(self.connect(token)) => {}
-            // Cancel-safe: the proxy is shutting down.
+            // Cancel-safe: this branch is cancelled only when the proxy shuts down.
             () = fallback::watch(&traffic) => {}
         }
     }

@@ -81,8 +81,8 @@ async fn compare(request: &[u8], parsed: head::Request, script: Script<'_>) {
     let (sent, received, after) = Box::pin(through_relay(parsed, script)).await;
     let (expected_sent, expected_received, expected_after) = Box::pin(through_hyper(request, script)).await;
     assert_eq!(message(&sent), message(&expected_sent), "{case:?}");
-    // Skip the cases in which hyper differs: it may discard the start of a truncated response, joins Trailer headers,
-    // and fails on two Content-Length headers for HEAD.
+    // Do not compare the responses where hyper is known to differ from the relay: hyper may discard the start of a
+    // truncated response, it joins Trailer headers, and it fails on a HEAD response with two Content-Length headers.
     let is_repeated = |own: &FullResponse, name| own.headers.get_all(name).iter().count() > 1;
     let is_head = request.trim_ascii_start().starts_with(b"HEAD ");
     if own.is_some_and(|own| !(is_repeated(&own, TRAILER) || is_head && is_repeated(&own, CONTENT_LENGTH))) {

@@ -50,8 +50,8 @@ pub(crate) async fn watch(target: &Target, start: Start, is_simulated: bool) {
 }
 
 /// Runs the health checks of a target. A new target is checked more often than the group's interval, and its first
-/// success makes it healthy. These extra checks never count against the target: its time to start is the unhealthy
-/// threshold multiplied by the interval. After that, the group's interval and thresholds apply.
+/// success makes it healthy. Failures of these extra checks do not count, so the target has the unhealthy threshold
+/// times the interval to start up. After that, the group's interval and thresholds apply.
 async fn schedule<F: Future<Output = Result<(), String>>>(
     target: &Target,
     start: Start,
@@ -142,7 +142,7 @@ async fn drive_connection<T>(connection: impl Future, asking: impl Future<Output
     tokio::pin!(asking);
     tokio::select! {
         biased;
-        // Cancel-safe: the future is polled by reference, and the other branch resumes it.
+        // Cancel-safe: `asking` is polled by reference, and the other branch goes on to await it.
         response = &mut asking => response,
         // Cancel-safe: the connection is not needed once the response has arrived.
         _ = connection => asking.await,

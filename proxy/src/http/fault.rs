@@ -18,8 +18,8 @@ pub(crate) enum ProxyError {
     Trace,
     /// A rule's rewrite produced an invalid request.
     Rewrite,
-    /// Targets could interpret the path in several ways, and those interpretations match rules with different
-    /// authentication.
+    /// Targets could interpret the path in several ways, and those interpretations match listener rules with different
+    /// authentication settings.
     AmbiguousPath,
     /// The request's protocol does not match the target group's protocol version.
     WrongProtocol,

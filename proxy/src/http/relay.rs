@@ -1,9 +1,9 @@
 //! The relay: a fast path that serves ordinary HTTP/1.1 requests without hyper. One task reads the request, writes it
 //! to the target and copies the response (ADR 58).
 //!
-//! The relay only parses and writes. Rules, headers, retries and timeouts are decided in `forward`, as for hyper. It
-//! rejects no request: unusual, invalid or incomplete requests go to hyper unchanged. `fuzz::relay` checks that both
-//! produce the same messages.
+//! The relay only parses and writes messages. `forward` handles rules, headers, retries and timeouts, as it does for
+//! hyper. The relay rejects no request: unusual, invalid or incomplete requests go to hyper unchanged. `fuzz::relay`
+//! checks that the relay and hyper produce the same messages.
 
 pub(crate) mod body;
 pub(crate) mod client;

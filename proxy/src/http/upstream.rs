@@ -55,8 +55,8 @@ pub(crate) enum UpstreamBody {
     Hyper(Incoming, Option<Connection>),
 }
 
-/// A function that reads the target's current limit of concurrent HTTP/2 streams. The pool holds one clone and each
-/// request another, so the reference count gives the number of open streams.
+/// A function that reads the target's current limit of concurrent HTTP/2 streams. The connection pool and each request
+/// hold one clone of it, so its reference count also gives the number of open streams.
 #[derive(Clone)]
 pub(crate) struct StreamLimit(Arc<dyn Fn() -> usize + Send + Sync>);
 

@@ -56,7 +56,7 @@ struct Client {
     /// The maximum age of the connection. `None` means unlimited.
     lifetime: Option<Duration>,
     idle_timeout: Duration,
-    /// The number of requests in flight. `pace` tracks when the last request began or ended.
+    /// The number of requests in flight. `activity` tracks when the last request began or ended.
     requests: Arc<AtomicUsize>,
     activity: IdleTimeout,
     has_sent_request: AtomicBool,
@@ -116,8 +116,8 @@ async fn open(
         Box::pin(tcp::serve(&traffic, &listener, (at, peer), (stream, idle_timeout))).await;
         return Ok(None);
     }
-    // Ends a download that the client has stopped reading. An idle timeout that is too large for the socket option
-    // disables it.
+    // `TCP_USER_TIMEOUT` ends a download that the client has stopped reading. The option is disabled if the idle
+    // timeout is too large for it.
     let stalled_ms = i32::try_from(listener.idle_timeout().as_millis()).unwrap_or(0);
     setsockopt(&stream, TcpUserTimeout, &stalled_ms.unsigned_abs())?;
     let lifetime = Duration::from_secs(listener.http.client_keep_alive_s.into());
@@ -160,8 +160,9 @@ impl Client {
         self.is_read.store(is_bare, Ordering::Relaxed);
         let is_http1 = request.version() < Version::HTTP_2;
         let upgrade = headers::upgrade(request.headers()).map(|_| hyper::upgrade::on(&mut request));
-        // Only an HTTP/2 request that hyper has read may be sent on by the proxy's own HTTP/1.1 client. An HTTP/1
-        // request stays with hyper, because only hyper can reproduce the spelling of the header names that it parsed.
+        // Of the requests that hyper has read, only HTTP/2 requests may be forwarded by the proxy's own HTTP/1.1
+        // client. HTTP/1 requests are forwarded by hyper, because only hyper can reproduce the spelling of the header
+        // names that it parsed.
         let is_relayed = !is_http1 && is_bare && request.method() != Method::CONNECT;
         let sender = if is_relayed { Sender::Relay } else { Sender::Hyper };
         let (head, body) = request.into_parts();
@@ -251,7 +252,8 @@ impl Client {
                 if length == PREFACE.len() {
                     return true;
                 }
-                // Peeked bytes keep the socket readable, so no event announces further bytes. Poll for them instead.
+                // Peeked bytes keep the socket readable, so waiting for readability cannot detect new bytes. Sleep and
+                // peek again instead.
                 sleep(limits::SOCKET_SAMPLE).await;
             }
             false

@@ -56,8 +56,8 @@ enum Attempt {
     Responded(Response<UpstreamBody>, InFlight),
     /// Nothing was sent, so the request can go to another target with this body.
     NotSent(TrackedBody),
-    /// The connection ended without a response, and the request is safe to repeat. `was_reused` means that the target may only have
-    /// closed an idle connection.
+    /// The connection ended without a response, and the request is safe to repeat. If `was_reused` is set, the target
+    /// may simply have closed an idle connection.
     NoResponse {
         body: TrackedBody,
         was_reused: bool,
@@ -158,8 +158,8 @@ async fn forward(
             group.counters.count_request();
         }
         let mut chosen = known.or_else(|| group.next(&tried, traffic.entropy()));
-        // If no healthy target is left, `next` falls back to unhealthy ones. In that case, prefer to retry the target
-        // that only failed on a reused connection.
+        // If no healthy target is left, `next` falls back to unhealthy targets. In that case, prefer to retry the
+        // target whose only failure was on a reused connection.
         if chosen.as_ref().is_none_or(|it| !it.is_healthy() || is_suspect(it)) {
             chosen = suspect.take().or(chosen);
         }

@@ -225,7 +225,8 @@ fn strip_hop_by_hop(headers: &mut HeaderMap) {
     if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
         return;
     }
-    // The most common `Connection` options need no parsing: they are removed anyway, or are not header names.
+    // Skip parsing the most common `Connection` options as header names: each either names a header that is removed
+    // anyway, or names no header.
     let is_usual = |name: &[u8]| {
         ["close", "keep-alive", "upgrade"].iter().any(|it| it.as_bytes().eq_ignore_ascii_case(name))
     };

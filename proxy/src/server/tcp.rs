@@ -40,8 +40,8 @@ enum TargetStream {
     Tls(Box<TlsStream<Socket>>),
 }
 
-/// One side of a user-space copy between two streams. It records activity, and leaves the socket accessible to the idle
-/// timeout.
+/// One of the two streams of a user-space copy. It records each read as activity, and shares its socket with the idle
+/// timeout check.
 struct Side<'a, E>(&'a Mutex<E>, IdleTimeout);
 
 /// Relays a client connection to a target until both sides have closed, or the idle timeout expires.

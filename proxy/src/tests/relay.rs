@@ -47,7 +47,7 @@ async fn pipelined_requests_keep_their_order_when_hyper_takes_over() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_repeatable_request_is_retried_when_a_reused_connection_fails() {
     for headers in PATHS {
-        // Each connection fails at its second request.
+        // The server closes each connection without responding to its second request.
         let server = Server::raw(|mut stream, requests| {
             read(&mut stream).unwrap();
             requests.fetch_add(1, Ordering::SeqCst);

@@ -83,7 +83,7 @@ async fn udp_flows_stick_to_a_target_and_reply_from_the_requested_address() {
     let are_well = || traffic.report().iter().all(|report| report.health() == TargetHealth::Healthy);
     until(are_well).await;
 
-    // The host has several addresses, and the client drops replies from any address but this one.
+    // The host has several addresses, and the client accepts replies only from the address that it sent to.
     let requested = SocketAddr::from(([127, 0, 0, 2], port));
     // Wait for the port to open: until then, all 100 attempts below would be rejected immediately.
     until(|| query_name(&client(requested)).is_some()).await;
@@ -92,7 +92,7 @@ async fn udp_flows_stick_to_a_target_and_reply_from_the_requested_address() {
         (0..100).find_map(|_| find()).expect("each target gets a client")
     };
     let (stays, moves) = (client_of("first"), client_of("second"));
-    // From here on every request gets a response, however busy the machine is.
+    // From here on, every request should get a response, so use a timeout that is long enough for a busy machine.
     for client in [&stays, &moves] {
         client.set_read_timeout(Some(TEST_TIMEOUT)).expect("the timeout is not zero");
     }

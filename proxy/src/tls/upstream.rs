@@ -22,7 +22,7 @@ use crate::transport::protocol::is_http2;
 /// How the proxy connects to a target.
 #[derive(Clone, Debug)]
 pub(crate) enum TargetTransport {
-    /// Directly, in plaintext.
+    /// The proxy connects to the target directly, in plaintext.
     Plain,
     /// The proxy connects to the target directly, over TLS.
     Tls,

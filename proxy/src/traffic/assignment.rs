@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 
 use berth_proto::traffic::v1::{Listener, Table};
 
-/// The virtual IPs that a controller has assigned to this proxy, at a revision of the state. Controllers of older Berth
-/// versions send revision 0.
+/// The virtual IPs that a controller has assigned to this proxy, and the revision of the cluster state that the
+/// assignment comes from. Controllers of older Berth versions send revision 0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Assignment {
     pub(crate) addresses: BTreeSet<Ipv4Addr>,

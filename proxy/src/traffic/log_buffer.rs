@@ -28,8 +28,8 @@ struct PendingLines {
 // === impl AccessLogBuffer ===
 
 impl AccessLogBuffer {
-    /// Buffers a line. If the buffer is full, the load balancer with the most lines loses its newest. Dropped lines are
-    /// counted, and the count is logged later.
+    /// Buffers an access log line. If the buffer is full, drops the newest line of the load balancer that has the most
+    /// lines. Dropped lines are counted, and the count is logged later.
     pub(crate) fn write(&self, balancer: &str, at_ms: i64, text: String) {
         let mut waiting = self.pending.lock();
         while waiting.bytes + text.len() > limits::ACCESS_LOG_BYTES {

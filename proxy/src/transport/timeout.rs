@@ -79,8 +79,8 @@ impl IdleTimeout {
         let silent =
             self.began + Duration::from_millis(self.last_ms.load(Ordering::Relaxed)) + self.idle_timeout;
         let Some((timeout, start)) = &self.response else { return silent };
-        // The response timeout starts when the request is fully sent, which may happen at any moment. Until then, count
-        // it from now, so that the caller checks again in time.
+        // The response timeout starts when the request is fully sent, which may happen at any moment. Until then,
+        // assume that it starts now, so that the caller wakes up early enough to check again.
         silent.min(start.get().copied().unwrap_or_else(Instant::now) + *timeout)
     }
 

@@ -3,7 +3,8 @@
 //! Controllers assign each address to exactly one host. Two mechanisms keep an address on a single host when no
 //! controller is reachable. First, the kernel removes an address that is not renewed within [`LIFETIME`], so a host
 //! whose proxy has died stops responding for it. Second, when two hosts claim an address, [`Conflicts`] decides which
-//! keeps it. If the holder is lost while there is no controller, [`Takeover`] replaces it.
+//! host keeps it. If an address's host fails while no controller is reachable, [`Takeover`] moves the address to
+//! another host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -39,8 +40,8 @@ const RESTART: Duration = Duration::from_secs(10);
 /// How long a newly started proxy waits for a controller before it claims the virtual IPs in its cached routing table.
 const STARTUP_DELAY: Duration = Duration::from_secs(3);
 
-/// How many of a virtual IP's first renewals each send an ARP announcement. After those, one is sent every `ANNOUNCE_EVERY`
-/// renewals.
+/// The number of initial renewals of a virtual IP that each send an ARP announcement. Later announcements are sent
+/// every `ANNOUNCE_EVERY` renewals.
 const INITIAL_ANNOUNCEMENTS: u32 = 3;
 const ANNOUNCE_EVERY: u32 = 10;
 
@@ -159,7 +160,7 @@ impl Host {
                     _ = self.wanted.changed() => break,
                     // Cancel-safe: the deadline is fixed, and the next iteration renews all addresses.
                     () = sleep_until(next) => break,
-                    // Cancel-safe: `hear` reads a frame only when it is ready.
+                    // Cancel-safe: `receive` reads a frame only when one is ready.
                     heard = self.arp.receive() => if let Ok((packet, link)) = heard
                         && self.receive(&packet, link) == Reaction::Yield
                     {
@@ -361,7 +362,8 @@ fn links() -> io::Result<Vec<Link>> {
 /// announcing after the first few. During a partition it might not notice that another proxy has taken over the
 /// address, and would draw clients away from that proxy.
 fn is_announced(confirmations: u32, has_session: bool) -> bool {
-    // The previous holder may still announce the address during the seconds until it loses its session.
+    // Announce at each of the early renewals, because the address's previous holder may keep announcing it for a few
+    // seconds, until that proxy loses its controller session.
     let is_due = confirmations < ANNOUNCE_EVERY || confirmations.is_multiple_of(ANNOUNCE_EVERY);
     confirmations <= INITIAL_ANNOUNCEMENTS || has_session && is_due
 }

@@ -1,8 +1,9 @@
 //! Decides which host keeps a virtual IP when two claim it.
 //!
-//! A proxy without a controller session yields to any claim. If both proxies have sessions, the assignment from the
-//! later state revision wins, because the other proxy's controller may be cut off without knowing it. Against all other
-//! claims the proxy announces the address again, at a limited rate so that two hosts cannot flood the link.
+//! A proxy without a controller session yields to any claim. If both proxies have sessions, the assignment with the
+//! later state revision wins, because the older one may come from a controller that is partitioned and has not noticed.
+//! In all other cases the proxy defends the address by announcing it again, at a limited rate so that two hosts cannot
+//! flood the link.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

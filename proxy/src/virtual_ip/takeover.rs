@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::virtual_ip::arp::MacAddress;
 
 /// The number of rounds (about one second each) without a packet from a virtual IP's holder before ARP probing starts.
-/// This keeps answered probes more than [`RETRY_GAP`] apart.
+/// While the holder answers, probes are thus more than [`RETRY_GAP`] apart, and do not look like retries.
 const PROBE_AFTER: u64 = 3;
 /// The number of rounds (about one second each) without a packet from the holder before a virtual IP is taken over. A
 /// random number below [`STAGGER`] is added.
@@ -35,8 +35,8 @@ pub(crate) struct Takeover {
     silent: BTreeMap<Ipv4Addr, Silence>,
 }
 
-/// How long the proxy that holds a virtual IP has sent no packets, counted in checks one second apart, and the ARP
-/// requests seen in that time.
+/// Tracks the silence of a virtual IP's holder: the number of rounds (about one second each) without a packet from it,
+/// and the ARP requests seen in that time.
 #[derive(Debug, Default)]
 struct Silence {
     rounds: u64,

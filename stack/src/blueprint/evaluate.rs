@@ -16,8 +16,8 @@ use crate::template::{Template, function, is_unknown, text};
 /// The fixed number of bytes that each value is charged against the evaluation budget, in addition to the length of its
 /// text.
 const VALUE_BYTES: usize = 16;
-/// A made-up intrinsic function that stands for a result that cannot be computed yet, because its arguments are
-/// unknown.
+/// Berth's own placeholder intrinsic function. It stands for a result that cannot be computed yet, because its
+/// arguments are unknown.
 const UNKNOWN: &str = "Fn::Unknown";
 
 /// The result of an evaluation. Null stands for `AWS::NoValue`.

@@ -29,8 +29,8 @@ const REPOSITORY: Spec = Spec {
         }),
         "repository",
     )),
-    // The URI that the API returns names one controller, so build an AWS-style URI, which works in every task
-    // definition.
+    // The repository URI that the API returns points to one specific controller. Build an AWS-style URI instead, which
+    // works in every task definition.
     attributes: &[
         ("Arn", Path("repositoryArn")),
         (

@@ -249,6 +249,7 @@ async fn find(step: Step<'_>) -> Result<Option<PhysicalResource>, Failure> {
     let tags = match step.spec.tags.filter(|_| !is_own) {
         Some(tagging) => tag::read(Step { physical: &physical, ..step }, tagging).await?,
         // Without tags, the result of an earlier attempt cannot be distinguished from a resource that already existed.
+        // So a retry assumes that the earlier attempt created the resource.
         None if is_retry => return Ok(Some(physical)),
         None => tag::Tags::new(),
     };

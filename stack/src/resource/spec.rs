@@ -34,7 +34,7 @@ pub(super) struct Spec {
     /// Whether a resource with these properties is skipped, so that no API call is made for it.
     pub(super) is_skipped: fn(Step<'_>) -> bool,
     pub(super) find: Find,
-    /// The call that creates the resource. It returns a description in the same form as `find`.
+    /// The call that creates the resource. It returns the resource's description, in the same form as `find` does.
     pub(super) create: Option<Read>,
     /// An API call whose field names are validated when the change set is created. It is needed if the resource type
     /// builds its requests in custom functions, because those requests cannot be inspected.
@@ -121,8 +121,8 @@ pub(super) struct Tagging {
 /// A group of settings that is applied after the create call and in updates. Each is safe to repeat.
 #[derive(Clone, Copy)]
 pub(super) enum Part {
-    /// A call that is made when one of these properties changes. It is skipped on creation, because the create call
-    /// sets them.
+    /// An API call that is made when one of these properties changes. It is skipped on creation, because the create
+    /// call already sets these properties.
     Update(&'static str, Call),
     /// An API call that sets properties which the create call cannot set. It is made after creation, and whenever one
     /// of these properties changes.
@@ -139,8 +139,8 @@ pub(super) enum Part {
 #[derive(Clone, Copy)]
 pub(super) struct Set {
     pub(super) items: fn(Step<'_>) -> Vec<Value>,
-    /// The fields that identify an item, if `add` overwrites an item with the same key. If empty, a changed item is
-    /// removed and then added.
+    /// The fields that form an item's key, for APIs in which `add` overwrites the item with the same key. If this is
+    /// empty, a changed item is removed and then added again.
     pub(super) key: &'static str,
     pub(super) add: Edit,
     pub(super) remove: Edit,
@@ -193,8 +193,8 @@ pub(super) const fn named_in_lowercase(property: &'static str, length: usize) ->
     Some(Naming { property, length, is_lowercase: true, is_unique: true })
 }
 
-/// Returns the naming rule for a resource whose replacement can have the same name, because the name is that of a
-/// family of revisions or is unique only within another resource.
+/// Returns the naming rule for a resource whose replacement can have the same name. That applies if the name identifies
+/// a family of revisions, or is unique only within a parent resource.
 pub(super) const fn reusable_name(property: &'static str, length: usize) -> Option<Naming> {
     Some(Naming { property, length, is_lowercase: false, is_unique: false })
 }

@@ -30,10 +30,10 @@ fn too_deep() -> String {
 }
 
 fn yaml(text: &str) -> Result<Value, String> {
-    // A block scalar in the last line gets its final line break even if the file lacks one. Changing that would change
-    // the properties in stored templates.
+    // Append a missing final line break, so that a block scalar at the end of the file ends with one too. Changing this
+    // behaviour would change property values in stored templates.
     let text = if text.ends_with('\n') { text.to_owned() } else { format!("{text}\n") };
-    // No limit is needed, because `convert` rejects the first alias without expanding it.
+    // Alias expansion needs no limit, because `convert` rejects the first alias without expanding it.
     let mut alias_budget = usize::MAX;
     let mut document = None;
     for node in berth_yaml::parse(&text, &mut alias_budget).map_err(malformed)? {

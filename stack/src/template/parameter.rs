@@ -9,11 +9,11 @@ use crate::limits::PARAMETER_BYTES;
 
 /// The prefix of the template parameter types whose value is read from Parameter Store.
 const FROM_STORE: &str = "AWS::SSM::Parameter::Value<";
-/// The limits on compiled size that are tried in turn for an `AllowedPattern`. The regex library reports only whether a
-/// pattern fits a limit.
+/// The size limits with which an `AllowedPattern` is compiled, tried from smallest to largest. The regex library does
+/// not report a pattern's compiled size, only whether it fits a limit.
 const PATTERN_SIZES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
-/// The total budget for compiling the regular expressions of one template. Each attempt to compile one costs the limit
-/// on compiled size that it tries, plus [`TEXT_COST`] for each byte of the pattern.
+/// The total budget for compiling the regular expressions of one template. Each compilation attempt is charged its size
+/// limit, plus [`TEXT_COST`] for each byte of the pattern.
 const PATTERNS_COST: usize = 16 << 20;
 const TEXT_COST: usize = 64;
 

@@ -85,7 +85,8 @@ impl Orchestrator for Berth {
 
     async fn create(&self, host: usize, service: Service<'_>) -> Result<()> {
         self.register(host, service).await?;
-        // Use the defaults: healthy percentages of 100 and 200, and tasks spread over the instances.
+        // Use the defaults: a minimum healthy percent of 100, a maximum percent of 200, and tasks spread over the
+        // instances.
         let request = ecs::CreateServiceRequest {
             service_name: Some(service.name.to_owned()),
             task_definition: Some(service.name.to_owned()),

@@ -142,7 +142,7 @@ fn connection(channel: Channel) -> Connection {
     })
 }
 
-/// Writes a certificate like a controller's, and returns its CA.
+/// Writes a TLS certificate and key for etcd, of the kind that a controller uses. Returns the CA's certificate.
 fn write_certificate(dir: &Path) -> Result<String> {
     let authority = CertificateAuthority::generate("etcd")?;
     let certificate = authority.issue(&["127.0.0.1".to_owned()])?;

@@ -18,7 +18,7 @@ use crate::violation::Check;
 pub(crate) const GRACE: Duration = Duration::from_secs(10);
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// The check for duplicate IP addresses runs once for this many checks for duplicate volume writers.
+/// Duplicate IP addresses are checked only in every nth sample. Duplicate volume writers are checked in every sample.
 const ADDRESSES_EVERY: usize = 5;
 
 /// The background check for duplicate volume writers and addresses. It stops when it is dropped.

@@ -19,7 +19,7 @@ use crate::schedule::HOSTS;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum number of orders that the example shop application must acknowledge after the faults are healed.
-/// `MIN_WRITES` is the minimum number of writes per controller.
+/// `MIN_WRITES` is the corresponding minimum of parameter writes per controller.
 const MIN_ORDERS: usize = 3;
 const MIN_WRITES: usize = 1;
 
@@ -94,7 +94,7 @@ async fn check_host(cluster: &Cluster, host: usize, instance: &ecs::ContainerIns
     let health = instance.health_status.clone().unwrap_or_default();
     ensure!(health.overall_status() == ecs::InstanceHealthCheckState::Ok, "{health:?}");
     for (program, port) in OPS_PORTS {
-        // On a busy machine a single request may miss the server's own one-second limit.
+        // Retry, because on a busy machine a single `/readyz` request may exceed the server's own one-second limit.
         let address = (cluster.hosts.address(host), port).into();
         let response =
             try_until(2 * TIMEOUT, async || http::request(TIMEOUT, address, "GET", "/readyz").await).await;

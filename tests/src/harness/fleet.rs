@@ -55,7 +55,7 @@ const BACKGROUND: [&str; 3] = [
 
 /// Warnings that are expected when a process or a host fails and comes back.
 const DISTURBANCE: [&str; 2] = [
-    // A controller without data waits until the others have elected a leader.
+    // A controller without data waits until the other controllers have elected a leader.
     "this controller cannot join the cluster yet",
     // After a partition heals, the peer receives all the cancelled HTTP/2 streams at once. If there are too many, it
     // drops the connection and a new one is opened.

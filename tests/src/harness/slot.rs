@@ -122,8 +122,8 @@ impl Slot {
         std::fs::write(self.dir.join(INSTANCES_FILE), ids.join("\n")).context("write the list of instances")
     }
 
-    /// Removes everything that tests created in this share of the machine: processes, containers, cgroups, interfaces,
-    /// mounts and files.
+    /// Removes everything that tests created in this slot: processes, containers, cgroups, interfaces, mounts and
+    /// files.
     pub fn sweep(&self) {
         // Kill in two passes, because a call to a machine driver may start a machine during the first pass.
         kill_users_of(&self.dir);

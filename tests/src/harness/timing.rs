@@ -6,8 +6,8 @@
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The environment variable that sets the election timeout to three times its default. A failover still completes
-/// before a controller disconnects its agents or a read times out.
+/// The environment variable that sets the election timeout to three times its default. That is still short enough for a
+/// failover to complete before a controller disconnects its agents or a read times out.
 pub const ELECTION_TIMEOUT: (&str, &str) = ("BERTH_ELECTION_TIMEOUT", "750ms");
 
 static USES_DEFAULTS: AtomicBool = AtomicBool::new(false);

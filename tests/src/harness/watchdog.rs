@@ -11,8 +11,8 @@ use super::wait::timeout_factor;
 /// The default time limit of a test, several times the duration of the longest test on two busy cores.
 pub const LIMIT: Duration = Duration::from_secs(480);
 
-/// A guard that limits the duration of a test from the guard's creation until it is dropped, whether the test hangs in
-/// a call, in Docker or on a process.
+/// A guard that aborts the process if it is not dropped within a time limit. This works whether the test hangs in a
+/// call, in Docker or on a process.
 #[derive(Debug)]
 pub struct Watchdog {
     _alive: Sender<()>,

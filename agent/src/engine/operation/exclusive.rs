@@ -32,16 +32,16 @@ impl Operator {
         Ok(())
     }
 
-    /// Fails if the task needs a lease and this host holds none. Also fails if one of the task's volumes is still used
-    /// by a running container, although the controllers consider that container stopped.
+    /// Fails if the task needs a lease and this host holds none. Also fails if a container that the controllers
+    /// consider stopped is still running and uses one of the task's volumes.
     pub(super) async fn check_exclusive(&self, task: &DesiredTask) -> Result<(), String> {
         if task.is_fenced && !self.lease.is_held().await {
             return Err(
                 "ResourceInitializationError: the instance holds no lease from the controllers".to_owned()
             );
         }
-        // The task may have been replaced while this host had no lease. Controllers send the current manifest before
-        // they grant a new lease, so check the manifest.
+        // The controllers may have replaced the task while this host had no lease, so check that the manifest still
+        // wants it to run. The manifest is up to date, because controllers send it before they grant a new lease.
         if task.is_fenced && self.ledger.manifest().tasks.get(&task.id).is_none_or(|task| task.stopped) {
             return Err("The task was stopped before it started".to_owned());
         }

@@ -358,7 +358,8 @@ impl Launcher {
         secrets::fetch(&self.operator.controllers, question).await
     }
 
-    /// Writes a container's file secrets on the host, and adds read-only mounts for them to `launch`.
+    /// Writes a container's file secrets on the host, and adds read-only mounts for them to the container's launch
+    /// configuration.
     async fn add_secret_files(
         &self,
         container_spec: &mut ContainerSpec,

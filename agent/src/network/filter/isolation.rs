@@ -178,7 +178,8 @@ impl Isolation {
     }
 
     fn outbound(&self, class: &Class, range: Block, virtual_ips: &[Ipv4Addr]) -> Vec<String> {
-        // The DNS resolver's packets bypass connection tracking.
+        // The first rule accepts DNS queries to the resolver, which it recognises because they bypass connection
+        // tracking.
         let mut rules = vec![
             format!("ip daddr {ENDPOINT} ct state untracked accept"),
             format!("ip daddr {ENDPOINT} tcp dport 80 accept"),

@@ -1,8 +1,9 @@
 //! Task-level cgroups, with which the kernel enforces a task's limits on all its containers together.
 //!
 //! A task's cgroup is created under the same parent as Docker's containers, so tasks with a cgroup and containers
-//! without one compete equally for CPU. Its name contains the instance and task ids, so the agent can list the cgroups
-//! from the kernel and stores nothing across restarts. Docker puts a container into the cgroup that its launch names.
+//! without one compete equally for CPU. The cgroup's name contains the instance and task ids, so the agent can list the
+//! cgroups from the kernel and stores nothing across restarts. Each container's create request tells Docker which
+//! cgroup to put it in.
 //!
 //! With Docker's `cgroupfs` driver a cgroup is a directory ([`cgroupfs`]). With the `systemd` driver it is a slice
 //! ([`slices`]).

@@ -189,9 +189,9 @@ fn log_config(log: &ecs::LogConfiguration) -> HostConfigLogConfig {
     }
 }
 
-/// Switches the container's log to non-blocking mode, with a buffer that holds several seconds of disk writes. Docker
-/// rejects blocking mode if its own configuration sets a buffer size for all containers. Returns false if the mode did
-/// not change.
+/// Switches the container's log to non-blocking mode, with a buffer that holds several seconds of disk writes. This is
+/// a fallback: Docker rejects blocking mode if the daemon's configuration sets a buffer size for all containers.
+/// Returns false if the mode did not change.
 pub(super) fn buffer_log(body: &mut ContainerCreateBody) -> bool {
     let log = body.host_config.as_mut().and_then(|host| host.log_config.as_mut());
     let Some(options) = log.and_then(|log| log.config.as_mut()) else { return false };

@@ -68,7 +68,7 @@ pub(super) async fn exit_code(client: &Client, id: &str) -> Result<Option<i32>, 
 pub(super) async fn terminate(client: &Client, runtime_id: &str, id: &str) -> Result<(), Error> {
     for signal in [Signal::HUP, Signal::KILL] {
         let Some(command) = exec_pid(client, runtime_id, id).await? else { return Ok(()) };
-        // The process may have just exited.
+        // Ignore the error, because the process may have just exited.
         let _ = kill_process_group(command, signal);
         tokio::time::sleep(limits::HANG_UP_GRACE).await;
     }

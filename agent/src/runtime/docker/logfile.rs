@@ -167,9 +167,9 @@ impl ReadPosition {
     }
 }
 
-/// Finds the log file that comes after the file with this inode. Returns whether the file with this inode still exists,
-/// and the next file. Returns `None` if there is no newer file. The search starts at the newest file, so a concurrent
-/// rotation can repeat a file but never skip one.
+/// Finds the next newer log file after the one with `inode`. Returns whether the file with `inode` still exists,
+/// together with the newer file, or `None` if there is no newer file. The search starts at the newest file, so during a
+/// concurrent rotation it may see a file twice but never skips one.
 fn file_after(path: &Path, inode: u64) -> io::Result<Option<(bool, (File, u64))>> {
     let mut next = None;
     for number in 0.. {

@@ -10,7 +10,7 @@ use super::container::Ports;
 use super::port_ranges::PublishedRange;
 use crate::runtime::ContainerSpec;
 
-/// Returns Docker's network mode for a launch.
+/// Returns Docker's network mode for a container.
 pub(super) fn mode(container_spec: &ContainerSpec) -> String {
     match (container_spec.network_mode, &container_spec.namespaces_of) {
         (ecs::NetworkMode::Awsvpc, Some(container)) => return format!("container:{container}"),

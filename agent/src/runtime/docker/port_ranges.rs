@@ -63,7 +63,7 @@ pub(super) struct PortConstraints<'a> {
     pub(super) is_free: &'a dyn Fn(bool, u16) -> bool,
 }
 
-/// Returns whether a launch needs host port ranges: it uses bridge mode and maps a port range.
+/// Returns whether a container needs host port ranges: it uses bridge mode and maps a port range.
 pub(super) fn are_needed(container_spec: &ContainerSpec) -> bool {
     container_spec.network_mode == ecs::NetworkMode::Bridge && wanted(container_spec).next().is_some()
 }
@@ -104,14 +104,14 @@ fn wanted(container_spec: &ContainerSpec) -> impl Iterator<Item = (PortRange, bo
 // === impl RangeAllocator ===
 
 impl RangeAllocator {
-    /// Chooses and reserves a host port range for each container port range of the launch.
+    /// Chooses and reserves a host port range for each of the container's port ranges.
     pub(super) fn choose(
         self: &Arc<Self>,
         container_spec: &ContainerSpec,
         port_constraints: &PortConstraints<'_>,
     ) -> Result<RangeReservation, Error> {
         let mut state = self.state.lock();
-        // An abandoned attempt may have left a reservation.
+        // Release any ports that are still reserved by an abandoned attempt to create this container.
         state.reserved.remove(&container_spec.name);
         let mut published = Vec::new();
         for (container, udp) in wanted(container_spec) {

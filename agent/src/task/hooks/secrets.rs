@@ -52,8 +52,8 @@ pub(crate) async fn fetch(
     }
 }
 
-/// Adds the fetched values to the launch, and returns the secrets that are files, by path. The container's
-/// `environment` overrides environment files, and secrets override both.
+/// Adds the fetched values to the container's launch configuration, and returns the secrets that are files, by path.
+/// The container's `environment` overrides environment files, and secrets override both.
 pub fn add(
     container_spec: &mut ContainerSpec,
     found: wire::GetContainerSecretsResponse,

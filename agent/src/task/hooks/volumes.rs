@@ -50,7 +50,8 @@ pub(super) fn add(context: &Context<'_>, container_spec: &mut ContainerSpec) {
             continue;
         };
         let source = source(context.task, volume);
-        // Docker creates a missing source path for entries of `mounts`, but rejects it for entries of `files`.
+        // If a source path is missing, Docker creates it for an entry of `mounts`, but fails for an entry of `files`.
+        // So a path that must already exist goes into `files`.
         let must_exist =
             host_path(volume).is_some() && persistent(context.task, &source).is_some_and(|it| it.must_exist);
         if must_exist { &mut container_spec.files } else { &mut container_spec.mounts }.push(Mount {

@@ -1,7 +1,8 @@
 //! Records which principal called which action on which resource, including reads.
 //!
-//! Each combination is stored once per period, however often it is called. Its position in the archive is its hash, so
-//! duplicates from several controllers, or from a controller that restarted, collapse into one record.
+//! Each combination of principal, action and resource is stored once per period, however often it occurs. A record's
+//! position in the log archive is the hash of its combination, so duplicates from several controllers, or from a
+//! controller that restarted, collapse into one record.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;

@@ -318,8 +318,8 @@ impl Call {
     }
 }
 
-/// Returns whether a request is exempt from auditing. This applies if its operation can decrypt or change data, but
-/// this particular request does not.
+/// Returns whether a request is exempt from auditing: its operation is audited only when it decrypts or changes data,
+/// and this request does neither.
 fn is_exempt((operation, request): (&Operation, &DynamicMessage)) -> bool {
     match operation.kind {
         Kind::ParameterRead => {

@@ -43,7 +43,7 @@ pub(super) enum Kind {
 /// The name prefixes of read operations, as AWS uses them.
 const READ_VERBS: [&str; 5] = ["BatchGet", "Describe", "Get", "List", "Simulate"];
 
-/// The packages that do not mirror an AWS service.
+/// The protobuf packages that do not mirror an AWS service.
 const OWN_PACKAGES: [&str; 11] =
     ["admin", "agent", "audit", "blob", "capacity", "host", "jobs", "peer", "scheduler", "traffic", "volume"];
 
@@ -145,7 +145,7 @@ impl Kind {
             "parameter_read" => Self::ParameterRead,
             other => {
                 let field = other.strip_prefix("change_with:").expect("a test parses every audit option");
-                // The table of operations is built once and never dropped.
+                // Leaking the string is harmless, because the table of operations is built once and never dropped.
                 Self::ChangeWith(field.to_owned().leak())
             }
         })

@@ -30,7 +30,7 @@ pub(crate) enum Verdict {
     Allowed,
     /// The call was rejected.
     Denied,
-    /// Allowed only because the role is in audit mode.
+    /// The policies would deny the action, but it was allowed because the role is in audit mode.
     WouldDeny,
 }
 

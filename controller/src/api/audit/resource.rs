@@ -59,14 +59,15 @@ pub(super) fn pattern(resource: &str) -> String {
             resource.rfind(':')
         }
         Some(("ecs", part)) if GENERATED.iter().any(|kind| part.starts_with(kind)) => resource.rfind('/'),
-        // Generalise an S3 object key to its prefix. Deployment assets are named by their hashes, and a state file
-        // comes with a lock file, so one exact key would not be enough.
+        // Generalise an S3 object key to its prefix, because a policy for one exact key would be too narrow. Deployment
+        // tools name uploaded assets by their hashes, and write a lock file next to their state file.
         Some(("s3", _)) => resource.rfind('/'),
         Some(("logs", _)) => resource.find(":log-stream:").map(|at| at + ":log-stream".len()),
         _ => None,
     };
     let mut pattern = String::new();
-    // Escape wildcards. Otherwise a caller could widen its suggested policy by naming the resource `*`.
+    // Escape wildcards. Otherwise a caller could name a resource `*` to widen the policy that is suggested from its
+    // recorded calls.
     for char in stem.map_or(resource, |last| &resource[..=last]).chars() {
         match char {
             '*' | '?' | '$' => pattern.extend(['$', '{', char, '}']),

@@ -133,7 +133,8 @@ impl Trail {
         registry.register("berth_audit_events_dropped", help, dropped.clone());
     }
 
-    /// Records that the current task's client failed authentication. `path` identifies the operation, if it is known.
+    /// Records that the client that the current tokio task serves failed authentication. `path` identifies the
+    /// operation, if it is known.
     pub(crate) fn unauthenticated(&self, path: Option<&str>, key: Option<&str>, code: &str, id: &RequestId) {
         let source = Source::current().unwrap_or_default();
         self.authentication_failed(source, path, key, code.to_owned(), Some(id.clone()));
@@ -145,8 +146,8 @@ impl Trail {
         self.authentication_failed(source, None, None, "InvalidSessionToken".to_owned(), None);
     }
 
-    /// Records a console login by the current task's client. `result` is the principal on success, or else the claimed
-    /// key and the exception name.
+    /// Records a console login by the client that the current tokio task serves. `result` is the principal on success,
+    /// or else the access key id that the client claimed and the exception name.
     pub(crate) fn console_login(&self, result: Result<&Principal, (Option<&str>, &str)>) {
         let mut call = Call::new(None, Source::current().unwrap_or_default());
         call.subject = Subject::ConsoleLogin;
@@ -260,7 +261,7 @@ impl Writer {
         let results: Vec<_> =
             futures::stream::iter(writes).buffer_unordered(CONCURRENT_WRITES).collect().await;
         for flush in flushes {
-            // The caller that requested the flush may have timed out.
+            // Ignore a failed send, because the caller that requested the flush may have timed out.
             let _ = flush.send(());
         }
         if results.iter().all(Result::is_ok) {

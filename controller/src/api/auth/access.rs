@@ -6,7 +6,7 @@ use berth_model::iam::access_key::Role;
 use super::super::error::{Error, Unauthenticated};
 use super::Principal;
 
-/// The health service. Its callers, load balancers and supervisors, have no access key.
+/// The health service. It is called by load balancers and supervisors, which have no access key.
 const HEALTH: &str = "/grpc.health.v1.Health/";
 const PEERS: &str = "/berth.peer.v1.Peers/";
 /// The blob service between controllers. Its handlers rely on this module to check the caller.

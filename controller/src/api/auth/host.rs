@@ -1,8 +1,8 @@
-//! Authenticates joined hosts, and restricts every agent and proxy to the resources of its credential.
+//! Authenticates joined hosts, and restricts every agent and proxy to the resources that belong to its credential.
 //!
 //! An agent's requests carry proof of an instance id (`berth_process::token::proof`), and handlers serve only that
-//! instance. This layer checks that the instance belongs to the caller's key. Sessions repeat the check for as long as
-//! they are open.
+//! instance. This layer checks that the instance belongs to the caller's key. Agent sessions repeat the check for as
+//! long as they are open.
 
 use std::sync::Arc;
 

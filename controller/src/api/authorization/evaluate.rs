@@ -147,8 +147,8 @@ impl<'a> Identity<'a> {
     fn of(principal: &'a Principal, inline: Option<&'a Document>, deployment: &'a View) -> Self {
         if let Some(assumed) = principal.assumed() {
             let mut identity = Self::of_role(&assumed.role, &assumed.session, deployment);
-            // A role without policies has default permissions. An existing session must not gain them when its role
-            // loses its last policy.
+            // A role without policies has default permissions. Deleting a role's last policy must not give those
+            // permissions to its existing sessions.
             identity.is_unrestricted &= !assumed.is_restricted;
             identity.is_audited &= !assumed.is_restricted;
             identity.is_service = assumed.is_service;
@@ -290,8 +290,8 @@ impl<'a> Identity<'a> {
         }
     }
 
-    /// Checks that `role` may be passed to tasks. Its policies must be enforced, or the tasks would have rights that no
-    /// policy grants.
+    /// Checks that `role` may be passed to tasks. The role's policies must be enforced, because otherwise the tasks
+    /// would have rights that no policy grants.
     fn may_pass(&self, role: &str) -> Result<(), String> {
         let state = if self.deployment.role(role).is_none() {
             "is not in IAM"

@@ -205,7 +205,8 @@ impl Resource {
         Self { arn: arn.into(), tags: BTreeMap::new(), keys: Vec::new(), policy: None }
     }
 
-    /// Returns the resource `*`, for actions without a resource and for references that the handler will reject.
+    /// Returns the resource `*`. It is used for actions that have no resource, and for invalid resource names, which
+    /// the handler will reject.
     pub(crate) fn any() -> Self {
         Self::new("*")
     }

@@ -167,7 +167,7 @@ impl RunningSession {
     /// Waits for the next event and handles it. Returns whether the session continues.
     async fn step(&mut self) -> bool {
         let due = self.due();
-        // The next message is still buffered if the command's input channel was full.
+        // If the next message in sequence is still buffered, it is waiting for space in the command's input channel.
         let has_waiting = self.incoming.next_buffered().is_some();
         let may_print = self.outgoing.has_room() && self.pending_output.is_empty();
         let event = tokio::select! {
@@ -270,8 +270,9 @@ impl RunningSession {
             }
             Kind::Input => match self.incoming.classify(&message) {
                 Arrival::Next => {
-                    // Acknowledge the handshake response before sending HandshakeComplete. After that message the
-                    // plugin sets up port forwarding, and stops reading permanently if anything arrives meanwhile.
+                    // Acknowledge the handshake response before sending HandshakeComplete. Once the plugin receives
+                    // HandshakeComplete it sets up port forwarding, and it stops reading permanently if anything
+                    // arrives during that setup.
                     let is_handshake = message.payload_type == payload::HANDSHAKE_RESPONSE;
                     if is_handshake {
                         self.acknowledge(&message).await;

@@ -15,7 +15,7 @@ use super::empty;
 /// The format of timestamps in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeFormat {
-    /// As a JSON number: seconds since 1970, with milliseconds.
+    /// Times are written as JSON numbers: seconds since 1970, with milliseconds.
     EpochSeconds,
     /// Times are written as RFC 3339 strings, which the XML protocols need.
     Rfc3339,

@@ -144,7 +144,7 @@ pub(super) async fn put_bucket_acl(
     request_context.configure("PutBucketAcl", input.bucket, settings).await
 }
 
-/// Parses the tags in the body of a CreateBucket request. s3s does not know this element and skips it.
+/// Parses the tags in the body of a CreateBucket request, because the s3s crate skips the `Tags` element.
 fn initial_tags(body: &[u8]) -> S3Result<BTreeMap<String, String>> {
     if body.is_empty() {
         return Ok(BTreeMap::new());

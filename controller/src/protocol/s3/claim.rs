@@ -97,7 +97,8 @@ impl Claim {
         let life_s = match self.form {
             Form::Header { .. } => return Ok(()),
             Form::Presigned { life_s, .. } => life_s,
-            // The signer's clock may be a little ahead.
+            // Allow for clock skew when computing the URL's remaining lifetime, because the signer's clock may be
+            // ahead.
             Form::Legacy { expires_unix_s } => {
                 let left =
                     |at: i64| at.saturating_sub(now_unix_ms / 1_000 + crate::protocol::sigv4::MAX_SKEW_S);

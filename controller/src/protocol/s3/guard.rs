@@ -22,8 +22,8 @@ const UNSUPPORTED: [(&str, &str); 9] = [
     ("x-amz-write-offset", "Appending to an object"),
 ];
 
-/// The S3 operations that take no subresource. s3s routes a request for an unknown subresource to one of them, and
-/// running it would destroy data.
+/// The S3 operations that take no subresource. The s3s crate routes a request for an unknown subresource to one of
+/// these operations, which would destroy data if it ran.
 const WITHOUT_SUBRESOURCE: [&str; 5] =
     ["CopyObject", "CreateBucket", "DeleteBucket", "DeleteObject", "PutObject"];
 

@@ -46,8 +46,9 @@ pub(super) async fn start_with<L: Log>(
     let stopping = CancellationToken::new();
     let bounded_clock = BoundedClock::new(clock);
     let clock = bounded_clock.clock();
-    // Sign Raft's calls with a time that ignores jumps of the host's clock, so that they stay valid after a jump. Sign
-    // the calls that compare clocks with the host's unfiltered time, because their purpose is to check that time.
+    // Sign Raft's calls with a time that ignores jumps of the host's clock, so that they stay valid after a jump. The
+    // clock comparison calls are instead signed with the host's unfiltered time, because their purpose is to check that
+    // time.
     let (witnesses, peers) = (peers.with_clock(clock.host()), peers.with_clock(clock.clone()));
     let (publisher, feed) = feed::channel();
     let time = ClusterTime::new(clock.clone(), feed.clone());

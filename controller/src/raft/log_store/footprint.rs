@@ -44,7 +44,7 @@ impl Footprint {
 
     /// Records that the entries up to `upto` were purged.
     pub(super) fn purge(&mut self, upto: u64) {
-        // Keep the last checkpoint within the purged range, because the bytes of later entries are counted from it.
+        // Keep the last recorded index in the purged range, because the sizes of later entries are measured from it.
         while self.marks.get(1).is_some_and(|mark| mark.index <= upto) {
             self.marks.pop_front();
         }

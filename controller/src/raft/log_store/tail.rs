@@ -92,16 +92,16 @@ impl Tail {
         }
     }
 
-    /// Records that all writes up to `write` are in sled, and evicts their oldest entries while the cache is over its
-    /// size limit.
+    /// Records that all writes up to sequence number `write` are in sled. While the cache is over its size limit,
+    /// evicts the oldest entries that those writes stored.
     pub(super) fn written(&mut self, write: u64) {
         while self.bytes > LOG_TAIL_BYTES && self.cached.front().is_some_and(|kept| kept.write <= write) {
             self.pop_front();
         }
     }
 
-    /// Returns the leading part of `range` that must be read from sled, and the cached entries that follow it, up to
-    /// the entry that brings their total to `bytes_max`.
+    /// Returns the leading part of `range` that must be read from sled, and the cached entries that follow it. Stops
+    /// adding cached entries once their total size reaches `bytes_max`.
     pub(super) fn read(&self, range: &Range<u64>, bytes_max: usize) -> (Range<u64>, Vec<(Entry, usize)>) {
         let start = range.start.max(self.first_index);
         let end = range.end.min(self.last.map_or(0, |last| last.index + 1));

@@ -185,8 +185,8 @@ async fn journal_only_entries_are_replayed_and_their_loss_is_detected() {
     while WatermarkFile::open(dir.path()).unwrap().recorded().last < Some(49) {
         tokio::task::yield_now().await;
     }
-    // sled writes to its file at arbitrary times. Copy only the journal and the file that records the synced position,
-    // as if sled had not written since the first copy.
+    // sled writes to its file at arbitrary times. To simulate that it has written nothing since the earlier copy of its
+    // files, copy only the journal and the file that records how far the log is synced.
     for left in [&whole, &damaged] {
         copy([SYNCED, "raft/journal"], dir.path(), left.path());
     }

@@ -66,7 +66,7 @@ impl WatermarkFile {
         self.recorded
     }
 
-    /// Writes to the watermark file that the Raft log is durable up to `reach`. Does not sync that file.
+    /// Records in the watermark file that the Raft log is durable up to `watermark`. Does not sync that file.
     pub(super) fn record(&mut self, watermark: Watermark) -> io::Result<()> {
         if watermark != self.recorded {
             self.file.write_all_at(&encode(&watermark), 0)?;
@@ -76,8 +76,8 @@ impl WatermarkFile {
         Ok(())
     }
 
-    /// Lowers the record of how far the log is synced to `last`, and syncs that record. Called before later entries are
-    /// truncated.
+    /// Lowers the watermark (the last log index known to be synced) to `last`, and syncs the watermark file. Called
+    /// before the entries after `last` are truncated.
     pub(super) fn lower(&mut self, last: Option<u64>) -> io::Result<()> {
         if self.recorded.last > last {
             self.record(Watermark { last, ..self.recorded })?;
@@ -86,13 +86,12 @@ impl WatermarkFile {
         Ok(())
     }
 
-    /// Returns whether the file that records how far the log is synced has itself been unsynced for at least
-    /// `MAX_SYNC_DELAY`.
+    /// Returns whether an update to the watermark file has remained unsynced for at least `MAX_SYNC_DELAY`.
     pub(super) fn is_overdue(&self) -> bool {
         self.dirty_since.is_some_and(|since| since.elapsed() >= MAX_SYNC_DELAY)
     }
 
-    /// Returns whether the file that records how far the log is synced has itself any unsynced updates.
+    /// Returns whether the watermark file has unsynced updates.
     pub(super) fn is_dirty(&self) -> bool {
         self.dirty_since.is_some()
     }

@@ -44,8 +44,8 @@ impl Entries {
         Some(Self { vote: request.vote, before: request.prev_log_id, last })
     }
 
-    /// Converts the response to the original request into a response to the retried request `asked`. If `asked` has
-    /// more entries than the original, success becomes partial success.
+    /// Converts the response to the original request into a response to the retried request, `requested`. If the retry
+    /// has more entries than the original, success becomes partial success.
     pub(super) fn adapt_response(
         &self,
         answer: AppendEntriesResponse<ControllerId>,
@@ -72,8 +72,8 @@ impl Pending {
         &self.entries
     }
 
-    /// Returns whether the response to this pending call can also answer the new request `asked`. It can if `asked`
-    /// comes from the same leader and has the same entries, possibly followed by more.
+    /// Returns whether the response to this pending call can also answer the new request, `requested`. It can if the
+    /// new request comes from the same leader and has the same entries, possibly followed by more.
     pub(super) fn can_satisfy(&self, requested: &Entries) -> bool {
         let (vote, before, last) = (self.entries.vote, self.entries.before, self.entries.last);
         let begins_alike = vote == requested.vote && before == requested.before;

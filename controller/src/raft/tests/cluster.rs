@@ -145,7 +145,8 @@ async fn an_unreachable_controller_is_logged_once() {
     }
     let again = cluster.restart(away).await;
     again.wait_for_key("99").await;
-    // The leader logs the recovery only when it gets the follower's acknowledgement, which may be later.
+    // The leader logs that the follower is reachable again only when it gets the follower's acknowledgement, which may
+    // not have arrived yet.
     let reported = async {
         while !captured.contains(REACHABLE_MESSAGE) {
             controllers[0].put("once more").await.unwrap();

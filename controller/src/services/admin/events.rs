@@ -138,8 +138,8 @@ fn event(entry: &HistoryEntry) -> pb::Event {
     }
 }
 
-/// Rewords a stored history message for display. The text that `apply` stores must be identical on controllers of every
-/// version.
+/// Rewords a stored history message for display. The stored wording cannot be changed, because `apply` must store
+/// identical text on controllers of every version.
 fn reworded(message: &str) -> String {
     const PHRASES: [(&str, &str); 3] = [
         (" is to stop: ", " is stopping: "),

@@ -82,7 +82,8 @@ pub(super) async fn open(
                 && let Some(line) = record.line()
             {
                 let noted = add_history_entry(&parts.parts, region.as_ref(), place.task, line);
-                // A failure is ignored, because the controller's log records the outcome anyway.
+                // Ignore a failure to write the history entry, because the controller's log records the session's
+                // outcome anyway.
                 let _ = timeout(HISTORY_WRITE_TIMEOUT, noted).await;
             }
             yield output;

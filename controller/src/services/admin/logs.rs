@@ -78,7 +78,8 @@ pub(super) async fn read(
         streams.push(shared.parts.logs.open(instance, open).await.map_err(Error::from)?);
     }
     let chunks = stream::select_all(streams);
-    // Count against the limit on open streams until the client disconnects or the logs end. Both drop the stream.
+    // Hold the permit, so that this stream counts against the limit on open streams. The stream is dropped when the
+    // client disconnects or the logs end.
     let chunks = chunks.map(move |chunk| {
         let _slot = &slot;
         chunk

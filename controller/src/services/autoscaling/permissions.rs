@@ -95,7 +95,8 @@ fn instances_and_tags(operations: &mut Operations) {
         needs.on(group_of(request.instance_id(), needs.view));
     });
     declare!(operations, TerminateInstanceInAutoScalingGroupRequest, |request, needs| {
-        // The handler rejects instances that are not in the named group.
+        // Authorising against the named group is enough, because the handler rejects instances that are not in that
+        // group.
         needs.on(match &request.auto_scaling_group_name {
             Some(name) => group(name, needs.view),
             None => group_of(request.instance_id(), needs.view),
@@ -123,7 +124,7 @@ fn launch(
     let overrides = mixed.into_iter().flat_map(|mixed| &mixed.overrides);
     needs.keys("autoscaling:InstanceTypes", overrides.filter_map(|item| item.instance_type.as_ref()));
     let Some(reference) = template.or_else(|| mixed?.launch_template_specification.as_ref()) else { return };
-    // User data runs as root on the host.
+    // Using a launch template counts as host access, because its user data runs as root on the host.
     needs.key("berth:host-access", true);
     needs.key("autoscaling:LaunchTemplateVersionSpecified", reference.version().parse::<u32>().is_ok());
     let view = needs.view;

@@ -48,8 +48,8 @@ impl Group for Groups {
                 view.asg().groups().filter(|group| group.tuning.backs_fargate || is_near(&group.name));
             groups.for_each(|group| poke(&group.name));
         } else if let Change::Instance { id, .. } = change {
-            // Reconcile the group only for a machine that is joining or leaving, because the container instance of a
-            // busy host changes with every task.
+            // When a container instance changes, reconcile its group only if the machine is joining or leaving. The
+            // instance of a busy host changes with every task.
             let name = view.instance(*id).map(|instance| instance.spec.ec2_instance_id()).unwrap_or_default();
             let is_settled = machine_of(view, *id).is_some_and(|machine| machine.is_active());
             view.asg()

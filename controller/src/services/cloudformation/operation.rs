@@ -15,7 +15,8 @@ use super::session::{
 use super::{find, format_problems, source};
 use crate::api::error::Error;
 
-/// The maximum size of the problem list in an error. gRPC sends it in headers, twice.
+/// The maximum size of the list of problems in an error message. It is small because gRPC sends the message twice, both
+/// times in headers.
 const ERROR_BYTES: usize = 2500;
 
 /// The ids of a stack and of its operation.

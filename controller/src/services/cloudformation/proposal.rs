@@ -88,7 +88,7 @@ pub(super) async fn propose(
     })
     .await?;
     problems.extend(found);
-    // If the template has problems, the preview would only repeat them.
+    // Ignore the preview's problems if the template itself has problems, because they would be duplicates.
     problems.extend(preview.problems.into_iter().filter(|_| blueprint.problems().is_empty()));
 
     let inputs = blueprint.inputs();

@@ -90,8 +90,8 @@ pub(super) fn check_updatable(stack: &Stack) -> Result<(), ApiError> {
     Err(invalid(format!("Stack:{} is in {} state and can not be updated.", stack.id, stack.status.name())))
 }
 
-/// Returns the precondition for a command on this stack. If an operation is running, the precondition stays true until
-/// that operation enters another phase.
+/// Returns the precondition for a command on this stack. If an operation is running, it must still be in the same
+/// phase. Otherwise the stack must be unchanged.
 pub(super) fn origin(stack: &Stack) -> Origin {
     stack
         .running()
@@ -206,8 +206,8 @@ impl Session {
         Ok((subject, Origin::Generation(stack.generation)))
     }
 
-    /// For a request about a stack that does not exist yet, returns a `TargetStack` that stands for the stack, and the
-    /// precondition of the command that creates it.
+    /// For a stack that does not exist yet, returns a placeholder `TargetStack` and the precondition for the command
+    /// that creates the stack.
     pub(super) fn absent(
         &self,
         name: &str,

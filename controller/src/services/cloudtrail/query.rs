@@ -56,7 +56,7 @@ impl<'a> Query<'a> {
         let size = size.and_then(|size| usize::try_from(size).ok()).ok_or_else(|| {
             ApiError::new(Exception::InvalidMaxResults, format!("MaxResults must be between 1 and {PAGE}."))
         })?;
-        // Event times are whole seconds, and both ends are inclusive.
+        // Event times are whole seconds, and both ends of the time range are inclusive.
         let (start, end) = (request.start_time.map(|it| it.seconds), request.end_time.map(|it| it.seconds));
         if start.zip(end).is_some_and(|(start, end)| start > end) {
             return Err(ApiError::new(Exception::InvalidTimeRange, "StartTime must not be after EndTime."));

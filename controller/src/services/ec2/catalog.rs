@@ -55,8 +55,8 @@ pub(super) fn images(
         public: Some(true),
         ..self::image(one.id(), one.name, one.owner(), one.architecture())
     });
-    // Existing configurations name AWS's AMIs by id, and Terraform looks them up, so return a placeholder image for
-    // each.
+    // Existing Terraform configurations refer to AWS's AMIs by id and look them up, so return a placeholder image for
+    // each such id.
     let is_copied = |id: &&String| {
         image::is_id(id) && !image::is_driver_image(id) && image::optimized().all(|one| one.id() != **id)
     };

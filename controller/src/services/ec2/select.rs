@@ -9,7 +9,7 @@ use berth_proto::ec2::v1 as pb;
 mod filter;
 pub(super) mod vpc;
 
-/// Collects a request's filters and paging fields, and optionally its ids, into an `Selection`.
+/// Collects a request's filters and paging fields, and optionally its ids, into a `Selection`.
 macro_rules! page {
     ($request:ident) => {
         page!($request, &[])

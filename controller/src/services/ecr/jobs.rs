@@ -49,7 +49,7 @@ impl Worker for Collector {
 
     fn settings(&self) -> Settings {
         let interval = self.0.0.parts.blobs.grace().clamp(RETRY_INTERVAL, COLLECT_INTERVAL);
-        // Image expiry is never urgent, and must leave threads for the planners.
+        // Limit concurrency: image expiry is never urgent, and must leave compute threads free for the planners.
         Settings { concurrency: 2, ..Settings::new("image-expiry", interval) }
     }
 

@@ -28,13 +28,13 @@ use crate::region::SelectedRegion;
 /// The user name that goes with a registry password. Source: ECR API.
 pub(crate) const USER: &str = "AWS";
 
-/// Source: ECR API, `GetAuthorizationToken`.
+/// How long a registry password is valid. Source: ECR API, `GetAuthorizationToken`.
 const PASSWORD_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 const DOWNLOAD_LIFETIME: Duration = Duration::from_secs(3_600);
 const PASSWORD_SUBJECT: &str = "ecr password";
 const DOWNLOAD_SUBJECT: &str = "ecr download";
 
-/// A user name and a password in a secret. ECR's pull-through cache calls the password `accessToken`.
+/// Registry credentials as stored in a secret. ECR's pull-through cache calls the password `accessToken`.
 #[derive(Deserialize)]
 pub(super) struct Credentials {
     pub(super) username: String,

@@ -110,8 +110,8 @@ impl Ecs {
         }
     }
 
-    /// Wakes the drain reconciler if the instance is interrupted, or accepts Spot tasks only during certain hours. Also
-    /// wakes the service reconciler for the services of the instance's interrupted tasks.
+    /// Wakes the drain reconciler if the instance is interrupted or if it accepts Spot tasks only during certain hours.
+    /// Also wakes the service reconciler for each service that has an interrupted task on the instance.
     fn wake_interrupted(&self, view: &State, id: InstanceId) {
         let Some(instance) = view.instance(id) else { return };
         if instance.has_attribute(HOURS) || instance.has_attribute(INTERRUPTED) {

@@ -52,7 +52,7 @@ struct AttemptFailure {
     failure: Failure,
     /// The minimum delay before a retry, as requested by the target.
     min_delay: Duration,
-    /// The maximum age of the event at a retry, regardless of the retry policy.
+    /// If set, the delivery is not retried once the event is older than this, regardless of the retry policy.
     max_event_age: Option<Duration>,
 }
 
@@ -157,8 +157,8 @@ impl Call<'_> {
             (&self.job.client, self.origin.principal(), self.target_region.region());
         match (&self.delivery.target.role_arn, self.origin, &self.delivery.target.destination) {
             (Some(role), ..) => client.assume(role, service, &self.source_arn, region),
-            // A schedule without a role may run its task, because `berth schedule create` checked that the schedule's
-            // creator may.
+            // A schedule without a role may run its task, because `berth schedule create` already checked that the
+            // schedule's creator has permission to run it.
             (None, Origin::Schedule { .. }, Destination::Task { .. }) => Ok(client.service(service, region)),
             (None, ..) => Err(permanent("AccessDeniedException", "The target has no role.")),
         }

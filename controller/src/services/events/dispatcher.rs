@@ -41,8 +41,8 @@ struct QueueRun {
     /// The deliveries that are being attempted, or whose results are waiting to be recorded.
     taken: BTreeSet<Slot>,
     running: usize,
-    /// The maximum number of concurrent delivery attempts for this queue. It drops to 1 to test whether a failing queue
-    /// has recovered, and to 0 after an attempt that will be retried.
+    /// The maximum number of concurrent delivery attempts for this queue. It is 1 while probing whether a failing queue
+    /// has recovered, and 0 after a failure that will be retried.
     limit: usize,
     /// The results of finished delivery attempts, waiting to be proposed to the Raft log.
     finished: Vec<AttemptResult>,

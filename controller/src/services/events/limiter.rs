@@ -16,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The concurrency and rate limits of delivery attempts, in total and per destination.
 pub(super) struct Limiter {
     all: Arc<Semaphore>,
-    /// The permits for low-priority delivery attempts: half as many as for all attempts together.
+    /// The semaphore for low-priority delivery attempts. It limits them to half of the total concurrency.
     low: Arc<Semaphore>,
     /// The concurrency and rate limits of each delivery destination, by ARN.
     destinations: Mutex<BTreeMap<String, Arc<DestinationLimit>>>,

@@ -35,8 +35,8 @@ fn put(request: &pb::PutJobRequest, needs: &mut Needs<'_>) {
     let key = JobKey::Schedule(group.to_owned(), schedule.to_owned());
     on_existing(&key, needs);
     let in_cluster = |resource: Resource| match name::cluster(Some(&task.cluster), state) {
-        // Set the condition key per resource. A request-wide key would also apply to the schedule that is being
-        // replaced.
+        // Set the `ecs:cluster` condition key per resource. If it were set for the whole request, it would also apply
+        // to the existing schedule that is being replaced.
         Ok(cluster) => resource.key("ecs:cluster", state.scope().cluster(&cluster)),
         Err(_) => resource,
     };

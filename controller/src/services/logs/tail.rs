@@ -34,7 +34,7 @@ const MAX_SESSION_DURATION: Duration = Duration::from_secs(3 * 60 * 60);
 /// How far each poll overlaps the previous one. An event whose arrival is delayed by up to this time is still shown.
 const OVERLAP_MS: i64 = 10_000;
 
-/// The maximum number of log events that one poll of a live tail session reads for each entry of `Session::watched`.
+/// The maximum number of log events that a live tail session reads from each log group in one poll.
 const EVENTS_PER_POLL: u32 = 1_000;
 
 /// The events that were already sent and that a later poll could find again. Each entry holds the event's position, its

@@ -18,8 +18,7 @@ pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Gr
 }
 
 fn plan_expiry(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {
-    // Buckets are shared by all regions, so only the reconcile run for the home region plans the expiry of their
-    // objects.
+    // Buckets are shared by all regions, so plan object expiry only once, when reconciling the home region.
     if view.region().is_some() {
         Plan::default()
     } else {

@@ -49,7 +49,7 @@ const SKIPPED: [&str; 5] = [
 struct Run {
     seed: u64,
     controller: Controller,
-    /// Held only because CloudFormation's handlers need a `Client` to exist.
+    /// Never read. This field only keeps alive the `Client` that CloudFormation's handlers need.
     _client: Client,
     generator: Generator,
     /// The requests that succeeded or produced a new error, by gRPC method path. The fuzzer mutates them to make new
@@ -164,8 +164,8 @@ impl Run {
                 }
                 Err(error) => Err(error),
             };
-            // Only the first fuzzing round must succeed. Later rounds find the global resources that the first round
-            // has already created and mutated.
+            // The seed requests must succeed only in the first fuzzing round. In later rounds they may conflict with
+            // global resources that the first round created and mutated.
             if let Err(error) = outcome
                 && region == REGIONS[0]
             {
@@ -204,7 +204,8 @@ impl Run {
                 Ok(())
             }
             Err(status) => {
-                // A panic in a handler or in `apply` resets the stream.
+                // Treat these status codes as test failures. A panic in a handler or in `apply` shows up here as a
+                // reset gRPC stream.
                 if matches!(status.code(), Code::Unknown | Code::Internal | Code::Unauthenticated) {
                     let request: String = request.to_string().chars().take(1_000).collect();
                     self.failures.push(format!(

@@ -187,8 +187,8 @@ impl Job {
         let heartbeats = async {
             loop {
                 sleep(HEARTBEAT).await;
-                // A copy may take hours, so keep the job from timing out. The user sees its progress, and can cancel
-                // it.
+                // A copy may take hours, so keep the job from timing out. The user can see the operation's progress and
+                // cancel it.
                 crate::job::progress();
                 if let Err(cancelled @ Failure::Permanent(_)) = self.heartbeat().await {
                     return cancelled;

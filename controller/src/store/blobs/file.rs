@@ -32,7 +32,8 @@ pub(super) fn stream(file: Arc<File>, range: Range<u64>) -> ByteStream {
                 let rest = move || file.read_exact_at(&mut buffer[cached..], at + cached as u64).map(|()| buffer);
                 buffer = blocking(rest).await?;
             } else if at > range.start {
-                // Yield, so that Raft's tasks can run: with a fast client, this stream would never wait.
+                // Yield so that Raft's tasks can run. Otherwise, with cached data and a fast client, this stream would
+                // never give up its thread.
                 tokio::task::yield_now().await;
             }
             at += length as u64;

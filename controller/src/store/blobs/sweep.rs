@@ -174,8 +174,8 @@ impl Sweeper {
                     .has(&BlobInfo { digest: digest.clone(), size: sweep_inputs.referenced[&digest] })
                     .await?
             {
-                // Delete the local file only in the next garbage collection. A collection of the bucket that started
-                // from an older cluster state may be about to delete the bucket's copy.
+                // Delete the local file only in the next garbage collection pass, because a concurrent pass over the
+                // bucket, based on an older cluster state, may be about to delete the bucket's copy.
                 self.moved.insert(digest.clone());
                 if moved.contains(&digest) {
                     blocking(move || disk.remove_if(&digest, |_| true)).await.map_err(Error::disk)?;

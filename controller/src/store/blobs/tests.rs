@@ -188,8 +188,8 @@ async fn a_commit_that_races_the_sweep_wins() {
         let basis = fixture.sweep_inputs(&[&used]);
         fixture.sweep(&mut sweeper, &basis).await;
         assert!(fixture.blobs.is_available(&gone).await, "one sweep deletes nothing");
-        // Garbage collection has already read the replicated state and marked the blob as unreferenced. So it does not
-        // see the command that refers to this new upload.
+        // Upload the blob again after garbage collection has read the replicated state and marked the blob as
+        // unreferenced. The collector therefore does not see the command that refers to the new upload.
         fixture.put(b"again").await;
         fixture.sweep(&mut sweeper, &basis).await;
         for (blob, content) in [(&again, "again"), (&used, "used"), (&young, "young")] {

@@ -33,8 +33,8 @@ pub(super) fn is_read_quorum<'a>(
     silent == 0 || whole > max_missing_voters(most)
 }
 
-/// Raises the voter counts that a log archive disk has recorded to at least `voters`. Returns the updated record, or
-/// `None` if nothing changes.
+/// Raises the maximum numbers of Raft voters in a log archive's completeness record to at least `voters`. Returns the
+/// updated record, or `None` if nothing changes.
 pub(super) fn updated_mark(mark: &Mark, voters: usize) -> Option<Mark> {
     let voters = u32::try_from(voters).unwrap_or(u32::MAX);
     let since = if mark.voters_since == 0 { 0 } else { mark.voters_since.max(voters) };

@@ -45,10 +45,10 @@ pub(super) struct Inner {
     pub(super) database: Database,
     /// The [`pb::LogStreamRecord`] of each stream, keyed by group id and stream name.
     pub(super) streams: Keyspace,
-    /// The numbers by which this disk identifies deleted log streams whose events have not been removed yet.
+    /// The local stream numbers of deleted log streams whose events have not been removed from this disk yet.
     pub(super) garbage: Keyspace,
     pub(super) slices: Slices,
-    /// The stored copy of the disk's metadata (`known`), keyed by field name.
+    /// The on-disk copy of `metadata`, keyed by field name.
     pub(super) metadata_store: Keyspace,
     /// The disk's metadata, shared with [`Files`].
     pub(super) metadata: Arc<RwLock<DiskMetadata>>,

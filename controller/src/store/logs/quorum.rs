@@ -315,7 +315,7 @@ impl HasMark for pb::MeasureLogGroupsResponse {
     }
 }
 
-/// The value assumed for how complete a controller's log archive is, if that controller is too old to report it.
+/// The log archive completeness status that is assumed for a controller whose version is too old to report one.
 const UNMARKED: pb::LogArchiveMark = pb::LogArchiveMark { is_whole: true, voters: 0, voters_since: 0 };
 
 fn unavailable(error: impl std::fmt::Display) -> Unavailable {

@@ -13,8 +13,8 @@ const SLICES: u64 = 16;
 /// The minimum size at which a partition of the log archive counts as full, however little space the archive has.
 const MIN_SLICE_BYTES: u64 = 1 << 20;
 
-/// The archive's maximum size is divided by this number, and clamped to the bounds below, to give the memtable size of
-/// each partition. The memtable buffers the newest events in memory.
+/// Each partition's memtable size is the archive's maximum size divided by this number, clamped to the bounds below.
+/// The memtable buffers the newest events in memory.
 const MEMTABLE_DIVISOR: u64 = 64;
 const MAX_MEMTABLE_BYTES: u64 = 8 << 20;
 const MIN_MEMTABLE_BYTES: u64 = 256 << 10;

@@ -46,7 +46,7 @@ pub enum WriteError {
          {least}"
     )]
     Outdated {
-        /// The version of the Raft membership that the writer assumed when it sent the write.
+        /// The number of the Raft membership that the sending controller used for this write.
         membership: u64,
         /// The number of the oldest Raft membership (set of voters) for which this disk accepts writes.
         least: u64,

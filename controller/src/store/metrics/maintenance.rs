@@ -20,8 +20,8 @@ use crate::disk_budget::DiskSpace;
 /// The interval at which new data points are written to disk. A crash loses this much data locally, but the other
 /// controllers still have it.
 const PERIOD: Duration = Duration::from_secs(10);
-/// How many minutes after its end a block file is written. A data point that arrives even later causes the file to be
-/// rewritten.
+/// A block file is written this many minutes after the end of the period that it covers. A data point that arrives even
+/// later causes the file to be rewritten.
 const MAX_LATE_MINUTES: u32 = 60;
 /// The minimum interval between log messages about failed disk writes.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -170,9 +170,9 @@ impl Head {
         closing
     }
 
-    /// Drops the in-memory data points that are older than the block with number `open`, and returns the rest as
-    /// journal records. Data points that arrived while the block files were being written are kept, because the files
-    /// may lack them.
+    /// Drops the in-memory data points that are older than the block with number `open`, except those that arrived
+    /// while the block files were being written, because the files may lack them. Returns the remaining data points as
+    /// journal records.
     fn truncate_before(&mut self, open: u32) -> Vec<Record> {
         self.recent.values_mut().for_each(|minutes| *minutes = minutes.split_off(&(open * MINUTES)));
         for (key, minute, stats) in self.unwritten.iter().filter(|(_, minute, _)| *minute < open * MINUTES) {

@@ -131,7 +131,7 @@ pub(crate) async fn alarm(api: &Api) {
     api.must_call("cloudwatch.PutMetricAlarm", request).await;
 }
 
-/// Creates the schedule `tick`. The command of each task is its fire time.
+/// Creates the schedule `tick`. Each task that it starts has its scheduled time as its command.
 pub(crate) async fn schedule(api: &Api, cron: &str) {
     definition(api, "tick", EXITING_IMAGE).await;
     let request = json!({

@@ -43,7 +43,8 @@ impl<'a> Waiter<'a> {
         Duration::from_secs(self.deadline.saturating_duration_since(Instant::now()).as_secs())
     }
 
-    /// Waits until a deleted service has no tasks. Returns the service if it is active.
+    /// If the service was deleted and is still draining, waits until its tasks have stopped. Returns the service only
+    /// if it is active.
     pub(super) async fn until_not_draining(&self, name: &str) -> Result<Option<ecs::Service>, Failure> {
         loop {
             match deployed::service(&self.session, name).await? {

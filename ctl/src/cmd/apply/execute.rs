@@ -147,7 +147,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Frees the ports and volumes that another service in the applied file may take over.
+    /// Frees ports and volumes that are no longer needed, so that other services in the applied file can take them
+    /// over.
     async fn release(&self) -> Result<(), Failure> {
         let session = self.session;
         let gone = || self.plan.steps.iter().filter(|step| step.kind == Kind::Removed).map(|step| &step.name);

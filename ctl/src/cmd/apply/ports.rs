@@ -1,6 +1,7 @@
 //! The load balancers that publish the ports of one service.
 //!
-//! A port whose target group is still attached is left alone, so the weights of a canary and rules added by hand survive an apply.
+//! A port whose target group is still attached to the service is left unchanged, so that `berth apply` preserves canary
+//! weights and manually added rules.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +23,8 @@ use group::Group;
 
 /// The tag that names the cluster and service of a load balancer.
 const SERVICE: &str = "berth:service";
-/// The number of a service's ports that get their own load balancer. Further TCP and UDP ports share load balancers,
-/// because a region allows only a few.
+/// The maximum number of a service's ports that each get their own load balancer. Further TCP and UDP ports share load
+/// balancers, because the number of load balancers per region is limited.
 const MAX_DEDICATED_BALANCERS: usize = 5;
 /// The maximum number of listeners on a shared load balancer. Source: ELB quotas, "Listeners per Network Load
 /// Balancer".
@@ -105,8 +106,8 @@ impl<'a> Ports<'a> {
         self.desired.iter().map(attachment).collect()
     }
 
-    /// Deletes the obsolete load balancers that listen on a port selected by the predicate `ports`, or that have no
-    /// listeners.
+    /// Deletes each obsolete load balancer that has no listeners, or that listens on a port for which `ports` returns
+    /// true.
     pub(super) async fn release(
         &self,
         session: &Session,
@@ -130,8 +131,8 @@ impl<'a> Ports<'a> {
     ) -> Result<Vec<ecs::LoadBalancer>, Failure> {
         let groups = self.desired.iter().map(|(_, port)| Group::new(self.service, port, definition));
         let groups = groups.collect::<Result<Vec<_>, _>>()?;
-        // Release only the old ports that are reused. The other old ports stay open until the new ports are open, in
-        // case a new port is already taken.
+        // Close an old port now only if its number is needed again. The remaining old ports stay open until the new
+        // ports are open, because opening a new port fails if it is already taken.
         let is_reused = |at: i32| self.desired.iter().any(|(_, port)| i32::from(port.at) == at);
         self.release(session, is_reused).await?;
         let mut attachments = Vec::new();

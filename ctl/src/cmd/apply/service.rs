@@ -95,8 +95,8 @@ pub(super) fn check_updatable(
     Ok(())
 }
 
-/// Returns whether a service that already runs the right task definition needs no update. `attached` are the target
-/// groups of its published ports.
+/// Returns whether a service is up to date, given that it already runs the right task definition. `attached` holds the
+/// target groups of the service's published ports.
 pub(super) fn matches(
     desired_service: &DesiredService,
     attached: Vec<ecs::LoadBalancer>,

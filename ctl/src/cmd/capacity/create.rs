@@ -80,8 +80,8 @@ impl Create {
         created: &mut Vec<CreatedResource>,
     ) -> Result<(), Failure> {
         let name = self.name.as_str();
-        // Read the cluster before the group, so that a machine of this group that joins meanwhile is not counted as an
-        // unrelated host.
+        // Read the cluster before the capacity group. In the opposite order, a machine of the group that joins between
+        // the two reads would be counted as a host outside the group.
         let cluster = provider::cluster(session).await?;
         let known = super::describe(session, name).await?;
         let is_first = self.is_first_capacity(session, &cluster, &known.machines).await?;

@@ -62,8 +62,8 @@ fn entries(reader: Reader, root: &Path) -> io::Result<(Option<PathBuf>, Vec<Path
             continue;
         };
         check_parents(root, &path)?;
-        // Allow hard links only to files copied from this archive. Others could expose a local file, or make a symbolic
-        // link resolve from a different directory.
+        // Allow hard links only to files copied from this archive. A hard link to anything else could expose a local
+        // file, or place a symbolic link in another directory, where it would resolve differently.
         let source = entry.link_name()?.and_then(|source| relative(&source));
         let links_to_copied_file = source.is_some_and(|source| files.contains(&source));
         match entry.header().entry_type() {

@@ -142,7 +142,7 @@ impl Delete {
             if !self.unused {
                 break;
             }
-            // Deleting an image index leaves its per-platform images unused, so select the images to delete again.
+            // Repeat the selection, because deleting an image index can leave its per-platform images unused.
             references = self.select(name, &images(session, &name.repository).await?)?;
         }
         Ok(deleted)

@@ -31,7 +31,7 @@ Examples:
   berth instance drain 3f2a91c0b7e4 --deadline 5m --stop-standalone --wait
   berth instance activate 3f2a91c0b7e4")]
 pub(crate) struct Drain {
-    /// Instance IDs, ID prefixes or ARNs
+    /// Host names, instance IDs, ID prefixes or ARNs
     #[arg(required = true)]
     instances: Vec<String>,
     /// Stop remaining service tasks after this time, regardless of their deployment configuration

@@ -21,7 +21,7 @@ Examples:
   berth instance interrupt 3f2a91c0b7e4 --end
   berth instance attribute put 3f2a91c0b7e4 berth.spot-hours=20:00-06:00")]
 pub(crate) struct Interrupt {
-    /// Instance IDs, ID prefixes or ARNs
+    /// Host names, instance IDs, ID prefixes or ARNs
     #[arg(required = true)]
     instances: Vec<String>,
     /// End the interruption and allow Spot tasks again

@@ -30,8 +30,8 @@ pub(in crate::cmd) async fn create_missing(
             CreateTargetGroupRequest { tags: owner::elb(session), ..alternate_group_request(group) };
         let made = session.client.call(request).await?.target_groups.into_iter().next();
         let made = made.unwrap_or_default();
-        // An alternate target group that is in use may be left over from an earlier service of the same name. In that
-        // case one listener rule still forwards to both target groups.
+        // If the alternate target group is already in use, accept it only if one listener rule forwards to both target
+        // groups. That shows it is left over from an earlier service of the same name.
         if !made.load_balancer_arns.is_empty()
             && !rules.iter().any(|rule| forwards_to(rule, &arn) && forwards_to(rule, made.target_group_arn()))
         {

@@ -102,7 +102,7 @@ pub(crate) struct Run {
 pub(crate) struct Start {
     /// The task definition: family, family:revision or ARN
     task_definition: String,
-    /// Instance IDs, ID prefixes or ARNs
+    /// Host names, instance IDs, ID prefixes or ARNs
     #[arg(long = "instance", required = true, value_delimiter = ',', value_name = "ID,...")]
     instances: Vec<String>,
     #[command(flatten)]

@@ -63,8 +63,8 @@ fn a_count_follows_the_metric_within_its_bounds() {
         (&requests, 12, 12, (2, 20), 0.0, 2),
         (&requests, 3, 3, (0, 20), 0.0, 0),
         (&Metric::Cpu, 12, 12, (2, 20), NONE, 12),
-        // A desired count outside the minimum and maximum is corrected only if the policy scales in the direction of
-        // that range.
+        // A desired count above the maximum is corrected only when the policy scales in, and a count below the minimum
+        // only when the policy scales out.
         (&Metric::Cpu, 30, 30, (1, 20), 50.0, 20),
         (&Metric::Cpu, 30, 30, (1, 20), 90.0, 30),
         (&Metric::Cpu, 1, 1, (3, 20), 30.0, 1),

@@ -167,8 +167,8 @@ fn predefined(given: &pb::PredefinedMetricSpecification, view: &State) -> Result
     let kind = given.predefined_metric_type();
     let label = given.resource_label();
     let metric = match kind {
-        // Standard and high-resolution metrics are treated alike, because Berth samples more often than even high
-        // resolution requires.
+        // Standard and high-resolution metrics are treated alike, because Berth's sampling interval is shorter than the
+        // period of either.
         "ECSServiceAverageCPUUtilization" | "ECSServiceAverageCPUUtilizationHighResolution" => Metric::Cpu,
         "ECSServiceAverageMemoryUtilization" | "ECSServiceAverageMemoryUtilizationHighResolution" => {
             Metric::Memory

@@ -90,8 +90,8 @@ impl<'a> Planner<'a> {
         };
         let standalone = || self.standalone_task(machine).filter(|_| cause == Cause::ScaleIn);
         if let Some(reason) = pinned_by(self.view, machine, self.now).or_else(standalone) {
-            // Cancel the machine's removal if its host is connected. A lost host still holds its volumes, so wait until
-            // the host returns or the volumes are released.
+            // Something blocks the machine's removal, so cancel the removal if the host is connected. If the host is
+            // lost, it still holds its volumes, so wait until it returns or the volumes are released.
             return instance.connected.then_some(Step::Keep(reason));
         }
         if machine.phase == Phase::Joined {

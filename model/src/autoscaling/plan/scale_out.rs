@@ -84,8 +84,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Raises the desired capacity to cover the machines in use. After failed launches, lowers it if no task needs the
-    /// missing machines any more. Returns whether the desired capacity changed.
+    /// Raises the desired capacity to cover the machines in use. After failed launches, lowers the desired capacity if
+    /// no task still needs the machines that failed to launch. Returns whether the desired capacity changed.
     fn correct_desired(&mut self, active: u32, for_tasks: u32) -> bool {
         let group = self.group;
         let mut desired = group.desired.max(self.target().min(active));
@@ -123,7 +123,8 @@ impl<'a> Planner<'a> {
         if self.group.is_suspended("Launch") {
             return Some("The process Launch is suspended.".to_owned());
         }
-        // Stop launching at twice the maximum size, so that machines that cannot be deleted do not pile up.
+        // Stop launching once the group has twice its maximum size, counting machines being removed. Otherwise machines
+        // that cannot be deleted would pile up.
         if count(self.machines.len()) >= self.group.max.saturating_mul(2) {
             return Some(
                 "It has twice its maximum size, including machines that are being removed.".to_owned(),

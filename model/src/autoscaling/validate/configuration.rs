@@ -28,7 +28,8 @@ pub fn find<'a>(name: &str, view: &'a State) -> Result<&'a LaunchTemplate, ApiEr
     found.ok_or_else(|| ApiError::invalid(format!("Launch configuration name not found - {name:.255}")))
 }
 
-/// Returns the launch template reference with which a group uses the named launch configuration.
+/// Returns a reference to the launch template that stores the named launch configuration, for use in an Auto Scaling
+/// group.
 pub fn reference(name: &str, view: &State) -> Result<pb::LaunchTemplateSpecification, ApiError> {
     let launch_template_id = Some(find(name, view)?.id.clone());
     Ok(pb::LaunchTemplateSpecification {

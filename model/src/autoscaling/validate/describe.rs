@@ -122,7 +122,8 @@ fn selector<'a>(field: &str, names: &'a [String]) -> Result<impl Fn(&str) -> boo
     Ok(move |name: &str| names.is_empty() || names.iter().any(|listed| listed == name))
 }
 
-/// Checks the total number of values in `all` filters, and that each filter in `named` has one of the allowed `names`.
+/// Checks that the filters in `all` stay within the limit on the total number of values, and that the name of each
+/// filter in `named` is listed in `names`.
 fn check_filters<'a>(
     all: &[pb::Filter],
     mut named: impl Iterator<Item = &'a pb::Filter>,

@@ -28,8 +28,9 @@ pub(crate) fn defaults(group: &Group, view: &State, drivers: &Drivers) -> Vec<St
 
 /// Translates a group's zones into the zone names that hosts use.
 ///
-/// `us-east-1b` means the region's second zone. If that zone does not exist, or the driver does not offer one of the
-/// group's zones, the letters are mapped round-robin onto the available zones.
+/// A name with a letter suffix selects a zone by position: `us-east-1b` means the region's second zone. If that zone
+/// does not exist, or the driver does not offer one of the group's zones, the suffixes are mapped round-robin onto the
+/// available zones.
 pub(crate) fn machine_zones(group: &Group, view: &State, drivers: &Drivers) -> Vec<String> {
     let region = &view.scope().region;
     if group.zones.iter().all(|zone| letter(zone, region).is_none()) {

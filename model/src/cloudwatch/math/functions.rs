@@ -183,7 +183,8 @@ fn call_unary(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, Eval
     }
 }
 
-/// Checks that the evaluation's budget of data points covers `count` series without gaps.
+/// Checks that the evaluation's budget has enough data points left for `count` series that each have a data point in
+/// every period.
 fn require_full(count: usize, scope: &Scope<'_>) -> Result<(), EvaluationError> {
     let (from, until) = scope.range;
     let points = until.since(from).as_secs() / scope.period.as_secs().max(1);

@@ -59,7 +59,7 @@ pub enum Operator {
 /// An error in parsing a metric math expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseExpressionError {
-    /// A syntax error, with the input that starts at the error.
+    /// A syntax error. Holds the input from the position of the error onwards.
     #[error("Error in expression at {0:?}")]
     Syntax(String),
     /// Too many nested parentheses, signs or functions.

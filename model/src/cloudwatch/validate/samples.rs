@@ -29,7 +29,7 @@ pub struct Datum {
     pub metric: Metric,
     /// The unit of the values; the string `"None"` if the request has no unit.
     pub unit: String,
-    /// The minute of the samples, and their statistics.
+    /// The start of the minute that contains the samples, and the samples' aggregated statistics.
     pub point: Point,
 }
 

@@ -11,8 +11,8 @@ use crate::ec2::view::launch_template::{check_name_is_free, check_unused, users}
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     match command {
         Command::Create(template) => {
-            // A concurrent request took the name. `Stale` makes the handler validate again. Validation then finds that
-            // request's client token, or reports the name conflict.
+            // A concurrent request took the name. Returning `Stale` makes the handler validate this request again,
+            // which either recognises a retry by its client token or reports the name conflict.
             if check_name_is_free(&template.name, context.state).is_err() {
                 return Err(Rejection::Stale { seen: 0, current: 1 });
             }

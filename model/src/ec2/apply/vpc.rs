@@ -1,7 +1,8 @@
 //! Applies commands for VPCs and their resources to the state.
 //!
-//! Requests run in parallel, so the conditions that validation checked are checked again here. A failed check is
-//! `Stale`: the handler then validates on the newer state, which finds the proper error.
+//! Requests run in parallel, so the conditions that validation checked are checked again here. If a check fails, the
+//! command is rejected as `Stale`. The handler then validates the request against the newer state, which yields the
+//! specific error.
 
 use std::sync::Arc;
 

@@ -13,8 +13,8 @@ pub const VPC_CAPABILITY: &str = "berth.capability.vpc";
 /// The attribute that lists the private networks that a host is in or depends on, as CIDR blocks separated by spaces.
 pub const HOST_NETWORKS: &str = "berth.host-networks";
 
-/// The maximum number of CIDR blocks that an agent lists as its host's networks. This many blocks and the task
-/// network's range fit in one attribute value.
+/// The maximum number of CIDR blocks that an agent lists as its host's networks. The limit lets the list, plus the task
+/// network's range, fit in one attribute value.
 const MAX_LISTED_BLOCKS: usize = 5;
 
 /// The private IPv4 ranges. Source: RFC 1918 and RFC 6598.

@@ -14,7 +14,7 @@ pub(super) struct Config {
     pub(super) scripts: Vec<String>,
 }
 
-/// Parses a document, and subtracts the expansion of its aliases from `budget`.
+/// Parses a cloud-config document, and subtracts the size of its expanded YAML aliases from `budget`.
 pub(super) fn parse(text: &str, budget: &mut usize) -> Result<Config, Error> {
     let document = berth_yaml::parse_single(text, budget).map_err(|error| {
         if matches!(error, berth_yaml::Error::TooLarge { .. }) { Error::TooLarge } else { MALFORMED }

@@ -85,9 +85,9 @@ pub fn vpc_block(view: &State, vpc_id: &str, inner: Block) -> Option<Block> {
         .find(|cidr| cidr.contains_block(inner))
 }
 
-/// Resolves the CIDR block of a security group rule to the addresses that it matches. These are the block itself, and
-/// the addresses of the tasks in the VPC's subnets within the block. The block itself is left out if it covers subnets
-/// of the VPC and also overlaps a network that hosts use. `vpc_id` is empty for the default VPC.
+/// Resolves the CIDR block of a security group rule to the addresses that it matches: the block itself, and the
+/// addresses of tasks whose subnet is in this VPC and lies within the block. The block itself is left out if it covers
+/// subnets of the VPC and also overlaps a network that hosts use. `vpc_id` is empty for the default VPC.
 pub fn resolve_rule_cidr(view: &State, vpc_id: &str, block: Block) -> Vec<Block> {
     let mut subnets = view.vpcs().all::<Subnet>();
     if !subnets.any(|(_, subnet)| subnet.cidr.is_some_and(|cidr| block.contains_block(cidr))) {

@@ -13,8 +13,8 @@ use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::placement::Constraint;
 use crate::state::State;
 
-/// Returns the placement constraint that a task's subnets imply. If a user created any of the subnets, there is always
-/// a constraint. Otherwise, a subnet id that Berth did not issue means no constraint.
+/// Returns the placement constraint that a task's subnets imply. Returns `None` if the list has an id that Berth did
+/// not issue, unless it also has a user-created subnet.
 pub fn constraint(network: Option<&pb::NetworkConfiguration>) -> Option<Constraint> {
     let subnets = &network?.awsvpc_configuration.as_ref()?.subnets;
     if subnets.iter().any(|id| is_created(id)) {
@@ -64,8 +64,8 @@ pub fn explain(view: &State, ids: &[String]) -> String {
     }
 }
 
-/// Returns whether the host may be used in place of a host in `zone`. It may if its Auto Scaling group lists that zone
-/// (by its EC2 name, `name`), but the group's machine driver does not offer the zone.
+/// Returns whether the host may substitute for a host in `zone`, whose EC2 name is `name`. This is allowed if the
+/// host's Auto Scaling group lists the zone, but the group's machine driver does not offer it.
 fn substitutes_for_zone(view: &State, host: &ContainerInstance, name: &str, zone: &str) -> bool {
     let group = host.attribute(GROUP_ATTRIBUTE).and_then(|group| view.asg().group(group));
     let group = group.filter(|group| group.zones.iter().any(|own| own == name));

@@ -17,7 +17,8 @@ pub struct Zones {
     region: String,
     /// The zone names that hosts use.
     actual: BTreeSet<String>,
-    /// The stored zone letters (the `a` of `us-east-1a`), plus the letters that zones without one would be assigned.
+    /// The mapping from zone letters (the `a` of `us-east-1a`) to zones: the stored entries, plus provisional entries
+    /// for zones that have no letter yet.
     letters: ZoneLetters,
     /// Whether all zones will come from Auto Scaling groups, whose machines then have zone names such as `us-east-1a`.
     follows_groups: bool,
@@ -80,8 +81,8 @@ impl Zones {
         self.letter_of(zone).map_or_else(|| zone.to_owned(), |letter| format!("{}{letter}", self.region))
     }
 
-    /// Returns the ids of the default subnets: one for each zone and, if `with_spares` is set, one for each listed zone
-    /// letter that has no zone.
+    /// Returns the ids of the default subnets, one for each zone. `with_spares` adds one for each zone name, such as
+    /// `us-east-1c`, that the API lists but that is not mapped to a real zone.
     pub(super) fn default_subnets(&self, with_spares: bool) -> Vec<String> {
         let mut ids: Vec<String> = self.actual.iter().map(|zone| subnet::id("subnet", zone)).collect();
         for letter in ALWAYS_LISTED {

@@ -26,7 +26,7 @@ pub enum ImageUser {
 #[derive(Debug, Default)]
 pub struct Usage(BTreeMap<Digest, BTreeSet<ImageUser>>);
 
-/// The name and image reference of each container in a task definition that uses the repository.
+/// The name and image reference of each of a task definition's containers whose image is in the repository.
 type Containers<'a> = Vec<(&'a str, Reference)>;
 
 struct Collector<'a> {

@@ -1,5 +1,5 @@
 //! Applies the restart policies of services. If a task is not to be replaced, the log entry that reports its exit also
-//! lowers the desired count, so no planner ever sees a missing task to replace.
+//! lowers the desired count, so that the planner never sees the service as short of a task.
 
 use super::rollout::failure_of;
 use super::service::record_event;
@@ -41,8 +41,8 @@ pub(super) fn record_exit(context: &mut Context<'_>, before: &Task, after: &Task
     if exit == Exit::Success || attempts.is_some_and(|attempts| *count > attempts.unsigned_abs()) {
         if exit == Exit::Failure {
             *primary.trouble.abandoned_count.get_or_insert(0) += 1;
-            // Record the failure here, because the planner may stop the task for scale-in before it is STOPPED. No
-            // crash would be recorded then.
+            // Record the failure now. The planner may stop the task for scale-in before the task reaches STOPPED, and
+            // its exit would then not be recorded as a crash.
             primary.trouble.last_failure = Some(failure_of(after, now));
         }
         service.desired_count = service.desired_count.saturating_sub(1);
@@ -57,8 +57,8 @@ pub(super) fn record_exit(context: &mut Context<'_>, before: &Task, after: &Task
     context.changed(Change::Service(key));
 }
 
-/// Classifies the unrequested exit of a task whose service has a restart policy. Returns `None` for a container that
-/// vanished without an exit code, so that task is replaced.
+/// Classifies the unrequested exit of a task whose service has a restart policy. Returns `None` if the container
+/// vanished without an exit code, in which case the task is replaced.
 fn exit(state: &State, task: &Task) -> Option<Exit> {
     let stop = task.observed.stop.as_ref().filter(|_| task.observed.last_status > TaskStatus::Running)?;
     state.service(&task.service()?)?.spec.restart_policy?;

@@ -65,34 +65,34 @@ pub enum Condition {
     NotExists,
     /// The attribute or other property being tested satisfies this comparison with the value.
     Compares(Comparison, Value),
-    /// The subject equals one of these values.
+    /// The property being tested equals one of these values.
     In(Vec<String>),
     /// The attribute or field being tested equals none of these values.
     NotIn(Vec<String>),
-    /// The pattern matches the subject's whole value.
+    /// The pattern matches the whole value of the property being tested.
     Matches(Pattern),
-    /// The pattern does not match the subject's whole value.
+    /// The pattern does not match the whole value of the property being tested.
     NotMatches(Pattern),
 }
 
 /// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// `==`
+    /// Equal (`==`).
     Equal,
-    /// `!=`, which is also true if the subject does not exist.
+    /// Not equal (`!=`). Also true if the property being tested does not exist.
     NotEqual,
     /// Greater than (`>`).
     Greater,
     /// Greater than or equal (`>=`).
     GreaterOrEqual,
-    /// `<`
+    /// Less than (`<`).
     Less,
-    /// The `<=` operator.
+    /// Less than or equal (`<=`).
     LessOrEqual,
 }
 
-/// The right-hand side of a comparison, parsed according to the subject's type.
+/// The right-hand side of a comparison, parsed according to the type of the property being tested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     /// A string. It is compared numerically if both sides are numbers.

@@ -63,8 +63,8 @@ impl<'a> Distribution<'a> {
         self.counts[at] - i64::from(self.items[at].base())
     }
 
-    /// Compares two capacity providers by their number of tasks per unit of weight. The provider's `base` and `less`
-    /// are first subtracted from its number of tasks.
+    /// Compares two capacity providers by their number of tasks per unit of weight. Each provider's task count is first
+    /// reduced by its `base` and by the argument `less`.
     fn by_share(&self, one: usize, other: usize, less: i64) -> Ordering {
         let scaled =
             |at: usize, by: usize| (self.beyond_base(at) - less) * i64::from(self.items[by].weight());

@@ -16,9 +16,8 @@ use crate::ecs::service::task_set::TaskSet;
 pub enum RolloutStep {
     /// These tasks fail their health checks, and count as failures from now on.
     Unhealthy(Vec<TaskId>),
-    /// These tasks fail their health checks during a deployment. They ran for a long time before the failure was
-    /// detected, for example because of a grace period. They count for the circuit breaker regardless of how long they
-    /// ran.
+    /// These tasks failed their health checks during a deployment, but only after running for a long time, for example
+    /// because of a grace period. They still count towards the circuit breaker's threshold.
     UnhealthyLate(Vec<TaskId>),
     /// Resets the service deployment's failure count, because a task became healthy.
     ForgetFailures,
@@ -60,8 +59,7 @@ pub enum RolloutStep {
         deployment: DeploymentId,
         /// The target groups to assign to the service revision.
         groups: Vec<String>,
-        /// The revision that currently receives the traffic. Set if that revision should keep the traffic until the
-        /// traffic shift.
+        /// The revision that keeps receiving the traffic until the traffic shift, if any.
         before: Option<DeploymentId>,
     },
     /// Sets the target revision's share of the traffic, in thousandths.

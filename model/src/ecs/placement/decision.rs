@@ -20,8 +20,8 @@ pub struct Decision {
     pub asked: u32,
     /// The number of considered instances that could run the task.
     pub fitting: u32,
-    /// Why the other instances were excluded: each instance's first reason, with the number of instances per reason,
-    /// most frequent first. At most [`crate::ecs::limits::DECISION_FILTERS`].
+    /// The reasons why instances were excluded, each with its number of instances, most frequent first. An instance
+    /// counts only under its first reason. At most [`crate::ecs::limits::DECISION_FILTERS`] entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub filtered: Vec<(String, u32)>,
     /// Each strategy's value for the chosen instance, in strategy order: the task count for `spread`, the free amount

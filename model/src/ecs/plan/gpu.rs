@@ -46,7 +46,7 @@ mod tests {
         machine.start(tasks.to_vec());
         assert_eq!(free(&machine.state, InstanceId::new(1)), ["gpu-2"]);
 
-        // The rival task and task 1 were planned from the same state, so both were assigned `gpu-0`. The rival is
+        // The task `rival` and task 1 were planned from the same state, so both were assigned `gpu-0`. `rival` is
         // rejected, even though another GPU is free.
         let start = StartTasks { service: None, tasks: rival.to_vec() };
         let Outcome::Started { refused } = machine.must_apply(Command::StartTasks(start)) else {

@@ -90,8 +90,8 @@ struct Planner<'a> {
     claimed: BTreeSet<i32>,
     /// The first queued task that fitted on no instance and is eligible to have instances reserved for it.
     overtaken: Option<TaskId>,
-    /// The queued task for which instances are to be reserved. It is set to the task in `passed` once a later task has
-    /// been placed ahead of it.
+    /// The queued task for which instances are to be reserved. It is set to `overtaken` once a later task has been
+    /// placed ahead of that task.
     claim: Option<TaskId>,
 }
 

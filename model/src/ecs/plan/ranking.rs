@@ -56,7 +56,8 @@ pub(super) struct Ranking<'a> {
     group_by_value: BTreeMap<(usize, Option<&'a str>), usize>,
     /// All branches of the tree. Index 0 is the root.
     branches: Vec<Branch>,
-    /// For each depth of the tree, the branches that their parent must rank again or has not ranked yet.
+    /// For each depth of the tree, the branches that are new or have changed, and so must be ranked among their
+    /// siblings.
     dirty: Vec<Vec<usize>>,
 }
 
@@ -64,8 +65,8 @@ pub(super) struct Ranking<'a> {
 #[derive(Default)]
 struct Group {
     tasks: u64,
-    /// The branches of the ranking tree for this attribute value. There is one under each combination of values higher
-    /// in the tree.
+    /// The branches of the ranking tree that represent this attribute value. There can be several, because the value
+    /// may occur under different parent branches.
     branches: Vec<usize>,
 }
 

@@ -55,8 +55,8 @@ pub fn plan(view: &State, now: Timestamp, policy: &Policy) -> Plan {
     plan
 }
 
-/// If there are more than `most` stopped tasks, the oldest are surplus. Returns the end time of the newest surplus
-/// task, or `None` if there is no surplus.
+/// Returns the end time of the newest stopped task that must be removed, oldest first, to leave at most `most` stopped
+/// tasks. Returns `None` if the limit is not exceeded.
 fn surplus_cutoff(view: &State, most: usize) -> Option<Timestamp> {
     let mut ended: Vec<Timestamp> =
         view.ended().filter(|(what, _)| matches!(what, EndedResource::Task(_))).map(|(_, at)| at).collect();

@@ -49,8 +49,8 @@ struct Host<'a> {
     counted: u32,
     /// The CPU units and MiB of memory held by the tasks that the iterator has already returned.
     freed: (u64, u64),
-    /// The tasks on this instance that may be stopped, with the next one to stop last. Stopping some of them does not
-    /// change the order of the rest.
+    /// The tasks on this instance that may be stopped, in reverse stop order. Stopping some of them does not change the
+    /// order of the rest.
     tasks: Vec<(Score, &'a Task)>,
 }
 

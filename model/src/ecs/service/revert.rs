@@ -34,7 +34,8 @@ pub(crate) fn reverted(current: &Wire<pb::Service>, revision: &Wire<pb::Service>
 }
 
 /// Returns whether two revisions have different capacity provider strategies, and at least one uses a user-created
-/// provider. The state machine may rely on the result, because it is always false below feature level 15.
+/// provider. The result is always false below feature level 15, so using it in the state machine cannot make older
+/// controllers diverge.
 pub(crate) fn changes_providers(one: &pb::Service, other: &pb::Service) -> bool {
     let (one, other) = (&one.capacity_provider_strategy, &other.capacity_provider_strategy);
     (is_custom(one) || is_custom(other)) && one != other

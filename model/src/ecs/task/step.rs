@@ -59,7 +59,7 @@ pub struct Container {
     pub depends_on: Vec<Dependency>,
     /// How long dependent containers wait for this container to complete, succeed or become healthy.
     pub start_timeout_ms: Option<i64>,
-    /// `None` if the container is never restarted after it exits.
+    /// The container's restart policy. `None` if the container is never restarted after it exits.
     pub restart_policy: Option<RestartPolicy>,
 }
 

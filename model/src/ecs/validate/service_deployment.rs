@@ -202,8 +202,8 @@ pub fn roll_back(
     let mut spec = reverted(&service.spec, &revision.spec).to_owned_message();
     service.restore_pairs(&mut spec.load_balancers);
     if service.settings.shifting.is_some() && spec.load_balancers != revision.spec.load_balancers {
-        // The revision dates from before the service had a traffic-shifting strategy. That strategy needs two target
-        // groups, so deploy a copy of the revision that has both.
+        // The revision to roll back to predates the service's traffic-shifting strategy, which needs two target groups.
+        // So deploy a copy of the revision with both groups set.
         let (id, task_definition) = (admission.ids.deployment(), revision.task_definition.clone());
         let update = ServiceUpdate {
             key: key.clone(),

@@ -28,7 +28,8 @@ mod token;
 /// The maximum length of a stop reason, which must fit into an event. Source: ECS API, `StopTask.reason`.
 const REASON_LENGTH: usize = 1024;
 
-/// Returns the response failures for a task that no longer fitted on its instance when its command was applied.
+/// Returns the API `failures` for a task that was rejected when its command was applied, because it no longer fitted on
+/// the chosen instance.
 pub fn placement_failures(cluster: &ClusterName, refused: &RejectedTask, view: &State) -> Vec<pb::Failure> {
     let arn = view.instance_arn(refused.instance, cluster);
     let failure =

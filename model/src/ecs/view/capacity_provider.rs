@@ -84,8 +84,8 @@ pub(crate) fn check_group_is_free(view: &State, new: &CapacityProvider) -> Resul
 /// Returns the name of the Auto Scaling group that a capacity provider refers to. The group need not exist.
 pub fn group_name(provider: &CapacityProvider) -> Option<String> {
     if provider.is_managed_instances() {
-        // The name includes the creation time, because the group of a deleted provider with the same name may still
-        // have machines.
+        // The group's name includes the capacity provider's creation time, to avoid reusing the group of a deleted
+        // provider with the same name. That group may still have machines.
         return Some(format!("ecs-{:.200}-{:x}", provider.name, provider.created_at.unix_ms()));
     }
     let reference = provider.spec.auto_scaling_group_provider.as_ref()?.auto_scaling_group_arn();
@@ -174,8 +174,8 @@ pub(crate) fn has_capacity(view: &State, cluster: &ClusterName, name: &str) -> b
         || instances.any(|instance| instance.attribute(ATTRIBUTE) == Some(name))
 }
 
-/// Returns a hint for a task that fits nowhere and has no capacity provider strategy. There is a hint only if a
-/// strategy would have made one of the cluster's providers scale out.
+/// Returns a hint for an unplaceable task that has no capacity provider strategy: one of the cluster's providers would
+/// have scaled out if the task had a strategy. Returns `None` if no provider has managed scaling.
 pub(crate) fn strategy_hint(view: &State, cluster: &ClusterName) -> Option<String> {
     let names = available_in(view, view.cluster(cluster)?);
     let mut providers = names.iter().filter_map(|name| view.capacity_provider(name));

@@ -123,8 +123,8 @@ impl<'a> LaunchSettings<'a> {
         }
     }
 
-    /// Returns the strategy's user-created capacity providers, which have their own instances. If it has none, returns
-    /// a single `None`, which stands for all instances.
+    /// Returns the user-created capacity providers in the strategy, each of which has its own instances. If there are
+    /// no such providers, returns a single `None`, which stands for all instances.
     pub(crate) fn pools(&self) -> Vec<Option<&'a str>> {
         if capacity_provider::is_custom(self.strategy) {
             self.strategy.iter().map(|item| Some(item.capacity_provider())).collect()

@@ -136,9 +136,10 @@ fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&
     if vacant == 0 {
         return Vec::new();
     }
-    // Match lost tasks to their replacements. A task can replace only tasks that were lost before it started. The most
-    // recently lost tasks have the fewest candidates, so they are matched first. Among tasks lost at the same time, the
-    // running ones are matched last. A task that was itself lost at the moment it started replaces nothing.
+    // Match the tasks on lost instances to their replacements. A replacement must not have started before the loss. The
+    // most recently lost tasks have the fewest possible replacements, so they are matched first. Among tasks lost at
+    // the same time, running tasks are matched last. A task that was itself lost at the moment it started does not
+    // count as a replacement.
     lost.sort_by_key(|(at, task)| (Reverse(*at), task.observed.last_status));
     let started = tasks.iter().filter(|task| lost_at(view, task) != Some(task.created_at));
     let mut starts: Vec<Timestamp> = started.map(|task| task.created_at).collect();

@@ -284,8 +284,8 @@ impl<'a> Round<'a> {
     }
 
     /// Returns whether one target of a task is healthy, or `None` while that is undecided. If the installation stores
-    /// health verdicts, only a stored verdict counts. That way the verdict reaches every routing table before the
-    /// replaced task is removed.
+    /// health check results in the replicated state, only a stored result counts. This ensures that every routing table
+    /// has the result before the task that this one replaces is removed.
     fn is_healthy(&self, (arn, address): &TargetEndpoint, task: &Task) -> Option<bool> {
         let (planner, view) = (self.planner, self.view);
         let is_healthy = if planner.has_verdicts {
@@ -303,9 +303,9 @@ impl<'a> Round<'a> {
         (!is_healthy || self.full_table_proxies.iter().all(has_checked)).then_some(is_healthy)
     }
 
-    /// Reduces `places`, the targets of a Compose task, to those whose ports decide the task's health. Compose files
-    /// often publish ports on which nothing listens, so once one port is healthy, the other TCP ports are ignored. UDP
-    /// ports have no health check.
+    /// Filters `places`, the targets of a Compose task, down to those that determine the task's health. UDP targets are
+    /// removed, because they have no health check. Once any target is healthy, TCP targets are removed too, because
+    /// Compose files often publish ports on which nothing listens.
     fn keep_decisive(&self, places: &mut Vec<TargetEndpoint>, task: &Task) {
         let view = self.view;
         let protocol = |place: &TargetEndpoint| {

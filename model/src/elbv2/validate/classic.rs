@@ -151,8 +151,8 @@ pub fn delete(
     admission: &mut Admission,
 ) -> MaybeAccepted<()> {
     let Ok(balancer) = find(request.load_balancer_name(), view) else { return Ok(((), None)) };
-    // Remove the listeners first, which also deletes their target groups. Unlike deleting the load balancer, that step
-    // fails if a listener was added concurrently.
+    // Remove the listeners first, which also deletes their target groups. This step fails if a listener was added
+    // concurrently, whereas deleting the load balancer alone would not detect that.
     let mut edit = Edit::of(balancer);
     edit.description.listener_descriptions.clear();
     let mut commands = edit.commands(view, admission)?;

@@ -15,9 +15,9 @@ use crate::elbv2::{Listener, LoadBalancer, Settings, tls_policy};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted, unsupported};
 
-/// How long after its creation a load balancer may still be moved to a loopback virtual IP if its port is taken. This
-/// applies on a single machine. Terraform creates the listeners of all load balancers in parallel, so any of them may
-/// find its port taken.
+/// On a single machine, a new load balancer whose listener port is taken is moved to a loopback virtual IP. This is how
+/// long after its creation the move is allowed. Terraform creates the listeners of all load balancers in parallel, so
+/// any of them may find its port taken.
 const RELOCATION_WINDOW: Duration = Duration::from_secs(120);
 
 /// Identifies a listener: the name of its load balancer, and the listener's id.

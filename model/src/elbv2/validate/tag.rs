@@ -47,7 +47,7 @@ pub fn change(arn: &str, put_tags: &[pb::Tag], remove: &[String], view: &State) 
     Ok(((), put(next)))
 }
 
-/// Returns the command that stores a changed target group as its next generation.
+/// Returns the command that stores a changed target group and increments its generation.
 pub(super) fn put_group(group: TargetGroup) -> Command {
     let next = TargetGroup { generation: group.generation + 1, ..group };
     Command::Elb(elbv2::Command::PutGroup(Box::new(next)))

@@ -176,8 +176,8 @@ fn health_check(
     let text = |given: Option<&str>, before: &str| {
         given.filter(|text| !text.is_empty()).unwrap_or(before).to_owned()
     };
-    // A TCP health check only connects, so it must have no path or matcher. Clients would see either one as a
-    // configuration change.
+    // A TCP health check only opens a connection, so it must have no path or matcher. Clients would treat a returned
+    // path or matcher as configuration drift.
     let is_asked = is_http(requested);
     let known_path = if before.health_check_path().is_empty() { "/" } else { before.health_check_path() };
     let path = text(given.health_check_path.as_deref(), known_path);

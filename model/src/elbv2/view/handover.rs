@@ -44,7 +44,8 @@ pub fn is_in_progress(view: &State, service: &Service, now: Timestamp) -> bool {
 pub fn target_groups(view: &State, now: Timestamp) -> BTreeMap<String, wire::Handover> {
     let mut groups: BTreeMap<String, wire::Handover> = BTreeMap::new();
     for service in view.services().filter(|service| is_in_progress(view, service, now)) {
-        // A stopped task has no ports, so the target groups are taken from the service instead.
+        // Take the target groups from the service's configuration, because stopped tasks have no port bindings to
+        // derive them from.
         let connected = crate::servicediscovery::view::connect::endpoints(view)
             .filter(|one| one.service.key == service.key);
         for endpoint in connected {

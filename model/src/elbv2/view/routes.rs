@@ -39,7 +39,8 @@ pub struct Routes {
     /// The services that have a Service Connect port with TLS.
     encrypted: BTreeSet<ServiceKey>,
     handovers: BTreeMap<String, wire::Handover>,
-    /// All tasks of the region, used as the clients of a proxy whose host is unknown. Computed on first use.
+    /// All tasks of the region. A proxy on an unknown host treats all of them as its local client tasks. Computed on
+    /// first use.
     all_clients: Option<Arc<Clients>>,
 }
 
@@ -133,7 +134,7 @@ impl Routes {
         (!self.encrypted.is_empty()).then_some(connect::TUNNEL_PORT)
     }
 
-    /// Adds to `touched` the load balancers and services whose listeners depend on another resource that changed.
+    /// Adds to `dirty_set` the load balancers and services whose listeners depend on another resource that changed.
     fn add_dependents(&self, old: &State, view: &State, has_everything: bool, dirty_set: &mut DirtySet) {
         if has_everything {
             dirty_set.balancers.extend(view.elb.balancers.keys().cloned());

@@ -60,7 +60,7 @@ pub(super) fn purge_target(context: &mut Context<'_>, origin: &Origin) -> usize 
     pending.len()
 }
 
-/// Records a delivery attempt on the run of a schedule, if the delivery belongs to a schedule.
+/// If the delivery belongs to a scheduled job, records the attempt's result in that job's run.
 fn report(context: &mut Context<'_>, origin: &Origin, token: &str, attempt: &Attempt) {
     let attempt = match attempt.clone() {
         Attempt::Delivered(task_arns) => schedules::Attempt::Delivered { task_arns },
@@ -96,7 +96,8 @@ fn fan_out(context: &mut Context<'_>, routed_event: &RoutedEvent) {
                 let text = format!("An event was dropped: matching it takes more than {MATCH_STEPS} steps.");
                 Some(DeliveryError::new("PatternTooComplex", &text))
             };
-            // The token includes the time, because a cluster that is restored from a backup reuses revision numbers.
+            // The delivery's idempotency token includes the time, because revision numbers are reused after a restore
+            // from a backup.
             let (revision, number) = routed_event.position;
             let unique = format!("{revision}/{number}/{}/{key}/{id}", entry.at.unix_ms());
             let token = uuid(Ids::from_seed(fnv128(unique.as_bytes())).number());

@@ -31,7 +31,8 @@ pub struct Matches {
 struct Branch {
     children: BTreeMap<String, Branch>,
     texts: BTreeMap<String, Vec<usize>>,
-    /// The numbers of the patterns that require a prefix, keyed by the prefix's length and then by the prefix.
+    /// The indexes of the patterns that require a string prefix at this field, keyed by the prefix's length and then by
+    /// the prefix.
     prefixes: BTreeMap<usize, BTreeMap<String, Vec<usize>>>,
 }
 

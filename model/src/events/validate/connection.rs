@@ -16,8 +16,8 @@ use crate::events::{Command, Connection, view};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// The state that every connection reports. Berth does not contact an endpoint before the first delivery, so there is
-/// no other state.
+/// The state that every EventBridge connection reports. No other state occurs, because Berth does not contact an
+/// endpoint before the first delivery.
 const AUTHORIZED: &str = "AUTHORIZED";
 
 /// Headers that users cannot set, because they describe the HTTP connection or the framing of a request.

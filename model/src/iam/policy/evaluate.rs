@@ -45,8 +45,8 @@ pub struct Policies<'a> {
     pub session: Option<Vec<AttachedPolicy<'a>>>,
     /// The policy of the resource.
     pub resource: Option<AttachedPolicy<'a>>,
-    /// The role's trust policy, if the request assumes a role. The request is denied unless this policy allows it,
-    /// which is not so for other resource policies.
+    /// The role's trust policy, if the request assumes a role. Unlike other resource policies, a trust policy must
+    /// explicitly allow the request.
     pub trust: Option<AttachedPolicy<'a>>,
 }
 
@@ -64,8 +64,7 @@ pub fn evaluate<'a>(request: &Request<'_>, policies: &Policies<'a>) -> Decision<
 // === impl Policies ===
 
 impl<'a> Policies<'a> {
-    /// Returns the condition keys that the request lacks, out of those used by the statements that cover the request's
-    /// action.
+    /// Returns the condition keys that are missing from the request but used by statements that cover its action.
     pub fn missing_keys(&self, request: &Request<'_>) -> BTreeSet<&'a str> {
         let query = self.query(request);
         let all = self.identity.iter().chain(&self.boundary).chain(&self.resource);

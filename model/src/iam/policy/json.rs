@@ -52,7 +52,8 @@ pub(super) fn parse(text: &str) -> Result<Node, OffsetError> {
     Scanner { text, at: 0 }.node(0)
 }
 
-/// Converts a `serde_json` syntax error in `text`, which starts at byte `offset` of the document, into a `OffsetError`.
+/// Converts a `serde_json` syntax error in `text` into an `OffsetError`. `text` starts at byte `offset` of the
+/// document.
 fn syntax_error(error: &serde_json::Error, text: &str, offset: usize) -> OffsetError {
     let lines: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
     let full = error.to_string();

@@ -18,7 +18,7 @@ const STATEMENT_FIELDS: [&str; 9] = [
     "Condition",
 ];
 
-/// An object whose field names have been checked.
+/// A JSON object in a policy, whose field names have been validated.
 struct Object<'a> {
     node: &'a Node,
     fields: &'a [Field],

@@ -127,7 +127,8 @@ impl Pattern {
         false
     }
 
-    /// Compares a pattern that has no wildcards with a text in lower case.
+    /// Returns whether a pattern without wildcards equals `lower`, ignoring case. `lower` must already be in lower
+    /// case.
     pub(super) fn equals_ignoring_case(&self, lower: &str, matcher: &Matcher<'_>) -> bool {
         let rest = self.0.iter().try_fold(lower, |rest, token| {
             let text = match token {

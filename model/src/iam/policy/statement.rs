@@ -117,7 +117,8 @@ impl Statement {
         }
         let is_exempt = match self.effect {
             Effect::Allow => closest.is_some(),
-            // AWS denies a principal that has a permissions boundary even if `NotPrincipal` names it.
+            // As on AWS, a `Deny` with `NotPrincipal` applies to a caller that has a permissions boundary, even if
+            // `NotPrincipal` names that caller.
             Effect::Deny => closest > Some(PrincipalMatch::Account) && !query.has_boundary,
         };
         (!is_exempt).then_some(PrincipalMatch::Caller)

@@ -183,8 +183,8 @@ fn find<'a>(id: &str, view: &'a Installation) -> Result<&'a AccessKey, ApiError>
     key.ok_or_else(|| ApiError::new(Exception::ResourceNotFound, format!("There is no access key {id}.")))
 }
 
-/// Checks that a key may be disabled or deleted. Agents and controllers need their keys. At least one administrator key
-/// must also remain that has no policy and no expiry time.
+/// Checks that an access key may be disabled or deleted. The keys of agents and controllers may not. Nor may the last
+/// active administrator key that has no policy and no expiry time.
 fn check_removable(key: &AccessKey, view: &Installation) -> Result<(), ApiError> {
     if key.is_limited() {
         return Ok(());

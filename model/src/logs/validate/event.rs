@@ -299,8 +299,8 @@ impl EventQuery {
                 (edge, edge)
             }
             None => {
-                // Reuse the reader's earlier position if there is one, because `from` advances as old events expire. A
-                // reader at the end of the stream must get back the token that it sent.
+                // A client at the end of the log stream must get back the token that it sent. So prefer the position in
+                // that token to `from`, which advances as old events expire.
                 let edge = self.token_position.unwrap_or(from);
                 (edge, edge)
             }

@@ -114,8 +114,8 @@ fn exit_of(task: &Task, view: &State) -> Exit {
     let observed = |name: &str| task.observed.containers.iter().find(|container| container.name == name);
     let essential = containers.filter(|it| it.essential).filter_map(|it| observed(&it.name));
     let exited: Vec<_> = essential.filter_map(|container| Some((container, container.exit_code?))).collect();
-    // When one essential container exits, the others are stopped with a signal. So exit codes 137 and 143 count as a
-    // failure only in the first container, or after an out-of-memory kill.
+    // When one essential container exits, the other containers are stopped with a signal and exit with 137 or 143. So
+    // these codes count as a failure only after an out-of-memory kill, or in the first listed essential container.
     let failed = exited.iter().find(|(container, code)| match code {
         137 | 143 => container.reason.contains("OutOfMemory"),
         _ => *code != 0,

@@ -164,8 +164,8 @@ fn policy(overlap: &str, timeout_seconds: i32, reruns: i32) -> Result<RunPolicy,
     Ok(RunPolicy { overlap, timeout_seconds, reruns })
 }
 
-/// Builds the target of a job. The target has no role, so it is pinned to the task definition revision that the caller
-/// is allowed to run, and never uses a later revision.
+/// Builds the target of a job. The target has no IAM role to authorise later runs, so it is pinned to the task
+/// definition revision that the caller is allowed to run.
 fn target(task: &pb::TaskTarget, view: &State) -> Result<aws::Target, ApiError> {
     let cluster = name::active_cluster(Some(task.cluster.as_str()).filter(|it| !it.is_empty()), view)?;
     let definition = name::usable_task_definition(Some(&task.task_definition), view)?;

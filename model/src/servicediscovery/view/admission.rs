@@ -54,8 +54,8 @@ pub(crate) struct Clients {
     restricted: BTreeMap<Ipv4Addr, Vec<String>>,
 }
 
-/// A category of client tasks that an access policy can mention. To a policy, a host with no task in any of the
-/// policy's categories is the same as a host without tasks.
+/// A category of client tasks that a Service Connect access policy can refer to. If a host has no task in any of a
+/// policy's categories, the policy treats it like a host without tasks.
 #[derive(Hash, PartialEq, Eq)]
 pub(crate) enum Caller<'a> {
     InGroup(&'a str),
@@ -174,7 +174,8 @@ impl Clients {
         clients
     }
 
-    /// Returns the categories that access rules match the host's tasks by: security group, VPC and restricted egress.
+    /// Returns the categories that the host's tasks fall into for access checks: their security groups, their VPCs, and
+    /// whether any task has restricted egress.
     pub(crate) fn callers(&self) -> impl Iterator<Item = Caller<'_>> {
         let in_vpcs = self.by_subnet.keys().map(|(id, _)| Caller::InVpc(id));
         let restricted = (!self.restricted.is_empty()).then_some(Caller::WithRestrictedEgress);

@@ -40,8 +40,8 @@ pub const TEST_HEADER: &str = "x-amzn-ecs-blue-green-test";
 /// The id prefix of the implicit security groups for UDP ports.
 pub(crate) const UDP_PORT_GROUP: &str = "sg-connectudp";
 
-/// If fewer than this percentage of targets are healthy, the health detection is assumed to be wrong, and all targets
-/// get requests.
+/// If fewer than this percentage of targets are healthy, the health results are assumed to be wrong, and all targets
+/// receive requests.
 const MIN_HEALTHY_PERCENT: u32 = 50;
 
 /// A Service Connect port of an ECS service.
@@ -305,7 +305,7 @@ impl Endpoint<'_> {
     }
 
     /// Returns the sources that the service's security groups allow to connect, or `None` if access is unrestricted.
-    /// The proxy must enforce this, because proxied traffic passes no other security group rules.
+    /// The proxy must enforce this list, because security group rules are not otherwise applied to proxied traffic.
     fn sources(&self, view: &State, mapping: &ecs::PortMapping) -> Option<Vec<String>> {
         let network = self.service.spec.network_configuration.as_ref();
         let groups = crate::ec2::view::network::groups(view, network?.awsvpc_configuration.as_ref()?);

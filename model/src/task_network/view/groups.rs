@@ -273,7 +273,8 @@ impl Groups {
         }
     }
 
-    /// Adds to `delta` the security group changes for the agent of `instance`, which last received the version `told`.
+    /// Adds to `delta` the security group changes for the agent of `instance`, which last received the version
+    /// `reported`.
     pub(super) fn add_changes(
         &self,
         reported: &Self,
@@ -299,7 +300,7 @@ impl Groups {
         delta.gone_security_groups.extend(gone.map(|id| (*id).to_owned()));
     }
 
-    /// Returns the addresses that joined or left the security group since the earlier version `told`, or `None` if
+    /// Returns the addresses that joined or left the security group since the earlier version `reported`, or `None` if
     /// there are none.
     fn member_changes(&self, reported: &Self, group: &str) -> Option<pb::SecurityGroupMembers> {
         let nobody = OrdMap::new();

@@ -48,8 +48,8 @@ pub(super) struct Vpcs {
     used: Counts<InstanceId, String>,
 }
 
-/// The key under which the tasks that are sent to every host are checksummed. It equals the default VPC's id in agent
-/// messages, the empty string, because all tasks of that VPC are sent to every host.
+/// The checksum key for the tasks that are sent to every host. It is the empty string, which is also the default VPC's
+/// id in agent messages, because all tasks of that VPC are sent to every host.
 const SERVED: &str = "";
 
 #[derive(Clone, Debug, PartialEq)]
@@ -216,7 +216,7 @@ impl Vpcs {
             self.tasks.keys().filter_map(|id| self.task_for_instance(*id, instance)).collect();
     }
 
-    /// Adds to `delta` the VPC changes for the agent of `instance`, which last received the version `told`.
+    /// Adds to `delta` the VPC changes for the agent of `instance`, which last received the version `reported`.
     pub(super) fn add_changes(
         &self,
         reported: &Self,
@@ -263,8 +263,8 @@ impl Vpcs {
         let service = task.service().and_then(|key| region.service(&key));
         let is_found = service.is_some_and(|service| is_served(service));
         let is_target = address.is_some_and(|address| self.targets.contains(&address));
-        // Tasks of the default VPC are sent to every host. The reason is that a security group rule of any task in that
-        // VPC may refer to one of the VPC's user-created subnets.
+        // Tasks of the default VPC are sent to every host, because the security group rules of any task in that VPC may
+        // refer to one of the VPC's user-created subnets.
         let is_served = interface.vpc_id.is_empty() || (via.is_some() && (is_found || is_target));
         Some(TaskEntry { instance: task.instance, interface, address, via, is_served })
     }

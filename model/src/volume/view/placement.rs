@@ -35,8 +35,8 @@ impl Pins {
                     let of_cluster =
                         || view::earlier_host(view, view.tasks_in(cluster).map(AsRef::as_ref), claim);
                     let host = service.and_then(|service| own_copy(view, service, claim)).or_else(of_cluster);
-                    // Ignore a deregistered host. The volume has no record yet, so a user could not release it to
-                    // unblock the task.
+                    // Do not pin the task to a deregistered host. The task would be stuck: the volume is not in the
+                    // state yet, so a user could not release it from that host.
                     let is_registered = |id: &InstanceId| {
                         view.instance(*id).is_some_and(|it| it.status != InstanceStatus::Inactive)
                     };

@@ -9,8 +9,8 @@ use wire::TargetHealth;
 use super::*;
 use crate::tls::upstream::TargetTransport;
 
-/// Builds a group whose targets have the ports 1 to `count`. They start as healthy if `interval_ms` is 0, and as
-/// initial otherwise.
+/// Builds a group whose targets have the ports 1 to `count`. The targets start in the healthy state if `interval_ms` is
+/// 0, and otherwise in the `initial` state.
 fn group(reported: &wire::TargetGroup, count: u16, interval_ms: u32) -> Group {
     let (shutdown, signal) = (Shutdown::new(), Arc::<Signal>::default());
     let target = |port: u16| {

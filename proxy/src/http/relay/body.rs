@@ -18,7 +18,8 @@ pub(crate) struct Decoder {
     extension_bytes: usize,
 }
 
-/// The part of the body that the decoder expects next. The numbers are remaining bytes, and never 0.
+/// The part of the body that the decoder expects next. A variant's number is the count of remaining bytes, and is never
+/// 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Length(u64),

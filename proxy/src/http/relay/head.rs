@@ -1,6 +1,8 @@
-//! Parses and writes the heads of HTTP/1.1 messages. The syntax is httparse's, as in hyper; the framing follows RFC 9112, section 6.
+//! Parses and writes the heads of HTTP/1.1 messages. Like hyper, it parses with httparse. The framing follows RFC 9112,
+//! section 6.
 //!
-//! A written head always describes the body that follows it, whatever framing headers the message has.
+//! When a head is written, its framing headers always match the body that follows, whatever framing headers the
+//! original message had.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -228,7 +230,8 @@ impl ResponseHead {
 // === impl HeaderCase ===
 
 impl HeaderCase {
-    /// Returns every header with its name as the sender spelled it. The nth value of a name gets the nth spelling.
+    /// Returns every header with its name as the sender spelled it. If a header is repeated, each occurrence keeps its
+    /// own spelling.
     fn of<'a>(
         &'a self,
         headers: &'a HeaderMap,

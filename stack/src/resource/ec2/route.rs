@@ -1,7 +1,7 @@
 //! Route tables, network ACLs, and their associations with subnets.
 //!
-//! A subnet has one association of each kind, so a replacement could not exist beside the old one. Unlike on AWS, an
-//! association is therefore moved in place.
+//! A subnet has only one association of each kind, so a replacement association could not exist beside the old one.
+//! Unlike on AWS, an association is therefore updated in place.
 
 use serde_json::{Value, json};
 

@@ -135,7 +135,8 @@ fn deployment_progress(r: Step<'_>, service: &Value, record: &Value) -> Result<P
     if record["status"] == "SUCCESSFUL" || is_rolled_out {
         return Ok(Progress::Done);
     }
-    // Fail only while the service is waiting to retry, because a task that is running now may still succeed.
+    // Fail only while the service is backing off before its next launch attempt, because a task that is running now may
+    // still succeed.
     let attempts = number(&primary["failedAttempts"]);
     let is_failing = attempts >= limits::FAILED_ATTEMPTS && !primary["nextAttemptAt"].is_null();
     if is_failing && r.context.elapsed >= limits::CRASH_GRACE {
@@ -197,8 +198,8 @@ async fn report(r: Step<'_>, cluster: &str, arn: &Value) -> Result<Option<String
     Ok(Some(report + &log(&lines)))
 }
 
-/// Returns a sort key for how likely a container is to have stopped its task. Containers that did not cause the stop
-/// exit with 0, or with the code of SIGKILL or SIGTERM.
+/// Returns a sort key for how likely a container is to have caused its task to stop. The task's other containers exit
+/// with 0, or with the code of SIGKILL or SIGTERM.
 fn culprit_rank(container: &Value) -> (bool, bool, bool, bool) {
     let has_failed = container["exitCode"].as_i64().is_some_and(|code| ![0, 137, 143].contains(&code));
     let is_unhealthy = container["healthStatus"] == "UNHEALTHY";

@@ -17,8 +17,8 @@ use super::{AcmeIssuer, At, Error, is_problem};
 /// The associated data with which the private key of the ACME account is encrypted.
 const ACCOUNT: &str = berth_model::acm::ACCOUNT_SEAL_CONTEXT;
 
-/// The ACME account key that this leader uses, as PKCS #8. If the first orders run concurrently, they share one account
-/// registration.
+/// The ACME account key that this leader uses, as PKCS #8. It is initialised only once, so that concurrent certificate
+/// orders do not each register an account.
 pub(super) type Accounts = OnceCell<Vec<u8>>;
 
 /// The file of `--acme-eab-file` cannot be used.

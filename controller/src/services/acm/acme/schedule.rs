@@ -84,7 +84,8 @@ impl AcmeIssuer {
         let result = self.attempt(at, &client).await;
         let now = self.job.now();
         let Err(error) = result else {
-            // An ACME server that always suggests immediate renewal must not cause a loop of orders.
+            // After a renewal, wait an hour before the next check. Otherwise an ACME server that always suggests
+            // immediate renewal would cause a loop of orders.
             let check_at = if is_renewal { now.plus(HOUR) } else { now };
             let issued = Outcome::done(1, "the certificate was issued").not_before(TICK);
             return (Timers { check_at, ..Timers::default() }, issued);

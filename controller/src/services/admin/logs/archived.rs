@@ -27,7 +27,7 @@ use crate::store::logs::LogArchive;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of empty polls that end the stream once the task has stopped. An agent ships logs every second.
 const FINAL_POLLS: u32 = 6;
-/// How far back each poll reads again, because events within the same second may arrive out of order.
+/// How far each poll overlaps the previous one, because log events within the same second may arrive out of order.
 const OVERLAP_MS: i64 = 1_000;
 /// The maximum number of events in one read.
 const EVENTS_PER_READ: u32 = 1_000;

@@ -23,7 +23,8 @@ use crate::api::error::Error;
 use crate::job::{self, Outcome, RegionalKey, Settings, Worker};
 use crate::services::host::NewToken;
 
-/// How long a join token lasts beyond the group's join timeout. It covers `create` and its retries.
+/// How long a join token stays valid beyond the Auto Scaling group's join timeout. The margin allows for the driver's
+/// `create` call and its retries.
 const TOKEN_MARGIN: Duration = Duration::from_secs(30 * 60);
 /// The interval and the total time limit for repeating the driver's `delete` call while a machine is stopping.
 const DELETE_POLL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
@@ -81,7 +82,7 @@ impl Worker for Machines {
     }
 
     fn settings(&self) -> Settings {
-        // Concurrency is limited per driver, by the semaphores in `turns`.
+        // No overall concurrency limit is needed, because semaphores limit the concurrent calls to each driver.
         let (concurrency, timeout) = (usize::MAX, self.calls.round_timeout());
         let settings = Settings::new("machine", PERIOD);
         Settings { on_change: Some(SCAN_PAUSE), concurrency, timeout, backoff: (PERIOD, PERIOD), ..settings }

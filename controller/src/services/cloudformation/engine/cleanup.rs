@@ -30,8 +30,8 @@ impl Planner<'_> {
             if !failed.is_empty() || open.is_empty() {
                 return self.finish(&failed);
             }
-            // Replaced or removed resources from different templates can form a dependency cycle. Delete them all at
-            // once.
+            // No resource is ready for deletion, because replaced or removed resources from different templates form a
+            // dependency cycle. Delete them all at once.
             ready.extend(&open);
         }
         let steps = open.iter().filter(|resource| resource.step.is_some() && !is_waiting(resource)).count();

@@ -175,7 +175,7 @@ impl Planner<'_> {
             self.edits.push(Edit::Retire(resource.logical_id.clone(), why));
             self.create(node, &new, Verb::Update);
         } else {
-            // A failed update is retried against the same previous properties as its first attempt.
+            // When retrying a failed update, keep the "before" properties from the first attempt.
             let is_retry = is_same && !matches!(resource.status, ResourceStatus::Complete(_));
             let before = if is_retry {
                 resource.before.clone()

@@ -1,4 +1,5 @@
-//! Decides the next changes (edits) to a stack's record from its state: the transitions between phases and statuses.
+//! Plans the next edits to a stack's record, including the transitions between phases and statuses, based on the
+//! stack's current state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -63,7 +63,8 @@ impl Runner {
     /// Runs the stack's operations, and returns when none is in progress.
     pub(super) async fn run(mut self) -> Result<(), ApiError> {
         loop {
-            // Report progress on every iteration: each call and each write has its own timeout.
+            // Restart the job's timeout on every iteration. This is safe because each API call and each write has its
+            // own timeout.
             job::progress();
             let view = self.job.feed.view().in_region(self.region.as_ref());
             let Some(stack) = view.stacks().stack(&self.id) else { return Ok(()) };
@@ -164,8 +165,8 @@ impl Runner {
         }
     }
 
-    /// Drops the first `count` results of stack steps, which have been recorded. For each step that is still waiting on
-    /// its resource, schedules the next call.
+    /// Drops the first `count` call results, which are now stored in the stack's record. Schedules the next call for
+    /// each step that is still waiting on its resource.
     fn release(&mut self, count: usize) {
         for finished in self.finished.drain(..count) {
             let token = &finished.resource.token;

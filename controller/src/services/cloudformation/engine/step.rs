@@ -220,8 +220,8 @@ impl CallResult {
         matches!(self.result, Next::Wait(_)).then_some(self.elapsed)
     }
 
-    /// Adds the stack edits that record this result. Adds nothing if the stack already has them, because an earlier
-    /// write succeeded without confirmation.
+    /// Adds the stack edits that record this result. Adds nothing if the edits are already applied, which happens when
+    /// an earlier write succeeded but was not confirmed.
     pub(super) fn record(&self, planner: &mut Planner<'_>) {
         let (stack, old) = (planner.stack, &self.resource);
         let current = if old.retired.is_some() {

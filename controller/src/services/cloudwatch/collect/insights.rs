@@ -20,8 +20,8 @@ use crate::store::metrics::key::TASK;
 
 const INSIGHTS: &str = "ECS/ContainerInsights";
 
-/// For CPU and memory: the word used in metric names (`CpuReserved`, `ContainerCpuUtilization`), the unit, and the
-/// function that selects its usage totals.
+/// One entry each for CPU and memory: its spelling in metric names (`CpuReserved`, `ContainerCpuUtilization`), its
+/// unit, and the function that selects its usage totals.
 const KINDS: [(&str, &str, ShareSelector); 2] =
     [("Cpu", "None", |tally| tally.cpu), ("Memory", "Megabytes", |tally| tally.memory)];
 

@@ -81,8 +81,8 @@ impl Content {
     async fn cached(&self, view: &State, repository: &str, reference: &Reference) -> CacheStatus {
         let Some(repository) = view.ecr().repositories.get(repository) else { return CacheStatus::Missing };
         let Some((digest, image)) = repository.image(reference) else {
-            // If a task still needs a deleted image, treat the image as stale rather than missing, so that it can be
-            // pulled without the upstream registry.
+            // A deleted image is retained while a task needs it. Treat it as stale rather than missing, so that it can
+            // still be pulled if the upstream registry is unreachable.
             return if repository.find(reference).is_some() {
                 CacheStatus::Stale
             } else {

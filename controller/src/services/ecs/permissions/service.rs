@@ -74,8 +74,8 @@ fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
     }
     needs.run_definition(request.task_definition(), None);
     let key = resources::service_key(request.cluster(), request.service(), view);
-    // A task whose role has no policy may scale another service, but must not run its own code under that service's
-    // name.
+    // Prevent privilege escalation: a calling task whose role has no policy may scale another service, but must not
+    // make that service run the caller's own code.
     if let Some(current) = key.and_then(|key| current(&key, view)) {
         needs.prevent_escalation(Workload::of(&current.definition));
     }

@@ -66,7 +66,7 @@ pub(crate) fn cluster(cluster: &Cluster, view: &State, include: Include) -> pb::
 // === impl Include ===
 
 impl Include {
-    /// The fields in the response to a call that created or changed a cluster.
+    /// The optional fields that are included in the response to creating or changing a cluster.
     pub(crate) const ECHO: Self =
         Self { attachments: true, configurations: true, settings: true, statistics: false, tags: true };
 
@@ -120,7 +120,8 @@ impl Counts {
         counts
     }
 
-    /// Returns the cluster's statistics. ECS counts everything on registered instances as EC2.
+    /// Returns the cluster's statistics. As in ECS, all tasks and services on registered container instances count
+    /// under the EC2 launch type.
     fn statistics(&self) -> Vec<pb::KeyValuePair> {
         let Self { ec2, fargate, .. } = self;
         let pairs = [

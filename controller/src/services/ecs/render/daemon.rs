@@ -136,14 +136,15 @@ pub(crate) fn deployment_summary(
 ) -> pb::DaemonDeploymentSummary {
     let (scope, key) = (view.scope(), &service.key);
     let is_stopped = deployment.status == ServiceDeploymentStatus::Stopped;
-    // Daemons have no events, so this is where a user learns why a deployment does not finish.
+    // Daemons have no service events, so report placement failures in the status reason, to show why a deployment does
+    // not finish.
     let unplaced = service.refused.as_ref().filter(|_| !deployment.status.is_terminal());
     let unplaced =
         unplaced.map(|it| format!("Unable to place a task on {}.", PlacementFailure::text(&it.groups)));
     let first_failure = deployment.first_failure.as_ref().filter(|_| deployment.rollback.is_some());
     let reason = match first_failure.filter(|it| !deployment.status_reason.contains(&it.reason)) {
         Some(failure) => Some(format!("{} First failure: {}", deployment.status_reason, failure.reason)),
-        // If the circuit breaker tripped although no task failed, the task fits on no host.
+        // If the circuit breaker tripped although no task failed, then no host can run the daemon's task.
         None if deployment.rollback.is_some()
             && deployment.first_failure.is_none()
             && has_tripped(deployment) =>

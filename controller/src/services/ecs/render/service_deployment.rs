@@ -244,8 +244,8 @@ fn hook(service: &Service, run: &HookRun, view: &State) -> pb::DeploymentLifecyc
     }
 }
 
-/// Converts a deployment stage to its API value. A stage that exists only for lifecycle hooks is reported as the
-/// following stage, `PRODUCTION_TRAFFIC_SHIFT`.
+/// Converts a deployment stage to its API value. The stage that exists only for lifecycle hooks has no API value, so it
+/// is reported as the next stage, `PRODUCTION_TRAFFIC_SHIFT`.
 fn stage(stage: Stage) -> Option<pb::ServiceDeploymentLifecycleStage> {
     let known = pb::ServiceDeploymentLifecycleStage::from_aws_name(stage.as_str());
     known.or(Some(pb::ServiceDeploymentLifecycleStage::ProductionTrafficShift))

@@ -43,7 +43,8 @@ cases!(
                 assert_eq!(answer.into_inner().attributes.len(), 2);
                 "b"
             }
-            // Built-in attribute names may be reserved, but custom names are always accepted.
+            // The request may be rejected because built-in attribute names may be reserved. Retry with only the custom
+            // name, which is always accepted.
             Err(_) => {
                 controller.instances().put_attributes(put(attributes[..1].to_vec())).await.unwrap();
                 "a"

@@ -115,8 +115,8 @@ impl<'a> Group<'a> {
         Ok(Self { port, names, container: container.name(), protocol, target_type })
     }
 
-    /// Returns whether a target group's name shows that it was created for this port, by `berth apply` or as the
-    /// alternate group of a canary.
+    /// Returns whether a target group has a name used for this port: a name that `berth apply` gives, or the name of
+    /// the alternate target group for canary deployments.
     pub(super) fn is_named(&self, group: &elb::TargetGroup) -> bool {
         let found = group.target_group_name();
         self.names.iter().any(|name| found == name || found == unique_name(&format!("{name}-b")))
@@ -154,7 +154,8 @@ impl<'a> Group<'a> {
         Ok(())
     }
 
-    /// Returns the entry for the service's `loadBalancers`, preserving the alternate target group from `before`.
+    /// Returns the service's `loadBalancers` entry for a target group. If the previous entries (`before`) include that
+    /// group, its alternate target group is preserved.
     pub(super) fn attachment(
         &self,
         group: &elb::TargetGroup,

@@ -9,8 +9,8 @@ use crate::ec2::vpc::{Association, Resource, Subnet, Vpc};
 use crate::ec2::{subnet, zone};
 use crate::validate::{Admission, MaybeAccepted};
 
-/// Validates `CreateSubnet`. A subnet of the default VPC may have any CIDR block, because stacks expect AWS's
-/// 172.31.0.0/16 there.
+/// Validates `CreateSubnet`. A subnet of the default VPC may have any CIDR block, because templates written for AWS
+/// assume that the default VPC is 172.31.0.0/16.
 pub fn create(
     request: &pb::CreateSubnetRequest,
     catalog: &Catalog<'_>,

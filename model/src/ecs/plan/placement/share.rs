@@ -1,5 +1,5 @@
-//! Lets several placers share one set of instances: each places one kind of task, and records the placements of the
-//! others.
+//! Lets several placers share one set of instances. Each placer places one kind of task, and also records the
+//! placements that the other placers make.
 
 use std::collections::BTreeSet;
 

@@ -15,7 +15,7 @@ use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::elbv2::view::weight::{self, Weights};
 
-/// A load balancer of a service that has two target groups.
+/// The two target groups and the listener rules of one of a service's load balancers.
 pub(super) struct TargetGroupPair<'a> {
     pub(super) groups: [&'a str; 2],
     pub(super) production: &'a str,

@@ -114,8 +114,8 @@ fn tag(tag: &pb::Tag) -> Tag {
     Tag { key: tag.key().to_owned(), value: tag.value().to_owned() }
 }
 
-/// Returns the network membership of a deployment's tasks, from its service revision if there is one, and otherwise
-/// from the service.
+/// Returns the subnets and security groups of a deployment's tasks, from its service revision if there is one, and
+/// otherwise from the service.
 fn membership(service: &Service, deployment: &Deployment) -> Option<AwsvpcConfig> {
     let revision = service.records.revisions.get(&deployment.id);
     let spec = revision.map_or(&service.spec, |revision| &revision.spec);

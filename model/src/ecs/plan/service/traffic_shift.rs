@@ -161,8 +161,9 @@ impl Planner<'_, '_> {
         true
     }
 
-    /// Returns the index of the target group that had all traffic before the previous deployment began. Returns `None`
-    /// unless that deployment was interrupted with the traffic split exactly as `share` specifies.
+    /// If an interrupted deployment left the traffic split between two target groups, returns the index of the group
+    /// that had all traffic before. Returns `None` unless `share` is exactly the split that the previous deployment
+    /// left.
     fn interrupted(&self, groups: [&str; 2], share: u32) -> Option<usize> {
         let last = self.service.records.deployments.iter().rev().nth(1)?;
         last.shift.before?;

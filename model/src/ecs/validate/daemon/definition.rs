@@ -188,6 +188,7 @@ pub fn list<'a>(
         found.reverse();
         found.dedup_by(|older, newer| older.key.family == newer.key.family);
     }
-    // The separator is a space, because a space sorts before every character that a family name can contain.
+    // Separate the family and the revision in the sort key with a space, because a space sorts before every character
+    // that a family name can contain.
     Ok(bounds.paginate(found, order, |it| format!("{} {:010}", it.key.family, it.key.revision)))
 }

@@ -104,8 +104,8 @@ pub(super) fn ensure_listener(
             )));
         }
     };
-    // Hide the address pool so that the load balancer gets no virtual IP. It needs none, because services' host names
-    // resolve to the hosts that run a proxy.
+    // Temporarily remove the pool of virtual IPs, so that the load balancer is not assigned one. It needs none, because
+    // services' host names resolve to the hosts that run a proxy.
     let pool = std::mem::take(&mut admission.pool);
     let opened = listen(gateway, certificate, draft, admission);
     admission.pool = pool;

@@ -202,7 +202,7 @@ fn name(
     let is_own = |known: &CloudMapService| known.owner.as_ref() == Some(key);
     match known {
         Some(known) if is_own(known) => return Ok(None),
-        // Another service released this name, so take it over.
+        // Another ECS service released this Service Connect discovery name, so take the name over.
         Some(known) if known.owner.is_none() && known.endpoint.is_some() => {
             return Ok(Some(CloudMapService { owner: Some(key.clone()), ..next_generation(known) }));
         }

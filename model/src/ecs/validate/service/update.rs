@@ -164,8 +164,8 @@ fn updated_balancers(
     let is_left = draft.view().gateways_of(&key.cluster).next().is_none();
     let is_deployed = request.force_new_deployment() || request.task_definition.is_some();
     if is_deployed && is_left && given.is_none() {
-        // After a cluster is disassociated from its gateways, a service keeps its routes only until its next
-        // deployment. This update starts that deployment.
+        // The cluster has been disassociated from its gateways, so drop the service's gateway routes. They last only
+        // until the service's next deployment, which this update starts.
         return Ok(own);
     }
     let connectors = given.or_else(|| {

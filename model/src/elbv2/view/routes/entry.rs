@@ -77,8 +77,9 @@ impl Entry {
         (has_keys || !self.needs_keys) && !is_unused
     }
 
-    /// Returns whether `proxy` leaves this target group's health checks to other proxies. This is never true during the
-    /// handover after a restore, because a proxy then has targets that the other proxies do not know.
+    /// Returns whether `proxy` leaves this target group's health checks to other proxies. Always false while traffic
+    /// moves to new tasks after a backup is restored, because a proxy then has targets that the other proxies do not
+    /// know.
     pub(super) fn is_checked_elsewhere(&self, proxy: &str) -> bool {
         self.handover.is_none() && self.checkers.as_ref().is_some_and(|all| all.iter().all(|id| id != proxy))
     }

@@ -39,7 +39,8 @@ pub struct Host {
     /// The host's availability zone, or empty if it is unknown.
     pub zone: String,
     pub(super) clients: Arc<Clients>,
-    /// Whether an agent has this host's name. If not, any task of the region is assumed to run on the host.
+    /// Whether any agent has this host name. If none does, the host's tasks are unknown, so every task of the region is
+    /// treated as local.
     pub(super) is_known: bool,
 }
 

@@ -145,7 +145,8 @@ impl Access {
         }
     }
 
-    /// Returns whether any cached CIDR block matches different clients in `view` than when it was cached.
+    /// Returns whether the cache of resolved CIDR blocks is stale: in `view`, some block matches different clients than
+    /// it did when it was cached.
     pub(super) fn has_outdated_blocks(&self, view: &State) -> bool {
         self.blocks.iter().any(|((vpc_id, block), known)| *known != ResolvedBlock::of(view, vpc_id, *block))
     }

@@ -60,7 +60,8 @@ fn cpu(mapping: &mut Mapping<'_>) {
     if limit.is_some() && mapping.container.cpu > limit {
         mapping.reject(path, "must not exceed the CPU limit");
     }
-    // CPU shares are relative, so if any other service sets `cpu_shares`, this service needs Docker's default.
+    // CPU shares are relative, so if any other service sets `cpu_shares`, set this service's shares explicitly, falling
+    // back to Docker's default.
     let default = mapping.others().any(|other| !other["cpu_shares"].is_null()).then_some(CPU_SHARES);
     mapping.docker.cpu_shares = mapping.integer("cpu_shares", 2..=262_144).or(default);
     mapping.docker.cpuset = owned(&mapping.service["cpuset"]);

@@ -41,8 +41,8 @@ fn capabilities(mapping: &mut Mapping<'_>, key: &str) -> (Vec<String>, Vec<Strin
 
 fn security_option(mapping: &mut Mapping<'_>, option: &str) {
     match option.split_once(['=', ':']).unwrap_or((option, "")) {
-        // These options go into `dockerOptions`, so that they do not restrict the service to hosts with AppArmor or
-        // SELinux.
+        // Put these options into `dockerOptions`: in the ECS field, they would restrict the service to hosts with
+        // AppArmor or SELinux.
         ("apparmor", "unconfined" | "docker-default") | ("label", "disable") => {
             mapping.docker.security_options.push(option.to_owned());
         }

@@ -47,7 +47,7 @@ pub(super) enum Shape {
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
-    /// In this part of a Compose file, a plain string is shorthand for a mapping that has only the given key.
+    /// A mapping that may be written as a plain string. The string is then the value of the given key.
     ShortFor(&'static str),
     Build,
     Config,

@@ -108,8 +108,8 @@ impl Builder<'_> {
                 return Err(error_at(key_node, &format!("the key `{key}` is defined twice")));
             }
             if key == "<<" {
-                // A YAML merge key (`<<`) puts its entries directly into this mapping, so the mapping or list that
-                // encloses them does not add to the nesting depth.
+                // The entries under a YAML merge key (`<<`) end up directly in this mapping, so do not count the
+                // mapping or list around them towards the nesting depth.
                 let levels = if matches!(value.content(), Content::Sequence(_)) { 2 } else { 1 };
                 let part = self.value(value, depth.saturating_sub(levels))?;
                 resets.extend(part.resets);

@@ -24,7 +24,7 @@ pub(super) struct Attachments {
     pub(super) groups: Vec<Value>,
     /// The listener rules and listeners that must be created before the service.
     pub(super) routes: Vec<String>,
-    /// The target group and the container port of the main rule.
+    /// The target group and the container port of the workload's main listener rule.
     pub(super) main_group: Option<String>,
     pub(super) port: Option<i64>,
     pub(super) grace_period_s: Option<u64>,

@@ -146,7 +146,8 @@ fn a_replaced_lost_task_is_not_counted_in_place_of_a_crashed_one() {
         .id;
     world.machine.end(crashed);
     assert_eq!(world.reported_counts(), (5, 0, 1));
-    // Lose a second host. Whether or not it ran a replacement task, its tasks count as running until they are replaced.
+    // Lose a second host. Its tasks count as running until they are replaced, even if one of them is itself a
+    // replacement.
     world.run_until_idle();
     world.lose(2);
     assert_eq!(world.reported_counts().0, 6);

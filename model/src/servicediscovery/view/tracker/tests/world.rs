@@ -140,7 +140,7 @@ impl World {
     }
 
     /// Rebuilds the lookup index on a copy of the state, and takes only the index from that copy. Rebuilding in place
-    /// would make every task look changed, which would hide bugs where the incremental `Follower` misses a change.
+    /// would make every task look changed, which would hide bugs where the incremental `NameTracker` misses a change.
     fn rebuild_index(&mut self) {
         let mut copy = self.state.clone();
         copy.rebuild_index();
