@@ -18,8 +18,8 @@ use multipart::Part;
 /// allows 16 KiB before decompression.
 const USER_DATA_BYTES: u64 = 4 << 20;
 
-/// A script that creates `/etc/ecs`, because user data written for ECS appends to a file in that directory.
-const PREPARE: &str = "#!/bin/sh\nmkdir -p /etc/ecs\n";
+/// The start of cloud-init's last script, which leaves the join to the unit of [`prepare`] if there is one.
+const UNLESS_UNIT: &str = "#!/bin/sh\n[ ! -e /var/lib/berth-join/installed ] || exit 0\n";
 
 /// The operator's `berth join` settings for the hosts that a driver creates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,19 +54,19 @@ pub fn script(request: &Create, options: &Options) -> String {
         "#!/bin/sh\nset +xv\ntoken={}\nset -- {}\n{}",
         quote(&request.join.token),
         arguments.join(" "),
-        include_str!("bootstrap/join.sh").split_once("\n\n").map_or("", |(_header, body)| body),
+        without_header(include_str!("bootstrap/join.sh")),
     )
 }
 
 /// Returns user data for cloud-init: the request's user data, in any format that cloud-init accepts, followed by
-/// [`script`].
+/// [`script`]. On a machine with systemd, a unit repeats the script until it succeeds, also after a reboot.
 pub fn cloud_init(request: &Create, options: &Options) -> Vec<u8> {
     let (own, join) = (expand(&request.user_data), script(request, options));
     let parts = [
-        Some(Part::file("text/cloud-boothook", "berth-prepare", PREPARE.as_bytes())),
+        Some(Part::file("text/cloud-boothook", "berth-prepare", prepare(request, &join).as_bytes())),
         (!own.is_empty()).then(|| Part::user_data(&own)),
         // cloud-init runs scripts in the order of their names. As on ECS, the agent starts after the user's scripts.
-        Some(Part::file("text/x-shellscript", "zzz-berth-join", join.as_bytes())),
+        Some(Part::file("text/x-shellscript", "zzz-berth-join", format!("{UNLESS_UNIT}{join}").as_bytes())),
     ];
     multipart::message(&parts.into_iter().flatten().collect::<Vec<_>>()).into_bytes()
 }
@@ -99,6 +99,21 @@ impl Options {
             None => Ok(()),
         }
     }
+}
+
+/// Returns a script that installs the unit that runs `join`. It also creates `/etc/ecs`, because user data written for
+/// ECS appends to a file in that directory.
+fn prepare(request: &Create, join: &str) -> String {
+    format!(
+        "#!/bin/sh\nset +xv\nmkdir -p /etc/ecs\nmachine={}\njoin={}\n{}",
+        quote(&request.token),
+        quote(join),
+        without_header(include_str!("bootstrap/unit.sh")),
+    )
+}
+
+fn without_header(script: &str) -> &str {
+    script.split_once("\n\n").map_or("", |(_header, body)| body)
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ mod names;
 mod numbers;
 mod paths;
 mod stored;
+mod units;
 
 /// Fails the test if there are any violations of `rule`, and lists all of them.
 fn assert_clean(rule: &str, objections: &[String]) {

@@ -140,6 +140,8 @@ firewalls() {
     ip -n neighbour address add 10.1.0.2/24 dev eth0
     ip -n neighbour link set eth0 up
     ip -n neighbour route add default via 10.1.0.1
+    echo BERTH_AGENT_TRUSTED_NETWORKS=10.1.0.0/24 >>/etc/berth/agent.env
+    systemctl restart berth-agent
     systemctl start firewalld
     # Until then it lets everything through.
     await "firewalld has its rules" firewall-cmd --state
@@ -148,6 +150,7 @@ firewalls() {
     systemctl stop firewalld
     ip link delete beside
     ip netns delete neighbour
+    sed -i /^BERTH_AGENT_TRUSTED_NETWORKS=/d /etc/berth/agent.env
     berth task stop "$(berth task list --family own --output name)"
     await "the service is left alone" all_run
     say "tasks and their endpoint are found behind ufw and firewalld"

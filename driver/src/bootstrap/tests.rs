@@ -19,7 +19,7 @@ fn request(text: &str) -> Create {
     Create { token: "i-1".to_owned(), zone: format!("z{text}"), join, ..Create::default() }
 }
 
-/// Runs the script with tracing on, and with shell functions in place of `berth` and the pause between attempts.
+/// Runs the script with `sh -x`, replacing the `berth` and `sleep` commands with shell functions.
 fn run(script: &str, berth: &str) -> Output {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("script");
@@ -87,13 +87,47 @@ fn user_data_in_any_format_runs_between_preparation_and_join() {
         (gzip(mime.as_bytes()), nested),
         (vec![0xff, 0], vec![part("text/plain", "\u{ff}\0")]),
     ];
-    let join = part("text/x-shellscript", &script(&request(""), &Options::default()));
+    let join = script(&request(""), &Options::default());
+    let first = part("text/cloud-boothook", &prepare(&request(""), &join));
+    let join = part("text/x-shellscript", &format!("{UNLESS_UNIT}{join}"));
     for (user_data, own) in rows {
-        assert_eq!(
-            parts(&user_data),
-            [vec![part("text/cloud-boothook", PREPARE)], own, vec![join.clone()]].concat()
-        );
+        assert_eq!(parts(&user_data), [vec![first.clone()], own, vec![join.clone()]].concat());
     }
+}
+
+#[test]
+fn with_systemd_a_unit_joins_once_and_without_it_the_last_script_does() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let root = tempfile::tempdir().unwrap();
+    let at = |path: &str| root.path().join(path);
+    let parts = parts(&[]);
+    // Runs a part of the user data with its paths below `root`, and returns what it printed.
+    let run_part = |number: usize| {
+        let mut text = format!("systemctl() {{ echo \"$1\"; }}\n{}", parts[number].1);
+        for dir in ["var/", "run/", "etc/"] {
+            text = text.replace(&format!("/{dir}"), &format!("{}/{dir}", root.path().display()));
+        }
+        let output = run(&text, "echo joined");
+        assert!(output.status.success(), "{output:?}");
+        assert!(!String::from_utf8_lossy(&output.stderr).contains("secret"));
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert_eq!([0, 1].map(run_part), ["", "joined\n"]);
+    assert!(at("etc/ecs").is_dir());
+
+    for dir in ["run/systemd/system", "etc/systemd/system"] {
+        std::fs::create_dir_all(at(dir)).unwrap();
+    }
+    assert_eq!([0, 1].map(run_part), ["enable\nstart\n", ""]);
+    let join = at("var/lib/berth-join/join");
+    assert_eq!(std::fs::read_to_string(&join).unwrap(), script(&request(""), &Options::default()));
+    assert_eq!(std::fs::metadata(&join).unwrap().permissions().mode() & 0o077, 0);
+
+    // The unit removes the script once the machine has joined. A later boot must not bring it back.
+    std::fs::remove_file(&join).unwrap();
+    assert_eq!(run_part(0), "");
+    assert!(!join.exists());
 }
 
 #[test]

@@ -113,6 +113,8 @@ impl Boot<'_> {
             "--docker-host=unix:///run/docker.sock".to_owned(),
             format!("--docker-cgroup-parent=/{}", cgroup(record)),
             format!("--address={}", record.subnet.address(record.host)),
+            // The computer sends from this address, whichever it has registered.
+            format!("--trusted-networks={}/32", record.subnet.gateway()),
             format!("--cpu-units={:.0}", self.shape.cpu * 1024.0),
             format!("--memory-mib={}", self.shape.mem_mib),
         ];
