@@ -127,6 +127,8 @@ async fn main() {
     let outbox = Arc::new(Outbox::default());
     let pauses = PauseContainers::new(runtime.clone(), ledger.instance_id());
     let parts = engine::Parts {
+        health: Default::default(),
+        has_host_restarted: false,
         volumes: Default::default(),
         lease: Arc::default(),
         runtime: runtime.clone(),

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::ec2::network::{TASK_ENI, VPC_CAPABILITY};
+use berth_model::ec2::network::{Block, TASK_ENI, VPC_CAPABILITY};
 use berth_model::ecs::isolation::{SANDBOX, SHARED};
 use berth_model::ecs::task_definition::{DOCKER_OPTIONS, SECRET_FILES};
 use berth_process::backoff::Backoff;
@@ -17,6 +17,7 @@ use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::Signer;
 
+use crate::boot;
 use crate::channels::Channels;
 use crate::cleanup::{self, Cleanup};
 use crate::controllers::Controllers;
@@ -75,8 +76,8 @@ pub struct Options {
     pub report_delay: Duration,
     /// Whether the agent samples the resource usage of containers.
     pub watches_usage: bool,
-    /// The delay before the first usage sample. It staggers simulated instances, which all start together, because real
-    /// hosts do not sample in step.
+    /// The delay before the first resource usage sample. Simulated instances all start together, so this delay spreads
+    /// out their samples, as on real hosts.
     pub usage_delay: Duration,
     /// The stand-in for the task network and the DNS resolver on a simulated instance.
     pub simulated_network: Option<Arc<SimulatedNetwork>>,
@@ -86,8 +87,14 @@ pub struct Options {
     pub docker: Option<(PathBuf, String)>,
     /// The directory where the task network stores its key. `None` disables the `awsvpc` network mode.
     pub task_network_dir: Option<PathBuf>,
-    /// The address at which other hosts reach this host. `None` means the source address that the controllers see.
+    /// The address at which other hosts reach this host. `None` means the stored one, or else a detected one.
     pub address: Option<Ipv4Addr>,
+    /// Whether the host is behind NAT.
+    pub behind_nat: bool,
+    /// The MTU of the network between the hosts. `None` means that of the routes to them.
+    pub network_mtu: Option<u32>,
+    /// The networks outside the cluster that may reach tasks and Service Connect.
+    pub trusted_networks: Vec<Block>,
     /// The directory where the task metadata endpoint stores its key. `None` disables the endpoint.
     pub endpoint_dir: Option<PathBuf>,
     /// Identifies the installation and region. If two agents on one host have different values here, they serve
@@ -137,6 +144,8 @@ pub struct Agent {
     pub engine: engine::Handle,
     /// The results of the agent's host health checks.
     pub health: Arc<Health>,
+    /// The task network, if this host has one.
+    pub network: Option<Arc<Network>>,
 }
 
 /// Starts an agent, which adopts the running containers and then maintains a session with a controller. Waits
@@ -160,7 +169,8 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let instance_id = ledger.instance_id().to_owned();
     let signer = signer.with_proof(ledger.proof());
     let runtime = runtime(&instance_id);
-    let mut host = host(&*runtime, &entropy).await;
+    let detected = host(&*runtime, &entropy).await;
+    let mut host = detected.clone();
     let opened = match &options.endpoint_dir {
         Some(dir) => endpoint::open(dir, &instance_id, &entropy).await,
         None => None,
@@ -186,14 +196,15 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         pauses.set_resolver(names.clone());
     }
     let network = match &options.task_network_dir {
-        Some(dir) => Network::open(dir, pauses.clone(), shutdown).await,
+        Some(dir) => Network::open(dir, options.network_mtu, pauses.clone(), shutdown).await,
         None => None,
     };
     if let Some((network, names)) = network.as_ref().zip(names.as_ref()) {
         network.follow_aliases(&names.table());
         network.announce_tasks_to(names.clone());
     }
-    if network.is_some() {
+    if let Some(network) = &network {
+        network.trust(&options.trusted_networks);
         host.capabilities.extend([TASK_ENI, VPC_CAPABILITY, SHARED].map(str::to_owned));
     }
     if host.capabilities.iter().any(|one| one == SANDBOX) {
@@ -231,7 +242,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let stateful =
         [berth_model::volume::CAPABILITY, berth_model::ecs::lease::CAPABILITY, volume::LAUNCH_CAPABILITY];
     host.capabilities.extend(stateful.map(str::to_owned));
-    let inventory = Inventory::new(&options.declared, &host);
+    let inventory = Inventory { detected, ..Inventory::new(&options.declared, &host) };
     let images = Images::new(
         options.pull_behavior,
         options.pull_concurrency,
@@ -265,7 +276,11 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     };
     let logs = options.sends_logs.then(|| Logs::new(log_parts));
     let outbox = Arc::new(Outbox::default());
+    let health = Arc::<Health>::default();
+    let data_dir = options.docker.as_ref().map(|(dir, _)| dir.clone());
     let engine_parts = engine::Parts {
+        health: health.clone(),
+        has_host_restarted: data_dir.as_deref().is_some_and(boot::is_new),
         runtime: runtime.clone(),
         ledger: ledger.clone(),
         reports: remembered.reports,
@@ -287,6 +302,9 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     };
     let (engine, handle) = Engine::adopt(engine_options(&options, &inventory), engine_parts).await;
     engine.start(shutdown);
+    if let Some(dir) = &data_dir {
+        boot::record(dir);
+    }
     if let Some(network) = &network {
         network.start(shutdown);
     }
@@ -302,6 +320,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
             zone: options.declared.zone.clone().unwrap_or_default(),
             pauses: pauses.clone(),
             network: network.clone(),
+            trusted_networks: options.trusted_networks.clone(),
             faults: faults.clone(),
             files: files.clone(),
             clock: clock.clone(),
@@ -314,12 +333,16 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
             Ok::<(), std::convert::Infallible>(())
         });
     }
-    let health = Arc::<Health>::default();
     if !runtime.is_simulated() {
         health.start(runtime.clone(), pauses.clone(), options.deployment.clone(), shutdown);
+        health.start_fault_checks(runtime.clone(), pauses.clone(), data_dir.clone(), shutdown);
+    }
+    if let Some(network) = &network {
+        network.start_probes(health.clone(), shutdown);
     }
     let usage = Arc::<Usage>::default();
-    let watcher = Sampler::new(usage.clone(), handle.clone(), runtime.clone(), pauses.clone(), clock.clone());
+    let watcher =
+        Sampler::new(usage.clone(), handle.clone(), runtime.clone(), pauses.clone(), clock.clone(), data_dir);
     if options.watches_usage {
         let (delay, token) = (options.usage_delay, shutdown.token().clone());
         shutdown.spawn("usage", OnError::Shutdown, async move {
@@ -367,7 +390,11 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         network: network.clone(),
         simulated_network: options.simulated_network,
         names,
-        address: options.address,
+        address: session::HostAddress::open(
+            options.address,
+            options.docker.as_ref().map(|(dir, _)| dir.as_path()),
+        ),
+        behind_nat: options.behind_nat,
         runtime,
         exec_streams,
         volumes,
@@ -382,7 +409,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         shutdown: shutdown.clone(),
     });
     shutdown.spawn("session", OnError::Shutdown, session.run());
-    Ok(Agent { instance_id, engine: handle, health })
+    Ok(Agent { instance_id, engine: handle, health, network })
 }
 
 fn engine_options(options: &Options, inventory: &Inventory) -> engine::Options {
@@ -431,6 +458,9 @@ impl Default for Options {
             docker: None,
             task_network_dir: None,
             address: None,
+            behind_nat: false,
+            network_mtu: None,
+            trusted_networks: Vec::new(),
             endpoint_dir: None,
             deployment: String::new(),
             mounts_task_files: false,

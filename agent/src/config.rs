@@ -5,6 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use berth_model::ec2::network::Block;
+use berth_model::ec2::network::is_unicast;
 use berth_process::config::NonZeroDuration;
 use berth_process::region::is_well_formed;
 use serde::{Deserialize, Serialize};
@@ -120,8 +122,14 @@ pub struct Config {
     pub task_endpoint: bool,
     /// Whether the `awsvpc` network mode is enabled, if the host supports it.
     pub task_network: bool,
-    /// The address at which other hosts reach this host. Defaults to the source address that the controllers see.
+    /// The address at which other hosts reach this host. Defaults to the stored one, or else a detected one.
     pub address: Option<Ipv4Addr>,
+    /// Whether the host is behind NAT, so that hosts outside its network cannot connect to it.
+    pub behind_nat: bool,
+    /// The MTU of the network between the hosts. Defaults to that of the routes to them.
+    pub network_mtu: Option<u32>,
+    /// The CIDR blocks outside the cluster that may reach `awsvpc` tasks and Service Connect.
+    pub trusted_networks: Vec<String>,
     /// The listen address for metrics and health checks.
     pub ops_listen: SocketAddr,
     /// A file to which the agent writes its bound addresses after startup.
@@ -144,7 +152,12 @@ impl Config {
         let bad: Vec<_> = self.controllers.iter().filter(|text| !is_address(text)).cloned().collect();
         let headers = self.log_collector_headers.metadata().err();
         let docker = docker_host::resolve(&self.docker_host, env_var).err().filter(|_| !is_sim);
+        let network = self.trusted_networks.iter().find_map(|text| text.parse::<Block>().err());
         let checks = [
+            (
+                network.is_some(),
+                network.map(|error| format!("trusted-networks: {error}")).unwrap_or_default(),
+            ),
             (self.identity.as_os_str().is_empty(), "identity: the path of agent.json is required".to_owned()),
             (self.controllers.is_empty(), "controllers: at least one HOST:PORT is required".to_owned()),
             (!bad.is_empty(), format!("controllers: not HOST:PORT: {}", bad.join(", "))),
@@ -153,6 +166,14 @@ impl Config {
             (!is_sim && self.sim_count != 1, "sim-count: requires runtime sim".to_owned()),
             (!is_sim && self.sim_full, "sim-full: requires runtime sim".to_owned()),
             (!self.sim_full && self.sim_watch.is_some(), "sim-watch: requires sim-full".to_owned()),
+            (
+                self.address.is_some_and(|it| !is_unicast(it)),
+                "address: must be one host's address".to_owned(),
+            ),
+            (
+                self.network_mtu.is_some_and(|it| !(576..=9_000).contains(&it)),
+                "network-mtu: 576 to 9000".to_owned(),
+            ),
             (self.sim_count == 0, "sim-count: must be at least 1".to_owned()),
             (self.launch_concurrency == 0, "launch-concurrency: must be at least 1".to_owned()),
             (self.pull_concurrency == 0, "pull-concurrency: must be at least 1".to_owned()),
@@ -192,10 +213,13 @@ impl Config {
             docker: (self.runtime == RuntimeKind::Docker)
                 .then(|| (self.data_dir.clone(), self.docker_host.clone())),
             address: self.address,
+            behind_nat: self.behind_nat,
+            network_mtu: self.network_mtu,
+            trusted_networks: self.trusted_networks.iter().filter_map(|text| text.parse().ok()).collect(),
             sends_logs: self.runtime == RuntimeKind::Docker,
             log_collector: self.log_collector.clone().map(|url| collector::Target {
                 url,
-                // Ignore invalid headers here, because the configuration check (`mistakes`) reports them.
+                // Ignore invalid headers here, because `Config::validation_errors` reports them.
                 headers: self.log_collector_headers.metadata().unwrap_or_default(),
             }),
             // These features need a local Docker daemon: simulated containers do not use them, and remote containers
@@ -292,6 +316,9 @@ impl Default for Config {
             task_endpoint: true,
             task_network: true,
             address: None,
+            behind_nat: false,
+            network_mtu: None,
+            trusted_networks: Vec::new(),
             ops_listen: SocketAddr::from(([127, 0, 0, 1], 7411)),
             ready_file: None,
             log: "info".to_owned(),
@@ -324,6 +351,14 @@ mod tests {
         for name in ["identity", "not HOST:PORT: nowhere", "data-dir", "launch-concurrency"] {
             assert!(errors.contains(name), "{name} is missing in {errors}");
         }
+    }
+
+    #[test]
+    fn an_impossible_address_or_mtu_is_rejected() {
+        let config =
+            Config { address: Some(Ipv4Addr::UNSPECIFIED), network_mtu: Some(14), ..Config::default() };
+        let errors = config.validation_errors().join("\n");
+        assert!(errors.contains("address: must") && errors.contains("network-mtu"), "{errors}");
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! The task endpoint, from which containers get their metadata, stats, role credentials and scale-in protection. This
-//! module sets up its address and routing. Its HTTP handlers are in `crate::answers`.
+//! module sets up its address and routing. Its HTTP handlers are in `crate::metadata_server`.
 //!
 //! A request path contains a secret id that only one container was given. The id consists of the task id, the
 //! container's index, and an HMAC of both under this instance's key. Ids therefore need no storage, stay valid while
@@ -24,6 +24,7 @@ pub(crate) mod standby;
 
 pub(crate) use address::{ADDRESS, DNS_PORT, has_dns_listener, is_served};
 use address::{Interface, PORT};
+pub(crate) use firewall::Admitted;
 use id::IdSigner;
 use redirect::Redirect;
 
@@ -135,13 +136,13 @@ pub(crate) async fn remove_leftovers() -> Result<(), String> {
 
 impl HostRouting {
     /// Restores the endpoint's interface and firewall rules whenever another process removes them. Never returns.
-    pub(crate) async fn maintain(&self) {
+    pub(crate) async fn maintain(&self, admitted: Admitted<'_>) {
         let redirect = async {
             if let Some(redirect) = &self.redirect {
                 redirect.maintain().await;
             }
         };
-        tokio::join!(self.interface.maintain(), redirect, firewall::maintain(self.port));
+        tokio::join!(self.interface.maintain(), redirect, firewall::maintain(self.port, admitted));
     }
 
     /// Diverts new connections to the standby credentials server, before the agent stops listening.
@@ -175,8 +176,8 @@ impl Endpoint {
         self.ids.credentials(id)
     }
 
-    /// Returns the environment variables that point the task's container at index `at` to the endpoint. They are the
-    /// only variables that override those of the container definition.
+    /// Returns the environment variables that give the task endpoint's URLs to the task's container at index `at`.
+    /// Unlike other variables that the agent sets, these override the container definition's.
     #[must_use]
     pub fn environment(&self, task: &DesiredTask, at: usize) -> Vec<(&'static str, String)> {
         let base = self.base();

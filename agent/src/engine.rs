@@ -25,6 +25,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 
+use crate::health::Health;
 use crate::ledger::{self, Ledger};
 use crate::limits;
 use crate::manifest::{self, DesiredSet, DesiredTask};
@@ -57,6 +58,7 @@ struct EventLoop {
     outbox: Arc<Outbox>,
     clock: Clock,
     metrics: Arc<Metrics>,
+    health: Arc<Health>,
     operator: Arc<Operator>,
     tasks: BTreeMap<String, Task>,
     /// The task id and container index of every existing container, by runtime id.
@@ -94,6 +96,7 @@ impl EventLoop {
             outbox: parts.outbox,
             clock: parts.clock,
             metrics,
+            health: parts.health,
             operator,
             tasks: BTreeMap::new(),
             by_runtime_id: HashMap::new(),
@@ -148,7 +151,7 @@ impl EventLoop {
             Message::Acknowledge(reports) => self.acknowledge(reports),
             Message::Supersede(versions) => self.supersede(versions),
             Message::Snapshot(reply) => {
-                // The caller may have stopped waiting.
+                // Ignore a failed send, because the caller may have stopped waiting.
                 let _ = reply.send(self.tasks.values().map(Task::report).collect());
             }
             Message::Active(reply) => {
@@ -228,7 +231,7 @@ impl EventLoop {
 
     fn on_event(&mut self, event: Event) {
         match event {
-            Event::Resync => self.resync(),
+            Event::Resync => self.resync_after_gap(),
             // Exit code 137 may be an out-of-memory kill, so inspect the container to find out.
             Event::Exited { runtime_id, exit_code: KILLED, at_ms } if !self.is_pause(&runtime_id) => {
                 self.operations.push(self.operator.inspect_kill(runtime_id, at_ms))
@@ -292,6 +295,9 @@ impl EventLoop {
             Outcome::Failed { id, at, action, reason } => {
                 tracing::info!(task = id, reason, "container failed to start");
                 self.metrics.launch_failed();
+                if action != Action::Pull {
+                    self.health.note_failed_start(&reason);
+                }
                 self.release_pause(&id);
                 self.advance_with(&id, |task, _| task.failed(at, action, &reason));
                 self.admit_waiting();
@@ -318,6 +324,9 @@ impl EventLoop {
 
     fn on_created(&mut self, created: CreatedContainer) {
         let CreatedContainer { id, index, runtime_id, address, permit } = created;
+        if address.is_some() {
+            self.health.note_network_setup();
+        }
         self.release_pause(&id);
         self.by_runtime_id.insert(runtime_id.clone(), (id.clone(), index));
         self.update_task(&id, |task, _| {

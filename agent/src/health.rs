@@ -1,4 +1,4 @@
-//! Health checks of this host's container runtime and proxy. The session reports the results.
+//! Health checks of this host's container runtime, proxy, starts and disks. The session reports the results.
 //!
 //! A component is impaired once it has passed no check for a whole timeout period. It recovers only after passing
 //! several checks in a row quickly, so a component that is merely slow does not flap.
@@ -12,8 +12,8 @@ use std::time::Duration;
 use berth_model::ecs::instance_health::Checks;
 use berth_process::presence::{self, Status};
 use berth_process::shutdown::{OnError, Shutdown};
-use berth_proto::agent::v1::HostHealth;
 use berth_proto::agent::v1::host_health::Proxy;
+use berth_proto::agent::v1::{HostFault, HostHealth, host_fault};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -21,6 +21,12 @@ use tokio::time::{sleep, timeout};
 use crate::limits::{PROXY_TIMEOUT, RUNTIME_TIMEOUT};
 use crate::pause::PauseContainers;
 use crate::runtime::Runtime;
+
+mod faults;
+mod space;
+mod starts;
+
+pub(crate) use starts::SETUP_FAILED;
 
 /// The interval between health checks.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -31,6 +37,7 @@ const HEALTHY_THRESHOLD: u32 = 3;
 #[derive(Debug, Default)]
 pub struct Health {
     current: Mutex<HostHealth>,
+    starts: Mutex<starts::Evidence>,
     progress: Notify,
 }
 
@@ -58,12 +65,32 @@ impl Health {
     }
 
     pub(crate) fn current(&self) -> HostHealth {
-        *self.current.lock()
+        self.current.lock().clone()
+    }
+
+    /// Records that the host has a fault of this kind, or with `None` that it has none. `message` says what is wrong and
+    /// names the cure. Repeated calls are cheap, and only the start and the end of a fault are logged.
+    pub(crate) fn set_fault(&self, kind: host_fault::Kind, message: Option<String>) {
+        let had_fault = {
+            let faults = &mut self.current.lock().faults;
+            let before = faults.len();
+            faults.retain(|fault| fault.kind() != kind);
+            let had_fault = faults.len() < before;
+            faults.extend(message.clone().map(|message| HostFault { kind: kind.into(), message }));
+            faults.sort_by_key(|fault| fault.kind);
+            had_fault
+        };
+        match (had_fault, message) {
+            // Not a warning, because the controllers raise the alarm: they record an event and show the host as IMPAIRED.
+            (false, Some(fault)) => tracing::info!(?kind, fault, "this host has a fault"),
+            (true, None) => tracing::info!(?kind, "a fault of this host has ended"),
+            _ => {}
+        }
     }
 
     /// Returns an error with the reason if this host is impaired and gets no new tasks.
     pub(crate) fn readiness(&self) -> Result<(), String> {
-        Checks::from(self.current())
+        Checks::from(&self.current())
             .impairment()
             .map_or(Ok(()), |impairment| Err(impairment.message().to_owned()))
     }
@@ -80,15 +107,24 @@ impl Health {
 
     async fn check_runtime(&self, runtime: &dyn Runtime, pause_containers: &PauseContainers) {
         let needs_trial = AtomicBool::new(false);
+        let last_error = Mutex::new(None::<String>);
         let check = || async {
-            runtime.probe().await.is_ok()
+            let error = runtime.probe().await.err().map(|error| error.to_string());
+            let has_responded = error.is_none();
+            *last_error.lock() = error;
+            has_responded
                 && can_start(runtime.is_stalled(), &needs_trial, pause_containers.probe_runtime()).await
         };
         let report = |is_impaired: bool| {
             let was_impaired = std::mem::replace(&mut self.current.lock().is_runtime_impaired, is_impaired);
             match (was_impaired, is_impaired) {
                 (false, true) => {
-                    tracing::warn!("the container runtime is not responding; this host gets no new tasks")
+                    // There is no error if a call hangs.
+                    let error = last_error.lock().clone();
+                    tracing::warn!(
+                        error = error.as_deref(),
+                        "the container runtime is not responding; this host gets no new tasks"
+                    )
                 }
                 (true, false) => tracing::info!("the container runtime has recovered"),
                 _ => {}
@@ -148,7 +184,8 @@ async fn monitor<F: Future<Output = bool>>(limit: Duration, check: impl Fn() -> 
                 sleep(INTERVAL).await;
             }
         });
-        // Count the wait in steps, so that time during which the agent itself was suspended is excluded.
+        // Add up poll intervals instead of measuring elapsed time, so that time during which the agent was suspended
+        // does not count.
         let mut waited = Duration::ZERO;
         while timeout(INTERVAL, &mut success).await.is_err() {
             waited += INTERVAL;

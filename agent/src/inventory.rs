@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use berth_model::ecs::isolation::SANDBOX;
 use berth_model::ecs::resource::{Capacity, PortSet};
 use berth_proto::ecs::v1 as ecs;
 
@@ -12,6 +13,8 @@ mod gpu;
 
 /// The number of CPU units in one core.
 const CPU_UNITS_PER_CORE: u32 = 1_024;
+/// The attribute that says whether containers outlive a restart of Docker.
+const LIVE_RESTORE: &str = "berth.docker.live-restore";
 
 /// The instance properties that the operator configured.
 #[derive(Clone, Debug, Default)]
@@ -55,6 +58,8 @@ pub struct Inventory {
     pub attributes: Vec<ecs::Attribute>,
     /// The versions of the agent and the container runtime.
     pub version_info: ecs::VersionInfo,
+    /// The host as the container runtime described it, without the capabilities that the agent adds.
+    pub detected: Host,
 }
 
 // === impl Inventory ===
@@ -81,12 +86,37 @@ impl Inventory {
                 disk_mib: disk_mib.map(|mib| mib.saturating_sub(instance_config.reserved_disk_mib)),
             },
             attributes: attributes(instance_config, host),
+            detected: host.clone(),
             version_info: ecs::VersionInfo {
-                agent_version: Some(env!("CARGO_PKG_VERSION").to_owned()),
-                agent_hash: None,
+                agent_version: Some(berth_process::version::NUMBER.to_owned()),
+                agent_hash: Some(berth_process::version::commit().to_owned()).filter(|hash| !hash.is_empty()),
                 docker_version: Some(host.version.clone()),
             },
         }
+    }
+
+    /// Returns whether the container runtime's version and attributes are still those of `host`.
+    #[must_use]
+    pub fn is_current(&self, host: &Host) -> bool {
+        let plain = InstanceConfig::default();
+        self.detected.version == host.version
+            && attributes(&plain, &self.detected) == attributes(&plain, host)
+    }
+
+    /// Takes over a change of the container runtime. The operator's attributes and the agent's own stay.
+    pub fn refresh(&mut self, host: Host) {
+        let plain = InstanceConfig::default();
+        let (before, after) = (attributes(&plain, &self.detected), attributes(&plain, &host));
+        self.attributes.retain(|attribute| after.contains(attribute) || !before.contains(attribute));
+        for attribute in after {
+            // Sandboxes are offered only after the trial that the agent makes when it starts.
+            let is_new = !before.contains(&attribute) && attribute.name() != SANDBOX;
+            if is_new && self.attributes.iter().all(|known| known.name != attribute.name) {
+                self.attributes.push(attribute);
+            }
+        }
+        self.version_info.docker_version = Some(host.version.clone());
+        self.detected = host;
     }
 
     /// Returns the instance's capacity as ECS `Resource` values.
@@ -133,6 +163,7 @@ fn attributes(instance_config: &InstanceConfig, host: &Host) -> Vec<ecs::Attribu
     if let Some(zone) = &instance_config.zone {
         attributes.insert("ecs.availability-zone".to_owned(), own(zone));
     }
+    attributes.extend(host.live_restore.map(|is_on| (LIVE_RESTORE.to_owned(), Some(is_on.to_string()))));
     attributes.extend(host.capabilities.iter().map(|name| (name.clone(), None)));
     let drivers = host.log_drivers.iter().map(String::as_str).chain(["none"]);
     attributes.extend(
@@ -183,6 +214,30 @@ mod tests {
     fn reserving_more_than_the_host_has_leaves_zero() {
         let declared = InstanceConfig { reserved_memory_mib: 10_000, ..InstanceConfig::default() };
         assert_eq!(Inventory::new(&declared, &host()).capacity.memory_mib, 0);
+    }
+
+    #[test]
+    fn a_changed_runtime_replaces_only_its_own_attributes() {
+        let with = |version: &str, live_restore: bool, capabilities: &[&str]| Host {
+            version: version.to_owned(),
+            live_restore: Some(live_restore),
+            capabilities: capabilities.iter().map(|name| (*name).to_owned()).collect(),
+            ..host()
+        };
+        let mut inventory = Inventory::new(&InstanceConfig::default(), &with("20", false, &["old", "agent"]));
+        inventory.detected = with("20", false, &["old"]);
+        assert!(inventory.is_current(&with("20", false, &["old"])));
+        assert!(!inventory.is_current(&with("20", true, &["old"])));
+        let upgraded = with("29", true, &["new", SANDBOX]);
+        inventory.refresh(upgraded.clone());
+        assert!(inventory.is_current(&upgraded));
+        assert_eq!(inventory.version_info.docker_version(), "29");
+        let value =
+            |name: &str| inventory.attributes.iter().find(|it| it.name() == name).map(ecs::Attribute::value);
+        assert_eq!(
+            [LIVE_RESTORE, "agent", "new", "old", SANDBOX].map(value),
+            [Some("true"), Some(""), Some(""), None, None]
+        );
     }
 
     #[test]

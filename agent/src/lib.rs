@@ -12,7 +12,7 @@
 #![forbid(unsafe_code)]
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -29,6 +29,7 @@ use tracing::info;
 
 pub mod agent;
 mod arn;
+mod boot;
 pub mod channels;
 pub mod cleanup;
 pub mod config;
@@ -103,11 +104,11 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let listen = net::bind(config.ops_listen).with_context(|| format!("listen on {}", config.ops_listen))?;
     let ops_address = listen.local_addr().context("read the address of the metrics port")?;
     let (scope, ready, watchdog) = (shutdown.clone(), readiness.clone(), Watchdog::start(&shutdown));
-    shutdown.spawn(
-        "ops",
-        OnError::Shutdown,
-        async move { ops::serve(listen, registry, ready, &scope).await },
-    );
+    let task_network = Arc::new(OnceLock::new());
+    let routes = peers_route(task_network.clone());
+    shutdown.spawn("ops", OnError::Shutdown, async move {
+        ops::serve_with(listen, registry, ready, routes, &scope).await
+    });
     let start = start_all(&config, credential, &metrics, watched, &presence, &shutdown);
     // Use one signal listener for the whole run. A listener created later would miss any signal that had already
     // arrived.
@@ -121,6 +122,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         // Only a simulation has more than one agent, so probing the first is enough.
         if let Some(agent) = agents.first() {
             add_probes(agent.clone(), &readiness, &watchdog);
+            task_network.get_or_init(|| agent.network.clone());
         }
         let instances: Vec<String> = agents.into_iter().map(|agent| agent.instance_id).collect();
         if let Some(path) = &config.ready_file {
@@ -144,6 +146,15 @@ pub async fn leave_host() -> Result<(), String> {
         dns::remove().await;
     }
     fault::remove_all().await
+}
+
+/// Returns the route `/peers`, which shows the latest probes of other hosts once `task_network` is set.
+fn peers_route(task_network: Arc<OnceLock<Option<Arc<network::Network>>>>) -> axum::Router {
+    let respond = move || {
+        let json = network::probe::report_json(task_network.get().and_then(|it| it.as_deref()));
+        std::future::ready(([(http::header::CONTENT_TYPE, "application/json")], json))
+    };
+    axum::Router::new().route("/peers", axum::routing::get(respond))
 }
 
 /// Connects `/readyz` to the host's health checks, and has the watchdog check that the session loop and the task loop

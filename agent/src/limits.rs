@@ -172,6 +172,19 @@ pub const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between reconciliations of the task network with the kernel's state. Anything that other software removed
 /// is restored within this time.
 pub const NETWORK_PERIOD: Duration = Duration::from_secs(3);
+/// The number of peers that a host probes on each side of it in the ring of hosts.
+pub const PROBE_NEIGHBOURS: usize = 2;
+/// The time between the probes of two peers, so that their replies fit the socket's buffer.
+pub const PROBE_SPACING: Duration = Duration::from_millis(250);
+/// How long a round of probes waits for the last replies. The next round starts then.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of ICMP packets that are read at once. Further packets wait in the socket, or are dropped.
+pub const PROBE_PACKETS: usize = 1_024;
+/// The number of consecutive rounds of probes that must fail before the host is marked impaired. They take longer than
+/// the repair of a WireGuard tunnel.
+pub const PROBE_FAILED_ROUNDS: u32 = 10;
+/// The number of consecutive rounds of probes that must pass before the host recovers.
+pub const PROBE_PASSED_ROUNDS: u32 = 3;
 /// Interval between sweeps that remove the cgroups of tasks that have ended.
 pub const TASK_LIMITS_PERIOD: Duration = Duration::from_secs(5);
 /// How long a task waits for an IP address. Controllers send the host's address block at the start of a session.

@@ -11,6 +11,7 @@ use berth_process::{config, files, telemetry};
 use clap::Parser as _;
 
 fn main() -> anyhow::Result<ExitCode> {
+    berth_process::version::set_commit(option_env!("BERTH_COMMIT"));
     let mut arguments = std::env::args_os().skip(1);
     match arguments.next() {
         Some(first) if first == sandbox::COMMAND => return Ok(sandbox::run(arguments).into()),

@@ -10,8 +10,8 @@
 //! The desired state is a function of the controllers' network configuration and of the attached tasks. The actual
 //! state is read from the kernel. [`plan`] computes the difference, and [`Network::run`] applies it after every change
 //! and on a timer. This restores whatever other software removed, and deletes whatever is unused. Berth recognises its
-//! kernel objects by a name or a mark: links by [`link::is_ours`], routes by [`kernel::PROTOCOL`], the nftables table
-//! by its name `berth`, and the iptables rules that bypass Docker's by a comment.
+//! kernel objects by a name or a mark: links by [`link::is_ours`], routes by [`kernel::PROTOCOL`], the nftables tables
+//! by their names, and the iptables rules that bypass Docker's by a comment.
 //!
 //! A task's namespace belongs to its pause container ([`PauseContainers`]). That container has the task's address as a label,
 //! from which a restarted agent recovers it.
@@ -44,9 +44,12 @@ mod fleet;
 mod kernel;
 mod link;
 mod lock;
+mod mtu;
 pub(crate) mod namespace;
+mod perimeter;
 mod plan;
 mod pool;
+pub(crate) mod probe;
 mod simulated;
 mod task_interface;
 mod tunnel;
@@ -61,6 +64,7 @@ pub(crate) use tunnel::PORT as TUNNEL_PORT;
 use fleet::Fleet;
 use kernel::Kernel;
 use link::TaskLink;
+use perimeter::Perimeter;
 use pool::Pool;
 use vpc::Reserved;
 
@@ -75,10 +79,13 @@ pub struct Network {
     fleet: watch::Sender<Option<Arc<Fleet>>>,
     aliases: watch::Sender<Vec<wire::AliasNetwork>>,
     wanted: Notify,
+    /// The MTU of the network between the hosts, if the operator set it.
+    mtu: Option<u32>,
     /// This host's WireGuard public key, or the reason why it cannot use WireGuard.
     public_key: Result<PublicKey, String>,
     /// The connection to the kernel. The lock serialises all changes to the kernel's network state.
     kernel: tokio::sync::Mutex<Kernel>,
+    probes: probe::Probes,
     _lock: lock::Lock,
 }
 
@@ -87,6 +94,8 @@ struct State {
     members: BTreeMap<String, Member>,
     pool: Pool,
     reserved: Reserved,
+    /// The networks outside the cluster that may reach tasks.
+    trusted: Vec<Block>,
     /// The DNS resolver, which needs to know the VPC of each task address.
     names: Option<Arc<Dns>>,
 }
@@ -112,15 +121,16 @@ struct Failure {
 // === impl Network ===
 
 impl Network {
-    /// Takes over this host's task network, with the WireGuard key in `folder`. If that is not possible, logs the
-    /// reason and returns `None`. Tasks that need their own IP address are then placed on other hosts.
+    /// Takes over this host's task network, with the WireGuard key in `dir`. If that is not possible, logs the reason
+    /// and returns `None`. Tasks that need their own IP address are then placed on other hosts.
     pub(crate) async fn open(
         dir: &Path,
+        mtu: Option<u32>,
         pauses: Arc<PauseContainers>,
         shutdown: &Shutdown,
     ) -> Option<Arc<Self>> {
         match Self::try_open(dir, pauses, shutdown).await {
-            Ok(network) => Some(Arc::new(network)),
+            Ok(network) => Some(Arc::new(Self { mtu, ..network })),
             Err(error) => {
                 tracing::info!(error, "task networking (awsvpc) is unavailable on this host");
                 None
@@ -143,8 +153,10 @@ impl Network {
             fleet: watch::Sender::new(None),
             aliases: watch::Sender::default(),
             wanted: Notify::new(),
+            mtu: None,
             public_key,
             kernel: tokio::sync::Mutex::new(kernel),
+            probes: probe::Probes::default(),
             _lock: lock,
         })
     }
@@ -154,7 +166,7 @@ impl Network {
     pub(crate) fn start(self: &Arc<Self>, shutdown: &Shutdown) {
         let (network, token) = (self.clone(), shutdown.token().clone());
         let run = async move {
-            network.run(&token).await;
+            tokio::join!(network.run(&token), token.run_until_cancelled(firewalld::maintain()));
             Ok::<(), std::convert::Infallible>(())
         };
         shutdown.spawn("task network", OnError::Shutdown, run);
@@ -181,7 +193,7 @@ impl Network {
             };
             match outcome {
                 Ok(()) => reported.clear(),
-                // The shutdown has closed the netlink connection.
+                // The error is expected, because the shutdown has closed the netlink connection.
                 Err(_) if token.is_cancelled() => return,
                 // Do not log the same error repeatedly.
                 Err(error) if error == reported => {}
@@ -203,6 +215,8 @@ impl Network {
             }
         };
         let (was_encrypted, encrypted) = (self.is_encrypted(), fleet.encrypted);
+        let is_cut_off = fleet.lacks_tunnels_for_nat();
+        let was_cut_off = self.fleet.borrow().as_ref().is_some_and(|known| known.lacks_tunnels_for_nat());
         let is_newer = self.fleet.send_if_modified(|known| {
             let is_newer = known.as_ref().is_none_or(|known| known.generation <= fleet.generation);
             if is_newer {
@@ -212,6 +226,12 @@ impl Network {
         });
         if !is_newer {
             return;
+        }
+        if is_cut_off && !was_cut_off {
+            tracing::warn!(
+                "this host is behind NAT, so other hosts cannot reach its tasks; start all controllers with \
+                 --task-network-encryption"
+            );
         }
         match &self.public_key {
             _ if was_encrypted && !encrypted => {
@@ -255,6 +275,7 @@ impl Network {
         let mut kernel = self.kernel.lock().await;
         let observed = kernel.observe().await?;
         let (wanted, filter) = self.wanted(&observed);
+        self.probes.choose_targets(&wanted, &observed);
         let hidden = wanted.tasks.iter().filter(|task| wanted.hidden.contains(&task.address));
         let mut failures = Vec::from_iter(hidden.map(|task| Failure {
             link: Some(task.name.clone()),
@@ -302,6 +323,8 @@ impl Network {
             &state.reserved,
         );
         filter.virtual_ips = self.virtual_ips(&state);
+        filter.perimeter =
+            fleet.as_deref().map(|fleet| Perimeter::new(fleet, &state.reserved, &state.trusted));
         let wanted = plan::Desired {
             tasks,
             routed: fleet.as_ref().map(|fleet| fleet.vpcs.routes(&state.reserved)).unwrap_or_default(),
@@ -316,6 +339,8 @@ impl Network {
             overlay_only: fleet.as_ref().is_some_and(|fleet| fleet.overlay_only),
             encrypted: fleet.as_ref().is_some_and(|fleet| fleet.encrypted),
             public_key: self.public_key(),
+            behind_nat: fleet.as_ref().is_some_and(|fleet| fleet.behind_nat),
+            mtu: self.mtu,
         };
         (wanted, filter)
     }
@@ -337,13 +362,18 @@ impl Network {
         state.announce();
     }
 
+    /// Lets `networks` reach this host's tasks.
+    pub(crate) fn trust(&self, networks: &[Block]) {
+        self.state.lock().trusted = networks.to_vec();
+    }
+
     /// Registers the DNS resolver, which is then sent the VPC of each task after every change.
     pub(crate) fn announce_tasks_to(&self, names: Arc<Dns>) {
         self.state.lock().names = Some(names);
     }
 
-    /// Records the addresses of `servers`. Returns the instance attribute that lists every address that must not be
-    /// assigned to a task.
+    /// Reserves `servers`, the addresses of the controllers and DNS servers. Returns the instance attribute that lists
+    /// all addresses that must not be assigned to a task.
     pub(crate) fn host_networks(&self, servers: Vec<Ipv4Addr>) -> ecs::Attribute {
         let reserved = &mut self.state.lock().reserved;
         reserved.servers = servers.into_iter().collect();

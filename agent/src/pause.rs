@@ -210,7 +210,8 @@ impl PauseContainers {
         }
     }
 
-    /// Returns whether a task's pause container has exited. False if it was never started, because it can still start.
+    /// Returns whether a task's pause container has exited. A container that has not started yet does not count as
+    /// exited.
     pub(crate) fn has_ended(&self, task_id: &str) -> bool {
         self.by_task.lock().get(task_id).is_some_and(|pause| pause.has_ended)
     }
@@ -245,6 +246,29 @@ impl PauseContainers {
             self.runtime.remove(&runtime_id).await
         };
         !matches!(trial.await, Err(runtime::Error::Unavailable(_)))
+    }
+
+    /// Tests the runtime's network by starting and removing an idle container with a published port. Nothing listens
+    /// on that port.
+    pub(crate) async fn try_published_port(&self) -> Result<(), runtime::Error> {
+        let launch = ContainerSpec {
+            name: format!("berth-port-check-{}", self.instance_id.get(..12).unwrap_or(&self.instance_id)),
+            labels: BTreeMap::from([(label::CONTAINER_INSTANCE.to_owned(), self.instance_id.clone())]),
+            definition: ecs::ContainerDefinition {
+                image: Some(image::NAME.to_owned()),
+                port_mappings: vec![ecs::PortMapping { container_port: Some(80), ..Default::default() }],
+                ..Default::default()
+            },
+            network_mode: ecs::NetworkMode::Bridge,
+            ..ContainerSpec::default()
+        };
+        self.ensure_image().await.map_err(runtime::Error::Unavailable)?;
+        let runtime_id = self.runtime.create(&launch).await?;
+        let started = self.runtime.start(&runtime_id).await;
+        // Only the start is on trial. A container that is left has the name that the next test uses.
+        let _ = self.runtime.stop(&runtime_id, Some(Duration::ZERO)).await;
+        let _ = self.runtime.remove(&runtime_id).await;
+        started
     }
 
     /// Returns the id of the instance that the containers are labelled with.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,13 +16,14 @@ use berth_proto::agent::v1::RegistryCredentials;
 use berth_proto::ecs::v1 as ecs;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use parking_lot::Mutex;
 use progress::PullProgress;
 use tokio_util::sync::CancellationToken;
 
 pub use crate::disk::DiskUsage;
+pub use backlog::{Backlog, UnreadBytes};
 
 pub mod access;
+mod backlog;
 pub mod docker;
 pub mod image_name;
 pub mod progress;
@@ -103,6 +105,8 @@ pub struct Host {
     pub volume_drivers: Vec<String>,
     /// The container runtime's capabilities other than log drivers, as names of instance attributes.
     pub capabilities: Vec<String>,
+    /// Whether containers outlive a restart of the runtime, if it says so.
+    pub live_restore: Option<bool>,
 }
 
 /// An image on the host.
@@ -166,13 +170,14 @@ pub struct ContainerSpec {
     /// The container whose namespaces this container joins: the network namespace in `awsvpc` mode, and the process and
     /// IPC namespaces if `pid_mode` and `ipc_mode` say so.
     pub namespaces_of: Option<String>,
-    /// The sandbox to run in, as the runtime id of its first container. An empty string creates a new sandbox.
+    /// The gVisor sandbox to run the container in, identified by the runtime id of the sandbox's first container. An
+    /// empty string creates a new sandbox.
     pub sandbox: Option<String>,
     /// The process namespace that the container uses.
     pub pid_mode: ecs::PidMode,
     /// The IPC namespace that the container uses.
     pub ipc_mode: ecs::IpcMode,
-    /// The runtime's name for the task-level limits that apply to this container, as returned by
+    /// The name of the cgroup that enforces the task-level limits on this container, as returned by
     /// [`Runtime::create_task_cgroup`].
     pub limited_by: Option<String>,
     /// CPU shares, already clamped to the runtime's range.
@@ -320,21 +325,6 @@ pub struct LogRecord {
     pub is_after_gap: bool,
 }
 
-/// The amount of a container's log that has been written but not read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct UnreadBytes {
-    /// The number of unread bytes.
-    pub bytes: u64,
-    /// The maximum number of bytes that the runtime retains. Beyond that, it discards the oldest data.
-    pub max_bytes: u64,
-}
-
-type UnreadProbe = Box<dyn Fn() -> Option<UnreadBytes> + Send + Sync>;
-
-/// A shared handle for measuring how far a log reader is behind the container's output.
-#[derive(Clone, Default)]
-pub struct Backlog(Arc<Mutex<Option<UnreadProbe>>>);
-
 /// A container runtime, which runs the containers of one instance.
 #[async_trait]
 pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
@@ -346,6 +336,10 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     /// deadlocked Docker still responds to it.
     async fn probe(&self) -> Result<(), Error> {
         self.list().await.map(drop)
+    }
+    /// Returns the host as the latest [`Self::probe`] found it, without its disk. `None` if it cannot change.
+    fn observed_host(&self) -> Option<Host> {
+        None
     }
     /// Returns whether the runtime is stalled: a call to create, start or stop a container is overdue, and no container
     /// has started since.
@@ -388,8 +382,8 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     async fn task_volumes(&self) -> Result<BTreeMap<String, String>, Error>;
     /// Removes a volume, unless a container uses it.
     async fn remove_volume(&self, name: &str) -> Result<(), Error>;
-    /// Creates limits that a task's containers share, and returns their name for [`ContainerSpec::limited_by`]. Idempotent.
-    /// Returns `None` if the runtime cannot enforce such limits.
+    /// Creates the cgroup that enforces a task's limits on all its containers together, and returns its name for
+    /// [`ContainerSpec::limited_by`]. Idempotent. Returns `None` if the runtime cannot enforce such limits.
     async fn create_task_cgroup(&self, _task_id: &str, _limits: TaskLimits) -> Result<Option<String>, Error> {
         Ok(None)
     }
@@ -397,7 +391,7 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     async fn tasks_with_cgroups(&self) -> Vec<String> {
         Vec::new()
     }
-    /// Removes a task's shared limits, unless one of its processes is still running.
+    /// Removes a task's cgroup, unless one of the task's processes is still running.
     async fn remove_task_cgroup(&self, _task_id: &str) -> Result<(), Error> {
         Ok(())
     }
@@ -455,6 +449,10 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     }
     /// Returns how full the runtime's disk is, or `None` if that is unknown.
     async fn disk_usage(&self) -> Option<DiskUsage>;
+    /// Returns the directories on this host in which the runtime stores its data. Empty if they are unknown.
+    async fn data_directories(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
 }
 
 // === impl ContainerSpec ===
@@ -463,28 +461,5 @@ impl fmt::Debug for ContainerSpec {
     /// Prints only the name, because the container's environment may contain secrets.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Launch").field("name", &self.name).finish_non_exhaustive()
-    }
-}
-
-// === impl Backlog ===
-
-impl Backlog {
-    /// Sets the function that measures the unread part of the log.
-    pub fn set_probe(&self, unread: impl Fn() -> Option<UnreadBytes> + Send + Sync + 'static) {
-        *self.0.lock() = Some(Box::new(unread));
-    }
-
-    /// Returns whether a reader has started and has set the function that measures the backlog.
-    #[must_use]
-    pub fn has_probe(&self) -> bool {
-        self.0.lock().is_some()
-    }
-
-    /// Returns the amount of unread log data, or `None` if it cannot be measured.
-    pub async fn unread(&self) -> Option<UnreadBytes> {
-        let ask = self.0.clone();
-        // The measurement makes a few blocking file system calls. If its task fails, the backlog counts as unknown.
-        let requested = tokio::task::spawn_blocking(move || ask.lock().as_ref().and_then(|ask| ask())).await;
-        requested.unwrap_or_default()
     }
 }

@@ -6,7 +6,7 @@
 //! controller is reachable.
 
 use std::mem;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,11 +44,14 @@ use crate::usage::Usage;
 use crate::volume::registry::Registry;
 
 mod address_book;
+mod host_address;
 mod logs;
 mod prefetch;
 mod resume;
 mod stream;
 mod usage;
+
+pub use host_address::HostAddress;
 
 use address_book::AddressBook;
 use resume::RetainedState;
@@ -82,8 +85,10 @@ pub struct Parts {
     pub simulated_network: Option<Arc<SimulatedNetwork>>,
     /// The DNS resolver for tasks. `None` if this host does not support it.
     pub names: Option<Arc<Dns>>,
-    /// The address at which other hosts reach this host. `None` means the local address of the route to the controller.
-    pub address: Option<Ipv4Addr>,
+    /// The address at which other hosts reach this host.
+    pub address: HostAddress,
+    /// Whether the operator says that the host is behind NAT.
+    pub behind_nat: bool,
     /// The container runtime, from which logs are read.
     pub runtime: Arc<dyn Runtime>,
     /// The exec, copy and port forwarding streams. They outlive the session that requested them.
@@ -141,6 +146,11 @@ pub enum Error {
     /// The outbound channel to the controller is full.
     #[error("the controller is not reading messages")]
     OutboundFull,
+    /// Only a new session registers the host's attributes again.
+    #[error("the container runtime has another version or other settings")]
+    RuntimeChanged,
+    #[error("this host now has an address, with which it registers again")]
+    AddressChosen,
 }
 
 // === impl Session ===
@@ -204,7 +214,11 @@ impl Session {
         let (sender, receiver) = mpsc::channel::<Box<wire::AgentMessage>>(limits::OUTBOUND);
         let outbound = ReceiverStream::new(receiver).map(|message| *message);
         self.parts.outbox.begin_session();
-        let mut hello = self.hello(controller).await;
+        if let Some(host) = self.parts.runtime.observed_host() {
+            self.parts.inventory.refresh(host);
+        }
+        let address = self.parts.address.propose(controller, &self.address_book.all()).await;
+        let mut hello = self.hello(controller, address).await;
         self.parts.simulated_network.iter().for_each(|network| network.complete(&mut hello));
         if sender.try_send(Box::new(wire::AgentMessage { message: Some(Up::Hello(hello)) })).is_err() {
             return Err(Error::OutboundFull);
@@ -226,6 +240,9 @@ impl Session {
             None => return Err(Error::Ended),
         };
         self.backoff.reset();
+        if let Some(address) = address {
+            self.parts.address.confirm(address);
+        }
         self.parts.signer.request_refresh(controller);
         self.parts.engine.supersede(welcome.stale_reports.clone()).await;
         tracing::info!(
@@ -252,8 +269,8 @@ impl Session {
             .max_encoding_message_size(limits::MESSAGE_BYTES)
     }
 
-    /// Returns the IPv4 addresses of the controllers and of the host's DNS servers. Only the name of `controller` is
-    /// resolved.
+    /// Returns the IPv4 addresses of the controllers and of the host's DNS servers. Only `controller` is looked up in
+    /// DNS. Other controllers are included only if they are known by IP address.
     async fn servers(&self, controller: &str) -> Vec<Ipv4Addr> {
         let resolved =
             tokio::time::timeout(limits::SERVER_LOOKUP_TIMEOUT, tokio::net::lookup_host(controller)).await;
@@ -266,11 +283,7 @@ impl Session {
         addresses.chain(crate::dns::host_resolvers()).collect()
     }
 
-    async fn hello(&self, controller: &str) -> wire::Hello {
-        let address = match self.parts.address {
-            Some(address) => Some(address),
-            None => own_address(controller).await,
-        };
+    async fn hello(&self, controller: &str, address: Option<Ipv4Addr>) -> wire::Hello {
         let inventory = &self.parts.inventory;
         let public_key = self.parts.network.as_ref().and_then(|network| network.public_key());
         let volumes = self.parts.volumes.copies().await.unwrap_or_else(|error| {
@@ -293,22 +306,12 @@ impl Session {
             volumes,
             address: address.map(|address| address.to_string()).unwrap_or_default(),
             public_key: public_key.map(|key| key.to_string()).unwrap_or_default(),
+            behind_nat: self.parts.behind_nat,
             takes_network_deltas: true,
             takes_names: self.parts.names.is_some(),
             ignores_network: self.parts.network.is_none(),
             resume: Some(self.retained.digests.clone()),
         }
-    }
-}
-
-/// Returns this host's source address on the route to a controller. No packet is sent.
-async fn own_address(controller: &str) -> Option<Ipv4Addr> {
-    let controller = tokio::net::lookup_host(controller).await.ok()?.find(SocketAddr::is_ipv4)?;
-    let socket = tokio::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await.ok()?;
-    socket.connect(controller).await.ok()?;
-    match socket.local_addr().ok()?.ip() {
-        IpAddr::V4(own) => Some(own),
-        IpAddr::V6(_) => None,
     }
 }
 

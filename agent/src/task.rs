@@ -41,10 +41,19 @@ pub enum ManifestStatus {
     Orphan,
 }
 
+/// An event that ends containers from outside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outage {
+    /// The host restarted.
+    Host,
+    /// The container runtime restarted without keeping its containers.
+    Runtime,
+}
+
 /// The reason why a task is stopping or has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StopReason {
-    /// `None` if the controller requested the stop, and so already knows the reason.
+    /// The ECS stop code. `None` if the controller requested the stop, because it then already knows the reason.
     code: Option<ecs::TaskStopCode>,
     reason: String,
 }
@@ -85,6 +94,8 @@ pub struct Task {
     /// Whether the task has changed since its latest report.
     is_dirty: bool,
     port_wait: PortWait,
+    /// The cause of the exits that the next step will find, if they are not the task's own.
+    outage: Option<Outage>,
 }
 
 /// The state of the wait for a task to listen on its `awaited_ports`.
@@ -123,6 +134,7 @@ impl Task {
             acknowledged: 0,
             is_dirty: false,
             port_wait: PortWait::NotStarted,
+            outage: None,
         }
     }
 
@@ -215,7 +227,7 @@ impl Task {
         self.begin_stopping(Some(ecs::TaskStopCode::TaskFailedToStart), reason.into(), now_ms);
     }
 
-    /// Decides the task's next step. The actions that it tells the caller to begin are recorded as started.
+    /// Returns the actions that the caller must now start for the task, and records them as started.
     pub fn next(&mut self, now_ms: i64) -> NextActions {
         if let Some(fault) = &self.desired.definition.invalid_reason {
             let fault = format!("{fault}, taskArn: {}", self.desired.arn);
@@ -242,7 +254,13 @@ impl Task {
                 }
             }
         }
+        self.outage = None;
         next
+    }
+
+    /// Makes `outage` the stop reason if the task stops at its next step. If the task goes on, it has no effect.
+    pub(crate) fn blame(&mut self, outage: Outage) {
+        self.outage = Some(outage);
     }
 
     /// Records that a container's image is on the host.
@@ -268,7 +286,8 @@ impl Task {
         self.address = Some(address);
     }
 
-    /// Records that the task has no IP address. If its containers have exited, the task becomes STOPPED.
+    /// Records that the task's IP address has been released. If the task's containers have exited, the task becomes
+    /// STOPPED.
     pub fn left_network(&mut self, now_ms: i64) {
         if std::mem::take(&mut self.is_releasing) {
             self.times.stopped = Some(now_ms);
@@ -283,7 +302,11 @@ impl Task {
         } else {
             "The task's shared namespaces were lost: its pause container exited"
         };
-        self.begin_stopping(Some(ecs::TaskStopCode::EssentialContainerExited), reason.to_owned(), now_ms);
+        self.begin_stopping(
+            Some(ecs::TaskStopCode::EssentialContainerExited),
+            self.exit_reason(reason),
+            now_ms,
+        );
     }
 
     /// Records that a container has started. It may already have exited.
@@ -373,6 +396,16 @@ impl Task {
         }
     }
 
+    /// Returns the stop reason for an exit: the outage that caused it, or else `own`.
+    fn exit_reason(&self, own: &str) -> String {
+        match self.outage {
+            Some(Outage::Host) => "The task's host restarted",
+            Some(Outage::Runtime) => "Docker restarted on the task's host, without live-restore",
+            None => own,
+        }
+        .to_owned()
+    }
+
     fn unresolvable(&self) -> String {
         format!("TaskDependencyError: Task dependencies cannot be resolved, taskArn: {}", self.desired.arn)
     }
@@ -384,7 +417,7 @@ impl Task {
             StopCause::Desired => (None, String::new()),
             StopCause::EssentialExited(_) => (
                 Some(ecs::TaskStopCode::EssentialContainerExited),
-                "Essential container in task exited".to_owned(),
+                self.exit_reason("Essential container in task exited"),
             ),
             StopCause::FailedToStart(at) => (Some(ecs::TaskStopCode::TaskFailedToStart), reason_of(at)),
             StopCause::Unresolvable(at) => {

@@ -5,6 +5,7 @@
 //! rate.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use berth_process::clock::Clock;
@@ -70,6 +71,8 @@ pub struct Sampler {
     runtime: Arc<dyn Runtime>,
     pauses: Arc<PauseContainers>,
     clock: Clock,
+    /// The agent's data directory, whose file system is measured. `None` if containers are simulated.
+    data_dir: Option<PathBuf>,
 }
 
 // === impl Sampler ===
@@ -82,8 +85,9 @@ impl Sampler {
         runtime: Arc<dyn Runtime>,
         pauses: Arc<PauseContainers>,
         clock: Clock,
+        data_dir: Option<PathBuf>,
     ) -> Self {
-        Self { usage, engine, runtime, pauses, clock }
+        Self { usage, engine, runtime, pauses, clock, data_dir }
     }
 
     /// Samples resource usage periodically until shutdown.
@@ -113,7 +117,8 @@ impl Sampler {
                 return;
             }
             // Cancel-safe: the host sample is not needed after shutdown.
-            let Some(sample) = token.run_until_cancelled(host.sample(&*self.runtime)).await else { return };
+            let sampling = host.sample(&*self.runtime, self.data_dir.as_deref());
+            let Some(sample) = token.run_until_cancelled(sampling).await else { return };
             *self.usage.host.lock() = sample;
             self.usage.sampled.notify_one();
         }
@@ -161,8 +166,8 @@ impl Sampler {
             let mut stats = self.runtime.stats(counted).await.ok().flatten()?;
             let is_shared = interfaces::add(&mut stats, self.pauses.network_pid(&key.0));
             let look = Reading::new(runtime_id, &stats, self.clock.unix_ms());
-            // Shared usage cannot be attributed to one container, so split it equally. The parts add up to the task's
-            // total.
+            // Usage that a task's containers share cannot be attributed to one of them, so split it equally. The shares
+            // add up to the task's total.
             let look = if is_shared { look.split_network_among(sharers) } else { look };
             Some((key, if sandbox.is_some() { look.split_among(sharers) } else { look }))
         });
@@ -205,7 +210,7 @@ impl Usage {
         for task in &mut tasks {
             task.disk_bytes = written.get(&task.task_id).copied();
         }
-        wire::TaskSamples { tasks, host: self.host.lock().clone() }
+        wire::TaskSamples { tasks, host: self.host.lock().clone(), hosts: Vec::new() }
     }
 
     fn of_tasks(&self, now_ms: i64) -> Vec<wire::TaskSample> {

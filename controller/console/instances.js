@@ -54,6 +54,8 @@ export function Instances({ query }) {
           { name: 'Reserved', number: true, by: fullness, cell: row => `${Math.round(100 * fullness(row))} %` },
           { name: 'Memory', bar: true, by: row => row.reservedMemory / row.memory, cell: row => html`
             <${Meter} name="Memory" used=${row.usedMemory} reserved=${row.reservedMemory} of=${row.memory} /> ${amount(row.reservedMemory)} of ${amount(row.memory)}` },
+          { name: 'Version', by: row => row.versionInfo?.agentVersion ?? '', cell: row => html`
+            <span title=${row.versionInfo?.agentHash}>${row.versionInfo?.agentVersion ?? '–'}</span>` },
           { name: 'Actions', cell: row => html`<${Drain} instance=${row} />` },
         ]} />
       <p class="quiet">Bars show reservations, with usage in a darker colour.</p>

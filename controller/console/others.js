@@ -20,6 +20,7 @@ export const Controllers = () => html`<${List} title="Controllers" load=${async 
     { name: 'State', cell: row => html`<${Status} of=${!row.reachable ? 'unreachable' : row.leader ? 'leader' : 'follower'} />` },
     { name: 'Voter', cell: row => row.voter ? 'yes' : 'not yet' },
     { name: 'Log entry', number: true, by: row => row.logIndex || 0, cell: row => row.logIndex?.toLocaleString('en') ?? '–' },
+    { name: 'Version', by: row => row.version || '', cell: row => html`<span title=${row.commit}>${row.version || '–'}</span>` },
   ]} />`;
 
 async function volumes() {

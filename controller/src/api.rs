@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use axum::routing::Route;
-use berth_model::ec2::network::Addressing;
+use berth_model::ec2::network::AddressingFlags;
 use berth_model::plan::Policy;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
@@ -91,7 +91,7 @@ pub struct Parts {
     pub clock: Clock,
     /// The source of randomness for generated ids.
     pub entropy: Entropy,
-    /// The operator's scheduling policy, for requests that ask what the planner would do.
+    /// The operator's scheduling policy, for requests that preview a scheduling decision.
     pub policy: Policy,
     /// The number of calls per second that each access key may make.
     pub calls_per_key: u32,
@@ -102,7 +102,7 @@ pub struct Parts {
     /// The regions that requests may address.
     pub regions: Regions,
     /// The configuration of task IP addresses.
-    pub addressing: Addressing,
+    pub addressing: AddressingFlags,
     /// The HTTP client for external servers.
     pub web: crate::web::Client,
     /// The SMTP settings for sending email.
@@ -221,7 +221,7 @@ impl Api {
         &self.handlers
     }
 
-    /// Returns the Session Manager sessions whose data channel is at this controller.
+    /// Returns the Session Manager sessions whose data channel this controller serves.
     pub(crate) fn sessions(&self) -> auth::grant::Sessions {
         self.handlers.shared().sessions.clone()
     }

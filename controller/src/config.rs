@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use berth_model::ec2::network::{Addressing, Block};
+use berth_model::ec2::network::Block;
 #[cfg(doc)]
 use berth_model::plan::Policy;
 use berth_process::config::{NonZeroDuration, load_file};
@@ -18,7 +18,7 @@ mod validation;
 
 /// A Berth controller: replicates the cluster's state and serves the API.
 #[derive(Clone, Debug, Parser)]
-#[command(name = "berth-controller", version)]
+#[command(name = "berth-controller", version = berth_process::version::long())]
 pub struct Args {
     /// TOML configuration file; environment variables and flags override it.
     #[arg(long, env = "BERTH_CONTROLLER_CONFIG", value_name = "FILE")]
@@ -90,16 +90,18 @@ pub struct Args {
     /// Reject requests that add to the replicated state once it has this size [default: 512].
     #[arg(long, env = "BERTH_STATE_BUDGET_MIB", value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..))]
     state_budget_mib: Option<u64>,
-    /// IP range for awsvpc tasks [default: 100.64.0.0/10].
+    /// IP range for awsvpc tasks [default: the installation's; 10.80.0.0/12 for a new one].
     #[arg(long, env = "BERTH_TASK_NETWORK", value_name = "ADDRESS/PREFIX")]
     task_network: Option<Block>,
     /// Prefix length of each instance's share of that range [default: 24, which is 254 tasks].
     #[arg(long, env = "BERTH_TASK_NETWORK_BLOCK", value_name = "PREFIX")]
     task_network_block: Option<u8>,
-    /// Use VXLAN even between hosts in the same network. Needed in clouds, which drop packets with unknown source
-    /// addresses.
+    /// Use VXLAN even between hosts in the same network. This is the default of a new installation.
     #[arg(long)]
     task_network_overlay: bool,
+    /// Use plain routes between hosts in the same network. Most clouds drop such packets.
+    #[arg(long, conflicts_with = "task_network_overlay")]
+    task_network_routes: bool,
     /// Encrypt awsvpc traffic between hosts with WireGuard. Must be the same on all controllers.
     #[arg(long, env = "BERTH_TASK_NETWORK_ENCRYPTION")]
     task_network_encryption: bool,
@@ -235,12 +237,13 @@ pub struct Config {
     pub calls_per_key: u32,
     /// The size of the replicated state above which requests that add to it are rejected.
     pub state_budget_mib: u64,
-    /// The IP range for `awsvpc` tasks on all instances.
-    pub task_network: String,
+    /// The IP range for `awsvpc` tasks on all instances. `None` here and in the next two settings means the
+    /// installation's.
+    pub task_network: Option<String>,
     /// The prefix length of each instance's share of `task_network`.
-    pub task_network_block: u8,
+    pub task_network_block: Option<u8>,
     /// Whether to use the VXLAN overlay even between hosts in the same network.
-    pub task_network_overlay: bool,
+    pub task_network_overlay: Option<bool>,
     /// Whether task traffic between hosts is encrypted.
     pub task_network_encryption: bool,
     /// A file to which the bound addresses are written after startup.
@@ -344,9 +347,9 @@ impl Default for Config {
             regions: Vec::new(),
             calls_per_key: CALLS_PER_KEY,
             state_budget_mib: crate::limits::STATE_BUDGET_MIB,
-            task_network: Addressing::DEFAULT.range.to_string(),
-            task_network_block: Addressing::DEFAULT.block_prefix,
-            task_network_overlay: false,
+            task_network: None,
+            task_network_block: None,
+            task_network_overlay: None,
             task_network_encryption: false,
             ready_file: None,
             instance_lost_after: NonZeroDuration::from_secs(10),
@@ -435,9 +438,11 @@ impl Args {
             regions: if self.regions.is_empty() { file.regions } else { self.regions },
             calls_per_key: self.calls_per_key.unwrap_or(file.calls_per_key),
             state_budget_mib: self.state_budget_mib.unwrap_or(file.state_budget_mib),
-            task_network: self.task_network.map_or(file.task_network, |range| range.to_string()),
-            task_network_block: self.task_network_block.unwrap_or(file.task_network_block),
-            task_network_overlay: self.task_network_overlay || file.task_network_overlay,
+            task_network: self.task_network.map(|range| range.to_string()).or(file.task_network),
+            task_network_block: self.task_network_block.or(file.task_network_block),
+            task_network_overlay: (self.task_network_overlay || self.task_network_routes)
+                .then_some(self.task_network_overlay)
+                .or(file.task_network_overlay),
             task_network_encryption: self.task_network_encryption || file.task_network_encryption,
             ready_file: self.ready_file.or(file.ready_file),
             instance_lost_after: self.instance_lost_after.unwrap_or(file.instance_lost_after),

@@ -19,6 +19,7 @@ use clap::Parser;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    berth_process::version::set_commit(option_env!("BERTH_COMMIT"));
     match start() {
         Ok(code) => code,
         Err(error) => {

@@ -14,6 +14,7 @@ use berth_model::core::id::{InstanceId, Region, ServiceKey, TaskId};
 use berth_model::core::time::Timestamp;
 use berth_model::state::State;
 use berth_proto::agent::v1 as wire;
+use berth_proto::peer::v1::ListTaskSamplesRequest;
 use berth_proto::traffic::v1 as traffic;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -52,7 +53,8 @@ pub struct SampleBatch {
 #[derive(Debug, Default)]
 struct Series {
     samples: VecDeque<Sample>,
-    /// The request counter of each proxy and target group, as of the last sample. `looked` is the time of that sample.
+    /// The request counter of each proxy and target group, as of the last sample. `sampled_at` is the time of that
+    /// sample.
     requests: BTreeMap<(String, Arc<str>), u64>,
     sampled_at: Option<Instant>,
 }
@@ -131,6 +133,16 @@ impl Samples {
             ..*sample
         };
         fresh.map(|(_, sample)| whole(sample)).collect()
+    }
+
+    /// Returns the latest fresh samples of all tasks or of all hosts.
+    pub fn list(&self, request: ListTaskSamplesRequest) -> wire::TaskSamples {
+        if request.of_hosts {
+            let hosts = self.hosts().into_iter().map(|(_, host)| host).collect();
+            wire::TaskSamples { hosts, ..wire::TaskSamples::default() }
+        } else {
+            wire::TaskSamples { tasks: self.all(), ..wire::TaskSamples::default() }
+        }
     }
 
     /// Discards all samples.

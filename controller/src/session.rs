@@ -4,6 +4,7 @@
 //! reports to the Raft log. It makes no decisions: manifests are a function of the local replica, and stops are
 //! confirmed only after a linearizable read.
 
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,10 +14,11 @@ use berth_model::change::Change;
 use berth_model::command::{Command, Rejection};
 use berth_model::core::error::ApiError;
 use berth_model::core::id::{Generation, InstanceId, Region};
-use berth_model::ec2::network::Addressing;
+use berth_model::ec2::network::AddressingFlags;
 use berth_model::ecs::validate::container_instance::{from_hello, instance_network};
 use berth_model::state::RegionView;
 use berth_model::task_network::view::Fleet;
+use berth_model::task_network::view::nat;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::proof::ProvenId;
@@ -27,6 +29,7 @@ use futures::Stream;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::feed::{Event, Feed, FeedClosed};
@@ -46,6 +49,7 @@ mod connection;
 mod credential;
 mod dns;
 pub mod exec_streams;
+mod health;
 pub mod leases;
 pub mod liveness;
 pub mod logs;
@@ -81,7 +85,7 @@ pub struct Sessions {
     registry: Registry,
     logs: Logs,
     exec_streams: ExecStreams,
-    addressing: Addressing,
+    addressing: AddressingFlags,
     /// The task network of the whole fleet, computed from the local replica.
     fleet: Arc<watch::Sender<Arc<Fleet>>>,
     /// The DNS names that tasks can resolve, in each region.
@@ -100,7 +104,7 @@ impl Sessions {
     /// Creates the session service. Its sessions read and propose through `consensus`, and end at `shutdown`.
     pub fn new(
         consensus: Consensus,
-        addressing: Addressing,
+        addressing: AddressingFlags,
         turns: TurnQueue,
         entropy: Entropy,
         shutdown: Shutdown,
@@ -110,7 +114,7 @@ impl Sessions {
         let exec_streams = ExecStreams::new(registry.clone());
         let logs = Logs::new(registry.clone(), entropy.clone());
         let usage = UsageQueries::new(registry.clone(), entropy);
-        let fleet = Arc::new(watch::channel(Arc::new(Fleet::new(addressing))).0);
+        let fleet = Arc::new(watch::channel(Arc::new(Fleet::new(addressing.resolve(&consensus.view())))).0);
         let names = Arc::default();
         let samples = Samples::default();
         Self {
@@ -227,8 +231,9 @@ impl Sessions {
             let view = whole.in_region(region);
             let now = self.proposer.now();
             let refuse = |error: ApiError| Status::failed_precondition(error.message);
-            let place = instance_network(hello, &whole, &self.addressing).map_err(refuse)?;
-            let (id, command) = from_hello(hello, place, &self.addressing, &view, now).map_err(refuse)?;
+            let addressing = self.addressing.resolve(&whole);
+            let place = instance_network(hello, &whole, &addressing).map_err(refuse)?;
+            let (id, command) = from_hello(hello, place, &addressing, &view, now).map_err(refuse)?;
             let command = command.at_level(whole.level());
             if is_already_registered(&view, &command) {
                 return Ok(id);
@@ -274,6 +279,7 @@ impl Sessions {
         &self,
         region: Option<Region>,
         (proven, credential): (ProvenId, HostCredential),
+        seen: Option<IpAddr>,
         mut inbound: Streaming<pb::AgentMessage>,
     ) -> Result<Outbound, Status> {
         if self.registry.len() >= SESSIONS {
@@ -288,6 +294,7 @@ impl Sessions {
         proven.check(&hello.container_instance_id)?;
         self.admit(&credential, &mut hello).await?;
         let tracked = credential.track("agent", &hello.host_name);
+        hello.behind_nat |= nat::is_detected(&hello, seen, &self.consensus.view());
         let id = self.register(region.as_ref(), &hello).await?;
         if !hello.volumes.is_empty() {
             self.adopt_volumes(region.as_ref(), id, &hello.volumes).await?;
@@ -329,7 +336,10 @@ impl Agents for Sessions {
         let region = SelectedRegion::of(request.extensions()).cloned();
         let proven = ProvenId::of(request.metadata());
         let credential = HostCredential::of(request.extensions())?;
-        self.open(region, (proven, credential), request.into_inner()).await.map(Response::new)
+        let seen = request.extensions().get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
+        self.open(region, (proven, credential), seen.map(|it| it.ip()), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn push_logs(

@@ -156,7 +156,7 @@ impl api::Membership for Members {
             let mut leader = self.0.peer_at(&leader.address);
             let response = leader.list_controllers(admin::ListControllersRequest {});
             if let Ok(Ok(response)) = tokio::time::timeout(PEER_TIMEOUT, response).await {
-                return Ok(response.into_inner().controllers);
+                return Ok(self.0.with_versions(response.into_inner().controllers));
             }
         }
         // The leader has the most accurate list of controllers. Use the local list if this controller is the leader, or
@@ -231,7 +231,8 @@ impl PeerSessions for PeerBackend {
     }
 
     async fn store_metrics(&self, request: peer::StoreMetricsRequest) {
-        // Late samples are read from block files, which must not delay Raft.
+        // Use a compute thread: storing samples that arrive late requires reading block files from disk, which must not
+        // delay Raft.
         let metrics = self.metrics.clone();
         crate::compute::run_now(move || metrics.store(&request)).await;
     }
@@ -307,9 +308,12 @@ impl PeerSessions for PeerBackend {
         response.map_err(|error| Status::unavailable(error.to_string()))
     }
 
-    fn list_task_samples(&self) -> Result<agent::TaskSamples, Status> {
+    fn list_task_samples(
+        &self,
+        request: berth_proto::peer::v1::ListTaskSamplesRequest,
+    ) -> Result<agent::TaskSamples, Status> {
         let leads = self.reconcilers.consensus.leadership().borrow().is_leader;
-        let samples = || agent::TaskSamples { tasks: self.sessions.samples().all(), host: None };
+        let samples = || self.sessions.samples().list(request);
         leads.then(samples).ok_or_else(|| Status::unavailable("this controller is not the leader"))
     }
 

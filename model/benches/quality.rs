@@ -194,6 +194,7 @@ fn choose(
         is_fargate: false,
         rules,
         facts: &definition.facts,
+        images: Default::default(),
         counted: CountScope::Service { key: &key, leaving: &leaving },
         zone: None,
         seed: 1,

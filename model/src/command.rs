@@ -10,6 +10,7 @@ use crate::core::arn::Scope;
 use crate::core::id::{ClusterName, InstanceId, Region, ServiceKey, TaskDefinitionKey, TaskId};
 use crate::core::messagepack::{self, Malformed};
 use crate::core::time::Timestamp;
+use crate::ec2::network::InitialAddressing;
 use crate::ec2::security_group::SecurityGroup;
 use crate::ecs::attribute::Attributes;
 use crate::ecs::capacity_provider::CapacityProvider;
@@ -160,7 +161,7 @@ pub enum Command {
     TagParameter(Box<TagParameter>),
     /// Creates or updates a secret.
     ChangeSecret(Box<ChangeSecret>),
-    /// Adds an entry about a task to the history, such as a user's exec session.
+    /// Adds an entry about a task to the event history, for example to record a user's exec session.
     NoteTask(TaskNote),
     /// Creates or replaces a security group.
     PutSecurityGroup(Box<SecurityGroup>),
@@ -180,14 +181,16 @@ pub enum Command {
     MoveSecretStage(Box<MoveSecretStage>),
     /// Raises the feature level. Every controller must support the new level from this log entry on ([`crate::level`]).
     RaiseLevel(u32),
-    /// Sets the state's clock back to this time, after a controller with a wrong clock has moved the state's clock
-    /// ahead.
+    /// Resets the replicated state's clock to this time, after a controller with a wrong system clock has moved it into
+    /// the future.
     ResetTime(Timestamp),
     /// Records that an instance's agent shut down cleanly. Its tasks continue to run, and it gets no new tasks until
     /// the agent reconnects.
     EndAgent(InstanceId),
     /// Records the result of an agent's health checks.
     SetInstanceHealth(InstanceId, crate::ecs::instance_health::Checks),
+    /// Replaces the faults that an agent has found on its host.
+    SetInstanceFaults(InstanceId, Vec<crate::ecs::instance_health::Fault>),
     /// Creates an IAM role, or replaces it with its next generation.
     PutRole(Box<Role>),
     /// Deletes an IAM role.
@@ -265,6 +268,9 @@ pub struct Bootstrap {
     pub scope: Scope,
     /// The initial access keys.
     pub keys: Vec<AccessKey>,
+    /// The range and mode of the task network. Absent before version 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub initial_addressing: Option<InitialAddressing>,
 }
 
 impl From<crate::autoscaling::Command> for Command {

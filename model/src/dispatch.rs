@@ -130,6 +130,7 @@ impl Context<'_> {
             Command::NoteTask(note) => task::record_note(self, note),
             Command::EndAgent(id) => container_instance::end_agent(self, *id),
             Command::SetInstanceHealth(id, checks) => container_instance::set_health(self, *id, *checks),
+            Command::SetInstanceFaults(id, faults) => container_instance::set_faults(self, *id, faults),
             Command::SetSecretPolicy(change) => secretsmanager::apply::set_policy(self, change),
             Command::Elb(command) => elbv2::apply::apply(self, command),
             Command::Acm(command) => acm::apply::apply(self, command),

@@ -55,6 +55,8 @@ pub fn text(text: &str) -> usize {
         pattern.matches(r#"{"a": [{"b": 1}, "two words"]}"#);
     }
     crate::ecr::name::split_image(text);
+    crate::ecr::manifest::Manifest::configuration(text.as_bytes());
+    assert!(crate::ecr::platform::of_configuration(text.as_bytes()).len() <= 1);
     for (kind, _) in crate::route53::record::TYPES {
         assert!(
             crate::route53::record::encode_rdata(kind, text).is_none_or(|data| !data.is_empty()),

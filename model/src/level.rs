@@ -11,6 +11,7 @@ use berth_proto::ecs::v1 as pb;
 
 use crate::acm;
 use crate::command::Command;
+use crate::ec2::network::BEHIND_NAT;
 use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{QueueTasks, RolloutStep, StartTasks, Taggable, TaskSetChange};
 use crate::ecs::placement::Decision;
@@ -19,7 +20,7 @@ use crate::state::Installation;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 18;
+pub const SUPPORTED: u32 = 19;
 
 // === impl Installation ===
 
@@ -47,7 +48,7 @@ fn has_compose_settings(spec: &pb::Service) -> bool {
         || !crate::servicediscovery::view::alias::of(spec.service_connect_configuration.as_ref()).is_empty()
 }
 
-/// Whether a service has two target groups of one load balancer.
+/// Whether any of a service's load balancers has an alternate target group.
 fn has_alternate_target_group(spec: &pb::Service) -> bool {
     spec.load_balancers.iter().any(|balancer| balancer.advanced_configuration.is_some())
 }
@@ -74,10 +75,21 @@ fn is_encrypted(spec: &pb::Service) -> bool {
 impl Command {
     /// Downgrades the command for feature `level` by removing or replacing optional parts that need a higher level.
     pub fn at_level(mut self, level: u32) -> Self {
+        if let Self::Ecr(command) = &mut self
+            && let crate::ecr::Command::PutImage(put) = &mut **command
+            && level < crate::ecr::platform::LEVEL
+        {
+            put.manifest.architectures.clear();
+        }
         if let Self::RegisterInstance(offer) = &mut self
             && level < 3
         {
             offer.address = None;
+        }
+        if let Self::RegisterInstance(offer) = &mut self
+            && level < 19
+        {
+            offer.attributes.remove(BEHIND_NAT);
         }
         if let Self::AdvanceService(advance) = &mut self
             && level < 12
@@ -129,6 +141,7 @@ impl Command {
             Self::Acm(command) if command.needs_private_ca_level() => crate::route53::LEVEL,
             Self::Access(_) => crate::access::LEVEL,
             Self::SetInstanceHealth(..) => 12,
+            Self::SetInstanceFaults(..) => 19,
             Self::Volume(_) => 12,
             Self::Host(_) => 13,
             Self::Stack(_) => crate::cloudformation::LEVEL,
@@ -136,6 +149,7 @@ impl Command {
             Self::PutSecurityGroup(group) if group.needs_vpcs() => crate::ec2::vpc::LEVEL,
             Self::RegisterTaskDefinition(new) if new.definition.empty_fields.is_some() => 16,
             Self::LaunchTemplate(command) if command.is_configuration() => 16,
+            Self::Ecr(command) if command.has_architectures() => crate::ecr::platform::LEVEL,
             Self::Ecr(_) | Self::S3(_) => 14,
             Self::Events(_) => crate::events::LEVEL,
             Self::Schedules(_) => crate::schedules::LEVEL,
@@ -170,6 +184,8 @@ impl Command {
             {
                 3
             }
+            // An older controller would accept tasks on the instance that this one rejects.
+            Self::RegisterInstance(offer) if offer.attributes.has(BEHIND_NAT) => 19,
             Self::RegisterInstance(offer) if offer.address.is_some() => 3,
             Self::CreateService(service) if has_compose_settings(&service.spec) => 12,
             Self::UpdateService(update)
@@ -228,7 +244,8 @@ impl Command {
                 12
             }
             Self::Acm(acm::Command::Put(certificate)) if certificate.failure().is_some() => 12,
-            // An older controller would not store the certificate's generation, and would then reject the next change.
+            // An older controller would not store the certificate's generation, and would therefore reject the next
+            // change to the certificate.
             Self::Acm(acm::Command::Put(certificate)) if certificate.generation != 0 => 5,
             Self::Acm(_) => 4,
             Self::Elb(command) => command.level(),
@@ -242,7 +259,8 @@ impl Command {
             Self::Autoscaling(command) => command.level(),
             Self::Together(commands) => commands.iter().map(Self::level).max().unwrap_or(0).max(7),
             Self::InRegion(there) => there.command.level(),
-            // This command is proposed only once every controller supports the new feature level.
+            // Raising the feature level needs no minimum level itself, because it is proposed only once every
+            // controller supports the new level.
             Self::RaiseLevel(_) => 0,
             // These commands have existed since Berth's first release.
             Self::Bootstrap(_)

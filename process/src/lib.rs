@@ -36,5 +36,6 @@ pub mod telemetry;
 pub mod tls;
 pub mod token;
 pub mod token_bucket;
+pub mod version;
 pub mod volume_archive;
 pub mod watchdog;

@@ -68,6 +68,17 @@ pub async fn serve(
     serve_boxed(listen, router(metrics.into(), readiness), shutdown.token().clone()).await
 }
 
+/// Like [`serve`], with further `routes` of this kind of process.
+pub async fn serve_with(
+    listen: TcpListen,
+    metrics: impl Into<Metrics>,
+    readiness: Readiness,
+    routes: Router,
+    shutdown: &Shutdown,
+) -> io::Result<()> {
+    serve_boxed(listen, router(metrics.into(), readiness).merge(routes), shutdown.token().clone()).await
+}
+
 /// Returns the server as a boxed future, so that the HTTP server code is compiled once in this crate, not in every
 /// calling crate.
 fn serve_boxed(

@@ -7,7 +7,7 @@ use clap::Parser;
 
 /// The load balancer and Service Connect proxy of a Berth cluster.
 #[derive(Debug, Parser)]
-#[command(name = "berth-proxy", version)]
+#[command(name = "berth-proxy", version = berth_process::version::long())]
 pub struct Config {
     /// Path to the `proxy.json` created by `berth join` or `berth init`.
     #[arg(long, env = "BERTH_PROXY_IDENTITY")]

@@ -12,6 +12,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 // One worker thread is enough, because client connections are served on separate threads.
 #[tokio::main(worker_threads = 1)]
 async fn main() -> anyhow::Result<()> {
+    berth_process::version::set_commit(option_env!("BERTH_COMMIT"));
     let config = Config::parse();
     files::raise_open_file_limit();
     let _guard = telemetry::init(&telemetry::Config {

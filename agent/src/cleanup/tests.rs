@@ -55,6 +55,8 @@ async fn host_with(options: Options, sim_options: sim::Options) -> Host {
     };
     let pauses = PauseContainers::new(runtime.clone(), ledger.instance_id());
     let parts = engine::Parts {
+        health: Default::default(),
+        has_host_restarted: false,
         volumes: Default::default(),
         lease: Arc::default(),
         runtime: runtime.clone(),

@@ -14,7 +14,7 @@ use crate::task::hooks::image::PullBehavior;
 
 /// Runs the containers of one host for a Berth cluster.
 #[derive(Debug, Default, Parser)]
-#[command(name = "berth-agent", version)]
+#[command(name = "berth-agent", version = berth_process::version::long())]
 pub struct Flags {
     /// TOML configuration file; environment variables and flags override it.
     #[arg(long, env = "BERTH_AGENT_CONFIG")]
@@ -154,9 +154,19 @@ pub struct Flags {
     /// Enable the awsvpc network mode [default: true].
     #[arg(long, env = "BERTH_AGENT_TASK_NETWORK", action = clap::ArgAction::Set)]
     task_network: Option<bool>,
-    /// Address at which other hosts reach this one [default: the one that controllers see].
+    /// Address at which other hosts reach this one; it is stored [default: the stored one, or else the source address
+    /// of the route to a controller].
     #[arg(long, env = "BERTH_AGENT_ADDRESS", value_name = "IPV4")]
     address: Option<Ipv4Addr>,
+    /// Hosts outside this one's network cannot connect to it. Needs --task-network-encryption on the controllers.
+    #[arg(long, env = "BERTH_AGENT_BEHIND_NAT")]
+    behind_nat: bool,
+    /// MTU of the network between the hosts [default: that of the routes to them, at most 1500].
+    #[arg(long, env = "BERTH_AGENT_NETWORK_MTU", value_name = "BYTES")]
+    network_mtu: Option<u32>,
+    /// Networks outside the cluster that may reach awsvpc tasks and Service Connect through this host.
+    #[arg(long, env = "BERTH_AGENT_TRUSTED_NETWORKS", value_name = "CIDR", value_delimiter = ',')]
+    trusted_networks: Option<Vec<String>>,
     /// Remove the awsvpc network configuration from this host and exit. Stop the agent first.
     #[arg(long)]
     pub remove_task_network: bool,
@@ -193,7 +203,7 @@ impl Flags {
         let flags = self;
         over!(config, flags: identity, controllers, data_dir, cluster, zones, host_name);
         over!(config, flags: reserve_cpu_units, reserve_memory_mib, reserve_disk_mib);
-        over!(config, flags: reserve_ports, reserve_ports_udp);
+        over!(config, flags: reserve_ports, reserve_ports_udp, trusted_networks);
         over!(config, flags: runtime, docker_host, sim_count, sim_start_latency_ms);
         over!(config, flags: image_pull_behavior, pull_concurrency, launch_concurrency, stop_timeout, admission_timeout);
         over!(config, flags: log_spool_mib, log_collector_headers);
@@ -203,6 +213,8 @@ impl Flags {
         config.sim_watch = flags.sim_watch.or(config.sim_watch);
         config.region = flags.region.or(config.region);
         config.address = flags.address.or(config.address);
+        config.behind_nat |= flags.behind_nat;
+        config.network_mtu = flags.network_mtu.or(config.network_mtu);
         config.docker_cgroup_parent = flags.docker_cgroup_parent.or(config.docker_cgroup_parent);
         config.docker_config = flags.docker_config.or(config.docker_config);
         config.cpu_units = flags.cpu_units.or(config.cpu_units);

@@ -15,7 +15,7 @@ use super::{EventLoop, Options, Parts, runtime_backoff};
 use crate::definition::Definition;
 use crate::manifest::{BuiltinImages, DesiredSet, DesiredTask};
 use crate::runtime::{self, Runtime, Status, label};
-use crate::task::{ManifestStatus, Task};
+use crate::task::{ManifestStatus, Outage, Task};
 
 /// The maximum number of concurrent container inspections.
 const INSPECT_CONCURRENCY: usize = 16;
@@ -113,9 +113,13 @@ impl EventLoop {
         };
         let set = parts.ledger.manifest();
         let reports = std::mem::take(&mut parts.reports);
+        let has_host_restarted = parts.has_host_restarted;
         let mut state = Self::new(options, parts);
         state.generation = set.generation;
         state.tasks = adopt(&set, &reports, &found, state.clock.unix_ms());
+        if has_host_restarted {
+            state.tasks.values_mut().for_each(|task| task.blame(Outage::Host));
+        }
         state.adopt_pauses(&found);
         let adopted = state.tasks.values().filter(|task| task.is_admitted() && !task.is_finished()).count();
         if adopted > 0 {

@@ -12,6 +12,7 @@ use crate::controllers::Controllers;
 use crate::dns::Dns;
 use crate::endpoint::Endpoint;
 use crate::file_system::FileSystems;
+use crate::health::Health;
 use crate::lease::Lease;
 use crate::ledger::Ledger;
 use crate::logs::Logs;
@@ -75,6 +76,10 @@ pub struct Parts {
     pub logs: Option<Arc<Logs>>,
     /// The queue of reports to send to the controller.
     pub outbox: Arc<Outbox>,
+    /// The host's health checks, which are told of failed starts.
+    pub health: Arc<Health>,
+    /// Whether the host has restarted since the agent's previous run.
+    pub has_host_restarted: bool,
     pub clock: Clock,
     /// The source of randomness for retry jitter.
     pub entropy: Entropy,

@@ -11,7 +11,10 @@ use std::sync::Arc;
 use super::operation::Listing;
 use super::{EventLoop, adoption};
 use crate::runtime::{self, Status, label};
-use crate::task::{ManifestStatus, Task};
+use crate::task::{ManifestStatus, Outage, Task};
+
+/// The exit code that Docker gives the containers that it finds dead when it starts. Source: Moby, `Daemon.restore`.
+const LOST_BY_DOCKER: i32 = 255;
 
 /// Tracks whether a resync (a comparison with the container runtime) is in progress, and whether another must follow
 /// it.
@@ -19,11 +22,18 @@ use crate::task::{ManifestStatus, Task};
 pub(super) struct State {
     is_in_progress: bool,
     is_wanted_again: bool,
+    /// Whether the runtime's events were interrupted, as they are when it restarts.
+    follows_gap: bool,
 }
 
 // === impl EventLoop ===
 
 impl EventLoop {
+    pub(super) fn resync_after_gap(&mut self) {
+        self.resync.follows_gap = true;
+        self.resync();
+    }
+
     pub(super) fn resync(&mut self) {
         if self.resync.is_in_progress {
             self.resync.is_wanted_again = true;
@@ -53,6 +63,12 @@ impl EventLoop {
     pub(super) fn on_resynced(&mut self, found: Vec<(String, Option<runtime::Container>)>) {
         self.resync.is_in_progress = false;
         for (runtime_id, found) in found {
+            let is_lost = |found: &runtime::Container| {
+                found.status == Status::Exited && found.exit_code == Some(LOST_BY_DOCKER)
+            };
+            if self.resync.follows_gap && found.as_ref().is_some_and(is_lost) {
+                self.blame_runtime(&runtime_id);
+            }
             if self.is_pause(&runtime_id) {
                 self.compare_pause(&runtime_id, found.as_ref());
             } else if self.is_expected(&runtime_id) {
@@ -63,6 +79,15 @@ impl EventLoop {
         }
         if std::mem::take(&mut self.resync.is_wanted_again) {
             self.resync();
+        } else {
+            self.resync.follows_gap = false;
+        }
+    }
+
+    fn blame_runtime(&mut self, runtime_id: &str) {
+        let of_container = self.by_runtime_id.get(runtime_id).map(|(id, _)| id.clone());
+        if let Some(id) = of_container.or_else(|| self.operator.pauses().task_of(runtime_id)) {
+            self.update_task(&id, |task, _| task.blame(Outage::Runtime));
         }
     }
 

@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
+use berth_model::ec2::network::Block;
 use berth_process::clock::Clock;
 use berth_process::net::{self, Protocol};
 use berth_process::shutdown::Shutdown;
@@ -46,6 +47,8 @@ pub(crate) struct Parts {
     pub(crate) pauses: Arc<PauseContainers>,
     /// The `awsvpc` task network, which provides the host's CIDR block.
     pub(crate) network: Option<Arc<Network>>,
+    /// The networks outside the cluster that may reach the endpoint and Service Connect.
+    pub(crate) trusted_networks: Vec<Block>,
     /// Injects faults into the networks of tasks.
     pub(crate) faults: Arc<Faults>,
     /// The per-task files in which credentials are saved. `None` if the host cannot store them.
@@ -88,10 +91,15 @@ impl Server {
             credentials: Credentials::default(),
             throttle: Throttle::default(),
         });
-        let routes = Routes::from(router(server));
+        let routes = Routes::from(router(server.clone()));
         let serving = Shutdown::new();
         let keep = async {
-            shutdown.token().run_until_cancelled(routing.maintain()).await;
+            let admitted = crate::endpoint::Admitted {
+                bindings: &|| Box::pin(bindings(server.parts.engine.clone())),
+                task_range: &|| server.parts.network.as_deref().and_then(Network::range),
+                trusted: &server.parts.trusted_networks,
+            };
+            shutdown.token().run_until_cancelled(routing.maintain(admitted)).await;
             routing.hand_over().await;
             serving.trigger();
             std::future::pending().await
@@ -122,8 +130,18 @@ impl Server {
 async fn has_containers(runtime: &dyn Runtime) -> bool {
     let listed = tokio::time::timeout(SHUTDOWN_TIMEOUT, runtime.list()).await;
     let runs = |one: &ListedContainer| one.status == Status::Running;
-    // Containers keep running while their runtime hangs, so a timeout counts as running.
+    // On a timeout, assume that containers are running, because they keep running while their runtime hangs.
     listed.is_err() || matches!(listed, Ok(Ok(listed)) if listed.iter().any(runs))
+}
+
+/// Returns the host ports of all active tasks.
+async fn bindings(engine: engine::Handle) -> Vec<berth_proto::ecs::v1::NetworkBinding> {
+    let mut all = Vec::new();
+    for id in engine.active().await.unwrap_or_default().tasks {
+        let Some(task) = engine.task(&id).await else { continue };
+        all.extend(task.containers.iter().flat_map(|container| &container.network_bindings).cloned());
+    }
+    all
 }
 
 fn router(server: Arc<Server>) -> Router {

@@ -33,7 +33,8 @@ impl Network {
         let holder = self.pauses.ensure_running(task, Some(address)).await?;
         if !self.state.lock().members.get(&task.id).is_some_and(|member| member.is_attached) {
             holder.pid.ok_or("its network namespace is not on this host")?;
-            self.reconcile_for(&link::name(&task.id)).await?;
+            let set_up = self.reconcile_for(&link::name(&task.id)).await;
+            set_up.map_err(|error| format!("{}: {error}", crate::health::SETUP_FAILED))?;
             if let Some(member) = self.state.lock().members.get_mut(&task.id) {
                 member.is_attached = true;
             }

@@ -16,6 +16,7 @@ use berth_proto::agent::v1 as wire;
 use self::isolation::{Isolation, ROUTED};
 use super::fleet::{Fleet, Group, Remote, Rule};
 use super::link::{OVERLAY, TaskLink};
+use super::perimeter::Perimeter;
 use super::virtual_ip::VirtualIps;
 use super::vpc::Reserved;
 use crate::endpoint::ADDRESS as ENDPOINT;
@@ -36,6 +37,8 @@ pub(super) struct Filter {
     groups: BTreeMap<String, Group>,
     pub(super) virtual_ips: VirtualIps,
     isolation: Isolation,
+    /// The rules against outsiders, which have a table of their own. `None` until a controller has sent the peers.
+    pub(super) perimeter: Option<Perimeter>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -130,6 +133,7 @@ impl Filter {
             groups,
             isolation,
             virtual_ips: VirtualIps::default(),
+            perimeter: None,
         }
     }
 
@@ -175,6 +179,14 @@ impl Filter {
             self.write_direction(text, &direction)?;
         }
         self.virtual_ips.write(text)?;
+        // Fit TCP segments to the MTU of both directions, which may have shrunk since the task started.
+        writeln!(text, "\tchain mss {{")?;
+        writeln!(text, "\t\ttype filter hook forward priority mangle; policy accept;")?;
+        writeln!(
+            text,
+            "\t\toifname \"berth*\" tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu"
+        )?;
+        writeln!(text, "\t}}")?;
         writeln!(text, "\tchain outside {{")?;
         writeln!(text, "\t\ttype nat hook postrouting priority srcnat - 10; policy accept;")?;
         if let Some(routed) = routed {
@@ -338,6 +350,7 @@ mod tests {
             peers: Vec::new(),
             overlay_only: false,
             encrypted: false,
+            behind_nat: false,
             groups: BTreeMap::from([("sg-1".to_owned(), web), ("sg-2".to_owned(), client)]),
             vpcs: crate::network::vpc::Vpcs::default(),
         }

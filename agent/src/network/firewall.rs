@@ -1,10 +1,10 @@
-//! Maintains Berth's nftables table, and the iptables rules that let task traffic bypass Docker's rules.
+//! Maintains Berth's nftables tables, and the iptables rules that let task traffic bypass Docker's rules.
 //!
-//! To detect external changes, the table is listed right after it is created. Whenever a later listing differs, the
+//! To detect external changes, a table is listed right after it is created. Whenever a later listing differs, the
 //! table is recreated.
 
 use super::filter::{Filter, TABLE};
-use super::firewalld::Firewalld;
+use super::perimeter;
 use crate::program::run;
 
 /// The sysctl that enables IP forwarding.
@@ -18,16 +18,20 @@ const SIDES: [&str; 2] = ["-i", "-o"];
 /// Applies the firewall rules for tasks, and remembers what it applied last.
 #[derive(Debug, Default)]
 pub(super) struct Firewall {
-    applied: Option<AppliedRules>,
-    /// Whether this process has removed all rules and not added any since.
-    is_clean: bool,
-    firewalld: Firewalld,
+    filter: Table,
+    perimeter: Table,
 }
 
-#[derive(Debug)]
-struct AppliedRules {
-    script: String,
-    listing: String,
+/// What this process last did to one nftables table.
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Table {
+    #[default]
+    Unknown,
+    Applied {
+        script: String,
+        listing: String,
+    },
+    Removed,
 }
 
 /// Checks that this process can use nftables.
@@ -40,39 +44,28 @@ pub(super) async fn check() -> Result<(), String> {
 impl Firewall {
     /// Applies the packet filter rules. Does nothing until a controller has sent the network configuration.
     pub(super) async fn apply(&mut self, filter: &Filter) -> Result<(), String> {
-        if filter.range.is_none() {
-            return Ok(());
-        }
-        if filter.is_empty() {
+        let Some(outer) = &filter.perimeter else { return Ok(()) };
+        if filter.is_empty() && !outer.has_peers() {
             return self.remove().await;
         }
-        self.is_clean = false;
-        let script = filter.script();
-        let listing = listing().await;
-        let is_as_made = self
-            .applied
-            .as_ref()
-            .is_some_and(|made| made.script == script && Some(&made.listing) == listing.as_ref());
-        if !is_as_made {
-            let is_repair = self.applied.as_ref().is_some_and(|made| made.script == script);
-            self.applied = None;
-            run("nft", &["-f", "-"], &script).await?;
-            let listing =
-                self::listing().await.ok_or("the nftables table disappeared right after it was created")?;
-            self.applied = Some(AppliedRules { script, listing });
-            if is_repair {
-                tracing::info!("restored the task network's firewall rules, which were changed externally");
-            }
+        // The perimeter comes first, because it limits what the iptables rules accept.
+        self.perimeter.apply(perimeter::TABLE, outer.script()).await?;
+        if filter.is_empty() {
+            return self.remove_filter().await;
         }
+        self.filter.apply(TABLE, filter.script()).await?;
         enable_forwarding()?;
-        accept_in_iptables().await?;
-        self.firewalld.open().await
+        accept_in_iptables().await
     }
 
-    /// Removes Berth's nftables table and iptables rules, if they exist.
+    /// Removes Berth's nftables tables and iptables rules, if they exist.
     pub(super) async fn remove(&mut self) -> Result<(), String> {
-        self.applied = None;
-        if self.is_clean {
+        self.remove_filter().await?;
+        self.perimeter.remove(perimeter::TABLE).await
+    }
+
+    async fn remove_filter(&mut self) -> Result<(), String> {
+        if self.filter == Table::Removed {
             return Ok(());
         }
         // Remove the iptables rules even if the nftables table is missing, because deleting the table leaves them
@@ -83,17 +76,49 @@ impl Firewall {
                 while iptables("-D", chain, side).await.is_ok() {}
             }
         }
-        if listing().await.is_some() {
-            run("nft", &["delete", "table", "ip", TABLE], "").await?;
+        self.filter.remove(TABLE).await
+    }
+}
+
+// === impl Table ===
+
+impl Table {
+    async fn apply(&mut self, name: &str, wanted: String) -> Result<(), String> {
+        let found = list(name).await;
+        let is_repair = match &*self {
+            Self::Applied { script, listing } if *script == wanted => {
+                if found.as_ref() == Some(listing) {
+                    return Ok(());
+                }
+                true
+            }
+            _ => false,
+        };
+        *self = Self::Unknown;
+        run("nft", &["-f", "-"], &wanted).await?;
+        let listing = list(name).await.ok_or("the nftables table disappeared right after it was created")?;
+        *self = Self::Applied { script: wanted, listing };
+        if is_repair {
+            tracing::info!(
+                table = name,
+                "restored the task network's firewall rules, which were changed externally"
+            );
         }
-        self.is_clean = true;
+        Ok(())
+    }
+
+    async fn remove(&mut self, name: &str) -> Result<(), String> {
+        if *self != Self::Removed && list(name).await.is_some() {
+            run("nft", &["delete", "table", "ip", name], "").await?;
+        }
+        *self = Self::Removed;
         Ok(())
     }
 }
 
-/// Returns the current listing of the nftables table, or `None` if it does not exist.
-async fn listing() -> Option<String> {
-    run("nft", &["-s", "list", "table", "ip", TABLE], "").await.ok()
+/// Returns the current listing of an nftables table, or `None` if it does not exist.
+async fn list(name: &str) -> Option<String> {
+    run("nft", &["-s", "list", "table", "ip", name], "").await.ok()
 }
 
 fn enable_forwarding() -> Result<(), String> {

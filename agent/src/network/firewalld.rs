@@ -1,9 +1,13 @@
-//! Configures firewalld on hosts that use it. Its rules run last, and reject traffic that other rules accepted unless
-//! one of its zones allows it. The links of tasks therefore get a zone, just as Docker creates one for containers.
+//! Configures firewalld on hosts that use it. Firewalld's rules run last. They reject traffic that no firewalld zone
+//! allows, even if earlier rules accepted it. So Berth creates a zone for the network interfaces of tasks, as Docker
+//! does for containers.
+//! [`super::perimeter`] limits who may use it.
+//!
+//! Only `firewall-cmd` is asked about the zone, because the names of firewalld's chains change between versions. It is
+//! slow, so it has a loop of its own, for which no task waits.
 
+use std::convert::Infallible;
 use std::time::Duration;
-
-use tokio::time::Instant;
 
 use crate::program::run;
 
@@ -12,96 +16,108 @@ const ZONE: &str = "berth";
 const LINKS: &str = "berth+";
 /// The policy that allows traffic into Berth's zone. Firewalld rejects a policy with the same name as a zone.
 const POLICY: &str = "to-berth";
-/// The `nft` arguments for firewalld's chain that lists every zone. The chain does not exist if firewalld is not
-/// running or uses its iptables backend.
-const ZONES: [&str; 4] = ["chain", "inet", "firewalld", "mangle_PREROUTING_ZONES"];
 
-/// Minimum time between a successful configuration of firewalld and the next attempt, because a reload disturbs other
-/// software.
-const RECONFIGURE_INTERVAL: Duration = Duration::from_secs(600);
+/// The time until the next check while firewalld is not running, or after the first failure, which may only mean that
+/// it was starting up.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The time until the next check once the zone exists or cannot be added. The zone is permanent, and each attempt
+/// reloads firewalld, which disturbs other software.
+const RECONFIGURE_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Minimum time between a failed configuration of firewalld and the next attempt. The failure may only mean that
-/// firewalld was starting up.
-const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The time and result of the last attempt to configure firewalld.
-#[derive(Debug, Default)]
-pub(super) struct Firewalld {
-    last_attempt: Option<(Instant, Result<(), String>)>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    NotRunning,
+    Open,
 }
 
-// === impl Firewalld ===
-
-impl Firewalld {
-    /// Makes sure that firewalld allows traffic to and from tasks.
-    pub(super) async fn open(&mut self) -> Result<(), String> {
-        if is_open().await.unwrap_or(true) {
-            return Ok(());
+/// Makes sure that firewalld allows traffic to and from tasks, whenever it runs. Never returns.
+pub(super) async fn maintain() -> Infallible {
+    let mut failures = 0_u32;
+    loop {
+        let outcome = match open(&firewall_cmd).await {
+            // Firewalld has rules, so it is `firewall-cmd` that does not work.
+            Err(Failure::NoAnswer(error)) if has_rules().await => Err(error),
+            Err(Failure::NoAnswer(_)) => Ok(Outcome::NotRunning),
+            Err(Failure::NotConfigured(error)) => Err(error),
+            Ok(()) => Ok(Outcome::Open),
+        };
+        failures = if outcome.is_err() { failures.saturating_add(1) } else { 0 };
+        if let (Err(error), 2) = (&outcome, failures) {
+            tracing::warn!(
+                zone = ZONE,
+                error = error.as_str(),
+                "cannot configure firewalld, which may block the traffic of tasks"
+            );
         }
-        if let Some(outcome) = self.recent_outcome(Instant::now()) {
-            return outcome;
-        }
-        tracing::info!(zone = ZONE, "adding a firewalld zone for task interfaces and reloading firewalld");
-        let began = Instant::now();
-        let reported = configure().await;
-        if reported.is_ok() {
-            tracing::info!(seconds = began.elapsed().as_secs(), "the firewalld zone is configured");
-        }
-        self.last_attempt = Some((Instant::now(), reported.clone()));
-        reported
+        let is_settled = outcome == Ok(Outcome::Open) || failures > 2;
+        tokio::time::sleep(if is_settled { RECONFIGURE_INTERVAL } else { CHECK_INTERVAL }).await;
     }
-
-    /// Returns the result of the last configuration attempt, or `None` if it is time for another attempt.
-    fn recent_outcome(&self, now: Instant) -> Option<Result<(), String>> {
-        let (at, outcome) = self.last_attempt.as_ref()?;
-        let timeout = if outcome.is_ok() { RECONFIGURE_INTERVAL } else { RETRY_INTERVAL };
-        (now.duration_since(*at) < timeout).then(|| outcome.clone())
-    }
-}
-
-/// Creates the zone and the policy, and reloads firewalld.
-async fn configure() -> Result<(), String> {
-    let mut failures = Vec::new();
-    for step in steps() {
-        let line: Vec<&str> = step.split(' ').collect();
-        let reported =
-            run("firewall-cmd", &[&["--quiet", "--permanent"], line.as_slice()].concat(), "").await;
-        failures.extend(reported.err());
-    }
-    run("firewall-cmd", &["--quiet", "--reload"], "").await?;
-    // A `firewall-cmd` call fails if the zone or policy that it creates already exists, so only firewalld's final state
-    // shows whether the setup succeeded.
-    if is_open().await == Some(true) { Ok(()) } else { Err(failures.join("; ")) }
 }
 
 /// Deletes the zone and the policy, if the zone exists.
 pub(super) async fn remove() {
-    if has_zone().await != Some(true) {
+    if firewall_cmd(format!("--info-zone={ZONE}")).await.is_err() {
         return;
     }
     for (what, name) in [("policy", POLICY), ("zone", ZONE)] {
-        let delete = format!("--delete-{what}={name}");
-        let _ = run("firewall-cmd", &["--quiet", "--permanent", &delete], "").await;
+        let _ = firewall_cmd(format!("--permanent --delete-{what}={name}")).await;
     }
-    let _ = run("firewall-cmd", &["--quiet", "--reload"], "").await;
+    let _ = firewall_cmd("--reload".to_owned()).await;
 }
 
-/// Returns whether firewalld allows task traffic in both directions, or `None` if it is not running.
-async fn is_open() -> Option<bool> {
-    Some(has_zone().await? && !lacks_policy(&run("nft", &["list", "chains", "inet"], "").await.ok()?))
+#[derive(Debug, PartialEq, Eq)]
+enum Failure {
+    /// `firewall-cmd` is missing, or does not find a running firewalld.
+    NoAnswer(String),
+    NotConfigured(String),
 }
 
-/// Returns whether a listing of nftables chains shows that Berth's policy is missing. Firewalld before 0.9 has no
-/// policies and needs none.
-fn lacks_policy(chains: &str) -> bool {
-    chains.contains("filter_FORWARD_POLICIES") && !chains.contains(&format!("_{POLICY} "))
+async fn firewall_cmd(line: String) -> Result<String, String> {
+    let arguments: Vec<&str> = line.split(' ').collect();
+    run("firewall-cmd", &arguments, "").await
 }
 
-/// Returns whether the tasks' network interfaces are in a firewalld zone, or `None` if firewalld is not running with
-/// nftables.
-async fn has_zone() -> Option<bool> {
-    let zones = run("nft", &[&["list"], ZONES.as_slice()].concat(), "").await.ok()?;
-    Some(zones.contains("\"berth*\""))
+async fn has_rules() -> bool {
+    run("nft", &["list", "table", "inet", "firewalld"], "").await.is_ok()
+}
+
+/// Creates the zone and the policy unless they exist. `ask` runs `firewall-cmd`.
+async fn open<F>(ask: &impl Fn(String) -> F) -> Result<(), Failure>
+where
+    F: Future<Output = Result<String, String>>,
+{
+    ask("--state".to_owned()).await.map_err(Failure::NoAnswer)?;
+    if is_open(ask).await {
+        return Ok(());
+    }
+    tracing::info!(zone = ZONE, "adding a firewalld zone for task interfaces and reloading firewalld");
+    let mut errors = Vec::new();
+    for step in steps() {
+        errors.extend(ask(format!("--permanent {step}")).await.err());
+    }
+    errors.extend(ask("--reload".to_owned()).await.err());
+    // A call fails if the zone or policy that it creates already exists, so only the final state shows whether the
+    // setup succeeded.
+    if is_open(ask).await {
+        tracing::info!("the firewalld zone is configured");
+        return Ok(());
+    }
+    errors.push("the zone or its policy is missing after the reload".to_owned());
+    Err(Failure::NotConfigured(errors.join("; ")))
+}
+
+/// Returns whether firewalld allows task traffic in both directions. Before 0.9 it has no policies and needs none.
+async fn is_open<F>(ask: &impl Fn(String) -> F) -> bool
+where
+    F: Future<Output = Result<String, String>>,
+{
+    if ask(format!("--zone={ZONE} --query-interface={LINKS}")).await.is_err() {
+        return false;
+    }
+    if ask(format!("--policy={POLICY} --query-egress-zone={ZONE}")).await.is_ok() {
+        return true;
+    }
+    ask("--get-policies".to_owned()).await.is_err()
 }
 
 /// Returns the arguments of the `firewall-cmd` calls. The zone allows traffic from task links, and the policy allows
@@ -120,25 +136,37 @@ fn steps() -> [String; 7] {
 
 #[cfg(test)]
 mod tests {
+    use parking_lot::Mutex;
+
     use super::*;
 
-    #[test]
-    fn a_zone_suffices_only_if_firewalld_has_no_policies() {
-        let zone = "chain filter_FORWARD_ZONES { } chain filter_FWD_berth { }";
-        let others = format!("{zone} chain filter_FORWARD_POLICIES_pre {{ }}");
-        assert!(!lacks_policy(zone));
-        assert!(lacks_policy(&others));
-        assert!(!lacks_policy(&format!("{others} chain filter_FWD_policy_to-berth {{ }}")));
+    /// Runs [`open`] against a firewalld that rejects the calls that contain one of `rejected`, and after a reload one
+    /// of `rejected_later`. Returns the result, and whether firewalld was reloaded.
+    async fn open_with(rejected: &[&str], rejected_later: &[&str]) -> (Result<(), Failure>, bool) {
+        let is_reloaded = Mutex::new(false);
+        let ask = |line: String| {
+            let mut is_reloaded = is_reloaded.lock();
+            let rejected = if *is_reloaded { rejected_later } else { rejected };
+            *is_reloaded |= line == "--reload";
+            let is_rejected = rejected.iter().any(|word| line.contains(*word));
+            std::future::ready(if is_rejected { Err(line) } else { Ok(String::new()) })
+        };
+        let result = open(&ask).await;
+        (result, is_reloaded.into_inner())
     }
 
-    #[test]
-    fn a_failure_is_cached_for_less_time_than_a_success() {
-        let at = Instant::now();
-        for (outcome, timeout) in [(Ok(()), 600), (Err("it does not run".to_owned()), 60)] {
-            let firewalld = Firewalld { last_attempt: Some((at, outcome.clone())) };
-            assert_eq!(firewalld.recent_outcome(at + Duration::from_secs(timeout - 1)), Some(outcome));
-            assert_eq!(firewalld.recent_outcome(at + Duration::from_secs(timeout)), None);
-        }
-        assert_eq!(Firewalld::default().recent_outcome(at), None);
+    #[tokio::test]
+    async fn firewalld_is_reloaded_only_if_the_zone_or_the_policy_is_missing() {
+        assert_eq!(open_with(&[], &[]).await, (Ok(()), false));
+        assert_eq!(open_with(&["--query"], &[]).await, (Ok(()), true));
+        assert_eq!(open_with(&["--query-egress", "--new-zone"], &[]).await, (Ok(()), true));
+        assert_eq!(open_with(&["polic"], &[]).await, (Ok(()), false), "a version without policies");
+        assert_eq!(open_with(&["--state"], &[]).await, (Err(Failure::NoAnswer("--state".to_owned())), false));
+    }
+
+    #[tokio::test]
+    async fn a_failure_names_the_call_that_failed() {
+        let (result, _) = open_with(&["--query", "--new-zone"], &["--query"]).await;
+        assert!(matches!(result, Err(Failure::NotConfigured(text)) if text.contains("--new-zone=berth")));
     }
 }

@@ -21,6 +21,8 @@ pub(super) struct Fleet {
     pub(super) overlay_only: bool,
     /// Whether peers may be reached only through WireGuard tunnels.
     pub(super) encrypted: bool,
+    /// Whether peers cannot connect to this host.
+    pub(super) behind_nat: bool,
     /// The security groups, by id.
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) vpcs: Vpcs,
@@ -33,6 +35,8 @@ pub(super) struct Peer {
     pub(super) address: Ipv4Addr,
     /// The WireGuard public key of the peer's host.
     pub(super) public_key: Option<PublicKey>,
+    /// Whether the peer's address can be reached only from behind the same NAT.
+    pub(super) behind_nat: bool,
 }
 
 /// A security group.
@@ -75,7 +79,12 @@ impl Fleet {
             let address =
                 peer.address.parse().map_err(|_| format!("{:?} is not a valid address", peer.address))?;
             let public_key = peer.public_key.parse().ok();
-            Ok::<_, String>(Peer { block: self::block(&peer.block)?, address, public_key })
+            Ok::<_, String>(Peer {
+                block: self::block(&peer.block)?,
+                address,
+                public_key,
+                behind_nat: peer.behind_nat,
+            })
         };
         let groups =
             message.security_groups.iter().map(|group| Ok((id(&group.group_id)?, self::group(group)?)));
@@ -86,9 +95,15 @@ impl Fleet {
             peers: message.peers.iter().map(peer).collect::<Result<_, _>>()?,
             overlay_only: message.overlay_only,
             encrypted: message.encrypted,
+            behind_nat: message.behind_nat,
             groups: groups.collect::<Result<_, String>>()?,
             vpcs: Vpcs::from_message(message),
         })
+    }
+
+    /// Returns whether this host is behind NAT, which only WireGuard can cross, on a network without encryption.
+    pub(super) fn lacks_tunnels_for_nat(&self) -> bool {
+        self.behind_nat && !self.encrypted
     }
 
     /// Resolves a security group's id or name to its id. Returns `None` if the group does not exist.

@@ -1,5 +1,6 @@
 //! Reads and changes the kernel's links, routes and neighbour tables over netlink.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
@@ -12,12 +13,15 @@ use rtnetlink::packet_route::link::{InfoData, InfoVeth, LinkAttribute, LinkFlags
 use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
-use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteScope};
+use rtnetlink::packet_route::route::{
+    RouteAddress, RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
+};
 use rtnetlink::{Handle, LinkUnspec, LinkVeth, LinkVxlan, LinkWireguard, RouteMessageBuilder};
 use rustix::io::Errno;
 
 use super::firewall::Firewall;
 use super::link::{HOST_MAC, OVERLAY, TUNNEL, TaskLink, is_ours};
+use super::mtu;
 use super::plan::{Forwarding, Link, Neighbour, Observed, Route, Step, Subnet};
 use super::{task_interface, tunnel};
 
@@ -27,37 +31,9 @@ pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Other(190);
 pub(crate) const TASK_INTERFACE: &str = "eth0";
 
 /// The overlay's VXLAN network identifier (VNI).
-const OVERLAY_ID: u32 = 0xbe;
+pub(super) const OVERLAY_ID: u32 = 0xbe;
 /// The UDP port of the VXLAN overlay. Source: RFC 7348.
 pub(crate) const OVERLAY_PORT: u16 = 4789;
-/// The size of the outer Ethernet, IP, UDP and VXLAN headers. Source: RFC 7348.
-const OVERLAY_HEADERS: u32 = 50;
-/// The default MTU, which is also the maximum. Other hosts may not support an MTU above it, even if this host does.
-const ETHERNET_MTU: u32 = 1_500;
-/// The lower bound for the underlying MTU, which is the minimum that IPv6 requires.
-const MIN_MTU: u32 = 1_280;
-
-/// Returns the MTU of the links to other hosts. Some clouds use less than Ethernet's 1,500 bytes.
-fn underlying_mtu() -> u32 {
-    let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
-    min_mtu(&routes, |link| {
-        let text = std::fs::read_to_string(format!("/sys/class/net/{link}/mtu")).ok()?;
-        text.trim().parse().ok()
-    })
-}
-
-fn min_mtu(routes: &str, mtu: impl Fn(&str) -> Option<u32>) -> u32 {
-    default_links(routes).filter_map(mtu).min().unwrap_or(ETHERNET_MTU).clamp(MIN_MTU, ETHERNET_MTU)
-}
-
-/// Returns the links that have a default route, from the text of `/proc/net/route`.
-fn default_links(routes: &str) -> impl Iterator<Item = &str> {
-    routes.lines().skip(1).filter_map(|line| {
-        let mut columns = line.split_whitespace();
-        let (link, destination) = (columns.next()?, columns.next()?);
-        (destination == "00000000").then_some(link)
-    })
-}
 
 /// The netlink connection, firewall state and WireGuard keys with which the agent configures the kernel.
 pub(super) struct Kernel {
@@ -106,7 +82,8 @@ impl Kernel {
     pub(super) async fn observe(&self) -> Result<Observed, String> {
         let read = |what: &'static str| move |error: rtnetlink::Error| format!("read {what}: {error}");
         let mut observed = Observed::default();
-        let names = self.links(&mut observed).await.map_err(read("links"))?;
+        let mut mtus = BTreeMap::new();
+        let names = self.links(&mut observed, &mut mtus).await.map_err(read("links"))?;
         let name = |index: u32| names.iter().find(|(known, _)| *known == index).map(|(_, name)| name.clone());
         let mut addresses = self.handle.address().get().execute();
         while let Some(message) = addresses.try_next().await.map_err(read("addresses"))? {
@@ -128,6 +105,7 @@ impl Kernel {
         while let Some(message) = routes.try_next().await.map_err(read("routes"))? {
             observed.routes.extend(route(&message, &name));
             observed.foreign.extend(foreign_route(&message));
+            observed.paths.extend(path(&message, &mtus));
         }
         for family in [AddressFamily::Inet, AddressFamily::Bridge] {
             let mut neighbours = self.handle.neighbours().get().set_address_family(family).execute();
@@ -141,8 +119,13 @@ impl Kernel {
         Ok(observed)
     }
 
-    /// Records Berth's network interfaces in `observed`, and returns the index and name of every interface.
-    async fn links(&self, observed: &mut Observed) -> Result<Vec<(u32, String)>, rtnetlink::Error> {
+    /// Records Berth's network interfaces in `observed`, and the MTU of every interface in `mtus`. Returns the index and
+    /// name of every interface.
+    async fn links(
+        &self,
+        observed: &mut Observed,
+        mtus: &mut BTreeMap<u32, u32>,
+    ) -> Result<Vec<(u32, String)>, rtnetlink::Error> {
         let mut names = Vec::new();
         let mut links = self.handle.link().get().execute();
         while let Some(message) = links.try_next().await? {
@@ -152,7 +135,13 @@ impl Kernel {
             });
             let Some(name) = name else { continue };
             let index = message.header.index;
+            let mtu = message.attributes.iter().find_map(|attribute| match attribute {
+                LinkAttribute::Mtu(mtu) => Some(*mtu),
+                _ => None,
+            });
+            mtus.extend(mtu.map(|mtu| (index, mtu)));
             if is_ours(&name) {
+                observed.mtus.extend(mtu.map(|mtu| (name.clone(), mtu)));
                 let is_up = message.header.flags.contains(LinkFlags::Up);
                 observed.links.insert(name.clone(), Link { index, is_up, address: None });
             }
@@ -164,7 +153,7 @@ impl Kernel {
     /// Applies one step of a plan to the kernel.
     pub(super) async fn apply(&self, step: &Step, observed: &Observed) -> Result<(), String> {
         let done = match step {
-            Step::AddTaskLink(link) => return self.add_task_link(link).await,
+            Step::AddTaskLink(link, mtu) => return self.add_task_link(link, *mtu).await,
             Step::RemoveLink(name) => match observed.links.get(name) {
                 Some(link) => self.handle.link().del(link.index).execute().await,
                 None => Ok(()),
@@ -176,6 +165,7 @@ impl Kernel {
             },
             Step::AddOverlay(own) => self.add_overlay(*own).await,
             Step::AddressLink(name, own) => self.address(name, *own).await,
+            Step::SetMtu(name, mtu) => self.set_mtu(name, *mtu).await,
             Step::SetLinkUp(name) => self.set_link_up(name).await,
             Step::RemoveRoute(route) => match self.route(route).await {
                 Ok(message) => self.handle.route().del(message).execute().await,
@@ -191,20 +181,22 @@ impl Kernel {
             Step::RemoveForwarding(forwarding) => self.remove_forwarding(forwarding).await,
         };
         match done {
-            // The object to remove has already disappeared.
+            // A removal counts as successful if the object is already gone.
             Err(error) if is_removal(step) && is_not_found(&error) => Ok(()),
             done => done.map_err(|error| error.to_string()),
         }
     }
 
-    async fn add_task_link(&self, link: &TaskLink) -> Result<(), String> {
+    async fn add_task_link(&self, link: &TaskLink, mtu: u32) -> Result<(), String> {
         let inside = LinkUnspec::new_with_name(TASK_INTERFACE)
             .address(link.mac_address().to_vec())
+            .mtu(mtu)
             .setns_by_pid(link.pid)
             .build();
         let outside = LinkVeth::new(&link.name, TASK_INTERFACE)
             .set_info_data(InfoData::Veth(InfoVeth::Peer(inside)))
             .address(HOST_MAC.to_vec())
+            .mtu(mtu)
             .up()
             .build();
         let made = self.handle.link().add(outside).execute().await;
@@ -226,7 +218,6 @@ impl Kernel {
             .port(OVERLAY_PORT)
             .learning(false)
             .address(mac_address_for(own).to_vec())
-            .mtu(underlying_mtu() - OVERLAY_HEADERS)
             .up()
             .build();
         self.handle.link().add(link).execute().await?;
@@ -240,8 +231,7 @@ impl Kernel {
             made => made.map_err(reported)?,
         }
         let index = self.index(TUNNEL).await.map_err(reported)?;
-        let link =
-            LinkUnspec::new_with_index(index).mtu(underlying_mtu() - tunnel::OVERHEAD_BYTES).up().build();
+        let link = LinkUnspec::new_with_index(index).up().build();
         self.handle.link().change(link).execute().await.map_err(reported)?;
         self.address(TUNNEL, own).await.map_err(reported)
     }
@@ -249,6 +239,11 @@ impl Kernel {
     async fn address(&self, link: &str, own: Ipv4Addr) -> Result<(), rtnetlink::Error> {
         let index = self.index(link).await?;
         self.handle.address().add(index, IpAddr::V4(own), 32).replace().execute().await
+    }
+
+    async fn set_mtu(&self, name: &str, mtu: u32) -> Result<(), rtnetlink::Error> {
+        let index = self.index(name).await?;
+        self.handle.link().change(LinkUnspec::new_with_index(index).mtu(mtu).build()).execute().await
     }
 
     async fn set_link_up(&self, name: &str) -> Result<(), rtnetlink::Error> {
@@ -345,6 +340,32 @@ fn foreign_route(message: &RouteMessage) -> impl Iterator<Item = Block> {
     })
 }
 
+/// Returns the destination and MTU of a route that Berth did not create, given the MTU of each link.
+fn path(message: &RouteMessage, mtus: &BTreeMap<u32, u32>) -> Option<mtu::Path> {
+    if message.header.protocol == PROTOCOL || message.header.kind != RouteType::Unicast {
+        return None;
+    }
+    let (mut to, mut limits) = (Ipv4Addr::UNSPECIFIED, Vec::<u32>::new());
+    for attribute in &message.attributes {
+        match attribute {
+            RouteAttribute::Destination(RouteAddress::Inet(address)) => to = *address,
+            RouteAttribute::Oif(index) => limits.extend(mtus.get(index)),
+            RouteAttribute::MultiPath(hops) => {
+                limits.extend(hops.iter().filter_map(|hop| mtus.get(&hop.interface_index)));
+            }
+            RouteAttribute::Metrics(metrics) => {
+                limits.extend(metrics.iter().filter_map(|metric| match metric {
+                    RouteMetric::Mtu(mtu) => Some(*mtu),
+                    _ => None,
+                }))
+            }
+            _ => {}
+        }
+    }
+    let to = Block::containing(to, message.header.destination_prefix_length);
+    Some(mtu::Path { to, mtu: limits.into_iter().min()? })
+}
+
 fn note_neighbour(
     observed: &mut Observed,
     message: &NeighbourMessage,
@@ -395,16 +416,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mtu_follows_the_default_route_within_bounds() {
-        let routes = "\
-Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\tMTU\tWindow\tIRTT
-ens4\t00000000\t0100000A\t0003\t0\t0\t100\t00000000\t0\t0\t0
-docker0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
-";
-        let links = |ens4: u32| move |link: &str| Some(if link == "ens4" { ens4 } else { 576 });
-        assert_eq!(min_mtu(routes, links(1_460)), 1_460);
-        assert_eq!(min_mtu(routes, links(9_001)), 1_500, "others may have less");
-        assert_eq!(min_mtu(routes, links(68)), 1_280);
-        assert_eq!(min_mtu("", links(1_460)), 1_500);
+    fn a_path_has_the_lower_mtu_of_its_route_and_its_link() {
+        let mtus = BTreeMap::from([(2, 1_460)]);
+        let mut route = RouteMessageBuilder::<Ipv4Addr>::new().output_interface(2).build();
+        let to = Block::containing(Ipv4Addr::UNSPECIFIED, 0);
+        assert_eq!(path(&route, &mtus), Some(mtu::Path { to, mtu: 1_460 }));
+        route.attributes.push(RouteAttribute::Metrics(vec![RouteMetric::Mtu(1_400)]));
+        assert_eq!(path(&route, &mtus), Some(mtu::Path { to, mtu: 1_400 }));
+        route.header.protocol = PROTOCOL;
+        assert_eq!(path(&route, &mtus), None);
     }
 }

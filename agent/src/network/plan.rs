@@ -8,6 +8,7 @@ use berth_model::ec2::network::{Block, PublicKey, mac_address_for};
 
 use super::fleet::Peer;
 use super::link::{OVERLAY, TUNNEL, TaskLink};
+use super::mtu::{self, Path};
 use super::tunnel::{self, TunnelPeer, Tunnels};
 
 /// The desired state of the task network on this host.
@@ -25,9 +26,15 @@ pub(super) struct Desired {
     pub(super) encrypted: bool,
     /// This host's WireGuard public key, if it can use WireGuard.
     pub(super) public_key: Option<PublicKey>,
-    /// Task addresses that lie outside their instance's block, keyed by that block.
+    /// Whether this host is behind NAT, so that it must keep its tunnels open.
+    pub(super) behind_nat: bool,
+    /// The MTU of the network between the hosts, if the operator set it.
+    pub(super) mtu: Option<u32>,
+    /// Task addresses that lie outside the CIDR block of the task's instance, and so need separate routes. Keyed by the
+    /// instance's block.
     pub(super) routed: BTreeMap<Block, Vec<Ipv4Addr>>,
-    /// Addresses of this host's tasks that get no route, because the host needs them for something else.
+    /// Task addresses on this host that must not be routed to their task, because the host needs the same address for
+    /// another purpose.
     pub(super) hidden: BTreeSet<Ipv4Addr>,
 }
 
@@ -36,6 +43,9 @@ pub(super) struct Desired {
 pub(super) struct Observed {
     /// Berth's links, by name.
     pub(super) links: BTreeMap<String, Link>,
+    /// The MTU of each of Berth's links, by name.
+    pub(super) mtus: BTreeMap<String, u32>,
+    pub(super) paths: Vec<Path>,
     pub(super) routes: BTreeSet<Route>,
     pub(super) neighbours: BTreeSet<Neighbour>,
     /// The forwarding database entries of the VXLAN overlay.
@@ -92,14 +102,16 @@ pub(super) struct Forwarding {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     RemoveLink(String),
-    /// Creates a task's veth pair and configures the task's end.
-    AddTaskLink(TaskLink),
+    /// Creates a task's veth pair with this MTU, and configures the task's end.
+    AddTaskLink(TaskLink, u32),
     /// Creates the VXLAN link with this address.
     AddOverlay(Ipv4Addr),
     /// Creates the WireGuard link with this address and no peers.
     AddTunnel(Ipv4Addr),
     /// Restores the address of the VXLAN or WireGuard link.
     AddressLink(&'static str, Ipv4Addr),
+    /// Sets the MTU of the VXLAN or WireGuard link.
+    SetMtu(&'static str, u32),
     SetLinkUp(String),
     /// Replaces the whole WireGuard configuration.
     SetTunnels(Tunnels),
@@ -157,11 +169,20 @@ pub(super) fn plan(desired: &Desired, observed: &Observed) -> Vec<Step> {
 }
 
 /// Returns the steps that create missing links and repair existing ones.
+///
+/// A task's link keeps its first MTU, because a sandbox reads it only once. If the path shrinks later, the packet filter
+/// clamps the task's TCP segments, and the host fragments or rejects other large packets.
 fn links(desired: &Desired, observed: &Observed, outward: Option<&'static str>) -> Vec<Step> {
+    let peers = desired.peers.iter().flatten().filter(|peer| !observed.is_own(peer.address));
+    let underlying =
+        desired.mtu.unwrap_or_else(|| mtu::to_peers(&observed.paths, peers.map(|it| it.address)));
+    // A host without peers leaves room for the headers that it will need when the first one joins.
+    let expected = if desired.encrypted { Some(TUNNEL) } else { desired.overlay_only.then_some(OVERLAY) };
+    let mtu = mtu::inside(outward.or(expected), underlying);
     let mut steps = Vec::new();
     for task in &desired.tasks {
         match observed.links.get(&task.name) {
-            None => steps.push(Step::AddTaskLink(task.clone())),
+            None => steps.push(Step::AddTaskLink(task.clone(), mtu)),
             Some(link) if !link.is_up => steps.push(Step::SetLinkUp(task.name.clone())),
             Some(_) => {}
         }
@@ -179,6 +200,10 @@ fn links(desired: &Desired, observed: &Observed, outward: Option<&'static str>) 
             }
         }
     }
+    // This also corrects `wireguard-go`, which sets its own MTU shortly after it has created the link.
+    if observed.mtus.get(name) != Some(&mtu) {
+        steps.push(Step::SetMtu(name, mtu));
+    }
     steps
 }
 
@@ -186,7 +211,7 @@ fn links(desired: &Desired, observed: &Observed, outward: Option<&'static str>) 
 fn tunnels(desired: &Desired, observed: &Observed, tables: &Tables) -> Option<Tunnels> {
     let own = desired.public_key.filter(|_| tables.outward == Some(TUNNEL))?;
     let tunnels = Tunnels { own, port: tunnel::PORT, peers: tables.tunnel_peers.clone() };
-    (observed.tunnels.as_ref() != Some(&tunnels)).then_some(tunnels)
+    observed.tunnels.as_ref().is_none_or(|actual| !tunnels.is_met_by(actual)).then_some(tunnels)
 }
 
 fn tables(desired: &Desired, observed: &Observed) -> Tables {
@@ -214,6 +239,15 @@ impl Desired {
     }
 }
 
+// === impl Observed ===
+
+impl Observed {
+    /// Returns whether the address leads to this host.
+    fn is_own(&self, address: Ipv4Addr) -> bool {
+        address.is_loopback() || self.subnets.iter().any(|subnet| subnet.own == address)
+    }
+}
+
 // === impl Step ===
 
 impl Step {
@@ -221,10 +255,10 @@ impl Step {
     pub(super) fn link(&self) -> &str {
         match self {
             Self::RemoveLink(name) | Self::SetLinkUp(name) => name,
-            Self::AddTaskLink(task) => &task.name,
+            Self::AddTaskLink(task, _) => &task.name,
             Self::RemoveRoute(route) | Self::PutRoute(route) => &route.link,
             Self::RemoveNeighbour(one) | Self::PutNeighbour(one) => &one.link,
-            Self::AddressLink(name, _) => name,
+            Self::AddressLink(name, _) | Self::SetMtu(name, _) => name,
             Self::AddOverlay(_) | Self::RemoveForwarding(_) | Self::PutForwarding(_) => OVERLAY,
             Self::AddTunnel(_) | Self::SetTunnels(_) => TUNNEL,
         }
@@ -236,9 +270,7 @@ impl Step {
 impl Tables {
     fn add_peer(&mut self, peer: Peer, desired: &Desired, observed: &Observed) {
         let own = desired.block;
-        let is_here = peer.address.is_loopback()
-            || observed.subnets.iter().any(|subnet| subnet.own == peer.address)
-            || own.is_some_and(|own| own.overlaps(peer.block));
+        let is_here = observed.is_own(peer.address) || own.is_some_and(|own| own.overlaps(peer.block));
         if is_here {
             return;
         }
@@ -273,8 +305,12 @@ impl Tables {
         self.outward = Some(TUNNEL);
         let blocks = desired.peer_blocks(peer);
         self.add_routes(&blocks, None, TUNNEL);
-        let host = SocketAddrV4::new(peer.address, tunnel::PORT);
-        self.tunnel_peers.insert(TunnelPeer { public_key, host, blocks });
+        // The side behind NAT opens the tunnel and keeps it open. If both are behind NAT, they can only meet at their
+        // private addresses.
+        let is_dialled = !peer.behind_nat || desired.behind_nat;
+        let host = is_dialled.then_some(SocketAddrV4::new(peer.address, tunnel::PORT));
+        let keepalive_s = if desired.behind_nat && !peer.behind_nat { tunnel::KEEPALIVE_S } else { 0 };
+        self.tunnel_peers.insert(TunnelPeer { public_key, host, keepalive_s, blocks });
     }
 
     fn add_routes(&mut self, blocks: &BTreeSet<Block>, via: Option<Ipv4Addr>, link: &str) {

@@ -21,6 +21,8 @@ pub(crate) const PORT: u16 = 7_412;
 /// The bytes that a tunnel adds to a packet: the IPv4, UDP and WireGuard headers and the authentication tag. Source:
 /// WireGuard's whitepaper, 5.4.6.
 pub(super) const OVERHEAD_BYTES: u32 = 20 + 8 + 16 + 16;
+/// The interval at which a host behind NAT refreshes the router's mapping. Source: wg(8).
+pub(super) const KEEPALIVE_S: u16 = 25;
 
 const KEY_FILE: &str = "wireguard.key";
 /// The TUN device that `wireguard-go` needs. See [`start`].
@@ -46,7 +48,10 @@ pub(super) struct Tunnels {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TunnelPeer {
     pub(super) public_key: PublicKey,
-    pub(super) host: SocketAddrV4,
+    /// The peer's endpoint. `None` leaves it to WireGuard, which learns it from the peer's packets.
+    pub(super) host: Option<SocketAddrV4>,
+    /// The interval of keepalive packets, or 0 for none.
+    pub(super) keepalive_s: u16,
     /// The peer's allowed IPs: the only addresses that are routed to it or accepted from it.
     pub(super) blocks: BTreeSet<Block>,
 }
@@ -121,6 +126,17 @@ impl TunnelPeer {
 // === impl Tunnels ===
 
 impl Tunnels {
+    /// Returns whether `actual` is this configuration, apart from endpoints that WireGuard has learnt.
+    pub(super) fn is_met_by(&self, actual: &Self) -> bool {
+        let is_met = |(wanted, actual): (&TunnelPeer, &TunnelPeer)| {
+            (wanted.public_key, wanted.keepalive_s, &wanted.blocks)
+                == (actual.public_key, actual.keepalive_s, &actual.blocks)
+                && (wanted.host.is_none() || wanted.host == actual.host)
+        };
+        (self.own, self.port, self.peers.len()) == (actual.own, actual.port, actual.peers.len())
+            && self.peers.iter().zip(&actual.peers).all(is_met)
+    }
+
     /// Parses the output of `wg show dump`: one line for the interface, which starts with its private key, and one line
     /// for each peer.
     fn read(dump: &str) -> Option<Self> {
@@ -130,11 +146,14 @@ impl Tunnels {
             _ => return None,
         };
         let end = |fields: Vec<&str>| match fields.as_slice() {
-            [public_key, "(none)", host, blocks, ..] => Some(TunnelPeer {
-                public_key: public_key.parse().ok()?,
-                host: host.parse().ok()?,
-                blocks: blocks.split(',').map(|block| block.parse().ok()).collect::<Option<_>>()?,
-            }),
+            [public_key, "(none)", host, blocks, _handshake, _received, _sent, keepalive, ..] => {
+                Some(TunnelPeer {
+                    public_key: public_key.parse().ok()?,
+                    host: host.parse().ok(),
+                    keepalive_s: if *keepalive == "off" { 0 } else { keepalive.parse().ok()? },
+                    blocks: blocks.split(',').map(|block| block.parse().ok()).collect::<Option<_>>()?,
+                })
+            }
             _ => None,
         };
         Some(Self { own, port, peers: lines.map(end).collect::<Option<_>>()? })
@@ -145,9 +164,15 @@ impl Tunnels {
         let mut text =
             format!("[Interface]\nPrivateKey = {}\nListenPort = {}\n", private_key.trim(), self.port);
         for end in &self.peers {
-            let (public_key, host, block) = (end.public_key, end.host, end.allowed_ips());
-            write!(text, "[Peer]\nPublicKey = {public_key}\nEndpoint = {host}\nAllowedIPs = {block}\n")
-                .expect("writing to a string cannot fail");
+            let (public_key, keepalive_s, blocks) = (end.public_key, end.keepalive_s, end.allowed_ips());
+            let endpoint = end.host.map(|host| format!("Endpoint = {host}\n")).unwrap_or_default();
+            // Write an interval of 0 too, because `wg syncconf` keeps a setting that is left out.
+            write!(
+                text,
+                "[Peer]\nPublicKey = {public_key}\nPersistentKeepalive = {keepalive_s}\n\
+                 {endpoint}AllowedIPs = {blocks}\n"
+            )
+            .expect("writing to a string cannot fail");
         }
         text
     }
@@ -160,7 +185,8 @@ mod tests {
     fn tunnels() -> Tunnels {
         let end = |number: u8| TunnelPeer {
             public_key: PublicKey::new([number; 32]),
-            host: format!("10.0.0.{number}:7412").parse().unwrap(),
+            host: format!("10.0.0.{number}:7412").parse().ok(),
+            keepalive_s: 0,
             blocks: [format!("100.64.{number}.0/24").parse().unwrap()].into(),
         };
         Tunnels { own: PublicKey::new([1; 32]), port: PORT, peers: [end(2), end(3)].into() }
@@ -173,7 +199,7 @@ mod tests {
             format!(
                 "{}\t(none)\t{}\t{}\t1700000000\t92\t180\toff\n",
                 end.public_key,
-                end.host,
+                end.host.unwrap(),
                 end.allowed_ips()
             )
         };
@@ -195,7 +221,6 @@ mod tests {
         let text = dump(&tunnels());
         let changed = [
             ("(none)", "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="),
-            ("10.0.0.2:7412", "(none)"),
             ("100.64.2.0/24", "(none)"),
             (text.as_str(), "(none)\t(none)\t0\toff\n"),
             (text.as_str(), ""),
@@ -203,6 +228,13 @@ mod tests {
         for (from, to) in changed {
             assert_eq!(Tunnels::read(&text.replacen(from, to, 1)), None, "{to}");
         }
+    }
+
+    #[test]
+    fn a_peer_may_have_a_keepalive_and_no_endpoint() {
+        let text = dump(&tunnels()).replacen("10.0.0.2:7412", "(none)", 1).replacen("180\toff", "180\t25", 1);
+        let script = Tunnels::read(&text).unwrap().script("secret");
+        assert!(script.contains("PersistentKeepalive = 25\nAllowedIPs = 100.64.2.0/24\n"), "{script}");
     }
 
     #[test]

@@ -13,10 +13,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use berth_process::clock::Clock;
 use berth_proto::agent::v1::RegistryCredentials;
-use bollard::query_parameters::{
-    CreateContainerOptions, ListContainersOptions, RemoveContainerOptions, StopContainerOptions,
-};
-use bollard::{API_DEFAULT_VERSION, Docker as Client, models};
+use bollard::query_parameters::{ListContainersOptions, RemoveContainerOptions, StopContainerOptions};
+use bollard::{Docker as Client, models};
 use futures::FutureExt as _;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
@@ -32,6 +30,7 @@ use crate::limits;
 mod access;
 mod cgroups;
 mod container;
+mod create;
 mod describe;
 mod error;
 mod events;
@@ -40,20 +39,24 @@ mod files;
 mod health_check;
 mod host;
 mod image;
+mod links;
 mod logfile;
 mod login;
 mod logs;
 mod network;
+mod open_files;
 mod options;
 mod port_ranges;
 mod stall;
 mod state;
+mod sysctls;
 mod version;
 mod volume;
 
 use cgroups::TaskCgroups;
-use error::{is_disk_limit_error, is_log_buffer_error, is_status, to_runtime_error};
+use error::{is_status, to_runtime_error};
 use logfile::LogFile;
+use open_files::OpenFiles;
 use port_ranges::RangeAllocator;
 
 /// The [`Runtime`] implementation for Docker.
@@ -61,7 +64,10 @@ pub struct Docker {
     endpoint: String,
     instance_id: String,
     clock: Clock,
-    client: Mutex<Option<Client>>,
+    connection: version::Connection,
+    /// The latest description of the host, without its disk.
+    observed: Mutex<Option<Host>>,
+    open_files: Arc<OpenFiles>,
     /// Whether to request disk limits for containers. Cleared once Docker turns out not to support them.
     can_limit_disk: AtomicBool,
     ranges: Arc<RangeAllocator>,
@@ -83,10 +89,12 @@ impl Docker {
         let instance_id = instance_id.into();
         Self {
             cgroups: TaskCgroups::new(&instance_id, None),
+            open_files: Arc::new(OpenFiles::new(&instance_id)),
             endpoint: endpoint.into(),
             instance_id,
             clock,
-            client: Mutex::default(),
+            connection: version::Connection::default(),
+            observed: Mutex::default(),
             ranges: Arc::default(),
             calls: stall::Calls::default(),
             described_at: Mutex::default(),
@@ -109,22 +117,28 @@ impl Docker {
         self
     }
 
-    /// Returns the cached client. On first use, connects and negotiates an API version that Docker supports.
     async fn client(&self) -> Result<Client, Error> {
-        if let Some(client) = self.client.lock().clone() {
-            return Ok(client);
-        }
-        let timeout_s = limits::QUERY_TIMEOUT.as_secs();
-        let connected = if self.is_local() {
-            Client::connect_with_unix(&self.endpoint, timeout_s, API_DEFAULT_VERSION)
+        self.connection.client(&self.endpoint).await
+    }
+
+    /// Records what `docker info` says now. A new version of Docker may offer a newer API.
+    async fn observe(&self, about: &models::SystemInfo) -> Result<(), Error> {
+        let version = about.server_version.clone().unwrap_or_default();
+        let is_replaced = self.observed.lock().as_ref().is_some_and(|host| host.version != version);
+        let client = if is_replaced {
+            self.can_limit_disk.store(true, Relaxed);
+            self.connection.negotiate(&self.endpoint).await?
         } else {
-            Client::connect_with_http(&self.endpoint, timeout_s, API_DEFAULT_VERSION)
+            self.client().await?
         };
-        let client = version::pin(
-            connected.map_err(to_runtime_error)?.negotiate_version().await.map_err(to_runtime_error)?,
-        );
-        *self.client.lock() = Some(client.clone());
-        Ok(client)
+        if host::has_containerd_images(about) && self.can_limit_disk.swap(false, Relaxed) {
+            // With the containerd image store, Docker silently accepts a disk limit but does not enforce it.
+            tracing::info!(
+                "this engine uses the containerd image store, which does not support container disk limits"
+            );
+        }
+        *self.observed.lock() = Some(host::from_info(about, client.client_version().minor_version));
+        Ok(())
     }
 
     /// Returns whether Docker runs on this host.
@@ -183,40 +197,6 @@ impl Docker {
         });
         Some(file)
     }
-
-    /// Chooses host ports for a container's port ranges, if it publishes any.
-    async fn choose_ranges(
-        &self,
-        container_spec: &ContainerSpec,
-    ) -> Result<Option<port_ranges::RangeReservation>, Error> {
-        if !port_ranges::are_needed(container_spec) {
-            return Ok(None);
-        }
-        // Free ports on a remote host cannot be checked from here. That host's Docker reports any conflict.
-        let is_here = self.is_local();
-        let (chooser, container_spec) = (self.ranges.clone(), container_spec.clone());
-        let choose = move || {
-            let is_free = move |udp, port| !is_here || port_ranges::is_free(udp, port);
-            let choice = port_ranges::PortConstraints {
-                dynamic: port_ranges::dynamic(),
-                taken: &container_spec.taken_ports,
-                is_free: &is_free,
-            };
-            chooser.choose(&container_spec, &choice)
-        };
-        let chosen = tokio::task::spawn_blocking(choose).await;
-        chosen.map_err(|error| Error::Unavailable(format!("choose host ports: {error}")))?.map(Some)
-    }
-
-    /// Returns the id of the container that an earlier attempt created under this name, if it belongs to the same task.
-    async fn find_existing(&self, container_spec: &ContainerSpec) -> Result<Option<String>, Error> {
-        let Some(found) = self.inspect_any(&container_spec.name).await? else { return Ok(None) };
-        let labels = found.config.and_then(|config| config.labels).unwrap_or_default();
-        let is_same = [label::CONTAINER_INSTANCE, label::TASK, label::CONTAINER_NAME]
-            .iter()
-            .all(|key| labels.get(*key) == container_spec.labels.get(*key));
-        Ok(found.id.filter(|_| is_same))
-    }
 }
 
 #[async_trait]
@@ -224,9 +204,14 @@ impl Runtime for Docker {
     async fn probe(&self) -> Result<(), Error> {
         let options = ListContainersOptions { limit: Some(1), ..Default::default() };
         let client = self.client().await?;
-        client.list_containers(Some(options)).await.map_err(to_runtime_error)?;
+        if let Err(error) = client.list_containers(Some(options)).await {
+            // Docker may come back with another version or other settings.
+            *self.described_at.lock() = None;
+            return Err(to_runtime_error(error));
+        }
         if self.described_at.lock().is_none_or(|at| at.elapsed() >= limits::RUNTIME_DESCRIBE_PERIOD) {
-            client.info().await.map_err(to_runtime_error)?;
+            let about = client.info().await.map_err(to_runtime_error)?;
+            self.observe(&about).await?;
             *self.described_at.lock() = Some(tokio::time::Instant::now());
         }
         Ok(())
@@ -238,15 +223,13 @@ impl Runtime for Docker {
 
     async fn host(&self) -> Result<Host, Error> {
         let client = self.client().await?;
-        if client.info().await.is_ok_and(|about| host::has_containerd_images(&about))
-            && self.can_limit_disk.swap(false, Relaxed)
-        {
-            // With the containerd image store, Docker silently accepts a disk limit but does not enforce it.
-            tracing::info!(
-                "this engine uses the containerd image store, which does not support container disk limits"
-            );
-        }
-        host::describe(&client, self.is_local()).await
+        let about = client.info().await.map_err(to_runtime_error)?;
+        self.observe(&about).await?;
+        Ok(host::describe(&self.client().await?, &about, self.is_local()).await)
+    }
+
+    fn observed_host(&self) -> Option<Host> {
+        self.observed.lock().clone()
     }
 
     async fn image(&self, reference: &str) -> Result<Option<Image>, Error> {
@@ -325,44 +308,7 @@ impl Runtime for Docker {
 
     async fn create(&self, container_spec: &ContainerSpec) -> Result<String, Error> {
         let _call = self.calls.begin(Duration::ZERO);
-        let client = self.client_with_timeout(limits::CREATE_TIMEOUT).await?;
-        options::check_image(&client, container_spec).await?;
-        let options =
-            CreateContainerOptions { name: Some(container_spec.name.clone()), ..Default::default() };
-        let promise = self.choose_ranges(container_spec).await?;
-        let published = promise.as_ref().map(|promise| &*promise.published).unwrap_or_default();
-        let create = async |limits_disk| {
-            let mut body = container::body(container_spec, published, limits_disk);
-            options::apply(container_spec, &mut body);
-            let created = client.create_container(Some(options.clone()), body.clone()).await;
-            match created {
-                Err(error) if is_log_buffer_error(&error) && container::buffer_log(&mut body) => {
-                    client.create_container(Some(options.clone()), body).await
-                }
-                created => created,
-            }
-        };
-        let limits_disk = container_spec.disk_limit_mib.is_some() && self.can_limit_disk.load(Relaxed);
-        let mut created = create(limits_disk).await;
-        if limits_disk && let Some(error) = created.as_ref().err().filter(|error| is_disk_limit_error(error))
-        {
-            // Support for disk limits depends on the host, not on the container. So log this once and stop requesting
-            // disk limits.
-            tracing::info!(error = %error, "this engine does not support container disk limits");
-            self.can_limit_disk.store(false, Relaxed);
-            created = create(false).await;
-        }
-        match created {
-            Ok(created) => {
-                promise.into_iter().for_each(|promise| promise.transfer_to(&created.id));
-                Ok(created.id)
-            }
-            Err(error) if is_status(&error, 409) => match self.find_existing(container_spec).await? {
-                Some(id) => Ok(id),
-                None => Err(to_runtime_error(error)),
-            },
-            Err(error) => Err(to_runtime_error(error)),
-        }
+        Box::pin(self.create_container(container_spec)).await
     }
 
     async fn start(&self, runtime_id: &str) -> Result<(), Error> {
@@ -429,11 +375,11 @@ impl Runtime for Docker {
 
     fn events(&self) -> BoxStream<'static, Event> {
         let connect = Self::new(self.endpoint.clone(), self.instance_id.clone(), self.clock.clone());
-        events::stream(connect)
+        events::stream(Self { open_files: self.open_files.clone(), ..connect })
     }
 
     fn logs(&self, runtime_id: &str, options: LogOptions) -> BoxStream<'static, Result<LogRecord, Error>> {
-        match self.client.lock().clone() {
+        match self.connection.cached() {
             Some(client) => logs::stream(&client, runtime_id, &options),
             None => {
                 Box::pin(futures::stream::iter([Err(Error::Unavailable("not connected yet".to_owned()))]))
@@ -480,4 +426,13 @@ impl Runtime for Docker {
         let client = if self.is_local() { self.client().await.ok()? } else { return None };
         host::disk_usage(&client).await
     }
+
+    async fn data_directories(&self) -> Vec<PathBuf> {
+        let client = if self.is_local() { self.client().await.ok() } else { None };
+        let Some(client) = client else { return Vec::new() };
+        client.info().await.map(|about| host::image_directories(&about)).unwrap_or_default()
+    }
 }
+
+#[cfg(test)]
+mod tests;

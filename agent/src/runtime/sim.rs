@@ -111,6 +111,7 @@ impl Default for Options {
             .into(),
             volume_drivers: vec!["local".to_owned()],
             capabilities: capabilities.into_iter().map(str::to_owned).chain(of_api).collect(),
+            live_restore: None,
         };
         Self {
             start_latency: Duration::ZERO,

@@ -50,7 +50,8 @@ pub(super) struct Stream<'a> {
     /// The number of heartbeats sent since `last_received_at`. Counting heartbeats instead of elapsed time means that a stall
     /// of this process is not mistaken for a silent controller.
     missed_heartbeats: u32,
-    /// Whether the controller has sent a heartbeat. Only then does silence count as a failure.
+    /// Whether the controller has ever sent a heartbeat in this session. A silent controller is considered dead only if
+    /// this is true.
     peer_sends_heartbeats: bool,
     /// When to send the current batch of reports.
     send_at: Option<Instant>,
@@ -206,13 +207,14 @@ impl<'a> Stream<'a> {
                     result => result,
                 }
             }
-            Some(Down::Controllers(controllers)) => match self.address_book.learn(controllers.addresses) {
-                Some(reported) => {
+            Some(Down::Controllers(controllers)) => {
+                if let Some(reported) = self.address_book.learn(controllers.addresses) {
                     self.parts.task_controllers.set_addresses(self.address_book.all());
-                    Ok(self.parts.ledger.record_controllers(reported).await?)
+                    self.parts.ledger.record_controllers(reported).await?;
                 }
-                None => Ok(()),
-            },
+                let known = self.address_book.all();
+                if self.parts.address.reconsider(&known).await { Err(Error::AddressChosen) } else { Ok(()) }
+            }
             Some(Down::Network(whole)) => {
                 self.retained.network = whole;
                 self.apply_network();
@@ -292,9 +294,12 @@ impl<'a> Stream<'a> {
             // Send any reports that were held back while the channel was full.
             self.send_at = Some(Instant::now());
         }
+        if self.parts.runtime.observed_host().is_some_and(|host| !self.parts.inventory.is_current(&host)) {
+            return Err(Error::RuntimeChanged);
+        }
         self.parts.health.note_progress();
         let health = self.parts.health.current();
-        if health != self.health && self.push(Up::Health(health)).is_ok() {
+        if health != self.health && self.push(Up::Health(health.clone())).is_ok() {
             self.health = health;
         }
         match self.push(Up::Heartbeat(wire::Heartbeat {})) {

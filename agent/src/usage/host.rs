@@ -1,8 +1,10 @@
-//! Samples the whole host's CPU, memory and disk utilisation, including processes that are not tasks.
+//! Samples the whole host's CPU, memory, disks and load, including processes that are not tasks.
+
+use std::path::Path;
 
 use berth_proto::agent::v1::HostSample;
 
-use crate::disk::DiskUsage;
+use crate::disk::{DiskUsage, of_path};
 use crate::runtime::Runtime;
 
 /// Disk usage is queried only once per this many host samples. The disk fills slowly, and each query needs a call to
@@ -14,6 +16,7 @@ const SAMPLES_PER_DISK_QUERY: u32 = 12;
 pub(super) struct HostSampler {
     cpu: Option<Cpu>,
     disk: Option<DiskUsage>,
+    agent_disk: Option<DiskUsage>,
     sample_count: u32,
 }
 
@@ -29,9 +32,14 @@ struct Cpu {
 impl HostSampler {
     /// Takes a sample of the host's utilisation. Returns `None` on the first call, and if the container runtime is on
     /// another host.
-    pub(super) async fn sample(&mut self, runtime: &dyn Runtime) -> Option<HostSample> {
+    pub(super) async fn sample(
+        &mut self,
+        runtime: &dyn Runtime,
+        data_dir: Option<&Path>,
+    ) -> Option<HostSample> {
         if self.sample_count.is_multiple_of(SAMPLES_PER_DISK_QUERY) {
             self.disk = runtime.disk_usage().await;
+            self.agent_disk = data_dir.and_then(of_path);
         }
         self.sample_count = self.sample_count.wrapping_add(1);
         let disk = self.disk?;
@@ -42,9 +50,22 @@ impl HostSampler {
             container_instance_id: String::new(),
             cpu: percent(now.busy.saturating_sub(before.busy), now.all.saturating_sub(before.all)),
             memory,
-            disk: percent(disk.total_bytes.saturating_sub(disk.available_bytes), disk.total_bytes),
+            disk: used_percent(disk),
+            disk_available_bytes: Some(disk.available_bytes),
+            agent_disk: self.agent_disk.map(used_percent),
+            agent_disk_available_bytes: self.agent_disk.map(|disk| disk.available_bytes),
+            load: std::fs::read_to_string("/proc/loadavg").ok().as_deref().and_then(load),
         })
     }
+}
+
+fn used_percent(disk: DiskUsage) -> f64 {
+    percent(disk.total_bytes.saturating_sub(disk.available_bytes), disk.total_bytes)
+}
+
+/// Returns the load average over one minute. Source: proc(5), `/proc/loadavg`.
+fn load(loadavg: &str) -> Option<f64> {
+    loadavg.split_whitespace().next()?.parse().ok()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the percentage is shown with one decimal")]
@@ -84,5 +105,6 @@ mod tests {
         assert_eq!(memory(meminfo), Some(75.0));
         assert_eq!(memory("MemTotal: 4000 kB\n"), None);
         assert_eq!(percent(1, 0), 0.0);
+        assert_eq!((load("1.50 0.70 0.20 2/345 6789\n"), load("")), (Some(1.5), None));
     }
 }

@@ -97,6 +97,8 @@ impl Host {
         let parts = engine::Parts {
             volumes: Default::default(),
             lease: Arc::default(),
+            health: Arc::default(),
+            has_host_restarted: false,
             runtime: runtime.clone(),
             ledger: ledger.clone(),
             reports: remembered.reports,

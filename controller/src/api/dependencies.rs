@@ -42,7 +42,8 @@ pub trait Consensus: Send + Sync + 'static {
     /// Appends a command to the log, and returns its revision and its outcome.
     async fn propose(&self, command: Command) -> Result<(Revision, Outcome), ProposeError>;
 
-    /// Proposes a command only if `condition` holds. Otherwise it fails with `ProposeError::NoLeader`.
+    /// Proposes a command only if `condition` holds. If the condition does not hold, fails with
+    /// `ProposeError::NoLeader`.
     async fn propose_if(
         &self,
         condition: Condition,
@@ -146,6 +147,9 @@ pub trait UsageSource: Send + Sync + 'static {
 
     /// Returns the recent usage samples of all tasks, as reported to the leader.
     async fn all(&self) -> Result<Vec<agent::TaskSample>, Unavailable>;
+
+    /// Returns the recent usage samples of all hosts, as reported to the leader.
+    async fn hosts(&self) -> Result<Vec<agent::HostSample>, Unavailable>;
 }
 
 /// The proxy reports that the leader has received.

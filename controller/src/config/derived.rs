@@ -1,6 +1,6 @@
 //! Derives the settings of the controller's components from its configuration.
 
-use berth_model::ec2::network::{Addressing, Block, ParseBlockError};
+use berth_model::ec2::network::{Addressing, AddressingFlags, Block, ParseBlockError};
 use berth_model::elbv2::address::Pool;
 use berth_model::plan::Policy;
 
@@ -37,15 +37,15 @@ impl Config {
     }
 
     /// Returns the addressing settings of the task network.
-    pub fn addressing(&self) -> Result<Addressing, String> {
-        let range = self.task_network.parse().map_err(|error: ParseBlockError| error.to_string())?;
-        let addressing = Addressing {
-            range,
+    pub fn addressing(&self) -> Result<AddressingFlags, String> {
+        let range = self.task_network.as_deref().map(str::parse::<Block>).transpose();
+        let flags = AddressingFlags {
+            range: range.map_err(|error| error.to_string())?,
             block_prefix: self.task_network_block,
             overlay_only: self.task_network_overlay,
             encrypted: self.task_network_encryption,
         };
-        addressing.validation_error().map_or(Ok(addressing), Err)
+        flags.over(Addressing::DEFAULT).validation_error().map_or(Ok(flags), Err)
     }
 
     /// Returns the pool of virtual IPs for load balancers.

@@ -53,6 +53,18 @@ fn task_network_encryption_is_enabled_by_file_or_flag() {
 }
 
 #[test]
+fn the_installation_decides_between_overlay_and_routes_unless_a_flag_does() {
+    let rows: [(&[&str], Option<bool>); 3] =
+        [(&[], None), (&["--task-network-overlay"], Some(true)), (&["--task-network-routes"], Some(false))];
+    for (args, overlay_only) in rows {
+        let needed = ["--identity", "i", "--data-dir", "d", "--advertise", "a:1"];
+        let Ok(Intent::Run(config)) = resolve(&[&needed, args].concat()) else { panic!("refused") };
+        let flags = config.addressing().unwrap();
+        assert_eq!((flags.range, flags.overlay_only), (None, overlay_only), "{args:?}");
+    }
+}
+
+#[test]
 fn unknown_settings_fail_only_with_check_config() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("controller.toml");

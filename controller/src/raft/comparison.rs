@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_process::clock::bounded::STEP_MS;
+use berth_process::version;
 use berth_proto::admin::v1::Controller;
 use berth_proto::peer::v1::{GreetRequest, GreetResponse};
 use futures::future::join_all;
@@ -31,6 +32,8 @@ pub(super) struct ComparisonResults {
     pub(super) digests: Digests,
     /// The clock skew, in milliseconds, of each controller that responded when clocks were last compared.
     skews_ms: Mutex<BTreeMap<ControllerId, i64>>,
+    /// The version and commit that each other controller last reported.
+    versions: Mutex<BTreeMap<ControllerId, (String, String)>>,
     full_disk_reported: Mutex<Option<Instant>>,
 }
 
@@ -53,7 +56,23 @@ impl Consensus {
                 ..member.into()
             }
         };
-        self.members().into_iter().map(describe).collect()
+        self.with_versions(self.members().into_iter().map(describe).collect())
+    }
+
+    /// Adds the versions that this controller knows. The list may come from a leader that is too old to know any, or
+    /// that has not noticed yet that this controller was upgraded.
+    pub(crate) fn with_versions(&self, mut controllers: Vec<Controller>) -> Vec<Controller> {
+        let known = self.comparison().versions.lock().clone();
+        for controller in &mut controllers {
+            let Ok(id) = controller.controller_id.parse::<ControllerId>() else { continue };
+            if id == self.id() {
+                controller.version = version::NUMBER.to_owned();
+                controller.commit = version::commit().to_owned();
+            } else if controller.version.is_empty() {
+                (controller.version, controller.commit) = known.get(&id).cloned().unwrap_or_default();
+            }
+        }
+        controllers
     }
 
     /// Returns how far the host's clock is ahead of cluster time.
@@ -68,9 +87,9 @@ impl Consensus {
             let (heard, findings) = (self.collect_peer_reports(&witnesses).await, self.comparison());
             findings.record_clock_skews(&heard);
             heard.iter().for_each(|one| findings.digests.compare(&one.response));
-            findings
-                .digests
-                .retain_members(&self.members().iter().map(|member| member.id).collect::<Vec<_>>());
+            let members: Vec<ControllerId> = self.members().iter().map(|member| member.id).collect();
+            findings.digests.retain_members(&members);
+            findings.record_versions(&heard, &members);
         }
     }
 
@@ -81,8 +100,8 @@ impl Consensus {
         let others = self.members().into_iter().filter(|member| member.id != self.id());
         let calls = others.map(async |member| {
             let mut client = witnesses.client(&self.peers().address_of(member.id, &member.address));
-            // Leave the controller id out of the `Greet` request, so that it does not announce this controller's
-            // address.
+            // Leave this controller's id out of the `Greet` request, so that the receiver does not treat the request as
+            // an address announcement.
             let (request, before) = (request_for(member.id, GreetRequest::default()), host.unix_ms());
             let response = timeout(CALL_TIMEOUT, client.greet(request)).await.ok()?.ok()?.into_inner();
             // An older Berth release does not report its time. It accepted the token, so its clock roughly agrees with
@@ -99,7 +118,12 @@ impl Consensus {
 
 impl ComparisonResults {
     pub(super) fn new(digests: Digests) -> Self {
-        Self { digests, skews_ms: Mutex::default(), full_disk_reported: Mutex::default() }
+        Self {
+            digests,
+            skews_ms: Mutex::default(),
+            versions: Mutex::default(),
+            full_disk_reported: Mutex::default(),
+        }
     }
 
     /// Returns the largest difference between this host's clock and another controller's.
@@ -115,6 +139,16 @@ impl ComparisonResults {
             *reported = Some(Instant::now());
         }
         is_due
+    }
+
+    /// Records the versions in `heard`. A member that did not respond keeps its last version.
+    fn record_versions(&self, heard: &[PeerReport], members: &[ControllerId]) {
+        let mut versions = self.versions.lock();
+        for PeerReport { response, .. } in heard {
+            versions
+                .insert(response.controller_id.into(), (response.release.clone(), response.commit.clone()));
+        }
+        versions.retain(|id, _| members.contains(id));
     }
 
     fn record_clock_skews(&self, heard: &[PeerReport]) {

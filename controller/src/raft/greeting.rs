@@ -139,6 +139,8 @@ impl Consensus {
             has_clock_jumped: self.bounded_clock().jump_ms().is_some(),
             version: super::digests::version(),
             digests: self.comparison().digests.own(),
+            release: berth_process::version::NUMBER.to_owned(),
+            commit: berth_process::version::commit().to_owned(),
         }
     }
 

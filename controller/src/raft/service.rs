@@ -94,8 +94,9 @@ impl PeerService {
         Ok(request.into_inner())
     }
 
-    /// Checks a request like `open`, and also requires this controller to be a leader with a quorum. A follower that is
-    /// partitioned off together with its leader must drop its sessions too.
+    /// Checks a request like `verify`, and also requires this controller to be a leader with a quorum. The quorum is
+    /// required so that a follower drops its agent sessions even if its leader is on the same minority side of a
+    /// partition.
     fn verify_as_leader<T>(&self, request: Request<T>) -> Result<T, Status> {
         let (message, leads) = (self.verify(request)?, self.consensus.leadership().borrow().is_leader);
         leads
@@ -372,8 +373,7 @@ impl Peers for PeerService {
         &self,
         request: Request<ListTaskSamplesRequest>,
     ) -> Result<Response<TaskSamples>, Status> {
-        self.verify(request)?;
-        self.sessions.list_task_samples().map(Response::new)
+        self.sessions.list_task_samples(self.verify(request)?).map(Response::new)
     }
 
     async fn remove_controller(

@@ -122,8 +122,11 @@ pub trait Sessions: Send + Sync + 'static {
         Err(Status::unavailable("no agent is connected to this controller"))
     }
 
-    /// Returns the resource usage of all tasks. Returns an error unless this controller is the leader.
-    fn list_task_samples(&self) -> Result<TaskSamples, Status> {
+    /// Returns the resource usage of all tasks or hosts. Returns an error unless this controller is the leader.
+    fn list_task_samples(
+        &self,
+        _request: berth_proto::peer::v1::ListTaskSamplesRequest,
+    ) -> Result<TaskSamples, Status> {
         Err(Status::unavailable("this controller receives no task usage"))
     }
 

@@ -9,11 +9,13 @@ use tonic::{Request, Response};
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult};
 use crate::region::SelectedRegion;
+use crate::services::acm::parse::not_after;
 
 mod credential;
 pub(super) mod definition;
 mod render;
 mod rotation;
+mod status;
 mod worker;
 
 pub(crate) use credential::NewToken;
@@ -86,6 +88,22 @@ impl Hosts for Handlers {
         .await
     }
 
+    async fn list_host_status(
+        &self,
+        request: Request<pb::ListHostStatusRequest>,
+    ) -> RpcResult<pb::ListHostStatusResponse> {
+        let shared = self.shared();
+        // Without the leader's samples, the rest of the response is still of use.
+        let samples = shared.parts.usage.hosts().await.unwrap_or_default();
+        self.read(request, |request, view| {
+            let identity = shared.authenticator.keyring().identity();
+            let authority = &identity.active(view.hosts().key_generation).authority;
+            let listed = status::list(request, view, &shared.parts.addressing.resolve(view), &samples)?;
+            Ok(pb::ListHostStatusResponse { ca_expires_at: not_after(&authority.certificate_pem), ..listed })
+        })
+        .await
+    }
+
     async fn revoke_host(
         &self,
         request: Request<pb::RevokeHostRequest>,
@@ -133,7 +151,8 @@ impl Hosts for Handlers {
     }
 }
 
-/// Fails unless every controller reports that no session uses a shared key.
+/// Fails unless every controller reports that none of its sessions is authenticated with one of the keys that hosts
+/// share.
 fn check_unused(controllers: &[pb::ControllerKeys]) -> Result<(), ApiError> {
     if let Some(silent) = controllers.iter().find(|keys| !keys.error.is_empty()) {
         let text = format!(

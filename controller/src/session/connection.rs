@@ -1,5 +1,6 @@
 //! The event loop of one agent session, from the agent's hello until the session ends.
 
+use super::health::ReportedHealth;
 use super::manifest::{SentManifest, confirm_stops};
 use super::network::SentNetwork;
 use super::reports::{Batch, PendingReports, commit};
@@ -9,7 +10,6 @@ use crate::pacing::Turn;
 use crate::proposer::ProposeError;
 use crate::raft::peer_addresses::PeerAddresses;
 
-use berth_model::ecs::instance_health::Checks;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc::error::SendTimeoutError;
@@ -23,7 +23,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 const MISSED_HEARTBEATS: u32 = 3;
 
 /// If the heartbeat timeout fires more than this long after its deadline, the controller itself was stalled and may not
-/// have read the agent's heartbeats yet. The agent then gets another interval, at most [`MISSED_HEARTBEATS`] times.
+/// have read the agent's heartbeats yet. The deadline is then extended by one heartbeat interval, at most
+/// [`MISSED_HEARTBEATS`] times.
 const STALL: Duration = Duration::from_millis(100);
 
 /// A chunk of a DNS names update is queued only when fewer messages than this are waiting, which bounds memory use
@@ -57,11 +58,11 @@ pub(super) struct Connection {
     outbound: mpsc::Sender<pb::ControllerMessage>,
     sent: SentManifest,
     pending_reports: PendingReports,
-    health: Option<Checks>,
+    health: ReportedHealth,
     deferred: DeferredStops,
     in_flight: Option<InFlight>,
-    /// The session's place in the queue that limits the rate of updates to agents. It is set while the task network or
-    /// the DNS names may have changed.
+    /// The session's place in the queue that rate-limits updates to agents. It is set while the agent may need an
+    /// update of the task network or the DNS names.
     turn: Option<Turn>,
     has_manifest: bool,
 }
@@ -98,7 +99,7 @@ impl Connection {
             outbound,
             sent,
             pending_reports: gathering,
-            health: None,
+            health: ReportedHealth::default(),
             deferred: DeferredStops::default(),
             in_flight: None,
             turn: None,
@@ -227,13 +228,11 @@ impl Connection {
             Some(Message::RenewLease(lease)) => self.renew_lease(lease).await,
             Some(Message::StopCandidates(candidates)) => self.confirm(&candidates).await,
             Some(Message::Health(health)) => {
-                self.health = Some(health.into());
+                self.health.set(&health);
                 Ok(())
             }
             Some(Message::Heartbeat(_)) => {
-                // An agent reports failed health checks before its first heartbeat. If it has reported none by now, it
-                // is healthy.
-                self.health.get_or_insert_default();
+                self.health.note_heartbeat();
                 if let Some(candidates) = self.deferred.pending.clone() {
                     self.confirm(&candidates).await?;
                 }
@@ -369,10 +368,12 @@ impl Connection {
     /// Proposes the agent's health check results if they differ from the stored results. Does nothing until all
     /// controllers support the command.
     fn propose_health(&mut self) {
-        let Some(checks) = self.health.filter(|_| self.in_flight.is_none()) else { return };
-        let (view, command) = (self.view(), Command::SetInstanceHealth(self.instance, checks));
-        let differs = view.instance(self.instance).is_some_and(|known| known.health.checks != checks);
-        if differs && command.level() <= self.sessions.consensus.view().level() {
+        if self.in_flight.is_some() {
+            return;
+        }
+        let (view, level) = (self.view(), self.sessions.consensus.view().level());
+        let Some(known) = view.instance(self.instance) else { return };
+        if let Some(command) = self.health.next_command(self.instance, &known.health, level) {
             let (proposer, command) = (self.sessions.proposer.clone(), view.addressed(command));
             self.in_flight = Some(async move { (0, proposer.propose(command).await.map(drop)) }.boxed());
         }

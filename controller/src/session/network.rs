@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_model::core::id::{InstanceId, Region};
+use berth_model::ec2::network::AddressingFlags;
 use berth_model::task_network::view::{Fleet, NetworkUpdate};
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::controller_message::Message;
@@ -95,15 +96,15 @@ impl Sessions {
     /// the change feed ends.
     pub async fn follow_network(self, feed: Feed) {
         let (view, mut changes) = feed.subscribe();
-        let mut fleet = Fleet::of(&view, self.addressing);
+        let mut fleet = Fleet::of(&view, self.addressing.resolve(&view));
         self.fleet.send_replace(Arc::new(fleet.clone()));
         let mut not_before = Instant::now();
         while let Ok(event) = changes.next().await {
-            if !follow(&mut fleet, &feed, event) {
+            if !follow(&mut fleet, &feed, &self.addressing, event) {
                 continue;
             }
             // Changes come in bursts, so batch each burst into one update.
-            let is_over = batch_changes(&mut fleet, &feed, &mut changes, not_before).await;
+            let is_over = batch_changes(&mut fleet, &feed, &self.addressing, &mut changes, not_before).await;
             not_before = Instant::now() + self.broadcast_interval();
             self.fleet.send_replace(Arc::new(fleet.clone()));
             if is_over {
@@ -117,6 +118,7 @@ impl Sessions {
 async fn batch_changes(
     fleet: &mut Fleet,
     feed: &Feed,
+    flags: &AddressingFlags,
     changes: &mut Subscription,
     not_before: Instant,
 ) -> bool {
@@ -125,7 +127,7 @@ async fn batch_changes(
         // Cancel-safe: an event that was not returned stays in the subscription.
         match tokio::time::timeout_at(pause, changes.next()).await {
             Ok(Ok(event)) => {
-                follow(fleet, feed, event);
+                follow(fleet, feed, flags, event);
             }
             Ok(Err(FeedClosed)) => return true,
             Err(_pause_is_over) => break,
@@ -135,11 +137,18 @@ async fn batch_changes(
 }
 
 /// Applies a feed event to `fleet`, and returns whether it affected the task network.
-fn follow(fleet: &mut Fleet, feed: &Feed, event: Event) -> bool {
+fn follow(fleet: &mut Fleet, feed: &Feed, flags: &AddressingFlags, event: Event) -> bool {
+    // A controller starts before it has the state that records the installation's settings.
+    let view = feed.view();
+    let addressing = flags.resolve(&view);
+    if addressing != fleet.addressing() {
+        *fleet = Fleet::of(&view, addressing);
+        return true;
+    }
     match event {
         Event::Changed(Changes { revision, region, changes }) => {
-            fleet.apply_changes(&feed.view().in_region(region.as_ref()), revision, &changes)
+            fleet.apply_changes(&view.in_region(region.as_ref()), revision, &changes)
         }
-        Event::Missed { .. } => fleet.rebuild(&feed.view()),
+        Event::Missed { .. } => fleet.rebuild(&view),
     }
 }

@@ -6,7 +6,7 @@ use berth_model::command::Envelope;
 use berth_model::core::id::ClusterName;
 use berth_model::core::time::Timestamp;
 use berth_model::core::wire::Wire;
-use berth_model::ec2::network::TASK_ENI;
+use berth_model::ec2::network::{Addressing, TASK_ENI};
 use berth_model::ecs::cluster::{Cluster, ClusterStatus};
 use berth_model::state::Installation;
 use berth_proto::ecs::v1 as ecs;
@@ -45,13 +45,13 @@ async fn a_lagging_controller_catches_up_to_the_agents_manifest() {
     let (leader, follower) = (&controllers[0].consensus, &controllers[1].consensus);
     leader.proposer().propose(Command::CreateCluster(cluster())).await.unwrap();
     let (id, register) =
-        from_hello(&hello(), None, &Addressing::DEFAULT, &leader.view(), Timestamp::default()).unwrap();
+        from_hello(&hello(), None, &Addressing::ORIGINAL, &leader.view(), Timestamp::default()).unwrap();
     let (generation, _) = leader.proposer().propose(register).await.unwrap();
 
     let entropy = Entropy::seeded(1);
     let shutdown = Shutdown::new();
     let sessions =
-        Sessions::new(follower.clone(), Addressing::DEFAULT, TurnQueue::start(&shutdown), entropy, shutdown);
+        Sessions::new(follower.clone(), Default::default(), TurnQueue::start(&shutdown), entropy, shutdown);
     // The follower lags, because it learns of a commit only with the leader's next message.
     let view = sessions.view_with_generation(None, id, generation).await.unwrap();
     assert_eq!(manifest::generation(&view, id), generation);
@@ -78,9 +78,9 @@ pub(super) fn join(state: &mut Installation, number: u8) -> InstanceId {
         address: format!("10.0.0.{number}"),
         ..hello()
     };
-    let place = instance_network(&hello, state, &Addressing::DEFAULT).unwrap();
+    let place = instance_network(&hello, state, &Addressing::ORIGINAL).unwrap();
     let (id, register) =
-        from_hello(&hello, place, &Addressing::DEFAULT, state, Timestamp::default()).unwrap();
+        from_hello(&hello, place, &Addressing::ORIGINAL, state, Timestamp::default()).unwrap();
     apply(state, register);
     id
 }
@@ -90,9 +90,9 @@ fn network_updates_are_deltas_only_if_the_agent_supports_them() {
     use controller_message::Message;
     let mut state = fleet_state();
     let id = join(&mut state, 1);
-    let alone = Arc::new(Fleet::of(&state, Addressing::DEFAULT));
+    let alone = Arc::new(Fleet::of(&state, Addressing::ORIGINAL));
     join(&mut state, 2);
-    let two = Arc::new(Fleet::of(&state, Addressing::DEFAULT));
+    let two = Arc::new(Fleet::of(&state, Addressing::ORIGINAL));
     for takes_deltas in [true, false] {
         let mut reported =
             SentNetwork::from_hello(&pb::Hello { takes_network_deltas: takes_deltas, ..hello() });
@@ -122,9 +122,9 @@ fn an_agent_that_resumes_is_not_sent_the_network_again() {
         let resume = Some(pb::Resume { network, ..Default::default() });
         let mut reported =
             SentNetwork::from_hello(&pb::Hello { takes_network_deltas: true, resume, ..hello() });
-        let not_started = Arc::new(Fleet::new(Addressing::DEFAULT));
+        let not_started = Arc::new(Fleet::new(Addressing::ORIGINAL));
         assert_eq!(reported.next_update(not_started, None, id), None);
-        reported.next_update(Arc::new(Fleet::of(&state, Addressing::DEFAULT)), None, id)
+        reported.next_update(Arc::new(Fleet::of(&state, Addressing::ORIGINAL)), None, id)
     };
     let Some(Message::Network(whole)) = greet(Default::default()) else { panic!("nothing whole") };
     assert_eq!(whole.peers.len(), 1);

@@ -6,6 +6,7 @@ use berth_model::command::{Bootstrap, Command};
 use berth_model::core::arn::Scope;
 use berth_model::core::id::Ids;
 use berth_model::core::time::Timestamp;
+use berth_model::ec2::network::InitialAddressing;
 use berth_model::ecs::validate::cluster;
 use berth_model::elbv2::address::Pool;
 use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
@@ -40,7 +41,8 @@ pub(super) async fn bootstrap_or_join(
     }
     if config.bootstrap {
         consensus.bootstrap().await.map_err(Error::Bootstrap)?;
-        return ensure_initial_state(identity, consensus, clock, entropy).await;
+        let addressing = config.addressing().unwrap_or_default().initial();
+        return ensure_initial_state(identity, addressing, consensus, clock, entropy).await;
     }
     if !config.join.is_empty() && !consensus.is_voter(consensus.id()) {
         let members = consensus.join(&config.join).await;
@@ -53,6 +55,7 @@ pub(super) async fn bootstrap_or_join(
 /// `--bootstrap` may still be set when an old installation restarts, one controller at a time.
 async fn ensure_initial_state(
     identity: &ClusterIdentity,
+    addressing: InitialAddressing,
     consensus: &Consensus,
     clock: &Clock,
     entropy: &Entropy,
@@ -60,17 +63,19 @@ async fn ensure_initial_state(
     loop {
         let failure = match consensus.linearize().await {
             Ok(view) if view.cluster_id() == identity.cluster_id => return Ok(()),
-            Ok(view) => match propose_initial_state(&view, identity, consensus, clock, entropy).await {
-                Ok(()) => return Ok(()),
-                // The command was definitely rejected, so a retry would not help.
-                Err(Error::InitialState(
-                    refused @ (ProposeError::Rejected(_) | ProposeError::TooLarge { .. }),
-                )) => {
-                    return Err(Error::InitialState(refused));
+            Ok(view) => {
+                match propose_initial_state(&view, identity, addressing, consensus, clock, entropy).await {
+                    Ok(()) => return Ok(()),
+                    // The command was definitely rejected, so a retry would not help.
+                    Err(Error::InitialState(
+                        refused @ (ProposeError::Rejected(_) | ProposeError::TooLarge { .. }),
+                    )) => {
+                        return Err(Error::InitialState(refused));
+                    }
+                    Err(Error::InitialState(failure)) => failure.to_string(),
+                    Err(other) => return Err(other),
                 }
-                Err(Error::InitialState(failure)) => failure.to_string(),
-                Err(other) => return Err(other),
-            },
+            }
             Err(ReadError::Stopping) => return Ok(()),
             Err(failure) => failure.to_string(),
         };
@@ -84,12 +89,13 @@ async fn ensure_initial_state(
 async fn propose_initial_state(
     view: &View,
     identity: &ClusterIdentity,
+    addressing: InitialAddressing,
     consensus: &Consensus,
     clock: &Clock,
     entropy: &Entropy,
 ) -> Result<(), Error> {
     let now = Timestamp::from_unix_ms(clock.unix_ms());
-    let bootstrap = bootstrap(identity, now, entropy)?;
+    let bootstrap = bootstrap(identity, addressing, now, entropy)?;
     let proposer = consensus.proposer();
     if let Some(create) = default_cluster(view, now) {
         proposer.propose(create).await.map_err(Error::InitialState)?;
@@ -115,7 +121,12 @@ fn default_cluster(view: &View, now: Timestamp) -> Option<Command> {
     view.cluster(&name).is_none().then_some(create)
 }
 
-fn bootstrap(identity: &ClusterIdentity, now: Timestamp, entropy: &Entropy) -> Result<Bootstrap, Error> {
+fn bootstrap(
+    identity: &ClusterIdentity,
+    addressing: InitialAddressing,
+    now: Timestamp,
+    entropy: &Entropy,
+) -> Result<Bootstrap, Error> {
     let sealing_key = SealingKey::from_hex(&identity.sealing_key_hex)?;
     let key = |key: &identity::AccessKey, role| AccessKey {
         id: key.access_key_id.clone(),
@@ -140,5 +151,6 @@ fn bootstrap(identity: &ClusterIdentity, now: Timestamp, entropy: &Entropy) -> R
             key(&identity.agent_key, Role::Agent),
             key(&identity.peer_key, Role::Peer),
         ],
+        initial_addressing: Some(addressing),
     })
 }

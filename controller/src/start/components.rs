@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::command::Command;
-use berth_model::ec2::network::Addressing;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
@@ -54,7 +53,8 @@ use crate::{leader, metrics, services, store, web};
 /// because a recent use is already recorded.
 const KEY_USE_PERIOD: Duration = Duration::from_secs(10);
 
-/// An instance counts as live if its lease was renewed within this time. It covers three liveness reports.
+/// An instance counts as live if its lease was renewed within this window, which is long enough for three liveness
+/// reports.
 const LIVENESS_WINDOW: Duration = Duration::from_secs(3);
 
 /// Builds the HTTP client for outside servers, which also trusts the CAs in the file `ca`.
@@ -100,7 +100,7 @@ impl Components {
         registry: &mut Registry,
     ) -> Result<Self, Error> {
         let proposer = consensus.proposer();
-        let addressing = config.addressing().unwrap_or(Addressing::DEFAULT);
+        let addressing = config.addressing().unwrap_or_default();
         let turns = TurnQueue::start(shutdown);
         let sessions =
             Sessions::new(consensus.clone(), addressing, turns.clone(), entropy.clone(), shutdown.child());

@@ -37,15 +37,28 @@ impl api::UsageSource for UsageRouter {
     }
 
     async fn all(&self) -> Result<Vec<agent::TaskSample>, Unavailable> {
+        Ok(self.leader_samples(peer::ListTaskSamplesRequest { of_hosts: false }).await?.tasks)
+    }
+
+    async fn hosts(&self) -> Result<Vec<agent::HostSample>, Unavailable> {
+        Ok(self.leader_samples(peer::ListTaskSamplesRequest { of_hosts: true }).await?.hosts)
+    }
+}
+
+impl UsageRouter {
+    async fn leader_samples(
+        &self,
+        request: peer::ListTaskSamplesRequest,
+    ) -> Result<agent::TaskSamples, Unavailable> {
         let leader = self.consensus.leadership().borrow().leader.clone();
         let leader = leader.ok_or_else(|| Unavailable("there is no leader".into()))?;
         if leader.id == self.consensus.id() {
-            return Ok(self.sessions.samples().all());
+            return Ok(self.sessions.samples().list(request));
         }
         let mut leader = self.consensus.peer_at(&leader.address);
-        let response = leader.list_task_samples(peer::ListTaskSamplesRequest {});
+        let response = leader.list_task_samples(request);
         match tokio::time::timeout(PEER_TIMEOUT, response).await {
-            Ok(Ok(response)) => Ok(response.into_inner().tasks),
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(Unavailable(status.message().to_owned())),
             Err(_elapsed) => Err(Unavailable("the leader is not responding".into())),
         }

@@ -6,7 +6,7 @@
 //! the installation.
 
 use core::fmt;
-// `core::net` has the address type without any I/O.
+// Import the address type from `core::net`, which contains no I/O.
 use core::net::Ipv4Addr;
 use core::str::FromStr;
 use std::collections::BTreeSet;
@@ -27,6 +27,9 @@ pub use public_key::{ParsePublicKeyError, PublicKey};
 
 /// The attribute of an instance that can give each task its own IP address. Source: ECS agent, `task-eni`.
 pub const TASK_ENI: &str = "ecs.capability.task-eni";
+
+/// The attribute of an instance to which hosts outside its network cannot connect. Controllers set it.
+pub const BEHIND_NAT: &str = "berth.behind-nat";
 
 /// The number of addresses in a block that no task gets. The first address belongs to the container instance, and the
 /// last would be the broadcast address.
@@ -78,6 +81,43 @@ pub struct Addressing {
     pub overlay_only: bool,
     /// Whether all traffic between hosts is encrypted. If so, a host without a public key sends nothing to other hosts.
     pub encrypted: bool,
+}
+
+/// The settings of the task network that an installation records when it is created. See ADR 68.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InitialAddressing {
+    pub range: Block,
+    pub block_prefix: u8,
+    pub overlay_only: bool,
+}
+
+/// A controller's settings for the task network. Those that it lacks come from the installation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AddressingFlags {
+    pub range: Option<Block>,
+    pub block_prefix: Option<u8>,
+    pub overlay_only: Option<bool>,
+    pub encrypted: bool,
+}
+
+// === impl AddressingFlags ===
+
+impl AddressingFlags {
+    /// Returns `base` with these settings applied. The result may be invalid.
+    pub fn over(&self, base: Addressing) -> Addressing {
+        Addressing {
+            range: self.range.unwrap_or(base.range),
+            block_prefix: self.block_prefix.unwrap_or(base.block_prefix),
+            overlay_only: self.overlay_only.unwrap_or(base.overlay_only),
+            encrypted: self.encrypted,
+        }
+    }
+
+    /// Returns what an installation that is created with these settings records.
+    pub fn initial(&self) -> InitialAddressing {
+        let Addressing { range, block_prefix, overlay_only, encrypted: _ } = self.over(Addressing::DEFAULT);
+        InitialAddressing { range, block_prefix, overlay_only }
+    }
 }
 
 // === impl AwsvpcConfig ===
@@ -176,9 +216,17 @@ impl FromStr for Block {
 // === impl Addressing ===
 
 impl Addressing {
-    /// The default configuration: the carrier-grade NAT range, which few networks use internally, with 254 task
-    /// addresses per instance.
+    /// The configuration of a new installation: 4,096 blocks of 254 task addresses, and the overlay, which also works
+    /// on networks that drop unknown source addresses.
     pub const DEFAULT: Self = Self {
+        range: Block { first: Ipv4Addr::new(10, 80, 0, 0), prefix: 12 },
+        block_prefix: 24,
+        overlay_only: true,
+        encrypted: false,
+    };
+
+    /// The configuration of an installation that was created before version 0.4, and so has recorded none.
+    pub const ORIGINAL: Self = Self {
         range: Block { first: Ipv4Addr::new(100, 64, 0, 0), prefix: 10 },
         block_prefix: 24,
         overlay_only: false,
@@ -222,6 +270,11 @@ impl Addressing {
             )
         })
     }
+}
+
+/// Returns whether the address can name a single host.
+pub const fn is_unicast(address: Ipv4Addr) -> bool {
+    !(address.is_unspecified() || address.is_multicast() || address.is_broadcast())
 }
 
 /// Returns the MAC address for an IP address. It is derived from the IP address, so no lookup is needed.

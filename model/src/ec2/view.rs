@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::core::id::InstanceId;
-use crate::ec2::network::{Addressing, Block};
+use crate::ec2::network::{Addressing, AddressingFlags, Block, InitialAddressing};
 use crate::ec2::security_group::SecurityGroup;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::state::{Installation, State};
@@ -64,6 +64,26 @@ impl Addressing {
         let remembered: Vec<Block> = state.all_recorded_blocks().filter_map(others).collect();
         let used: Vec<Block> = state.blocks_in_use().filter_map(others).collect();
         self.first_free_block(instance, &remembered).or_else(|| self.first_free_block(instance, &used))
+    }
+}
+
+// === impl AddressingFlags ===
+
+impl AddressingFlags {
+    /// Returns the configuration of the task network of `state`. If the flags do not fit the recorded range or block
+    /// size, both keep their recorded values.
+    pub fn resolve(&self, state: &Installation) -> Addressing {
+        let base = match state.initial_addressing {
+            Some(InitialAddressing { range, block_prefix, overlay_only }) => {
+                Addressing { range, block_prefix, overlay_only, encrypted: false }
+            }
+            None => Addressing::ORIGINAL,
+        };
+        let addressing = self.over(base);
+        match addressing.validation_error() {
+            Some(_) => Addressing { range: base.range, block_prefix: base.block_prefix, ..addressing },
+            None => addressing,
+        }
     }
 }
 

@@ -46,7 +46,7 @@ pub enum Command {
 /// A setting of a repository.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Setting {
-    /// The tag mutability, which decides the tags that can be overwritten.
+    /// The tag mutability, which determines which image tags can be overwritten.
     Mutability(Mutability),
     /// ECR's `scanOnPush` setting.
     ScanOnPush(bool),
@@ -90,4 +90,13 @@ pub struct Deletion {
     pub tag: Option<String>,
     /// Whether the image stays when its last tag is removed.
     pub keeps_image: bool,
+}
+
+// === impl Command ===
+
+impl Command {
+    /// Returns whether the command records an image's architectures, which an older controller would drop.
+    pub(crate) fn has_architectures(&self) -> bool {
+        matches!(self, Self::PutImage(put) if !put.manifest.architectures.is_empty())
+    }
 }

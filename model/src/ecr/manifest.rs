@@ -3,11 +3,12 @@
 //!
 //! The bytes are stored and served unchanged, so fields that are not read here are preserved.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::limits::{ANNOTATION_BYTES, MANIFEST_BYTES, MEDIA_TYPE_LENGTH, REFERENCES_PER_IMAGE};
+use super::platform;
 use crate::core::digest::Digest;
 use crate::core::error::ApiError;
 
@@ -19,6 +20,8 @@ pub const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub const DOCKER_IMAGE: &str = "application/vnd.docker.distribution.manifest.v2+json";
 /// The media type of a Docker manifest list.
 pub const DOCKER_INDEX: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
+const OCI_CONFIGURATION: &str = "application/vnd.oci.image.config.v1+json";
+const DOCKER_CONFIGURATION: &str = "application/vnd.docker.container.image.v1+json";
 
 /// A parsed manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +41,10 @@ pub struct Manifest {
     pub subject: Option<Digest>,
     /// The manifest's annotations. Empty unless the manifest has a `subject`.
     pub annotations: BTreeMap<String, String>,
+    /// The CPU architectures of the hosts that can run the image. Empty if they are unknown. Parsing finds those of an
+    /// index; that of a single image is in its [`Self::configuration`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub architectures: BTreeSet<String>,
 }
 
 #[derive(Deserialize)]
@@ -60,6 +67,7 @@ struct Descriptor {
     digest: Digest,
     size: u64,
     urls: Option<Vec<String>>,
+    platform: Option<serde_json::Value>,
 }
 
 // === impl Manifest ===
@@ -95,6 +103,7 @@ impl Manifest {
         }
         let annotations = annotations.filter(|_| subject.is_some()).unwrap_or_default();
         let hosted = layers.into_iter().flatten().filter(|layer| !layer.is_foreign());
+        let architectures = platform::of_index(manifests.iter().flatten().map(|it| it.platform.as_ref()));
         let manifest = Self {
             media_type: media_type.to_owned(),
             artifact_type,
@@ -103,11 +112,20 @@ impl Manifest {
             children: sizes(manifests.into_iter().flatten())?,
             subject: subject.map(|subject| subject.digest),
             annotations,
+            architectures,
         };
         if manifest.annotation_bytes() > ANNOTATION_BYTES {
             return Err(invalid(format!("its annotations are larger than {ANNOTATION_BYTES} bytes")));
         }
         Ok(manifest)
+    }
+
+    /// Returns the digest and size of the configuration blob of the container image that these bytes describe. `None`
+    /// for an index or an artifact, and for a blob that is larger than a manifest may be.
+    pub fn configuration(bytes: &[u8]) -> Option<(Digest, u64)> {
+        let config = serde_json::from_slice::<Document>(bytes).ok()?.config?;
+        let is_image = matches!(config.media_type.as_deref(), Some(OCI_CONFIGURATION | DOCKER_CONFIGURATION));
+        (is_image && config.size <= MANIFEST_BYTES as u64).then_some((config.digest, config.size))
     }
 
     /// Returns the total size of the annotations' keys and values, in bytes.

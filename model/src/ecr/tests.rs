@@ -53,6 +53,7 @@ fn image(number: u8, tag: Option<&str>, layers: &[u8], children: &[u8]) -> PutIm
         children: sizes(children),
         subject: None,
         annotations: Default::default(),
+        architectures: Default::default(),
     };
     PutImage {
         repository: WEB.into(),

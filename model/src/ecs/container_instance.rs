@@ -1,6 +1,6 @@
 //! Container instances: hosts that run tasks.
 
-// `core::net` has the address type without any I/O.
+// Import the address type from `core::net`, which contains no I/O.
 use core::net::Ipv4Addr;
 
 use berth_proto::ecs::v1 as pb;
@@ -137,7 +137,8 @@ impl ContainerInstance {
     }
 
     /// Returns whether new tasks may be placed on the instance: it is ACTIVE, has a live agent and is not impaired.
+    /// Whether a fault of its network or of its starts keeps a task away depends on the task and on the other instances.
     pub fn takes_tasks(&self) -> bool {
-        self.status == InstanceStatus::Active && self.has_agent() && self.health.checks.impairment().is_none()
+        self.status == InstanceStatus::Active && self.has_agent() && self.health.impairment().is_none()
     }
 }

@@ -101,6 +101,10 @@ pub const OVERRIDE_BYTES: usize = 8_192;
 /// rejected.
 pub const TASK_NOTE_BYTES: usize = 1_024;
 
+// Not in the manual.
+/// The maximum size of the message of a host's fault; a longer one is truncated.
+pub const FAULT_MESSAGE_BYTES: usize = 512;
+
 /// The maximum number of ECS gateways (managed load balancers) in a region; more are rejected.
 pub const GATEWAYS: usize = 100;
 

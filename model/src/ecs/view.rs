@@ -10,6 +10,7 @@ pub mod capacity_provider;
 pub mod cluster;
 pub mod daemon;
 pub mod fargate;
+pub(crate) mod fault;
 pub mod fit;
 pub mod gpu;
 pub(crate) mod launch;

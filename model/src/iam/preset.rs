@@ -33,7 +33,7 @@ const POLICIES: [(&str, Preset, bool); 5] = [
 const VIEW: &str = "ecs:Describe* ecs:List* ecs:Get* logs:GetLogEvents logs:FilterLogEvents logs:StartLiveTail \
     berth:WatchEvents berth:ReadLogs berth:ReadUsage berth:DescribeLoad berth:DescribeNames berth:Explain \
     berth:DescribeDrains berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup \
-    berth:ListJobs berth:DescribeJob";
+    berth:ListJobs berth:DescribeJob berth:ListHostStatus";
 
 /// Actions that read resources outside clusters. They exclude the values of secrets and parameters, and launch template
 /// versions, whose user data may hold secrets.

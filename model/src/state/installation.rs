@@ -12,6 +12,7 @@ use super::{RegionView, State};
 use crate::acm::PrivateCa;
 use crate::core::id::Region;
 use crate::core::time::Timestamp;
+use crate::ec2::network::InitialAddressing;
 use crate::iam::access_key::AccessKey;
 use crate::iam::{IdentityProvider, Role};
 use crate::{access, host, iam, route53, s3};
@@ -26,6 +27,9 @@ pub struct Installation {
     /// The feature level, which determines the commands that may be used. Every controller supports this level.
     #[serde(default)]
     pub(crate) level: u32,
+    /// The range and mode that the task network was created with. Absent if that was before version 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) initial_addressing: Option<InitialAddressing>,
     /// Access keys, keyed by id.
     pub(crate) keys: OrdMap<String, AccessKey>,
     /// IAM roles, keyed by name.
@@ -55,8 +59,8 @@ pub struct Installation {
     /// When the newest command that changed the state was issued.
     #[serde(default)]
     pub(crate) newest: Timestamp,
-    /// The range of timestamps abandoned by the last reset of cluster time. Commands that were in flight during the
-    /// reset carry timestamps in this range.
+    /// The range of timestamps that was discarded when the cluster's time was last reset. Commands that were in flight
+    /// during the reset carry timestamps in this range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) abandoned_time: Option<(Timestamp, Timestamp)>,
     /// The home region. Its revision is also the revision of the installation.

@@ -16,11 +16,12 @@ use self::groups::Groups;
 use self::vpcs::Vpcs;
 use crate::change::Change;
 use crate::core::id::{InstanceId, Region, Revision};
-use crate::ec2::network::{Addressing, InstanceNetwork};
+use crate::ec2::network::{Addressing, BEHIND_NAT, InstanceNetwork};
 use crate::ecs::container_instance::InstanceStatus;
 use crate::state::{Installation, State};
 
 mod groups;
+pub mod nat;
 mod resume;
 #[cfg(test)]
 mod tests;
@@ -33,11 +34,18 @@ pub struct Fleet {
     /// The state revision up to which all changes are included.
     revision: Revision,
     addressing: Addressing,
-    places: OrdMap<InstanceId, InstanceNetwork>,
-    /// The checksum of `places`.
+    places: OrdMap<InstanceId, Place>,
+    /// The checksum of `places`, the network settings of all container instances.
     places_checksum: u64,
     regions: BTreeMap<Option<Region>, Groups>,
     vpcs: BTreeMap<Option<Region>, Vpcs>,
+}
+
+/// Where an instance is in the task network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Place {
+    network: InstanceNetwork,
+    behind_nat: bool,
 }
 
 /// A network update for an agent.
@@ -62,6 +70,11 @@ impl Fleet {
             regions: BTreeMap::new(),
             vpcs: BTreeMap::new(),
         }
+    }
+
+    /// Returns the configuration from which this view was computed.
+    pub fn addressing(&self) -> Addressing {
+        self.addressing
     }
 
     /// Computes the task network's addresses and security groups from scratch, for all regions of `state`.
@@ -137,7 +150,9 @@ impl Fleet {
         // Include lost instances: a host may be cut off only from the controllers, and its tasks should stay reachable
         // for as long as possible.
         let there = region.instance(id).filter(|instance| instance.status != InstanceStatus::Inactive);
-        let place = there.and_then(|instance| instance.network);
+        let place = there.and_then(|instance| {
+            Some(Place { network: instance.network?, behind_nat: instance.attributes.has(BEHIND_NAT) })
+        });
         if self.places.get(&id) == place.as_ref() {
             return false;
         }
@@ -188,7 +203,8 @@ impl Fleet {
             range: self.addressing.range.to_string(),
             overlay_only: self.addressing.overlay_only,
             encrypted: self.addressing.encrypted,
-            block: own.block.to_string(),
+            behind_nat: own.behind_nat,
+            block: own.network.block.to_string(),
             peers: self.peers_of(instance, own),
             security_groups: groups.unwrap_or_default(),
             ..pb::FleetNetwork::default()
@@ -199,8 +215,8 @@ impl Fleet {
         Some(network)
     }
 
-    /// Returns the network update for the agent of `instance`, which last received the configuration `told`. Returns
-    /// `None` if nothing changed for that agent.
+    /// Returns the network update for the agent of `instance`, which last received the configuration `reported`.
+    /// Returns `None` if nothing changed for that agent.
     pub fn update_since(
         &self,
         reported: &Self,
@@ -212,7 +228,7 @@ impl Fleet {
             return self.snapshot(region, instance).map(NetworkUpdate::Full);
         }
         let mut delta = pb::FleetNetworkDelta::default();
-        if self.addressing.can_reach_other_hosts(own) {
+        if self.addressing.can_reach_other_hosts(&own.network) {
             self.add_peers(reported, &mut delta);
         }
         let none = Groups::default();
@@ -230,23 +246,25 @@ impl Fleet {
         self.regions.get(&region.cloned())
     }
 
-    fn peers_of(&self, instance: InstanceId, own: &InstanceNetwork) -> Vec<pb::NetworkPeer> {
+    fn peers_of(&self, instance: InstanceId, own: &Place) -> Vec<pb::NetworkPeer> {
         // On an encrypted network, an agent that does not support encryption cannot reach other hosts, so it gets no
         // peers.
         let others = self
             .places
             .iter()
-            .filter(|(id, _)| **id != instance && self.addressing.can_reach_other_hosts(own));
+            .filter(|(id, _)| **id != instance && self.addressing.can_reach_other_hosts(&own.network));
         others.filter_map(|(_, place)| self.peer(place)).collect()
     }
 
     /// Returns the peer entry that other agents receive for an instance, or `None` if they cannot reach it.
-    fn peer(&self, instance_network: &InstanceNetwork) -> Option<pb::NetworkPeer> {
+    fn peer(&self, place: &Place) -> Option<pb::NetworkPeer> {
+        let instance_network = &place.network;
         let key = instance_network.public_key.filter(|_| self.addressing.encrypted);
         self.addressing.can_reach_other_hosts(instance_network).then(|| pb::NetworkPeer {
             block: instance_network.block.to_string(),
             address: instance_network.address.to_string(),
             public_key: key.map(|key| key.to_string()).unwrap_or_default(),
+            behind_nat: place.behind_nat,
         })
     }
 

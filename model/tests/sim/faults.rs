@@ -377,6 +377,7 @@ impl World {
             is_fargate: false,
             rules: &rules,
             facts: &definition.facts,
+            images: Default::default(),
             counted: CountScope::Group(group),
             zone: None,
             seed,
@@ -417,8 +418,8 @@ impl World {
                 continue;
             }
             let desired = 1 + self.rng.small(3);
-            // Use only these percentages. With others, a deployment of a service with one task might be unable to
-            // either start or stop a task.
+            // Use only these pairs of minimum healthy and maximum percent. With other values, a deployment of a
+            // one-task service might be allowed neither to start nor to stop a task.
             let (minimum_healthy_percent, maximum_percent) =
                 *self.rng.pick(&[(0, 100), (50, 200), (100, 200)]);
             let bounds = DeploymentBounds { minimum_healthy_percent, maximum_percent };

@@ -42,6 +42,25 @@ async fn an_exit_while_the_agent_was_down_is_reported_with_its_code() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restart_of_the_host_is_the_reason_only_for_the_tasks_that_it_ended() {
+    let host = Host::new();
+    let mut agent = host.start().await;
+    agent.add_tasks(["ended", "later"].map(|id| task(id, vec![container("web", "nginx")]))).await;
+    let ended = agent.until_status("ended", "RUNNING").await;
+    agent.settle().await;
+    agent.kill().await;
+    host.sim.exit(&ended.containers[0].runtime_id, 255);
+    let mut agent = host.boot().await;
+    assert_eq!(agent.until_status("ended", "STOPPED").await.stopped_reason, "The task's host restarted");
+    let later = agent.until_status("later", "RUNNING").await;
+    host.sim.exit(&later.containers[0].runtime_id, 1);
+    assert_eq!(
+        agent.until_status("later", "STOPPED").await.stopped_reason,
+        "Essential container in task exited"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn container_restarts_continue_and_are_counted_across_an_agent_restart() {
     let host = Host::new();
     let mut agent = host.start().await;

@@ -99,6 +99,15 @@ impl Host {
 
     /// Starts a task engine with the stored task records and the containers that the previous engine left.
     pub(super) async fn start(&self) -> RunningEngine {
+        self.start_engine(false).await
+    }
+
+    /// Like [`Self::start`], as the first run after the host has restarted.
+    pub(super) async fn boot(&self) -> RunningEngine {
+        self.start_engine(true).await
+    }
+
+    async fn start_engine(&self, has_host_restarted: bool) -> RunningEngine {
         let opened =
             Ledger::open(Box::new(self.store.clone()), Arc::new(Interner::default()), &self.entropy).await;
         let (ledger, remembered) = opened.expect("an in-memory ledger always opens");
@@ -112,6 +121,8 @@ impl Host {
         let parts = Parts {
             volumes: Default::default(),
             lease: Arc::default(),
+            health: Arc::default(),
+            has_host_restarted,
             runtime,
             ledger: ledger.clone(),
             reports: remembered.reports,

@@ -17,7 +17,7 @@ fn task() -> TaskLink {
 }
 
 fn peer(block_text: &str, at: &str) -> Peer {
-    Peer { block: block(block_text), address: address(at), public_key: None }
+    Peer { block: block(block_text), address: address(at), public_key: None, behind_nat: false }
 }
 
 /// Returns the peer with a WireGuard public key added.
@@ -43,6 +43,7 @@ fn after(mut observed: Observed, steps: &[Step]) -> Observed {
         match step {
             Step::RemoveLink(name) => {
                 observed.links.remove(&name);
+                observed.mtus.remove(&name);
                 observed.routes.retain(|route| route.link != name);
                 observed.neighbours.retain(|one| one.link != name);
                 if name == OVERLAY {
@@ -52,7 +53,7 @@ fn after(mut observed: Observed, steps: &[Step]) -> Observed {
                     observed.tunnels = None;
                 }
             }
-            Step::AddTaskLink(task) => {
+            Step::AddTaskLink(task, _) => {
                 observed.links.insert(task.name, link(None));
             }
             Step::AddOverlay(own) => {
@@ -63,6 +64,10 @@ fn after(mut observed: Observed, steps: &[Step]) -> Observed {
             }
             Step::AddressLink(name, own) => {
                 observed.links.get_mut(name).expect("the link exists").address = Some(own);
+            }
+            Step::SetMtu(name, mtu) => {
+                assert!(observed.links.contains_key(name), "it needs its link");
+                observed.mtus.insert(name.to_owned(), mtu);
             }
             Step::SetTunnels(tunnels) => {
                 assert!(observed.links.contains_key(TUNNEL), "they need their link");
@@ -96,7 +101,10 @@ fn a_task_has_a_link_a_neighbour_and_a_route() {
     let steps = plan(&wanted(vec![task()], Vec::new()), &host());
     let neighbour = Neighbour { link: TASK.to_owned(), address: task().address, mac: task().mac_address() };
     let route = Route { to: block("100.64.0.1/32"), via: None, link: TASK.to_owned() };
-    assert_eq!(steps, [Step::AddTaskLink(task()), Step::PutNeighbour(neighbour), Step::PutRoute(route)]);
+    assert_eq!(
+        steps,
+        [Step::AddTaskLink(task(), 1_500), Step::PutNeighbour(neighbour), Step::PutRoute(route)]
+    );
 }
 
 #[test]
@@ -202,7 +210,9 @@ fn encrypted_peers_are_reached_through_tunnels_in_any_subnet() {
     let ends: Vec<_> = tunnels
         .peers
         .iter()
-        .map(|end| (end.host.to_string(), end.blocks.iter().map(Block::to_string).collect::<String>()))
+        .map(|end| {
+            (end.host.unwrap().to_string(), end.blocks.iter().map(Block::to_string).collect::<String>())
+        })
         .collect();
     let expected = [("10.0.0.2:7412", "100.64.1.0/24"), ("10.9.0.2:7412", "100.64.2.0/24")];
     assert_eq!(ends, expected.map(|(host, block)| (host.to_owned(), block.to_owned())));
@@ -284,4 +294,42 @@ fn a_subnet_address_is_routed_like_the_block_of_its_instance() {
         tunnelled.tunnels.expect("the tunnels are configured").peers.iter().all(|end| end.blocks.len() == 2)
     );
     assert!(links(&settle(&wanted(Vec::new(), peers), open)).is_empty());
+}
+
+#[test]
+fn the_mtu_of_the_overlay_and_of_new_tasks_follows_the_path() {
+    let path = |mtu| vec![Path { to: block("10.9.0.0/16"), mtu }];
+    let mut desired = wanted(Vec::new(), vec![peer("100.64.1.0/24", "10.9.0.2")]);
+    let settled = settle(&desired, Observed { paths: path(1_500), ..host() });
+    assert_eq!(settled.mtus[OVERLAY], 1_450);
+    let smaller = Observed { paths: path(1_400), ..settled };
+    assert_eq!(plan(&desired, &smaller), [Step::SetMtu(OVERLAY, 1_350)]);
+    desired.tasks.push(task());
+    assert!(plan(&desired, &smaller).contains(&Step::AddTaskLink(task(), 1_350)));
+    desired.mtu = Some(1_300);
+    assert_eq!(settle(&desired, smaller).mtus[OVERLAY], 1_250);
+}
+
+#[test]
+fn an_overwritten_mtu_of_the_tunnel_is_restored() {
+    let desired = encrypted(Vec::new(), vec![keyed(peer("100.64.1.0/24", "10.0.0.2"), 2)]);
+    let mut observed = settle(&desired, host());
+    observed.mtus.insert(TUNNEL.to_owned(), 1_420);
+    assert_eq!(plan(&desired, &observed), [Step::SetMtu(TUNNEL, 1_440)]);
+}
+
+#[test]
+fn the_side_behind_nat_opens_the_tunnel() {
+    let at = Some(SocketAddrV4::new(address("10.9.0.2"), tunnel::PORT));
+    let rows = [(false, false, at, 0), (true, false, at, 25), (false, true, None, 0), (true, true, at, 0)];
+    for (own, behind_nat, endpoint, keepalive_s) in rows {
+        let other = Peer { behind_nat, ..keyed(peer("100.64.1.0/24", "10.9.0.2"), 2) };
+        let desired = Desired { behind_nat: own, ..encrypted(Vec::new(), vec![other]) };
+        let mut observed = settle(&desired, host());
+        let peers = &mut observed.tunnels.as_mut().expect("the tunnels are configured").peers;
+        let end = peers.pop_first().expect("there is a peer");
+        assert_eq!((end.host, end.keepalive_s), (endpoint, keepalive_s));
+        peers.insert(TunnelPeer { host: Some(SocketAddrV4::new(address("203.0.113.9"), 40_000)), ..end });
+        assert_eq!(plan(&desired, &observed).is_empty(), endpoint.is_none(), "a learnt endpoint stays");
+    }
 }

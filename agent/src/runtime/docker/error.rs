@@ -1,12 +1,25 @@
 //! Converts and classifies Docker's errors.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use bollard::errors::Error as Docker;
 
 use crate::runtime::Error;
 
+/// How often Docker has rejected the API version of a request. It is counted here, where every error passes, so that
+/// all clients of the process negotiate again, whichever call was rejected.
+pub(super) static VERSION_REJECTIONS: AtomicU64 = AtomicU64::new(0);
+
 /// Converts a Docker client error into the agent's runtime error.
 pub(super) fn to_runtime_error(error: Docker) -> Error {
     match error {
+        // Docker was upgraded or downgraded. The call is not at fault, and its retry negotiates the version again.
+        Docker::DockerResponseServerError { status_code: 400, message }
+            if message.starts_with("client version ") =>
+        {
+            VERSION_REJECTIONS.fetch_add(1, Ordering::Relaxed);
+            Error::Unavailable(from_daemon(&message))
+        }
         Docker::DockerResponseServerError { status_code: 404, message } => {
             Error::NotFound(from_daemon(&message))
         }

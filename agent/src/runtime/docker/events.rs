@@ -88,6 +88,8 @@ impl Reader {
     async fn connect(&mut self) -> Result<(), Error> {
         let client = self.docker.client().await?;
         client.ping().await.map_err(to_runtime_error)?;
+        // Docker may have been restarted with other limits.
+        self.docker.open_files.forget();
         let mut filters: HashMap<_, _> = self.docker.instance_filter();
         filters.insert("type".to_owned(), vec!["container".to_owned()]);
         filters.insert("event".to_owned(), vec!["die".to_owned(), "health_status".to_owned()]);

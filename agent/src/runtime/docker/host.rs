@@ -6,9 +6,8 @@ use berth_model::ecs::isolation::SANDBOX;
 use bollard::Docker as Client;
 use bollard::models::SystemInfo;
 
-use super::error::to_runtime_error;
 use crate::disk::{DiskUsage, of_path};
-use crate::runtime::{Error, Host};
+use crate::runtime::Host;
 use crate::sandbox;
 
 /// The minor versions of the Docker API that task definitions may require, as the ECS agent lists them.
@@ -17,8 +16,7 @@ const API_MINORS: std::ops::RangeInclusive<usize> = 17..=32;
 const LOG_DRIVERS: [&str; 7] = ["json-file", "local", "syslog", "journald", "gelf", "fluentd", "splunk"];
 
 /// Describes the host and its Docker daemon. The disk size is known only if Docker runs on this host.
-pub(super) async fn describe(client: &Client, is_local: bool) -> Result<Host, Error> {
-    let about = client.info().await.map_err(to_runtime_error)?;
+pub(super) async fn describe(client: &Client, about: &SystemInfo, is_local: bool) -> Host {
     let components = client.version().await.ok().and_then(|version| version.components).unwrap_or_default();
     if components.iter().any(|component| component.name.starts_with("Podman")) {
         tracing::warn!(
@@ -27,17 +25,23 @@ pub(super) async fn describe(client: &Client, is_local: bool) -> Result<Host, Er
     }
     let minor = client.client_version().minor_version;
     let disk = if is_local { disk_usage(client).await } else { None };
-    Ok(Host {
+    Host { disk_mib: disk.map(|disk| disk.total_bytes >> 20), ..from_info(about, minor) }
+}
+
+/// Describes the host, except for its disk. `minor` is the minor version of the API.
+pub(super) fn from_info(about: &SystemInfo, minor: usize) -> Host {
+    Host {
         cpus: about.ncpu.and_then(|cpus| u32::try_from(cpus).ok()).unwrap_or(0),
         memory_mib: about.mem_total.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0) >> 20,
-        disk_mib: disk.map(|disk| disk.total_bytes >> 20),
+        disk_mib: None,
         os_type: about.os_type.clone().unwrap_or_else(|| "linux".to_owned()),
         cpu_architecture: architecture(about.architecture.as_deref().unwrap_or_default()),
         version: about.server_version.clone().unwrap_or_default(),
-        log_drivers: log_drivers(&about),
+        log_drivers: log_drivers(about),
         volume_drivers: about.plugins.as_ref().and_then(|plugins| plugins.volume.clone()).unwrap_or_default(),
-        capabilities: capabilities(&about, minor),
-    })
+        capabilities: capabilities(about, minor),
+        live_restore: about.live_restore_enabled,
+    }
 }
 
 /// Returns the usage of the file system that stores images. Works only if Docker runs on this host.
@@ -57,7 +61,7 @@ pub(super) fn has_containerd_images(about: &SystemInfo) -> bool {
 
 /// Returns the directories that may store images: Docker's root directory, and containerd's if Docker uses the
 /// containerd image store.
-fn image_directories(about: &SystemInfo) -> Vec<PathBuf> {
+pub(super) fn image_directories(about: &SystemInfo) -> Vec<PathBuf> {
     let mut places: Vec<PathBuf> = about.docker_root_dir.iter().map(PathBuf::from).collect();
     if has_containerd_images(about) {
         places.push(PathBuf::from("/var/lib/containerd"));

@@ -27,8 +27,9 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
     };
     let digests = found.repo_digests.unwrap_or_default();
     let repository = repository(reference);
-    let own = digests.iter().find(|digest| digest.split('@').next() == Some(repository));
-    let digest = own.or_else(|| digests.first()).and_then(|digest| digest.split_once('@'));
+    // A digest of another repository, as after `docker tag`, cannot be pulled under this name.
+    let mut digests = digests.iter().filter_map(|digest| digest.split_once('@'));
+    let digest = digests.find(|(name, _)| short_name(name) == short_name(repository));
     let mut recorded = found.repo_tags.unwrap_or_default();
     recorded.retain(|name| image_name::is_reserved(name));
     let of_repository = recorded.iter().find(|name| image_name::repository(name) == repository);
@@ -71,8 +72,8 @@ pub(super) async fn pull(
     Ok(())
 }
 
-/// Pulls the image `from` and renames it to `name`. The long timeout for unpacking applies to the whole pull, because
-/// the agent's loopback registry detects stalled downloads itself.
+/// Pulls the image `from` and renames it to `name`. Every wait for a pull event uses the long timeout that is meant for
+/// unpacking layers. Downloads need no shorter timeout, because the agent's loopback registry detects stalls itself.
 pub(super) async fn pull_as(
     client: &Client,
     from: &str,
@@ -184,6 +185,13 @@ pub(super) fn registry(reference: &str) -> &str {
         Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => first,
         _ => "https://index.docker.io/v1/",
     }
+}
+
+/// Returns a repository's name without the prefixes that Docker Hub implies.
+fn short_name(repository: &str) -> &str {
+    let path = repository.strip_prefix("docker.io/").or_else(|| repository.strip_prefix("index.docker.io/"));
+    let path = path.unwrap_or(repository);
+    path.strip_prefix("library/").unwrap_or(path)
 }
 
 fn has_tag_or_digest(reference: &str) -> bool {

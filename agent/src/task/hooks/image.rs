@@ -24,8 +24,8 @@ use crate::runtime::{Error, Image, Runtime, image_name};
 
 mod builtin;
 
-/// After a failed pull, the host's copy of the image is used for this long without another pull attempt. When many
-/// tasks start together, they then do not each wait for the registry.
+/// After a failed pull, the host's copy of the image is used for this long without another pull attempt. This keeps
+/// tasks that start together from each waiting for a failing registry.
 const FAILURE_TTL: Duration = Duration::from_secs(60);
 /// How stale an image's recorded last-use time may be. This is far below the minimum age at which images are removed.
 const USE_RESOLUTION_MS: i64 = 60 * 1_000;
@@ -86,6 +86,8 @@ struct State {
     failures: HashMap<String, Instant>,
     /// The image references pulled since this agent started, including those of images that were already on the host.
     fresh: BTreeSet<String>,
+    /// The id of the image that the latest pull of each reference brought.
+    pulled_ids: HashMap<String, String>,
     pulled: BTreeMap<String, PulledImage>,
 }
 
@@ -173,7 +175,7 @@ impl Images {
         let may_reuse = policy != DockerPullPolicy::Unspecified && self.behavior != PullBehavior::Always;
         if may_reuse && let Some(image) = self.cached(reference).await? {
             self.note_use(reference).await;
-            return Ok(image);
+            return Ok(self.without_local_digest(reference, image));
         }
         if policy == DockerPullPolicy::Never {
             return Err(never_pulls(reference));
@@ -243,7 +245,7 @@ impl Images {
     ) -> Result<Image, Error> {
         let cached = self.cached(&reference).await?;
         let image = match cached {
-            Some(cached) if self.may_use(&reference) => cached,
+            Some(cached) if self.may_use(&reference) => self.without_local_digest(&reference, cached),
             cached => self.pull(&reference, credentials.as_ref(), cached, &progress).await?,
         };
         self.note_use(&reference).await;
@@ -257,6 +259,16 @@ impl Images {
     async fn cached(&self, reference: &str) -> Result<Option<Image>, Error> {
         let image = self.runtime.image(reference).await?;
         Ok(image.filter(|image| !(image.is_builtin && image_name::matches_id(reference, &image.id))))
+    }
+
+    /// Removes the digest of a cached image unless a registry is known to have it, because services pin reported digests.
+    /// Docker's containerd image store gives every image its id as a digest, also one that was built on the host.
+    fn without_local_digest(&self, reference: &str, mut image: Image) -> Image {
+        let was_pulled = self.state.lock().pulled_ids.get(reference) == Some(&image.id);
+        if image.digest == image.id && !was_pulled && image_name::digest(reference).is_none() {
+            image.digest.clear();
+        }
+        image
     }
 
     /// Returns whether the host's copy of an image may be used without contacting the registry.
@@ -303,6 +315,7 @@ impl Images {
             return Err(failure);
         };
         tracing::info!(image = reference, error = %failure, "cannot pull the image; using the cached one");
+        let cached = self.without_local_digest(reference, cached);
         let mut state = self.state.lock();
         state.failures.retain(|_, at| at.elapsed() < FAILURE_TTL);
         if state.failures.len() < limits::CACHED_PULL_RESULTS {
@@ -321,6 +334,9 @@ impl Images {
             state.failures.remove(reference);
             if state.fresh.len() < limits::CACHED_PULL_RESULTS {
                 state.fresh.insert(reference.to_owned());
+            }
+            if state.fresh.contains(reference) {
+                state.pulled_ids.insert(reference.to_owned(), after.id.clone());
             }
             let name = match before {
                 None => reference,
@@ -354,7 +370,8 @@ impl Images {
     async fn record(&self, image: PulledImage) {
         let reference = image.reference.clone();
         if let Err(error) = self.ledger.record_image(image).await {
-            // The image is still usable, but will not be cleaned up if the agent restarts.
+            // Only log the error: the image is still usable, although an agent that restarts will not know to clean it
+            // up.
             tracing::warn!(image = reference, error = %berth_process::telemetry::chain(&error), "cannot record an image");
         }
     }

@@ -68,6 +68,13 @@ pub(crate) fn parse_pem(
     Ok(ParsedCertificate { spec: detail(&certificate), body_pem, chain_pem, key_pem })
 }
 
+/// Returns when the first certificate in `pem` expires, or `None` if it cannot be read.
+pub(crate) fn not_after(pem: &str) -> Option<Timestamp> {
+    let body = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+    let (_, certificate) = X509Certificate::from_der(&body).ok()?;
+    Some(Timestamp { seconds: certificate.validity().not_after.timestamp(), nanos: 0 })
+}
+
 fn text(what: &str, given: &str, most: usize) -> Result<String, ApiError> {
     if given.len() > most * 4 / 3 + 4 {
         return Err(invalid(format!("The {what} exceeds {most} bytes.")));

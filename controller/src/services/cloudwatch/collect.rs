@@ -24,6 +24,7 @@ use crate::store::metrics::{MetricStore, minute};
 
 mod clusters;
 mod groups;
+mod hosts;
 mod insights;
 mod load_balancers;
 mod points;

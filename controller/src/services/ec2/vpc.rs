@@ -170,7 +170,8 @@ impl Vpcs for Handlers {
 impl Handlers {
     /// Returns the CIDR block of the default VPC.
     pub(super) fn task_range(&self) -> Cidr {
-        self.shared().parts.addressing.range
+        let parts = &self.shared().parts;
+        parts.addressing.resolve(&parts.consensus.view()).range
     }
 
     /// Serves a read like [`Self::read`], but from a `Catalog` of the region's VPC resources, including those of the

@@ -1,6 +1,7 @@
 //! Reads manifests and layers, combining the state with the blob store. Callers must authorise their requests
 //! themselves.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use berth_model::core::digest::{Algorithm, Digest};
@@ -125,6 +126,16 @@ impl Content {
         })
     }
 
+    /// Reads the architecture of a single image from its configuration blob. Returns `None` for any other manifest, and
+    /// if the blob cannot be read now: the image is then placed without regard to its architecture.
+    pub(super) async fn read_architectures(&self, manifest: &[u8]) -> Option<BTreeSet<String>> {
+        let (digest, size) = ecr::manifest::Manifest::configuration(manifest)?;
+        let blob = BlobInfo { digest, size };
+        let chunks = self.read(&blob, 0..size).await.ok()?;
+        let bytes = chunks.try_collect::<Vec<Bytes>>().await.ok()?.concat();
+        Some(ecr::platform::of_configuration(&bytes))
+    }
+
     /// Returns the size of a layer, and its bytes starting at an offset.
     pub(crate) async fn blob(
         &self,
@@ -173,7 +184,9 @@ impl Content {
         view: &RegionView,
         command: ecr::Command,
     ) -> Result<RegionView, Error> {
-        let (revision, _) = self.0.parts.consensus.propose(view.addressed(command.into())).await?;
+        let level = self.0.parts.consensus.view().level();
+        let command = berth_model::command::Command::from(command).at_level(level);
+        let (revision, _) = self.0.parts.consensus.propose(view.addressed(command)).await?;
         Ok(self.0.wait_for_revision(revision).await?.in_region(view.region()))
     }
 }

@@ -24,7 +24,7 @@ pub(super) async fn put(
 ) -> RpcResult<pb::PutImageResponse> {
     let (content, region, request) = open(handlers, request);
     let view = content.view(&region).await?;
-    let (put, exists) = admit(&request, &view).map_err(Error::from)?;
+    let (mut put, exists) = admit(&request, &view).map_err(Error::from)?;
     // Store the manifest even if the image exists, because its blob may have been lost.
     let bytes = bytes_stream(request.image_manifest().to_owned().into());
     content.0.parts.blobs.put(bytes, Some(&put.digest)).await.map_err(blob_error)?;
@@ -36,6 +36,9 @@ pub(super) async fn put(
             put.repository
         );
         return Err(Error::from(ApiError::new(EcrError::ImageAlreadyExists.into(), message)).into());
+    }
+    if let Some(found) = Box::pin(content.read_architectures(request.image_manifest().as_bytes())).await {
+        put.manifest.architectures = found;
     }
     let image = pb::Image {
         registry_id: validate::registry_id(&view),

@@ -12,9 +12,9 @@ pub(crate) static SERVICE: Definition = Definition {
     is_throttled: true,
     routes: routes![pb::hosts_server::HostsServer, pb::host_credentials_server::HostCredentialsServer],
     permissions: |operations| {
-        operations.any_resource(&["ListJoinTokens", "ListHosts", "DescribeKeyRotation"]);
-        // Only administrators may call these, because a new host can read the secrets of the tasks that are placed on
-        // it.
+        operations.any_resource(&["ListJoinTokens", "ListHosts", "ListHostStatus", "DescribeKeyRotation"]);
+        // Only administrators may call these operations, because a newly joined host can read the secrets of the tasks
+        // that are placed on it.
         operations.administrator(&[
             "CreateJoinToken",
             "DeleteJoinToken",
@@ -33,6 +33,7 @@ request_scope! {
     ListJoinTokensRequest,
     DeleteJoinTokenRequest,
     ListHostsRequest,
+    ListHostStatusRequest,
     RevokeHostRequest,
     UpdateSharedKeysRequest,
 }

@@ -28,6 +28,7 @@ pub(super) fn token(token: &JoinToken, view: &Installation, now: Timestamp) -> p
 
 pub(super) fn host(host: &Host, view: &Installation) -> pb::Host {
     let instance = host.instance.and_then(|id| view.instance_anywhere(id));
+    let versions = instance.and_then(|instance| instance.spec.version_info.clone()).unwrap_or_default();
     pb::Host {
         host_id: host.id.clone(),
         name: host.name.clone(),
@@ -41,6 +42,8 @@ pub(super) fn host(host: &Host, view: &Installation) -> pb::Host {
         joined_at: Some(host.joined_at.to_message()),
         renewed_at: Some(host.agent.renewed_at.to_message()),
         revoked_at: host.revoked_at.map(Timestamp::to_message),
+        version: versions.agent_version().to_owned(),
+        commit: versions.agent_hash().to_owned(),
     }
 }
 

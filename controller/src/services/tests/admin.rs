@@ -199,6 +199,10 @@ impl UsageSource for FakeAgent {
     async fn all(&self) -> Result<Vec<TaskSample>, Unavailable> {
         Ok(Vec::new())
     }
+
+    async fn hosts(&self) -> Result<Vec<berth_proto::agent::v1::HostSample>, Unavailable> {
+        Ok(Vec::new())
+    }
 }
 
 fn remove(id: &str) -> pb::RemoveControllerRequest {

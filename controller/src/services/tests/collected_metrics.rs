@@ -102,8 +102,15 @@ async fn task_usage_and_service_connect_traffic_become_ecs_metrics() {
         }],
         disk_bytes: Some(512 << 20),
     };
-    let host =
-        HostSample { container_instance_id: instance.to_string(), cpu: 25.0, memory: 50.0, disk: 75.0 };
+    let host = HostSample {
+        container_instance_id: instance.to_string(),
+        cpu: 25.0,
+        memory: 50.0,
+        disk: 75.0,
+        disk_available_bytes: Some(4_096),
+        load: Some(3.0),
+        ..HostSample::default()
+    };
     let (mut seen, view) = (Accumulator::default(), controller.view());
     assert_eq!(seen.finish_minute(MINUTE, &view, &[]), None, "nobody saw the minute before");
     for restarts in [3, 5] {
@@ -148,6 +155,9 @@ async fn task_usage_and_service_connect_traffic_become_ecs_metrics() {
         ("EphemeralStorageReserved", &family, 21.0),
         ("instance_cpu_utilization", &[cluster], 25.0),
         ("instance_filesystem_utilization", &[cluster, ("ContainerInstanceId", &host_id)], 75.0),
+        ("DiskUtilization", &[cluster], 75.0),
+        ("DiskAvailable", &[cluster], 4_096.0),
+        ("LoadAverage", &[cluster], 3.0),
         ("instance_number_of_running_tasks", &[cluster], 1.0),
         ("RequestCount", &[("DiscoveryName", "shop")], 10.0),
         ("RequestCount", &[cluster, service[1], ("DiscoveryName", "shop")], 10.0),
@@ -156,4 +166,5 @@ async fn task_usage_and_service_connect_traffic_become_ecs_metrics() {
     ] {
         assert_eq!(mean(name, dimensions), expected, "{name} of {dimensions:?}");
     }
+    assert!(points.iter().all(|point| point.name != "AgentDiskAvailable"), "the agent did not measure it");
 }

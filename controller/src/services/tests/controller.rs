@@ -133,7 +133,7 @@ impl Controller {
             state_budget_mib: STATE_BUDGET_MIB,
             host_key_renewal: std::time::Duration::from_secs(3_600),
             regions: Regions::new("us-east-1", &["eu-west-1".to_owned()]),
-            addressing: berth_model::ec2::network::Addressing::DEFAULT,
+            addressing: berth_model::ec2::network::AddressingFlags::default(),
             web: crate::web::Client::new(PROVIDERS.1.clone(), clock.clone(), None)
                 .expect("the HTTP client can be built"),
             traffic_domain: "localhost".to_owned(),
@@ -173,6 +173,7 @@ impl Controller {
             cluster_id: identity.cluster_id.clone(),
             scope: Scope::default(),
             keys: vec![key(&identity.admin_key, Role::Admin), key(&identity.agent_key, Role::Agent)],
+            initial_addressing: None,
         };
         self.consensus.apply(Command::Bootstrap(bootstrap)).expect("the bootstrap command is accepted");
     }

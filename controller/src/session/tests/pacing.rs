@@ -19,7 +19,7 @@ async fn sessions(turn_queue: TurnQueue) -> Sessions {
     consensus.bootstrap().await.unwrap();
     consensus.proposer().propose(Command::RaiseLevel(berth_model::level::SUPPORTED)).await.unwrap();
     consensus.proposer().propose(Command::CreateCluster(cluster())).await.unwrap();
-    Sessions::new(consensus, Addressing::DEFAULT, turn_queue, Entropy::seeded(1), shutdown)
+    Sessions::new(consensus, Default::default(), turn_queue, Entropy::seeded(1), shutdown)
 }
 
 #[tokio::test(start_paused = true)]

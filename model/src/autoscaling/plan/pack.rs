@@ -11,7 +11,7 @@ use crate::ecs::resource::Requirements;
 use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
 use crate::ecs::task_definition::Facts;
 use crate::ecs::view::capacity_provider::rules_of;
-use crate::ecs::view::fit::{Conditions, InstanceLoad};
+use crate::ecs::view::fit::{Conditions, Images, InstanceLoad};
 use crate::state::State;
 
 /// The maximum number of task kinds (sets of identical tasks) considered when filling one new machine. The limit bounds
@@ -89,7 +89,9 @@ impl<'a> Bin<'a> {
             let mut running =
                 view.tasks_on(instance.id).filter(|task| task.desired == DesiredStatus::Running);
             if !running.any(|task| !task.is_stopped() && task.service().as_ref() == Some(&daemon.key))
-                && Conditions::new(facts, &daemon.placement.constraints).match_instance(view, instance)
+                && Conditions::new(facts, &daemon.placement.constraints)
+                    .with_images(view, Images::of_service(view, daemon))
+                    .match_instance(view, instance)
             {
                 held.add(&facts.requirements());
             }
@@ -141,7 +143,8 @@ impl<'a> Packer<'a> {
     pub(super) fn new(view: &'a State, kinds: &'a [TaskKind<'a>]) -> Self {
         let conditions = |kind: &'a TaskKind<'a>| {
             let service = kind.task.service().and_then(|key| view.service(&key)).map(AsRef::as_ref);
-            let conditions = Conditions::new(kind.facts, &kind.rules.constraints);
+            let conditions = Conditions::new(kind.facts, &kind.rules.constraints)
+                .with_images(view, Images::of_task(view, kind.task));
             conditions.in_state(view, &kind.task.cluster, service, kind.facts)
         };
         let left = kinds.iter().map(|kind| kind.count).collect();

@@ -94,7 +94,12 @@ pub(super) fn command(state: &Installation, now: Timestamp, seeded_rng: &mut See
 
 fn bootstrap(seeded_rng: &mut SeededRng) -> Command {
     let cluster_id = seeded_rng.pick(&["c0ffee", "decaf"]).to_string();
-    Command::Bootstrap(Bootstrap { cluster_id, scope: Scope::default(), keys: Vec::new() })
+    Command::Bootstrap(Bootstrap {
+        cluster_id,
+        scope: Scope::default(),
+        keys: Vec::new(),
+        initial_addressing: None,
+    })
 }
 
 fn access_key(seeded_rng: &mut SeededRng, now: Timestamp) -> AccessKey {

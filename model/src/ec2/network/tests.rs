@@ -98,3 +98,24 @@ fn network_ids_are_derived_from_the_task_id_and_address() {
     assert_eq!(format_mac_address(mac_address_for(Ipv4Addr::new(100, 64, 1, 2))), "0a:58:64:40:01:02");
     assert_eq!(host_name(Ipv4Addr::new(100, 64, 1, 2)), "ip-100-64-1-2");
 }
+
+#[test]
+fn an_installation_keeps_the_addressing_that_it_was_created_with() {
+    let created = |initial_addressing| {
+        let mut machine = Machine::new();
+        let (cluster_id, scope) = ("c0ffee".to_owned(), machine.state.scope().clone());
+        let bootstrap = crate::command::Bootstrap { cluster_id, scope, keys: Vec::new(), initial_addressing };
+        machine.must_apply(crate::command::Command::Bootstrap(bootstrap));
+        crate::state::Installation::decode_snapshot(&machine.state.encode_snapshot()).expect("it decodes")
+    };
+    let none = AddressingFlags::default();
+    assert_eq!(none.resolve(&created(None)), Addressing::ORIGINAL);
+    let new = created(Some(none.initial()));
+    assert_eq!((none.resolve(&new).range, none.resolve(&new).overlay_only), (block("10.80.0.0/12"), true));
+    let flags = AddressingFlags { range: Some(block("10.0.0.0/22")), overlay_only: Some(false), ..none };
+    let chosen = Addressing { range: block("10.0.0.0/22"), overlay_only: false, ..Addressing::DEFAULT };
+    assert_eq!(flags.resolve(&new), chosen, "flags win");
+    let custom = created(Some(flags.initial()));
+    assert_eq!(none.resolve(&custom), chosen, "a controller without flags agrees");
+    assert_eq!(AddressingFlags { block_prefix: Some(20), ..none }.resolve(&custom), chosen);
+}

@@ -22,6 +22,7 @@ pub(crate) fn bootstrap(context: &mut Context<'_, Installation>, bootstrap: &Boo
     }
     context.state.cluster_id.clone_from(&bootstrap.cluster_id);
     context.state.scope = bootstrap.scope.clone();
+    context.state.initial_addressing = bootstrap.initial_addressing;
     for key in &bootstrap.keys {
         crate::iam::apply::access_key::put(context, key)?;
     }

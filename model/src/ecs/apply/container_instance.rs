@@ -13,8 +13,8 @@ use crate::core::time::Timestamp;
 use crate::ecs::attribute::Attributes;
 use crate::ecs::command::SetInstanceStatus;
 use crate::ecs::container_instance::{ContainerInstance, Drain, InstanceStatus};
-use crate::ecs::instance_health::{Checks, Impairment, ProxyFault};
-use crate::ecs::limits::ATTRIBUTES_PER_INSTANCE;
+use crate::ecs::instance_health::{Checks, Fault, FaultKind};
+use crate::ecs::limits::{ATTRIBUTES_PER_INSTANCE, FAULT_MESSAGE_BYTES};
 use crate::ecs::resource::Requirements;
 use crate::ecs::task::{Stop, StopCode};
 use crate::state::EndedResource;
@@ -222,17 +222,49 @@ pub(crate) fn set_health(context: &mut Context<'_>, id: InstanceId, checks: Chec
     }
     instance.version += 1;
     let instance = instance.clone();
-    let runtime = checks.is_runtime_impaired.then_some(Impairment::Runtime.message());
-    let faults: Vec<&str> = runtime.into_iter().chain(checks.proxy.map(ProxyFault::message)).collect();
+    announce_health(context, &instance);
+    APPLIED
+}
+
+pub(crate) fn set_faults(context: &mut Context<'_>, id: InstanceId, faults: &[Fault]) -> Reply {
+    if !faults.is_sorted_by(|one, next| one.kind < next.kind)
+        || faults.iter().any(|fault| fault.message.len() > FAULT_MESSAGE_BYTES)
+    {
+        return Err(Rejection::Malformed(format!("the faults of {id} are repeated, unsorted or too long")));
+    }
+    let now = context.now;
+    let instance = find(context, id)?;
+    if instance.health.faults == faults {
+        return UNCHANGED;
+    }
+    let is_reworded = instance.health.has_kinds_of(faults);
+    let was_cut_off = instance.health.fault(FaultKind::Network).is_some();
+    instance.health.faults = faults.to_vec();
+    if was_cut_off && instance.health.fault(FaultKind::Network).is_none() {
+        instance.health.network_recovered_at = Some(now);
+    }
+    instance.version += 1;
+    if is_reworded {
+        let cluster = instance.cluster.clone();
+        context.instance_changed(id, cluster, false);
+        return APPLIED;
+    }
+    instance.health.faults_changed_at = Some(now);
+    let instance = instance.clone();
+    announce_health(context, &instance);
+    APPLIED
+}
+
+fn announce_health(context: &mut Context<'_>, instance: &ContainerInstance) {
+    let faults = instance.health.fault_messages();
     let what = if faults.is_empty() {
         "is healthy again".to_owned()
     } else {
         format!("is IMPAIRED: {}", faults.join("; "))
     };
-    announce(context, &instance, &what, instance.takes_tasks());
-    context.wake_services_on(id);
+    announce(context, instance, &what, instance.takes_tasks());
+    context.wake_services_on(instance.id);
     context.wake_daemons(&instance.cluster);
-    APPLIED
 }
 
 pub(crate) fn put_attributes(context: &mut Context<'_>, puts: &[(InstanceId, Attributes)]) -> Reply {

@@ -41,6 +41,17 @@ pub enum Reason {
     },
     /// The instance has just joined, and a task of this DAEMON service must start on it first.
     AwaitsDaemon(ServiceName),
+    /// An image in the built-in registry is not built for the instance's CPU architecture.
+    ImagePlatform {
+        /// The image's repository.
+        image: String,
+        /// The image's architectures, as text.
+        built_for: String,
+        /// The instance's architecture.
+        has: String,
+    },
+    /// The task would be a load balancer's target at the address of a host that is behind NAT.
+    BehindNat,
 }
 
 /// An instance, and the reasons why it cannot run a task.
@@ -78,10 +89,12 @@ impl Reason {
             | Self::Impaired(_)
             | Self::Attribute(_)
             | Self::MemberOf(_)
+            | Self::BehindNat
             | Self::DistinctInstance
             | Self::Volume(..)
             | Self::Full(_)
             | Self::Architecture { .. }
+            | Self::ImagePlatform { .. }
             | Self::AwaitsDaemon(_) => None,
         }
     }

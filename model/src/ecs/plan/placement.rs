@@ -27,7 +27,7 @@ use crate::ecs::resource::Requirements;
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::ecs::task_definition::Facts;
 use crate::ecs::view::fargate;
-use crate::ecs::view::fit::{Conditions, InstanceLoad};
+use crate::ecs::view::fit::{Conditions, Images, InstanceLoad};
 use crate::ecs::view::launch::is_in_pool;
 use crate::state::State;
 
@@ -40,6 +40,7 @@ mod explain;
 mod ranked;
 mod reserve;
 mod share;
+mod trouble;
 
 /// The inputs of a [`Placer`].
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +55,8 @@ pub struct Request<'a> {
     pub rules: &'a PlacementRules,
     /// Required attributes and constraints of the task definition.
     pub facts: &'a Facts,
+    /// The task's images, which may be built for only some architectures.
+    pub images: Images<'a>,
     /// The existing tasks that `spread` and `distinctInstance` count.
     pub counted: CountScope<'a>,
     /// The preferred zone, whose instances rank above all others.
@@ -100,6 +103,8 @@ struct Candidate<'a> {
     foreign: u32,
     /// Whether the instance is reserved for another queued task.
     is_reserved: bool,
+    /// Whether a task of the service has just failed to start on the instance.
+    has_failed: bool,
     /// The instance's sort key for the `random` strategy; the instance with the lowest key is chosen. After a
     /// placement, only the chosen instance's key is increased, by a random amount, so the order has no pattern.
     turn: u64,
@@ -158,6 +163,7 @@ impl<'a> Placer<'a> {
                 placed: 0,
                 foreign: 0,
                 is_reserved: false,
+                has_failed: false,
                 turn: interval(request.seed, instance.id, 0),
                 staying: 0,
                 group: 0,
@@ -172,16 +178,17 @@ impl<'a> Placer<'a> {
         let mut placer = Self {
             request: *request,
             strategy: effective_strategies(&request.rules.strategy),
-            conditions: Conditions::new(request.facts, &request.rules.constraints).in_state(
-                view,
-                request.cluster,
-                service,
-                request.facts,
-            ),
+            conditions: Conditions::new(request.facts, &request.rules.constraints)
+                .with_images(view, request.images)
+                .in_state(view, request.cluster, service, request.facts),
             group: request.counted.group(),
             candidates,
             ranked: None,
         };
+        placer.avoid_faults(service);
+        if let Some(service) = service {
+            placer.avoid_failed_starts(service);
+        }
         match request.counted {
             CountScope::Service { key, leaving } => {
                 for task in view.tasks_of(key) {
@@ -261,12 +268,13 @@ impl<'a> Placer<'a> {
     }
 
     /// Places one task on an instance that the caller chose. Constraints and resources are checked, but strategies are
-    /// ignored.
+    /// ignored, and so are faults that only advise against the instance.
     pub fn place_on(&mut self, id: InstanceId, needs: &Requirements) -> Result<(), InstanceRejection> {
         let at = self
             .find(id)
             .ok_or_else(|| InstanceRejection { instance: id, reasons: vec![Reason::Missing] })?;
-        let reasons = self.conditions.reasons(&self.situation(&self.candidates[at]), needs);
+        let mut reasons = self.conditions.reasons(&self.situation(&self.candidates[at]), needs);
+        reasons.retain(|reason| !trouble::is_advice(reason));
         if !reasons.is_empty() {
             return Err(InstanceRejection { instance: id, reasons });
         }
@@ -366,7 +374,8 @@ impl<'a> Placer<'a> {
             };
         }
         let elsewhere = self.request.zone.is_some_and(|zone| zone != instance.zone());
-        Score { class: u64::from(elsewhere), ranks, tie: load_ppm(candidate), id }
+        let class = 2 * u64::from(candidate.has_failed) + u64::from(elsewhere);
+        Score { class, ranks, tie: load_ppm(candidate), id }
     }
 
     fn rejections(&self, needs: &Requirements) -> Rejections {

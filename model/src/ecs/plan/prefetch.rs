@@ -11,7 +11,7 @@ use crate::ecs::service::{Rollout, Service};
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::fargate;
-use crate::ecs::view::fit::Conditions;
+use crate::ecs::view::fit::{Conditions, Images};
 use crate::ecs::view::launch::{LaunchSettings, is_in_pool};
 use crate::state::State;
 
@@ -45,7 +45,8 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
         return None;
     }
     let definition = view.task_definition(&primary.task_definition)?;
-    let conditions = Conditions::new(&definition.facts, &service.placement.constraints);
+    let conditions = Conditions::new(&definition.facts, &service.placement.constraints)
+        .with_images(view, Images::of_service(view, service));
     let pools = LaunchSettings::of(view, service, primary.id).pools();
     let may_run = |id: &InstanceId| {
         view.instance(*id).is_some_and(|instance| {

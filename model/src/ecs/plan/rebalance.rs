@@ -32,6 +32,7 @@ use crate::ecs::service::{Deployment, Service, ServiceStatus};
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::fargate;
+use crate::ecs::view::fit::Images;
 use crate::ecs::view::launch::LaunchSettings;
 use crate::plan::{Plan, Policy};
 use crate::state::State;
@@ -277,8 +278,8 @@ impl<'a> Rebalancer<'a> {
         tasks.filter(|task| task.is_running() && view.is_reachable(task)).collect()
     }
 
-    /// Returns the earliest time for automatic rebalancing: `rebalance_after` after the most recent task start or
-    /// instance connection.
+    /// Returns the earliest time for automatic rebalancing: the time when a task last started or an instance last
+    /// connected, plus the `rebalance_after` delay.
     fn stable_at(&self, tasks: &[&Task], hosts: &mut Hosts<'a>) -> Option<Timestamp> {
         let started = tasks.iter().filter_map(|task| task.observed.started_at).max();
         let joined = hosts.last_joined(self.view, self.service);
@@ -352,6 +353,7 @@ impl<'a> Rebalancer<'a> {
             is_fargate: fargate::is_fargate_service(&self.service.spec),
             rules,
             facts: &definition.facts,
+            images: Images::of_service(self.view, self.service),
             counted: CountScope::Service { key: &self.service.key, leaving },
             zone: None,
             seed: 0,
@@ -368,8 +370,8 @@ impl<'a> Rebalancer<'a> {
 const SERVICES_PER_TURN: usize = 32;
 const TURN_MS: i64 = 5_000;
 
-/// The maximum number of instances that rebalancing tries to move a task from, for one move. The remaining instances
-/// have fewer tasks of the service.
+/// The maximum number of source instances that rebalancing tries for one move. Instances with the most tasks of the
+/// service are tried first.
 const CANDIDATES: usize = 8;
 
 /// Returns the reason why a service's settings rule out rebalancing, if they do. Source: ECS developer guide,

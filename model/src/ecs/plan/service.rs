@@ -41,9 +41,11 @@ use crate::state::State;
 
 mod alarms;
 mod backoff;
+mod causes;
 mod daemon;
 mod events;
 mod exclusive;
+mod faults;
 mod health;
 mod hooks;
 mod inventory;
@@ -123,8 +125,8 @@ struct Planner<'a, 'b> {
     service: &'a Service,
     /// The deployment whose tasks the planner keeps at the desired count.
     primary: &'a Deployment,
-    /// The deployment being rolled out. Equal to `primary`, unless a lifecycle hook still blocks its tasks from
-    /// starting.
+    /// The deployment being rolled out. It is the same as `primary`, except while a lifecycle hook blocks the new tasks
+    /// from starting.
     target: &'a Deployment,
     now: Timestamp,
     policy: &'b Policy,
@@ -185,8 +187,8 @@ impl<'a> Planner<'a, '_> {
         let counts = inventory.counts(self.service);
         let (mut texts, mut steps) = (Vec::new(), Vec::new());
         if self.stop_surplus_waiting(inventory) {
-            // End the pass here, so that the next pass counts the tasks without the queued tasks that were just
-            // stopped.
+            // Queued tasks were just stopped, so the task counts are out of date. End this pass, and let the next pass
+            // count again.
             return (texts, steps, true);
         }
         if self.primary.trouble.halted {
@@ -198,12 +200,23 @@ impl<'a> Planner<'a, '_> {
             );
             return (texts, steps, false);
         }
-        if self.awaits_predecessors(inventory, &mut texts) {
+        let is_serving =
+            |it: &LiveTask<'_>| it.disposition == Disposition::Old && it.readiness == Readiness::Healthy;
+        let replaces_healthy = self.service.desired_count > 0 && inventory.live.iter().any(is_serving);
+        let obstacle =
+            replaces_healthy.then(|| faults::start_obstacle(self.view, self.service, self.primary)).flatten();
+        let is_obstructed = obstacle.is_some();
+        texts.extend(obstacle.map(NewEvent::from));
+        if inventory.is_any_cut_off {
+            texts.push(faults::cut_off(self.service).into());
+        }
+        if self.awaits_predecessors(inventory, is_obstructed, &mut texts) {
             return (texts, steps, true);
         }
         let mut starts = counts.starts();
         if self.service.settings.at_most_one {
-            // Auto scaling may have raised the desired count above one.
+            // An `atMostOne` service never starts a second task, even if auto scaling has raised its desired count
+            // above one.
             starts.now = starts.now.min(u32::from(inventory.live.is_empty()));
         }
         if self.is_held() && self.primary.id == self.target.id {
@@ -212,14 +225,14 @@ impl<'a> Planner<'a, '_> {
             starts = Starts { now: 0, blocked: 0 };
         }
         let shortfall = self.start(inventory, starts, &mut texts, &mut steps);
-        if shortfall.is_growing {
+        if shortfall.is_growing || is_obstructed {
             let counts = Counts { min_healthy: counts.min_healthy.max(counts.desired), ..counts };
             self.stop(inventory, &counts, Starts { blocked: 0, ..starts }, shortfall.unplaced);
         } else {
             self.stop(inventory, &counts, starts, shortfall.unplaced);
         }
 
-        if self.plan.has_no_commands() && starts.blocked > 0 && inventory.is_idle() {
+        if self.plan.has_no_commands() && starts.blocked > 0 && inventory.is_idle() && !is_obstructed {
             texts.push(events::stuck(self.service).into());
         }
         (texts, steps, starts.now > 0)
@@ -303,8 +316,7 @@ impl<'a> Planner<'a, '_> {
         let interrupted: Vec<&Task> =
             interrupted.iter().filter_map(|id| self.view.task(*id)).map(AsRef::as_ref).collect();
         self.plan.stop(self.view, &interrupted, StopCode::SpotInterruption, interruption::REASON);
-        let reason = events::scaling_reason(self.primary.id);
-        push_stops(&mut self.plan, self.service, &chosen, &reason);
+        self.stop_replaced(inventory, &chosen);
 
         let mut unhealthy = Vec::new();
         self.choose(
@@ -313,7 +325,7 @@ impl<'a> Planner<'a, '_> {
             |live_task| live_task.disposition == Disposition::Unhealthy,
             &mut unhealthy,
         );
-        push_stops(&mut self.plan, self.service, &unhealthy, events::UNHEALTHY_REASON);
+        push_unhealthy_stops(&mut self.plan, self.view, self.service, &unhealthy);
     }
 
     /// Appends to `chosen` up to `count` tasks for which `fits` returns true, in scale-in order.
@@ -424,33 +436,6 @@ impl<'a> Planner<'a, '_> {
         }
     }
 
-    /// Returns a change of rollout state for an unfinished deployment without a circuit breaker: to FAILED if it cannot
-    /// succeed, or back to IN_PROGRESS if it has recovered.
-    fn rollout_state_change(
-        &self,
-        inventory: &Inventory<'_>,
-        steps: &mut Vec<RolloutStep>,
-        is_waiting: bool,
-    ) -> Option<(DeploymentId, Rollout, String)> {
-        let deployment = self.target;
-        if deployment.trouble.halted || self.service.settings.breaker.is_some() {
-            return None;
-        }
-        let reason = self.failure_reason(inventory);
-        match (deployment.rollout, reason) {
-            (Rollout::InProgress, Some(reason)) => {
-                steps.push(RolloutStep::Say(reason.clone()));
-                let text = format!("ECS deployment {} failed: {reason}", deployment.id);
-                Some((deployment.id, Rollout::Failed, text))
-            }
-            (Rollout::Failed, None) if !is_waiting && deployment.failed_tasks == 0 => {
-                let text = format!("ECS deployment {} in progress.", deployment.id);
-                Some((deployment.id, Rollout::InProgress, text))
-            }
-            (Rollout::InProgress | Rollout::Completed | Rollout::Failed, _) => None,
-        }
-    }
-
     /// For a deployment in a crash loop, returns when its tasks will have run long enough to count as stable. Otherwise
     /// returns `None`.
     fn unproven_until(&self, inventory: &Inventory<'_>) -> Option<Timestamp> {
@@ -486,6 +471,12 @@ fn push_stops(plan: &mut Plan, service: &Service, tasks: &[TaskId], reason: &str
             code: StopCode::ServiceSchedulerInitiated,
             reason: reason.to_owned(),
         }));
+    }
+}
+
+fn push_unhealthy_stops(plan: &mut Plan, view: &State, service: &Service, tasks: &[TaskId]) {
+    for (reason, tasks) in causes::unhealthy_stops(view, service, tasks) {
+        push_stops(plan, service, &tasks, &reason);
     }
 }
 

@@ -7,10 +7,11 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::core::id::{ClusterName, InstanceId, ServiceName};
-use crate::ec2::network::VPC_CAPABILITY;
+use crate::ec2::network::{BEHIND_NAT, TASK_ENI, VPC_CAPABILITY};
 use crate::ec2::view::subnet;
 use crate::ecs::attribute::{CPU_ARCHITECTURE, Expression, expression};
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use crate::ecs::instance_health::Impairment;
 use crate::ecs::lease;
 use crate::ecs::limits::TASKS_PER_INSTANCE;
 use crate::ecs::placement::Constraint;
@@ -21,13 +22,21 @@ use crate::ecs::task::Task;
 use crate::ecs::task_definition::Facts;
 use crate::state::State;
 use crate::volume;
+use crate::volume::obstacle::Obstacle;
 use crate::volume::view::placement::Pins;
+
+mod images;
+
+use images::BuiltImage;
+pub use images::Images;
 
 /// The conditions that an instance must meet to run a task. Built once from the task's definition and placement rules,
 /// then checked against many instances.
 pub struct Conditions<'a> {
     attributes: &'a [String],
     architecture: Option<&'a str>,
+    /// The images that must be built for the instance's architecture.
+    images: Vec<BuiltImage>,
     /// The `memberOf` expressions, as text and parsed. An expression that fails to parse (`None`) matches no instance.
     expressions: Vec<(&'a str, Option<Expression>)>,
     /// The instance must be in one of these subnets. An empty list allows any instance.
@@ -35,6 +44,10 @@ pub struct Conditions<'a> {
     distinct_instance: bool,
     volumes: Pins,
     needs_fencing: bool,
+    /// Set if faults of starts exclude an instance. If it is true, so do faults of the network.
+    rejects_faults: Option<bool>,
+    /// Whether load balancers connect to the task at its host's address, which is outside the task network.
+    is_host_target: bool,
 }
 
 /// A container instance that is a candidate for placement, and its current load.
@@ -52,7 +65,8 @@ pub struct InstanceLoad<'a> {
     /// The task group of the tasks that the current plan has already placed on the instance, if any. Those tasks are
     /// not in the replicated state yet.
     pub placed_group: Option<&'a str>,
-    /// A DAEMON service whose task must be placed on the instance before other tasks.
+    /// A DAEMON service that is waiting to place its task on this instance, if any. That task must be placed before
+    /// other tasks.
     pub awaited_daemon: Option<&'a ServiceName>,
 }
 
@@ -64,11 +78,14 @@ impl<'a> Conditions<'a> {
         let mut conditions = Self {
             attributes: &facts.required_attributes,
             architecture: facts.cpu_architecture.as_deref(),
+            images: Vec::new(),
             expressions: Vec::new(),
             subnets: &[],
             distinct_instance: false,
             volumes: Pins::default(),
             needs_fencing: false,
+            rejects_faults: None,
+            is_host_target: false,
         };
         for constraint in facts.constraints.iter().chain(constraints) {
             match constraint {
@@ -92,13 +109,42 @@ impl<'a> Conditions<'a> {
         facts: &Facts,
     ) -> Self {
         let volumes = Pins::new(view, cluster, service, &volume::view::claims(view, service, facts));
-        Self { volumes, needs_fencing: service.is_some_and(|service| service.settings.at_most_one), ..self }
+        let is_host_target = service.is_some_and(|service| !service.spec.load_balancers.is_empty())
+            && !facts.required_attributes.iter().any(|name| name == TASK_ENI);
+        Self {
+            volumes,
+            is_host_target,
+            needs_fencing: service.is_some_and(|service| service.settings.at_most_one),
+            ..self
+        }
+    }
+
+    /// Adds the condition that the task's images in the built-in registry are built for the instance's architecture. A
+    /// `runtimePlatform` in the task definition replaces this condition.
+    pub fn with_images(self, view: &State, images: Images<'_>) -> Self {
+        if self.architecture.is_some() { self } else { Self { images: images.look_up(view), ..self } }
     }
 
     /// Records that a task was placed on `instance`. Returns whether the placement bound the task's volumes to that
     /// instance, in which case further tasks fit nowhere else.
     pub fn placed_on(&mut self, instance: InstanceId) -> bool {
         self.volumes.bind(instance)
+    }
+
+    /// Makes a fault of starts exclude an instance, and also a fault of the network if the task `uses_network`. Only the
+    /// placer decides this, because it depends on the other instances.
+    pub(crate) fn reject_faulty_hosts(&mut self, uses_network: bool) {
+        self.rejects_faults = Some(uses_network);
+    }
+
+    /// Returns whether the instance is in the wrong place for the task: its volumes are elsewhere, or load balancers
+    /// could not connect to it there.
+    pub(crate) fn is_misplaced_on(&self, instance: &ContainerInstance) -> bool {
+        (self.is_host_target && instance.attributes.has(BEHIND_NAT))
+            || self
+                .volumes
+                .obstacles(instance)
+                .any(|(_, obstacle)| matches!(obstacle, Obstacle::Elsewhere(_)))
     }
 
     /// Returns whether each task must run on a different instance (`distinctInstance`).
@@ -137,9 +183,25 @@ impl<'a> Conditions<'a> {
         let situation = InstanceLoad::of(view, instance);
         self.attributes.iter().all(|name| instance.has_attribute(name))
             && self.architecture.is_none_or(|needed| instance.attribute(CPU_ARCHITECTURE) == Some(needed))
+            && self.image_obstacle(instance).is_none()
             && self.expressions.iter().all(|(_, expression)| holds(expression.as_ref(), &situation))
             && self.is_in_subnets(&situation)
             && !self.lacks_vpcs(&situation)
+    }
+
+    /// Returns the first image that is not built for the instance's architecture, as a reason.
+    fn image_obstacle(&self, instance: &ContainerInstance) -> Option<Reason> {
+        if self.images.is_empty() {
+            return None;
+        }
+        let has = instance.attribute(CPU_ARCHITECTURE)?;
+        let image = self.images.iter().find(|image| image.excludes(has))?;
+        let built_for: Vec<&str> = image.architectures.iter().map(String::as_str).collect();
+        Some(Reason::ImagePlatform {
+            image: image.name.clone(),
+            built_for: built_for.join(" and "),
+            has: has.to_owned(),
+        })
     }
 
     /// Returns whether the task needs a user-created VPC, which the instance's agent is too old to isolate.
@@ -169,14 +231,20 @@ impl<'a> Conditions<'a> {
         }
         if !instance.has_agent() {
             refuse(Reason::Disconnected)?;
-        } else if let Some(impairment) = instance.health.checks.impairment() {
+        } else if let Some(impairment) = instance.health.impairment() {
             refuse(Reason::Impaired(impairment))?;
+        } else if let Some(kind) = self.rejects_faults.and_then(|network| instance.health.deterrent(network))
+        {
+            refuse(Reason::Impaired(Impairment::Fault(kind)))?;
         }
         for name in self.attributes.iter().filter(|name| !instance.has_attribute(name)) {
             refuse(Reason::Attribute(name.clone()))?;
         }
         if self.needs_fencing && !instance.has_attribute(lease::CAPABILITY) {
             refuse(Reason::Attribute(lease::CAPABILITY.to_owned()))?;
+        }
+        if self.is_host_target && instance.attributes.has(BEHIND_NAT) {
+            refuse(Reason::BehindNat)?;
         }
         for (name, obstacle) in self.volumes.obstacles(instance) {
             refuse(Reason::Volume(name.to_owned(), obstacle))?;
@@ -186,6 +254,9 @@ impl<'a> Conditions<'a> {
             if has != needed {
                 refuse(Reason::Architecture { needed: needed.to_owned(), has: has.to_owned() })?;
             }
+        }
+        if let Some(reason) = self.image_obstacle(instance) {
+            refuse(reason)?;
         }
         if let Err(shortages) = fits(needs, &instance.capacity, instance_load.reserved) {
             for shortage in shortages {

@@ -82,8 +82,7 @@ fn progress(task: &Task) -> impl PartialEq {
 }
 
 fn instance_event(before: &ContainerInstance, after: &ContainerInstance) -> Option<&'static str> {
-    let is_impaired =
-        |it: &ContainerInstance| it.health.checks.is_runtime_impaired || it.health.checks.proxy.is_some();
+    let is_impaired = |it: &ContainerInstance| it.health.is_impaired();
     Some(if before.status != after.status {
         match after.status {
             InstanceStatus::Active => "ACTIVATED",

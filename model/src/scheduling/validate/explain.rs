@@ -20,6 +20,7 @@ use crate::ecs::task::{DesiredStatus, Owner, Task, TaskStatus};
 use crate::ecs::task_definition::Facts;
 use crate::ecs::validate::task;
 use crate::ecs::view::capacity_provider::{CapacitySource, rules_of, strategy_hint};
+use crate::ecs::view::fit::Images;
 use crate::ecs::view::launch::LaunchSettings;
 use crate::ecs::view::task_count::{self, TaskCounts};
 use crate::ecs::view::{fargate, name};
@@ -153,6 +154,7 @@ fn of_task(view: &State, task: &Task, now: Timestamp) -> Result<Explanation, Api
                 is_fargate: fargate::is_fargate_task(task),
                 rules: task.scheduling.rules.as_deref().unwrap_or(&none),
                 facts,
+                images: Images::of_task(view, task),
                 counted: CountScope::Group(&task.group),
                 zone: None,
                 seed: 0,
@@ -290,6 +292,7 @@ fn for_service(
         is_fargate,
         rules,
         facts,
+        images: Images::of_service(view, service),
         counted: CountScope::Service { key: &service.key, leaving: &leaving },
         zone: None,
         seed: 0,

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::agent::v1 as pb;
 
-use super::{Fleet, NetworkUpdate, Vpcs};
+use super::{Fleet, NetworkUpdate, Place, Vpcs};
 use crate::core::checksum::hash;
 use crate::core::id::{InstanceId, Region};
-use crate::ec2::network::{Addressing, InstanceNetwork};
+use crate::ec2::network::Addressing;
 
 const OWN: &str = "own";
 const PEERS: &str = "peers";
@@ -22,9 +22,10 @@ const GROUP: &str = "g/";
 /// prefix followed by those digits.
 const TASKS: &str = "t/";
 
-pub(super) fn hash_of_place(instance_network: &InstanceNetwork) -> u64 {
+pub(super) fn hash_of_place(place: &Place) -> u64 {
+    let (instance_network, nat) = (&place.network, if place.behind_nat { " nat" } else { "" });
     let key = instance_network.public_key.map(|key| key.to_string()).unwrap_or_default();
-    hash(format!("{} {} {key}", instance_network.block, instance_network.address).as_bytes())
+    hash(format!("{} {} {key}{nat}", instance_network.block, instance_network.address).as_bytes())
 }
 
 // === impl Fleet ===

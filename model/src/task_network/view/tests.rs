@@ -238,7 +238,7 @@ proptest! {
         seeds in proptest::collection::vec(any::<u64>(), 1..120),
         encrypted in any::<bool>(),
     ) {
-        let addressing = Addressing { encrypted, ..Addressing::DEFAULT };
+        let addressing = Addressing { encrypted, ..Addressing::ORIGINAL };
         let mut world = World::new();
         let mut fleet = Fleet::new(addressing);
         let mut agents: BTreeMap<InstanceId, Agent> = BTreeMap::new();
@@ -269,8 +269,8 @@ proptest! {
                 }
                 if let Some(whole) = expected.snapshot(None, id) {
                     prop_assert_eq!(agent.network.clone().map(sorted), Some(sorted(whole)));
-                    // An agent that reconnects immediately is sent nothing again, except for the digest of the peer
-                    // hosts that it cannot reach.
+                    // An up-to-date agent that reconnects receives no data twice. The only exception is the digest of
+                    // the peer list, if the agent cannot reach other hosts.
                     let digests = agent.network.clone().unwrap_or_default().digests;
                     let Some(NetworkUpdate::Delta(again)) = expected.resume(&digests, None, id) else { panic!("whole") };
                     prop_assert!(again.digests.keys().all(|part| part == "peers"), "{again:?}");
@@ -290,14 +290,14 @@ fn agent_peers_are_the_other_instances_with_address_blocks() {
     world.register_instance(1, 1, 0);
     world.register_instance(2, 2, 0);
     world.machine.register(fixture::instance(3, "a", 1024, 1024));
-    let fleet = Fleet::of(&world.machine.state, Addressing::DEFAULT);
+    let fleet = Fleet::of(&world.machine.state, Addressing::ORIGINAL);
     let reported = fleet.snapshot(None, id(1)).expect("the instance has an address block");
     assert_eq!((reported.range.as_str(), reported.block.as_str()), ("100.64.0.0/10", "100.64.1.0/24"));
     let peers: Vec<_> = reported.peers.iter().map(|peer| (&*peer.block, &*peer.address)).collect();
     assert_eq!(peers, [("100.64.2.0/24", "10.0.0.2")]);
     assert!(fleet.snapshot(None, id(3)).is_none(), "its tasks have no addresses");
     world.machine.must_apply(Command::DeregisterInstance { id: id(2), force: false });
-    let fewer = Fleet::of(&world.machine.state, Addressing::DEFAULT);
+    let fewer = Fleet::of(&world.machine.state, Addressing::ORIGINAL);
     let gone = pb::FleetNetworkDelta {
         generation: fewer.revision,
         gone_peers: vec!["100.64.2.0/24".to_owned()],
@@ -312,7 +312,7 @@ fn only_instances_with_keys_are_peers_on_an_encrypted_network() {
     for (number, key) in [(1, 1), (2, 2), (3, 0)] {
         world.register_instance(number, u8::try_from(number).unwrap(), key);
     }
-    let encrypted = Fleet::of(&world.machine.state, Addressing { encrypted: true, ..Addressing::DEFAULT });
+    let encrypted = Fleet::of(&world.machine.state, Addressing { encrypted: true, ..Addressing::ORIGINAL });
     let reported = encrypted.snapshot(None, id(1)).expect("the instance has an address block");
     let peers: Vec<_> = reported.peers.iter().map(|peer| (&*peer.address, &*peer.public_key)).collect();
     assert_eq!(
@@ -324,7 +324,7 @@ fn only_instances_with_keys_are_peers_on_an_encrypted_network() {
         (reported.encrypted, reported.peers, reported.block),
         (true, Vec::new(), "100.64.3.0/24".to_owned())
     );
-    let open = Fleet::of(&world.machine.state, Addressing::DEFAULT)
+    let open = Fleet::of(&world.machine.state, Addressing::ORIGINAL)
         .snapshot(None, id(1))
         .expect("the instance has an address block");
     assert!(open.peers.len() == 2 && open.peers.iter().all(|peer| peer.public_key.is_empty()));
@@ -335,10 +335,10 @@ fn changes_that_do_not_affect_the_network_send_no_update() {
     let mut world = World::new();
     world.register_instance(1, 1, 0);
     world.register_instance(2, 2, 0);
-    let before = Fleet::of(&world.machine.state, Addressing::DEFAULT);
+    let before = Fleet::of(&world.machine.state, Addressing::ORIGINAL);
     world.machine.must_apply(Command::SetInstanceConnected { id: id(2), connected: false });
     world.put_group(1, 0);
-    let after = Fleet::of(&world.machine.state, Addressing::DEFAULT);
+    let after = Fleet::of(&world.machine.state, Addressing::ORIGINAL);
     assert_eq!(
         after.update_since(&before, None, id(1)),
         None,
@@ -362,7 +362,7 @@ fn load_balancer_security_group_contains_all_hosts() {
     };
     world.apply(Command::Elb(crate::elbv2::Command::PutBalancer(Box::new(balancer))));
     world.start(1, &[2]);
-    let fleet = Fleet::of(&world.machine.state, Addressing::DEFAULT);
+    let fleet = Fleet::of(&world.machine.state, Addressing::ORIGINAL);
     let reported = fleet.snapshot(None, InstanceId::new(1)).expect("the instance has an address block");
     let door = reported
         .security_groups
@@ -370,4 +370,21 @@ fn load_balancer_security_group_contains_all_hosts() {
         .find(|group| group.group_id == "sg-1")
         .expect("a rule refers to sg-1, so the agent receives it");
     assert_eq!(door.members, ["10.0.0.1", "10.0.0.2", "100.64.1.0", "100.64.2.0"]);
+}
+
+#[test]
+fn agents_learn_which_hosts_are_behind_nat() {
+    let mut world = World::new();
+    world.register_instance(1, 1, 1);
+    world.register_instance(2, 2, 2);
+    let before = Fleet::of(&world.machine.state, Addressing::ORIGINAL);
+    let known = world.machine.state.instance(id(2)).expect("it is registered");
+    let mut offer = crate::ecs::container_instance::ContainerInstance::clone(known);
+    offer.attributes.put(BEHIND_NAT, None);
+    world.machine.must_apply(Command::RegisterInstance(Box::new(offer)));
+    let after = Fleet::of(&world.machine.state, Addressing::ORIGINAL);
+    let update = |number| after.update_since(&before, None, id(number));
+    assert!(matches!(update(1), Some(NetworkUpdate::Delta(delta)) if delta.peers[0].behind_nat));
+    assert!(matches!(update(2), Some(NetworkUpdate::Full(whole)) if whole.behind_nat));
+    assert_ne!(before.places_checksum, after.places_checksum);
 }

@@ -10,7 +10,7 @@ use crate::ecs::placement::rejection::Reason;
 use crate::ecs::resource::Requirements;
 use crate::ecs::service::Service;
 use crate::ecs::task_definition::Facts;
-use crate::ecs::view::fit::{Conditions, InstanceLoad};
+use crate::ecs::view::fit::{Conditions, Images, InstanceLoad};
 use crate::state::State;
 use crate::volume::{CAPABILITY, view};
 
@@ -71,18 +71,28 @@ impl<'a> Targets<'a> {
         services: &[&Service],
     ) -> Result<Requirements, Reason> {
         let mut held = self.reserved.get(&instance.id).unwrap_or(&instance.held).clone();
-        let mut add = |facts: &Facts, constraints| {
+        let mut add = |facts: &Facts, constraints, images: Images<'_>| {
             let needs = facts.requirements();
             let situation = InstanceLoad { reserved: &held, ..InstanceLoad::of(self.view, instance) };
-            let reason = Conditions::new(facts, constraints).first_reason(&situation, &needs);
+            let reason = Conditions::new(facts, constraints)
+                .with_images(self.view, images)
+                .first_reason(&situation, &needs);
             held.add(&needs);
             reason.map_or(Ok(()), Err)
         };
-        add(&Facts { required_attributes: vec![CAPABILITY.to_owned()], ..Facts::default() }, &[][..])?;
+        add(
+            &Facts { required_attributes: vec![CAPABILITY.to_owned()], ..Facts::default() },
+            &[][..],
+            Images::default(),
+        )?;
         for service in services {
             let Some(definition) = self.view.task_definition(&service.task_definition) else { continue };
             for _ in 0..service.desired_count {
-                add(&definition.facts, &service.placement.constraints[..])?;
+                add(
+                    &definition.facts,
+                    &service.placement.constraints[..],
+                    Images::of_service(self.view, service),
+                )?;
             }
         }
         Ok(held)

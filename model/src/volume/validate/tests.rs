@@ -11,6 +11,7 @@ use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, Ids, InstanceId};
 use crate::ecs::command::SetInstanceStatus;
 use crate::ecs::container_instance::InstanceStatus;
+use crate::ecs::instance_health::{Fault, FaultKind};
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::ecs::{self, lease};
 use crate::fixture::{self, Machine, SeededRng, service_key};
@@ -272,6 +273,22 @@ fn volumes_mounted_by_one_task_are_bound_and_moved_together() {
     cluster.run();
     assert_ne!(cluster.only("web").instance, from);
     assert_eq!(cluster.live("db")[2].instance, cluster.only("web").instance);
+}
+
+#[test]
+fn a_writer_is_not_stopped_for_a_deployment_while_its_host_cannot_start_the_next() {
+    for kind in [FaultKind::Disk, FaultKind::Starts] {
+        let mut cluster = Cluster::with_database();
+        let old = cluster.only("db");
+        cluster.machine.must_apply(Command::SetInstanceFaults(old.instance, vec![Fault::new(kind, "cure")]));
+        cluster.deploy("db", &[("rows", true)]);
+        cluster.run();
+        assert_eq!((cluster.only("db").id, cluster.only("db").desired), (old.id, DesiredStatus::Running));
+        assert!(cluster.events("db").contains("is IMPAIRED: cure"), "{}", cluster.events("db"));
+        cluster.machine.must_apply(Command::SetInstanceFaults(old.instance, Vec::new()));
+        cluster.run();
+        assert_ne!(cluster.only("db").id, old.id);
+    }
 }
 
 #[test]

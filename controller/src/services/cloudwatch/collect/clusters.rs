@@ -28,6 +28,7 @@ impl Points {
             let tasks = ended.of_cluster(&self.region, &cluster.name);
             let tasks: Vec<&Tally> = tasks.into_iter().map(|(_, tally)| tally).collect();
             self.add_instances(view, cluster, &tasks);
+            self.add_host_usage(view, cluster, ended);
         }
     }
 

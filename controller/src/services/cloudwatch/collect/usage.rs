@@ -183,7 +183,7 @@ impl Tally {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "byte counts are below 2^53")]
-fn number(bytes: u64) -> f64 {
+pub(super) fn number(bytes: u64) -> f64 {
     bytes as f64
 }
 

@@ -133,13 +133,19 @@ fn health(instance: &ContainerInstance) -> pb::ContainerInstanceHealthStatus {
         None => result(kind, State::Ok, None, at),
     };
     let connectivity = if instance.has_agent() { State::Ok } else { State::Impaired };
-    let health = instance.health;
-    let runtime = health.checks.is_runtime_impaired.then_some(Impairment::Runtime.message());
+    let health = &instance.health;
+    // ECS has no check types for the network, starts or disks. All three are part of running containers.
+    let hang = health.checks.is_runtime_impaired.then_some(Impairment::Runtime.message());
+    let faults: Vec<&str> =
+        hang.into_iter().chain(health.faults.iter().map(|it| it.message.as_str())).collect();
+    let faults = faults.join("; ");
+    let runtime = (!faults.is_empty()).then_some(faults.as_str());
+    let runtime_changed_at = health.runtime_changed_at.max(health.faults_changed_at);
     let mut details = vec![
         result(Type::AgentConnectivity, connectivity, None, agent_changed_at),
-        check(Type::ContainerRuntime, runtime, health.runtime_changed_at.unwrap_or(instance.registered_at)),
+        check(Type::ContainerRuntime, runtime, runtime_changed_at.unwrap_or(instance.registered_at)),
     ];
-    // ECS has no instance health check type for a proxy, and `DAEMON` is the closest.
+    // Report the proxy's health under the check type `DAEMON`, the closest match, because ECS has no type for a proxy.
     let proxy = health.checks.proxy.map(ProxyFault::message);
     details.extend(health.proxy_changed_at.map(|at| check(Type::Daemon, proxy, at)));
     let overall =
@@ -150,10 +156,10 @@ fn health(instance: &ContainerInstance) -> pb::ContainerInstanceHealthStatus {
 // === impl Include ===
 
 impl Include {
-    /// The fields in the response to a call that registered or changed an instance.
+    /// The optional fields that are included in the response to registering or changing a container instance.
     pub(crate) const ECHO: Self = Self { health: false, tags: true };
 
-    /// Creates the selection from a request's `include` list.
+    /// Selects the optional container instance fields that a request's `include` list names.
     pub(crate) fn new(fields: &[ContainerInstanceField]) -> Self {
         Self {
             health: fields.contains(&ContainerInstanceField::ContainerInstanceHealth),

@@ -101,10 +101,10 @@ fn conflicting_cidrs_give_no_addresses_and_old_agents_get_no_vpc_task() {
 #[test]
 fn a_host_is_sent_a_vpcs_tasks_only_while_it_runs_one() {
     let (mut machine, host) = (machine(), InstanceId::new(2));
-    let mut reported = Fleet::of(&machine.state, Addressing::DEFAULT);
+    let mut reported = Fleet::of(&machine.state, Addressing::ORIGINAL);
     let mut known = reported.snapshot(None, host).expect("the host has an address block");
     let mut heard = |machine: &Machine| {
-        let now = Fleet::of(&machine.state, Addressing::DEFAULT);
+        let now = Fleet::of(&machine.state, Addressing::ORIGINAL);
         if let Some(NetworkUpdate::Delta(delta)) = now.update_since(&reported, None, host) {
             merge(&mut known, delta);
         }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
+use crate::ec2::network::TASK_ENI;
 use crate::ecs::limits::REJECTION_GROUPS;
 use crate::ecs::placement::rejection::{InstanceRejection, PlacementFailure, Reason};
 use crate::ecs::resource::Shortage;
@@ -221,9 +222,10 @@ impl Reason {
             Self::Missing => "MISSING",
             Self::NotActive(_) => "INACTIVE",
             Self::Disconnected | Self::Impaired(_) => "AGENT",
-            Self::Attribute(_) | Self::Architecture { .. } => "ATTRIBUTE",
+            Self::Attribute(_) | Self::Architecture { .. } | Self::ImagePlatform { .. } => "ATTRIBUTE",
             Self::MemberOf(_) => "MemberOf placement constraint unsatisfied.",
             Self::DistinctInstance => "DistinctInstance placement constraint unsatisfied.",
+            Self::BehindNat => "ATTRIBUTE",
             Self::Full(_) => "RESOURCE:TASKS",
             Self::Volume(..) => "VOLUME",
             Self::Short(Shortage::Cpu { .. }) => "RESOURCE:CPU",
@@ -243,10 +245,13 @@ impl Reason {
             Self::NotActive(status) => status.as_str().to_owned(),
             Self::Disconnected => "agent not connected".to_owned(),
             Self::Impaired(impairment) => impairment.message().to_owned(),
+            Self::Attribute(name) if name == TASK_ENI => "no task network".to_owned(),
             Self::Attribute(name) => format!("attribute {name} missing"),
             Self::Architecture { needed, .. } => format!("not {needed}"),
+            Self::ImagePlatform { image, has, .. } => format!("image {image} not built for {has}"),
             Self::MemberOf(expression) => format!("memberOf {expression}"),
             Self::DistinctInstance => "distinctInstance".to_owned(),
+            Self::BehindNat => "behind NAT".to_owned(),
             Self::Full(_) => "number of tasks".to_owned(),
             Self::Volume(name, obstacle) => obstacle.summary(name),
             Self::Short(Shortage::Cpu { .. }) => "cpu".to_owned(),
@@ -265,11 +270,14 @@ impl Reason {
             Self::NotActive(_) => "encountered error \"INACTIVE\"",
             Self::Disconnected => "doesn't have the agent connected",
             Self::Impaired(_) => "has the health status IMPAIRED",
-            Self::Attribute(_) | Self::Architecture { .. } => "is missing an attribute required by your task",
+            Self::Attribute(_) | Self::Architecture { .. } | Self::ImagePlatform { .. } => {
+                "is missing an attribute required by your task"
+            }
             Self::MemberOf(_) => "encountered error \"MemberOf placement constraint unsatisfied.\"",
             Self::DistinctInstance => {
                 "encountered error \"DistinctInstance placement constraint unsatisfied.\""
             }
+            Self::BehindNat => "is behind NAT, where load balancers reach only awsvpc tasks",
             Self::Full(_) => "encountered error \"RESOURCE:TASKS\"",
             Self::Volume(..) => "cannot provide a volume required by your task",
             Self::Short(Shortage::Cpu { .. }) => "has insufficient CPU units available",
@@ -290,12 +298,20 @@ impl Reason {
             Self::NotActive(status) => format!("the container instance is {}", status.as_str()),
             Self::Disconnected => "its agent is not connected".to_owned(),
             Self::Impaired(impairment) => format!("it is IMPAIRED: {}", impairment.message()),
+            Self::Attribute(name) if name == TASK_ENI => format!(
+                "it cannot give a task its own IP address, which network mode awsvpc needs (attribute {name} is \
+                 missing). Only one agent on a machine can, as root and with nftables; its log has the cause"
+            ),
             Self::Attribute(name) => format!("attribute {name} is missing"),
             Self::MemberOf(expression) => format!("memberOf {expression} is not satisfied"),
             Self::DistinctInstance => "it already has a task of this group".to_owned(),
+            Self::BehindNat => "it is behind NAT, where load balancers reach only awsvpc tasks".to_owned(),
             Self::Full(tasks) => format!("it has reached its limit of {tasks} tasks"),
             Self::Volume(name, obstacle) => obstacle.detail(name),
             Self::Short(shortage) => shortage.to_string(),
+            Self::ImagePlatform { image, built_for, has } => {
+                format!("the image {image} is built only for {built_for}, but the instance is {has}")
+            }
             Self::Architecture { needed, has } if has.is_empty() => {
                 format!("the task requires {needed}, but the instance reports no architecture")
             }
@@ -313,12 +329,15 @@ impl Reason {
     fn severity(&self) -> u8 {
         match self {
             Self::DistinctInstance | Self::Full(_) | Self::Short(_) | Self::AwaitsDaemon(_) => 0,
-            Self::Attribute(_) | Self::MemberOf(_) | Self::Architecture { .. } => 1,
+            Self::Attribute(_)
+            | Self::MemberOf(_)
+            | Self::Architecture { .. }
+            | Self::ImagePlatform { .. } => 1,
             Self::Disconnected | Self::Impaired(_) => 2,
-            Self::NotActive(_) => 3,
+            Self::NotActive(_) | Self::BehindNat => 3,
             Self::Missing => 4,
-            // Rank the hosts without the volume last, so that the volume's own host is the closest match whatever its
-            // state.
+            // Rank the hosts without the volume last, so that the host with the volume is reported as the closest
+            // match, even if that host is unavailable.
             Self::Volume(_, Obstacle::Elsewhere(_)) => 5,
             Self::Volume(..) => 0,
         }
@@ -339,9 +358,11 @@ impl Reason {
             | Self::Impaired(_)
             | Self::Attribute(_)
             | Self::MemberOf(_)
+            | Self::BehindNat
             | Self::DistinctInstance
             | Self::Volume(..)
             | Self::Architecture { .. }
+            | Self::ImagePlatform { .. }
             | Self::AwaitsDaemon(_)
             | Self::Full(_) => 0,
         }

@@ -15,7 +15,7 @@ use crate::core::id::{ClusterName, InstanceId, ServiceKey};
 use crate::ecs::resource::{Requirements, fits};
 use crate::ecs::service::Service;
 use crate::ecs::task::DesiredStatus;
-use crate::ecs::view::fit::Conditions;
+use crate::ecs::view::fit::{Conditions, Images};
 use crate::state::State;
 
 /// Reserves the capacity that the cluster's daemon services need on each candidate instance.
@@ -47,7 +47,8 @@ fn await_critical<'a>(view: &'a State, daemon: &'a Service, candidates: &mut [Ca
         return;
     }
     let Some(definition) = view.task_definition(&daemon.task_definition) else { return };
-    let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints);
+    let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints)
+        .with_images(view, Images::of_service(view, daemon));
     let running = view.tasks_of(&daemon.key).filter(|task| task.is_running());
     let covered: BTreeSet<InstanceId> = running.map(|task| task.instance).collect();
     for candidate in candidates {
@@ -77,7 +78,8 @@ fn claim<'a>(view: &'a State, daemon: &'a Service, others_wait: bool, candidates
     let Some(primary) = daemon.primary() else { return };
     let Some(definition) = view.task_definition(&primary.task_definition) else { return };
     let needs = definition.facts.requirements();
-    let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints);
+    let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints)
+        .with_images(view, Images::of_service(view, daemon));
     // A halted deployment starts no tasks, so other tasks would wait for this daemon for ever.
     let is_coming = !primary.trouble.halted;
     let mut on: BTreeMap<InstanceId, DaemonUsage> = BTreeMap::new();

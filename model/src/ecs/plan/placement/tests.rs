@@ -313,7 +313,7 @@ impl Case {
 
 fn is_true(reason: &Reason, instance: &ContainerInstance, needs: &Requirements) -> bool {
     match reason {
-        Reason::Missing => false,
+        Reason::Missing | Reason::ImagePlatform { .. } | Reason::BehindNat => false,
         Reason::NotActive(status) => *status == instance.status && *status != InstanceStatus::Active,
         Reason::Disconnected => !instance.connected,
         Reason::Impaired(_) => instance.health.checks.impairment().is_some(),
@@ -355,6 +355,7 @@ proptest! {
             is_fargate: false,
             rules: &case.rules,
             facts: &definitions[0].facts,
+            images: Default::default(),
             counted,
             zone: case.zone,
             seed: SEED,

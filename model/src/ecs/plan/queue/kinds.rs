@@ -10,6 +10,7 @@ use crate::ecs::resource::Requirements;
 use crate::ecs::task::{Owner, Task};
 use crate::ecs::view::capacity_provider::CapacitySource;
 use crate::ecs::view::fargate;
+use crate::ecs::view::fit::Images;
 use crate::state::State;
 
 /// The queued tasks seen so far in a planning pass, grouped into kinds with identical placement needs. Each kind has
@@ -113,6 +114,7 @@ impl<'a> Placers<'a> {
             is_fargate: fargate::is_fargate_task(task),
             rules,
             facts,
+            images: Images::of_task(self.view, task),
             counted: CountScope::Group(&task.group),
             zone: None,
             seed: self.seed,

@@ -14,12 +14,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::health::{HealthEvaluator, Readiness, started_at};
 use super::inventory::is_crash_of_last_round;
 use super::start::{PlacementResult, Template};
-use super::{PLACEMENT_RETRY, backoff, completed, events, placement_failure, push_stops};
+use super::{
+    PLACEMENT_RETRY, backoff, completed, events, placement_failure, push_stops, push_unhealthy_stops,
+};
 use crate::command::Command;
 use crate::core::id::{DeploymentId, Ids, InstanceId, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
@@ -28,6 +29,7 @@ use crate::ecs::capacity_provider::ATTRIBUTE;
 use crate::ecs::command::{AdvanceService, RolloutStep, StartTasks};
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::daemon::Settings;
+use crate::ecs::instance_health::FaultKind;
 use crate::ecs::placement::rejection::InstanceRejection;
 use crate::ecs::placement::{Decision, DecisionMethod, PlacementRules};
 use crate::ecs::plan::gpu;
@@ -35,7 +37,7 @@ use crate::ecs::plan::placement::{CountScope, Placer, Rejections, Request};
 use crate::ecs::service::{Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceAction};
 use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
 use crate::ecs::task_definition::TaskDefinition;
-use crate::ecs::view::fit::Conditions;
+use crate::ecs::view::fit::{Conditions, Images};
 use crate::ecs::view::launch;
 use crate::plan::{Plan, Policy};
 use crate::state::State;
@@ -124,17 +126,32 @@ struct InstanceTasks<'a> {
 // === impl Planner ===
 
 impl<'a> Planner<'a> {
+    fn images(&self) -> Images<'a> {
+        Images::of_deployment(self.view, self.service, self.primary)
+    }
+
     fn inventory(&mut self) -> DaemonInventory {
         let mut survey = DaemonInventory::default();
         let mut by_instance = self.tasks(&mut survey);
-        let conditions = Conditions::new(&self.definition.facts, &self.service.placement.constraints);
+        let (facts, constraints) = (&self.definition.facts, &self.service.placement.constraints);
+        let any_image = Conditions::new(facts, constraints);
+        let own_images = Conditions::new(facts, constraints).with_images(self.view, self.images());
+        let can_run = self.view.instances_in(&self.service.key.cluster).any(|instance| {
+            instance.status == InstanceStatus::Active && own_images.match_instance(self.view, instance)
+        });
         for instance in self.view.instances_in(&self.service.key.cluster) {
             let here = by_instance.remove(&instance.id).unwrap_or_default();
+            // A tag that moves to another architecture must not stop a task that runs. Images that suit no instance
+            // are left to the placer, which reports them, so that the deployment does not succeed without tasks.
+            let conditions = if can_run && here.current.is_empty() { &own_images } else { &any_image };
+            let is_impaired = instance.health.impairment().is_some()
+                || (instance.health.fault(FaultKind::Starts).is_some()
+                    && here.wanted().any(Task::is_running));
             match instance.status {
                 InstanceStatus::Active if !instance.connected => {}
                 // No replacement could start on an impaired instance, so its running task is kept until the instance
                 // recovers.
-                InstanceStatus::Active if instance.health.checks.impairment().is_some() => {
+                InstanceStatus::Active if is_impaired => {
                     let running = u32::from(here.wanted().any(Task::is_running));
                     survey.matching += running;
                     survey.healthy += running;
@@ -154,10 +171,7 @@ impl<'a> Planner<'a> {
 
     /// Groups the service's unstopped tasks by instance, and records their deployments and recent crashes in `survey`.
     fn tasks(&mut self, daemon_inventory: &mut DaemonInventory) -> BTreeMap<InstanceId, InstanceTasks<'a>> {
-        let grace = self.service.spec.health_check_grace_period_seconds.unwrap_or(0);
-        let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
-        let examination =
-            HealthEvaluator { now: self.now, policy: self.policy, grace, service: self.service };
+        let examination = HealthEvaluator::new(self.view, self.service, self.now, self.policy);
         let view = self.view;
         let mut by_instance: BTreeMap<InstanceId, InstanceTasks<'a>> = BTreeMap::new();
         for task in view.tasks_of(&self.service.key) {
@@ -251,6 +265,7 @@ impl<'a> Planner<'a> {
             is_fargate: false,
             rules: &rules,
             facts: &self.definition.facts,
+            images: self.images(),
             counted: CountScope::Service { key: &self.service.key, leaving: &leaving },
             zone: None,
             seed: 0,
@@ -319,7 +334,7 @@ impl<'a> Planner<'a> {
         }
         let reason = events::scaling_reason(self.primary.id);
         push_stops(&mut self.plan, self.service, &chosen, &reason);
-        push_stops(&mut self.plan, self.service, &daemon_inventory.unhealthy, events::UNHEALTHY_REASON);
+        push_unhealthy_stops(&mut self.plan, self.view, self.service, &daemon_inventory.unhealthy);
         let nothing_comes =
             daemon_inventory.vacant.is_empty() && !daemon_inventory.is_leaving && chosen.is_empty();
         if is_held && nothing_comes && daemon_inventory.healthy == daemon_inventory.matching {

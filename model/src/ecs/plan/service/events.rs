@@ -164,9 +164,6 @@ pub(super) fn scaling_reason(deployment: DeploymentId) -> String {
     format!("Scaling activity initiated by (deployment {deployment})")
 }
 
-/// The stop reason for a task that fails its health check.
-pub(super) const UNHEALTHY_REASON: &str = "Task failed container health checks";
-
 /// Returns whether `event` should be recorded. It is a duplicate if an equivalent event was recorded within
 /// `REPEATED_AFTER`. Only events since the deployment began or the service was last steady are compared.
 ///

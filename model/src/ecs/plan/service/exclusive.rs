@@ -7,7 +7,7 @@
 
 use super::inventory::{Disposition, Inventory, LiveTask};
 use super::place::Shortfall;
-use super::{Planner, events, push_stops};
+use super::{Planner, push_stops, push_unhealthy_stops};
 use crate::ecs::lease;
 use crate::ecs::placement::rejection::Reason;
 use crate::ecs::resource::fits;
@@ -23,10 +23,11 @@ const LOST_REASON: &str = "The container instance was lost, and the service runs
 
 impl<'a> Planner<'a, '_> {
     /// Stops the tasks that must exit before their replacements start. Returns whether any of them may still be
-    /// running.
+    /// running. `is_obstructed` says that replacements would fail on their hosts, so that only surplus tasks stop.
     pub(super) fn awaits_predecessors(
         &mut self,
         inventory: &Inventory<'a>,
+        is_obstructed: bool,
         texts: &mut Vec<NewEvent>,
     ) -> bool {
         let (view, service) = (self.view, self.service);
@@ -49,7 +50,7 @@ impl<'a> Planner<'a, '_> {
             };
         }
         if is_waiting {
-            self.stop_predecessors(inventory, definition, texts);
+            self.stop_predecessors(inventory, definition, is_obstructed, texts);
         }
         is_waiting
     }
@@ -89,6 +90,7 @@ impl<'a> Planner<'a, '_> {
         &mut self,
         inventory: &Inventory<'a>,
         definition: &TaskDefinition,
+        is_obstructed: bool,
         texts: &mut Vec<NewEvent>,
     ) {
         let desired = usize::try_from(self.service.desired_count).unwrap_or(usize::MAX);
@@ -98,7 +100,7 @@ impl<'a> Planner<'a, '_> {
         let mut outgoing: Vec<&LiveTask<'_>> = inventory.live.iter().filter(is_outgoing).collect();
         let surplus = (inventory.live.len() - inventory.waiting().count()).saturating_sub(desired);
         // A running task is better than none, so keep the old task while its replacement cannot be placed.
-        if outgoing.len() > surplus && !self.can_replace(inventory, definition, texts) {
+        if outgoing.len() > surplus && (!self.can_replace(inventory, definition, texts) || is_obstructed) {
             outgoing.truncate(surplus);
         }
         let (mut replaced, mut unhealthy) = (inventory.orphans.clone(), Vec::new());
@@ -106,8 +108,8 @@ impl<'a> Planner<'a, '_> {
             if live_task.disposition == Disposition::Unhealthy { &mut unhealthy } else { &mut replaced }
                 .push(live_task.task.id);
         }
-        push_stops(&mut self.plan, self.service, &replaced, &events::scaling_reason(self.primary.id));
-        push_stops(&mut self.plan, self.service, &unhealthy, events::UNHEALTHY_REASON);
+        self.stop_replaced(inventory, &replaced);
+        push_unhealthy_stops(&mut self.plan, self.view, self.service, &unhealthy);
     }
 
     /// Returns whether some instance can take a new task once the old tasks have exited. Records the reason if none

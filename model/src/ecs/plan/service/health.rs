@@ -1,14 +1,24 @@
 //! Decides whether a service task counts as healthy, and when the result will change even without a new report.
 
+use std::cell::OnceCell;
 use std::time::Duration;
 
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::ContainerInstance;
+use crate::ecs::instance_health::FaultKind;
 use crate::ecs::service::Service;
 use crate::ecs::task::{Health, Task, TaskStatus};
 use crate::ecs::task_definition::Facts;
 use crate::elbv2::TaskTargetStatus;
 use crate::plan::Policy;
+use crate::state::State;
+
+/// How long after a fault of the network failed load balancer checks are still blamed on it. With ELB's defaults, a
+/// target is healthy again after five checks that are 30 seconds apart.
+const NETWORK_RECOVERY: Duration = Duration::from_secs(180);
+
+/// How often the blame is reconsidered. It depends on other hosts, whose changes do not wake the service.
+const BLAME_RECHECK: Duration = Duration::from_secs(15);
 
 /// A service task's readiness to serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,12 +35,15 @@ pub(super) enum Readiness {
 
 /// The inputs for evaluating the health of a service's tasks.
 pub(super) struct HealthEvaluator<'a> {
-    pub(super) now: Timestamp,
-    pub(super) policy: &'a Policy,
+    view: &'a State,
+    now: Timestamp,
+    policy: &'a Policy,
     /// The health check grace period: the time after a task's start during which failed health checks are ignored.
-    pub(super) grace: Duration,
+    grace: Duration,
     /// The tasks' service. If it has load balancers, their health checks must pass as well.
-    pub(super) service: &'a Service,
+    service: &'a Service,
+    /// Whether at least half of the cluster's hosts have a fault of the network. Computed when first needed.
+    is_fault_widespread: OnceCell<bool>,
 }
 
 /// The result of evaluating a task's health, and the time at which it will change without a new report.
@@ -38,12 +51,20 @@ pub(super) struct Verdict {
     pub(super) readiness: Readiness,
     /// Whether the task's instance has just reconnected, and the agent has not had time to report the task's status.
     pub(super) is_settling: bool,
+    /// Whether the task fails only its load balancer's checks, and a fault of the network explains that.
+    pub(super) is_cut_off: bool,
     pub(super) changes_at: Option<Timestamp>,
 }
 
 // === impl HealthEvaluator ===
 
-impl HealthEvaluator<'_> {
+impl<'a> HealthEvaluator<'a> {
+    pub(super) fn new(view: &'a State, service: &'a Service, now: Timestamp, policy: &'a Policy) -> Self {
+        let grace = service.spec.health_check_grace_period_seconds.unwrap_or(0);
+        let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
+        Self { view, now, policy, grace, service, is_fault_widespread: OnceCell::new() }
+    }
+
     /// Evaluates the health of a task on a connected instance.
     pub(super) fn evaluate(
         &self,
@@ -53,15 +74,40 @@ impl HealthEvaluator<'_> {
     ) -> Verdict {
         let settles_at = instance.connected_at.plus(self.policy.healthy_after);
         let is_settling = task.created_at < instance.connected_at && self.now < settles_at;
-        let (readiness, changes_at) = self.readiness(task, facts);
+        let (mut readiness, mut changes_at) = self.readiness(task, facts);
+        let is_cut_off = readiness == Readiness::Unhealthy
+            && task.observed.health != Health::Unhealthy
+            && self.blames_network(instance);
+        if is_cut_off {
+            (readiness, changes_at) = (Readiness::Warming, Some(self.now.plus(BLAME_RECHECK)));
+        }
         if is_settling {
             let readiness = match readiness {
                 Readiness::Healthy => Readiness::Warming,
                 Readiness::Pending | Readiness::Unhealthy | Readiness::Warming => readiness,
             };
-            return Verdict { readiness, is_settling, changes_at: Some(settles_at) };
+            return Verdict { readiness, is_settling, is_cut_off, changes_at: Some(settles_at) };
         }
-        Verdict { readiness, is_settling, changes_at }
+        Verdict { readiness, is_settling, is_cut_off, changes_at }
+    }
+
+    /// Returns whether failed load balancer checks of a task on `instance` say nothing about the task. That is so if its
+    /// own host has a fault of the network, or if so many hosts have one that a majority of the checkers may be among
+    /// them.
+    fn blames_network(&self, instance: &ContainerInstance) -> bool {
+        let is_suspect = |host: &ContainerInstance| {
+            host.health.fault(FaultKind::Network).is_some()
+                || host.health.network_recovered_at.is_some_and(|at| self.now < at.plus(NETWORK_RECOVERY))
+        };
+        let is_widespread = || {
+            let (mut suspect, mut all) = (0_usize, 0_usize);
+            for host in self.view.instances_in(&instance.cluster).filter(|host| host.connected) {
+                suspect += usize::from(is_suspect(host));
+                all += 1;
+            }
+            suspect > 0 && 2 * suspect >= all
+        };
+        is_suspect(instance) || *self.is_fault_widespread.get_or_init(is_widespread)
     }
 
     fn readiness(&self, task: &Task, facts: Option<&Facts>) -> (Readiness, Option<Timestamp>) {
@@ -91,7 +137,8 @@ impl HealthEvaluator<'_> {
         }
     }
 
-    /// Returns the task's fitness: `Warming` until the time `at`, and the given value afterwards.
+    /// Returns the task's readiness: `Warming` (not yet known to be healthy) until the time `at`, and `then`
+    /// afterwards.
     fn until(&self, at: Timestamp, then: Readiness) -> (Readiness, Option<Timestamp>) {
         if self.now < at { (Readiness::Warming, Some(at)) } else { (then, None) }
     }

@@ -19,6 +19,7 @@ use crate::ecs::service::{Deployment, Service};
 use crate::ecs::task::{DesiredStatus, Owner, Queueing, StopCode, Task};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::capacity_provider::CapacitySource;
+use crate::ecs::view::fit::Images;
 use crate::ecs::view::launch::{self, LaunchSettings};
 use crate::state::State;
 
@@ -164,12 +165,18 @@ impl Planner<'_, '_> {
         let launching = LaunchSettings::of(view, self.service, self.target.id);
         let pool = capacity_provider::pool(Distribution::new(launching.strategy, []).add());
         let rules = launching.rules(pool);
+        let images = if definition.key == self.target.task_definition {
+            Images::of_deployment(view, self.service, self.target)
+        } else {
+            Images::of_definition(&definition)
+        };
         let mut placer = Placer::new(&Request {
             view,
             cluster,
             is_fargate: launching.is_fargate,
             rules: &rules,
             facts: &definition.facts,
+            images,
             counted: CountScope::Group(&group),
             zone: None,
             seed: self.ids.short(),

@@ -1,12 +1,13 @@
 //! Counts a service's unstopped tasks, and classifies them by whether they stay or must be replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
+use super::faults;
 use super::health::{HealthEvaluator, Readiness, started_at};
 use crate::core::id::{DeploymentId, TaskDefinitionKey, TaskId};
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::InstanceStatus;
+use crate::ecs::instance_health::FaultKind;
 use crate::ecs::interruption;
 use crate::ecs::plan::deployment::Counts;
 use crate::ecs::plan::scale_in::TaskCondition;
@@ -35,6 +36,12 @@ pub(super) struct Inventory<'a> {
     pub(super) stable_at: Option<Timestamp>,
     /// The FARGATE_SPOT tasks that must stop because their instance has a Spot interruption.
     pub(super) interrupted: BTreeSet<TaskId>,
+    /// Whether a fault of the network makes some task fail its load balancer's checks.
+    pub(super) is_any_cut_off: bool,
+    /// The tasks that are replaced because of a fault of their host, each with its stop reason.
+    pub(super) evacuated: BTreeMap<TaskId, &'static str>,
+    /// Whether a host without faults suits the primary deployment's tasks. Computed when first needed.
+    has_sound_host: Option<bool>,
     /// The tasks that are being moved: a replacement has already been started on another instance.
     replaced: BTreeSet<TaskId>,
     /// The earliest time at which a task's health classification changes without a new report.
@@ -78,9 +85,7 @@ impl<'a> Inventory<'a> {
     ) -> Self {
         let mut census = Self::default();
         let mut definitions = Definitions { view, cache: BTreeMap::new() };
-        let grace = service.spec.health_check_grace_period_seconds.unwrap_or(0);
-        let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
-        let examination = HealthEvaluator { now, policy, grace, service };
+        let examination = HealthEvaluator::new(view, service, now, policy);
         census.replaced = replaced(view, service);
         let counts = |task: &&std::sync::Arc<Task>| only.is_none_or(|id| task.deployment() == Some(id));
         for task in view.tasks_of(&service.key).filter(counts) {
@@ -136,12 +141,21 @@ impl<'a> Inventory<'a> {
         if is_interrupted {
             self.interrupted.insert(task.id);
         }
-        // A hung container runtime neither starts containers nor runs their health checks, so such a task would never
-        // become healthy.
+        // A hung container runtime neither starts containers nor runs their health checks, so a task that is still
+        // starting on that host would never become healthy.
         let is_stuck = instance.health.checks.is_runtime_impaired
             && matches!(verdict.readiness, Readiness::Pending | Readiness::Warming)
             && verdict.changes_at.is_none();
-        let is_on_draining = is_interrupted || is_stuck || instance.status != InstanceStatus::Active;
+        self.is_any_cut_off |= verdict.is_cut_off;
+        let is_stranded = verdict.is_cut_off
+            && instance.health.fault(FaultKind::Network).is_some()
+            && *self.has_sound_host.get_or_insert_with(|| faults::has_sound_host(view, service, primary));
+        if deployment == primary.id && (is_stuck || is_stranded) {
+            let reason = if is_stuck { faults::HUNG_RUNTIME_REASON } else { faults::NETWORK_REASON };
+            self.evacuated.insert(task.id, reason);
+        }
+        let is_on_draining =
+            is_interrupted || is_stuck || is_stranded || instance.status != InstanceStatus::Active;
         let disposition = match verdict.readiness {
             _ if deployment != primary.id => Disposition::Old,
             _ if is_on_draining || self.replaced.contains(&task.id) => Disposition::Draining,
@@ -253,7 +267,7 @@ impl LiveTask<'_> {
 
 /// Returns the tasks that are being moved: those with a replacement that is reachable and should run.
 fn replaced(view: &State, service: &Service) -> BTreeSet<TaskId> {
-    // Few tasks are replacements, so select those first to avoid instance lookups for the other tasks.
+    // Select the replacement tasks first. There are few of them, so most tasks need no instance lookup.
     let successors = view.tasks_of(&service.key).filter_map(|task| Some((task, task.scheduling.replaces?)));
     let there = successors.filter(|(task, _)| {
         task.desired == DesiredStatus::Running && !task.is_stopped() && view.is_reachable(task)

@@ -23,6 +23,7 @@ use crate::ecs::service::{NewEvent, ServiceAction};
 use crate::ecs::task::{StopCode, Task};
 use crate::ecs::task_definition::{Facts, TaskDefinition};
 use crate::ecs::view::capacity_provider::{CapacitySource, is_pinned, strategy_hint};
+use crate::ecs::view::fit::Images;
 use crate::ecs::view::launch::{self, LaunchSettings};
 
 /// A summary of the tasks that a planning pass could not place.
@@ -63,7 +64,7 @@ impl<'a> Planner<'a, '_> {
             let most = if self.service.settings.at_most_one { 1 } else { u32::MAX };
             let desired = usize::try_from(self.service.desired_count.min(most)).unwrap_or(usize::MAX);
             let surplus = inventory.current().count().saturating_sub(desired).min(kept.len());
-            // Dismiss the newest tasks first, preserving the proportions of the capacity provider strategy.
+            // Stop the newest queued tasks first, preserving the proportions of the capacity provider strategy.
             kept.sort_by_key(|task| task.created_at);
             let mut by_provider: BTreeMap<Option<&str>, Vec<&Task>> = BTreeMap::new();
             kept.into_iter().for_each(|task| by_provider.entry(task.provider()).or_default().push(task));
@@ -77,6 +78,19 @@ impl<'a> Planner<'a, '_> {
         let ids: Vec<TaskId> = dismissed.iter().map(|task| task.id).collect();
         push_stops(&mut self.plan, self.service, &ids, &events::scaling_reason(self.primary.id));
         !ids.is_empty()
+    }
+
+    /// Stops tasks that are surplus or have been replaced. One that leaves a faulty host gets that as its reason.
+    pub(super) fn stop_replaced(&mut self, inventory: &Inventory<'a>, tasks: &[TaskId]) {
+        let scaling = events::scaling_reason(self.primary.id);
+        let mut by_reason: BTreeMap<&str, Vec<TaskId>> = BTreeMap::new();
+        for id in tasks {
+            let reason = inventory.evacuated.get(id).copied().unwrap_or(scaling.as_str());
+            by_reason.entry(reason).or_default().push(*id);
+        }
+        for (reason, tasks) in by_reason {
+            push_stops(&mut self.plan, self.service, &tasks, reason);
+        }
     }
 
     /// Places the service's queued tasks and `count` new tasks.
@@ -216,6 +230,7 @@ impl<'a> Planner<'a, '_> {
             is_fargate: launch_settings.is_fargate,
             rules,
             facts,
+            images: Images::of_deployment(self.view, self.service, self.primary),
             counted: CountScope::Service { key: &self.service.key, leaving },
             zone: None,
             seed: self.ids.short(),

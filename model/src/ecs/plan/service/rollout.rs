@@ -6,9 +6,9 @@ use super::alarms::Verdict;
 use super::health::{Readiness, started_at};
 use super::hooks::Gate;
 use super::inventory::{Disposition, Inventory};
-use super::{Planner, advance, events};
+use super::{Planner, advance, causes, events};
 use crate::command::Command;
-use crate::core::id::TaskId;
+use crate::core::id::{DeploymentId, TaskId};
 use crate::ecs::command::{AdvanceService, RolloutStep};
 use crate::ecs::plan::deployment::Counts;
 use crate::ecs::resource::{Requirements, fits};
@@ -69,7 +69,7 @@ impl Planner<'_, '_> {
     }
 
     /// Returns whether old tasks are kept running because a `PostScaleUp` hook or a traffic shift has yet to validate
-    /// their replacements. Even then, old tasks stop if they block new ones.
+    /// their replacements. Even then, old tasks are stopped if they prevent new tasks from starting.
     pub(super) fn keeps_old_tasks(&self) -> bool {
         let has_hooks = || self.service.settings.hooks_at(Stage::PostScaleUp).next().is_some();
         let is_on_its_way = |record: &ServiceDeployment| record.is_forward() && record.stage < Stage::CleanUp;
@@ -82,12 +82,15 @@ impl Planner<'_, '_> {
         let unhealthy = newly_unhealthy(inventory);
         if !unhealthy.is_empty() {
             let mut tasks = unhealthy.iter().filter_map(|id| self.view.task(*id));
-            // Count a task as long-running from half the crash loop threshold (`STABLE_RUN`). This leaves a margin,
-            // because `apply` measures the task's run time slightly later.
+            // Treat a task as long-running once it has run for half of `STABLE_RUN`, the crash loop threshold. Using
+            // half leaves a margin, because `apply` measures the task's run time slightly later.
             let is_late = self.record().is_some()
                 && tasks.any(|task| self.now.since(started_at(task)) >= STABLE_RUN / 2);
             let step = if is_late { RolloutStep::UnhealthyLate } else { RolloutStep::Unhealthy };
-            return self.push_steps(vec![step(unhealthy)]);
+            let events = causes::unhealthy_events(self.view, self.service, &unhealthy);
+            let advance = AdvanceService { steps: vec![step(unhealthy)], events, ..advance(self.service) };
+            self.plan.commands.push(Command::AdvanceService(advance));
+            return true;
         }
         let Some(record) = self.record().cloned() else { return self.reroute(inventory) };
         if self.assign_groups() || self.reroute(inventory) {
@@ -319,6 +322,33 @@ impl Planner<'_, '_> {
                 && fits(&needs, &instance.capacity, &Requirements::default()).is_ok()
         };
         instances.peek().is_some() && !instances.any(could)
+    }
+
+    /// Returns a change of rollout state for an unfinished deployment without a circuit breaker: to FAILED if it cannot
+    /// succeed, or back to IN_PROGRESS if it has recovered.
+    pub(super) fn rollout_state_change(
+        &self,
+        inventory: &Inventory<'_>,
+        steps: &mut Vec<RolloutStep>,
+        is_waiting: bool,
+    ) -> Option<(DeploymentId, Rollout, String)> {
+        let deployment = self.target;
+        if deployment.trouble.halted || self.service.settings.breaker.is_some() {
+            return None;
+        }
+        let reason = self.failure_reason(inventory);
+        match (deployment.rollout, reason) {
+            (Rollout::InProgress, Some(reason)) => {
+                steps.push(RolloutStep::Say(reason.clone()));
+                let text = format!("ECS deployment {} failed: {reason}", deployment.id);
+                Some((deployment.id, Rollout::Failed, text))
+            }
+            (Rollout::Failed, None) if !is_waiting && deployment.failed_tasks == 0 => {
+                let text = format!("ECS deployment {} in progress.", deployment.id);
+                Some((deployment.id, Rollout::InProgress, text))
+            }
+            (Rollout::InProgress | Rollout::Completed | Rollout::Failed, _) => None,
+        }
     }
 
     /// Returns the reason why the deployment cannot succeed at present, if there is one. The scheduler keeps trying,

@@ -1,5 +1,7 @@
 //! Validates the registration of a container instance, by an agent's `Hello` message or by RegisterContainerInstance.
 
+use core::net::Ipv4Addr;
+
 use berth_proto::{agent::v1 as agent, ecs::v1 as pb};
 
 use super::attributes;
@@ -9,7 +11,7 @@ use crate::core::id::{ClusterName, InstanceId};
 use crate::core::tag;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
-use crate::ec2::network::{Addressing, HOST_NETWORKS, InstanceNetwork, TASK_ENI};
+use crate::ec2::network::{Addressing, BEHIND_NAT, HOST_NETWORKS, InstanceNetwork, TASK_ENI, is_unicast};
 use crate::ecs::attribute::Attributes;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::resource::{Capacity, PortSet, Requirements};
@@ -66,14 +68,18 @@ pub fn from_hello(
         // address.
         attributes.remove(TASK_ENI);
     }
+    if hello.behind_nat {
+        attributes.put(BEHIND_NAT, None);
+    }
     if let Some(listed) = attributes.value(HOST_NETWORKS) {
-        // Add the task network's address range, which the agent does not know before its first session.
+        // Add the task network's address range to the host's list of networks, because the agent does not know that
+        // range before its first session.
         let all = format!("{listed} {}", addressing.range);
         attributes.put(HOST_NETWORKS, Some(all.trim()));
     }
     let (id, mut command) = registration(id, cluster, spec, (attributes, place), now)?;
     if let Command::RegisterInstance(offer) = &mut command {
-        offer.address = hello.address.parse().ok();
+        offer.address = host_address(hello, id, view);
     }
     Ok((id, command))
 }
@@ -87,11 +93,31 @@ pub fn instance_network(
 ) -> Result<Option<InstanceNetwork>, ApiError> {
     let id = id_of(hello)?;
     let is_able = hello.attributes.iter().any(|attribute| attribute.name() == TASK_ENI);
-    let address = hello.address.parse().ok().filter(|_| is_able);
+    let home: &State = whole;
+    let address = host_address(hello, id, whole.region_of_instance(id).unwrap_or(home)).filter(|_| is_able);
     let public_key = hello.public_key.parse().ok();
     Ok(address.and_then(|address| {
         Some(InstanceNetwork { address, block: addressing.choose(whole, id)?, public_key })
     }))
+}
+
+/// Returns the address of an instance's host. If the agent reports none that can be used, the instance keeps its own.
+///
+/// A loopback address cannot be used once there is another host, whose proxy would send requests to itself.
+fn host_address(hello: &agent::Hello, id: InstanceId, view: &State) -> Option<Ipv4Addr> {
+    let has_other_host = || {
+        view.instances().any(|other| {
+            other.id != id
+                && other.status != InstanceStatus::Inactive
+                && other.spec.ec2_instance_id() != hello.host_name
+                && other.address.is_some_and(|address| !address.is_loopback())
+        })
+    };
+    let is_usable = |address: &Ipv4Addr| is_unicast(*address) && !(address.is_loopback() && has_other_host());
+    hello.address.parse().ok().filter(is_usable).or_else(|| {
+        let known = view.instance(id)?;
+        known.address.or_else(|| known.network.map(|place| place.address))
+    })
 }
 
 fn id_of(hello: &agent::Hello) -> Result<InstanceId, ApiError> {

@@ -21,6 +21,7 @@ use crate::ecs::resource::Requirements;
 use crate::ecs::task::Task;
 use crate::ecs::validate::launch::Launch;
 use crate::ecs::view::capacity_provider::{CapacitySource, is_pinned};
+use crate::ecs::view::fit::Images;
 use crate::ecs::view::{fargate, name};
 use crate::state::State;
 use crate::validate::{Admission, check_names};
@@ -168,6 +169,7 @@ fn request_of<'a>(
         is_fargate: template.is_fargate,
         rules,
         facts: &template.facts,
+        images: Images::of_definition(template.definition),
         counted: CountScope::Group(&template.group),
         zone: None,
         seed,
@@ -225,7 +227,7 @@ fn start_task_params<'a>(request: &'a pb::StartTaskRequest, cluster: &'a Cluster
     }
 }
 
-/// The result of placement: the placed tasks, and the failures of the others.
+/// The result of placement: the placed tasks, and the failures for tasks that could not be placed.
 #[derive(Default)]
 struct PlacementResult {
     tasks: Vec<Task>,

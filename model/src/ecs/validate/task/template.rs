@@ -60,7 +60,7 @@ pub(super) struct Template<'a> {
     pub(super) is_fargate: bool,
     /// The capacity provider strategy that divides the tasks between providers. Empty if there is none.
     providers: Vec<pb::CapacityProviderStrategyItem>,
-    definition: &'a TaskDefinition,
+    pub(super) definition: &'a TaskDefinition,
     started_by: Option<Arc<str>>,
     overrides: Option<Wire<pb::TaskOverride>>,
     tags: Vec<Tag>,

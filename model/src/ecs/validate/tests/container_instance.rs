@@ -149,6 +149,41 @@ fn only_an_instance_with_an_address_block_advertises_task_eni() {
 }
 
 #[test]
+fn an_unusable_address_does_not_cost_a_host_its_place() {
+    let mut world = World::new();
+    let registration: pb::RegisterContainerInstanceRequest =
+        message(&json!({"totalResources": resources(), "attributes": [{"name": TASK_ENI}]}));
+    let mut register = |host: &str, address: &str| {
+        let hello = agent::Hello {
+            container_instance_id: host.repeat(32),
+            host_name: host.into(),
+            cluster: "default".into(),
+            total_resources: registration.total_resources.clone(),
+            attributes: registration.attributes.clone(),
+            address: address.into(),
+            ..agent::Hello::default()
+        };
+        let (now, addressing) = (Timestamp::from_unix_ms(5), Addressing::DEFAULT);
+        let place = container_instance::instance_network(&hello, &world.state, &addressing)
+            .expect("the instance id is valid");
+        let (id, command) = container_instance::from_hello(&hello, place, &addressing, &world.state, now)
+            .expect("the request is valid");
+        world.apply(command);
+        let instance = world.state.instance(id).expect("registered");
+        assert_eq!(instance.network.map(|place| place.address), instance.address);
+        assert_eq!(instance.has_attribute(TASK_ENI), instance.address.is_some());
+        instance.address.map(|address| address.to_string()).unwrap_or_default()
+    };
+    assert_eq!(register("a", "127.0.0.1"), "127.0.0.1", "a cluster on one machine");
+    assert_eq!(register("a", "10.0.0.1"), "10.0.0.1");
+    assert_eq!(register("b", "127.0.0.1"), "");
+    assert_eq!(register("b", "10.0.0.2"), "10.0.0.2");
+    for address in ["", "127.0.0.1", "0.0.0.0"] {
+        assert_eq!(register("b", address), "10.0.0.2", "{address}");
+    }
+}
+
+#[test]
 fn update_state_changes_existing_instances_and_reports_missing_ones() {
     let mut world = World::new();
     let id = world.instance("default").to_string();

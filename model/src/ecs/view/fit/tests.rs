@@ -116,3 +116,25 @@ fn apply_rejects_tasks_whose_constraints_no_longer_hold() {
     let refused = reasons(machine.must_apply(start(vec![first, second])));
     assert_eq!(refused, [Reason::DistinctInstance], "the first took the instance");
 }
+
+#[test]
+fn only_awsvpc_tasks_can_be_targets_behind_nat() {
+    use crate::ec2::network::{BEHIND_NAT, TASK_ENI};
+    let mut host = instance(1, "a", 100, 100);
+    host.attributes.put(BEHIND_NAT, None);
+    host.attributes.put(TASK_ENI, None);
+    let view = Machine::new().state;
+    for (balancers, is_awsvpc, expected) in
+        [(1, false, Some(Reason::BehindNat)), (1, true, None), (0, false, None)]
+    {
+        let mut definition = definition("web", 1, 10, 10);
+        let mut service = crate::fixture::service("web", 1, &definition.key);
+        let mut spec = service.spec.to_owned_message();
+        spec.load_balancers = vec![Default::default(); balancers];
+        service.spec = crate::core::wire::Wire::new(spec);
+        definition.facts.required_attributes.extend(is_awsvpc.then(|| TASK_ENI.to_owned()));
+        let facts = &definition.facts;
+        let conditions = Conditions::new(facts, &[]).in_state(&view, &host.cluster, Some(&service), facts);
+        assert_eq!(conditions.first_reason(&InstanceLoad::of(&view, &host), &facts.requirements()), expected);
+    }
+}

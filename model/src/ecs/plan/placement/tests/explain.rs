@@ -136,3 +136,12 @@ fn events_that_differ_only_in_the_instance_are_duplicates() {
     assert_eq!(dedup_key(&about(1, memory(2, 1))), dedup_key(&about(2, memory(9, 3))));
     assert_ne!(dedup_key(&about(1, memory(2, 1))), dedup_key(&about(1, cpu(2, 1))));
 }
+
+#[test]
+fn a_missing_task_network_is_explained_in_words_beside_the_text_of_ecs() {
+    let reasons = [Reason::Attribute(crate::ec2::network::TASK_ENI.into())];
+    assert!(reasons[0].detail().starts_with("it cannot give a task its own IP address"));
+    let refusals = rejections(&[(1, reasons.as_slice())]);
+    assert!(refusals.event("web").contains("is missing an attribute required by your task"));
+    assert_eq!(refusals.failures()[0].reason, "ATTRIBUTE");
+}

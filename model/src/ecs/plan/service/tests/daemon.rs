@@ -172,6 +172,7 @@ fn place_app(view: &State, cpu_units: u32) -> Result<InstanceId, Vec<Reason>> {
         is_fargate: false,
         rules: &rules,
         facts: &app.facts,
+        images: Default::default(),
         counted: CountScope::Service { key: &key, leaving: &leaving },
         zone: None,
         seed: 0,

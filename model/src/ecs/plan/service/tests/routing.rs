@@ -44,7 +44,7 @@ enum Action {
 
 impl World {
     /// Creates a service with rolling deployments in the blue target group, to which two listeners forward.
-    fn exposed() -> Self {
+    pub(super) fn exposed() -> Self {
         let mut world = Self::balanced(Steps::AtOnce);
         let group = TargetGroup { name: "unrelated".to_owned(), id: 3, ..TargetGroup::default() };
         world.machine.must_apply(Command::Elb(elbv2::Command::CreateGroup(Box::new(group))));
