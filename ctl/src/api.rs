@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use berth_proto::acm::v1::ListCertificatesRequest;
 use berth_proto::admin::v1::{DescribeNamesRequest, ServiceName};
 use berth_proto::cloudwatch::v1::ListMetricsRequest;
 use berth_proto::discovery::v1::ListNamespacesRequest;
@@ -18,6 +19,7 @@ use berth_proto::ecs::v1::{
 };
 
 use berth_proto::events::v1::ListRulesRequest;
+use berth_proto::host::v1::{ListHostStatusRequest, ListHostStatusResponse};
 use berth_proto::secretsmanager::v1::ListSecretsRequest;
 use berth_proto::ssm::v1::DescribeParametersRequest;
 
@@ -72,6 +74,7 @@ paged! {
     DescribeImagesRequest.image_details: berth_proto::ecr::v1::ImageDetail;
     ListRulesRequest.rules: berth_proto::events::v1::Rule;
     ListSecretsRequest.secret_list: berth_proto::secretsmanager::v1::SecretListEntry;
+    ListCertificatesRequest.certificate_summary_list: berth_proto::acm::v1::CertificateSummary;
 }
 
 /// Fetches all pages of a list operation, and returns their entries.
@@ -167,6 +170,18 @@ pub(crate) async fn instances(
     Ok(all)
 }
 
+/// Returns the status of all hosts, or of those with the name or instance id `host` unless that is empty.
+pub(crate) async fn host_status(client: &Client, host: &str) -> Result<ListHostStatusResponse, Failure> {
+    let request = |next_token| ListHostStatusRequest { host: host.to_owned(), next_token, max_results: 0 };
+    let mut all = client.call(request(String::new())).await?;
+    while !all.next_token.is_empty() {
+        let page = client.call(request(all.next_token)).await?;
+        all.hosts.extend(page.hosts);
+        all.next_token = page.next_token;
+    }
+    Ok(all)
+}
+
 /// Describes any number of clusters.
 pub(crate) async fn clusters(client: &Client, names: &[String]) -> Result<DescribeClustersResponse, Failure> {
     use berth_proto::ecs::v1::ClusterField::{Configurations, Settings, Statistics, Tags};
@@ -233,15 +248,49 @@ pub(crate) async fn expand_task_ids(session: &Session, ids: &[String]) -> Result
     expand_ids(&ids, &known, "task", "`berth ps --all` shows the tasks of the cluster")
 }
 
-/// Expands container instance id prefixes to full ids. Returns an error if a prefix is unknown or ambiguous.
+/// Expands host names and container instance id prefixes to full ids. Returns an error if one is unknown or ambiguous.
 pub(crate) async fn expand_instance_ids(session: &Session, ids: &[String]) -> Result<Vec<String>, Failure> {
     let ids: Vec<String> =
         ids.iter().map(|id| without_kind(id, &["instance", "container-instance"]).to_owned()).collect();
-    if !ids.iter().any(|id| is_id_prefix(id)) {
+    if ids.iter().all(|id| is_id_or_arn(id)) {
         return Ok(ids);
     }
-    let known = instance_arns(session, None).await?;
-    expand_ids(&ids, &known, "container instance", "`berth instance list` shows the instances of the cluster")
+    let arns = instance_arns(session, None).await?;
+    let described = match instances(session, &arns).await {
+        Ok(described) => described.container_instances,
+        // A key that may list instances but not describe them can still use prefixes.
+        Err(failure) if failure.is("AccessDeniedException") => Vec::new(),
+        Err(failure) => return Err(failure),
+    };
+    let names: Vec<(&str, &str)> =
+        described.iter().map(|one| (one.ec2_instance_id(), short(one.container_instance_arn()))).collect();
+    ids.iter().map(|id| expand_instance_id(id, &arns, &names)).collect()
+}
+
+fn is_id_or_arn(text: &str) -> bool {
+    text.contains('/')
+        || (text.len() >= 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-'))
+}
+
+/// Resolves one host name or id prefix. `names` pairs host names with ids. A text such as `db01` can be both, and is
+/// rejected if the two meanings differ.
+fn expand_instance_id(text: &str, arns: &[String], names: &[(&str, &str)]) -> Result<String, Failure> {
+    const REMEDY: &str = "`berth instance list` shows the instances of the cluster";
+    if is_id_or_arn(text) {
+        return Ok(text.to_owned());
+    }
+    let named = names.iter().filter(|(name, _)| !name.is_empty() && *name == text).map(|(_, id)| *id);
+    let prefixed = arns.iter().map(|arn| short(arn)).filter(|id| is_id_prefix(text) && id.starts_with(text));
+    let mut fits = named.chain(prefixed).collect::<BTreeSet<&str>>().into_iter();
+    let how = if is_id_prefix(text) { "begins with" } else { "is named" };
+    match (fits.next(), fits.next()) {
+        (Some(one), None) => Ok(one.to_owned()),
+        (Some(_), Some(_)) => {
+            Err(Failure::rejected(format!("more than one container instance {how} `{text}`"))
+                .hint("use a longer ID prefix; `berth instance list` shows the IDs"))
+        }
+        (None, _) => Err(Failure::rejected(format!("no container instance {how} `{text}`")).hint(REMEDY)),
+    }
 }
 
 fn expand_ids(ids: &[String], known: &[String], what: &str, remedy: &str) -> Result<Vec<String>, Failure> {
@@ -326,6 +375,16 @@ mod tests {
             resolve("arn:aws:ecs:r:0:task/default/x").expect("a full ARN is accepted unchanged"),
             ["arn:aws:ecs:r:0:task/default/x"]
         );
+    }
+
+    #[test]
+    fn a_host_name_selects_an_instance_only_if_it_is_unambiguous() {
+        let arns = ["x/aaaa11".to_owned(), "x/db0122".to_owned(), "x/cccc33".to_owned()];
+        let names = [("db01", "aaaa11"), ("web", "db0122"), ("web", "dddd44"), ("cafe", "cccc33")];
+        let resolve = |text: &str| expand_instance_id(text, &arns, &names).ok();
+        assert_eq!(resolve("cafe").as_deref(), Some("cccc33"));
+        assert_eq!(resolve("aaaa").as_deref(), Some("aaaa11"));
+        assert_eq!([resolve("db01"), resolve("web"), resolve("other")], [None, None, None]);
     }
 
     #[test]

@@ -29,7 +29,7 @@ Start here:
 #[derive(Debug, Parser)]
 #[command(
     name = "berth",
-    version,
+    version = berth_process::version::long(),
     about = "Amazon ECS on your own hosts",
     long_about = "Berth runs containers on your own hosts, the way Amazon ECS does: clusters, task definitions, tasks \
                   and services, placed over availability zones and kept running.",
@@ -116,6 +116,15 @@ pub(crate) struct Global {
 /// The top-level subcommands of `berth`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Install Berth on hosts over SSH, or add hosts
+    Install(cmd::install::Install),
+    /// Upgrade the hosts over SSH, one at a time
+    Upgrade(cmd::upgrade::Upgrade),
+    /// Remove Berth from hosts over SSH
+    Uninstall(cmd::uninstall::Uninstall),
+    /// Exchange data with other tasks, for the check of `berth install`
+    #[command(hide = true)]
+    InstallProbe(cmd::install::probe::Probe),
     /// Create a cluster's identity files and a CLI profile
     Init(cmd::init::Init),
     /// Run a development cluster on this machine
@@ -132,6 +141,8 @@ pub(crate) enum Command {
     Env(cmd::env::Env),
     /// List which resources of a Terraform plan are supported
     Check(cmd::check::Check),
+    /// Show the health of controllers, hosts, services, disks and certificates
+    Status(cmd::status::Status),
     /// List tasks and their hosts
     Ps(cmd::ps::Ps),
     /// Show live CPU and memory usage
@@ -200,6 +211,8 @@ pub(crate) enum Command {
     JoinToken(cmd::join_token::JoinToken),
     /// Add this host to a cluster
     Join(cmd::join::Join),
+    /// Check the hosts, and name the cure for each fault
+    Doctor(cmd::doctor::Doctor),
     /// Test machine drivers
     #[command(subcommand, alias = "drivers")]
     Driver(cmd::driver::Driver),

@@ -17,6 +17,7 @@ pub(crate) mod console;
 pub(crate) mod controller;
 pub(crate) mod cp;
 pub(crate) mod dev;
+pub(crate) mod doctor;
 pub(crate) mod driver;
 pub(crate) mod env;
 pub(crate) mod events;
@@ -26,6 +27,7 @@ pub(crate) mod host;
 pub(crate) mod iam;
 pub(crate) mod image;
 pub(crate) mod init;
+pub(crate) mod install;
 pub(crate) mod instance;
 pub(crate) mod join;
 pub(crate) mod join_token;
@@ -48,11 +50,14 @@ pub(crate) mod secret;
 pub(crate) mod security_group;
 pub(crate) mod service;
 pub(crate) mod stack;
+pub(crate) mod status;
 pub(crate) mod task;
 pub(crate) mod task_definition;
 pub(crate) mod token;
 pub(crate) mod top;
+pub(crate) mod uninstall;
 pub(crate) mod up;
+pub(crate) mod upgrade;
 pub(crate) mod volume;
 pub(crate) mod whoami;
 
@@ -60,6 +65,10 @@ pub(crate) mod whoami;
 /// largest of them.
 pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Failure> {
     match command {
+        Command::Install(install) => Box::pin(install.run(context)).await,
+        Command::Upgrade(upgrade) => Box::pin(upgrade.run(context)).await,
+        Command::Uninstall(uninstall) => Box::pin(uninstall.run(context)).await,
+        Command::InstallProbe(probe) => Box::pin(probe.run()).await,
         Command::Init(init) => init.run(context),
         Command::Dev(dev) => Box::pin(dev.run(context)).await,
         Command::Up(up) => Box::pin(up.run(context)).await,
@@ -68,6 +77,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Apply(apply) => Box::pin(apply.run(context)).await,
         Command::Env(env) => Box::pin(env.run(context)).await,
         Command::Check(check) => check.run(context),
+        Command::Status(status) => Box::pin(status.run(context)).await,
         Command::Ps(ps) => Box::pin(ps.run(context)).await,
         Command::Top(top) => Box::pin(top.run(context)).await,
         Command::Exec(exec) => Box::pin(exec.run(context)).await,
@@ -85,6 +95,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Host(host) => Box::pin(host.run(context)).await,
         Command::JoinToken(token) => Box::pin(token.run(context)).await,
         Command::Join(join) => Box::pin(join.run(context)).await,
+        Command::Doctor(doctor) => Box::pin(doctor.run(context)).await,
         Command::Driver(driver) => Box::pin(driver.run(context)).await,
         Command::Rotate(rotate) => Box::pin(rotate.run(context)).await,
         Command::Image(image) => Box::pin(image.run(context)).await,

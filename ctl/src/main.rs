@@ -15,6 +15,7 @@ mod exec_stream;
 mod failure;
 mod image;
 mod input;
+mod inventory;
 mod json;
 mod logs;
 mod names;
@@ -22,6 +23,7 @@ mod output;
 mod owner;
 mod profile;
 mod progress;
+mod ssh;
 mod syntax;
 mod table;
 mod time;
@@ -39,6 +41,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::Output;
 
 fn main() -> ExitCode {
+    berth_process::version::set_commit(option_env!("BERTH_COMMIT"));
     let cli = args::parse();
     let output = Output::new(cli.global.output, cli.global.color, cli.global.quiet);
     let exit = run(cli, output.clone()).unwrap_or_else(|failure| {

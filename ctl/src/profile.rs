@@ -145,8 +145,8 @@ impl Profiles {
             None if !overrides.endpoints.is_empty() => Profile::default(),
             None => {
                 return Err(Failure::usage("no cluster is configured yet").hint(
-                    "`berth dev` starts one on this machine; `berth init --endpoint HOST:PORT` sets up one \
-                     on your hosts",
+                    "`berth dev` starts one on this machine, and `berth install root@HOST` on your hosts. For one \
+                     that exists, copy the admin.json of `berth init` or `berth install`, and see `berth profile set --help`",
                 ));
             }
         };

@@ -2,19 +2,33 @@
 
 use clap::Command;
 
-/// The width at which help is wrapped on a wider terminal.
+/// The maximum width of help text, however wide the terminal is.
 pub(super) const HELP_WIDTH: usize = 110;
 
-/// The headings, each with its commands. `deploy/reference.py` and `deploy/debian/manuals.sh` find the commands under
-/// headings that end in "commands".
+/// The headings of the help text, each with its commands. Every heading must end in "commands", because
+/// `deploy/reference.py` and `deploy/debian/manuals.sh` rely on that to find the commands.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Setup commands", &["init", "dev", "console", "profile", "env", "check", "completion"]),
+    (
+        "Setup commands",
+        &[
+            "install",
+            "upgrade",
+            "uninstall",
+            "init",
+            "dev",
+            "console",
+            "profile",
+            "env",
+            "check",
+            "completion",
+        ],
+    ),
     (
         "Deployment commands",
         &["run", "up", "apply", "service", "task", "task-definition", "schedule", "stack"],
     ),
-    ("Debugging commands", &["ps", "top", "logs", "exec", "cp", "port-forward"]),
-    ("Monitoring commands", &["events", "metric", "alarm", "notify", "rule"]),
+    ("Debugging commands", &["ps", "top", "logs", "exec", "cp", "port-forward", "doctor"]),
+    ("Monitoring commands", &["status", "events", "metric", "alarm", "notify", "rule"]),
     ("Storage commands", &["image", "volume", "parameter", "secret"]),
     ("Networking commands", &["load-balancer", "name", "security-group"]),
     ("Host commands", &["instance", "capacity", "host", "join-token", "join", "driver"]),

@@ -108,6 +108,7 @@ macro_rules! streams {
     )* };
 }
 
+mod acm;
 mod capacity;
 mod cloudformation;
 mod ecr;

@@ -155,6 +155,12 @@ impl Up {
             context.output.note("It was already running; `berth dev down` removes it.");
             return Ok(Exit::Success);
         }
+        if state.agents().count() > 1 && state.runtime != "sim" {
+            context.output.note(
+                "The agents share this machine, so only one of them can give tasks their own IP address. All \
+                 tasks in network mode awsvpc, which includes those of Compose files, run on that agent.",
+            );
+        }
         context.output.note(NEXT_STEPS);
         if self.detach {
             context.output.note("It runs in the background; `berth dev down` removes it.");

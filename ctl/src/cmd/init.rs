@@ -1,6 +1,6 @@
 //! `berth init`: generates the keys of an installation, and a CLI profile for it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use berth_process::entropy::Entropy;
 use berth_process::identity::{
@@ -24,9 +24,7 @@ Examples:
   berth init --endpoint c1:7400,c2:7400,c3:7400
   berth init --dir ./prod --endpoint c1:7400 --profile prod
 
-Then start the first controller, and print the command that adds a host:
-  berth-controller --identity controller.json --data-dir DIR --advertise c1:7400 --bootstrap
-  berth join-token create")]
+It prints the next steps. `berth install` does this and all of those steps over SSH.")]
 pub(crate) struct Init {
     /// Output directory [default: ~/.config/berth, or $BERTH_HOME]
     #[arg(long, value_name = "DIR")]
@@ -58,6 +56,18 @@ struct Report {
     endpoints: Vec<String>,
 }
 
+/// Writes the identity files into `directory`, and returns the identity. Keys that are there already are kept.
+pub(crate) fn write_keys(
+    directory: &Path,
+    [region, account, partition]: [&str; 3],
+    endpoints: &[String],
+) -> Result<ClusterIdentity, Failure> {
+    let mut fresh = ClusterIdentity::generate(&Entropy::system(), region, account, partition)
+        .or_usage(|| "generating the keys".to_owned())?;
+    fresh.endpoints = endpoints.iter().map(|one| normalise(one)).collect::<Result<_, _>>()?;
+    fresh.write_all(directory).or_usage(|| format!("writing the keys into {}", directory.display()))
+}
+
 // === impl Init ===
 
 impl Init {
@@ -66,13 +76,8 @@ impl Init {
         let directory =
             std::path::absolute(&directory).or_usage(|| format!("finding {}", directory.display()))?;
         let made = !directory.join(CONTROLLER_FILE).exists();
-        let mut fresh =
-            ClusterIdentity::generate(&Entropy::system(), &self.region, &self.account, &self.partition)
-                .or_usage(|| "generating the keys".to_owned())?;
-        fresh.endpoints = self.endpoint.iter().map(|one| normalise(one)).collect::<Result<_, _>>()?;
-        let identity = fresh
-            .write_all(&directory)
-            .or_usage(|| format!("writing the keys into {}", directory.display()))?;
+        let arns = [self.region.as_str(), self.account.as_str(), self.partition.as_str()];
+        let identity = write_keys(&directory, arns, &self.endpoint)?;
         if !made && identity.region != self.region {
             context
                 .output
@@ -123,21 +128,24 @@ impl Report {
             "\
 {what} the keys of cluster {id} in {directory}:
   {CONTROLLER_FILE}  for controller hosts; it gives full control of the cluster
-  {AGENT_FILE}       for agent hosts
-  {PROXY_FILE}       for proxy hosts
+  {AGENT_FILE}       a shared key for agents, which `berth join` makes unnecessary
+  {PROXY_FILE}       the same for proxies
   {ADMIN_FILE}       for administrators
   {CA_FILE}           for AWS clients that use TLS
 Profile `{profile}` connects to {endpoints}.
 
-Start the first controller, then an agent on each host:
-  berth-controller --identity {directory}/{CONTROLLER_FILE} --data-dir DIR --advertise {first} --bootstrap
-  berth-agent --identity {directory}/{AGENT_FILE} --controllers {all} --data-dir DIR
-To give a host its own credential instead, run the command that `berth join-token create` prints.
+Start the first controller on its host, as docs/install.md describes:
+  install -m 600 {directory}/{CONTROLLER_FILE} /etc/berth/
+  echo 'BERTH_FLAGS=--advertise {first} --bootstrap' >/etc/berth/controller.env
+  systemctl enable --now berth-controller
+Then, on this machine, secure the cluster and print the command that adds a host:
+  berth iam enforce --strict
+  berth host disable-shared-keys
+  berth join-token create
 ",
             id = self.cluster_id,
             profile = self.profile,
             endpoints = self.endpoints.join(", "),
-            all = self.endpoints.join(","),
         )
     }
 }

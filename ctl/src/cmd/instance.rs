@@ -28,7 +28,7 @@ pub(crate) enum Instance {
     /// Show instance details
     #[command(visible_alias = "get")]
     Describe {
-        /// Instance IDs, ID prefixes or ARNs
+        /// Host names, instance IDs, ID prefixes or ARNs
         #[arg(required = true)]
         instances: Vec<String>,
     },
@@ -40,7 +40,7 @@ pub(crate) enum Instance {
     Interrupt(interrupt::Interrupt),
     /// Resume task placement on drained instances
     Activate {
-        /// Instance IDs, ID prefixes or ARNs
+        /// Host names, instance IDs, ID prefixes or ARNs
         #[arg(required = true)]
         instances: Vec<String>,
     },
@@ -66,7 +66,7 @@ pub(crate) struct List {
 /// Deregister container instances permanently
 #[derive(Debug, Args)]
 pub(crate) struct Deregister {
-    /// Instance IDs, ID prefixes or ARNs
+    /// Host names, instance IDs, ID prefixes or ARNs
     #[arg(required = true)]
     instances: Vec<String>,
     /// Deregister even with running tasks; only service tasks are replaced
@@ -105,11 +105,28 @@ async fn describe(context: &Context, session: &Session, instances: &[String]) ->
     let response = api::instances(session, &whole).await?;
     let now = context.now_unix_ms();
     let is_wide = context.output.render_options().wide;
+    let mut hosts = Vec::new();
+    if context.output.is_human_readable() {
+        let only = match ids(&response.container_instances).as_slice() {
+            [one] => one.clone(),
+            _ => String::new(),
+        };
+        match api::host_status(&session.client, &only).await {
+            Ok(listed) => hosts = listed.hosts,
+            Err(failure) => {
+                context.output.note(&format!("The host's address and usage are unknown: {failure}"))
+            }
+        }
+    }
     context.output.result(
         &response,
         || ids(&response.container_instances),
         || {
-            let details = |instance: &ContainerInstance| view::instance::details(instance, now, is_wide);
+            let details = |instance: &ContainerInstance| {
+                let id = short(instance.container_instance_arn());
+                let host = hosts.iter().find(|host| host.container_instance_id == id);
+                view::instance::details(instance, host, now, is_wide)
+            };
             let all: Vec<_> = response.container_instances.iter().map(details).collect();
             render_all(&all, context.output.render_options())
         },

@@ -4,6 +4,7 @@
 //! host by them.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use clap::Args;
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
+use crate::cmd::doctor::{self, Settings, Status};
 use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _};
 use crate::profile::{Connection, normalise, write_private};
@@ -24,8 +26,9 @@ use crate::time::parse_duration;
 mod environment;
 mod services;
 
-use environment::Environment;
-use services::{CONFIG_DIR, Services, Start};
+pub(crate) use environment::Environment;
+pub(crate) use services::CONFIG_DIR;
+use services::{Services, Start};
 
 const SEED_FILE: &str = "host-seed.json";
 const ATTRIBUTES_FILE: &str = "attributes.json";
@@ -34,11 +37,15 @@ const ATTRIBUTES_FILE: &str = "attributes.json";
 /// trail.
 const POLL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 
+/// How long the checks may delay a join.
+const CHECKS_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// Add this host to a cluster
 #[derive(Debug, Args)]
 #[command(after_help = "\
 `berth join-token create` prints this command with its first three options. Running it again is safe and does not
 use the token again. On a host that runs with the shared keys, it replaces them and restarts no container.
+It first runs the checks of `berth doctor --local`, and prints what they find as warnings.
 
 Examples:
   berth join --controllers c1:7400 --ca-pin sha256:... --token BKJ... --zone a
@@ -59,6 +66,12 @@ pub(crate) struct Join {
     /// The name under which the host appears [default: the system's host name]
     #[arg(long, value_name = "NAME")]
     host_name: Option<String>,
+    /// The address at which other hosts reach this one [default: the source address of the route to a controller]
+    #[arg(long, value_name = "IP", conflicts_with = "no_agent")]
+    address: Option<Ipv4Addr>,
+    /// Do not check the host first
+    #[arg(long)]
+    skip_checks: bool,
     /// An attribute of the container instance; repeatable. Replaces the attributes of an earlier join
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attributes: Vec<(String, String)>,
@@ -98,6 +111,7 @@ impl Join {
         let (client, request) = (self.client(context)?, self.request(&services, &agent)?);
         agent.add(&self.agent_flags)?;
         agent.set("--zone", self.zone.as_deref())?;
+        agent.set("--address", self.address.map(|address| address.to_string()).as_deref())?;
         let attributes_file = (!self.attributes.is_empty()).then(|| services.config_file(ATTRIBUTES_FILE));
         agent.set(
             "--attributes-file",
@@ -107,6 +121,9 @@ impl Join {
         for environment in [&mut agent, &mut proxy] {
             environment.set("--controllers", Some(&self.endpoints()?.join(",")))?;
             environment.set("--host-name", self.host_name.as_deref())?;
+        }
+        if !self.skip_checks {
+            Box::pin(self.check(&agent, context)).await?;
         }
         let (seed, request, joined) = self.register(&client, request).await?;
         let host = joined.host.clone().unwrap_or_default();
@@ -154,12 +171,40 @@ impl Join {
         Ok(Exit::Success)
     }
 
+    /// Checks the host before the token is used. Findings are only warnings, because scripts join hosts that they set
+    /// up further afterwards. The exception is an `--address` that no other host can ever reach.
+    async fn check(&self, agent: &Environment, context: &Context) -> Result<(), Failure> {
+        let mut settings = Settings::of_agent(agent);
+        settings.connector = Some(self.connector()?);
+        settings.runs_tasks &= !self.no_agent;
+        let checked = Box::pin(doctor::check_host(settings, context));
+        let Ok(report) = tokio::time::timeout(CHECKS_TIMEOUT, checked).await else {
+            context
+                .output
+                .note("warning: the checks of this host did not end in time; run `berth doctor --local`");
+            return Ok(());
+        };
+        let is_unusable =
+            self.address.is_some_and(|it| it.is_loopback() || it.is_unspecified() || it.is_multicast());
+        if let Some(check) = report.failed().find(|check| is_unusable && check.name == "address") {
+            return Err(Failure::usage(check.detail.clone()).hint("correct --address, or leave it out"));
+        }
+        for check in report.checks.iter().filter(|check| check.status != Status::Ok) {
+            context.output.note(&format!("warning: {}", check.advice()));
+        }
+        Ok(())
+    }
+
+    fn connector(&self) -> Result<Connector, Failure> {
+        let trust = Trust::pinned(self.ca_pin.clone()).or_usage(|| "using the CA pin".to_owned())?;
+        Ok(Connector::trusting(trust))
+    }
+
     fn endpoints(&self) -> Result<Vec<String>, Failure> {
         self.controllers.iter().map(|controller| normalise(controller)).collect()
     }
 
     fn client(&self, context: &Context) -> Result<Client, Failure> {
-        let trust = Trust::pinned(self.ca_pin.clone()).or_usage(|| "using the CA pin".to_owned())?;
         let endpoints = self.endpoints()?;
         let connection = Connection {
             endpoints,
@@ -169,7 +214,7 @@ impl Join {
             cluster: String::new(),
             region: None,
         };
-        Ok(Client::with_connector(Connector::trusting(trust), &connection, &context.clock))
+        Ok(Client::with_connector(self.connector()?, &connection, &context.clock))
     }
 
     /// Builds the join request, without the public keys. The request names the installation and cluster that the host

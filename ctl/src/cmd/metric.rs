@@ -20,6 +20,7 @@ use crate::view::chart;
 /// The CloudWatch namespace of ECS's service and cluster metrics.
 const ECS: &str = "AWS/ECS";
 const INSIGHTS: &str = "ECS/ContainerInsights";
+const HOSTS: &str = "ECS/Hosts";
 /// The terminal width to assume for a chart if the real width is unknown.
 const COLUMNS: u16 = 80;
 /// The width that is reserved for the axis and its labels beside a chart.
@@ -31,6 +32,7 @@ const MARGIN: u16 = 12;
 Examples:
   berth metrics list
   berth metrics show CPUUtilization --service web --since 3h
+  berth metrics show DiskAvailable --host m1
   berth metrics show Orders --namespace shop -d Path=/cart --stat Sum")]
 pub(crate) enum Metric {
     /// List metrics
@@ -61,6 +63,9 @@ pub(crate) struct MetricSelector {
     /// Service that the metric belongs to
     #[arg(long, value_name = "NAME", conflicts_with = "dimension")]
     service: Option<String>,
+    /// Host that the metric belongs to, in the namespace ECS/Hosts
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["dimension", "service", "namespace"])]
+    host: Option<String>,
     /// The namespace
     #[arg(long, default_value = ECS)]
     namespace: String,
@@ -90,15 +95,17 @@ impl MetricSelector {
     /// Returns the series of the metric `name`, with the selected namespace and dimensions.
     pub(crate) fn series(self, session: &Session, name: String) -> Series {
         let mut dimensions = self.dimension;
-        if dimensions.is_empty() && [ECS, INSIGHTS].contains(&self.namespace.as_str()) {
+        if dimensions.is_empty() && [ECS, INSIGHTS, HOSTS].contains(&self.namespace.as_str()) {
             dimensions.push(("ClusterName".to_owned(), session.cluster.clone()));
         }
         if let Some(service) = self.service {
             dimensions.push(("ServiceName".to_owned(), api::service_name(&service)));
         }
+        let namespace = if self.host.is_some() { HOSTS.to_owned() } else { self.namespace };
+        dimensions.extend(self.host.map(|host| ("HostName".to_owned(), host)));
         let dimension = |(name, value)| Dimension { name: Some(name), value: Some(value) };
         Series {
-            namespace: Some(self.namespace),
+            namespace: Some(namespace),
             metric_name: Some(name),
             dimensions: dimensions.into_iter().map(dimension).collect(),
         }

@@ -1,5 +1,6 @@
 //! Human-readable views of controllers, reconcilers and events.
 
+use berth_process::version::with_commit;
 use berth_proto::admin::v1::{Controller, Event, Reconciler};
 
 use crate::names::short_id;
@@ -17,6 +18,7 @@ pub(crate) fn controllers(controllers: &[Controller]) -> Table {
         ("ROLE", Visibility::Always),
         ("REACHABLE", Visibility::Always),
         ("LOG INDEX", Visibility::IfRoom(1)),
+        ("VERSION", Visibility::IfRoom(1)),
     ]);
     for controller in controllers {
         let role = match (controller.leader, controller.voter) {
@@ -30,6 +32,7 @@ pub(crate) fn controllers(controllers: &[Controller]) -> Table {
             role,
             Cell::status(if controller.reachable { "yes" } else { "no" }),
             controller.log_index.map(|index| index.to_string()).unwrap_or_default().into(),
+            with_commit(&controller.version, &controller.commit).into(),
         ]);
     }
     table
@@ -160,12 +163,13 @@ Last error: stack shop: "no leader""#;
             leader,
             log_index: leader.then_some(42),
             reachable,
+            version: if reachable { "0.4.0" } else { "" }.to_owned(),
             ..Controller::default()
         };
         let expected = "\
-CONTROLLER  ADDRESS  ROLE      REACHABLE  LOG INDEX
-a1          a1:7400  leader    yes        42
-b2          b2:7400  follower  no         -
+CONTROLLER  ADDRESS  ROLE      REACHABLE  LOG INDEX  VERSION
+a1          a1:7400  leader    yes        42         0.4.0
+b2          b2:7400  follower  no         -          -
 ";
         let text = controllers(&[controller("a1", true, true), controller("b2", false, false)]);
         assert_eq!(text.render(RenderOptions::default()), expected);

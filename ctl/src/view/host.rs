@@ -1,6 +1,8 @@
 //! Tables of hosts, join tokens and the controllers' keys.
 
-use berth_proto::host::v1::{ControllerKeys, Host, JoinToken, SharedKeySession};
+use berth_process::version::with_commit;
+use berth_proto::host::v1::{ControllerKeys, DiskSpace, Host, JoinToken, SharedKeySession};
+use indicatif::BinaryBytes;
 
 use crate::table::{Cell, Table, Visibility};
 use crate::time::{age, date_time};
@@ -15,6 +17,7 @@ pub(crate) fn hosts(hosts: &[Host], now_unix_ms: i64) -> Table {
         ("KEY AGE", Visibility::IfRoom(2)),
         ("INSTANCE", Visibility::IfRoom(3)),
         ("REGION", Visibility::IfRoom(4)),
+        ("VERSION", Visibility::IfRoom(1)),
     ]);
     for host in hosts {
         table.row([
@@ -26,9 +29,21 @@ pub(crate) fn hosts(hosts: &[Host], now_unix_ms: i64) -> Table {
             age(host.renewed_at.as_ref(), now_unix_ms).into(),
             host.container_instance_id.as_str().into(),
             host.region.as_str().into(),
+            one_line(&with_commit(&host.version, &host.commit)).into(),
         ]);
     }
     table
+}
+
+/// Formats the use of a file system, such as `91% full, 3.20 GiB left`.
+pub(crate) fn disk_space(disk: DiskSpace) -> String {
+    let left = disk.available_bytes.map(|bytes| format!(", {} left", BinaryBytes(bytes))).unwrap_or_default();
+    format!("{:.0}% full{left}", disk.used_percent)
+}
+
+/// Replaces control characters, so that what a host reports can neither drive the terminal nor forge a line.
+pub(crate) fn one_line(text: &str) -> String {
+    text.replace(char::is_control, " ")
 }
 
 pub(crate) fn tokens(tokens: &[JoinToken]) -> Table {

@@ -1,8 +1,11 @@
 //! Formats container instances as tables and text.
 
+use berth_process::version::with_commit;
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{Attribute, ContainerInstance, Resource};
+use berth_proto::host::v1::HostStatus;
 
+use super::host::{disk_space, one_line};
 use super::tags;
 use crate::details::Details;
 use crate::names::{short, short_id};
@@ -26,11 +29,14 @@ pub(crate) fn table(instances: &[ContainerInstance], now_unix_ms: i64) -> Table 
         ("CPU FREE", Visibility::IfRoom(3)),
         ("MEMORY FREE", Visibility::IfRoom(3)),
         ("AGE", Visibility::IfRoom(4)),
-        ("AGENT", Visibility::Wide),
+        ("AGENT", Visibility::IfRoom(4)),
         ("ARN", Visibility::Wide),
     ]);
     for instance in instances {
-        let version = instance.version_info.as_ref().map(|version| version.agent_version().to_owned());
+        let version = instance
+            .version_info
+            .as_ref()
+            .map(|version| one_line(&with_commit(version.agent_version(), version.agent_hash())));
         table.row([
             short_id(instance.container_instance_arn()).into(),
             Cell::status(status(instance)),
@@ -114,7 +120,12 @@ pub(crate) fn attributes(attributes: &[Attribute], with_capabilities: bool) -> T
 }
 
 /// Returns the detail view of a container instance.
-pub(crate) fn details(instance: &ContainerInstance, now_unix_ms: i64, with_capabilities: bool) -> Details {
+pub(crate) fn details(
+    instance: &ContainerInstance,
+    host: Option<&HostStatus>,
+    now_unix_ms: i64,
+    with_capabilities: bool,
+) -> Details {
     let version = instance.version_info.clone().unwrap_or_default();
     let attribute = |attribute: &Attribute| match attribute.value() {
         "" => attribute.name().to_owned(),
@@ -132,8 +143,12 @@ pub(crate) fn details(instance: &ContainerInstance, now_unix_ms: i64, with_capab
         .field("Agent connected", if instance.agent_connected() { "yes" } else { "no" })
         .optional("Health", instance.health_status.as_ref().map(|health| health.overall_status().aws_name()))
         .field("Failed checks", faults(instance).join("; "))
-        .field("Agent version", version.agent_version())
-        .field("Container runtime", version.docker_version())
+        .field("Agent version", one_line(&with_commit(version.agent_version(), version.agent_hash())))
+        .field("Container runtime", version.docker_version());
+    if let Some(host) = host {
+        add_host(&mut details, host);
+    }
+    details
         .field("Running tasks", instance.running_tasks_count().to_string())
         .field("Pending tasks", instance.pending_tasks_count().to_string())
         .field("Registered", date_time(instance.registered_at.as_ref()))
@@ -146,6 +161,26 @@ pub(crate) fn details(instance: &ContainerInstance, now_unix_ms: i64, with_capab
         details.lines("Capabilities", vec![format!("{hidden}; `-o wide` lists them")]);
     }
     details
+}
+
+/// Adds the host's network and usage, which ECS's description lacks.
+fn add_host(details: &mut Details, host: &HostStatus) {
+    let peers = match host.peer_transport.as_str() {
+        "" => "not at all: the host has no task network",
+        "direct" => "by plain routes within its subnet, and over VXLAN beyond it",
+        "vxlan" => "over VXLAN",
+        "wireguard" => "over WireGuard",
+        other => other,
+    };
+    details
+        .optional("Live restore", host.live_restore.map(|is_on| if is_on { "on" } else { "off" }))
+        .field("Address", host.address.as_str())
+        .field("Task block", host.task_block.as_str())
+        .field("Peers reached", peers)
+        .field("Disk of Docker", host.docker_disk.map_or_else(|| "unknown".to_owned(), disk_space))
+        .optional("Disk of the agent", host.agent_disk.map(disk_space))
+        .optional("Memory used", host.memory_percent.map(|percent| format!("{percent:.0}%")))
+        .optional("Load", host.load.map(|load| format!("{load:.2}")));
 }
 
 /// Returns the strongest isolation level that the instance offers to Fargate tasks, or "" if it offers none.
@@ -210,8 +245,8 @@ mod tests {
             ..ContainerInstance::default()
         };
         let expected = "\
-INSTANCE      STATUS  CONNECTED  ZONE  HOST  TASKS   CPU FREE      MEMORY FREE   AGE
-fedcba987654  ACTIVE  yes        a     -     2 (+1)  3072 of 4096  7000 of 8000  3m
+INSTANCE      STATUS  CONNECTED  ZONE  HOST  TASKS   CPU FREE      MEMORY FREE   AGE  AGENT
+fedcba987654  ACTIVE  yes        a     -     2 (+1)  3072 of 4096  7000 of 8000  3m   -
 ";
         assert_eq!(table(&[instance], 180_000).render(RenderOptions::default()), expected);
     }

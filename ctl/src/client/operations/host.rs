@@ -12,6 +12,7 @@ operations! { host, HostsClient:
     ListJoinTokensRequest => ListJoinTokensResponse by list_join_tokens, safe;
     DeleteJoinTokenRequest => DeleteJoinTokenResponse by delete_join_token, never;
     ListHostsRequest => ListHostsResponse by list_hosts, safe;
+    ListHostStatusRequest => ListHostStatusResponse by list_host_status, safe;
     RevokeHostRequest => RevokeHostResponse by revoke_host, safe;
     UpdateSharedKeysRequest => UpdateSharedKeysResponse by update_shared_keys, safe;
     DescribeKeyRotationRequest => KeyRotation by describe_key_rotation, safe;
@@ -26,5 +27,6 @@ described! { "berth.host.v1", host:
     CreateJoinTokenRequest, CreateJoinTokenResponse, ListJoinTokensRequest, ListJoinTokensResponse,
     DeleteJoinTokenRequest, DeleteJoinTokenResponse, ListHostsRequest, ListHostsResponse, RevokeHostRequest,
     RevokeHostResponse, UpdateSharedKeysRequest, UpdateSharedKeysResponse, DescribeKeyRotationRequest,
-    StartKeyRotationRequest, KeyRotation, JoinHostRequest, JoinHostResponse, Host,
+    StartKeyRotationRequest, KeyRotation, JoinHostRequest, JoinHostResponse, Host, ListHostStatusRequest,
+    ListHostStatusResponse, HostStatus,
 }

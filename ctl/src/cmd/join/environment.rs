@@ -12,7 +12,7 @@ const VARIABLE: &str = "BERTH_FLAGS=";
 const SPECIAL: [char; 5] = ['"', '\'', '\\', '$', '`'];
 
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Environment {
+pub(crate) struct Environment {
     path: PathBuf,
     other_lines: Vec<String>,
     flags: Vec<String>,
@@ -22,7 +22,7 @@ pub(super) struct Environment {
 
 impl Environment {
     /// Loads an environment file. A missing file is treated as empty.
-    pub(super) fn load(path: PathBuf) -> Result<Self, Failure> {
+    pub(crate) fn load(path: PathBuf) -> Result<Self, Failure> {
         let text = match std::fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             read => read.or_usage(|| format!("reading {}", path.display()))?,
@@ -49,12 +49,12 @@ impl Environment {
         Some(parsed)
     }
 
-    pub(super) fn flags(&self) -> &[String] {
+    pub(crate) fn flags(&self) -> &[String] {
         &self.flags
     }
 
     /// Returns the value of `flag`, or `None` if it is not set.
-    pub(super) fn get(&self, flag: &str) -> Option<String> {
+    pub(crate) fn get(&self, flag: &str) -> Option<String> {
         let at = self.flags.iter().position(|word| name(word) == flag)?;
         self.flags[at]
             .split_once('=')

@@ -13,7 +13,7 @@ use crate::dev::process;
 use crate::failure::{Failure, OrUsage as _};
 
 /// The directory in which the systemd units expect the identity and environment files.
-pub(super) const CONFIG_DIR: &str = "/etc/berth";
+pub(crate) const CONFIG_DIR: &str = "/etc/berth";
 
 /// How long a background process may take to stop. Matches `TimeoutStopSec` of the systemd units.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);

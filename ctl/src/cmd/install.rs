@@ -1,0 +1,360 @@
+//! `berth install`: sets up an installation on hosts that SSH reaches, or adds hosts to it.
+//!
+//! It looks at all hosts and makes a plan before it changes any. It can be repeated, and interrupted at any point.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use berth_proto::host::v1::Host as Joined;
+use clap::Args;
+use ipnet::Ipv4Net;
+use serde_json::json;
+
+use crate::context::{Context, Session};
+use crate::failure::{Exit, Failure};
+use crate::inventory::{Entry, Inventory};
+use crate::profile::{DEFAULT_PORT, normalise};
+use crate::ssh::SshOptions;
+
+mod address;
+pub(crate) mod cluster;
+mod flags;
+pub(crate) mod host;
+mod keys;
+pub(crate) mod package;
+mod plan;
+pub(crate) mod probe;
+mod proof;
+mod steps;
+
+use address::{Network, Place};
+use cluster::Selected;
+use host::{Facts, Host, all, each};
+use keys::Keys;
+use package::{Package, PackageOptions};
+use plan::{Plan, Situation};
+use steps::Work;
+
+/// Install Berth on hosts over SSH, or add hosts
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Checks each host, installs Docker if it is missing, starts the controllers, agents and proxies, and writes the
+profile. It uses your ssh and its configuration, as root or with sudo. It is safe to run again.
+
+Examples:
+  berth install root@a root@b root@c
+  berth install a b c --zone a,b,c --private-network 10.0.0.0/16 --domain apps.example.com
+  berth install root@d --dry-run")]
+pub(crate) struct Install {
+    /// The hosts, as ssh takes them
+    #[arg(required = true, value_name = "DESTINATION")]
+    destinations: Vec<String>,
+    /// Availability zones, given to the hosts in turn
+    #[arg(long = "zone", value_delimiter = ',', value_parser = parse_name, value_name = "NAME,...")]
+    zones: Vec<String>,
+    /// The network in which the hosts reach each other [default: a private one that they share, or the public one]
+    #[arg(long, value_name = "CIDR")]
+    private_network: Option<Ipv4Net>,
+    /// DNS domain for load balancers; its subdomains must resolve to the hosts
+    #[arg(long, value_parser = parse_name, value_name = "NAME")]
+    domain: Option<String>,
+    #[command(flatten)]
+    packages: PackageOptions,
+    #[command(flatten)]
+    ssh: SshOptions,
+    /// Print what would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Returns the address at which the operator reaches a host's controller: where SSH connects to, because the address
+/// that the other hosts use may be private. Clients do not check the name in a controller's certificate against it.
+pub(crate) async fn endpoint(host: &Host, advertised: &str) -> String {
+    let is_forwarded = |name: &String| name == "localhost" || name.starts_with("127.") || name == "::1";
+    let name = host.remote.host_name().await.filter(|name| !is_forwarded(name));
+    let is_default_port = advertised.ends_with(&format!(":{DEFAULT_PORT}"));
+    name.filter(|_| is_default_port)
+        .and_then(|name| normalise(&name).ok())
+        .unwrap_or_else(|| advertised.to_owned())
+}
+
+// === impl Install ===
+
+impl Install {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        let selected = Selected::load(context)?;
+        let mut inventory = Inventory::load(context)?.unwrap_or_default();
+        inventory.ssh = self.ssh.or_stored(&inventory.ssh);
+        let packages = self.packages.find()?;
+        context.output.note("checking the hosts");
+        let (hosts, absent) = Box::pin(self.connect(context, &inventory)).await?;
+        let facts: Vec<&Facts> = hosts.iter().map(|host| &host.facts).collect();
+        let keys = Keys::find(context, &selected, &inventory, &hosts)?;
+        plan::check(&facts)?;
+        let (members, joined) = match selected.profile.as_ref().map(|_| context.connect()).transpose()? {
+            Some(session) => Box::pin(ask(&session)).await,
+            None => (None, Vec::new()),
+        };
+        let situation = Situation {
+            places: Box::pin(self.places(&hosts, &inventory)).await?,
+            zones: facts.iter().enumerate().map(|(index, facts)| self.zone(index, facts)).collect(),
+            hosts: facts,
+            domain: self.domain.as_deref(),
+            bootstrapped: inventory.bootstrapped || keys.is_adopted,
+            members,
+            absent,
+        };
+        let plan = situation.plan()?;
+        let work = work(&hosts, &plan, &packages, &joined)?;
+        if self.dry_run {
+            return report(context, &work, &selected.name, || preview(&work, &keys, &selected.name));
+        }
+        inventory.bootstrapped = situation.bootstrapped;
+        inventory.secured |= keys.is_adopted;
+        inventory.private_network =
+            self.private_network.map(|net| net.to_string()).or(inventory.private_network);
+        Box::pin(apply(context, &work, &plan, (&keys, selected.name.as_str()), inventory)).await?;
+        let has_domain = plan
+            .hosts
+            .iter()
+            .flat_map(|host| &host.controller)
+            .any(|one| one.flags.get("--traffic-domain").is_some());
+        report(context, &work, &selected.name, || next_steps(&selected.name, &keys.directory, has_domain))
+    }
+
+    /// Connects to the named hosts, then to the installation's other hosts. Also returns those of the others that SSH
+    /// does not reach.
+    async fn connect(
+        &self,
+        context: &Context,
+        inventory: &Inventory,
+    ) -> Result<(Vec<Host>, Vec<Place>), Failure> {
+        let mut hosts = Host::connect_all(&self.destinations, &inventory.ssh).await?;
+        let others: Vec<&Entry> = inventory
+            .hosts
+            .iter()
+            .filter(|entry| !hosts.iter().any(|host| is_entry_of(entry, host)))
+            .collect();
+        let connected =
+            each(others.iter().map(|entry| Host::connect(&entry.destination, &inventory.ssh))).await;
+        let mut absent = Vec::new();
+        for (entry, host) in others.into_iter().zip(connected) {
+            match host {
+                // A machine that is blank again, or someone else's by now, is installed only if it is named.
+                Ok(host) if host.facts.installation == inventory.installation => hosts.push(host),
+                Ok(_) => context
+                    .output
+                    .note(&format!("Leaving out {}, which does not have Berth.", entry.destination)),
+                Err(failure) => {
+                    context.output.note(&format!("Leaving out {}", failure.message));
+                    absent.extend(place_of(entry));
+                }
+            }
+        }
+        Ok((hosts, absent))
+    }
+
+    fn zone(&self, index: usize, facts: &Facts) -> Option<String> {
+        let own = facts.agent_flags.get("--zone").map(str::to_owned);
+        let given = self.zones.iter().cycle().take(self.destinations.len()).nth(index);
+        given.cloned().or(own)
+    }
+
+    async fn places(&self, hosts: &[Host], inventory: &Inventory) -> Result<Vec<Place>, Failure> {
+        let known: Vec<Option<Place>> = hosts.iter().map(|host| installed_place(&host.facts)).collect();
+        if let Some(net) = self.private_network {
+            let is_outside =
+                |host: &&Host| !host.facts.addresses().iter().any(|(_, one)| net.contains(&one.addr()));
+            if let Some(host) = hosts.iter().take(self.destinations.len()).find(is_outside) {
+                return Err(Failure::usage(format!("{} has no address in {net}", host.destination()))
+                    .hint("add a host outside that network with a second `berth install`, without --private-network"));
+            }
+        }
+        let stored = inventory.private_network.as_deref().and_then(|net| net.parse::<Ipv4Net>().ok());
+        let mut network = Network::new(
+            hosts.iter().map(|host| &host.facts).collect(),
+            known,
+            self.private_network.or(stored),
+        );
+        let tried = each((0..hosts.len()).map(|from| try_addresses(hosts, from, network.doubts(from)))).await;
+        network.answered = all(tried)?.into_iter().flatten().collect();
+        network.places()
+    }
+}
+
+/// Returns the controllers' addresses and the joined hosts, if a controller responds.
+async fn ask(session: &Session) -> (Option<Vec<String>>, Vec<Joined>) {
+    let Ok(joined) = cluster::joined(session).await else { return (None, Vec::new()) };
+    let controllers = cluster::controllers(session).await.ok();
+    (controllers.map(|all| all.into_iter().map(|one| one.address).collect()), joined)
+}
+
+/// Has the host `from` try the SSH port of other hosts at these addresses, and returns those that answer.
+async fn try_addresses(
+    hosts: &[Host],
+    from: usize,
+    doubts: Vec<(usize, Ipv4Addr)>,
+) -> Result<Vec<(usize, Ipv4Addr)>, Failure> {
+    if doubts.is_empty() {
+        return Ok(Vec::new());
+    }
+    let port = |to: usize| hosts[to].facts.connection.split(' ').nth(3).unwrap_or("22");
+    let targets: Vec<String> =
+        doubts.iter().map(|(to, address)| format!("{address}:{}", port(*to))).collect();
+    let mut words = vec!["reach"];
+    words.extend(targets.iter().map(String::as_str));
+    let printed = hosts[from].act("trying the other hosts' addresses", &words).await?;
+    Ok(printed
+        .lines()
+        .filter_map(|line| Some((from, line.split(':').next()?.parse::<Ipv4Addr>().ok()?)))
+        .collect())
+}
+
+/// Returns the place that a host's servers are configured for.
+fn installed_place(facts: &Facts) -> Option<Place> {
+    let address = facts.agent_flags.get("--address").or_else(|| facts.advertised()?.split(':').next())?;
+    Some(Place {
+        address: address.parse().ok()?,
+        behind_nat: facts.agent_flags.get("--behind-nat").is_some(),
+    })
+}
+
+fn place_of(entry: &Entry) -> Option<Place> {
+    Some(Place { address: entry.address.parse().ok()?, behind_nat: entry.behind_nat })
+}
+
+/// Whether `entry` is this host, perhaps under another destination.
+pub(crate) fn is_entry_of(entry: &Entry, host: &Host) -> bool {
+    let has_address =
+        || host.facts.addresses().iter().any(|(_, net)| net.addr().to_string() == entry.address);
+    entry.destination == host.destination() || (entry.name == host.facts.name && has_address())
+}
+
+fn work<'a>(
+    hosts: &'a [Host],
+    plan: &'a Plan,
+    packages: &'a [Package],
+    joined: &[Joined],
+) -> Result<Vec<Work<'a>>, Failure> {
+    let mut work = Vec::new();
+    for (host, changes) in hosts.iter().zip(&plan.hosts) {
+        let facts = &host.facts;
+        // Replacing the package of a host that is in use is the job of `berth upgrade`.
+        let mut package = None;
+        if facts.version.is_empty() || facts.installation.is_empty() {
+            let best = package::pick(packages, facts)?;
+            package = (facts.package != best.digest()?).then_some(best);
+        }
+        let is_connected = joined.iter().any(|one| one.host_id == facts.host_id && one.agent_connected);
+        let is_complete = is_connected && facts.runs("agent") && facts.runs("proxy");
+        let joins = !is_complete || changes.zone.as_deref() != facts.agent_flags.get("--zone");
+        work.push(Work { host, changes, package, joins });
+    }
+    Ok(work)
+}
+
+async fn apply(
+    context: &Context,
+    work: &[Work<'_>],
+    plan: &Plan,
+    (keys, profile): (&Keys, &str),
+    mut inventory: Inventory,
+) -> Result<(), Failure> {
+    let mut endpoints = Vec::new();
+    for Work { host, changes, .. } in work {
+        let entry = Entry {
+            destination: host.destination().to_owned(),
+            name: host.facts.name.clone(),
+            address: changes.place.address.to_string(),
+            behind_nat: changes.place.behind_nat,
+        };
+        match inventory.hosts.iter().position(|old| is_entry_of(old, host)) {
+            Some(index) => inventory.hosts[index] = entry,
+            None => inventory.hosts.push(entry),
+        }
+        if let Some(controller) = &changes.controller {
+            endpoints.push(endpoint(host, &controller.address).await);
+        }
+    }
+    // Everything that a later run needs is stored before a host changes.
+    inventory.installation = keys.create(context, &plan.controllers)?;
+    inventory.store(context)?;
+    keys.store_profile(context, profile, endpoints)?;
+    Box::pin(steps::prepare(context, work)).await?;
+    let (session, key_file) = (context.connect()?, keys.controller_file()?);
+    Box::pin(steps::start_controllers(context, &session, work, &key_file, &mut inventory)).await?;
+    let session = session.for_waits();
+    if !inventory.secured {
+        steps::secure(&session).await?;
+        inventory.secured = true;
+        inventory.store(context)?;
+    }
+    let host_ids = Box::pin(steps::join(context, &session, work, &plan.controllers)).await?;
+    Box::pin(proof::run(context, &session, work, &host_ids)).await
+}
+
+fn report(
+    context: &Context,
+    work: &[Work<'_>],
+    profile: &str,
+    text: impl FnOnce() -> String,
+) -> Result<Exit, Failure> {
+    let describe = |one: &Work<'_>| {
+        json!({
+            "destination": one.host.destination(),
+            "name": one.host.facts.name,
+            "address": one.changes.place.address.to_string(),
+            "behindNat": one.changes.place.behind_nat,
+            "controller": one.changes.controller.is_some(),
+            "changes": one.describe(),
+        })
+    };
+    let hosts: Vec<_> = work.iter().map(describe).collect();
+    let names = || work.iter().map(|one| one.host.facts.name.clone()).collect();
+    context.output.document(&json!({ "profile": profile, "hosts": hosts }), names, text)?;
+    Ok(Exit::Success)
+}
+
+fn preview(work: &[Work<'_>], keys: &Keys, profile: &str) -> String {
+    let mut lines = Vec::new();
+    if keys.installation.is_none() {
+        lines.push(format!("Create profile `{profile}`, with new keys in {}.", keys.directory.display()));
+    }
+    for one in work {
+        let changes = one.describe();
+        let end = if changes.is_empty() { " nothing to change" } else { "" };
+        lines.push(format!(
+            "{} ({}, {}):{end}",
+            one.host.destination(),
+            one.host.facts.name,
+            one.changes.place.address
+        ));
+        lines.extend(changes.iter().map(|change| format!("  {change}")));
+    }
+    lines.push("This was a dry run. Nothing was changed.".to_owned());
+    lines.join("\n")
+}
+
+fn next_steps(profile: &str, keys: &Path, has_domain: bool) -> String {
+    let domain =
+        if has_domain { "" } else { "\nURLs end in .localhost until you run this again with --domain NAME." };
+    format!(
+        "\
+Berth is ready, as profile `{profile}`. Keep a copy of {}: it has the keys, which a restore needs.
+
+  berth status      shows the controllers, hosts and services
+  berth up web .    builds and deploys the Dockerfile in this folder
+  berth console     opens the web console
+{domain}",
+        keys.display()
+    )
+}
+
+/// Accepts a zone or a domain. Both are written to environment files, in which other characters have a meaning.
+fn parse_name(text: &str) -> Result<String, &'static str> {
+    let is_plain = text.chars().all(|one| one.is_ascii_alphanumeric() || matches!(one, '-' | '.' | '_'));
+    if is_plain && text.starts_with(|one: char| one.is_ascii_alphanumeric()) {
+        return Ok(text.to_owned());
+    }
+    Err("expected letters, digits, hyphens and dots")
+}

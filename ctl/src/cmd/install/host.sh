@@ -1,0 +1,305 @@
+#!/bin/sh
+# What `berth install`, `upgrade` and `uninstall` do on a host, as root: `host.sh ACTION ARGUMENT...`.
+# It decides nothing that needs more than this host. Every action can be repeated.
+set -eu
+export PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin" LC_ALL=C DEBIAN_FRONTEND=noninteractive
+umask 022
+ETC=/etc/berth
+DAEMON=/etc/docker/daemon.json
+PROBE_IMAGE=berth-install-check:1
+
+has() { command -v "$1" >/dev/null; }
+die() { printf '%s\n' "$*" >&2; exit 1; }
+# JSON values. None of the texts needs quotes or backslashes.
+text() { printf '"%s"' "$(printf %s "$1" | tr -d '\042\134' | tr '[:cntrl:]' ' ')"; }
+truth() { if "$@" >/dev/null 2>&1; then printf true; else printf false; fi; }
+# Prints, as a JSON array, the words after $1 for which the command $1 succeeds.
+those() {
+    check=$1 list=
+    shift
+    for word; do if "$check" "$word" >/dev/null 2>&1; then list="$list,\"$word\""; fi; done
+    printf '[%s]' "${list#,}"
+}
+
+flags_of() { sed -n 's/^ *BERTH_FLAGS=//p' "$ETC/$1.env" 2>/dev/null | tail -n 1 | tr -d '\042\047'; }
+field() { name=$1; shift; cat "$@" 2>/dev/null | sed -n "s/.*\"$name\": *\"\([^\"]*\)\".*/\1/p" | head -n 1; }
+is_active() { systemctl --quiet is-active "berth-$1"; }
+has_controller_data() { [ -n "$(ls -A /var/lib/private/berth-controller/)$(ls -A /var/lib/berth-controller/)" ]; }
+has_kernel_wireguard() { [ -d /sys/module/wireguard ] || modprobe --dry-run wireguard; }
+deb_version() { dpkg-query --show --showformat '${db:Status-Status} ${Version}' berth 2>/dev/null | sed -n 's/^installed //p'; }
+stamp() { stat -c '%Y-%s' /usr/bin/berth-agent 2>/dev/null; }
+
+is_ready() {
+    case $1 in controller) port=7401 ;; agent) port=7411 ;; *) port=7482 ;; esac
+    listen=$(flags_of "$1" | sed -n 's/.*--ops-listen[ =]\([^ ]*\).*/\1/p')
+    listen=${listen:-127.0.0.1:$port}
+    # shellcheck disable=SC2016 # The inner shell expands them.
+    is_active "$1" && timeout 5 bash -c 'exec 3<>"/dev/tcp/$0/$1"; printf "GET /readyz HTTP/1.0\r\n\r\n" >&3; head -n 1 <&3' \
+        "${listen%:*}" "${listen##*:}" | grep -q ' 200'
+}
+
+was_ready() { [ -e "$ETC/$1.was-ready" ]; }
+
+firewall() {
+    if has ufw && ufw status 2>/dev/null | grep -q '^Status: active'; then echo ufw
+    elif has firewall-cmd && firewall-cmd --state >/dev/null 2>&1; then echo firewalld; fi
+}
+
+# sudo drops SSH_CONNECTION, but the processes above it still have it.
+connection() {
+    pid=$$
+    while [ "${pid:-0}" -gt 1 ]; do
+        tr '\0' '\n' <"/proc/$pid/environ" | sed -n 's/^SSH_CONNECTION=//p' | grep . && return
+        pid=$(sed -n 's/^PPid:[[:space:]]*//p' "/proc/$pid/status")
+    done 2>/dev/null
+}
+
+facts() {
+    set +e
+    if has ip; then
+        links=$(ip -j -4 address show up) routes=$(ip -j -4 route show table all)
+    else
+        links=$(for one in $(hostname -I); do case $one in *.*) printf ',{"addr_info":[{"local":"%s","prefixlen":32}]}' "$one" ;; esac; done)
+        links="[${links#,}]"
+    fi
+    engine=$(timeout 30 docker info --format '{{.LiveRestoreEnabled}} {{.Swarm.LocalNodeState}}' 2>/dev/null)
+    printf '\n{"name":%s,"machineId":%s,' "$(text "$(uname -n)")" "$(text "$(cat /etc/machine-id 2>/dev/null)")"
+    printf '"system":%s,"architecture":%s,' "$(text "$(uname -s)")" "$(text "$(uname -m)")"
+    printf '"distribution":%s,' "$(text "$(sed -n 's/^PRETTY_NAME=//p' /etc/os-release 2>/dev/null)")"
+    printf '"systemd":%s,"kernelWireguard":%s,' "$(truth test -d /run/systemd/system)" "$(truth has_kernel_wireguard)"
+    printf '"programs":%s,' "$(those has apt-get dpkg docker dockerd ip iptables nft wg wireguard-go)"
+    printf '"liveRestore":%s,"swarm":%s,' "$(truth test "${engine% *}" = true)" "$(truth test "${engine#* }" = active)"
+    printf '"daemonJson":"%s",' "$(base64 "$DAEMON" 2>/dev/null | tr -d '\n')"
+    printf '"firewall":%s,"connection":%s,' "$(text "$(firewall)")" "$(text "$(connection)")"
+    printf '"links":%s,"routes":%s,' "${links:-[]}" "${routes:-[]}"
+    printf '"installation":%s,' "$(text "$(field cluster_id $ETC/controller.json $ETC/agent.json $ETC/proxy.json)")"
+    printf '"hostId":%s,"controllerData":%s,' "$(text "$(field host_id $ETC/agent.json $ETC/proxy.json)")" "$(truth has_controller_data)"
+    for unit in controller agent proxy; do printf '"%sFlags":%s,' $unit "$(text "$(flags_of $unit)")"; done
+    printf '"active":%s,"ready":%s,' "$(those is_active controller agent proxy)" "$(those is_ready controller agent proxy)"
+    printf '"wasReady":%s,' "$(those was_ready controller agent proxy)"
+    printf '"version":%s,' "$(text "$(/usr/bin/berth-agent --version 2>/dev/null | cut -d ' ' -f 2)")"
+    printf '"debVersion":%s,' "$(text "$(deb_version)")"
+    printf '"package":%s}\n' "$(text "$(sed -n "s/ $(stamp)\$//p" $ETC/package 2>/dev/null)")"
+}
+
+# reach ADDRESS:PORT...: prints those that answer. A refusal is an answer too.
+reach() {
+    for target; do
+        (
+            # shellcheck disable=SC2016 # The inner shell expands them.
+            if said=$(timeout 4 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "${target%:*}" "${target#*:}" 2>&1) ||
+                printf %s "$said" | grep -q refused || ping -c 1 -W 2 "${target%:*}" >/dev/null 2>&1; then echo "$target"; fi
+        ) &
+    done
+    wait
+}
+
+# tools PACKAGE...: installs them, and starts Docker.
+tools() {
+    if [ $# -gt 0 ]; then
+        # A repository that fails need not be the one with these packages.
+        apt-get -qq update >&2 || true
+        apt-get -qq -y -o DPkg::Lock::Timeout=300 install "$@" >&2
+    fi
+    mkdir -p $ETC
+    chmod 700 $ETC
+    timeout 30 docker info >/dev/null 2>&1 || systemctl enable --now docker
+}
+
+# Standard input is the new daemon.json. Both versions are kept, so that `erase` can tell whether someone changed it since.
+live_restore() {
+    mkdir -p /etc/docker
+    cat >$ETC/daemon.json.after
+    [ -s $ETC/daemon.json.after ] || die "the new $DAEMON did not arrive"
+    if ! cmp -s $ETC/daemon.json.after $DAEMON; then
+        rm -f $ETC/daemon.json.before
+        if [ -e $DAEMON ]; then cp -p $DAEMON $ETC/daemon.json.before; cp -p $DAEMON $DAEMON.new; fi
+        cat $ETC/daemon.json.after >$DAEMON.new
+        mv $DAEMON.new $DAEMON
+    fi
+    systemctl reload docker
+}
+
+# A new machine often installs its updates for the first minutes.
+patient_dpkg() {
+    tries=0
+    until said=$(dpkg "$@" 2>&1); do
+        tries=$((tries + 1))
+        case $said in *"locked by"*) [ $tries -lt 100 ] || die "$said" ;; *) die "$said" ;; esac
+        sleep 3
+    done
+}
+
+main_pid() { systemctl show --property MainPID --value "berth-$1"; }
+
+# package deb|tar BYTES: installs standard input, and restarts the units that run.
+package() {
+    stage=$(mktemp -d /usr/lib/berth-new.XXXXXX)
+    trap 'rm -rf "$stage"' EXIT
+    cat >"$stage/package"
+    [ "$(wc -c <"$stage/package")" -eq "$2" ] || die "the package arrived incomplete"
+    running=
+    for unit in controller agent proxy; do if is_active $unit; then running="$running $unit=$(main_pid $unit)"; fi; done
+    # If this upgrade breaks a server, the next run must not take that for the normal state.
+    for unit in controller agent proxy; do if is_ready $unit 2>/dev/null; then touch "$ETC/$unit.was-ready"; fi; done
+    # Otherwise, a return to the previous package would be skipped as already done.
+    rm -f $ETC/package
+    if [ "$1" = deb ]; then
+        # dpkg would replace the programs before it notices that a library is too old.
+        if [ -n "$running" ]; then
+            dpkg-deb --fsys-tarfile "$stage/package" | tar -C "$stage" -xf - ./usr/bin/berth
+            "$stage/usr/bin/berth" --version >/dev/null
+        fi
+        patient_dpkg --install "$stage/package"
+    else
+        tar -C "$stage" --no-same-owner -xf "$stage/package"
+        "$stage/usr/bin/berth" --version >/dev/null
+        sync "$stage"/usr/bin/* "$stage"/usr/lib/systemd/system/*
+        (cd "$stage" && find usr ! -type d) | while read -r file; do
+            [ -d "/${file%/*}" ] || mkdir -p "/${file%/*}"
+            mv -f "$stage/$file" "/$file"
+        done
+        ! has restorecon || restorecon /usr/bin/berth* /usr/lib/systemd/system/berth-*
+    fi
+    systemctl daemon-reload
+    # A restart, unlike a stop and a start, keeps the proxy's listening sockets open.
+    for one in $running; do [ "$(main_pid "${one%=*}")" != "${one#*=}" ] || systemctl restart "berth-${one%=*}"; done
+}
+
+# record DIGEST: notes which package runs. The stamp voids the note when someone installs another by hand.
+record() { echo "$1 $(stamp)" >$ETC/package; rm -f $ETC/*.was-ready; }
+
+rich_rule() { printf 'rule family="ipv4" source address="%s" port port="%s" protocol="%s" accept' "$1" "${2%/*}" "${2#*/}"; }
+
+# open ufw|firewalld SOURCE,PORT/PROTOCOL...: notes only the rules that it adds, so that `close` leaves the operator's own.
+open() {
+    tool=$1
+    shift
+    for rule; do
+        source=${rule%,*} port=${rule#*,} zone=-
+        if [ "$tool" = ufw ]; then
+            said=$(ufw allow from "$source" to any port "${port%/*}" proto "${port#*/}")
+            case $said in *Skipping*) continue ;; esac
+        else
+            link=$(if [ "$source" = 0.0.0.0/0 ]; then ip route show default; else ip route get "$source"; fi | sed -n 's/.* dev \([^ ]*\).*/\1/p' | head -n 1)
+            zone=$(firewall-cmd --get-zone-of-interface="$link" 2>/dev/null) || zone=$(firewall-cmd --get-default-zone)
+            firewall-cmd --quiet --zone="$zone" --add-rich-rule="$(rich_rule "$source" "$port")"
+            said=$(firewall-cmd --permanent --zone="$zone" --add-rich-rule="$(rich_rule "$source" "$port")" 2>&1)
+            case $said in *ALREADY_ENABLED*) continue ;; esac
+        fi
+        echo "$tool $zone $source $port" >>$ETC/firewall-rules
+    done
+}
+
+# close [SOURCE]: removes the rules of `open`, for one source or for all.
+close() {
+    [ -e $ETC/firewall-rules ] || return 0
+    while read -r tool zone source port; do
+        if [ "${1:-$source}" != "$source" ]; then
+            echo "$tool $zone $source $port"
+        elif [ "$tool" = ufw ]; then
+            ufw delete allow from "$source" to any port "${port%/*}" proto "${port#*/}" >&2 </dev/null || true
+        else
+            firewall-cmd --quiet --zone="$zone" --remove-rich-rule="$(rich_rule "$source" "$port")" || true
+            firewall-cmd --quiet --permanent --zone="$zone" --remove-rich-rule="$(rich_rule "$source" "$port")" || true
+        fi
+    done <$ETC/firewall-rules >$ETC/firewall-rules.new
+    mv $ETC/firewall-rules.new $ETC/firewall-rules
+}
+
+# flags UNIT FLAGS: replaces the unit's flags, and keeps the other lines of its file.
+flags() {
+    (umask 077 && { grep -sv '^ *BERTH_FLAGS=' "$ETC/$1.env" || true; printf 'BERTH_FLAGS=%s\n' "$2"; } >"$ETC/$1.env.new")
+    sync "$ETC/$1.env.new"
+    mv "$ETC/$1.env.new" "$ETC/$1.env"
+}
+
+# controller start|restart FLAGS: standard input is controller.json. One that is there may have newer keys, and stays.
+controller() {
+    if [ ! -e $ETC/controller.json ]; then
+        (umask 077 && cat >$ETC/controller.json.new)
+        [ "$(tail -n 1 $ETC/controller.json.new)" = "}" ] || die "controller.json arrived incomplete"
+        sync $ETC/controller.json.new
+        mv $ETC/controller.json.new $ETC/controller.json
+    fi
+    flags controller "$2"
+    systemctl --quiet enable berth-controller
+    systemctl "$1" berth-controller
+}
+
+# join ARGUMENT...: standard input is the token.
+join() {
+    BERTH_JOIN_TOKEN=$(cat) /usr/bin/berth --output name join "$@"
+}
+
+journal() { journalctl --no-pager --quiet --output cat --lines 8 --unit "berth-$1"; }
+
+# Makes an image of this host's `sleep`, so that the check needs no registry.
+probe_image() {
+    stage=$(mktemp -d)
+    trap 'rm -rf "$stage"' EXIT
+    cp -L /bin/sleep "$stage/sleep"
+    for library in $(ldd /bin/sleep 2>/dev/null | grep -o '/[^ ]*'); do cp -L --parents "$library" "$stage"; done
+    chmod 755 "$stage"
+    docker rmi --force $PROBE_IMAGE >/dev/null 2>&1 || true
+    tar -C "$stage" -cf - . | docker import - $PROBE_IMAGE
+}
+
+# The server runs in the PID namespace of the container $1, so that it ends with the task.
+probe_serve() {
+    pid=$(docker inspect --format '{{.State.Pid}}' "$1")
+    nsenter --target "$pid" --net --pid /usr/bin/berth install-probe </dev/null >/dev/null 2>&1 &
+}
+
+probe_send() {
+    pid=$(docker inspect --format '{{.State.Pid}}' "$1")
+    shift
+    nsenter --target "$pid" --net /usr/bin/berth install-probe "$@"
+}
+
+probe_clean() { docker rmi --force $PROBE_IMAGE; }
+
+# erase keep|delete all|one VOLUME...: removes Berth. `one` means that the installation goes on without this host.
+erase() {
+    data=$1 extent=$2
+    shift 2
+    for unit in proxy agent controller; do
+        systemctl --quiet disable "berth-$unit" 2>/dev/null || true
+        systemctl stop "berth-$unit" 2>/dev/null || ! is_active $unit
+    done
+    if has docker; then
+        containers=$(docker ps --all --quiet --filter label=berth.container-instance)
+        # Databases get the chance to close their files.
+        echo "$containers" | xargs -r docker stop >/dev/null || true
+        if [ "$data" = delete ]; then
+            echo "$containers" | xargs -r docker rm --force --volumes >/dev/null
+            { docker volume ls --quiet --filter label=berth.container-instance; printf '%s\n' "$@"; } |
+                xargs -r docker volume rm --force -- >/dev/null
+        else
+            echo "$containers" | xargs -r docker rm --force >/dev/null
+        fi
+    fi
+    [ ! -x /usr/bin/berth-agent ] || /usr/bin/berth-agent --remove-task-network
+    close
+    if cmp -s $ETC/daemon.json.after $DAEMON; then
+        if [ -e $ETC/daemon.json.before ]; then mv $ETC/daemon.json.before $DAEMON; else rm $DAEMON; fi
+        systemctl reload docker || true
+    fi
+    rm -f $ETC/daemon.json.after $ETC/package $ETC/firewall-rules $ETC/*.was-ready
+    [ "$extent" = all ] || rm -f $ETC/controller.env
+    if has dpkg && dpkg --status berth >/dev/null 2>&1; then
+        if [ "$data" = delete ]; then patient_dpkg --purge berth; else patient_dpkg --remove berth; fi
+    fi
+    for name in berth berth-controller berth-agent berth-proxy; do
+        rm -f /usr/bin/$name /usr/lib/systemd/system/$name.service
+    done
+    rm -rf /usr/share/doc/berth /usr/share/man/man?/berth.* /usr/share/man/man?/berth-* /usr/share/bash-completion/completions/berth \
+        /usr/share/zsh/vendor-completions/_berth /usr/share/fish/vendor_completions.d/berth.fish
+    if [ "$data" = delete ]; then
+        for unit in controller agent proxy; do rm -rf --one-file-system /var/lib/berth-$unit /var/lib/private/berth-$unit; done
+        rm -rf $ETC
+    fi
+    systemctl daemon-reload
+}
+
+"$@"

@@ -1,0 +1,108 @@
+//! The keys and the profile of the installation that `berth install` creates or extends.
+//!
+//! A profile or a host of another installation is never taken over.
+
+use std::path::{Path, PathBuf};
+
+use berth_process::identity::{ADMIN_FILE, CONTROLLER_FILE, ClusterIdentity};
+
+use super::cluster::Selected;
+use super::host::Host;
+use crate::cmd::init;
+use crate::context::Context;
+use crate::failure::{Failure, OrUsage as _};
+use crate::inventory::{self, Inventory};
+use crate::profile::Profiles;
+
+pub(super) struct Keys {
+    pub(super) directory: PathBuf,
+    /// The ID of the installation, unless the keys are yet to be generated.
+    pub(super) installation: Option<String>,
+    /// Whether they come from `berth init` or from another machine, so that the installation exists already.
+    pub(super) is_adopted: bool,
+}
+
+// === impl Keys ===
+
+impl Keys {
+    /// Finds the keys for these hosts, without writing anything.
+    pub(super) fn find(
+        context: &Context,
+        selected: &Selected,
+        inventory: &Inventory,
+        hosts: &[Host],
+    ) -> Result<Self, Failure> {
+        let own = inventory::directory(context)?;
+        let directory = selected.keys.clone().unwrap_or_else(|| own.clone());
+        let installation = installation_in(&directory)?;
+        let is_ours = |id: &String| installation.as_ref() == Some(id);
+        let is_foreign =
+            |host: &&Host| !host.facts.installation.is_empty() && !is_ours(&host.facts.installation);
+        if let Some(host) = hosts.iter().find(is_foreign) {
+            let (destination, id) = (host.destination(), &host.facts.installation);
+            return Err(Failure::rejected(format!(
+                "{destination} already belongs to installation {id}, whose keys profile `{}` does not have",
+                selected.name
+            ))
+            .hint(format!(
+                "run this with that installation's profile, or copy its keys to {} \
+                 (/etc/berth/{CONTROLLER_FILE} of a controller's host is enough). To start afresh, run \
+                 `berth uninstall --delete-data {destination}` first",
+                own.display()
+            )));
+        }
+        let is_listed = is_ours(&inventory.installation);
+        let has_hosts = hosts.iter().any(|host| is_ours(&host.facts.installation));
+        let is_other_profile =
+            selected.profile.is_some() && !(selected.keys.is_some() && (is_listed || has_hosts));
+        if is_other_profile || (!inventory.installation.is_empty() && !is_listed) {
+            return Err(Failure::usage(format!(
+                "profile `{}` belongs to another installation",
+                selected.name
+            ))
+            .hint(
+                "name a new profile with --profile NAME; to extend that installation, also name its \
+                 controllers' hosts",
+            ));
+        }
+        Ok(Self { directory, is_adopted: installation.is_some() && !is_listed, installation })
+    }
+
+    /// Generates the keys unless they exist, and returns the ID of the installation.
+    pub(super) fn create(&self, context: &Context, controllers: &[String]) -> Result<String, Failure> {
+        let region = context.overrides.region.as_deref().unwrap_or("us-east-1");
+        Ok(init::write_keys(&self.directory, [region, "000000000000", "aws"], controllers)?.cluster_id)
+    }
+
+    /// Creates the profile, or adds `endpoints` to it.
+    pub(super) fn store_profile(
+        &self,
+        context: &Context,
+        name: &str,
+        endpoints: Vec<String>,
+    ) -> Result<(), Failure> {
+        let mut all = Profiles::load(&context.home)?;
+        let profile = all.profiles.entry(name.to_owned()).or_default();
+        profile.identity.get_or_insert_with(|| self.directory.join(ADMIN_FILE));
+        for endpoint in endpoints {
+            if !profile.endpoints.contains(&endpoint) {
+                profile.endpoints.push(endpoint);
+            }
+        }
+        all.current.get_or_insert_with(|| name.to_owned());
+        all.store(&context.home)
+    }
+
+    pub(super) fn controller_file(&self) -> Result<Vec<u8>, Failure> {
+        let path = self.directory.join(CONTROLLER_FILE);
+        std::fs::read(&path).or_usage(|| format!("reading {}", path.display()))
+    }
+}
+
+fn installation_in(directory: &Path) -> Result<Option<String>, Failure> {
+    let path = directory.join(CONTROLLER_FILE);
+    if !path.exists() {
+        return Ok(None);
+    }
+    Ok(Some(ClusterIdentity::load(&path).or_usage(|| "reading the keys".to_owned())?.cluster_id))
+}
