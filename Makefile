@@ -3,6 +3,10 @@
 .DEFAULT_GOAL := help
 .PHONY: help setup build images demo demo-down test vm compat upgrade package lint fmt doc reference bench soak chaos fuzz proto-lock stored-lock
 
+# The programs report this commit with their version. It is empty outside a clone.
+BERTH_COMMIT ?= $(shell git rev-parse --short=8 HEAD 2>/dev/null)
+export BERTH_COMMIT := $(BERTH_COMMIT)
+
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  %-12s %s\n", $$1, $$2 }'
 
@@ -39,14 +43,17 @@ compat: build images ## run the tests with large outside tools: OpenTofu, CDK an
 	@tests/compat/terraform.sh
 	@tests/compat/capacity.sh
 	@tests/compat/cdk.sh
+	@tests/compat/arm64.sh
 
 upgrade: build ## rolling upgrades from formats 1, 2 and 3, while a client writes
 	@tests/upgrade.sh 4e39740
 	@tests/upgrade.sh f66c109
 	@tests/upgrade.sh a98e7af6
 
-package: setup ## build the Debian package, and an archive for other Linux distributions
-	@deploy/package.sh
+# Only the command line sets it, because other tools use an environment variable of this name.
+ARCH =
+package: setup ## build the Debian package, and an archive for other Linux distributions, for this machine or for ARCH="amd64 arm64"
+	@deploy/package.sh all $(ARCH)
 
 lint: setup ## formatting and lints, as `make test` checks them
 	cargo fmt --all --check
