@@ -47,6 +47,7 @@ setpriv util-linux
 flock util-linux
 chrt util-linux
 ps procps
+mmdebstrap mmdebstrap
 python3 python3
 chromium chromium
 mkfs.btrfs btrfs-progs
@@ -155,10 +156,17 @@ build_tools_of_tests() {
     done
 }
 
+# Only root can boot them.
+build_test_machines() {
+    [ "$(id -u)" != 0 ] || ../tests/vm/container.sh disk >/dev/null ||
+        say "the root file system of the test machines could not be built: the tests that need it will be skipped"
+}
+
 # What tests can also bring themselves, each in a folder of the build.
 bring_tools_of_tests() {
     # While the others are downloaded.
     build_tools_of_tests &
+    build_test_machines &
     ./fetch.sh docker-registry docker-registry >/dev/null ||
         say "the image registry could not be fetched: the tests that need it will be skipped"
     ./fetch.sh busybox-static busybox >/dev/null ||

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Three controllers and an agent of an earlier commit are replaced one by one by those of this clone, while a client goes on
 # writing:   upgrade.sh [COMMIT]   (format 1 is 4e39740, the default; format 2 is f66c109; format 3 is a98e7af6)
+# `upgrade.sh a98e7af6 package` only prints where that commit's Debian package is, and builds it if it is missing.
 # Ends with 1 when a call fails, or when something is not there afterwards.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -26,6 +27,21 @@ build() {
     (cd "$OLD/source" && CARGO_TARGET_DIR=$OLD cargo build --locked --config 'profile.dev.package."*".opt-level=0' \
         --package berth --package berth-controller --package berth-agent)
     git worktree remove --force "$OLD/source"
+}
+
+package() {
+    if [ ! -d "$OLD/package" ]; then
+        rm -rf "$OLD/source" "$OLD/packaging"
+        mkdir -p "$OLD/source"
+        git archive "$COMMIT" | tar -C "$OLD/source" -x
+        (cd "$OLD/source" && CARGO_TARGET_DIR=$OLD cargo build --locked --config 'profile.dev.package."*".opt-level=0' \
+            --package berth --package berth-controller --package berth-agent --package berth-proxy)
+        BERTH_BIN_DIR=$OLD/debug CARGO_TARGET_DIR=$OLD/packaging DPKG_DEB_COMPRESSOR_TYPE=none DEB_BUILD_OPTIONS=noautodbgsym \
+            "$OLD/source/deploy/package.sh" deb >&2
+        mv "$OLD/packaging/package" "$OLD/package"
+        rm -rf "$OLD/source" "$OLD/packaging"
+    fi
+    ls "$OLD"/package/berth_*.deb
 }
 
 at() { echo "127.0.0.1:$((PORT + $1 * 10 + ${2:-0}))"; }
@@ -67,6 +83,7 @@ write() {
     done
 }
 
+[ "${2:-}" != package ] || { package; exit; }
 build
 [ -x "$NEW/berth-controller" ] || die "build this clone first: make build"
 DIR=$(mktemp -d)

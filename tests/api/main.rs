@@ -26,6 +26,7 @@ mod schedules;
 mod sdk;
 mod stack_types;
 mod stacks;
+mod status;
 mod terraform;
 
 use std::time::Duration;

@@ -21,6 +21,14 @@ async fn the_api_manages_repositories_and_follows_iam() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_platforms_of_a_pushed_image_decide_where_it_runs() {
+    let Some(python) = require_aws_clients() else { return };
+    let fleet = Fleet::builder().controllers(1).agents(1).simulated().start().await;
+    Clients::new(&python, &fleet).run("registry_platforms.py").await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_oci_conformance_suite_passes() {
     let Some((python, suite)) = require_aws_clients().zip(require_go_program("oci-conformance")) else {
         return;

@@ -10,6 +10,7 @@ mod deployments;
 mod events;
 mod failover;
 mod footprint;
+mod install;
 mod isolation;
 mod launch;
 mod logs;
@@ -79,6 +80,9 @@ async fn main() {
         launch::measure().await;
     } else if is_wanted("run-task") && require_docker() {
         launch::one_by_one().await;
+    }
+    if is_wanted("install") {
+        install::measure().await;
     }
     if is_wanted("isolation") && require_hosts() {
         isolation::measure().await;

@@ -105,7 +105,8 @@ async fn controllers_restart_one_by_one_after_a_full_outage_and_lose_nothing() {
     fleet.finish().await;
 }
 
-/// Guards against unused allocations, such as sled's counters, which would add 21 MiB to each process.
+/// Checks that idle processes make no large, unused allocations. sled's counters, for example, would add 21 MiB to each
+/// process.
 #[tokio::test]
 async fn an_idle_cluster_takes_little_memory() {
     if !require_docker() {
@@ -149,6 +150,8 @@ async fn controllers_compare_their_states_and_clocks() {
         let compared =
             followers.filter(|one| one.state_differs == Some(false) && one.clock_offset_ms.is_some());
         ensure!(compared.count() == 2, "{controllers:?}");
+        let version = berth_process::version::NUMBER;
+        ensure!(controllers.iter().all(|one| one.version == version), "{controllers:?}");
         Ok(())
     })
     .await;

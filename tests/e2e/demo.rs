@@ -18,8 +18,8 @@ use super::SOON;
 const ENDLESS_COMMANDS: [&str; 4] = ["logs -f ", " -it ", "port-forward", "berth top"];
 const ENDLESS_COMMAND_LIMIT: Duration = Duration::from_secs(3);
 
-/// Locks this machine's task network, which only one agent per host can own and only these tests use. A file lock also
-/// excludes other test runs.
+/// Locks this machine's task network, because only one agent per host can own it. Only these tests use that network.
+/// The lock is a file lock, so that it also excludes other test runs.
 pub(super) fn lock_task_network() -> File {
     let lock = File::create(std::env::temp_dir().join("berth-e2e-task-network.lock"))
         .expect("the lock file is created");
@@ -87,12 +87,13 @@ async fn run_page(page: &str) {
 }
 
 /// Returns the `berth` and `curl` commands in a page's code blocks, which leaves out the build commands.
+/// `berth install` needs other machines, and has its own tests.
 fn commands(page: &str) -> Vec<String> {
     let text = std::fs::read_to_string(root().join(page)).expect("the page exists");
     let blocks = text.split("```").skip(1).step_by(2);
     let lines =
         blocks.flat_map(str::lines).filter(|line| line.starts_with("berth") || line.starts_with("curl"));
-    lines.map(str::to_owned).collect()
+    lines.filter(|line| !line.starts_with("berth install")).map(str::to_owned).collect()
 }
 
 /// A simulated user who types the commands of a documentation page.

@@ -60,7 +60,10 @@ async fn a_full_disk_crashes_nothing_and_work_resumes_once_space_is_free() {
     fleet.scale("web", 3).await.unwrap();
     until("the agent refuses what is new, and says why", SOON, async || {
         let tasks = fleet.berth(&["task", "list", "--all", "--output", "json"]).await?;
-        ensure!(fleet.is_running(agent) && tasks.contains("data directory is full"), "{tasks}");
+        // If the agent has reported its disk first, the task is not even placed.
+        let events = fleet.berth(&["service", "events", "web"]).await?;
+        let is_explained = tasks.contains("data directory is full") || events.contains("IMPAIRED");
+        ensure!(fleet.is_running(agent) && is_explained, "{tasks}\n{events}");
         Ok(())
     })
     .await;

@@ -25,6 +25,7 @@ pub mod registry;
 pub mod requirement;
 pub mod seaweed;
 pub mod simulation;
+pub mod site;
 pub mod slot;
 pub mod software;
 pub mod timing;

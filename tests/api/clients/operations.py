@@ -32,7 +32,8 @@ def plain(value, name=""):
     if isinstance(value, dict) and value.get("name") == "ecs.cpu-architecture":
         return {"name": value["name"], "value": "<architecture>"}
     if isinstance(value, dict):
-        return {key: plain(member, key) for key, member in sorted(value.items())}
+        # An agent has a hash only if its build named a commit.
+        return {key: plain(member, key) for key, member in sorted(value.items()) if key != "agentHash"}
     if isinstance(value, list):
         if name == "events":
             # Several come at the same moment.

@@ -34,7 +34,8 @@ const LAUNCHER: &str =
 
 /// Flags for the controllers. Frequent snapshots force a controller that was down to install a snapshot. The short
 /// retention keeps stopped tasks from piling up for a week.
-const CONTROLLER_FLAGS: &str = "--snapshot-entries 300 --stopped-task-retention 5m";
+const CONTROLLER_FLAGS: &str =
+    "--snapshot-entries 300 --stopped-task-retention 5m --task-network 100.64.0.0/10";
 const AGENT_FLAGS: &str =
     "--cpu-units 4096 --memory-mib 4096 --image-pull-behavior prefer-cached --container-cleanup-wait 5s";
 

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
+use super::binary;
 use super::cgroups;
 use super::command::{child_of, output, signal};
 use super::daemon::Namespaces;
 use super::engine::Engine;
-use super::requirement::{require, script};
+use super::site::{System, require_system};
 use super::slot::Slot;
 use super::wait::try_until;
-use super::{binary, require_hosts};
 
 const BOOT_DEADLINE: Duration = Duration::from_secs(60);
 
@@ -28,11 +28,7 @@ pub struct Machine {
 /// Returns a Debian 12 root file system with the packages that Berth's package recommends, and fetches it if it is
 /// missing. `None` means that the test is skipped.
 pub fn require_debian() -> Option<PathBuf> {
-    if !require_hosts() {
-        return None;
-    }
-    let disk = script("../tests/vm/container.sh", &["disk"]);
-    require("Debian's packages (mmdebstrap, and apt that reaches them)", || disk.is_some()).then_some(disk)?
+    require_system(System::Debian12)
 }
 
 /// Builds the Debian package from the binaries under test, with `folder` as the target directory. Returns the package's

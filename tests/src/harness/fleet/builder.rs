@@ -305,6 +305,14 @@ impl Builder {
         }
         let network = address.rsplit_once('.').map_or("127.0.0", |(network, _)| network);
         arguments.extend(self.controller_flags.iter().map(|flag| flag.replace(NETWORK, network)));
+        // Tests assert on this range and on plain routes. Stored data of earlier versions must get both without flags.
+        let has = |name: &str| self.controller_flags.iter().any(|flag| flag.split('=').next() == Some(name));
+        if self.stored.is_none() && !has("--task-network") {
+            arguments.push("--task-network=100.64.0.0/10".to_owned());
+        }
+        if self.stored.is_none() && !has("--task-network-overlay") && !has("--task-network-routes") {
+            arguments.push("--task-network-routes".to_owned());
+        }
         let daemon = Daemon::new(&name, binary::path("berth-controller")?, arguments, &dir);
         Ok(MemberState {
             daemon,

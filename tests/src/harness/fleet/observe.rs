@@ -76,10 +76,15 @@ impl Fleet {
 
     /// Requests a member's `/readyz` from its own host, and returns the response body followed by the status code.
     pub fn readiness(&self, member: Member) -> Result<String> {
+        self.ops_response(member, "/readyz")
+    }
+
+    /// Requests `path` from a member's operator port, and returns the response body followed by the status code.
+    pub fn ops_response(&self, member: Member, path: &str) -> Result<String> {
         let address =
             self.member_state(member).daemon.listen_address("ops").context("it has no operator's port")?;
         let curl = ["curl", "--silent", "--noproxy", "*", "--max-time", "10", "--write-out", "%{http_code}"];
-        output(self.namespaces(member)?.command().args(curl).arg(format!("http://{address}/readyz")))
+        output(self.namespaces(member)?.command().args(curl).arg(format!("http://{address}{path}")))
     }
 
     /// Returns the disk usage of a member's data directory in KiB.
