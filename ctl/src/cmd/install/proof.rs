@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use berth_proto::ecs::v1::{
-    ContainerDefinition, DeleteTaskDefinitionsRequest, DeregisterTaskDefinitionRequest, DockerOptions,
-    DockerPullPolicy, NetworkMode, RegisterTaskDefinitionRequest, StartTaskRequest, StopTaskRequest, Task,
+    AwsVpcConfiguration, ContainerDefinition, DeleteTaskDefinitionsRequest, DeregisterTaskDefinitionRequest,
+    DockerOptions, DockerPullPolicy, NetworkConfiguration, NetworkMode, RegisterTaskDefinitionRequest,
+    StartTaskRequest, StopTaskRequest, Task,
 };
 
 use super::cluster::{self, START_TIMEOUT, until};
@@ -160,7 +161,9 @@ impl Party<'_> {
     }
 
     async fn try_start(&self, definition: &str) -> Result<String, Failure> {
+        let subnet = AwsVpcConfiguration { subnets: vec!["default".to_owned()], ..Default::default() };
         let request = StartTaskRequest {
+            network_configuration: Some(NetworkConfiguration { awsvpc_configuration: Some(subnet) }),
             cluster: self.session.cluster(),
             container_instances: vec![self.instance.clone()],
             task_definition: Some(definition.to_owned()),
