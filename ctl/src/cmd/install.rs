@@ -239,6 +239,14 @@ fn work<'a>(
     let mut work = Vec::new();
     for (host, changes) in hosts.iter().zip(&plan.hosts) {
         let facts = &host.facts;
+        let is_blank = facts.version.is_empty() && facts.installation.is_empty();
+        if is_blank && joined.iter().any(|one| one.name == facts.name) {
+            let name = &facts.name;
+            return Err(Failure::rejected(format!("the installation already has a host named {name}")).hint(format!(
+                "if it was wiped or is gone, run `berth uninstall --lost {name}` first. Otherwise, rename the new \
+                 host with `hostnamectl set-hostname NAME`"
+            )));
+        }
         // Replacing the package of a host that is in use is the job of `berth upgrade`.
         let mut package = None;
         if facts.version.is_empty() || facts.installation.is_empty() {

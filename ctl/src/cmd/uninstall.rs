@@ -121,7 +121,7 @@ impl Uninstall {
             let progress =
                 Progress::start(&context.output, &format!("removing Berth from {}", target.host.facts.name));
             if let Some(session) = session.as_ref().filter(|_| !is_whole) {
-                Box::pin(target.retire(context, session, &selected.name)).await?;
+                Box::pin(target.retire(context, session, &selected.name, self.lost)).await?;
             }
             if !self.lost {
                 Box::pin(self.erase(target, is_whole)).await?;
@@ -240,7 +240,13 @@ impl<'a> Target<'a> {
     }
 
     /// Takes the host out of an installation that goes on.
-    async fn retire(&self, context: &Context, session: &Session, profile: &str) -> Result<(), Failure> {
+    async fn retire(
+        &self,
+        context: &Context,
+        session: &Session,
+        profile: &str,
+        is_lost: bool,
+    ) -> Result<(), Failure> {
         if let Some(record) = &self.record {
             session.client.call(RevokeHostRequest { host_id: record.host_id.clone() }).await?;
             // An instance with volumes stays listed, as the record of where they are.
@@ -252,6 +258,8 @@ impl<'a> Target<'a> {
                 };
                 if let Err(failure) = session.client.call(request).await {
                     context.output.note(&format!("The instance of {} stays listed: {failure}", record.name));
+                } else if !is_lost {
+                    self.host.act("removing the instance's ID", &["forget_instance"]).await?;
                 }
             }
         }

@@ -112,6 +112,9 @@ async fn replace_lost_host(site: &Site) -> Result<()> {
     let error = failure(site, "uninstall --yes --lost m3")?;
     ensure!(error.contains("still connected"), "{error}");
     site.power_off(&["m3"])?;
+    site.run("m4", "hostname m3")?;
+    let error = failure(site, "install 203.0.113.14")?;
+    ensure!(error.contains("berth uninstall --lost m3"), "{error}");
     try_until(PATIENCE, async || site.berth("uninstall --yes --lost m3")).await?;
     site.install("203.0.113.14")?;
     consists_of(site, &["m1", "m2", "m4"]).await

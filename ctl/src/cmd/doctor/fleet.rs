@@ -206,7 +206,7 @@ fn of_known(known: &Known, found: &[Check], is_whole_fleet: bool) -> Vec<Check> 
         }
         if !host.agent_connected {
             let check = Check::new("agent", Status::Failed, "the agent is not connected");
-            let cure = "Start the host and its agent. If the host is gone, run `berth instance deregister`.";
+            let cure = "Start the host and its agent. If the host is gone, run `berth uninstall --lost`.";
             checks.push(check.cure(cure).on(&host.name));
         }
         let new = host.faults.iter().filter(|fault| !own.iter().any(|check| check.detail.contains(*fault)));

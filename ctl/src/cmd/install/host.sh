@@ -259,6 +259,12 @@ probe_send() {
 
 probe_clean() { docker rmi --force $PROBE_IMAGE; }
 
+# A deregistered instance cannot register again. Without its ledger, which holds no user data, the agent takes a new ID.
+forget_instance() {
+    systemctl stop berth-agent
+    rm -rf /var/lib/berth-agent/ledger
+}
+
 # erase keep|delete all|one VOLUME...: removes Berth. `one` means that the installation goes on without this host.
 erase() {
     data=$1 extent=$2

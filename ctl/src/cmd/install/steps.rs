@@ -53,9 +53,9 @@ pub(super) async fn start_controllers(
     controllers
         .sort_by_key(|(_, controller)| (controller.step != Step::Bootstrap, controller.step == Step::Join));
     for (host, controller) in controllers {
-        progress.update(&format!("starting the controller on {}", host.facts.name));
         let flags = controller.flags.to_string();
         if controller.step != Step::Keep {
+            progress.update(&format!("starting the controller on {}", host.facts.name));
             let first = if controller.step == Step::Bootstrap { " --bootstrap" } else { "" };
             host.feed(
                 "starting the controller",

@@ -24,7 +24,7 @@ pub(super) fn hosts(
         let entry = inventory.hosts.iter().find(|entry| entry.destination == *name || entry.name == *name);
         let entry = entry.ok_or_else(|| {
             Failure::usage(format!("`berth install` has installed no host {name} for this profile"))
-                .hint("remove other hosts with `berth host revoke` and `berth controller remove`")
+                .hint("remove other hosts with `berth host revoke`, `berth instance deregister` and `berth controller remove`")
         })?;
         Ok(Host { facts: facts(entry, controllers, joined)?, remote: Remote::new(&entry.destination, ssh)? })
     };
@@ -33,19 +33,15 @@ pub(super) fn hosts(
 
 fn facts(entry: &Entry, controllers: &[Controller], joined: &[Joined]) -> Result<Facts, Failure> {
     let name = &entry.name;
-    let records: Vec<&Joined> = joined.iter().filter(|record| record.name == *name).collect();
+    let record = joined.iter().find(|record| record.name == *name);
     let controller = controllers.iter().find(|one| one.address.split(':').next() == Some(&entry.address));
-    if records.iter().any(|record| record.agent_connected) || controller.is_some_and(|one| one.reachable) {
+    if record.is_some_and(|record| record.agent_connected) || controller.is_some_and(|one| one.reachable) {
         return Err(Failure::rejected(format!("{name} is not lost: it is still connected"))
             .hint("remove it without --lost"));
     }
-    if records.len() > 1 {
-        return Err(Failure::rejected(format!("several hosts have joined as {name}"))
-            .hint("revoke those that are gone with `berth host revoke ID`, then run this again"));
-    }
     Ok(Facts {
         name: name.clone(),
-        host_id: records.first().map(|record| record.host_id.clone()).unwrap_or_default(),
+        host_id: record.map(|record| record.host_id.clone()).unwrap_or_default(),
         controller_flags: controller
             .map(|one| format!("--advertise {}", one.address))
             .unwrap_or_default()
@@ -77,6 +73,5 @@ mod tests {
         assert_eq!((found.host_id.as_str(), found.advertised()), ("id", Some("10.0.0.1:7400")));
         assert!(facts(&entry, &down, &[record(true)]).is_err());
         assert!(facts(&entry, &[controller("10.0.0.1:7400", true)], &[record(false)]).is_err());
-        assert!(facts(&entry, &down, &[record(false), record(false)]).is_err());
     }
 }
