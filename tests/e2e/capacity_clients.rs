@@ -1,4 +1,4 @@
-//! `berth capacity` and the console's Capacity page, with the test driver.
+//! Tests `berth capacity` and the console's Capacity page, with the harness's machine driver.
 
 use std::process::Stdio;
 

@@ -119,8 +119,8 @@ fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
     APPLIED
 }
 
-/// Wakes the service reconciler for each service that has a target group which now starts to receive traffic. The
-/// reconciler may have to act, because the service's tasks may be in its other (alternate) target group.
+/// Finds the target groups that begin to receive traffic, and wakes the reconciler of their services. A service with
+/// two target groups may have all its tasks in the second one, and the traffic would then find no targets.
 fn wake_services(context: &mut Context<'_>, before: Option<&LoadBalancer>, after: &LoadBalancer) {
     fn with_traffic(balancer: &LoadBalancer) -> BTreeSet<&str> {
         let all = balancer.listeners.iter().flat_map(Listener::actions).flat_map(group_weights);

@@ -23,7 +23,7 @@ pub(super) async fn measure(all: &[Contender; 3], site: &Testbed) -> Result<()> 
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let config = Arc::new(config);
     for one in all {
-        // Keep all connections open, or the TLS connections would reuse the memory of the plain ones.
+        // Keep all connections open. Otherwise the TLS connections would reuse freed memory, and seem to need less.
         let mut open = Vec::new();
         for (kind, port, tls) in [("plain", one.ports[0][0], None), ("TLS", one.ports[0][1], Some(&config))] {
             for _ in 0..WARM_UP {

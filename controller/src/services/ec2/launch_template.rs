@@ -19,7 +19,7 @@ use super::render::tags;
 use super::select::{Filterable, Selection, select, text_of};
 use crate::api::handlers::{Handlers, RpcResult, WriteResult};
 
-/// The maximum page size. It keeps a page of the largest versions below gRPC's default message limit of 4 MiB.
+/// The maximum page size. Even if every version has the maximum size, a page stays below gRPC's default limit of 4 MiB.
 const VERSIONS_PER_PAGE: i32 = 50;
 
 impl LaunchTemplates for Handlers {

@@ -9,7 +9,8 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde_json::Value;
 
-/// The most rules that one packet is compared with. At the limit the packet counts as accepted.
+/// The maximum number of firewall rules that are evaluated for one simulated packet. Beyond it the packet counts as
+/// accepted, so that no drop is reported without proof.
 const STEPS_MAX: usize = 100_000;
 /// The deepest nesting of chains. The kernel's limit for nftables is 16.
 const DEPTH_MAX: usize = 32;

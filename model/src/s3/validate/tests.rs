@@ -1,4 +1,4 @@
-//! Tests of conditional writes, multipart uploads, quotas, expiry, re-encryption and paging, against a real state.
+//! Tests of conditional writes, multipart uploads, quotas, expiry, re-encryption and paging.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -27,7 +27,7 @@ use crate::state::State;
 pub(super) enum Gate {
     /// All hooks have passed, so the deployment may continue.
     Open,
-    /// A hook is still pending, and there is nothing to plan for it now.
+    /// A hook is still pending, and the deployment can only wait for it.
     Closed,
     /// A hook is still pending, and a command for it was added to the plan.
     Progressing,
