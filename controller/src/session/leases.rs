@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::core::id::InstanceId;
+use berth_model::core::time::Timestamp;
 use berth_model::state::{Installation, State};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -42,6 +43,11 @@ struct Inner {
     /// When `now`, the clock that times the leases, was last advanced.
     advanced_at: Instant,
     renewed_at: BTreeMap<InstanceId, Duration>,
+    /// When `silent` last ran.
+    checked_at: Duration,
+    /// Each instance's `connected_at` from the state, and the last check before that value appeared. A follower reports
+    /// a session up to a second after the instance has registered, so silence counts from that check at the earliest.
+    connections: BTreeMap<InstanceId, (Timestamp, Duration)>,
     /// The instances that missed their heartbeats and have not reconnected.
     suspects: BTreeSet<InstanceId>,
     /// The times of the last few reconnections by instances that had missed their heartbeats.
@@ -59,6 +65,8 @@ impl Inner {
             now: Duration::ZERO,
             advanced_at: Instant::now(),
             renewed_at: BTreeMap::new(),
+            checked_at: Duration::ZERO,
+            connections: BTreeMap::new(),
             suspects: BTreeSet::new(),
             reconnects: VecDeque::new(),
             recovering_at: None,
@@ -115,9 +123,16 @@ impl Leases {
         let mut leases = self.0.lock();
         let now = leases.advance();
         let extended = leases.recovering_at.map_or(Duration::MAX, |at| window + (now - at));
+        let last_check = std::mem::replace(&mut leases.checked_at, now);
         let mut silent = BTreeMap::new();
         for instance in state.instances().filter(|instance| instance.connected) {
-            let silence = now - leases.renewed_at.get(&instance.id).copied().unwrap_or_default();
+            let current = (instance.connected_at, last_check);
+            let known = leases.connections.entry(instance.id).or_insert(current);
+            if known.0 != current.0 {
+                *known = current;
+            }
+            let (_, since) = *known;
+            let silence = now - leases.renewed_at.get(&instance.id).copied().unwrap_or_default().max(since);
             if silence > window {
                 leases.suspects.insert(instance.id);
                 silent.insert(
@@ -133,6 +148,7 @@ impl Leases {
     pub fn forget_unknown(&self, state: &Installation) {
         let mut leases = self.0.lock();
         leases.renewed_at.retain(|id, _| state.region_of_instance(*id).is_some());
+        leases.connections.retain(|id, _| state.region_of_instance(*id).is_some());
         leases.suspects.retain(|id| state.region_of_instance(*id).is_some());
     }
 

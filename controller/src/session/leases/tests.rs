@@ -34,6 +34,18 @@ async fn a_new_leader_gives_every_lease_its_full_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_instance_is_not_silent_for_the_time_before_it_registered() {
+    let (leases, (mut state, ids)) = (Leases::default(), fleet(1));
+    for _ in 0..30 {
+        second(&leases, &state, &ids).await;
+    }
+    join(&mut state, 2);
+    for expected in [0, 0, 0, 4] {
+        assert_eq!(second(&leases, &state, &ids).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_stall_does_not_count_as_instance_silence() {
     let (leases, (state, ids)) = (Leases::default(), fleet(3));
     second(&leases, &state, &ids).await;
