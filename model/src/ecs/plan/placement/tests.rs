@@ -11,7 +11,7 @@ use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::limits::TASKS_PER_INSTANCE;
 use crate::ecs::placement::{Constraint, Decision, PackField, PlacementRules, SpreadField, Strategy};
 use crate::ecs::resource::{Requirements, Shortage, fits};
-use crate::ecs::task::{DesiredStatus, Owner, Task};
+use crate::ecs::task::{DesiredStatus, Owner, StopCode, Task};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::fixture::{
     CLUSTER, Machine, SeededRng, definition, instance, service, service_key, service_task, task,
@@ -156,7 +156,7 @@ fn populate(
                 machine.must_apply(crate::command::Command::StopTasks(crate::ecs::command::StopTasks {
                     service: None,
                     tasks: vec![id],
-                    code: crate::ecs::task::StopCode::UserInitiated,
+                    code: StopCode::UserInitiated,
                     reason: String::new(),
                 }));
             }
@@ -267,7 +267,12 @@ impl Case {
             let (held, capacity) = (&instance.held, &instance.capacity);
             let fullest =
                 load(held.cpu_units, capacity.cpu_units).max(load(held.memory_mib, capacity.memory_mib));
-            (elsewhere, ranks, fullest, instance.id)
+            let has_failed = self.of_service
+                && state.tasks_of(&service_key("web")).any(|task| {
+                    let code = task.observed.stop.as_ref().map(|stop| stop.code);
+                    task.instance == instance.id && code == Some(StopCode::TaskFailedToStart)
+                });
+            (has_failed, elsewhere, ranks, fullest, instance.id)
         };
         let candidates = state.instances().filter(|instance| self.admits(state, instance, definition));
         candidates.min_by_key(|instance| score(instance)).map(|instance| instance.id)
