@@ -5,6 +5,7 @@
 
 mod changes;
 mod earlier;
+mod hosts;
 mod shop;
 
 use std::time::Duration;
