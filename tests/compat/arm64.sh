@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Runs the arm64 binaries under qemu-user: three controllers, a proxy and simulated agents. A service is deployed and scaled,
+# Runs the arm64 binaries under qemu-user: three controllers and simulated agents. A service is deployed and scaled,
 # and a controller is killed and comes back. BERTH_CROSS_BIN_DIR names a folder of arm64 binaries to use instead of building them.
+# The proxy only prints its version, because it needs TCP_INFO, of which qemu-user returns just four bytes.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 PROGRAMS=(berth berth-controller berth-agent berth-proxy)
@@ -40,7 +41,7 @@ controller() {
     serve "controller-$1" berth-controller --identity "$DIR/keys/controller.json" --data-dir "$DIR/controller-$1" \
         --listen "127.0.0.1:${PORTS[$1]}" --advertise "127.0.0.1:${PORTS[$1]}" \
         --ops-listen "127.0.0.1:${PORTS[$1 + 3]}" --aws-listen "127.0.0.1:${PORTS[$1 + 6]}" \
-        --election-timeout 5s "${@:2}"
+        --election-timeout 1s "${@:2}"
 }
 
 berth() { "$QEMU" "$BIN/berth" "$@"; }
@@ -72,7 +73,7 @@ unset BERTH_PROFILE BERTH_ENDPOINT
 export BERTH_HOME=$DIR/home QEMU_LD_PREFIX=${QEMU_LD_PREFIX:-/usr/aarch64-linux-gnu}
 mapfile -t PORTS < <(python3 -c '
 import socket
-for server in [socket.create_server(("127.0.0.1", 0)) for _ in range(11)]:
+for server in [socket.create_server(("127.0.0.1", 0)) for _ in range(10)]:
     print(server.getsockname()[1])')
 CONTROLLERS=127.0.0.1:${PORTS[0]},127.0.0.1:${PORTS[1]},127.0.0.1:${PORTS[2]}
 
@@ -84,10 +85,7 @@ controller 2 --join "127.0.0.1:${PORTS[0]}"
 await "three controllers vote" has_voters
 serve agent berth-agent --identity "$DIR/keys/agent.json" --controllers "$CONTROLLERS" --runtime sim --sim-count 3 \
     --ops-listen "127.0.0.1:${PORTS[9]}"
-serve proxy berth-proxy --identity "$DIR/keys/proxy.json" --controllers "$CONTROLLERS" --data-dir "$DIR/proxy" \
-    --ops-listen "127.0.0.1:${PORTS[10]}"
 await "three instances are registered" has_instances
-await "the proxy is ready" is_ready "${PORTS[10]}"
 
 berth task-definition register --file - >"$DIR/register.log" 2>&1 <<'JSON' || die "the task definition was rejected"
 {"family": "web", "containerDefinitions": [{"name": "app", "image": "web:1", "memory": 32}]}
