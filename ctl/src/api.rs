@@ -248,7 +248,8 @@ pub(crate) async fn expand_task_ids(session: &Session, ids: &[String]) -> Result
     expand_ids(&ids, &known, "task", "`berth ps --all` shows the tasks of the cluster")
 }
 
-/// Expands host names and container instance id prefixes to full ids. Returns an error if one is unknown or ambiguous.
+/// Expands host names and container instance id prefixes to full ids. Returns an error if one is ambiguous, or if a
+/// prefix is unknown.
 pub(crate) async fn expand_instance_ids(session: &Session, ids: &[String]) -> Result<Vec<String>, Failure> {
     let ids: Vec<String> =
         ids.iter().map(|id| without_kind(id, &["instance", "container-instance"]).to_owned()).collect();
@@ -289,6 +290,8 @@ fn expand_instance_id(text: &str, arns: &[String], names: &[(&str, &str)]) -> Re
             Err(Failure::rejected(format!("more than one container instance {how} `{text}`"))
                 .hint("use a longer ID prefix; `berth instance list` shows the IDs"))
         }
+        // Let the API report it, because scripts read its `failures` and exception names.
+        (None, _) if !is_id_prefix(text) => Ok(text.to_owned()),
         (None, _) => Err(Failure::rejected(format!("no container instance {how} `{text}`")).hint(REMEDY)),
     }
 }
@@ -384,7 +387,8 @@ mod tests {
         let resolve = |text: &str| expand_instance_id(text, &arns, &names).ok();
         assert_eq!(resolve("cafe").as_deref(), Some("cccc33"));
         assert_eq!(resolve("aaaa").as_deref(), Some("aaaa11"));
-        assert_eq!([resolve("db01"), resolve("web"), resolve("other")], [None, None, None]);
+        assert_eq!([resolve("db01"), resolve("web"), resolve("eeee")], [None, None, None]);
+        assert_eq!(resolve("other").as_deref(), Some("other"));
     }
 
     #[test]
