@@ -1,0 +1,1 @@
+//! Backups in restic's repository format.
