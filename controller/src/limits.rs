@@ -283,6 +283,9 @@ pub const EXEC_STREAMS: usize = 256;
 /// waits.
 pub const EXEC_CHUNKS_IN_FLIGHT: usize = 16;
 
+/// The number of hosts that one request asks for a volume's data at a time. The others wait.
+pub const VOLUME_PROBES: usize = 32;
+
 /// How long an agent may take to open the exec stream that the controller requested.
 pub const EXEC_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -47,6 +47,7 @@ impl Collector for StateCollector {
         let connected = instances.filter(|instance| instance.connected).count();
         let tasks = view.every_region().flat_map(State::tasks);
         let stopped = tasks.filter(|task| task.observed.last_status == TaskStatus::Stopped).count();
+        let unreachable = view.every_region().flat_map(berth_model::volume::view::unreachable).count();
         let whole = self.disk.as_ref().is_none_or(|disk| disk.mark().is_whole);
         let gauges = [
             ("berth_revision", "Revision of the state", count(view.revision())),
@@ -58,6 +59,11 @@ impl Collector for StateCollector {
                 "berth_container_instances_connected",
                 "Container instances that are not lost",
                 count(connected),
+            ),
+            (
+                "berth_volumes_unreachable",
+                "Persistent volumes whose host has no connected agent",
+                count(unreachable),
             ),
             ("berth_agent_sessions", "Agent sessions on this controller", count(self.sessions.len())),
             (

@@ -30,7 +30,16 @@ pub(crate) struct Session {
 impl Context {
     /// Creates a session from the profile. The connection is opened lazily, by the first call.
     pub(crate) fn connect(&self) -> Result<Session, Failure> {
-        let connection = Profiles::load(&self.home)?.connection(&self.overrides, &self.home)?;
+        self.connect_with(&self.overrides)
+    }
+
+    /// Like [`Self::connect`], for a region other than the selected one.
+    pub(crate) fn connect_in(&self, region: &str) -> Result<Session, Failure> {
+        self.connect_with(&Overrides { region: Some(region.to_owned()), ..self.overrides.clone() })
+    }
+
+    fn connect_with(&self, overrides: &Overrides) -> Result<Session, Failure> {
+        let connection = Profiles::load(&self.home)?.connection(overrides, &self.home)?;
         Ok(Session { client: Client::new(&connection, &self.clock), cluster: connection.cluster })
     }
 

@@ -13,6 +13,7 @@ mod platform;
 mod push;
 mod repository;
 mod source;
+pub(crate) mod volumes;
 
 pub(crate) use build::{Build, Dockerfile, build};
 pub(crate) use platform::Architecture;

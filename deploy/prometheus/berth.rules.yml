@@ -15,6 +15,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} controllers are unreachable from the leader."
+      - alert: BerthVolumeIsUnreachable
+        expr: max(berth_volumes_unreachable) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} persistent volumes are on hosts that are not connected. Their services cannot start elsewhere."
+          description: See "If the host is lost" in docs/storage.md.
       - alert: BerthKeyIsQuarantined
         expr: max by (reconciler) (berth_reconciler_quarantined_keys) > 0
         for: 2m

@@ -77,6 +77,7 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     fleet.berth(&["volume", "backup", "rows", &backup]).await.unwrap();
     assert!(run(&format!("tar -tf {backup}")).unwrap().contains("./table"));
     shell(&fleet, "echo changed >/rows/table; touch /rows/later").await;
+    assert_fails(&fleet, &["volume", "restore", "files", &backup], "a backup of volume rows").await;
     let truncated = fleet.scratch("truncated.tar").display().to_string();
     fs::write(&truncated, &fs::read(&backup).unwrap()[..100_000]).unwrap();
     assert_fails(&fleet, &["volume", "restore", "rows", &truncated], "truncated or").await;
@@ -97,6 +98,7 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     fleet.power_off(Member::Agent(second));
     wait_for_output(&fleet, &["service", "events", "db"], "is on an instance that is not connected").await;
     assert_eq!(fleet.containers(first).unwrap(), []);
+    assert_fails(&fleet, &["volume", "release", "rows", "--to", &ids[first]], "has no data").await;
     fleet.berth(&["volume", "restore", "rows", &backup, "--to", &ids[first]]).await.unwrap();
     for path in ["files", "notes"] {
         fleet.berth(&["volume", "release", path, "--to", &ids[first]]).await.unwrap();

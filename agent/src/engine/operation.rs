@@ -252,7 +252,10 @@ impl Operator {
             Action::Pull => {
                 let name = definition.repository_credentials.is_some().then(|| definition.name().to_owned());
                 let policy = definition.docker_options.as_ref().map(|options| options.pull_policy());
-                subject.pull(definition.image().to_owned(), name, policy.unwrap_or_default()).boxed()
+                let own = crate::runtime::image_name::own_repository(definition.image(), &task.desired().arn)
+                    .map(str::to_owned);
+                let pull = subject.pull(definition.image().to_owned(), name, policy.unwrap_or_default());
+                pull.map(|outcome| with_missing_repository(outcome, own)).boxed()
             }
             Action::Create => {
                 let surroundings = hooks::HostContext {
@@ -463,4 +466,13 @@ fn span_of(action: Action, task: &str, container: &str) -> tracing::Span {
         Action::Start => tracing::info_span!("start container", task, container),
         Action::Stop | Action::Discard => tracing::info_span!("stop container", task, container),
     }
+}
+
+/// Names the missing built-in repository in a failed pull. The engine knows only that it could not reach AWS.
+fn with_missing_repository(mut outcome: Outcome, repository: Option<String>) -> Outcome {
+    if let (Outcome::Failed { reason, .. }, Some(name)) = (&mut outcome, repository) {
+        let cause = format!(": the repository {name} does not exist in the built-in registry: ");
+        *reason = reason.replacen(": ", &cause, 1);
+    }
+    outcome
 }

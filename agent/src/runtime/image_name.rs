@@ -57,6 +57,14 @@ pub fn matches_id(reference: &str, id: &str) -> bool {
     id.trim_start_matches("sha256:").starts_with(reference.trim_start_matches("sha256:"))
 }
 
+/// Returns the repository's name if the reference names the ECR registry of the account and region in `arn`.
+#[must_use]
+pub fn own_repository<'a>(reference: &'a str, arn: &str) -> Option<&'a str> {
+    let mut parts = arn.split(':').skip(3);
+    let (region, account) = (parts.next()?, parts.next()?);
+    repository(reference).strip_prefix(&format!("{account}.dkr.ecr.{region}.amazonaws.com/"))
+}
+
 fn encoded(name: &str) -> Option<&str> {
     name[repository(name).len()..].strip_prefix(':')?.strip_prefix(PREFIX)
 }
@@ -81,6 +89,13 @@ mod tests {
         assert_eq!(name.len(), "web:".len() + TAG_LENGTH);
         assert!(is_reserved(&name));
         assert_eq!(recorded_digest(&name), None);
+    }
+
+    #[test]
+    fn only_the_registry_of_the_tasks_account_is_its_own() {
+        let arn = "arn:aws:ecs:eu-west-1:123:task/default/1";
+        assert_eq!(own_repository("123.dkr.ecr.eu-west-1.amazonaws.com/a/web:1", arn), Some("a/web"));
+        assert_eq!(own_repository("456.dkr.ecr.eu-west-1.amazonaws.com/web", arn), None);
     }
 
     #[test]

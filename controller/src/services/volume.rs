@@ -5,6 +5,7 @@
 use berth_model::core::error::ApiError;
 use berth_model::state::{RegionView, State};
 use berth_model::validate::{Accepted, Admission};
+use berth_model::volume::validate::existing;
 use berth_model::volume::{Command, validate};
 use berth_proto::agent::v1::volume_access::Action;
 use berth_proto::volume::v1 as pb;
@@ -23,9 +24,11 @@ use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
 
 mod access;
 pub(super) mod definition;
+mod image;
 mod operation;
 mod permissions;
 mod render;
+mod search;
 mod worker;
 
 type Stream<T> = BoxStream<'static, Result<T, Status>>;
@@ -50,7 +53,32 @@ impl Volumes for Handlers {
         &self,
         request: Request<pb::ReleaseVolumeRequest>,
     ) -> RpcResult<pb::VolumesResponse> {
-        self.change(request, validate::release, changed).await
+        let findings = search::run(self, &request, existing::before_release).await?;
+        let release = |request: &pb::ReleaseVolumeRequest, view: &State, admission: &mut Admission| {
+            let accepted = validate::release(request, view, admission)?;
+            existing::check_release(request, &findings, view).map(|()| accepted)
+        };
+        self.change(request, release, changed).await
+    }
+
+    async fn adopt_volume(
+        &self,
+        request: Request<pb::AdoptVolumeRequest>,
+    ) -> RpcResult<pb::AdoptVolumeResponse> {
+        let findings = search::run(self, &request, existing::before_adoption).await?;
+        self.decide(
+            request,
+            |request, view, _| existing::adopt(request, &findings, view),
+            |done| Ok(done.subject),
+        )
+        .await
+    }
+
+    async fn describe_image_volumes(
+        &self,
+        request: Request<pb::DescribeImageVolumesRequest>,
+    ) -> RpcResult<pb::DescribeImageVolumesResponse> {
+        Box::pin(image::describe(self, request)).await
     }
 
     async fn delete_volume(

@@ -152,6 +152,8 @@ described! { "berth.audit.v1", audit: AccessActivity, ListAccessActivityRequest,
 
 operations! { volume, VolumesClient:
     DescribeVolumesRequest => VolumesResponse by describe_volumes, safe;
+    DescribeImageVolumesRequest => DescribeImageVolumesResponse by describe_image_volumes, safe;
+    AdoptVolumeRequest => AdoptVolumeResponse by adopt_volume, safe;
     MoveVolumeRequest => VolumesResponse by move_volume, never;
     ReleaseVolumeRequest => VolumesResponse by release_volume, never;
     DeleteVolumeRequest => VolumesResponse by delete_volume, never;
@@ -415,7 +417,8 @@ described! { "berth.elb.v2", elb:
 
 described! { "berth.volume.v1", volume:
     DescribeVolumesRequest, MoveVolumeRequest, ReleaseVolumeRequest, DeleteVolumeRequest, CancelVolumeOperationRequest,
-    BackupVolumeRequest, ArchiveChunk, VolumesResponse,
+    BackupVolumeRequest, ArchiveChunk, VolumesResponse, AdoptVolumeRequest, AdoptVolumeResponse,
+    DescribeImageVolumesRequest, DescribeImageVolumesResponse,
 }
 
 described! { "berth.ssm.v1", ssm:

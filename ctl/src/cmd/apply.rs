@@ -26,10 +26,13 @@ mod ports;
 mod scaling;
 mod secret;
 mod service;
+mod storage;
+mod volume;
 
 use change::{Kind, Step};
 use compose::load;
 use manifest::Manifest;
+use storage::Storage;
 
 /// Deploy a Compose project, a Copilot workspace or a manifest
 #[derive(Debug, Args)]
@@ -75,6 +78,8 @@ pub(crate) struct Apply {
     #[arg(long)]
     print_config: bool,
     #[command(flatten)]
+    volumes: volume::VolumeArgs,
+    #[command(flatten)]
     wait: WaitArgs,
 }
 
@@ -102,7 +107,10 @@ impl Apply {
             }
             let mut wanted = manifest::read(&document, &former_name, file)?;
             self.set_capacity(&mut wanted);
-            return self.apply(context, &context.connect()?, &wanted, Vec::new()).await;
+            let session = context.connect()?;
+            let mut storage = Box::pin(deployed::storage_of(&session, &wanted)).await?;
+            storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
+            return self.apply(context, &session, &wanted, Vec::new(), &storage).await;
         }
         let project = load::load(&self.options(text, stdin)).map_err(|errors| invalid(&errors))?;
         for warning in &project.warnings {
@@ -118,12 +126,15 @@ impl Apply {
         build::check(&compose::read(&project, &offline).map_err(|errors| invalid(&errors))?)?;
         let session = context.connect()?;
         let target = deployed::target(&session, &project, &former_name).await?;
-        let target = compose::Target { may_build: !self.no_build, ..target };
+        let mut target = compose::Target { may_build: !self.no_build, ..target };
+        target.storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
         let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
         self.set_capacity(&mut wanted);
         let mode = if self.dry_run { Mode::DryRun } else { Mode::Push };
         let images = Box::pin(build::run(context, &session, &mut wanted, mode)).await?;
-        self.apply(context, &session, &wanted, images).await
+        let declared = Box::pin(volume::of_images(&session, &wanted, &target.storage)).await;
+        compose::image_volumes::add(&project, &target, &declared, &mut wanted);
+        self.apply(context, &session, &wanted, images, &target.storage).await
     }
 
     fn set_capacity(&self, manifest: &mut Manifest) {
@@ -174,12 +185,15 @@ impl Apply {
         session: &Session,
         wanted: &Manifest,
         images: Vec<Step>,
+        storage: &Storage,
     ) -> Result<Exit, Failure> {
         let mut plan = Box::pin(change::plan(session, wanted, self.prune)).await?;
         plan.steps.splice(..0, images);
-        show(context, &plan.steps, &wanted.notes)?;
+        let notes = Box::pin(volume::check(session, wanted, &plan, storage)).await?;
+        show(context, &plan.steps, &[&wanted.notes[..], &notes].concat())?;
         if !self.dry_run {
-            Box::pin(execute::run(context, session, wanted, plan, &self.wait)).await?;
+            Box::pin(execute::run(context, session, wanted, plan, &self.wait, &self.volumes.volume_host))
+                .await?;
         }
         Ok(Exit::Success)
     }

@@ -69,7 +69,7 @@ pub(crate) struct Deregister {
     /// Host names, instance IDs, ID prefixes or ARNs
     #[arg(required = true)]
     instances: Vec<String>,
-    /// Deregister even with running tasks; only service tasks are replaced
+    /// Deregister even with running tasks or persistent volumes; only service tasks are replaced
     #[arg(long)]
     force: bool,
 }

@@ -63,6 +63,8 @@ struct Target<'a> {
     record: Option<Joined>,
     controller: Option<Controller>,
     volumes: Vec<Volume>,
+    /// A session in the host's region, which need not be the selected one. `None` if no controller responds.
+    session: Option<Session>,
 }
 
 /// Adds to a failure of SSH how to remove a machine that no longer exists.
@@ -90,7 +92,6 @@ impl Uninstall {
             }
             None => (None, Vec::new()),
         };
-        let session = session.filter(|_| controllers.is_some()).map(|session| session.for_waits());
         let hosts = if self.lost {
             lost::hosts(&destinations, &inventory, &ssh, controllers.as_deref(), &joined)?
         } else {
@@ -99,7 +100,7 @@ impl Uninstall {
         selected.check_owns(&hosts)?;
         let mut targets = Vec::new();
         for host in &hosts {
-            targets.push(Target::find(host, session.as_ref(), &joined, controllers.as_deref()).await?);
+            targets.push(Target::find(context, host, &joined, controllers.as_deref()).await?);
         }
         let unnamed =
             inventory.hosts.iter().filter(|entry| !hosts.iter().any(|host| is_entry_of(entry, host))).count();
@@ -110,9 +111,9 @@ impl Uninstall {
         let is_whole =
             ends_installation(controllers.map(|all| all.len().saturating_sub(leaving)), hosts_stay)?;
         self.confirm(context, &targets, is_whole)?;
-        if let Some(session) = session.as_ref().filter(|_| !is_whole) {
+        if !is_whole {
             let progress = Progress::start(&context.output, "moving the tasks to other hosts");
-            all(Box::pin(each(targets.iter().map(|target| target.drain(session)))).await)?;
+            all(Box::pin(each(targets.iter().map(Target::drain))).await)?;
             progress.done("the hosts are drained");
         }
         // The hosts without a controller go first, so that a repeated run can still ask the controllers about the others.
@@ -120,7 +121,7 @@ impl Uninstall {
         for target in &targets {
             let progress =
                 Progress::start(&context.output, &format!("removing Berth from {}", target.host.facts.name));
-            if let Some(session) = session.as_ref().filter(|_| !is_whole) {
+            if let Some(session) = target.session.as_ref().filter(|_| !is_whole) {
                 Box::pin(target.retire(context, session, &selected.name, self.lost)).await?;
             }
             if !self.lost {
@@ -203,16 +204,19 @@ impl Uninstall {
 
 impl<'a> Target<'a> {
     async fn find(
+        context: &Context,
         host: &'a Host,
-        session: Option<&Session>,
         joined: &[Joined],
         controllers: Option<&[Controller]>,
     ) -> Result<Self, Failure> {
         let record = joined.iter().find(|record| record.host_id == host.facts.host_id).cloned();
         let is_own = |one: &&Controller| host.facts.advertised() == Some(one.address.as_str());
         let controller = controllers.unwrap_or_default().iter().find(is_own).cloned();
+        let connect =
+            |_| record.as_ref().map_or_else(|| context.connect(), |it| context.connect_in(&it.region));
+        let session = controllers.map(connect).transpose()?.map(|session| session.for_waits());
         let mut volumes = Vec::new();
-        if let Some((session, record)) = session.zip(record.as_ref()) {
+        if let Some((session, record)) = session.as_ref().zip(record.as_ref()) {
             let request = DescribeVolumesRequest { cluster: record.cluster.clone(), names: Vec::new() };
             volumes = session.client.call(request).await?.volumes;
             let instance = &record.container_instance_id;
@@ -220,11 +224,12 @@ impl<'a> Target<'a> {
                 !instance.is_empty() && short(&volume.container_instance_arn) == instance.as_str()
             });
         }
-        Ok(Self { host, record, controller, volumes })
+        Ok(Self { host, record, controller, volumes, session })
     }
 
-    async fn drain(&self, session: &Session) -> Result<(), Failure> {
-        let Some(record) = self.record.as_ref().filter(|record| record.agent_connected) else {
+    async fn drain(&self) -> Result<(), Failure> {
+        let record = self.record.as_ref().filter(|record| record.agent_connected);
+        let Some((session, record)) = self.session.as_ref().zip(record) else {
             return Ok(());
         };
         let request = DrainInstancesRequest {

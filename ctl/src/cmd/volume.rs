@@ -16,6 +16,7 @@ use crate::time::parse_duration;
 use crate::wait::POLL;
 use crate::{api, view};
 
+mod label;
 mod transfer;
 
 const DELETE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -69,6 +70,9 @@ pub(crate) enum Volume {
         /// Restore to this instance and bind the volume there, for example after its host was lost
         #[arg(long, value_name = "INSTANCE")]
         to: Option<String>,
+        /// Accept the backup of another volume
+        #[arg(long)]
+        force: bool,
     },
     /// Cancel a move, backup or restore
     Cancel {
@@ -79,9 +83,12 @@ pub(crate) enum Volume {
     Release {
         /// Volume name
         name: String,
-        /// Bind it to whatever data this instance has
+        /// Bind it to the data that this instance has
         #[arg(long, value_name = "INSTANCE")]
         to: Option<String>,
+        /// Accept an instance that has no data for it, or is not connected
+        #[arg(long)]
+        force: bool,
     },
     /// Delete an unused volume and its data; files under a host path are kept
     #[command(visible_alias = "rm")]
@@ -97,6 +104,21 @@ pub(crate) async fn on_instances(session: &Session, instances: &[String]) -> Res
     let there = volumes
         .filter(|volume| instances.iter().any(|id| short(id) == short(&volume.container_instance_arn)));
     Ok(there.map(|volume| volume.name).collect())
+}
+
+/// Splits the named volumes into those that are on `instances` and are not being moved, and the others.
+pub(crate) async fn split_unmoved(
+    session: &Session,
+    names: Vec<String>,
+    instances: &[String],
+) -> Result<(Vec<String>, Vec<String>), Failure> {
+    let mut volumes = describe(session, Vec::new()).await?.volumes;
+    volumes.retain(|volume| {
+        let is_moving =
+            volume.operation.as_ref().is_some_and(|it| it.r#type == "MOVE" && it.status != "SUCCEEDED");
+        !is_moving && instances.iter().any(|id| short(id) == short(&volume.container_instance_arn))
+    });
+    Ok(names.into_iter().partition(|name| volumes.iter().any(|volume| volume.name == *name)))
 }
 
 /// Shows the progress of the operations on the named volumes until all have ended. Returns an error if an operation
@@ -118,8 +140,7 @@ pub(crate) async fn wait(
         response.volumes.retain(|volume| names.contains(&volume.name));
         let operations: Vec<_> =
             response.volumes.iter().filter_map(|it| Some((&it.name, it.operation.as_ref()?))).collect();
-        let lines: Vec<_> =
-            operations.iter().map(|(name, it)| format!("{name}: {}", view::volume::operation(it))).collect();
+        let lines: Vec<_> = operations.iter().map(|(name, it)| progress_line(name, it)).collect();
         if response.volumes.iter().all(|volume| volume.status != "BUSY") {
             if let Some((name, failed)) =
                 operations.iter().find(|(_, operation)| operation.status == "FAILED")
@@ -176,18 +197,29 @@ impl Volume {
                     .await?;
                 return Ok(Exit::Success);
             }
-            Self::Restore { name, file, to } => {
+            Self::Restore { name, file, to, force } => {
+                if !force {
+                    label::check(&file, &name)?;
+                }
                 let container_instance = instance(session, to).await?;
                 let request =
                     pb::RestoreVolumeRequest { cluster, name, container_instance, data: Vec::new() };
                 transfer::restore(context, session, request, &file).await?
             }
             Self::Cancel { name } => client.call(pb::CancelVolumeOperationRequest { cluster, name }).await?,
-            Self::Release { name, to } => {
+            Self::Release { name, to, force } => {
                 let container_instance = instance(session, to).await?;
-                let released =
-                    client.call(pb::ReleaseVolumeRequest { cluster, name, container_instance }).await?;
-                output.note("No data was copied or deleted. The next task uses what its instance has, or an empty volume.");
+                let is_checked = !force && !container_instance.is_empty();
+                let request = pb::ReleaseVolumeRequest { cluster, name, container_instance, force };
+                let released = client.for_transfers().call(request).await?;
+                output.note(if is_checked {
+                    "No data was copied or deleted. The next task uses what that instance has."
+                } else {
+                    "No data was copied or deleted. The next task uses what its instance has, or an empty volume."
+                });
+                output.note(
+                    "A machine of a group that no longer has a volume can be deleted, with the old copy.",
+                );
                 released
             }
             Self::Delete { name } => {
@@ -204,6 +236,15 @@ impl Volume {
             || output.table(&table, "The cluster has no persistent volumes."),
         )?;
         Ok(Exit::Success)
+    }
+}
+
+fn progress_line(name: &str, operation: &pb::VolumeOperation) -> String {
+    // A deletion passes through the phases of a copy, but copies nothing.
+    if operation.r#type == "DELETE" {
+        format!("{name}: deleting")
+    } else {
+        format!("{name}: {}", view::volume::operation(operation))
     }
 }
 

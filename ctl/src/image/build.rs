@@ -46,6 +46,8 @@ pub(crate) struct BuiltImage {
     pub(crate) architecture: Option<Architecture>,
     /// The TCP ports of `EXPOSE`, in ascending order.
     pub(crate) ports: Vec<u16>,
+    /// The paths of `VOLUME`.
+    pub(crate) volumes: Vec<String>,
 }
 
 /// Builds an image and pushes it to the repository of `service`. Docker and the registry are checked before the build
@@ -82,6 +84,10 @@ pub(crate) async fn build(
     Ok(BuiltImage {
         pushed: push(context, repository, &sources, tag, mode).await?,
         architecture: architectures.first().copied().filter(|_| architectures.len() == 1),
+        volumes: sources
+            .first()
+            .map(|source| super::volumes::of_configuration(&source.image.config))
+            .unwrap_or_default(),
         ports: sources.first().map(|source| source.image.ports.clone()).unwrap_or_default(),
     })
 }

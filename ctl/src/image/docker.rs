@@ -33,6 +33,12 @@ pub(super) async fn architecture() -> Result<String, Failure> {
     query("docker version", &["version", "--format", "{{.Server.Arch}}"]).await
 }
 
+/// Returns the run-time settings of a local image as JSON, in the form that they have in its configuration blob.
+pub(super) async fn configuration(image: &str) -> Result<String, Failure> {
+    let format = r#"{"config": {{json .Config}} }"#;
+    query("docker image inspect", &["image", "inspect", "--format", format, "--", image]).await
+}
+
 /// Exports one local image to an unnamed temporary file.
 pub(super) async fn save(image: &str) -> Result<File, Failure> {
     // Save the image by ID. Given a name without a tag, `docker save` would export every tag of that name.

@@ -9,6 +9,7 @@ use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::ecs::view::capacity_provider::{self, Settings};
 use crate::state::State;
+use crate::volume::Volume;
 
 pub mod launch;
 pub(crate) mod zone;
@@ -80,17 +81,34 @@ pub fn is_protected(view: &State, machine: &Machine) -> bool {
     if is_managed { tasks(view, machine).next().is_some() } else { machine.is_protected }
 }
 
+/// Returns whether a volume is on a machine's disk, or is being copied there.
+///
+/// The disk outlives the machine's container instance, which may have been deregistered. Its agent may also have
+/// registered again, with a new id and the same host name.
+pub(crate) fn holds(view: &State, machine: &Machine, volume: &Volume) -> bool {
+    let mut hosts = volume.host.into_iter().chain(volume.active_operation().map(|operation| operation.to));
+    machine.instance.is_some_and(|own| {
+        hosts.any(|id| {
+            id == own || view.instance(id).is_some_and(|it| it.spec.ec2_instance_id() == machine.id)
+        })
+    })
+}
+
 /// Returns a message naming the persistent volume or protected task that prevents a machine's removal, if there is one.
 pub fn pinned_by(view: &State, machine: &Machine, now: Timestamp) -> Option<String> {
-    let instance = host(view, machine)?;
-    if let Some(volume) = view.volumes().find(|volume| volume.host == Some(instance.id)) {
+    if let Some(volume) = view.volumes().find(|volume| holds(view, machine, volume)) {
         return Some(format!(
             "Machine {} has the persistent volume {}. Move, release or delete the volume first.",
             machine.id, volume.name
         ));
     }
+    let task = protected_task(view, machine, now)?;
+    Some(format!("Machine {} runs task {}, which is protected from scale-in.", machine.id, task.id))
+}
+
+/// Returns a task on a connected machine that is protected from scale-in, if there is one.
+pub(super) fn protected_task<'a>(view: &'a State, machine: &Machine, now: Timestamp) -> Option<&'a Task> {
     let is_protected =
         |task: &&Task| task.desired == DesiredStatus::Running && view.protected_until(task.id, now).is_some();
-    let task = tasks(view, machine).find(is_protected).filter(|_| instance.connected)?;
-    Some(format!("Machine {} runs task {}, which is protected from scale-in.", machine.id, task.id))
+    tasks(view, machine).find(is_protected).filter(|_| is_connected(view, machine))
 }

@@ -15,7 +15,9 @@ use crate::validate::{Accepted, Admission};
 use crate::volume::{self, Action, Kind, Source, Step, Volume, view};
 
 pub(crate) mod definition;
+pub mod existing;
 pub(crate) mod launch;
+pub(crate) mod nested;
 mod target;
 
 /// Looks up the volume that a request names.
@@ -55,14 +57,15 @@ pub fn start_move(
     accept(plan_move(volume, wanted, &mut Targets::new(view, &[host]), view, &mut admission.ids)?)
 }
 
-/// Returns the commands that move all volumes off `hosts`.
+/// Returns the commands that move the volumes off `hosts`. A volume with a driver cannot be moved, so it stays, with
+/// the volumes that share a task with it.
 pub(crate) fn evacuate(hosts: &[InstanceId], view: &State, ids: &mut Ids) -> Result<Vec<Command>, ApiError> {
     let mut targets = Targets::new(view, hosts);
     let mut moves: Vec<volume::Command> = Vec::new();
     for volume in view.volumes().filter(|volume| volume.host.is_some_and(|host| hosts.contains(&host))) {
         let is_moving = volume.active_operation().is_some_and(|operation| operation.kind == Kind::Move)
             || moves.iter().any(|one| one.cluster == volume.cluster && one.names.contains(&volume.name));
-        if !is_moving {
+        if !is_moving && moved_with(volume, view).all(|one| check_movable(one).is_ok()) {
             moves.push(plan_move(volume, None, &mut targets, view, ids)?);
         }
     }
@@ -207,17 +210,22 @@ fn plan_move(
 ) -> Result<volume::Command, ApiError> {
     connected_host(volume, view)?;
     let mut names = Vec::new();
-    for name in view::colocated(view, &volume.cluster, BTreeSet::from([volume.name.clone()])) {
-        let Some(other) = view.volume(&volume.cluster, &name).filter(|other| other.host == volume.host)
-        else {
-            continue;
-        };
+    for other in moved_with(volume, view) {
         check_movable(other)?;
         check_no_other_users(other, view)?;
-        names.push(name);
+        names.push(other.name.clone());
     }
     let to = targets.choose(&volume.cluster, &names, wanted)?;
     Ok(volume::Command { names, ..begin(volume, Kind::Move, to, ids) })
+}
+
+/// Returns a volume and the other volumes on its host that have to move with it.
+fn moved_with<'a>(volume: &'a Volume, view: &'a State) -> impl Iterator<Item = &'a Volume> {
+    let names = view::colocated(view, &volume.cluster, BTreeSet::from([volume.name.clone()]));
+    names
+        .into_iter()
+        .filter_map(|name| view.volume(&volume.cluster, &name))
+        .filter(|other| other.host == volume.host)
 }
 
 fn check_movable(volume: &Volume) -> Result<(), ApiError> {

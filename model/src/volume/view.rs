@@ -1,6 +1,7 @@
 //! Read-only queries on which tasks and services use which persistent volumes.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use super::{Claim, Kind, Source, Volume};
 use crate::core::id::{ClusterName, InstanceId};
@@ -99,6 +100,20 @@ pub fn colocated(view: &State, cluster: &ClusterName, mut names: BTreeSet<String
         names.extend(sets.swap_remove(at).into_iter().map(|claim| claim.name));
     }
     names
+}
+
+/// Returns the volumes of active clusters that are bound to a host without a connected agent.
+pub fn unreachable(view: &State) -> impl Iterator<Item = &Volume> {
+    view.volumes().filter(|volume| {
+        view.active_cluster(&volume.cluster).is_some()
+            && volume.host.is_some_and(|id| !view.instance(id).is_some_and(|host| host.has_agent()))
+    })
+}
+
+/// Returns whether both sources are host paths, and `inner` lies below `outer`.
+pub fn encloses(outer: &Source, inner: &Source) -> bool {
+    let (Source::Path(outer), Source::Path(inner)) = (outer, inner) else { return false };
+    Path::new(inner).parent().is_some_and(|parent| parent.starts_with(outer))
 }
 
 /// Returns whether a task mounts `source`, whether or not as a persistent volume.

@@ -21,6 +21,7 @@ assert ssm.get_parameter(Name="/prod/db/url:1")["Parameter"]["Value"] == "db:1"
 history = ssm.get_parameter_history(Name="/prod/db/url")["Parameters"]
 assert [entry["Value"] for entry in history] == ["db:1", "db:2"], history
 sealed = ssm.get_parameter(Name="/prod/db/password")["Parameter"]["Value"]
+assert sealed, "an empty value would pass for an empty password"
 assert "s3cret" not in sealed, "a SecureString is shown only to those who ask for it"
 shown = ssm.get_parameter(Name="/prod/db/password", WithDecryption=True)["Parameter"]["Value"]
 assert shown == "s3cret-parameter"

@@ -238,8 +238,9 @@ impl Shared {
         decrypted: bool,
     ) -> Result<String, ApiError> {
         if version.kind == ParameterType::SecureString && !decrypted {
-            // If the request does not ask for decryption, return an empty value rather than the ciphertext.
-            return Ok(String::new());
+            // AWS returns the ciphertext, and an empty value would pass for an empty password. This read is not
+            // audited, so it gets only a digest of the ciphertext.
+            return Ok(hex::encode(ring::digest::digest(&ring::digest::SHA256, &version.sealed_value)));
         }
         self.unseal(&Parameter::associated_data(&known.name), &version.sealed_value)
     }

@@ -19,6 +19,7 @@ pub(crate) static SERVICE: Definition = Definition {
 request_scope! {
     cluster(|request| Some(&request.cluster)):
     DescribeVolumesRequest,
+    AdoptVolumeRequest,
     MoveVolumeRequest,
     ReleaseVolumeRequest,
     DeleteVolumeRequest,
@@ -26,3 +27,5 @@ request_scope! {
     BackupVolumeRequest,
     RestoreVolumeRequest,
 }
+
+request_scope! { region: DescribeImageVolumesRequest }

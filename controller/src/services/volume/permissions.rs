@@ -3,7 +3,7 @@
 use berth_model::ecs::view::name;
 use berth_proto::volume::v1 as pb;
 
-use crate::api::authorization::{Needs, Operations, declare, resources};
+use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 use crate::limits::AUTHORIZATION_CHECKS;
 
 pub(super) fn declare(operations: &mut Operations) {
@@ -25,6 +25,29 @@ pub(super) fn declare(operations: &mut Operations) {
             | RestoreVolumeRequest,
         |request, needs| volume(&request.cluster, &request.name, needs)
     );
+    // These two are steps of a deployment. They have no actions of their own, so that existing policies allow them.
+    declare!(operations, AdoptVolumeRequest, |request, needs| {
+        let Ok(cluster) = name::cluster(Some(&request.cluster), needs.view) else { return };
+        let Ok(Some(found)) = name::task_definition(&request.task_definition, needs.view) else { return };
+        let arn = resources::arn("ecs", format_args!("volume/{cluster}/*"), needs.view);
+        needs.no_permission();
+        needs.also("berth:DescribeVolumes", resources::in_cluster(arn, &cluster, needs.view));
+        needs.also(
+            "ecs:RegisterTaskDefinition",
+            resources::any_revision(found.key.family.as_str(), needs.view),
+        );
+        needs.run_definition(&request.task_definition, None);
+    });
+    declare!(operations, DescribeImageVolumesRequest, |request, needs| {
+        needs.no_permission();
+        let Some(image) = berth_model::ecr::view::resolve(&request.image, needs.view) else {
+            return needs.also("ecr:DescribeRegistry", Resource::any());
+        };
+        needs.also("ecr:BatchGetImage", resources::repository(&image.repository, needs.view));
+        if needs.view.ecr().cache_rule(&image.repository).is_some() {
+            needs.also("ecr:BatchImportUpstreamImage", resources::repository(&image.repository, needs.view));
+        }
+    });
 }
 
 fn volume(cluster: &str, volume: &str, needs: &mut Needs<'_>) {

@@ -33,6 +33,7 @@ pub(super) async fn run(
         for definition in manifest.definitions.iter_mut().filter(uses) {
             set_image(definition, &built.pushed.image_uri, built.architecture);
         }
+        manifest.built_volumes.insert(built.pushed.image_uri, built.volumes);
         let kind = if built.pushed.is_new { Kind::New } else { Kind::Unchanged };
         steps.push(Step { kind, resource: Resource::Image, name: built.pushed.repository_name });
     }

@@ -10,11 +10,15 @@ use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
 use super::manifest::{DesiredService, Manifest, plain_name};
+use super::storage::Storage;
 
+mod binds;
 mod build;
 mod container;
 mod dependencies;
 mod deploy;
+mod extension;
+pub(super) mod image_volumes;
 pub(super) mod load;
 mod networks;
 mod ports;
@@ -51,6 +55,7 @@ pub(super) struct Target {
     pub(super) cluster: String,
     /// The keys of the volumes that an earlier release created without the project name as a prefix.
     pub(super) bare_volumes: BTreeSet<String>,
+    pub(super) storage: Storage,
     /// Whether the cluster's hosts support the `awsvpc` network mode.
     pub(super) has_task_network: bool,
     /// Whether images may be built. `false` with `--no-build`.
@@ -100,8 +105,9 @@ pub(super) fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<S
     for (key, value) in entries(&model["volumes"]) {
         volumes::check(&mut scope.of("volume", key, value));
     }
+    let binds = binds::Binds::of(&mut scope);
     for key in dependencies::order(&mut scope) {
-        service(&mut scope.of("service", key, &model["services"][key]), &mut manifest);
+        service(&mut scope.of("service", key, &model["services"][key]), &binds, &mut manifest);
     }
     deploy::note_default_restart(&mut scope);
     if report.errors.is_empty() {
@@ -111,7 +117,7 @@ pub(super) fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<S
     }
 }
 
-fn service(scope: &mut Scope<'_>, manifest: &mut Manifest) {
+fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest) {
     let name = service_name(&scope.target.prefix, scope.key);
     if manifest.services.iter().any(|other| other.request.service_name() == name) {
         scope.error(format!("another service is also deployed as {name}"));
@@ -132,7 +138,8 @@ fn service(scope: &mut Scope<'_>, manifest: &mut Manifest) {
     definition.network_mode = Some(mode.into());
     let mut container = definition.container_definitions.pop().unwrap_or_default();
     (container.port_mappings, wanted.exposed) = ports::map(scope, mode, &manifest.services);
-    definition.volumes.extend(volumes::mount(scope, &mut container));
+    definition.volumes.extend(volumes::mount(scope, binds, &mut container));
+    extension::service(scope, &mut container, &mut wanted.request);
     definition.container_definitions.push(container);
     manifest
         .secrets
@@ -163,6 +170,7 @@ impl Target {
             prefix: plain_name(project),
             cluster: "default".to_owned(),
             bare_volumes: BTreeSet::new(),
+            storage: Storage::default(),
             has_task_network: true,
             may_build: true,
         }

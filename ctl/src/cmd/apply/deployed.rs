@@ -1,11 +1,14 @@
 //! Reads the resources that earlier runs of `berth apply` deployed, and defines the tags that mark them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::ecs::v1 as ecs;
+use berth_proto::volume::v1::{DescribeVolumesRequest, Volume};
 
 use super::compose::load::Project;
 use super::compose::{self, Target};
+use super::manifest::Manifest;
+use super::storage::Storage;
 use crate::api;
 use crate::client::Operation;
 use crate::context::Session;
@@ -117,16 +120,8 @@ pub(super) async fn target(
     let mut families = names(&target.prefix);
     let own = all.iter().filter(|one| tag(&one.tags, OWNER) == Some(&target.prefix));
     families.extend(own.map(|one| one.service_name().to_owned()));
-    for family in families {
-        let running = all.iter().find(|one| one.service_name() == family && one.task_definition.is_some());
-        let found = match running {
-            Some(running) => Some(definition(session, running.task_definition()).await?),
-            None => {
-                newest(session, &family).await?.filter(|(_, tags)| tag(tags, OWNER) == Some(&target.prefix))
-            }
-        };
-        target.bare_volumes.extend(found.iter().flat_map(|(one, _)| compose::bare_volumes(one)));
-    }
+    target.storage = storage(session, &all, families, &target.prefix).await?;
+    target.bare_volumes = target.storage.definitions.values().flat_map(compose::bare_volumes).collect();
     let capable = api::instance_arns(session, Some(format!("attribute:{TASK_NETWORK} exists"))).await?;
     let has_networks = all
         .iter()
@@ -134,4 +129,49 @@ pub(super) async fn target(
     target.has_task_network =
         has_networks || !capable.is_empty() || api::instance_arns(session, None).await?.is_empty();
     Ok(target)
+}
+
+/// Fetches the storage of a manifest's services.
+pub(super) async fn storage_of(session: &Session, manifest: &Manifest) -> Result<Storage, Failure> {
+    let all = services(session).await?;
+    let names = manifest.services.iter().map(|one| one.request.service_name().to_owned());
+    let names = names.filter(|name| all.iter().any(|one| one.service_name() == name)).collect();
+    storage(session, &all, names, &manifest.name).await
+}
+
+/// Returns the persistent volumes of the cluster by name, or none if the caller cannot list them.
+pub(super) async fn volumes(session: &Session) -> Result<BTreeMap<String, Volume>, Failure> {
+    let request = DescribeVolumesRequest { cluster: session.cluster.clone(), ..Default::default() };
+    match session.client.call(request).await {
+        Err(failure) if is_unavailable(&failure) => Ok(BTreeMap::new()),
+        response => Ok(response?.volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect()),
+    }
+}
+
+/// Returns whether a call failed because the controllers lack the operation, or the caller's policy does.
+pub(super) fn is_unavailable(failure: &Failure) -> bool {
+    failure.is("AccessDeniedException")
+        || failure.is("UnknownOperationException")
+        || failure.message.ends_with("Unimplemented")
+}
+
+async fn storage(
+    session: &Session,
+    all: &[ecs::Service],
+    names: BTreeSet<String>,
+    owner: &str,
+) -> Result<Storage, Failure> {
+    let mut storage = Storage { volumes: volumes(session).await?, ..Storage::default() };
+    for name in names {
+        let service = all.iter().find(|one| one.service_name() == name && one.task_definition.is_some());
+        let found = match service {
+            Some(service) => Some(definition(session, service.task_definition()).await?),
+            None => newest(session, &name).await?.filter(|(_, tags)| tag(tags, OWNER) == Some(owner)),
+        };
+        if service.is_some_and(|one| one.running_count() + one.pending_count() > 0) {
+            storage.running.insert(name.clone());
+        }
+        storage.definitions.extend(found.map(|(definition, _)| (name, definition)));
+    }
+    Ok(storage)
 }

@@ -13,7 +13,7 @@ use super::deployed::{self, CHECKSUM, OWNER, new_tag};
 use super::manifest::{Condition, DesiredService, Manifest};
 use super::ports::Ports;
 use super::scaling::CurrentScaling;
-use super::{network, secret, service};
+use super::{network, secret, service, volume};
 use crate::cmd::service::{Autoscale, GRACE_PERIOD_SECONDS, complete_pairs, refresh_pairs};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
@@ -35,10 +35,11 @@ pub(super) async fn run(
     manifest: &Manifest,
     plan: Plan,
     wait: &WaitArgs,
+    volume_hosts: &[(String, String)],
 ) -> Result<(), Failure> {
     let mut run =
         Run { context, session, manifest, plan, waiter: Waiter::new(context, session, wait.timeout) };
-    run.prepare().await?;
+    run.prepare(volume_hosts).await?;
     run.release().await?;
     let (mut met, mut deployments) = (BTreeSet::new(), BTreeMap::new());
     for wanted in run.changed() {
@@ -95,7 +96,7 @@ impl Run<'_> {
 
     /// Creates the resources that services refer to. Nothing is changed before the task definitions are known to be
     /// valid.
-    async fn prepare(&mut self) -> Result<(), Failure> {
+    async fn prepare(&mut self, volume_hosts: &[(String, String)]) -> Result<(), Failure> {
         let (session, manifest) = (self.session, self.manifest);
         if manifest.project.is_some() {
             // Check the controllers' version by calling `DescribeVolumes`. Controllers that lack this operation would
@@ -121,6 +122,7 @@ impl Run<'_> {
                 self.plan.definitions.insert(family.to_owned(), response.task_definition.unwrap_or_default());
             }
         }
+        Box::pin(volume::adopt(self.context, session, manifest, &self.plan, volume_hosts)).await?;
         self.put_secrets(Kind::Changed).await?;
         if let Some(name) =
             manifest.namespace.clone().filter(|name| self.plan.changes(Resource::Namespace, name))

@@ -1,9 +1,12 @@
 //! The desired state that `berth apply` deploys, and the parser for manifest files that consist of AWS API requests.
 
+use std::collections::BTreeMap;
+
 use berth_proto::ecs::v1::{CreateServiceRequest, RegisterTaskDefinitionRequest};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::storage::Unkept;
 use crate::failure::Failure;
 use crate::image::Build;
 use crate::input::message_of;
@@ -23,6 +26,9 @@ pub(super) struct Manifest {
     pub(super) networks: Vec<Network>,
     /// The images to build. The task definitions that use them have no image yet.
     pub(super) builds: Vec<ImageBuild>,
+    /// The paths that each built image declares with `VOLUME`, by the image's URI.
+    pub(super) built_volumes: BTreeMap<String, Vec<String>>,
+    pub(super) unkept: Vec<Unkept>,
     /// The Compose project name, or `None` for a manifest of AWS requests.
     pub(super) project: Option<String>,
     /// Services of inactive profiles, which are neither deployed nor pruned.

@@ -77,7 +77,17 @@ impl Drain {
         let response = session.client.call(request).await?;
         check_all_found(&response.failures)?;
         if self.move_volumes {
-            volume::wait(context, session, &volumes, self.timeout).await?;
+            let (staying, moving) = volume::split_unmoved(session, volumes, &ids).await?;
+            volume::wait(context, session, &moving, self.timeout).await?;
+            // A script may destroy the host if this command succeeds.
+            if !staying.is_empty() {
+                let text =
+                    format!("the drain has begun, but these volumes cannot be moved: {}", staying.join(", "));
+                return Err(Failure::rejected(text).hint(
+                    "they have a driver or driver options, or share a task with such a volume: copy the data yourself, \
+                     then run `berth volume release NAME --to INSTANCE`",
+                ));
+            }
         } else if !volumes.is_empty() {
             context.output.note(&format!(
                 "These persistent volumes and their tasks stay on the instance: {}. Use --move-volumes to move them.",

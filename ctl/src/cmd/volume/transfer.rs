@@ -10,6 +10,7 @@ use berth_proto::volume::v1 as pb;
 use indicatif::HumanBytes;
 use tokio::time::Instant;
 
+use super::label;
 use crate::context::{Context, Session};
 use crate::exec_stream::CHUNK_BYTES;
 use crate::failure::{Failure, OrUsage as _, from_status};
@@ -37,6 +38,9 @@ pub(super) async fn backup(
     let mut draft = tempfile::NamedTempFile::new_in(file.with_file_name(".")).or_usage(writing)?;
     let mut chunks = session.client.open(request.clone()).await?;
     let mut meter = Meter::new(context, &format!("backing up {}", request.name), None);
+    let named = label::blocks(&request.name).or_usage(writing)?;
+    draft.write_all(&named).or_usage(writing)?;
+    meter.add(named.len());
     let download = async {
         while let Some(chunk) = chunks.message().await.map_err(|status| from_status(&status))? {
             draft.write_all(&chunk.data).or_usage(writing)?;
@@ -45,8 +49,9 @@ pub(super) async fn backup(
         Ok(())
     };
     or_cancel(session, (!request.live).then_some(&request.name), download).await?;
+    let checksum =
+        label::seal(draft.as_file(), &named).or_usage(|| format!("verifying {}", file.display()))?.checksum();
     draft.as_file().sync_all().or_usage(writing)?;
-    let checksum = verify(draft.path())?;
     draft.persist(file).map_err(|error| error.error).or_usage(writing)?;
     meter.progress.clear();
     let (name, path, bytes) = (&request.name, file.display().to_string(), meter.bytes);

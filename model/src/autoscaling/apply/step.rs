@@ -11,7 +11,7 @@ use crate::autoscaling::driver::{ErrorCode, Failure};
 use crate::autoscaling::group::{Backoff, Profile};
 use crate::autoscaling::limits::FAILED_LAUNCHES;
 use crate::autoscaling::machine::{Cause, Machine, Phase, Retirement};
-use crate::autoscaling::view::{host, is_connected, pinned_by};
+use crate::autoscaling::view::{host, is_connected, pinned_by, protected_task};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
 use crate::core::backoff::exponential;
@@ -27,6 +27,8 @@ const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs
 const PAUSE: (Duration, Duration) = (Duration::from_secs(120), Duration::from_secs(1800));
 /// How long scale-in is paused after a driver rejects a deletion.
 const DELETE_PAUSE: Duration = Duration::from_secs(1800);
+/// The feature level from which a volume also keeps a machine that is reported gone or has no container instance.
+const DISK_PIN_LEVEL: u32 = 20;
 
 pub(super) fn apply(context: &mut Context<'_>, group: &str, id: &str, step: &Step) -> Reply {
     let Some(known) = context.state.asg.machines.get(&(group.to_owned(), id.to_owned())) else {
@@ -90,12 +92,19 @@ fn is_allowed(context: &Context<'_>, machine: &Machine, step: &Step) -> bool {
         Step::Drain { .. } | Step::Keep(_) => !is_active && matches!(phase, Phase::Joined | Phase::Draining),
         // Check again that nothing prevents the machine's removal: a volume may have been moved to the machine since
         // the plan was made.
-        Step::Delete => {
-            let is_free = || pinned_by(context.state, machine, context.now).is_none();
-            !is_active && phase < Phase::Deleting && (machine.cause() == Some(Cause::Gone) || is_free())
-        }
+        Step::Delete => !is_active && phase < Phase::Deleting && is_free(context, machine),
         Step::DeleteFailed(_) | Step::Gone => phase == Phase::Deleting,
     }
+}
+
+fn is_free(context: &Context<'_>, machine: &Machine) -> bool {
+    if context.shared.level >= DISK_PIN_LEVEL {
+        return pinned_by(context.state, machine, context.now).is_none();
+    }
+    host(context.state, machine).filter(|_| machine.cause() != Some(Cause::Gone)).is_none_or(|instance| {
+        context.state.volumes().all(|volume| volume.host != Some(instance.id))
+            && protected_task(context.state, machine, context.now).is_none()
+    })
 }
 
 fn enter(machine: &mut Machine, phase: Phase, now: Timestamp) {

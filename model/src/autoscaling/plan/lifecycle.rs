@@ -85,15 +85,16 @@ impl<'a> Planner<'a> {
     }
 
     fn remove(&mut self, machine: &'a Machine, cause: Cause, is_replaced: &mut Option<bool>) -> Option<Step> {
+        let standalone = || self.standalone_task(machine).filter(|_| cause == Cause::ScaleIn);
+        if let Some(reason) = pinned_by(self.view, machine, self.now).or_else(standalone) {
+            // Something blocks the machine's removal, so cancel the removal if the host is connected. Otherwise wait
+            // until it returns or the volumes are released. Even a machine that its driver reports gone may have left
+            // a disk, which `delete` would remove.
+            return is_connected(self.view, machine).then_some(Step::Keep(reason));
+        }
         let Some(instance) = host(self.view, machine).filter(|_| cause != Cause::Gone) else {
             return Some(Step::Delete);
         };
-        let standalone = || self.standalone_task(machine).filter(|_| cause == Cause::ScaleIn);
-        if let Some(reason) = pinned_by(self.view, machine, self.now).or_else(standalone) {
-            // Something blocks the machine's removal, so cancel the removal if the host is connected. If the host is
-            // lost, it still holds its volumes, so wait until it returns or the volumes are released.
-            return instance.connected.then_some(Step::Keep(reason));
-        }
         if machine.phase == Phase::Joined {
             let waits = matches!(cause, Cause::Refresh | Cause::Outdated)
                 && !*is_replaced.get_or_insert_with(|| self.may_drain_outdated());

@@ -13,6 +13,9 @@ use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::placement::Constraint;
 use crate::state::State;
 
+/// The end of the text of [`explain`] if none of the subnets exists.
+pub(crate) const DELETED: &str = ", which was deleted";
+
 /// Returns the placement constraint that a task's subnets imply. Returns `None` if the list has an id that Berth did
 /// not issue, unless it also has a user-created subnet.
 pub fn constraint(network: Option<&pb::NetworkConfiguration>) -> Option<Constraint> {
@@ -57,11 +60,7 @@ pub fn explain(view: &State, ids: &[String]) -> String {
         letter.and_then(|letter| view.vpcs().letters().zone(letter)).map_or(name, str::to_owned)
     };
     let zones: BTreeSet<String> = ids.iter().filter_map(|id| zone_name(view, id)).map(actual).collect();
-    if zones.is_empty() {
-        format!("subnet in [{}], which was deleted", ids.join(", "))
-    } else {
-        expression(zones)
-    }
+    if zones.is_empty() { format!("subnet in [{}]{DELETED}", ids.join(", ")) } else { expression(zones) }
 }
 
 /// Returns whether the host may substitute for a host in `zone`, whose EC2 name is `name`. This is allowed if the

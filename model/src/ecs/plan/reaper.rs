@@ -71,12 +71,14 @@ fn batching_interval(retention: Duration) -> Duration {
     (retention / 60).clamp(Duration::from_secs(1), Duration::from_secs(60))
 }
 
-/// Returns whether a deregistered instance or a deleted cluster must be kept, because it still contains tasks, services
-/// or instances.
+/// Returns whether a deregistered instance or a deleted cluster must be kept, because it still contains tasks, volumes,
+/// services or instances.
 fn is_needed(view: &State, what: &EndedResource) -> bool {
     match what {
         EndedResource::Task(_) | EndedResource::Service(_) => false,
-        EndedResource::Instance(id) => view.tasks_on(*id).next().is_some(),
+        EndedResource::Instance(id) => {
+            view.tasks_on(*id).next().is_some() || view.volumes().any(|volume| volume.host == Some(*id))
+        }
         EndedResource::Cluster(name) => {
             view.tasks_in(name).next().is_some()
                 || view.services_in(name).next().is_some()

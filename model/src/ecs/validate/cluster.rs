@@ -93,6 +93,17 @@ pub fn delete(request: &pb::DeleteClusterRequest, view: &State) -> Accepted<Clus
     let cluster = required(request.cluster.as_deref(), view)?;
     let name = cluster.name.clone();
     check_empty(view, &name)?;
+    // The volumes of a deleted cluster can be neither listed nor released, so such a machine would stay for good.
+    for volume in view.volumes_in(&name) {
+        if let Some(machine) =
+            view.asg().machines().find(|it| crate::autoscaling::view::holds(view, it, volume))
+        {
+            return Err(ApiError::client(format!(
+                "The Cluster cannot be deleted while machine {} has its persistent volume {}. Release the volume first.",
+                machine.id, volume.name
+            )));
+        }
+    }
     let release = capacity_provider::release(cluster).into_iter().collect();
     Ok((name.clone(), atomic_command(release, Command::DeleteCluster(name))))
 }

@@ -77,6 +77,14 @@ pub fn deregister(request: &pb::DeregisterContainerInstanceRequest, view: &State
     if view.instance(id).is_none_or(|instance| instance.cluster != *cluster) {
         return Err(ApiError::invalid("The referenced container instance was not found."));
     }
+    let needs_force =
+        !request.force() && view.instance(id).is_some_and(|it| it.status != InstanceStatus::Inactive);
+    if needs_force && let Some(volume) = view.volumes().find(|volume| volume.host == Some(id)) {
+        return Err(ApiError::invalid(format!(
+            "Found the persistent volume {} on the instance. Move, release or delete it, or use force.",
+            volume.name
+        )));
+    }
     Ok((id, Command::DeregisterInstance { id, force: request.force() }))
 }
 

@@ -61,6 +61,7 @@ pub(super) fn build(
     let tags = tag::parse(&request.tags)?;
     let (definition, mut facts) = normalize(draft(request), view)?;
     facts.volumes = crate::volume::validate::definition::claims(&definition)?;
+    crate::volume::validate::nested::claim_enclosing(&definition, &mut facts.volumes);
     if !facts.volumes.is_empty() {
         facts.required_attributes.push(crate::volume::CAPABILITY.to_owned());
     }

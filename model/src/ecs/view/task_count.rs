@@ -3,6 +3,7 @@
 //! A task on a connected instance always counts. The state of a task on a lost instance is unknown, so it counts until
 //! it is replaced, and never together with its replacement. That is, it counts while its service is below the desired
 //! count and has started no replacement since the loss. A standalone task gets no replacement, so it keeps counting.
+//! A service's lost task with a persistent volume never counts: no replacement follows, and the service is down.
 //!
 //! When the instance reconnects, its tasks are known to be running. They count again, even if the total then exceeds
 //! the desired count.
@@ -128,6 +129,7 @@ fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&
     let (mut lost, mut there): (Vec<(Timestamp, &Task)>, usize) = (Vec::new(), 0);
     for task in wanted {
         match lost_at(view, task) {
+            Some(_) if !task.scheduling.volumes.is_empty() => {}
             Some(at) => lost.push((at, task)),
             None => there += 1,
         }

@@ -22,6 +22,8 @@ use crate::validate::tests::world::{World, verdict, with};
 use crate::validate::{Accepted, Admission};
 use crate::volume::{self, Action, Source, Step, Volume, validate};
 
+mod hosts;
+
 /// A test cluster with three instances, the service planner, and simulated agents that start and stop tasks when the
 /// test calls `obey`.
 struct Cluster {

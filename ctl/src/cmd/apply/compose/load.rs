@@ -60,6 +60,8 @@ pub(crate) struct Project {
     pub(crate) warnings: Vec<String>,
     /// Services that were left out because none of their profiles is active.
     pub(crate) disabled: Vec<String>,
+    /// The sources of bind mounts that were not written as absolute paths, each with its text in the file.
+    pub(crate) relative_binds: BTreeMap<PathBuf, String>,
 }
 
 /// The loader's access to the local machine: the current directory, environment variables and files.
@@ -156,7 +158,8 @@ fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String
     if reader.errors.is_empty() {
         check::project(&model, &disabled, reader);
     }
-    Ok(Project { name, given_name, dir, model, variables, warnings: Vec::new(), disabled })
+    let relative_binds = std::mem::take(&mut reader.relative_binds);
+    Ok(Project { name, given_name, dir, model, variables, warnings: Vec::new(), disabled, relative_binds })
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use super::super::manifest::{Condition, Transport};
 use super::*;
 use crate::image::{Architecture, Dockerfile};
 
+mod storage;
+
 fn read_for(yaml: &str, target: &Target) -> Result<Manifest, Vec<String>> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("compose.yaml");

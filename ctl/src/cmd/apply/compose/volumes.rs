@@ -2,36 +2,19 @@
 //! bind the task to a host.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
 use super::super::manifest::checksum;
+use super::super::storage::PERSISTENT_LABEL_PREFIX;
+use super::binds::Binds;
 use super::deploy::{is_global, replicas};
-use super::{Scope, entries, items, text};
+use super::{Scope, entries, extension, items, text};
 
-/// The prefix of the label that makes a volume of a task definition persistent.
-const PERSISTENT_LABEL_PREFIX: &str = "berth.volume.";
 /// The label that lists the volumes whose names lack the project prefix. Every service has the label, so the list
 /// survives the removal of any single mount.
 const BARE_VOLUMES_LABEL: &str = "berth-compose.bare-volumes";
-/// System paths that exist on every host and hold no application data, so mounting them does not bind a task to a host.
-const SYSTEM_PATHS: [&str; 13] = [
-    "/dev",
-    "/etc/hosts",
-    "/etc/localtime",
-    "/etc/machine-id",
-    "/etc/resolv.conf",
-    "/etc/timezone",
-    "/lib/modules",
-    "/proc",
-    "/run",
-    "/sys",
-    "/tmp/.X11-unix",
-    "/var/lib/docker/containers",
-    "/var/run",
-];
 
 /// An entry of `volumes`, and the service that declares it.
 struct Mount<'a> {
@@ -55,6 +38,7 @@ pub(in crate::cmd::apply) fn bare_volumes(definition: &ecs::TaskDefinition) -> V
 /// Checks a top-level volume.
 pub(super) fn check(scope: &mut Scope<'_>) {
     scope.check_keys("", scope.value, &["name", "external", "driver", "driver_opts", "labels"], &[]);
+    extension::check_volume(scope, "", scope.value);
     let name = text(&scope.value["name"]);
     if name != plain(&name) && scope.value["external"] == true {
         scope.error(format!(
@@ -66,20 +50,30 @@ pub(super) fn check(scope: &mut Scope<'_>) {
 }
 
 /// Adds the mounts of a service to its container, and returns their volumes.
-pub(super) fn mount(scope: &mut Scope<'_>, container: &mut ecs::ContainerDefinition) -> Vec<ecs::Volume> {
+pub(super) fn mount(
+    scope: &mut Scope<'_>,
+    binds: &Binds,
+    container: &mut ecs::ContainerDefinition,
+) -> Vec<ecs::Volume> {
     check_mounts(scope);
     let bare: Vec<&str> = scope.target.bare_volumes.iter().map(String::as_str).collect();
     container.docker_labels.insert(BARE_VOLUMES_LABEL.to_owned(), bare.join(" "));
     let mut volumes = BTreeMap::new();
+    let mut bound = Vec::new();
     for (path, mount) in mounts(scope.services(), scope.key, &mut BTreeSet::new()) {
         let source = text(&mount.given["source"]);
         let (volume, persistent) = match mount.given["type"].as_str() {
-            Some("bind") => bind(scope.services(), &source),
+            Some("bind") => {
+                bound.push((source.clone(), path.clone()));
+                binds.volume(&source)
+            }
             Some("volume") if source.is_empty() => anonymous(scope, mount.owner, &path),
             Some("volume") => named(scope, &source),
             _ => continue,
         };
-        if let Some(name) = persistent.filter(|_| !is_global(scope.value)) {
+        let persistent = persistent.filter(|_| !is_global(scope.value));
+        extension::volume(scope, mount.given, persistent.as_deref(), container);
+        if let Some(name) = persistent {
             container.docker_labels.insert(format!("{PERSISTENT_LABEL_PREFIX}{}", volume.name()), name);
         }
         container.mount_points.push(ecs::MountPoint {
@@ -88,6 +82,11 @@ pub(super) fn mount(scope: &mut Scope<'_>, container: &mut ecs::ContainerDefinit
             read_only: Some(mount.is_read_only),
         });
         volumes.insert(volume.name.clone(), volume);
+    }
+    for (source, path) in bound.iter().filter(|_| !is_global(scope.value)) {
+        for volume in binds.attach_nested(source, path, container) {
+            volumes.entry(volume.name.clone()).or_insert(volume);
+        }
     }
     volumes.into_values().collect()
 }
@@ -107,6 +106,7 @@ fn check_mounts(scope: &mut Scope<'_>) {
             &["type", "source", "target", "read_only", "bind", "volume", "consistency"],
             &[],
         );
+        extension::check_volume(scope, "volumes.", given);
         scope.check_keys("volumes.bind.", &given["bind"], &["create_host_path"], &["selinux", "propagation"]);
         scope.check_keys("volumes.volume.", &given["volume"], &[], &["nocopy", "labels"]);
         if given["bind"]["create_host_path"] == false {
@@ -146,28 +146,13 @@ fn mounts<'a>(
     all
 }
 
-/// Maps a bind mount to an ECS volume. The host path is a persistent volume if any service writes to it.
-fn bind(services: &Value, source: &str) -> (ecs::Volume, Option<String>) {
-    let path: std::path::PathBuf = Path::new(source).components().collect();
-    let last: String = path.file_name().unwrap_or_default().to_string_lossy().chars().take(40).collect();
-    let name = format!("bind-{}-{}", plain(&last), &checksum(&path.to_string_lossy())[..12]);
-    let mut all =
-        entries(services).filter(|(_, one)| !is_global(one)).flat_map(|(_, one)| items(&one["volumes"]));
-    let is_written = all.any(|one| {
-        one["type"] == "bind" && one["read_only"] != true && Path::new(&text(&one["source"])) == path
-    });
-    let is_system = path.parent().is_none()
-        || path.extension().is_some_and(|end| end == "sock" || end == "socket")
-        || (SYSTEM_PATHS.iter().any(|system| path.starts_with(system)) && !path.starts_with("/run/media"));
-    let host = Some(ecs::HostVolumeProperties { source_path: Some(source.to_owned()) });
-    (
-        ecs::Volume { name: Some(name.clone()), host, ..Default::default() },
-        (is_written && !is_system).then_some(name),
-    )
+/// Returns the name of a service's anonymous volume at `path`.
+pub(super) fn anonymous_name(project: &str, service: &str, path: &str) -> String {
+    docker_name(&format!("{project}_{service}_{}", &checksum(path)[..8]))
 }
 
-fn anonymous(scope: &mut Scope<'_>, owner: &str, path: &str) -> (ecs::Volume, Option<String>) {
-    let name = docker_name(&format!("{}_{owner}_{}", scope.project.name, &checksum(path)[..8]));
+pub(super) fn anonymous(scope: &mut Scope<'_>, owner: &str, path: &str) -> (ecs::Volume, Option<String>) {
+    let name = anonymous_name(&scope.project.name, owner, path);
     if replicas(&scope.services()[owner]) > Some(1) {
         scope.note(format!(
             "each replica has its own anonymous volume at {path}, which is deleted with its task"
@@ -206,10 +191,10 @@ fn shared(name: String, given: &Value) -> ecs::Volume {
 
 /// Converts a volume name to one that ECS accepts. A changed name gets a checksum suffix, so that different names do
 /// not collide.
-fn docker_name(name: &str) -> String {
+pub(super) fn docker_name(name: &str) -> String {
     if plain(name) == name { name.to_owned() } else { format!("{}-{}", plain(name), &checksum(name)[..8]) }
 }
 
-fn plain(name: &str) -> String {
+pub(super) fn plain(name: &str) -> String {
     name.chars().map(|one| if one.is_ascii_alphanumeric() || one == '_' { one } else { '-' }).collect()
 }

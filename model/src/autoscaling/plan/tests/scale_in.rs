@@ -8,6 +8,7 @@ use berth_proto::ecs::v1 as pb;
 use super::{GROUP, World, assert_mentions};
 use crate::autoscaling::driver::ErrorCode;
 use crate::autoscaling::machine::{Machine, Phase};
+use crate::autoscaling::plan::inventory::{ReportedState, observed};
 use crate::autoscaling::refresh::Outcome;
 use crate::autoscaling::view::is_protected;
 use crate::autoscaling::{Command, Refresh};
@@ -174,6 +175,46 @@ fn a_lost_machine_with_a_volume_is_replaced_but_not_deleted() {
     });
     world.advance(10);
     assert!(world.exist.len() == 3 && world.exist.contains(&machine.id));
+}
+
+#[test]
+fn a_machine_with_a_volume_outlives_its_container_instance() {
+    for way in ["deregistered", "registered again", "reported gone"] {
+        let mut world = World::fixed(3);
+        let machine = world.machines().remove(0);
+        let id = machine.instance.unwrap();
+        give_volume(&mut world, &machine);
+        world.lose(&machine);
+        if way == "reported gone" {
+            world.must(
+                observed(&world.cluster.state, &machine, ReportedState::Gone, world.cluster.now).unwrap(),
+            );
+        } else {
+            world.must(crate::command::Command::DeregisterInstance { id, force: true });
+        }
+        if way == "registered again" {
+            let mut instance = fixture::instance(77, "a", 1000, 1000);
+            instance.spec = world.cluster.state.instance(id).unwrap().spec.clone();
+            give_volume(&mut world, &Machine { instance: Some(instance.id), ..Machine::clone(&machine) });
+            world.cluster.register(instance);
+        }
+        world.advance(600);
+        assert!(world.exist.contains(&machine.id), "{way}");
+        world.cluster.state.volumes.clear();
+        world.advance(10);
+        assert!(!world.exist.contains(&machine.id), "{way}");
+    }
+}
+
+#[test]
+fn a_cluster_is_not_deleted_while_its_volume_keeps_a_machine() {
+    let mut world = World::fixed(1);
+    let machine = world.machines().remove(0);
+    give_volume(&mut world, &machine);
+    world.must(crate::command::Command::DeregisterInstance { id: machine.instance.unwrap(), force: true });
+    let request = pb::DeleteClusterRequest { cluster: Some(fixture::CLUSTER.to_owned()) };
+    let error = crate::ecs::validate::cluster::delete(&request, &world.cluster.state).unwrap_err();
+    assert_mentions(&[error.to_string()], "persistent volume data");
 }
 
 #[test]

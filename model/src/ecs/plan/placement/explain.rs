@@ -72,7 +72,17 @@ impl Rejections {
             None => format!("No Container Instances were found in your {}.", self.scope()),
             Some(closest) => {
                 let instance = closest.instance;
-                format!("The closest matching (container-instance {instance}) {}.", closest.event_text())
+                let mut text =
+                    format!("The closest matching (container-instance {instance}) {}.", closest.event_text());
+                // ECS's wording alone would point to a constraint that the user never wrote.
+                for reason in &closest.reasons {
+                    if let Reason::MemberOf(needed) = reason
+                        && needed.ends_with(crate::ec2::view::subnet::DELETED)
+                    {
+                        text.push_str(&format!(" The task needs a {needed}."));
+                    }
+                }
+                text
             }
         }
     }

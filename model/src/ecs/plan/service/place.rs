@@ -13,6 +13,7 @@ use super::{PLACEMENT_RETRY, Planner, events, placement_failure, push_stops};
 use crate::command::Command;
 use crate::core::id::TaskId;
 use crate::core::limits::TASKS_PER_COMMAND;
+use crate::ec2::security_group::DEFAULT_GROUP;
 use crate::ecs::capacity_provider::{self, Distribution, pool};
 use crate::ecs::command::{PlaceTasks, QueuedPlacement, StartTasks, StopTasks};
 use crate::ecs::limits::QUEUED_TASKS;
@@ -121,6 +122,7 @@ impl<'a> Planner<'a, '_> {
                 self.leave_unplaced((pool, demand), refusals, &definition.facts, &mut shortfall, texts);
             }
         }
+        texts.extend(placed.first().and_then(|task| self.missing_security_groups(task)));
         gpu::assign(self.view, &mut placed);
         let (waited, new): (Vec<Task>, Vec<Task>) =
             placed.into_iter().partition(|task| task.scheduling.queue.is_some());
@@ -131,6 +133,25 @@ impl<'a> Planner<'a, '_> {
         self.push_starts(new);
         self.record_shortfall(&mut shortfall);
         shortfall
+    }
+
+    /// Returns an event that names the task's security groups which do not exist. A group can be deleted while its
+    /// service has no tasks, and nothing else would show that its rules are gone.
+    fn missing_security_groups(&self, task: &Task) -> Option<NewEvent> {
+        let is_missing = |id: &&str| {
+            self.view.security_group(id).is_none()
+                && *id != DEFAULT_GROUP
+                && !crate::ec2::subnet::is_default(id)
+        };
+        let named = task.network.as_ref()?.security_groups.iter().map(String::as_str);
+        let missing = named.filter(is_missing).collect::<Vec<_>>().join(", ");
+        let name = &self.service.key.name;
+        (!missing.is_empty()).then(|| {
+            format!(
+                "(service {name}) names security groups that do not exist and restrict nothing: {missing}."
+            )
+            .into()
+        })
     }
 
     /// Groups the service's queued tasks and `count` new tasks by capacity provider.

@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::{Map, Value, json};
 
 use super::reader::{Reader, clean};
-use super::schema::{Kind, Shape};
+use super::schema::{EXTENSION, Kind, Shape};
 use super::tree::{self, items, set_default, text};
 use super::{shell_split, short_syntax, units};
 
@@ -86,7 +86,11 @@ impl Converter<'_, '_> {
             Shape::Special(kind, inner) => {
                 let long = self.long_syntax(value, *kind)?;
                 let mut value = self.convert(long, inner, path)?;
+                let written = text(&value["source"]).to_owned();
                 self.complete(&mut value, *kind)?;
+                if matches!(kind, Kind::Volume) && value["type"] == "bind" && !written.starts_with('/') {
+                    self.reader.relative_binds.insert(text(&value["source"]).into(), written);
+                }
                 value
             }
         })
@@ -94,10 +98,11 @@ impl Converter<'_, '_> {
 
     fn mapping(&mut self, value: Value, shape: &Shape, path: &str) -> Result<Value, String> {
         let Value::Object(mut map) = value else { return Err("expected a mapping".to_owned()) };
-        if matches!(shape, Shape::Record(_)) {
-            map.retain(|key, _| !key.starts_with("x-"));
+        let is_record = matches!(shape, Shape::Record(_));
+        if is_record {
+            map.retain(|key, _| !key.starts_with("x-") || !matches!(shape.child(key), Shape::Any));
         }
-        for (key, value) in &mut map {
+        for (key, value) in map.iter_mut().filter(|(key, _)| !is_record || *key != EXTENSION) {
             *value = self.value(value.take(), shape.child(key), &tree::child(path, key));
         }
         Ok(map.into())

@@ -1,5 +1,6 @@
 //! The state while loading one Compose project: file access, the work budget, and the errors and warnings so far.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
@@ -11,6 +12,7 @@ pub(super) struct Reader<'a> {
     pub(super) budget: Budget,
     pub(super) errors: Vec<String>,
     pub(super) warnings: Vec<String>,
+    pub(super) relative_binds: BTreeMap<PathBuf, String>,
 }
 
 /// Removes `.` and `..` from a path without accessing the file system.
@@ -32,7 +34,13 @@ pub(super) fn clean(path: &Path) -> PathBuf {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(host: &'a Host<'a>) -> Self {
-        Self { host, budget: Budget::default(), errors: Vec::new(), warnings: Vec::new() }
+        Self {
+            host,
+            budget: Budget::default(),
+            errors: Vec::new(),
+            warnings: Vec::new(),
+            relative_binds: BTreeMap::new(),
+        }
     }
 
     pub(super) fn warn(&mut self, message: String) {

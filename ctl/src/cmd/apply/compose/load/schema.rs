@@ -72,7 +72,12 @@ pub(super) static PROJECT: Shape = Record(&[
     ("secrets configs", Map(&Special(Kind::Resource, &FILE))),
 ]);
 
+/// The key of Berth's own settings. They are merged like other keys, but are not converted: their reader checks them.
+pub(super) const EXTENSION: &str = "x-berth";
+const SETTINGS: Shape = Record(&[("backup", Record(&[("command", Shape::Command)]))]);
+
 pub(super) const SERVICE: Shape = Record(&[
+    (EXTENSION, SETTINGS),
     ("image platform pull_policy container_name hostname domainname user working_dir", Text),
     ("cgroup cgroup_parent cpuset ipc pid uts userns_mode isolation runtime", Text),
     ("mac_address network_mode restart stop_signal", Text),
@@ -134,6 +139,7 @@ const ATTACHMENT: Shape = Record(&[
 const PORT: Shape =
     Record(&[("name mode host_ip published protocol app_protocol", Text), ("target", Integer)]);
 const MOUNT: Shape = Record(&[
+    (EXTENSION, SETTINGS),
     ("type source target consistency", Text),
     ("read_only", Bool),
     ("bind", Record(&[("selinux propagation recursive", Text), ("create_host_path", KeepZero(&Bool))])),
@@ -185,7 +191,12 @@ const NETWORK: Shape = Record(&[
     ("ipam", Record(&[("driver", Text), ("config", List(&Special(Kind::Pool, &POOL))), ("options", Pairs)])),
 ]);
 const POOL: Shape = Record(&[("subnet gateway ip_range", Text), ("aux_addresses", Pairs)]);
-const VOLUME: Shape = Record(&[("name driver", Text), ("driver_opts labels", Pairs), ("external", Bool)]);
+const VOLUME: Shape = Record(&[
+    ("name driver", Text),
+    ("driver_opts labels", Pairs),
+    ("external", Bool),
+    (EXTENSION, SETTINGS),
+]);
 const FILE: Shape = Record(&[
     ("name environment driver template_driver", Text),
     ("content", KeepZero(&Text)),

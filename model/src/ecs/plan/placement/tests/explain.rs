@@ -145,3 +145,11 @@ fn a_missing_task_network_is_explained_in_words_beside_the_text_of_ecs() {
     assert!(refusals.event("web").contains("is missing an attribute required by your task"));
     assert_eq!(refusals.failures()[0].reason, "ATTRIBUTE");
 }
+
+#[test]
+fn the_event_names_a_deleted_subnet() {
+    let needed =
+        crate::ec2::view::subnet::explain(&crate::fixture::Machine::new().state, &["subnet-1".to_owned()]);
+    let event = rejections(&[(1, &[Reason::MemberOf(needed)])]).event("web");
+    assert!(event.contains("The task needs a subnet in [subnet-1], which was deleted."), "{event}");
+}

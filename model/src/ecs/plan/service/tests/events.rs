@@ -62,3 +62,19 @@ fn places_the_tasks_that_fit_and_reports_the_rest() {
         "{last}"
     );
 }
+
+#[test]
+fn an_event_names_a_security_group_that_does_not_exist() {
+    let mut world = World::new(0);
+    let network = serde_json::json!({"awsvpcConfiguration": {"securityGroups": ["default", "sg-1"]}});
+    let spec = crate::validate::tests::json::message(&serde_json::json!({"networkConfiguration": network}));
+    world.update(|update| update.spec = Some(crate::core::wire::Wire::new(spec)));
+    world.deploy(|_| {});
+    world.scale(1);
+    world.run_until_idle();
+    assert!(
+        world.messages().iter().any(|it| it.ends_with("restrict nothing: sg-1.")),
+        "{:?}",
+        world.messages()
+    );
+}

@@ -1,0 +1,248 @@
+//! Decides which host path and which persistent volume each bind mount of a project means.
+//!
+//! A cluster outlives any checkout. So a path that depends on the caller's folder identifies its volume by its relative
+//! form, and the volume keeps the host path and the name that it got first.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+
+use berth_proto::ecs::v1 as ecs;
+use serde_json::Value;
+
+use super::super::manifest::checksum;
+use super::super::storage::{Mounted, PERSISTENT_LABEL_PREFIX};
+use super::deploy::is_global;
+use super::load::Project;
+use super::volumes::{docker_name, plain};
+use super::{Scope, entries, items, service_name, text};
+
+/// System paths that exist on every host and hold no application data, so mounting them does not bind a task to a host.
+const SYSTEM_PATHS: [&str; 13] = [
+    "/dev",
+    "/etc/hosts",
+    "/etc/localtime",
+    "/etc/machine-id",
+    "/etc/resolv.conf",
+    "/etc/timezone",
+    "/lib/modules",
+    "/proc",
+    "/run",
+    "/sys",
+    "/tmp/.X11-unix",
+    "/var/lib/docker/containers",
+    "/var/run",
+];
+
+/// The bind mounts of a project other than system paths, by their paths on this machine.
+pub(super) struct Binds(BTreeMap<PathBuf, Bind>);
+
+#[derive(Default)]
+struct Bind {
+    /// The name of the persistent volume, if a service writes to the path.
+    name: Option<String>,
+    /// The path on the hosts, if an earlier apply has fixed it.
+    host_path: Option<PathBuf>,
+    /// The container instance of the volume, if it has one.
+    instance: Option<String>,
+}
+
+// === impl Binds ===
+
+impl Binds {
+    pub(super) fn of(scope: &mut Scope<'_>) -> Self {
+        let mut binds: BTreeMap<PathBuf, Bind> = BTreeMap::new();
+        for (key, given, path) in mounts(scope.services()).filter(|(.., path)| !is_system(path)) {
+            let bind = binds.entry(path.clone()).or_default();
+            if bind.name.is_none() && given["read_only"] != true && !is_global(&scope.services()[key]) {
+                *bind = persistent(scope, &path);
+            }
+        }
+        let fixed: Vec<_> =
+            binds.iter().filter_map(|(path, it)| Some((path.clone(), it.host_path.clone()?))).collect();
+        for (path, bind) in &mut binds {
+            if bind.host_path.is_none() && relative(scope.project, path).is_some() {
+                bind.host_path = fixed.iter().find_map(|(other, there)| beside(path, other, there));
+            }
+            if let Some(there) = bind.host_path.as_ref().filter(|there| *there != path) {
+                scope.note(format!(
+                    "{} stays at {} on its host, where an earlier apply put it",
+                    path.display(),
+                    there.display()
+                ));
+            }
+        }
+        for (path, bind) in &binds {
+            for outer in
+                path.ancestors().filter(|outer| binds.get(*outer).is_some_and(|it| it.is_apart_from(bind)))
+            {
+                scope.note(format!(
+                    "{} lies in {}, but their volumes are on different hosts",
+                    path.display(),
+                    outer.display()
+                ));
+            }
+        }
+        Self(binds)
+    }
+
+    /// Maps a bind mount to an ECS volume, and the name of its persistent volume if it is one.
+    pub(super) fn volume(&self, source: &str) -> (ecs::Volume, Option<String>) {
+        let bind = self.0.get(Path::new(source));
+        let path = bind.and_then(|bind| bind.host_path.as_deref()).unwrap_or_else(|| Path::new(source));
+        let persistent = bind.and_then(|bind| bind.name.clone());
+        let name = persistent.as_deref().map_or_else(|| name_of(path), docker_name);
+        let host = Some(ecs::HostVolumeProperties { source_path: Some(path.to_string_lossy().into_owned()) });
+        (ecs::Volume { name: Some(name), host, ..Default::default() }, persistent)
+    }
+
+    /// Ties a container that mounts `source` at `target` to the persistent volumes above and below that path, so that
+    /// all who share files run on one host. Returns those volumes.
+    pub(super) fn attach_nested(
+        &self,
+        source: &str,
+        target: &str,
+        container: &mut ecs::ContainerDefinition,
+    ) -> Vec<ecs::Volume> {
+        let (path, mut volumes) = (Path::new(source), Vec::new());
+        let Some(own) = self.0.get(path) else { return volumes };
+        for (other, _) in self.0.iter().filter(|(other, bind)| *other != path && !bind.is_apart_from(own)) {
+            let below = other.strip_prefix(path).ok().filter(|_| own.name.is_none());
+            if below.is_none() && !path.starts_with(other) {
+                continue;
+            }
+            let (volume, Some(name)) = self.volume(&other.to_string_lossy()) else { continue };
+            // A folder that is only read is no volume itself. Mounting the volumes in it again changes no file.
+            if let Some(inner) = below.map(|rest| Path::new(target).join(rest)) {
+                let mut taken = container.mount_points.iter().map(|it| Path::new(it.container_path()));
+                if taken.any(|it| inner.starts_with(it) && !Path::new(target).starts_with(it)) {
+                    continue;
+                }
+                container.mount_points.push(ecs::MountPoint {
+                    source_volume: volume.name.clone(),
+                    container_path: Some(inner.to_string_lossy().into_owned()),
+                    read_only: Some(true),
+                });
+            }
+            container.docker_labels.insert(format!("{PERSISTENT_LABEL_PREFIX}{}", volume.name()), name);
+            volumes.push(volume);
+        }
+        volumes
+    }
+}
+
+// === impl Bind ===
+
+impl Bind {
+    fn is_apart_from(&self, other: &Self) -> bool {
+        self.instance.as_ref().zip(other.instance.as_ref()).is_some_and(|(own, other)| own != other)
+    }
+}
+
+/// Iterates over all bind mounts: the service, the entry and its source.
+fn mounts(services: &Value) -> impl Iterator<Item = (&str, &Value, PathBuf)> {
+    entries(services).flat_map(|(key, service)| {
+        let binds = items(&service["volumes"]).iter().filter(|given| given["type"] == "bind");
+        binds.map(move |given| (key, given, text(&given["source"]).into()))
+    })
+}
+
+/// Finds the persistent volume of a path, or names a new one.
+fn persistent(scope: &Scope<'_>, path: &Path) -> Bind {
+    let (storage, relative) = (&scope.target.storage, relative(scope.project, path));
+    let own = relative
+        .as_ref()
+        .map_or_else(|| name_of(path), |it| format!("{}_{}", scope.project.name, name_of(it)));
+    let by_name = || storage.volumes.get(&own).map(|it| (it.name.as_str(), it.source.as_str()));
+    let by_mount =
+        || deployed(scope, path, relative.as_deref()?, &own).map(|it| (it.name.unwrap_or(&own), it.source));
+    let by_path = || {
+        storage
+            .volumes
+            .values()
+            .find(|it| Path::new(&it.source) == path)
+            .map(|it| (it.name.as_str(), it.source.as_str()))
+    };
+    let found = by_name().or_else(by_mount).or_else(by_path);
+    let name = found.map_or(own.as_str(), |(name, _)| name);
+    Bind {
+        name: Some(name.to_owned()),
+        host_path: found.map(|(_, source)| source.into()),
+        instance: storage
+            .volumes
+            .get(name)
+            .map(|it| it.container_instance_arn.clone())
+            .filter(|arn| !arn.is_empty()),
+    }
+}
+
+/// Finds the deployed mount of the same relative path. Earlier releases recorded only the absolute path, so the mount is
+/// recognised by the end of that path and by its place in the container.
+fn deployed<'a>(scope: &Scope<'a>, path: &Path, relative: &Path, own: &str) -> Option<Mounted<'a>> {
+    let (storage, prefix) = (&scope.target.storage, &scope.target.prefix);
+    let end: PathBuf = relative
+        .components()
+        .filter(|part| matches!(part, Component::Normal(name) if *name != "~"))
+        .collect();
+    let is_match = |service: &str, old: &Mounted<'_>| {
+        let (source, name) = (Path::new(old.source), old.name.unwrap_or_default());
+        let is_other_path = (name != own && name.starts_with(&format!("{}_bind-", scope.project.name)))
+            || (source != path && source.starts_with(&scope.project.dir));
+        let is_in_use = storage.volumes.contains_key(name) || storage.running.contains(service);
+        source.is_absolute()
+            && source.ends_with(&end)
+            && is_in_use
+            && !is_other_path
+            && !storage.replaced.contains(name)
+    };
+    let is_renamed = |name: &&String| {
+        !entries(scope.services())
+            .map(|(key, _)| key)
+            .chain(scope.project.disabled.iter().map(String::as_str))
+            .any(|key| service_name(prefix, key) == **name)
+    };
+    mounts(scope.services()).filter(|(.., source)| source == path).find_map(|(key, given, _)| {
+        let name = service_name(prefix, key);
+        std::iter::once(&name).chain(storage.definitions.keys().filter(is_renamed)).find_map(|service| {
+            storage
+                .mounts_of(service)
+                .into_iter()
+                .find(|old| given["target"] == old.path && is_match(service, old))
+        })
+    })
+}
+
+/// Returns the form of a path that is the same for every caller, or `None` if it is a fixed path of the hosts.
+fn relative(project: &Project, path: &Path) -> Option<PathBuf> {
+    let written = project.relative_binds.get(path);
+    if let Some(in_home) = written.filter(|text| text.starts_with('~')) {
+        return Some(in_home.into());
+    }
+    // `${PWD}/data` is absolute by the time that it is read.
+    if written.is_none() && (!path.starts_with(&project.dir) || project.dir.parent().is_none()) {
+        return None;
+    }
+    let (levels, rest) =
+        project.dir.ancestors().enumerate().find_map(|(up, dir)| Some((up, path.strip_prefix(dir).ok()?)))?;
+    Some(std::iter::repeat_n(Component::ParentDir, levels).chain(rest.components()).collect())
+}
+
+/// Returns where `path` is on the hosts, if it lies above or below `other`, which is at `there`.
+fn beside(path: &Path, other: &Path, there: &Path) -> Option<PathBuf> {
+    if let Ok(rest) = path.strip_prefix(other) {
+        return Some(there.join(rest));
+    }
+    let rest = other.strip_prefix(path).ok().filter(|rest| there.ends_with(rest))?;
+    there.ancestors().nth(rest.components().count()).map(Path::to_owned)
+}
+
+fn name_of(path: &Path) -> String {
+    let path: PathBuf = path.components().collect();
+    let last: String = path.file_name().unwrap_or_default().to_string_lossy().chars().take(40).collect();
+    format!("bind-{}-{}", plain(&last), &checksum(&path.to_string_lossy())[..12])
+}
+
+fn is_system(path: &Path) -> bool {
+    path.parent().is_none()
+        || path.extension().is_some_and(|end| end == "sock" || end == "socket")
+        || (SYSTEM_PATHS.iter().any(|system| path.starts_with(system)) && !path.starts_with("/run/media"))
+}
