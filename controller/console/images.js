@@ -40,7 +40,9 @@ async function repositories() {
   return found;
 }
 
-function user({ cluster, service, taskId, isRollback }) {
+function user({ cluster, service, taskId, isRollback, schedule, rule }) {
+  if (schedule) return `schedule ${schedule}`;
+  if (rule) return `rule ${rule}`;
   if (!service) return html`<a href=${to('task', cluster, taskId)}>task ${brief(taskId)}</a>`;
   return html`<a href=${to('service', cluster, service)}>${cluster}/${service}</a>${isRollback && ' (rollback)'}`;
 }

@@ -36,6 +36,7 @@ pub mod dependencies;
 pub(crate) mod descriptors;
 pub mod edge;
 pub(crate) mod error;
+mod expiring;
 pub(crate) mod handlers;
 mod keyed_lock;
 pub mod lengths;

@@ -16,7 +16,7 @@ use berth_model::ecs::cluster::ClusterStatus;
 use berth_model::ecs::container_instance::InstanceStatus;
 use berth_model::ecs::service::ServiceStatus;
 use berth_model::state::{Installation, State, View};
-use berth_process::backup::{Header, head};
+use berth_process::backup::{Header, head, summarize};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tokio::io::AsyncWriteExt as _;
@@ -27,6 +27,7 @@ use crate::raft::Consensus;
 use crate::store::blobs::{Blobs, ByteStream};
 
 mod images;
+mod retention;
 
 pub(crate) use images::restore_blobs;
 
@@ -145,6 +146,9 @@ pub(crate) async fn run(schedule: Schedule, consensus: Consensus, blobs: Blobs) 
                 Err(error) => Err(error),
             };
         match written {
+            Ok(path) if summarize(&path).is_ok_and(|written| written.missing_blobs > Some(0)) => {
+                warn!(path = %path.display(), "the backup lacks blobs; it replaces no backup that lacks fewer")
+            }
             Ok(path) => {
                 info!(path = %path.display(), includes_images = schedule.images, "a backup was written")
             }
@@ -158,17 +162,16 @@ pub(crate) async fn run(schedule: Schedule, consensus: Consensus, blobs: Blobs) 
 
 /// Returns the time until the next backup is due.
 fn time_until_due(schedule: &Schedule, now: Timestamp) -> Duration {
-    let newest = backups(&schedule.dir).unwrap_or_default().pop();
-    let taken_ms = newest.and_then(|newest| newest.file_stem()?.to_str()?.parse::<i64>().ok());
+    let times = backups(&schedule.dir).unwrap_or_default().into_iter().filter_map(|path| taken_ms(&path));
     // Ignore a backup dated in the future: the clock was wrong when it was taken.
-    let taken_ms = taken_ms.filter(|taken| *taken <= now.unix_ms());
+    let taken_ms = times.filter(|taken| *taken <= now.unix_ms()).max();
     taken_ms.map_or(Duration::ZERO, |taken| {
         let age = u64::try_from(now.unix_ms() - taken).unwrap_or(0);
         schedule.interval.saturating_sub(Duration::from_millis(age))
     })
 }
 
-/// Writes a backup atomically, and deletes the oldest backups beyond the retention count.
+/// Writes a backup atomically, and deletes the earlier backups that it makes surplus.
 async fn write_and_prune(schedule: &Schedule, backup: Backup, now: Timestamp) -> io::Result<PathBuf> {
     tokio::fs::create_dir_all(&schedule.dir).await?;
     let (path, draft) =
@@ -181,9 +184,8 @@ async fn write_and_prune(schedule: &Schedule, backup: Backup, now: Timestamp) ->
     let finish = move || {
         fs::rename(&draft, &path)?;
         File::open(&schedule.dir)?.sync_all()?;
-        let all = backups(&schedule.dir)?;
-        let gone = all.len().saturating_sub(schedule.retained.max(1));
-        all[..gone].iter().try_for_each(fs::remove_file)?;
+        let earlier = backups(&schedule.dir)?.into_iter().filter(|other| *other < path);
+        retention::surplus(&path, earlier, schedule.retained).iter().try_for_each(fs::remove_file)?;
         Ok(path)
     };
     tokio::task::spawn_blocking(finish).await.map_err(io::Error::other)?
@@ -213,11 +215,17 @@ async fn write(path: &Path, Backup { mut content, blob_bytes }: Backup) -> io::R
     file.sync_all().await
 }
 
-/// Lists the backup files in `dir`, oldest first.
+/// Returns the time in the name of a periodic backup, or `None` for any other file.
+fn taken_ms(path: &Path) -> Option<i64> {
+    let digits = path.file_name()?.to_str()?.strip_suffix(EXTENSION)?.strip_suffix('.')?;
+    digits.parse().ok().filter(|taken| format!("{taken:013}") == digits)
+}
+
+/// Lists the periodic backups in `dir`, oldest first.
 fn backups(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let paths: io::Result<Vec<PathBuf>> = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect();
     let mut paths = paths?;
-    paths.retain(|path| path.extension().is_some_and(|found| found == EXTENSION));
+    paths.retain(|path| taken_ms(path).is_some());
     paths.sort_unstable();
     Ok(paths)
 }
@@ -259,6 +267,12 @@ mod tests {
             2,
             "a failure deletes none and leaves no draft"
         );
+
+        let by_hand = schedule.dir.join(format!("0101.{EXTENSION}"));
+        fs::write(&by_hand, "saved by the operator").unwrap();
+        let corrected = write_and_prune(&schedule, backup(b"five"), at(-3)).await.unwrap();
+        assert!(corrected.exists() && by_hand.exists(), "backups from the future evict no other");
+        assert_eq!(time_until_due(&schedule, at(-3)), HOUR);
     }
 
     #[test]

@@ -33,6 +33,7 @@ pub mod registry;
 pub mod samples;
 pub mod services;
 pub mod session;
+mod set_aside;
 mod start;
 pub mod store;
 mod threads;

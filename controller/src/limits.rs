@@ -243,6 +243,15 @@ pub const WEB_MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 /// interval.
 pub const WEB_DEFERRED_URLS: usize = 1_000;
 
+// Not in the manual.
+/// The maximum number of tokens, and of `Retry-After` delays, that the pull-through cache remembers. Further ones are
+/// not remembered.
+pub const UPSTREAM_ENTRIES: usize = 1_000;
+
+// Not in the manual.
+/// The maximum number of names in a `ListLostContent` response. Further ones are only counted.
+pub const LOST_NAMES: usize = 2_000;
+
 // Manual section: Lifecycle hooks.
 /// The maximum number of concurrent calls to lifecycle hooks in an installation. Further calls wait.
 pub const HOOK_CALLS: usize = 256;

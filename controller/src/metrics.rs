@@ -48,7 +48,7 @@ impl Collector for StateCollector {
         let tasks = view.every_region().flat_map(State::tasks);
         let stopped = tasks.filter(|task| task.observed.last_status == TaskStatus::Stopped).count();
         let unreachable = view.every_region().flat_map(berth_model::volume::view::unreachable).count();
-        let whole = self.disk.as_ref().is_none_or(|disk| disk.mark().is_whole);
+        let whole = self.disk.as_ref().is_none_or(Disk::is_current);
         let gauges = [
             ("berth_revision", "Revision of the state", count(view.revision())),
             ("berth_tasks_running", "Running tasks; a lost task counts until it is replaced", running.into()),
@@ -68,7 +68,7 @@ impl Collector for StateCollector {
             ("berth_agent_sessions", "Agent sessions on this controller", count(self.sessions.len())),
             (
                 "berth_log_archive_whole",
-                "1 once this controller has copied all logs from before it became a voter",
+                "1 while this controller has all logs, also those that it had to copy",
                 whole.into(),
             ),
             (
@@ -78,8 +78,8 @@ impl Collector for StateCollector {
             ),
             (
                 "berth_audit_whole",
-                "1 once this controller has copied the audit events from before it joined",
-                self.audit.as_ref().is_none_or(|disk| disk.mark().is_whole).into(),
+                "1 while this controller has all audit events, also those that it had to copy",
+                self.audit.as_ref().is_none_or(Disk::is_current).into(),
             ),
             (
                 "berth_audit_bytes",

@@ -2,5 +2,7 @@
 
 pub(crate) mod audit;
 pub mod blobs;
+pub(crate) mod copies;
+mod epoch;
 pub mod logs;
 pub mod metrics;

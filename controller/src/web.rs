@@ -220,7 +220,7 @@ fn is_loopback(url: &Url) -> bool {
 }
 
 /// `Retry-After` is a number of seconds or a date. Source: RFC 9110, section 10.2.3.
-fn parse_retry_after(headers: &HeaderMap, now_unix_ms: i64) -> Option<Duration> {
+pub(crate) fn parse_retry_after(headers: &HeaderMap, now_unix_ms: i64) -> Option<Duration> {
     let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?;
     let delay = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),

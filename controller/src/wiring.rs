@@ -37,6 +37,7 @@ use crate::services::cloudwatch::collect;
 use crate::session::Sessions;
 use crate::session::leases::Leases;
 use crate::session::logs::{LogStream, OpenError};
+use crate::store::copies::Copies;
 use crate::store::logs::{self, Disk, ReplicatedArchive};
 use crate::store::metrics::{MetricStore, RegionMetrics};
 use crate::traffic::ProxyReports;
@@ -60,7 +61,7 @@ pub(crate) struct Store {
 }
 
 /// Serves the API's operations on the set of controllers, such as listing and removing them.
-pub(crate) struct Members(pub(crate) Consensus);
+pub(crate) struct Members(pub(crate) Consensus, pub(crate) Copies);
 
 /// Serves the calls from other controllers that are not part of Raft.
 pub(crate) struct PeerBackend {
@@ -79,6 +80,7 @@ pub(crate) struct PeerBackend {
     pub(crate) archive: ReplicatedArchive,
     /// This controller's replica of the audit trail, if it stores one.
     pub(crate) audit: Option<Disk>,
+    pub(crate) copies: Copies,
 }
 
 /// Opens container log streams through whichever controller has the agent's session.
@@ -148,6 +150,23 @@ impl api::Consensus for Store {
 
 // === impl Members ===
 
+impl Members {
+    /// Asks each reachable controller what it is still copying. An earlier answer could be that of its previous run.
+    async fn with_copying(&self, controllers: Vec<admin::Controller>) -> Vec<admin::Controller> {
+        let calls = controllers.into_iter().map(|controller| async move {
+            let copying = match controller.controller_id.parse::<ControllerId>() {
+                Ok(id) if id == self.0.id() => self.1.copying(),
+                Ok(id) if controller.reachable => {
+                    self.0.copying_of(id, &controller.address).await.unwrap_or_else(Copies::all)
+                }
+                _ => Vec::new(),
+            };
+            admin::Controller { copying, ..controller }
+        });
+        futures::future::join_all(calls).await
+    }
+}
+
 #[async_trait]
 impl api::Membership for Members {
     async fn controllers(&self) -> Result<Vec<admin::Controller>, Unavailable> {
@@ -156,12 +175,12 @@ impl api::Membership for Members {
             let mut leader = self.0.peer_at(&leader.address);
             let response = leader.list_controllers(admin::ListControllersRequest {});
             if let Ok(Ok(response)) = tokio::time::timeout(PEER_TIMEOUT, response).await {
-                return Ok(self.0.with_versions(response.into_inner().controllers));
+                return Ok(self.with_copying(self.0.with_versions(response.into_inner().controllers)).await);
             }
         }
         // The leader has the most accurate list of controllers. Use the local list if this controller is the leader, or
         // cannot reach the leader.
-        Ok(self.0.controllers())
+        Ok(self.with_copying(self.0.controllers()).await)
     }
 
     async fn reset_time(&self) -> Result<(Timestamp, Timestamp), api::ProposeError> {
@@ -319,6 +338,10 @@ impl PeerSessions for PeerBackend {
 
     async fn list_reconcilers(&self) -> Result<Vec<admin::Reconciler>, Status> {
         self.reconcilers.local().ok_or_else(|| Status::unavailable("this controller is not the leader"))
+    }
+
+    fn copying(&self) -> Vec<String> {
+        self.copies.copying()
     }
 
     fn audit(&self) -> Option<&dyn AuditStore> {

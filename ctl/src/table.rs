@@ -142,6 +142,12 @@ impl Table {
         self.rows.push(cells.into());
     }
 
+    /// Adds a last column, with the cell that `cell` returns for each row's index.
+    pub(crate) fn add_column(&mut self, title: &'static str, cell: impl Fn(usize) -> Cell) {
+        self.columns.push(Column { title, visibility: Visibility::Always });
+        self.rows.iter_mut().enumerate().for_each(|(index, row)| row.push(cell(index)));
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }

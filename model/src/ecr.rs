@@ -33,6 +33,13 @@ pub use repository::{Image, Layer, Mutability, Repository, TagTarget};
 /// The prefix of a cache rule that applies to every repository without a more specific rule. Source: ECR API.
 pub const ROOT: &str = "ROOT";
 
+/// The feature level from which schedules and rules retain images, only recent deployments do, and the layers of
+/// deleted images are marked.
+pub const RETENTION_LEVEL: u32 = 20;
+
+/// The repository tag that sets how many earlier deployments of each service retain their images.
+pub const ROLLBACK_TAG: &str = "berth:rollback-deployments";
+
 /// The registry of one region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {

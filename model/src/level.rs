@@ -149,6 +149,7 @@ impl Command {
             Self::PutSecurityGroup(group) if group.needs_vpcs() => crate::ec2::vpc::LEVEL,
             Self::RegisterTaskDefinition(new) if new.definition.empty_fields.is_some() => 16,
             Self::LaunchTemplate(command) if command.is_configuration() => 16,
+            Self::Ecr(command) if command.gives_up_rollbacks() => crate::ecr::RETENTION_LEVEL,
             Self::Ecr(command) if command.has_architectures() => crate::ecr::platform::LEVEL,
             Self::Ecr(_) | Self::S3(_) => 14,
             Self::Events(_) => crate::events::LEVEL,

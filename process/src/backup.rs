@@ -8,7 +8,9 @@
 //!
 //! A backup with images has version 2. Its header gives the length of the state, and [`Blobs`] follow the state.
 
-use std::io::{self, BufRead, Read as _};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read as _};
+use std::path::Path;
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -53,6 +55,14 @@ pub struct Header {
     pub state_bytes: u64,
     /// The SHA-256 of the encoded state, in hexadecimal.
     pub sha256: String,
+}
+
+/// What a backup file says about itself. Its content is not verified.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    pub header: Header,
+    /// The number of referenced blobs that the file lacks. `None` for a backup without images.
+    pub missing_blobs: Option<u64>,
 }
 
 /// An error in reading a backup.
@@ -112,6 +122,14 @@ pub fn open<R: BufRead>(mut input: R) -> Result<(Header, Vec<u8>, Blobs<R>), Err
     check(&header, &state)?;
     let blobs = Blobs::new(header.includes_images.then_some(input));
     Ok((header, state, blobs))
+}
+
+/// Reads only the start and the end of a backup file, so its size does not matter.
+pub fn summarize(path: &Path) -> Result<Summary, Error> {
+    let mut input = BufReader::new(File::open(path)?);
+    let header = read_header(&mut input)?;
+    let included = header.includes_images.then(|| blobs::read_count(&mut input)).transpose()?;
+    Ok(Summary { missing_blobs: included.map(|included| header.blobs.saturating_sub(included)), header })
 }
 
 fn read_header(input: &mut impl BufRead) -> Result<Header, Error> {

@@ -70,7 +70,8 @@ async fn an_acknowledged_push_survives_controllers_that_die_during_pushes_and_pu
 
     // The controller that lost its disk copies the blobs from its peers when it restarts.
     fleet.start(Controller(source)).await;
-    has_copy(&fleet, source, &layer).await;
+    has_metric(&fleet, source, "berth_blobs_missing", 0).await;
+    assert!(file(&fleet, source, &layer).exists());
     pull(&fleet, source, "1", &layer).await;
     fleet.allow_disturbance();
     fleet.finish().await;
@@ -171,6 +172,11 @@ async fn a_backup_restores_images_if_it_includes_them_and_otherwise_they_can_be_
     let has =
         until("the registry responds", SOON, async || Client::of(&fleet, 0).has(APP, &layer).await).await;
     assert!(!has, "a client must upload it again");
+    let lost = fleet.berth(&["controller", "lost-content"]).await.unwrap();
+    assert!(lost.contains("/app:1"), "{lost}");
+    fleet.allow("the backup lacks blobs");
+    fleet.berth(&["backup", "save", "--images", &with]).await.expect_err("the backup is incomplete");
+    fleet.berth(&["backup", "inspect", &with]).await.expect("the complete backup stays");
     push(&fleet, "1", &layer).await;
     pull(&fleet, 0, "1", &layer).await;
     has_metric(&fleet, 0, "berth_blobs_missing", 0).await;

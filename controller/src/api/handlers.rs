@@ -21,6 +21,7 @@ use super::auth::{Authenticator, Principal};
 use super::authorization::Linearized;
 use super::concurrency::ConcurrencyLimits;
 use super::error::{Error, Unauthenticated};
+use super::expiring::ExpiringMap;
 use super::keyed_lock::KeyedLock;
 use super::scope::Scope;
 use super::transport::Transport;
@@ -51,6 +52,10 @@ pub(crate) struct Shared {
     pub(crate) image_download_requests: Arc<Semaphore>,
     /// Locks that prevent duplicate concurrent downloads by the pull-through cache.
     pub(crate) fetches: KeyedLock,
+    /// The bearer tokens of the pull-through cache's upstream registries.
+    pub(crate) upstream_tokens: ExpiringMap<String>,
+    /// The upstream registries whose `Retry-After` has not passed yet, with the status that they responded with.
+    pub(crate) upstream_delays: ExpiringMap<http::StatusCode>,
     /// The transport for the controller's calls to its own API. It is set after the API's routes have been built.
     pub(crate) transport: OnceLock<Weak<dyn Transport>>,
 }
@@ -107,6 +112,8 @@ impl Handlers {
             image_downloads: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOADS)),
             image_download_requests: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOAD_REQUESTS)),
             fetches: KeyedLock::default(),
+            upstream_tokens: ExpiringMap::default(),
+            upstream_delays: ExpiringMap::default(),
             transport: OnceLock::new(),
         }))
     }

@@ -18,6 +18,11 @@ impl KeyedLock {
         self.semaphore(key).acquire_owned().await.expect("the semaphore is never closed")
     }
 
+    /// Acquires the lock for `key`, unless it is held.
+    pub(crate) fn try_lock(&self, key: String) -> Option<OwnedSemaphorePermit> {
+        self.semaphore(key).try_acquire_owned().ok()
+    }
+
     fn semaphore(&self, key: String) -> Arc<Semaphore> {
         let mut locks = self.0.lock();
         locks.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {

@@ -75,6 +75,13 @@ impl Consensus {
         controllers
     }
 
+    /// Asks another controller which stores it has not finished copying. Returns `None` if it does not respond.
+    pub(crate) async fn copying_of(&self, id: ControllerId, address: &str) -> Option<Vec<String>> {
+        let mut client = self.peers().client(&self.peers().address_of(id, address));
+        let response = timeout(CALL_TIMEOUT, client.greet(request_for(id, GreetRequest::default()))).await;
+        Some(response.ok()?.ok()?.into_inner().copying)
+    }
+
     /// Returns how far the host's clock is ahead of cluster time.
     pub(super) fn clock_offset_ms(&self) -> i64 {
         self.bounded_clock().host().unix_ms().saturating_sub(self.now().unix_ms())

@@ -112,7 +112,7 @@ pub(super) fn newest_leader(heard: &[GreetingReply], generation: u64) -> Option<
 
 impl Consensus {
     /// Builds the response to another controller's greeting, and records the sender's address if it is a member.
-    pub(super) fn respond_to_greeting(&self, request: &GreetRequest) -> GreetResponse {
+    pub(super) fn respond_to_greeting(&self, request: &GreetRequest, copying: Vec<String>) -> GreetResponse {
         let id = ControllerId::from(request.controller_id);
         let metrics = self.raft().metrics().borrow().clone();
         let takes_part = metrics.membership_config.membership().get_node(&id).is_some();
@@ -134,6 +134,7 @@ impl Consensus {
             takes_part,
             acknowledged: replicated.and_then(|logs| logs.get(&id).copied().flatten()).map(|log| log.index),
             level: level::SUPPORTED,
+            copying,
             has_cluster: metrics.membership_config.membership().nodes().next().is_some(),
             host_clock_ms: Some(self.bounded_clock().host().unix_ms()),
             has_clock_jumped: self.bounded_clock().jump_ms().is_some(),

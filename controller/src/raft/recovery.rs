@@ -108,7 +108,8 @@ impl RecoverySource {
         let own_flag = if matches!(source, Self::Survivor) { "--recover" } else { "--restore" };
         // Recovery marker files of older Berth releases start with `revision`, and do not name the command-line flag.
         let is_done = done.contains(own_flag) || done.starts_with("revision");
-        (!is_done).then_some(source)
+        // A marker without a log is left over from data that the operator has moved away to restore again.
+        (!is_done || !has_log && *source != Self::Survivor).then_some(source)
     }
 }
 
@@ -147,7 +148,10 @@ pub(super) async fn run(
     let before = MembershipFile::read(dir);
     let (state, generation) = match source {
         RecoverySource::Backup(file) | RecoverySource::Either(file) if has_log => {
-            info!(backup = %file.display(), "this controller already has data; ignoring the backup");
+            info!(
+                backup = %file.display(),
+                "this controller already has data; ignoring the backup until `raft` is moved away"
+            );
             return Ok(());
         }
         RecoverySource::Backup(file) | RecoverySource::Either(file) => {
@@ -275,7 +279,9 @@ async fn build_data_dir(
         emptied.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
         fs::create_dir(path)
     };
-    empty(&draft).and_then(|()| empty(&dir.join(QUARANTINE_DIR))).map_err(failed)?;
+    let aside = dir.join(QUARANTINE_DIR);
+    empty(&draft).map_err(failed)?;
+    crate::set_aside::vacate(&aside).and_then(|()| fs::create_dir(&aside)).map_err(failed)?;
     let id = identity::load_or_generate(&Arc::new(Disk::open(&draft)?), &setup.entropy)?;
     let now = Timestamp::from_unix_ms(setup.clock.unix_ms());
     let revision = next_revision(&state, now);
@@ -350,5 +356,11 @@ mod tests {
             restore.pending(dir.path(), true);
             assert_eq!(both.pending(dir.path(), true), Some(&RecoverySource::Survivor), "{source:?}");
         }
+    }
+
+    #[test]
+    fn a_second_restore_runs_once_the_log_is_moved_away() {
+        let restore = RecoverySource::Backup("file".into());
+        assert_eq!(restore.pending(recovered(&restore).path(), false), Some(&restore));
     }
 }

@@ -281,7 +281,7 @@ impl Peers for PeerService {
         // time could then vote, and write that time to the log.
         let message =
             self.verify_at(request, &[self.consensus.clock(), self.consensus.bounded_clock().host()])?;
-        Ok(Response::new(self.consensus.respond_to_greeting(&message)))
+        Ok(Response::new(self.consensus.respond_to_greeting(&message, self.sessions.copying())))
     }
 
     type ReadLogsStream = LogStream;

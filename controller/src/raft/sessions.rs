@@ -135,6 +135,11 @@ pub trait Sessions: Send + Sync + 'static {
         Err(Status::unavailable("no reconcilers run on this controller"))
     }
 
+    /// Returns the names of the local stores that have not finished copying from other controllers.
+    fn copying(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns this controller's local audit trail store, if it has one.
     fn audit(&self) -> Option<&dyn AuditStore> {
         None

@@ -82,7 +82,7 @@ enum Verdict {
     Wait(String),
 }
 
-/// The subdirectory for quarantined data. Each quarantine replaces the previous one.
+/// The subdirectory for quarantined data. Earlier quarantines get a number after this name.
 pub(super) const QUARANTINE_DIR: &str = "set-aside";
 
 /// All of Raft's files and directories, in a crash-safe order of removal. After each removal, the remaining data is
@@ -266,9 +266,7 @@ pub(super) fn check_cluster(dir: &Path, found: &str, expected: &str) -> Result<(
 /// Moves all consensus data in `dir` to the quarantine directory, and returns that directory's path.
 pub(super) fn quarantine(dir: &Path) -> io::Result<PathBuf> {
     let aside = dir.join(QUARANTINE_DIR);
-    if aside.exists() {
-        fs::remove_dir_all(&aside)?;
-    }
+    crate::set_aside::vacate(&aside)?;
     fs::create_dir(&aside)?;
     for name in DATA_FILES.into_iter().chain([recovery::MARKER_FILE]) {
         move_if_exists(&dir.join(name), &aside.join(name))?;
@@ -403,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn quarantine_moves_all_data_and_replaces_the_previous_quarantine() {
+    fn quarantine_moves_all_data_and_keeps_the_previous_quarantine() {
         let dir = tempfile::tempdir().unwrap();
         for text in ["one", "two"] {
             fs::create_dir(dir.path().join("raft")).unwrap();
@@ -414,5 +412,6 @@ mod tests {
             assert_eq!(fs::read_to_string(aside.join(membership_file::FILE)).unwrap(), text);
             assert!(!dir.path().join("raft").exists());
         }
+        assert_eq!(fs::read_to_string(dir.path().join("set-aside.1/raft/db")).unwrap(), "one");
     }
 }

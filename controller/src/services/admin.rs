@@ -17,6 +17,7 @@ use crate::region::SelectedRegion;
 
 mod access;
 mod blob_sweep;
+mod copies;
 pub(super) mod definition;
 mod events;
 mod exec_stream;
@@ -59,20 +60,20 @@ impl Admin for Handlers {
             })
             .map_err(IntoStatus::into_status)?;
         let parts = &self.shared().parts;
-        let only_there = parts.blobs.count_only_on(id, parts.consensus.view()).await;
-        if only_there > 0 {
-            let message = format!(
-                "Controller {digits} has the only reachable copy of {only_there} blobs of images or S3 objects. Wait \
-                 until the other controllers have copied them: their metric berth_blobs_missing is then 0."
-            );
-            return Err(ApiError::client(message).into_status());
-        }
+        copies::check_removal(self.shared(), id).await?;
         parts.membership.remove(id).await.map_err(|error| match error {
             RemoveError::Unknown(_) => ApiError::invalid(error.to_string()).into_status(),
             RemoveError::Rejected(_) => ApiError::client(error.to_string()).into_status(),
             RemoveError::Unavailable(unavailable) => unavailable.into_status(),
         })?;
         Ok(Response::new(pb::RemoveControllerResponse {}))
+    }
+
+    async fn list_lost_content(
+        &self,
+        _: Request<pb::ListLostContentRequest>,
+    ) -> RpcResult<pb::ListLostContentResponse> {
+        Ok(Response::new(Box::pin(copies::lost_content(self.shared())).await?))
     }
 
     async fn reset_cluster_time(

@@ -189,7 +189,12 @@ impl Registries for Handlers {
         &self,
         request: Request<pb::BatchDeleteImageRequest>,
     ) -> RpcResult<pb::BatchDeleteImageResponse> {
-        self.decide(request, |request, view, _| image::delete(request, view), |done| Ok(done.subject)).await
+        self.decide(
+            request,
+            |request, view, admission| image::delete(request, view, admission.installation.level()),
+            |done| Ok(done.subject),
+        )
+        .await
     }
 
     async fn put_lifecycle_policy(

@@ -22,6 +22,7 @@ mod missing_gateways;
 mod permissions;
 mod protection;
 mod pull;
+mod pull_through_cache;
 mod scheduler;
 mod service;
 mod service_deployment;

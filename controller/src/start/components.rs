@@ -38,6 +38,7 @@ use crate::services::logs::filtering::FilteredArchive;
 use crate::session::leases::Leases;
 use crate::session::{self, Sessions};
 use crate::store::blobs::Blobs;
+use crate::store::copies::Copies;
 use crate::store::logs::{self, Disk, ReplicatedArchive};
 use crate::store::metrics::MetricStore;
 use crate::threads::Threads;
@@ -121,9 +122,10 @@ impl Components {
             Arc::new(ReconcilerStatuses { current: current.clone(), consensus: consensus.clone() });
         let store = Store { consensus: consensus.clone(), proposer: proposer.clone() };
         let registry_access = config.registry.clone().zip(config.registry_secret.clone());
+        let copies = Copies { blobs: blobs.clone(), logs: disk.clone(), audit: audit.disk.clone() };
         let parts = api::Parts {
             consensus: Arc::new(store),
-            membership: Arc::new(Members(consensus.clone())),
+            membership: Arc::new(Members(consensus.clone(), copies.clone())),
             reconcilers: Arc::clone(&reconciling) as Arc<dyn api::Reconcilers>,
             logs: Arc::new(LogStreams { sessions: sessions.clone(), consensus: consensus.clone() }),
             archive: Arc::new(filtering),
@@ -165,6 +167,7 @@ impl Components {
             metrics: metrics.clone(),
             archive: archive.clone(),
             audit: audit.disk.clone(),
+            copies,
         };
         let keyring = Some(api.authenticator().keyring().clone());
         let others = Routes::new(PeerService::with_keyring(consensus.clone(), Arc::new(door), keyring))

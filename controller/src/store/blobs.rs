@@ -3,6 +3,7 @@
 //! It has no Raft commands. A writer stores the bytes first and then proposes the command that refers to them. Blobs
 //! that the state does not reference are swept once they are older than the grace period. A command that refers to a
 //! blob without storing it again must therefore check, when it is applied, that the blob is still referenced.
+//! A full store shortens the grace period to half a minute, so a writer must propose its command at once.
 //!
 //! Hashing and file I/O that can block run on blocking threads, and peers use connections that Raft does not share.
 
@@ -10,10 +11,11 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use berth_model::core::digest::Digest;
-use berth_model::state::{Installation, View};
+use berth_model::state::View;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
@@ -22,6 +24,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use prometheus_client::registry::Registry;
 
+use super::epoch::epoch_ms;
 use crate::raft::Consensus;
 
 mod bucket;
@@ -29,9 +32,11 @@ mod disk;
 mod file;
 mod hash;
 mod limits;
+mod lost;
 mod metrics;
 mod peers;
 mod read;
+mod reclaim;
 mod repair;
 mod replicate;
 mod service;
@@ -146,6 +151,8 @@ struct Store {
     peers: Peers,
     uploads: upload::Table,
     transfers: replicate::Transfers,
+    /// Whether there may be blobs left to copy from the other controllers, or to move to the bucket.
+    is_copying: AtomicBool,
     metrics: Metrics,
     settings: Settings,
     clock: Clock,
@@ -174,6 +181,10 @@ impl Blobs {
             let client = bucket.client()?;
             store.bucket = Some(Bucket::new(client, &bucket.prefix, cluster_id, store.metrics.clone()));
         }
+        if store.bucket.is_some() {
+            // Only the leader compares the bucket with the state.
+            store.metrics.missing.set(0);
+        }
         store.metrics.register(registry);
         let store = Arc::new(store);
         if let Some(disk) = &store.disk {
@@ -182,6 +193,7 @@ impl Blobs {
             store().spawn("blob replication", OnError::Shutdown, repair::fill(store(), disk(), consensus()));
             store().spawn("blob scrub", OnError::Shutdown, repair::scrub(store(), disk()));
             store().spawn("blob sweep", OnError::Shutdown, sweep::run(store(), disk(), consensus()));
+            store().spawn("full blob store", OnError::Shutdown, reclaim::run(store(), disk(), consensus()));
             store().spawn("upload expiry", OnError::Shutdown, upload::expire(store()));
         }
         Ok(Self(store))
@@ -269,6 +281,15 @@ impl Blobs {
         Box::pin(self.0.is_available(blob)).await
     }
 
+    /// Returns whether this controller may still have blobs to copy from the others, or to move to the bucket.
+    pub(crate) fn is_copying(&self) -> bool {
+        self.0.is_copying.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_bucket(&self) -> bool {
+        self.0.bucket.is_some()
+    }
+
     /// Counts the blobs referenced by `view` whose only copy is on the controller `controller_id`. A controller that
     /// does not respond counts as having no blobs.
     pub async fn count_only_on(&self, controller_id: u64, view: View) -> usize {
@@ -344,6 +365,7 @@ impl Store {
             peers: Peers::new(None),
             uploads: upload::Table::default(),
             transfers: replicate::Transfers::default(),
+            is_copying: AtomicBool::new(data_dir.is_some()),
             metrics,
             settings: settings.clone(),
             clock,
@@ -373,16 +395,6 @@ impl Store {
             Ok::<(), std::convert::Infallible>(())
         });
     }
-}
-
-/// Returns the state's *epoch*: the time at which the installation was bootstrapped or last restored. Blobs from before
-/// that time may belong to a state that a restore replaced.
-///
-/// The bootstrap time is taken from the oldest access key. If that key is deleted the epoch advances, which only delays
-/// the deletion of unreferenced blobs.
-fn epoch_ms(state: &Installation) -> i64 {
-    let born = || state.access_keys().map(|key| key.created_at).min();
-    state.restored_at().or_else(born).map_or(0, |began| began.unix_ms())
 }
 
 /// Runs file I/O or hashing on a blocking thread. The job runs to its end even if the future is dropped.

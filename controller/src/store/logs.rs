@@ -6,7 +6,7 @@
 //! acknowledged event. The sender assigns each event its position, so an event that is sent twice appears once. A new
 //! controller copies the events that were written before it joined ([`backfill`]). Until then it is queried, but does not
 //! count towards a complete read ([`completeness`]). If too few of the responding majority count, a read returns the
-//! events that they have, with a warning.
+//! events that they have, with a warning. A voter that has missed writes copies them in the background ([`catch_up`]).
 //!
 //! Each disk ([`Disk`]) partitions events into *slices* by arrival time. When the archive is full, the oldest slice is
 //! dropped as a whole, which is cheap. Within a slice, events are sorted by stream and position.
@@ -20,6 +20,7 @@ use tonic::async_trait;
 use crate::error::Unavailable;
 
 pub(crate) mod backfill;
+mod catch_up;
 mod completeness;
 mod copy;
 mod disk;

@@ -236,6 +236,7 @@ operations! { admin, AccessClient:
 operations! { admin, AdminClient:
     ListControllersRequest => ListControllersResponse by list_controllers, safe;
     RemoveControllerRequest => RemoveControllerResponse by remove_controller, safe;
+    ListLostContentRequest => ListLostContentResponse by list_lost_content, safe;
     ResetClusterTimeRequest => ResetClusterTimeResponse by reset_cluster_time, safe;
     ListReconcilersRequest => ListReconcilersResponse by list_reconcilers, safe;
     RollBackServiceRequest => RollBackServiceResponse by roll_back_service, never;
@@ -436,7 +437,7 @@ described! { "berth.admin.v1", admin:
     DescribeAccessModeRequest, UpdateAccessModeRequest, AccessMode,
     DescribeNamesRequest, DescribeNamesResponse, DescribeLoadRequest, DescribeLoadResponse,
     ListControllersRequest, ListControllersResponse, RemoveControllerRequest, RemoveControllerResponse,
-    ResetClusterTimeRequest, ResetClusterTimeResponse,
+    ListLostContentRequest, ListLostContentResponse, ResetClusterTimeRequest, ResetClusterTimeResponse,
     ListReconcilersRequest, ListReconcilersResponse, RollBackServiceRequest, RollBackServiceResponse,
     WatchEventsRequest, Event, ReadLogsRequest, ReadUsageRequest, ReadUsageResponse, SaveBackupRequest, BackupPart,
     WhoAmIRequest, WhoAmIResponse,

@@ -1,6 +1,8 @@
-//! `berth controller`: lists and removes controllers, and resets the cluster time.
+//! `berth controller`: lists and removes controllers, names lost content, and resets the cluster time.
 
-use berth_proto::admin::v1::{ListControllersRequest, RemoveControllerRequest, ResetClusterTimeRequest};
+use berth_proto::admin::v1::{
+    ListControllersRequest, ListLostContentRequest, RemoveControllerRequest, ResetClusterTimeRequest,
+};
 use clap::Subcommand;
 
 use crate::context::Context;
@@ -14,12 +16,14 @@ pub(crate) enum Controller {
     /// List controllers and show the leader
     #[command(visible_alias = "ls")]
     List,
-    /// Remove a controller permanently; rejected if the rest would have no quorum
+    /// Remove a controller permanently; rejected if the rest would have no quorum, or lack its data
     #[command(visible_alias = "rm")]
     Remove {
         /// Controller ID or ID prefix
         id: String,
     },
+    /// List the images and S3 objects whose content is lost
+    LostContent,
     /// Set cluster time to a controller's clock, after a wrong clock has moved it
     ///
     /// Correct the clocks of all controllers first. Timestamps that are already stored do not change.
@@ -42,6 +46,20 @@ impl Controller {
                         + &view::admin::controller_problems(&response.controllers)
                 },
             )?,
+            Self::LostContent => {
+                let lost = client.call(ListLostContentRequest {}).await?;
+                let line = |name: &String| format!("{}\n", name.escape_debug());
+                context.output.result(
+                    &lost,
+                    || lost.names.clone(),
+                    || lost.names.iter().map(line).collect(),
+                )?;
+                if lost.names.is_empty() {
+                    context.output.note("No content is lost.");
+                } else if lost.omitted > 0 {
+                    context.output.note(&format!("{} more are not shown.", lost.omitted));
+                }
+            }
             Self::ResetTime => {
                 let reset = client.call(ResetClusterTimeRequest {}).await?;
                 let (before, after) =
@@ -63,6 +81,9 @@ impl Controller {
                     "Removed controller {} at {}: stop it, and do not start it again with the same data.",
                     one.controller_id, one.address
                 ));
+                if !one.reachable {
+                    context.output.note("Keep its disk until `berth controller lost-content` lists nothing.");
+                }
             }
         }
         Ok(Exit::Success)

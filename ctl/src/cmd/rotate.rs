@@ -80,14 +80,7 @@ impl Rotate {
             }
             Self::Cancel(directory) => {
                 let generation = describe(context).await?.generation;
-                directory.update(context, |identity| {
-                    if identity.prepared().is_some_and(|next| next.history.generation <= generation) {
-                        return Err(
-                            Failure::rejected("the new keys are in use").hint("finish the rotation instead")
-                        );
-                    }
-                    Ok(ClusterIdentity { next: None, ..identity })
-                })?;
+                directory.update(context, |identity| cancel(identity, generation))?;
                 context.output.note("controller.json has no prepared keys now. Replace the copies that do.");
             }
             Self::Status => show(&describe(context).await?, context)?,
@@ -177,6 +170,16 @@ async fn start(directory: &Directory, context: &Context) -> Result<(), Failure> 
     show(&rotation, context)
 }
 
+/// Returns the controller identity without its prepared keys. `generation` is that of the cluster's keys.
+fn cancel(identity: ClusterIdentity, generation: u32) -> Result<ClusterIdentity, Failure> {
+    // A restored cluster has forgotten the start, but newer backups can be read only with these keys.
+    let was_started = identity.next.as_ref().is_some_and(|next| next.is_started);
+    if was_started || identity.prepared().is_some_and(|next| next.history.generation <= generation) {
+        return Err(Failure::rejected("the new keys are in use").hint("finish the rotation instead"));
+    }
+    Ok(ClusterIdentity { next: None, ..identity })
+}
+
 /// Returns the controller identity without its old keys. Fails if the old keys are still needed, unless `force` is set.
 fn finish(
     identity: ClusterIdentity,
@@ -257,4 +260,19 @@ fn show(rotation: &KeyRotation, context: &Context) -> Result<(), Failure> {
         format!("{}\n\n{table}", lines.join("\n"))
     };
     context.output.result(rotation, || vec![rotation.status.clone()], text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_that_were_ever_used_are_not_discarded() {
+        let entropy = Entropy::seeded(1);
+        let identity = ClusterIdentity::generate(&entropy, "us-east-1", "000000000000", "aws").unwrap();
+        let mut identity = identity.prepare(&[KeyKind::Sealing], &entropy).unwrap();
+        assert!(cancel(identity.clone(), 0).is_ok());
+        identity.next.iter_mut().for_each(|next| next.is_started = true);
+        assert!(cancel(identity, 0).is_err());
+    }
 }

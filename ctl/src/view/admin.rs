@@ -35,6 +35,12 @@ pub(crate) fn controllers(controllers: &[Controller]) -> Table {
             with_commit(&controller.version, &controller.commit).into(),
         ]);
     }
+    if controllers.iter().any(|controller| !controller.copying.is_empty()) {
+        table.add_column("DATA", |index| match controllers[index].copying.as_slice() {
+            [] => Cell::from(""),
+            stores => Cell::with_tone(format!("copying {}", stores.join(", ")), Tone::Busy),
+        });
+    }
     table
 }
 
@@ -173,6 +179,9 @@ b2          b2:7400  follower  no         -          -
 ";
         let text = controllers(&[controller("a1", true, true), controller("b2", false, false)]);
         assert_eq!(text.render(RenderOptions::default()), expected);
+        let new =
+            Controller { copying: vec!["blobs".into(), "logs".into()], ..controller("c3", false, true) };
+        assert!(controllers(&[new]).render(RenderOptions::default()).contains("copying blobs, logs"));
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub(crate) fn users(image: &ImageDetail) -> String {
     let one = |user: &ImageUser| match &user.service {
         Some(service) if user.is_rollback() => format!("{}/{service} (rollback)", user.cluster()),
         Some(service) => format!("{}/{service}", user.cluster()),
+        None if user.schedule.is_some() => format!("schedule {}", user.schedule()),
+        None if user.rule.is_some() => format!("rule {}", user.rule()),
         None => format!("task {}", short_id(user.task_id())),
     };
     image.used_by.iter().map(one).collect::<Vec<_>>().join(", ")

@@ -15,11 +15,12 @@ use berth_proto::admin::v1::{
     DeleteAccessKeyRequest, DeleteAccessKeyResponse, DeleteSecurityGroupRequest, DeleteSecurityGroupResponse,
     DescribeLoadRequest, DescribeLoadResponse, DescribeNamesRequest, DescribeNamesResponse,
     DescribeSecurityGroupsRequest, DescribeSecurityGroupsResponse, Event, ListAccessKeysRequest,
-    ListAccessKeysResponse, ListControllersRequest, ListControllersResponse, ListReconcilersRequest,
-    ListReconcilersResponse, ReadLogsRequest, ReadUsageRequest, ReadUsageResponse, RemoveControllerRequest,
-    RemoveControllerResponse, ResetClusterTimeRequest, ResetClusterTimeResponse, RollBackServiceRequest,
-    RollBackServiceResponse, SaveBackupRequest, UpdateAccessKeyRequest, UpdateAccessKeyResponse,
-    WatchEventsRequest, WhoAmIRequest, WhoAmIResponse, conduit_request,
+    ListAccessKeysResponse, ListControllersRequest, ListControllersResponse, ListLostContentRequest,
+    ListLostContentResponse, ListReconcilersRequest, ListReconcilersResponse, ReadLogsRequest,
+    ReadUsageRequest, ReadUsageResponse, RemoveControllerRequest, RemoveControllerResponse,
+    ResetClusterTimeRequest, ResetClusterTimeResponse, RollBackServiceRequest, RollBackServiceResponse,
+    SaveBackupRequest, UpdateAccessKeyRequest, UpdateAccessKeyResponse, WatchEventsRequest, WhoAmIRequest,
+    WhoAmIResponse, conduit_request,
 };
 use berth_proto::agent::v1::{ConduitOutput, LogChunk};
 use berth_proto::ecs::v1::clusters_server::{Clusters, ClustersServer};
@@ -359,6 +360,7 @@ impl Admin for Server {
     unused! {
         list_controllers(ListControllersRequest) -> ListControllersResponse;
         remove_controller(RemoveControllerRequest) -> RemoveControllerResponse;
+        list_lost_content(ListLostContentRequest) -> ListLostContentResponse;
         reset_cluster_time(ResetClusterTimeRequest) -> ResetClusterTimeResponse;
         list_reconcilers(ListReconcilersRequest) -> ListReconcilersResponse;
         roll_back_service(RollBackServiceRequest) -> RollBackServiceResponse;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::limits::{CACHE_RULES, ENTRIES, HOSTS, REPOSITORIES};
 use super::repository::exceeded;
-use super::view::{self, Usage};
+use super::view::{self, ImageUser, Usage};
 use super::{CacheRule, Command, Deletion, PutImage, Repository, Setting};
 use crate::apply::{APPLIED, Context};
 use crate::change::Change;
@@ -21,7 +21,7 @@ use crate::events::inbox::{EventPayload, Kind};
 use crate::state::State;
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
-    let now = context.now;
+    let (now, level) = (context.now, context.shared.level);
     match command {
         Command::CreateRepository(repository) => create(context, Repository::clone(repository))?,
         Command::DeleteRepository { repository, force } => delete(context, repository, *force)?,
@@ -36,7 +36,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         Command::TouchLayers { repository, digests } => edit(context, repository, |repository, _| {
             for digest in digests {
                 if let Some(layer) = repository.layers.get_mut(digest) {
-                    layer.used_at = now;
+                    (layer.used_at, layer.is_released) = (now, false);
                 }
             }
             Ok(())
@@ -50,12 +50,12 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         Command::PutImage(put) => put_image(context, put)?,
         Command::DeleteImages { repository, deletions } => {
             edit(context, repository, |repository, region| {
-                delete_images(repository, deletions, region, now);
+                delete_images(repository, deletions, region, now, level);
                 Ok(())
             })?
         }
         Command::ExpireImages { repository, images } => edit(context, repository, |repository, region| {
-            expire_images(repository, images, region, now);
+            expire_images(repository, images, region, now, level);
             Ok(())
         })?,
         Command::CreateCacheRule(rule) => create_rule(context.state, rule)?,
@@ -197,10 +197,16 @@ fn put_image(context: &mut Context<'_>, put: &PutImage) -> Result<(), ApiError> 
 }
 
 /// Deletes tags and images. An image that is still in use is only hidden, and the garbage collector removes it later.
-fn delete_images(repository: &mut Repository, deletions: &[Deletion], region: &State, now: Timestamp) {
-    let usage = Usage::of(repository, region);
+fn delete_images(
+    repository: &mut Repository,
+    deletions: &[Deletion],
+    region: &State,
+    now: Timestamp,
+    level: u32,
+) {
+    let usage = Usage::at_level(repository, region, level);
     let mut doomed = BTreeSet::new();
-    for Deletion { digest, tag, keeps_image } in deletions {
+    for Deletion { digest, tag, keeps_image, .. } in deletions {
         if let Some(tag) = tag {
             if repository.tags.get(tag).is_none_or(|tagged| tagged.digest != *digest) {
                 continue;
@@ -213,7 +219,18 @@ fn delete_images(repository: &mut Repository, deletions: &[Deletion], region: &S
         }
     }
     for digest in view::unlisted(repository, doomed) {
-        if usage.needs(&digest) { repository.mark_deleted(&digest) } else { repository.remove(&digest, now) }
+        if !usage.needs(&digest) {
+            repository.remove(&digest, now, level);
+            continue;
+        }
+        repository.mark_deleted(&digest);
+        if deletions.iter().any(|it| it.gives_up_rollbacks && it.digest == digest) {
+            if usage.users(&digest).all(|user| matches!(user, ImageUser::Rollback(_))) {
+                repository.remove(&digest, now, level);
+            } else if let Some(image) = repository.images.get_mut(&digest) {
+                Arc::make_mut(image).gives_up_rollbacks = true;
+            }
+        }
     }
 }
 
@@ -222,14 +239,15 @@ fn expire_images(
     images: &[(Digest, Vec<String>)],
     region: &State,
     now: Timestamp,
+    level: u32,
 ) {
-    let usage = Usage::of(repository, region);
+    let usage = Usage::at_level(repository, region, level);
     let is_unchanged =
         |digest, tags: &Vec<String>| repository.images.get(digest).is_some_and(|it| it.tags == *tags);
     let unused = images.iter().filter(|(digest, tags)| is_unchanged(digest, tags) && !usage.needs(digest));
     let doomed = unused.map(|(digest, _)| digest.clone()).collect();
     for digest in view::unlisted(repository, doomed) {
-        repository.remove(&digest, now);
+        repository.remove(&digest, now, level);
     }
 }
 

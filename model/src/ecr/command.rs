@@ -90,11 +90,19 @@ pub struct Deletion {
     pub tag: Option<String>,
     /// Whether the image stays when its last tag is removed.
     pub keeps_image: bool,
+    /// Whether the image is removed even if a rollback needs it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub gives_up_rollbacks: bool,
 }
 
 // === impl Command ===
 
 impl Command {
+    /// Returns whether the command deletes an image with force, which an older controller would only hide.
+    pub(crate) fn gives_up_rollbacks(&self) -> bool {
+        matches!(self, Self::DeleteImages { deletions, .. } if deletions.iter().any(|it| it.gives_up_rollbacks))
+    }
+
     /// Returns whether the command records an image's architectures, which an older controller would drop.
     pub(crate) fn has_architectures(&self) -> bool {
         matches!(self, Self::PutImage(put) if !put.manifest.architectures.is_empty())

@@ -59,3 +59,7 @@ pub const REMOVALS: usize = 500;
 
 /// The age after which a cached tag is checked against the upstream registry again. Source: ECR user guide.
 pub const CACHE_FRESHNESS: Duration = Duration::from_secs(24 * 3_600);
+
+/// How many earlier deployments of a service retain their images for a rollback, unless the repository has the tag
+/// `berth:rollback-deployments`.
+pub const ROLLBACK_DEPLOYMENTS: usize = 3;

@@ -28,6 +28,16 @@ pub fn collect(repository: &Repository, region: &State, now: Timestamp, grace: D
     commands
 }
 
+/// Returns the command that removes the layers of deleted images before their grace period ends, for a full blob store.
+/// The layers of a push in progress stay.
+pub fn reclaim(repository: &Repository) -> Option<Command> {
+    let released = || repository.layers.iter().filter(|(_, layer)| layer.is_released).take(REMOVALS);
+    // A push that asks for one of these layers before the command is applied gives it a later time.
+    let unused_since = Some(released().map(|(_, layer)| layer.used_at).max()?);
+    let digests = released().map(|(digest, _)| digest.clone()).collect();
+    Some(Command::RemoveLayers { repository: repository.name.clone(), digests, unused_since })
+}
+
 fn images(
     repository: &Repository,
     region: &State,

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::limits::{BYTES_PER_ENTRY, IMAGES_PER_REPOSITORY, TAGS_PER_IMAGE};
+use super::limits::{BYTES_PER_ENTRY, IMAGES_PER_REPOSITORY, ROLLBACK_DEPLOYMENTS, TAGS_PER_IMAGE};
 use super::manifest::Manifest;
-use super::{PutImage, Reference};
+use super::{PutImage, RETENTION_LEVEL, ROLLBACK_TAG, Reference};
 use crate::core::digest::Digest;
 use crate::core::error::{ApiError, EcrError, Exception};
 use crate::core::pattern::matches_wildcard;
@@ -65,6 +65,9 @@ pub struct Image {
     pub pushed_at: Timestamp,
     /// Whether the image was deleted while it was still in use. Only hosts can still pull it, by digest.
     pub is_deleted: bool,
+    /// Whether the image was deleted with force, so that rollbacks no longer retain it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub gives_up_rollbacks: bool,
 }
 
 /// The target of an image tag.
@@ -88,6 +91,9 @@ pub struct Layer {
     /// Whether the layer's bytes are in the blob store. `false` for a layer of a cached image that has not been pulled
     /// yet.
     pub is_stored: bool,
+    /// Whether the last image with this layer was removed, and no push has asked for the layer since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_released: bool,
 }
 
 // === impl Repository ===
@@ -176,6 +182,14 @@ impl Repository {
         image.is_some_and(|image| put.tag.as_ref().is_none_or(|tag| image.tags.contains(tag)))
     }
 
+    /// Returns how many earlier deployments of each service retain their images in this repository.
+    pub fn rollback_deployments(&self) -> usize {
+        self.resource_tags
+            .get(ROLLBACK_TAG)
+            .and_then(|count| count.parse().ok())
+            .unwrap_or(ROLLBACK_DEPLOYMENTS)
+    }
+
     pub(super) fn entries(&self) -> usize {
         self.image_entries + self.tags.len() + self.layers.len()
     }
@@ -183,7 +197,10 @@ impl Repository {
     /// Adds a layer whose bytes are in the blob store.
     pub(super) fn add_layer(&mut self, digest: &Digest, size: u64, now: Timestamp) {
         let references = self.layers.get(digest).map_or(0, |layer| layer.references);
-        self.layers.insert(digest.clone(), Layer { size, references, used_at: now, is_stored: true });
+        self.layers.insert(
+            digest.clone(),
+            Layer { size, references, used_at: now, is_stored: true, is_released: false },
+        );
     }
 
     /// Adds an image that passed [`Self::check`].
@@ -191,15 +208,22 @@ impl Repository {
         if let Some(image) = self.images.get_mut(&put.digest) {
             if image.is_deleted {
                 let image = Arc::make_mut(image);
-                (image.is_deleted, image.pushed_at) = (false, now);
+                (image.is_deleted, image.gives_up_rollbacks, image.pushed_at) = (false, false, now);
             }
         } else {
             for (digest, size) in &put.manifest.layers {
-                let missing = Layer { size: *size, references: 0, used_at: now, is_stored: false };
-                self.layers.entry(digest.clone()).or_insert(missing).references += 1;
+                let missing =
+                    Layer { size: *size, references: 0, used_at: now, is_stored: false, is_released: false };
+                let layer = self.layers.entry(digest.clone()).or_insert(missing);
+                (layer.references, layer.is_released) = (layer.references + 1, false);
             }
-            let image =
-                Image { manifest: put.manifest.clone(), tags: Vec::new(), pushed_at: now, is_deleted: false };
+            let image = Image {
+                manifest: put.manifest.clone(),
+                tags: Vec::new(),
+                pushed_at: now,
+                is_deleted: false,
+                gives_up_rollbacks: false,
+            };
             self.image_entries += image.entries();
             self.images.insert(put.digest.clone(), Arc::new(image));
         }
@@ -229,13 +253,14 @@ impl Repository {
     }
 
     /// Removes an image. Its layers stay for the grace period, because a push in progress may rely on them.
-    pub(super) fn remove(&mut self, digest: &Digest, now: Timestamp) {
+    pub(super) fn remove(&mut self, digest: &Digest, now: Timestamp, level: u32) {
         self.mark_deleted(digest);
         let Some(image) = self.images.remove(digest) else { return };
         self.image_entries -= image.entries();
         for digest in image.manifest.layers.keys() {
             if let Some(layer) = self.layers.get_mut(digest) {
                 (layer.references, layer.used_at) = (layer.references - 1, now);
+                layer.is_released = layer.references == 0 && level >= RETENTION_LEVEL;
             }
         }
     }

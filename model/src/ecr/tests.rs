@@ -22,6 +22,8 @@ use crate::ecs::task::{ContainerObservation, ContainerStatus, Health};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::fixture::{self, Machine};
 
+mod retention;
+
 const GRACE: Duration = Duration::from_secs(3_600);
 const WEB: &str = "web";
 
@@ -80,7 +82,8 @@ fn push(machine: &mut Machine, number: u8, tag: Option<&str>) {
 }
 
 fn delete(machine: &mut Machine, number: u8) {
-    let deletions = vec![Deletion { digest: digest(number), tag: None, keeps_image: false }];
+    let deletions =
+        vec![Deletion { digest: digest(number), tag: None, keeps_image: false, gives_up_rollbacks: false }];
     machine.must_apply(Command::DeleteImages { repository: WEB.into(), deletions }.into());
 }
 

@@ -10,9 +10,10 @@ use crate::core::error::{ApiError, EcrError};
 use crate::core::time::Timestamp;
 use crate::state::State;
 
+mod targets;
 mod usage;
 
-pub use usage::{ImageUser, Usage};
+pub use usage::{ImageUser, Usage, deleted_image};
 
 // === impl State ===
 

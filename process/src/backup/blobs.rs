@@ -1,7 +1,7 @@
 //! Reads the blobs (images and S3 objects) that follow the state in a backup, as a stream. Each blob is `DIGEST SIZE\n`
 //! followed by its content, and `END COUNT\n` ends the list.
 
-use std::io::{BufRead, Read as _};
+use std::io::{BufRead, Read as _, Seek, SeekFrom};
 
 use ring::digest::{Context, SHA256, SHA512};
 
@@ -34,6 +34,15 @@ pub fn blob_head(digest: &str, size: u64) -> Vec<u8> {
 #[must_use]
 pub fn end(count: u64) -> Vec<u8> {
     blob_head(END, count)
+}
+
+/// Returns the number in the `END COUNT` line at the end of `input`.
+pub(super) fn read_count(input: &mut (impl BufRead + Seek)) -> Result<u64, Error> {
+    let (length, mut tail) = (input.seek(SeekFrom::End(0))?, Vec::new());
+    input.seek(SeekFrom::Start(length.saturating_sub(end(u64::MAX).len() as u64)))?;
+    input.read_to_end(&mut tail)?;
+    let tail = String::from_utf8_lossy(&tail);
+    tail.rsplit_once(END).and_then(|(_, count)| count.trim().parse().ok()).ok_or(Error::Checksum)
 }
 
 // === impl Blobs ===

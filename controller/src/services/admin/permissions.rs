@@ -17,7 +17,7 @@ const EXECUTE_COMMAND: &str = "ecs:ExecuteCommand";
 /// operation's IAM action.
 pub(super) fn declare(operations: &mut Operations) {
     operations.any_caller(&["DescribeAccessMode", "WhoAmI"]);
-    operations.administrator(&["UpdateAccessMode", "ResetClusterTime"]);
+    operations.administrator(&["UpdateAccessMode", "ResetClusterTime", "ListLostContent"]);
     operations.any_resource(&["ListControllers", "RemoveController", "ListReconcilers", "SaveBackup"]);
     operations.any_resource(&["ListAccessKeys"]);
     operations.administrator(&["CreateAccessKey", "UpdateAccessKey", "DeleteAccessKey"]);

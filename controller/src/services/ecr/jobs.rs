@@ -60,11 +60,15 @@ impl Worker for Collector {
     async fn round(&self, RegionalKey { region, key: name }: Self::Key, _: Timestamp) -> Outcome {
         let (parts, now) = (&self.0.0.parts, self.1.expiry_time());
         let (state, grace) = (parts.consensus.view().in_region(region.as_ref()), parts.blobs.grace());
-        let (commands, state) = compute::run(move || {
+        let (mut commands, early, state) = compute::run(move || {
             let repository = state.ecr().repositories.get(&name);
-            (repository.map(|it| plan::collect(it, &state, now, grace)).unwrap_or_default(), state)
+            let commands = repository.map(|it| plan::collect(it, &state, now, grace)).unwrap_or_default();
+            (commands, repository.and_then(|it| plan::reclaim(it)), state)
         })
         .await;
+        if early.is_some() && parts.blobs.is_full().await {
+            commands.extend(early);
+        }
         let count = commands.len();
         for command in commands {
             if let Command::ExpireImages { repository, images } = &command {

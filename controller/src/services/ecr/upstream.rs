@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use berth_model::core::digest::Digest;
+use berth_model::core::digest::{Algorithm, Digest};
 use berth_model::ecr::limits::MANIFEST_BYTES;
 use berth_model::ecr::manifest::{DOCKER_IMAGE, DOCKER_INDEX, OCI_IMAGE, OCI_INDEX};
 use berth_model::ecr::validate::{cache, check_registry};
@@ -13,16 +13,19 @@ use berth_process::telemetry::chain;
 use berth_proto::ecr::v1 as pb;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
-use http::{StatusCode, header};
+use http::{Method, StatusCode, header};
 use reqwest::{Client, RequestBuilder, Response, Url};
 use serde::Deserialize;
 use tonic::Request;
 
+use super::content::digest_of;
 use super::token::{self, Credentials};
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::limits::WEB_MAX_RETRY_AFTER;
 use crate::region::SelectedRegion;
 use crate::store::blobs::ByteStream;
+use crate::web::parse_retry_after;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of each read. A layer download may take any time, as long as bytes keep arriving.
@@ -30,9 +33,15 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for a complete manifest or token response.
 const DOCUMENT_TIMEOUT: Duration = Duration::from_secs(15);
 const TOKEN_BYTES: usize = 64 << 10;
+/// The lifetime of a token that states none. Source: the token specification of the Distribution project.
+const TOKEN_SECONDS: u64 = 60;
+const MAX_TOKEN_SECONDS: u64 = 3_600;
 
 /// A client of one upstream registry.
-pub(super) struct Upstream {
+pub(super) struct Upstream<'a> {
+    shared: &'a Shared,
+    /// Identifies the registry and the credentials. Tokens and rate limits belong to this pair.
+    account: Digest,
     client: Client,
     origin: String,
     credentials: Option<Credentials>,
@@ -47,6 +56,8 @@ pub(super) enum Failure {
     Denied,
     #[error("it responded with {0}")]
     Status(StatusCode),
+    #[error("it responded with {status}, and is not asked again for {seconds} s")]
+    Deferred { status: StatusCode, seconds: u64 },
     #[error("{0}")]
     Invalid(String),
 }
@@ -55,6 +66,8 @@ pub(super) enum Failure {
 struct Token {
     token: Option<String>,
     access_token: Option<String>,
+    #[serde(default)]
+    expires_in: serde_json::Value,
 }
 
 /// Serves `ValidatePullThroughCacheRule` by logging in to the upstream registry.
@@ -66,8 +79,11 @@ pub(super) async fn validate(
     let request = request.into_inner();
     check_registry(request.registry_id(), &view).map_err(Error::from)?;
     let rule = view::cache_rule(request.ecr_repository_prefix(), &view).map_err(Error::from)?;
-    let checked =
-        async { Upstream::new(handlers.shared(), rule, &view)?.get("", None, Some(DOCUMENT_TIMEOUT)).await };
+    let checked = async {
+        Upstream::new(handlers.shared(), rule, &view)?
+            .send(Method::GET, "", None, Some(DOCUMENT_TIMEOUT))
+            .await
+    };
     let failure = checked.await.err().map(|failure| format!("Cannot use the upstream registry: {failure}"));
     let shown = cache::render(rule, &view);
     Ok(tonic::Response::new(pb::ValidatePullThroughCacheRuleResponse {
@@ -95,15 +111,30 @@ pub(crate) fn challenge_parameter<'a>(challenge: &'a str, name: &str) -> Option<
 
 // === impl Upstream ===
 
-impl Upstream {
-    pub(super) fn new(shared: &Shared, rule: &CacheRule, view: &State) -> Result<Self, Failure> {
+impl<'a> Upstream<'a> {
+    pub(super) fn new(shared: &'a Shared, rule: &CacheRule, view: &State) -> Result<Self, Failure> {
         let credentials = rule.credential_arn.as_ref().map(|secret| token::credentials(shared, secret, view));
         let client = shared.parts.web.builder().connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT);
-        Ok(Self {
-            client: client.build()?,
-            origin: rule.origin(),
-            credentials: credentials.transpose().map_err(|error| Failure::Invalid(error.message))?,
-        })
+        let credentials = credentials.transpose().map_err(|error| Failure::Invalid(error.message))?;
+        let (origin, login) = (rule.origin(), credentials.as_ref().map(|it| (&it.username, &it.password)));
+        let account = digest_of(Algorithm::Sha256, serde_json::json!([origin, login]).to_string().as_bytes());
+        Ok(Self { shared, account, client: client.build()?, origin, credentials })
+    }
+
+    /// Returns the digest that a tag points at, or `None` if the registry does not tell it this way. Docker Hub does not
+    /// count a HEAD request as a pull.
+    pub(super) async fn digest(&self, name: &str, tag: &str) -> Result<Option<Digest>, Failure> {
+        match self
+            .send(Method::HEAD, &format!("{name}/manifests/{tag}"), Some(name), Some(DOCUMENT_TIMEOUT))
+            .await
+        {
+            Ok(response) => {
+                let digest = text(&response, header::HeaderName::from_static("docker-content-digest"));
+                Ok(digest.and_then(|digest| digest.parse().ok()))
+            }
+            Err(limited @ Failure::Status(StatusCode::TOO_MANY_REQUESTS)) => Err(limited),
+            Err(_) => Ok(None),
+        }
     }
 
     /// Fetches a manifest, and returns its media type and its bytes.
@@ -112,15 +143,16 @@ impl Upstream {
         name: &str,
         reference: &Reference,
     ) -> Result<(Option<String>, Bytes), Failure> {
-        let response =
-            self.get(&format!("{name}/manifests/{reference}"), Some(name), Some(DOCUMENT_TIMEOUT)).await?;
+        let response = self
+            .send(Method::GET, &format!("{name}/manifests/{reference}"), Some(name), Some(DOCUMENT_TIMEOUT))
+            .await?;
         let media_type = text(&response, header::CONTENT_TYPE).map(str::to_owned);
         Ok((media_type, read(response, MANIFEST_BYTES).await?))
     }
 
     /// Streams the bytes of a layer. The stream fails if there are more than `size`.
     pub(super) async fn layer(&self, name: &str, digest: &Digest, size: u64) -> Result<ByteStream, Failure> {
-        let response = self.get(&format!("{name}/blobs/{digest}"), Some(name), None).await?;
+        let response = self.send(Method::GET, &format!("{name}/blobs/{digest}"), Some(name), None).await?;
         let mut left = size;
         let bounded = response.bytes_stream().map(move |chunk| {
             let chunk = chunk.map_err(|error| io::Error::other(Failure::from(error)))?;
@@ -132,23 +164,31 @@ impl Upstream {
         Ok(bounded.boxed())
     }
 
-    /// Sends a GET request for a path below `/v2/`, and retries once with credentials after an authentication
+    /// Sends a request for a path below `/v2/`, and retries once with credentials after an authentication
     /// challenge.
-    async fn get(
+    async fn send(
         &self,
+        method: Method,
         path: &str,
         name: Option<&str>,
         timeout: Option<Duration>,
     ) -> Result<Response, Failure> {
+        if let Some((status, left)) = self.shared.upstream_delays.get(self.account.as_str()) {
+            return Err(Failure::Deferred { status, seconds: left.as_secs() + 1 });
+        }
         let request = || {
             let accepted = [OCI_INDEX, DOCKER_INDEX, OCI_IMAGE, DOCKER_IMAGE, "*/*"].join(", ");
-            let request =
-                self.client.get(format!("{}/v2/{path}", self.origin)).header(header::ACCEPT, accepted);
+            let request = self
+                .client
+                .request(method.clone(), format!("{}/v2/{path}", self.origin))
+                .header(header::ACCEPT, accepted);
             timeout.into_iter().fold(request, RequestBuilder::timeout)
         };
-        let response = request().send().await?;
+        let known = name.and_then(|name| self.shared.upstream_tokens.get(&self.token_key(name)));
+        let response =
+            known.into_iter().fold(request(), |it, (token, _)| it.bearer_auth(token)).send().await?;
         if response.status() != StatusCode::UNAUTHORIZED {
-            return successful(response);
+            return self.successful(response);
         }
         let challenge = text(&response, header::WWW_AUTHENTICATE).unwrap_or_default();
         let authorized = if challenge.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case("bearer")) {
@@ -156,7 +196,7 @@ impl Upstream {
         } else {
             self.with_credentials(request())
         };
-        successful(authorized.send().await?)
+        self.successful(authorized.send().await?)
     }
 
     async fn token(&self, challenge: &str, name: Option<&str>) -> Result<String, Failure> {
@@ -171,10 +211,42 @@ impl Upstream {
         let scope = name.map(|name| ("scope", format!("repository:{name}:pull")));
         url.query_pairs_mut().extend_pairs(service.into_iter().chain(scope));
         let response = self.with_credentials(self.client.get(url)).timeout(DOCUMENT_TIMEOUT).send().await?;
-        let body = read(successful(response)?, TOKEN_BYTES).await?;
-        let token =
-            serde_json::from_slice::<Token>(&body).ok().and_then(|token| token.token.or(token.access_token));
-        token.ok_or_else(|| invalid("returned no token"))
+        let body = read(self.successful(response)?, TOKEN_BYTES).await?;
+        let issued = serde_json::from_slice::<Token>(&body).map_err(|_| invalid("returned no token"))?;
+        let token = issued.token.or(issued.access_token).ok_or_else(|| invalid("returned no token"))?;
+        if let Some(name) = name {
+            let lifetime = Duration::from_secs(
+                issued.expires_in.as_u64().unwrap_or(TOKEN_SECONDS).min(MAX_TOKEN_SECONDS),
+            );
+            // Stop using the token early, so that it does not expire on its way.
+            self.shared.upstream_tokens.insert(&self.token_key(name), token.clone(), lifetime * 9 / 10);
+        }
+        Ok(token)
+    }
+
+    fn token_key(&self, name: &str) -> String {
+        format!("{} {name}", self.account)
+    }
+
+    /// Converts an error status to a failure, and remembers its `Retry-After`.
+    fn successful(&self, response: Response) -> Result<Response, Failure> {
+        match response.status() {
+            StatusCode::OK => Ok(response),
+            StatusCode::NOT_FOUND => Err(Failure::NotFound),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(Failure::Denied),
+            status => {
+                if let Some(delay) =
+                    parse_retry_after(response.headers(), self.shared.parts.clock.host().unix_ms())
+                {
+                    self.shared.upstream_delays.insert(
+                        self.account.as_str(),
+                        status,
+                        delay.min(WEB_MAX_RETRY_AFTER),
+                    );
+                }
+                Err(Failure::Status(status))
+            }
+        }
     }
 
     fn with_credentials(&self, request: RequestBuilder) -> RequestBuilder {
@@ -194,15 +266,6 @@ impl From<reqwest::Error> for Failure {
 
 fn text(response: &Response, name: header::HeaderName) -> Option<&str> {
     response.headers().get(name)?.to_str().ok()
-}
-
-fn successful(response: Response) -> Result<Response, Failure> {
-    match response.status() {
-        StatusCode::OK => Ok(response),
-        StatusCode::NOT_FOUND => Err(Failure::NotFound),
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(Failure::Denied),
-        status => Err(Failure::Status(status)),
-    }
 }
 
 async fn read(mut response: Response, limit: usize) -> Result<Bytes, Failure> {

@@ -110,7 +110,7 @@ fn incomplete(cause: &str) -> ApiError {
 fn not_stored(error: &blobs::Error) -> Error {
     match error {
         blobs::Error::Full => {
-            let text = "The blob store is full. Delete objects or images, or give it more space.";
+            let text = "The blob store is full. Delete objects or images and retry after a minute, or give it more space.";
             ApiError::new(S3Error::InsufficientStorage.into(), text).into()
         }
         blobs::Error::TooLarge { .. } => {
@@ -127,6 +127,16 @@ fn too_many() -> ApiError {
 
 fn unreadable(cause: impl std::fmt::Display) -> Error {
     Unavailable(format!("the object cannot be read: {cause}")).into()
+}
+
+/// The error for an object whose content no longer exists. It is not `NoSuchKey`, on which Terraform would start with an
+/// empty state.
+fn lost(subject: &str) -> Error {
+    let text = format!(
+        "The content of {subject} is lost: the blob store has no copy. Upload or delete the object, or restore a \
+         backup with images. `berth controller lost-content` lists all that is lost."
+    );
+    ApiError::new(S3Error::InvalidObjectState.into(), text).into()
 }
 
 async fn open_part(blobs: Blobs, key: DataKey, part: Part, bytes: Range<u64>) -> io::Result<ByteStream> {
@@ -189,10 +199,20 @@ impl Shared {
             pieces.extend((!within.is_empty()).then(|| (part.clone(), within)));
             start += part.size;
         }
+        for (part, _) in pieces.iter().skip(1) {
+            if blobs.is_lost_from_disks(&BlobInfo { digest: part.blob.clone(), size: part.blob_size }).await {
+                return Err(lost(&source.subject));
+            }
+        }
         let open =
             move |(part, within): (Part, Range<u64>)| open_part(blobs.clone(), key.clone(), part, within);
         let mut parts = stream::iter(pieces).then(open).boxed();
-        let first = parts.try_next().await.map_err(unreadable)?;
+        let first = parts.try_next().await.map_err(|error| {
+            match error.get_ref().and_then(|it| it.downcast_ref()) {
+                Some(blobs::Error::Missing(_)) => lost(&source.subject),
+                _ => unreadable(error),
+            }
+        })?;
         Ok(stream::iter(first).flatten().chain(parts.try_flatten()).boxed())
     }
 

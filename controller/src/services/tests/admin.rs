@@ -230,6 +230,10 @@ cases!(
             assert_eq!(exception(answer), "InvalidParameterException", "{unknown}");
         }
     }),
+    (ListLostContent, Succeeded, a_new_cluster_has_lost_nothing, async |controller| {
+        let lost = controller.admin().list_lost_content(pb::ListLostContentRequest {}).await.unwrap();
+        assert!(lost.into_inner().names.is_empty());
+    }),
     (ResetClusterTime, Succeeded, a_reset_returns_both_times, async |controller| {
         let reset = controller.admin().reset_cluster_time(pb::ResetClusterTimeRequest {}).await.unwrap();
         let reset = reset.into_inner();

@@ -41,7 +41,8 @@ const PACKAGES: [(&str, &str); 4] = [
 ];
 
 /// Operations that need no test of a rejected request, because they have no input to reject.
-const NO_REJECTION_CASE: [&str; 6] = [
+const NO_REJECTION_CASE: [&str; 7] = [
+    "admin.ListLostContent",
     "admin.ListControllers",
     "admin.ResetClusterTime",
     "admin.ListReconcilers",

@@ -29,6 +29,7 @@ mod write;
 pub use settings::BucketSettings;
 
 const EPOCHS: &str = "epochs";
+const DAMAGED: &str = "damaged";
 
 /// The maximum number of cached object keys. The cache is cleared when it is full.
 const CACHED_KEYS: usize = 10_000;
@@ -103,12 +104,12 @@ impl Bucket {
     pub(super) async fn read(&self, blob: &BlobInfo, range: Range<u64>) -> Result<ByteStream, Error> {
         let mut opened = None;
         if let Some(key) = self.cached(&blob.digest) {
-            opened = self.get(&key, range.clone()).await?.map(|content| (key, content));
+            opened = self.get(&key, blob, range.clone()).await?.map(|content| (key, content));
         }
         if opened.is_none()
             && let Some(key) = self.find(blob).await?
         {
-            opened = self.get(&key, range.clone()).await?.map(|content| (key, content));
+            opened = self.get(&key, blob, range.clone()).await?.map(|content| (key, content));
         }
         let (key, content) = opened.ok_or_else(|| Error::Missing(blob.digest.clone()))?;
         if range != (0..blob.size) {
@@ -156,8 +157,10 @@ impl Bucket {
     /// Reads a blob from the bucket a second time, and deletes it if its digest is still wrong. The first read may have
     /// been corrupted in transit.
     async fn delete_if_damaged(&self, blob: &BlobInfo, key: &Path) -> Result<(), Error> {
-        let Some(content) = self.get(key, 0..blob.size).await? else { return Ok(()) };
+        let Some(content) = self.get(key, blob, 0..blob.size).await? else { return Ok(()) };
         if digest_of(content, blob.digest.algorithm()).await.is_ok_and(|actual| actual != blob.digest) {
+            // It may be the last copy. If it cannot be kept, it must still go, because it prevents the repair.
+            let _ = self.client.copy(key, &self.root.clone().join(DAMAGED).join(blob.digest.as_str())).await;
             self.delete(key).await?;
             self.metrics.damaged.inc();
             warn!(digest = %blob.digest, %key, "deleted a damaged blob from the bucket; upload it again");
@@ -165,9 +168,12 @@ impl Bucket {
         Ok(())
     }
 
-    async fn get(&self, key: &Path, range: Range<u64>) -> Result<Option<ByteStream>, Error> {
-        let options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
+    async fn get(&self, key: &Path, blob: &BlobInfo, range: Range<u64>) -> Result<Option<ByteStream>, Error> {
+        // Some stores respond with 200 to a range that covers the whole object, which the client rejects.
+        let options =
+            GetOptions { range: (range != (0..blob.size)).then(|| range.into()), ..GetOptions::default() };
         match self.client.get_opts(key, options).await {
+            Ok(found) if found.meta.size != blob.size => Ok(None),
             Ok(found) => Ok(Some(found.into_stream().map_err(io::Error::other).boxed())),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(unavailable(error)),

@@ -24,13 +24,15 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::hash::digest_of;
-use super::limits::{CHUNK_BYTES, SCRUB_BYTES_PER_SECOND, VERIFIED_FOR, VERIFY_CLAIM_WINDOW};
+use super::limits::{CHUNK_BYTES, FULL_FOR, SCRUB_BYTES_PER_SECOND, VERIFIED_FOR, VERIFY_CLAIM_WINDOW};
 use super::metrics::{Metrics, signed};
 use super::{blocking, file};
 use crate::disk_budget::DiskSpace;
 
 const ROOT: &str = "blobs";
 const UPLOADS: &str = "uploads";
+/// The directory for damaged blobs. A damaged copy may be the last one, and most of it is usually readable.
+const DAMAGED: &str = "damaged";
 const ALGORITHMS: [&str; 2] = ["sha256", "sha512"];
 /// A marker file whose modification time is the start of the last complete scrub (a verification of all blobs).
 const SCRUBBED: &str = "scrubbed";
@@ -47,6 +49,8 @@ pub(super) struct Disk {
     index: Mutex<BTreeMap<Digest, Entry>>,
     /// The blobs that were deleted because they were damaged, and are not replaced yet.
     damaged: Mutex<BTreeSet<Digest>>,
+    /// When a write last failed for lack of space.
+    full_at: Mutex<Option<Instant>>,
     /// Notified when a blob is found to be damaged or missing.
     pub(super) lost: Notify,
 }
@@ -107,6 +111,7 @@ impl Disk {
             change_lock: Mutex::new(()),
             index: Mutex::default(),
             damaged: Mutex::default(),
+            full_at: Mutex::default(),
             lost: Notify::new(),
         }
     }
@@ -139,8 +144,36 @@ impl Disk {
         if is_within_limit && DiskSpace::of(&self.data_dir)?.has_room_for_blobs(bytes) {
             Ok(())
         } else {
+            *self.full_at.lock() = Some(Instant::now());
             Err(io::ErrorKind::StorageFull.into())
         }
+    }
+
+    /// Returns whether a write has recently failed for lack of space. Does not block.
+    pub(super) fn is_full(&self) -> bool {
+        self.full_at.lock().is_some_and(|at| at.elapsed() < FULL_FOR)
+    }
+
+    /// Returns the blobs in the index. Does not block.
+    pub(super) fn digests(&self) -> Vec<Digest> {
+        self.index.lock().keys().cloned().collect()
+    }
+
+    /// Returns where the damaged copy of a blob is kept. Does not block.
+    pub(super) fn damaged_path(&self, digest: &Digest) -> PathBuf {
+        self.data_dir.join(ROOT).join(DAMAGED).join(digest.as_str())
+    }
+
+    /// Deletes the damaged copies for which `is_due` returns `true`, given the time of their last commit.
+    pub(super) fn remove_damaged(&self, is_due: impl Fn(&Digest, i64) -> bool) -> io::Result<()> {
+        for path in entries(&self.data_dir.join(ROOT).join(DAMAGED))? {
+            let digest = path.file_name().and_then(|name| name.to_str()?.parse::<Digest>().ok());
+            let found = digest.zip(if_found(fs::metadata(&path))?);
+            if found.is_some_and(|(digest, metadata)| is_due(&digest, modified_ms(&metadata))) {
+                if_found(fs::remove_file(&path))?;
+            }
+        }
+        Ok(())
     }
 
     /// Creates an empty file for an upload.
@@ -173,6 +206,7 @@ impl Disk {
             self.set_verified(digest, FileStamp::of(&metadata));
         }
         File::open(directory)?.sync_all()?;
+        if_found(fs::remove_file(self.damaged_path(digest)))?;
         if self.damaged.lock().remove(digest) {
             self.metrics.repaired.inc();
             info!(%digest, "repaired a damaged blob");
@@ -298,12 +332,19 @@ impl Disk {
                 let is_same = now.ino() == inode;
                 if is_same {
                     disk.damaged.lock().insert(digest.clone());
+                    // If this fails, the file must still go, because it prevents the repair.
+                    let _ = fs::create_dir_all(disk.data_dir.join(ROOT).join(DAMAGED))
+                        .and_then(|()| fs::hard_link(disk.path(&digest), disk.damaged_path(&digest)));
                 }
                 is_same
             };
             if disk.remove(&digest, remove)? {
                 disk.metrics.damaged.inc();
-                warn!(%digest, "deleted a damaged blob; it is copied from another controller if one has it");
+                let kept = disk.damaged_path(&digest);
+                warn!(
+                    %digest, kept = %kept.display(),
+                    "deleted a damaged blob; it is copied from another controller if one has it"
+                );
                 disk.lost.notify_one();
             }
             Ok(false)

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+pub(super) use crate::store::epoch::RESTORE_HOLD;
+
 // Manual section: Blob store.
 /// The maximum size of a blob. A larger upload is discarded. Source: ECR's maximum layer size, 52,000 MiB.
 pub const MAX_BLOB_BYTES: u64 = 52_000 << 20;
@@ -48,6 +50,8 @@ pub(super) const SCRUB_BYTES_PER_SECOND: u64 = 32 << 20;
 
 /// The timeout of calls to a peer that transfer no blob content.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for asking a peer whether it is full. The question is repeated, and must not hold up image expiry.
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// A read from a peer that delivers no bytes for this long continues from another source.
 pub(super) const READ_STALL: Duration = Duration::from_secs(30);
 /// A read fails after this many consecutive attempts that delivered no bytes.
@@ -57,8 +61,13 @@ pub(super) const BLOBS_PER_CALL: usize = 1_000;
 /// The maximum number of blobs that a controller copies concurrently while it catches up.
 pub(super) const MAX_CONCURRENT_COPIES: usize = 4;
 
-/// How long blobs from before a restore are retained, in case the wrong backup was restored.
-pub(super) const RESTORE_HOLD: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// The grace period of unreferenced blobs while the store is full. It covers the time from a commit to the command that
+/// names the blob: a linearizable read and a proposal, each with a timeout of 10 s.
+pub(super) const FULL_GRACE: Duration = Duration::from_secs(30);
+/// The interval between sweeps while the store is full.
+pub(super) const FULL_SWEEP_EVERY: Duration = Duration::from_secs(5);
+/// How long the store counts as full after it has rejected a write, which gives the operator time to delete something.
+pub(super) const FULL_FOR: Duration = Duration::from_secs(3_600);
 
 /// The part size of uploads to S3. The largest blob stays within S3's 10,000 parts.
 pub(super) const PART_BYTES: u64 = 8 << 20;

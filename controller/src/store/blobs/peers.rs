@@ -23,7 +23,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::limits::{
-    BODY_STALL, CHUNK_BYTES, PEER_TIMEOUT, READ_STALL, WRITE_LOCK_TIMEOUT, transfer_timeout,
+    BODY_STALL, CHUNK_BYTES, PEER_TIMEOUT, READ_STALL, STATUS_TIMEOUT, WRITE_LOCK_TIMEOUT, transfer_timeout,
 };
 use super::wire::{from_outcome, stored, to_blob};
 use super::{BlobInfo, ByteStream, Error, UploadId};
@@ -132,12 +132,23 @@ impl Peer {
             match call.await {
                 // Older controller versions reject a peer's call to an unknown gRPC path with `PermissionDenied`.
                 Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-                    Ok(Response::new(pb::HasBlobsResponse { present: vec![false; blobs.len()] }))
+                    Ok(Response::new(pb::HasBlobsResponse {
+                        present: vec![false; blobs.len()],
+                        is_full: false,
+                    }))
                 }
                 response => response,
             }
         };
         Ok(self.with_timeout(PEER_TIMEOUT, call).await?.present)
+    }
+
+    /// Returns whether the peer reports that it has recently lacked the space for a blob.
+    pub(super) async fn is_full(&self) -> bool {
+        let mut client = self.client.clone();
+        let response =
+            self.with_timeout(STATUS_TIMEOUT, client.has_blobs(pb::HasBlobsRequest::default())).await;
+        response.is_ok_and(|response| response.is_full)
     }
 
     pub(super) async fn read(&self, blob: &BlobInfo, range: Range<u64>) -> Result<ByteStream, Error> {

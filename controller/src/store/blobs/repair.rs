@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_model::blob::view::referenced;
@@ -27,6 +28,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// After comparing the referenced blobs with those on disk, pause for this multiple of the time that the comparison
 /// took. This matters only with many blobs.
 const PAUSE_FACTOR: u32 = 100;
+/// How often a starting controller checks whether it has the current state.
+const STATE_POLL: Duration = Duration::from_millis(250);
 /// The maximum delay before a failed blob copy is retried.
 const RETRY_CAP: Duration = Duration::from_secs(30);
 /// How often the scrub task checks whether it is time to verify all blobs on the disk again.
@@ -46,6 +49,10 @@ pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensu
     let scanned = Arc::clone(&disk);
     if let Err(error) = blocking(move || scanned.scan()).await {
         warn!(%error, "cannot list the blobs on the disk");
+    }
+    // A new or restarted controller has an empty or old state, compared with which it would seem to lack nothing.
+    while !consensus.linearize().await.is_ok_and(|view| !view.cluster_id().is_empty()) {
+        sleep(STATE_POLL).await;
     }
     let (mut views, mut reported, mut moved) =
         (consensus.feed().views(), LoggedProblems::default(), BTreeSet::new());
@@ -78,6 +85,7 @@ pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensu
             let _ = timeout(backoff.next_delay(), disk.lost.notified()).await;
             continue;
         }
+        store.is_copying.store(false, Ordering::Relaxed);
         backoff.reset();
         sleep(pause).await;
         tokio::select! {
@@ -131,7 +139,7 @@ pub(super) async fn scrub_once(disk: &Arc<Disk>, since: Option<Instant>) -> std:
 
 /// If `on_disk` is set, returns the referenced blobs that are on the disk. Otherwise returns those that are missing
 /// from it. Empty blobs are never read, so they do not count as missing.
-async fn referenced_blobs(view: View, disk: &Arc<Disk>, on_disk: bool) -> Vec<BlobInfo> {
+pub(super) async fn referenced_blobs(view: View, disk: &Arc<Disk>, on_disk: bool) -> Vec<BlobInfo> {
     if on_disk && disk.is_empty() {
         return Vec::new();
     }
@@ -193,6 +201,7 @@ impl Store {
                     lost.push(&blob.digest);
                 }
             }
+            self.is_copying.fetch_or(!available.is_empty(), Ordering::Relaxed);
             let store = Arc::clone(self);
             let copy = move |blob: BlobInfo| {
                 let store = Arc::clone(&store);
@@ -209,13 +218,14 @@ impl Store {
             }
         }
         if let Some(example) = lost.first().filter(|_| lost.len() > logged_problems.lost) {
-            warn!(blobs = lost.len(), %example, "no controller has some blobs; push their images again");
+            warn!(blobs = lost.len(), %example, "no controller has some blobs; `berth controller lost-content` names them");
         }
         if is_full && !logged_problems.is_full {
             warn!(blobs = left, "the blob store is full; this controller cannot copy all blobs");
         }
         (logged_problems.lost, logged_problems.is_full) = (logged_problems.lost.max(lost.len()), is_full);
         self.metrics.missing.set(signed(left));
+        self.is_copying.store(left > lost.len(), Ordering::Relaxed);
         left == 0
     }
 

@@ -53,7 +53,11 @@ impl BlobPeers for Service {
             return Err(Status::invalid_argument("too many blobs in one request"));
         }
         let blobs = blobs.into_iter().map(Some).map(from_blob).collect::<Result<Vec<_>, _>>()?;
-        Ok(Response::new(pb::HasBlobsResponse { present: self.0.has(&blobs).await.map_err(status)? }))
+        let is_full = self.0.disk.as_ref().is_some_and(|disk| disk.is_full());
+        Ok(Response::new(pb::HasBlobsResponse {
+            is_full,
+            present: self.0.has(&blobs).await.map_err(status)?,
+        }))
     }
 
     async fn replicate_blob(&self, request: Request<pb::ReplicateBlobRequest>) -> Outcome {

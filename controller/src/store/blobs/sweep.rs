@@ -103,7 +103,7 @@ impl Drop for BucketSweeper {
 
 impl SweepInputs {
     /// Returns `None` before the installation is bootstrapped, when every blob would look unreferenced.
-    async fn of(store: &Store, now_ms: i64, view: View) -> Option<Self> {
+    pub(super) async fn of(store: &Store, now_ms: i64, view: View) -> Option<Self> {
         if view.cluster_id().is_empty() {
             return None;
         }
@@ -141,7 +141,7 @@ impl SweepInputs {
         surplus
     }
 
-    fn has_passed(&self, time: Duration, since_ms: i64) -> bool {
+    pub(super) fn has_passed(&self, time: Duration, since_ms: i64) -> bool {
         self.now_ms.saturating_sub(since_ms) > signed(time.as_millis())
     }
 }
@@ -182,6 +182,10 @@ impl Sweeper {
                 }
             }
         }
+        let (disk, inputs) = (Arc::clone(disk), sweep_inputs.clone());
+        let is_due =
+            move |digest: &Digest, at| !inputs.referenced.contains_key(digest) && inputs.is_expired(at);
+        blocking(move || disk.remove_damaged(is_due)).await.map_err(Error::disk)?;
         if count > 0 {
             store.metrics.swept.inc_by(count);
             info!(blobs = count, bytes, "deleted unreferenced blobs");

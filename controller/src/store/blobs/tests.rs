@@ -278,7 +278,10 @@ async fn a_corrupt_blob_is_never_served_in_full_and_a_new_upload_repairs_it() {
     );
     repair::scrub_once(restarted.disk(), None).await.unwrap();
     assert!(!restarted.blobs.is_available(&scrubbed).await);
+    let kept = restarted.disk().damaged_path(&large_blob.digest);
+    assert!(kept.exists(), "it is the last copy");
     restarted.put(&large).await;
+    assert!(!kept.exists());
     assert!(restarted.read(&large_blob).await.unwrap() == large);
     let metrics = &restarted.blobs.0.metrics;
     assert_eq!((metrics.damaged.get(), metrics.repaired.get()), (3, 1));
@@ -310,4 +313,32 @@ async fn a_commit_waits_for_a_majority_and_no_longer() {
     assert!(matches!(outcome(vec![Err(Error::Full), Err(Error::Full)], 2, 1).await, Err(Error::Full)));
     assert!(matches!(outcome(vec![Err(Error::Full), down()], 2, 1).await, Err(Error::Unavailable(_))));
     assert!(matches!(outcome(vec![down(), down(), down()], 4, 2).await, Err(Error::Unavailable(_))));
+}
+
+#[tokio::test]
+async fn a_full_store_frees_deleted_blobs_early_but_none_of_a_commit_or_an_earlier_state() {
+    let (fixture, mut reclaimer) = (Fixture::new(Some(100), false), reclaim::Reclaimer::default());
+    let (earlier, inherited) = (fixture.put(b"earlier").await, fixture.put(b"inherited").await);
+    fixture.manual_clock.advance(limits::FULL_GRACE);
+    let (deleted, used) = (fixture.put(b"deleted").await, fixture.put(b"used").await);
+    fixture.manual_clock.advance(2 * limits::FULL_GRACE);
+    let young = fixture.put(b"young").await;
+    let mut pass = |referenced: &[&BlobInfo]| {
+        let inputs = SweepInputs { epoch_ms: NOW_MS + 1, ..fixture.sweep_inputs(referenced) };
+        reclaimer.pass(fixture.disk(), inputs).unwrap();
+        [&earlier, &inherited, &deleted, &used, &young].map(|blob| fixture.disk().contains(&blob.digest))
+    };
+    pass(&[&inherited, &used]);
+    assert_eq!(pass(&[&used]), [true; 5], "the store is not full");
+    assert!(matches!(fixture.blobs.put(body(&content(100)), None).await, Err(Error::Full)));
+    assert_eq!(pass(&[&used]), [true; 5], "one pass deletes nothing");
+    assert_eq!(pass(&[&used]), [true, false, false, true, true]);
+}
+
+#[test]
+fn nothing_is_reported_as_complete_before_a_comparison() {
+    let (blobs, mut registry, mut text) = (Blobs::temporary(), Registry::default(), String::new());
+    blobs.0.metrics.register(&mut registry);
+    prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+    assert!(blobs.is_copying() && !text.contains("berth_blobs_missing"), "{text}");
 }

@@ -13,6 +13,7 @@ use berth_proto::peer::v1 as pb;
 use pb::{LogArchiveMark as Mark, LogCopyProgress as Progress};
 use tonic::async_trait;
 
+use super::catch_up::CatchUp;
 use super::copy::{self, Page};
 use super::writer::{Change, WriteError};
 use super::{Disk, completeness};
@@ -37,6 +38,10 @@ pub struct Voters {
 /// Access to the other controllers, for copying their log archives.
 #[async_trait]
 pub trait ArchivePeers: Send + Sync {
+    /// Returns this controller's id.
+    fn own_id(&self) -> u64;
+    /// Returns the time by the clock that gives events their ingestion time.
+    fn now_ms(&self) -> i64;
     /// Returns the current voters.
     fn voters(&self) -> Voters;
     /// Fetches a page of the log archive from the controller at `address`.
@@ -60,9 +65,14 @@ enum CopyError {
 
 /// Copies events from the other controllers whenever `disk` may lack some. Runs until the future is dropped.
 pub async fn fill(disk: Disk, others: impl ArchivePeers, entropy: Entropy) {
+    futures::future::join(complete(&disk, &others, entropy), CatchUp::default().run(&disk, &others)).await;
+}
+
+/// Copies the whole archive whenever a change of the voters requires it.
+async fn complete(disk: &Disk, others: &impl ArchivePeers, entropy: Entropy) {
     let mut backoff = Backoff::new(PERIOD, MAX_BACKOFF, entropy);
     loop {
-        match round(&disk, &others).await {
+        match round(disk, others).await {
             Ok(()) => {
                 backoff.reset();
                 tokio::time::sleep(PERIOD).await;
@@ -101,6 +111,10 @@ async fn round(disk: &Disk, others: &impl ArchivePeers) -> Result<(), CopyError>
         return Ok(());
     }
     if disk.mark().voters_since == 0 {
+        if !mark.is_whole {
+            // The copy that starts now covers all earlier writes.
+            disk.submit(Change::Checked(others.now_ms())).await?;
+        }
         let voters_since = u32::try_from(count).unwrap_or(u32::MAX);
         disk.submit(Change::Mark(Mark { voters_since, ..disk.mark() })).await?;
     }
@@ -153,7 +167,7 @@ async fn copy_one(
             return Err(CopyError::Changed);
         }
         let from = before.as_ref().and_then(|progress| progress.next.clone());
-        let request = pb::CopyLogsRequest { membership: voters.number, from };
+        let request = pb::CopyLogsRequest { membership: voters.number, from, ..Default::default() };
         let response = others.page(address, request).await.map_err(CopyError::Source)?;
         if only_whole && !response.mark.is_some_and(|mark| mark.is_whole) {
             return Ok(());

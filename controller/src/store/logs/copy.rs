@@ -12,7 +12,7 @@ use fjall::Keyspace;
 use pb::{CopyLogsCursor as Cursor, LogArchiveMark as Mark, LogCopyProgress as Progress};
 
 use super::disk::{Inner, decode};
-use super::{key, read};
+use super::{key, read, slices};
 use crate::limits::{ARCHIVE_PAGE_BYTES, ARCHIVE_PAGE_STREAMS};
 
 /// A page of streams and events copied from another controller, to be stored on this disk.
@@ -24,10 +24,15 @@ pub(super) struct Page {
     pub(super) progress: Progress,
 }
 
-/// Reads the page of the archive that starts at the cursor `from`, or the first page if `from` is `None`.
-pub(super) fn page(inner: &Inner, from: Option<Cursor>) -> Result<pb::CopyLogsResponse, fjall::Error> {
+/// Reads the page of the archive that starts at the cursor `from`, or the first page if `from` is `None`. It leaves
+/// out what was ingested before `since_ms`.
+pub(super) fn page(
+    inner: &Inner,
+    from: Option<Cursor>,
+    since_ms: i64,
+) -> Result<pb::CopyLogsResponse, fjall::Error> {
     let mark = Some(inner.mark());
-    let mut page = PageBuilder { inner, streams: Vec::new(), bytes: 0, scanned: 0 };
+    let mut page = PageBuilder { inner, since_ms, streams: Vec::new(), bytes: 0, scanned: 0 };
     let mut at = from.unwrap_or_default();
     let next = loop {
         let slice = match at.slice {
@@ -49,7 +54,7 @@ pub(super) fn page(inner: &Inner, from: Option<Cursor>) -> Result<pb::CopyLogsRe
         }
         at = Cursor { slice: at.slice + 1, ..Cursor::default() };
     };
-    Ok(pb::CopyLogsResponse { streams: page.streams, next, mark })
+    Ok(pb::CopyLogsResponse { streams: page.streams, next, mark, failed_writes: None })
 }
 
 /// Returns the progress of copying another controller's log archive, after receiving the page `answer`. The source
@@ -69,6 +74,7 @@ pub(super) fn progress(before: Option<&Progress>, response: &pb::CopyLogsRespons
 
 struct PageBuilder<'a> {
     inner: &'a Inner,
+    since_ms: i64,
     streams: Vec<pb::CopiedLogStream>,
     bytes: usize,
     scanned: usize,
@@ -80,6 +86,14 @@ impl PageBuilder<'_> {
     /// Fills the page with the log events of the archive partition `slice`, or with log stream records if `slice` is
     /// `None`. If the page fills up, returns the cursor to resume from.
     fn fill(&mut self, at: &Cursor, slice: Option<&Keyspace>) -> Result<Option<Cursor>, fjall::Error> {
+        if slice
+            .map(slices::last_ingestion_ms)
+            .transpose()?
+            .flatten()
+            .is_some_and(|last| last < self.since_ms)
+        {
+            return Ok(None);
+        }
         let first = key::stream(at.group_id, &at.stream);
         for found in self.inner.streams.range(first.clone()..) {
             let (key, value) = found.into_inner()?;
@@ -90,6 +104,9 @@ impl PageBuilder<'_> {
                 return Ok(Some(here));
             }
             self.scanned += 1;
+            if record.last_ingestion_ms.max(record.created_at_ms).max(record.deleted_at_ms) < self.since_ms {
+                continue;
+            }
             let Some(slice) = slice else {
                 self.bytes += value.len();
                 self.streams.push(pb::CopiedLogStream { group_id, record: Some(record), events: Vec::new() });
@@ -130,7 +147,9 @@ impl PageBuilder<'_> {
                 continue;
             };
             last = Some(at);
-            events.push(pb::LogEvent { key: Some(at.to_message()), ingested_at_ms, message });
+            if ingested_at_ms >= self.since_ms {
+                events.push(pb::LogEvent { key: Some(at.to_message()), ingested_at_ms, message });
+            }
         }
         if !events.is_empty() {
             self.streams.push(pb::CopiedLogStream { group_id, record: Some(record), events });

@@ -12,6 +12,7 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 use parking_lot::RwLock;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use super::catch_up::Status;
 use super::slices::Slices;
 use super::writer::{Change, QueuedChange, WriteError, Writer};
 use super::{Kind, copy, key, read};
@@ -39,6 +40,7 @@ pub(super) struct Files {
     /// controllers has got.
     pub(super) metadata: Arc<RwLock<DiskMetadata>>,
     reads: Semaphore,
+    catch_up: Status,
 }
 
 pub(super) struct Inner {
@@ -64,6 +66,8 @@ pub(super) struct DiskMetadata {
     pub(super) min_membership: u64,
     /// The progress of the copy from each other controller, keyed by controller id.
     pub(super) copied: BTreeMap<u64, pb::LogCopyProgress>,
+    /// The time up to which this disk is known to have missed no write.
+    pub(super) checked_ms: Option<i64>,
     /// The bytes stored on this disk for each log group, as measured by the last periodic cleanup. `None` before the
     /// first one.
     pub(super) bytes_by_group: Option<Arc<BTreeMap<u64, u64>>>,
@@ -72,6 +76,7 @@ pub(super) struct DiskMetadata {
 /// The storage keys of the disk's metadata ([`DiskMetadata`]). `COPIED` is a prefix, followed by a controller id.
 pub(super) const MARK: &str = "mark";
 pub(super) const MIN_MEMBERSHIP: &str = "least-membership";
+pub(super) const CHECKED: &str = "checked";
 pub(super) const COPIED: &str = "copied-";
 
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +106,7 @@ impl Disk {
             max_bytes,
             opened: RwLock::default(),
             metadata: Arc::default(),
+            catch_up: Status::default(),
             reads: Semaphore::new(ARCHIVE_READS),
         };
         if let Err(source) = files.open() {
@@ -114,7 +120,7 @@ impl Disk {
                 kept = %aside.display(),
                 "the log archive is damaged; starting with an empty one"
             );
-            let moved = clear(&aside).and_then(|()| std::fs::rename(&path, &aside));
+            let moved = crate::set_aside::vacate(&aside).and_then(|()| std::fs::rename(&path, &aside));
             moved
                 .map_err(fjall::Error::from)
                 .and_then(|()| files.open().map(drop))
@@ -178,8 +184,24 @@ impl Disk {
             // The writer works in order, so this returns only after all previously accepted writes are on disk.
             self.submit(Change::MinMembership(request.membership)).await?;
         }
-        let page = self.read_blocking(move |inner| copy::page(inner, request.from)).await;
-        page.map_err(|error| WriteError::Disk(Arc::new(error)))
+        let failed_writes = Some(self.catch_up().failed_writes(request.caller_id));
+        let since_ms = request.ingested_since_ms.unwrap_or(i64::MIN);
+        let page = self.read_blocking(move |inner| copy::page(inner, request.from, since_ms)).await?;
+        Ok(pb::CopyLogsResponse { failed_writes, ..page })
+    }
+
+    /// Returns whether this disk had every acknowledged event when it last checked, a few seconds ago.
+    pub fn is_current(&self) -> bool {
+        self.mark().is_whole && self.catch_up().is_current()
+    }
+
+    pub(super) fn catch_up(&self) -> &Status {
+        &self.files.catch_up
+    }
+
+    /// Returns the stored time up to which this disk has missed no write.
+    pub(super) fn checked_ms(&self) -> Option<i64> {
+        self.files.metadata.read().checked_ms
     }
 
     /// Returns the archive's name, for log messages.
@@ -216,7 +238,7 @@ impl Disk {
             .iter()
             .flat_map(Keyspace::iter)
             .map(|found| found.key().expect("the event key is readable"));
-        events.all(|event| key::group(&event).is_some_and(|stream| known.contains(&stream)))
+        events.all(|event| key::group(&event).is_none_or(|stream| known.contains(&stream)))
     }
 
     async fn read_blocking<T: Send + 'static>(
@@ -278,13 +300,6 @@ fn is_corruption(error: &fjall::Error) -> bool {
         fjall::Error::Io(error) => matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof),
         fjall::Error::Locked | fjall::Error::InvalidVersion(_) | fjall::Error::Poisoned => false,
         _ => true,
-    }
-}
-
-fn clear(path: &Path) -> std::io::Result<()> {
-    match std::fs::remove_dir_all(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        cleared => cleared,
     }
 }
 
@@ -354,6 +369,8 @@ impl DiskMetadata {
             let name = String::from_utf8_lossy(&name);
             if name == MARK {
                 known.mark = decode(&value)?;
+            } else if name == CHECKED {
+                known.checked_ms = key::group(&value).map(u64::cast_signed);
             } else if name == MIN_MEMBERSHIP {
                 known.min_membership = key::group(&value).unwrap_or_default();
             } else if let Some(id) = name.strip_prefix(COPIED).and_then(|id| id.parse().ok()) {

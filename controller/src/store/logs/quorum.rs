@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use tonic::{Response, async_trait};
 
 use super::backfill::{ArchivePeers, Voters};
+use super::catch_up::PendingWrite;
 use super::{Disk, Kind, completeness, merge};
 use crate::error::Unavailable;
 use crate::limits::{ARCHIVE_COPIES, ARCHIVE_STREAMS_PER_LIST};
@@ -54,6 +55,9 @@ pub struct ReplicatedArchive {
 impl ReplicatedArchive {
     /// Creates the container log archive of the controllers in `consensus`. `disk` is this controller's replica.
     pub fn new(consensus: Consensus, disk: Option<Disk>, shutdown: Shutdown) -> Self {
+        if let Some(disk) = &disk {
+            disk.catch_up().start(consensus.clock().unix_ms());
+        }
         Self { kind: Kind::Logs, consensus, disk, copies: Arc::default(), shutdown }
     }
 
@@ -167,17 +171,23 @@ impl LogArchive for ReplicatedArchive {
         let request = pb::StoreLogsRequest { membership, ..request };
         let majority = voters.len() / 2 + 1;
         let (sender, mut responses) = mpsc::channel(voters.len().max(1));
+        let pending = Arc::new(PendingWrite::new(self.disk.clone()));
         for member in &voters {
             let (copy, sender) = (self.store_on(member, request.clone()), sender.clone());
+            let (pending, id) = (Arc::clone(&pending), member.id.get());
             // Write in a background task, so that slower controllers still get the events after a majority has
             // acknowledged them.
             self.shutdown.spawn("log copy", OnError::Log, async move {
+                let stored = copy.await;
+                if stored.is_err() {
+                    pending.failed_on(id);
+                }
                 // The receiver is dropped once a majority has acknowledged the write.
-                let _ = sender.send(copy.await).await;
+                let _ = sender.send(stored).await;
                 Ok::<(), std::convert::Infallible>(())
             });
         }
-        drop(sender);
+        drop((sender, pending));
         let (mut kept, mut failure) = (0, Unavailable("no controller is available".into()));
         // A controller that is too old to support this archive still counts towards the majority, provided that another
         // controller stored the events. The old controller copies them once it is upgraded.
@@ -267,6 +277,14 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[async_trait]
 impl ArchivePeers for ReplicatedArchive {
+    fn own_id(&self) -> u64 {
+        self.consensus.id().get()
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.consensus.clock().unix_ms()
+    }
+
     fn voters(&self) -> Voters {
         let (number, voters) = self.current_voters();
         let this = self.consensus.id();

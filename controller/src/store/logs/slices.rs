@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 use parking_lot::RwLock;
 
+use super::key;
+
 /// The number of partitions that the log archive's space is divided into. A full archive drops one partition at a time,
 /// so it loses at most one partition's share of its events at once.
 const SLICES: u64 = 16;
@@ -26,6 +28,11 @@ pub(super) struct Slices {
     database: Database,
     by_number: RwLock<BTreeMap<u64, Keyspace>>,
     max_bytes: u64,
+}
+
+/// Returns the latest ingestion time of a slice's events. `None` if it is empty, or was written by an older release.
+pub(super) fn last_ingestion_ms(slice: &Keyspace) -> Result<Option<i64>, fjall::Error> {
+    Ok(slice.get(key::LAST_INGESTION)?.and_then(|value| Some(i64::from_be_bytes((*value).try_into().ok()?))))
 }
 
 // === impl Slices ===

@@ -8,6 +8,7 @@ use berth_model::core::time::Timestamp;
 use super::Disk;
 use super::writer::Change;
 use crate::raft::Consensus;
+use crate::store::epoch::{RESTORE_HOLD, epoch_ms};
 
 /// The interval between deletions of expired log events. Reads already skip expired events, so deleting them only frees
 /// space.
@@ -18,6 +19,8 @@ const PERIOD: Duration = Duration::from_secs(60);
 pub(super) struct Expiry {
     /// The cutoffs in Unix milliseconds, keyed by group id. `None` means that the group's events never expire.
     groups: BTreeMap<u64, Option<i64>>,
+    /// Streams of unknown groups are retained if they were created before this time.
+    held_before_ms: Option<i64>,
 }
 
 // === impl Expiry ===
@@ -25,13 +28,20 @@ pub(super) struct Expiry {
 impl Expiry {
     pub(super) fn new(groups: impl IntoIterator<Item = (u64, Option<Timestamp>)>) -> Self {
         let before = |(id, before): (u64, Option<Timestamp>)| (id, before.map(Timestamp::unix_ms));
-        Self { groups: groups.into_iter().map(before).collect() }
+        Self { groups: groups.into_iter().map(before).collect(), held_before_ms: None }
     }
 
-    /// Returns the time before which a log group's events have expired, or `None` if they never expire. All events of
-    /// an unknown group have expired.
-    pub(super) fn before(&self, group: u64) -> Option<i64> {
-        self.groups.get(&group).copied().unwrap_or(Some(i64::MAX))
+    /// Retains the streams from before a recent restore. Their groups return if a newer backup is restored.
+    pub(super) fn after_restore(self, epoch_ms: i64, now: Timestamp) -> Self {
+        let is_recent = now < Timestamp::from_unix_ms(epoch_ms).plus(RESTORE_HOLD);
+        Self { held_before_ms: is_recent.then_some(epoch_ms), ..self }
+    }
+
+    /// Returns the time before which a log stream's events have expired, or `None` if they never expire. All events of
+    /// an unknown group have expired, unless they are retained after a restore.
+    pub(super) fn before(&self, group: u64, created_at_ms: i64) -> Option<i64> {
+        let of_unknown = self.held_before_ms.is_none_or(|held| created_at_ms >= held).then_some(i64::MAX);
+        self.groups.get(&group).copied().unwrap_or(of_unknown)
     }
 }
 
@@ -42,10 +52,13 @@ pub async fn sweep(disk: Disk, consensus: Consensus) {
         ticks.tick().await;
         // Use a linearizable read: stale state could lack a new log group, whose events would then be deleted.
         let Ok(view) = consensus.linearize().await else { continue };
+        if view.cluster_id().is_empty() {
+            continue;
+        }
         let now = Timestamp::from_unix_ms(consensus.expiry_clock().unix_ms());
         let groups = view.every_region().flat_map(|region| region.log_groups());
         let groups: Vec<_> = groups.map(|group| (group.id, group.expired_before(now))).collect();
-        disk.expire(groups).await;
+        disk.remove_expired(Expiry::new(groups).after_restore(epoch_ms(&view), now)).await;
     }
 }
 
@@ -54,7 +67,11 @@ pub async fn sweep(disk: Disk, consensus: Consensus) {
 impl Disk {
     /// Removes the events of each listed log group that are older than its cutoff, and all events of unlisted groups.
     pub(crate) async fn expire(&self, groups: impl IntoIterator<Item = (u64, Option<Timestamp>)>) {
-        for change in [Change::Expire(Expiry::new(groups)), Change::CollectGarbage] {
+        self.remove_expired(Expiry::new(groups)).await;
+    }
+
+    async fn remove_expired(&self, expiry: Expiry) {
+        for change in [Change::Expire(expiry), Change::CollectGarbage] {
             // Ignore the result, because the archive's writer has already logged any error.
             let _ = self.submit(change).await;
         }

@@ -243,3 +243,17 @@ fn a_deletion_known_to_one_disk_applies_to_the_merged_result() {
     let again = merge::streams(vec![vec![record(50, 0)], vec![record(120, 100)]]);
     assert_eq!((again[0].created_at_ms, again[0].deleted_at_ms), (120, 100));
 }
+
+#[test]
+fn streams_that_a_restored_state_does_not_know_are_retained_for_a_week() {
+    let restored_at = Timestamp::from_unix_ms(1_000);
+    let expiry = |now| Expiry::new([]).after_restore(restored_at.unix_ms(), now);
+    assert_eq!(
+        [999, 1_000].map(|created| expiry(restored_at).before(GROUP, created)),
+        [None, Some(i64::MAX)]
+    );
+    assert_eq!(
+        expiry(restored_at.plus(crate::store::epoch::RESTORE_HOLD)).before(GROUP, 999),
+        Some(i64::MAX)
+    );
+}

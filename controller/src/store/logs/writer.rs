@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::copy::Page;
-use super::disk::{COPIED, DiskMetadata, Files, Inner, MARK, MIN_MEMBERSHIP, decode};
-use super::key;
+use super::disk::{CHECKED, COPIED, DiskMetadata, Files, Inner, MARK, MIN_MEMBERSHIP, decode};
 use super::sweep::Expiry;
+use super::{key, slices};
 use crate::limits::ARCHIVE_WRITES;
 
 /// The reason why a write to the log archive failed.
@@ -58,6 +58,10 @@ pub(super) enum Change {
     Store(pb::StoreLogsRequest),
     /// Stores a page of log events that was copied from another controller.
     Copy(Page),
+    /// Stores the streams and events of another controller that this disk has missed.
+    Merge(Vec<pb::CopiedLogStream>),
+    /// Records the time up to which this disk has missed no write.
+    Checked(i64),
     /// Raises the minimum version of the Raft membership that writes must be based on. Writes based on an older version
     /// are then rejected.
     MinMembership(u64),
@@ -186,7 +190,7 @@ impl Writer {
 /// disk error, closes the database so that the next write reopens it.
 fn write(files: &Files, changes: Vec<Change>, entropy: &Entropy) -> Result<(), WriteError> {
     let result = files.open().map_err(WriteError::from).and_then(|inner| {
-        let adds = |change: &Change| matches!(change, Change::Store(_) | Change::Copy(_));
+        let adds = |change: &Change| matches!(change, Change::Store(_) | Change::Copy(_) | Change::Merge(_));
         if changes.iter().any(adds) {
             make_room(files, &inner)?;
         }
@@ -224,6 +228,8 @@ struct Batch<'a> {
     entropy: &'a Entropy,
     writes: OwnedWriteBatch,
     slice: (u64, Keyspace),
+    /// The latest ingestion time of the events that this batch adds.
+    last_ingestion_ms: Option<i64>,
     /// The updated records of the streams that this batch changes.
     streams: BTreeMap<Vec<u8>, pb::LogStreamRecord>,
     /// The disk's metadata as it will be after this batch commits.
@@ -239,6 +245,7 @@ impl<'a> Batch<'a> {
             entropy,
             writes: inner.database.batch().durability(Some(PersistMode::SyncData)),
             slice: inner.slices.newest(),
+            last_ingestion_ms: None,
             streams: BTreeMap::new(),
             metadata: inner.metadata.read().clone(),
         };
@@ -246,6 +253,11 @@ impl<'a> Batch<'a> {
             match change {
                 Change::Store(request) => batch.store(request)?,
                 Change::Copy(page) => batch.copy(page)?,
+                Change::Merge(streams) => batch.merge(streams)?,
+                Change::Checked(at_ms) => {
+                    batch.writes.insert(&inner.metadata_store, CHECKED, at_ms.to_be_bytes());
+                    batch.metadata.checked_ms = Some(at_ms);
+                }
                 Change::MinMembership(membership) => batch.raise_min_membership(membership),
                 Change::Mark(mark) => batch.mark(mark),
                 Change::Expire(expiry) => batch.expire(&expiry)?,
@@ -254,6 +266,11 @@ impl<'a> Batch<'a> {
         }
         for (key, record) in batch.streams {
             batch.writes.insert(&inner.streams, key, record.encode_to_vec());
+        }
+        if let Some(last) = batch.last_ingestion_ms
+            && Some(last) > slices::last_ingestion_ms(&batch.slice.1)?
+        {
+            batch.writes.insert(&batch.slice.1, key::LAST_INGESTION, last.to_be_bytes());
         }
         batch.writes.commit()?;
         *inner.metadata.write() = batch.metadata;
@@ -297,8 +314,8 @@ impl<'a> Batch<'a> {
     }
 
     /// Merges a page copied from another controller, adding the streams and events that this disk lacks.
-    fn copy(&mut self, page: Page) -> Result<(), fjall::Error> {
-        for copied in page.streams {
+    fn merge(&mut self, streams: Vec<pb::CopiedLogStream>) -> Result<(), fjall::Error> {
+        for copied in streams {
             let Some(theirs) = copied.record else { continue };
             let key = key::stream(copied.group_id, &theirs.name);
             let mut record = self.record(&key, copied.group_id, &theirs.name)?;
@@ -322,6 +339,11 @@ impl<'a> Batch<'a> {
             }
             self.streams.insert(key, record);
         }
+        Ok(())
+    }
+
+    fn copy(&mut self, page: Page) -> Result<(), fjall::Error> {
+        self.merge(page.streams)?;
         let name = format!("{COPIED}{}", page.source);
         self.writes.insert(&self.inner.metadata_store, name, page.progress.encode_to_vec());
         self.metadata.copied.insert(page.source, page.progress);
@@ -367,6 +389,7 @@ impl<'a> Batch<'a> {
         record.last_event_ms =
             Some(record.last_event_ms.map_or(at.timestamp_ms, |last| last.max(at.timestamp_ms)));
         record.last_ingestion_ms = record.last_ingestion_ms.max(event.ingested_at_ms);
+        self.last_ingestion_ms = self.last_ingestion_ms.max(Some(event.ingested_at_ms));
         if record.first_slice == 0 {
             record.first_slice = self.slice.0;
         }
@@ -390,7 +413,7 @@ impl<'a> Batch<'a> {
             let (key, value) = found.into_inner()?;
             let Some(group) = key::group(&key) else { continue };
             let mut record: pb::LogStreamRecord = decode(&value)?;
-            let Some(before_ms) = expiry.before(group) else {
+            let Some(before_ms) = expiry.before(group, record.created_at_ms) else {
                 *sizes.entry(group).or_default() += estimated_bytes(&record, oldest);
                 continue;
             };

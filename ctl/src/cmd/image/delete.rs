@@ -28,13 +28,13 @@ pub(crate) struct Delete {
     /// NAME:TAG or NAME@DIGEST; with --unused or --all, a repository
     #[arg(required = true, value_parser = Name::parse_abbreviated, value_name = "IMAGE")]
     names: Vec<Name>,
-    /// Delete the untagged images that no service, rollback or task needs
+    /// Delete the untagged images that no service, rollback, task, schedule or rule needs
     #[arg(long, conflicts_with_all = ["all", "force"])]
     unused: bool,
     /// Delete the repository with all its images
     #[arg(long)]
     all: bool,
-    /// Also delete images that are in use; tasks that name them by tag can then not start
+    /// Also delete images that are in use, and give up rollbacks to them; tasks that name them by tag can then not start
     #[arg(long)]
     force: bool,
 }
@@ -100,8 +100,9 @@ impl Delete {
             found.iter().map(|image| users(image)).filter(|users| !users.is_empty()).collect();
         if !used.is_empty() && !self.force {
             let users = Vec::from_iter(used).join(", ");
-            return Err(Failure::rejected(format!("{name} is in use by {users}"))
-                .hint("add `--force` to delete it anyway; tasks that name it by tag can then not start"));
+            return Err(Failure::rejected(format!("{name} is in use by {users}")).hint(
+                "add `--force` to delete it anyway; rollbacks, and tasks that name it by tag, then fail",
+            ));
         }
         Ok(match &name.reference {
             Some(tag @ Reference::Tag(_)) => vec![tag.clone()],
@@ -122,6 +123,7 @@ impl Delete {
                 let request = ecr::BatchDeleteImageRequest {
                     repository_name: Some(name.repository.clone()),
                     image_ids: batch.iter().map(identifier).collect(),
+                    give_up_rollbacks: self.force.then_some(true),
                     ..Default::default()
                 };
                 let failures = session.client.call(request).await?.failures;

@@ -27,6 +27,7 @@ pub enum S3Error {
     MalformedPolicy,
     TooManyBuckets,
     InsufficientStorage,
+    InvalidObjectState,
 }
 
 // === impl S3Error ===
@@ -53,6 +54,7 @@ impl S3Error {
             Self::KeyTooLong => ("KeyTooLongError", Kind::InvalidArgument),
             Self::MalformedPolicy => ("MalformedPolicy", Kind::InvalidArgument),
             Self::TooManyBuckets => ("TooManyBuckets", Kind::ResourceExhausted),
+            Self::InvalidObjectState => ("InvalidObjectState", Kind::FailedPrecondition),
             Self::InsufficientStorage => ("InsufficientStorage", Kind::ResourceExhausted),
         }
     }

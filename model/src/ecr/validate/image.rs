@@ -10,7 +10,7 @@ use crate::core::error::{ApiError, EcrError};
 use crate::core::page::Order;
 use crate::ecr::name::{self, check_tag};
 use crate::ecr::view::{self, ImageUser, Usage};
-use crate::ecr::{Command, Deletion, Image, Reference, Repository};
+use crate::ecr::{Command, Deletion, Image, RETENTION_LEVEL, Reference, Repository};
 use crate::state::State;
 use crate::validate::MaybeAccepted;
 
@@ -151,6 +151,7 @@ pub fn referrers(
 pub fn delete(
     request: &pb::BatchDeleteImageRequest,
     region: &State,
+    level: u32,
 ) -> MaybeAccepted<pb::BatchDeleteImageResponse> {
     let repository = find(request.registry_id(), request.repository_name(), region)?;
     if request.image_ids.is_empty() && !request.layer_digests.is_empty() {
@@ -190,6 +191,7 @@ pub fn delete(
             digest: digest.clone(),
             tag: id.image_tag.clone(),
             keeps_image: request.untag_only(),
+            gives_up_rollbacks: request.give_up_rollbacks() && level >= RETENTION_LEVEL,
         });
     }
     let command = |deletions| Command::DeleteImages { repository: repository.name.clone(), deletions }.into();
@@ -278,12 +280,19 @@ fn size(image: &Image, repository: &Repository) -> u64 {
 }
 
 fn user(image_user: &ImageUser) -> pb::ImageUser {
-    let (cluster, service, task_id) = match image_user {
-        ImageUser::Service(key) | ImageUser::Rollback(key) => {
-            (&key.cluster, Some(key.name.to_string()), None)
-        }
-        ImageUser::Task(cluster, id) => (cluster, None, Some(id.to_string())),
+    let mut user = pb::ImageUser {
+        is_rollback: Some(matches!(image_user, ImageUser::Rollback(_))),
+        ..Default::default()
     };
-    let is_rollback = Some(matches!(image_user, ImageUser::Rollback(_)));
-    pb::ImageUser { cluster: Some(cluster.to_string()), service, task_id, is_rollback }
+    match image_user {
+        ImageUser::Service(key) | ImageUser::Rollback(key) => {
+            (user.cluster, user.service) = (Some(key.cluster.to_string()), Some(key.name.to_string()));
+        }
+        ImageUser::Task(cluster, id) => {
+            (user.cluster, user.task_id) = (Some(cluster.to_string()), Some(id.to_string()))
+        }
+        ImageUser::Schedule(group, name) => user.schedule = Some(format!("{group}/{name}")),
+        ImageUser::Rule(key) => user.rule = Some(format!("{}/{}", key.bus, key.name)),
+    }
+    user
 }

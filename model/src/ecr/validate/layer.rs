@@ -15,7 +15,7 @@ use crate::validate::MaybeAccepted;
 
 /// Performs the first step of `BatchCheckLayerAvailability`. A client does not upload a layer that is reported as
 /// available, so garbage collection must keep that layer. An unreferenced layer therefore gets a new grace period if
-/// more than a quarter of its current one has passed.
+/// more than a quarter of its current one has passed, or if a full blob store could claim its space.
 pub fn touch(
     request: &pb::BatchCheckLayerAvailabilityRequest,
     region: &State,
@@ -25,9 +25,9 @@ pub fn touch(
     let repository = find(request.registry_id(), request.repository_name(), region)?;
     check_batch("layerDigests", &request.layer_digests)?;
     let is_aging = |digest: &Digest| {
-        repository
-            .layer(digest)
-            .is_some_and(|layer| layer.references == 0 && now.since(layer.used_at) > grace / 4)
+        repository.layer(digest).is_some_and(|layer| {
+            layer.references == 0 && (layer.is_released || now.since(layer.used_at) > grace / 4)
+        })
     };
     let digests: Vec<Digest> =
         request.layer_digests.iter().filter_map(|it| it.parse().ok()).filter(is_aging).collect();

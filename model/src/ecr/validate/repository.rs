@@ -9,7 +9,7 @@ use crate::core::error::{ApiError, EcrError};
 use crate::core::tag;
 use crate::ecr::limits::{EXCLUSIONS, POLICY_BYTES};
 use crate::ecr::name::check_repository;
-use crate::ecr::{Command, Mutability, Repository, Setting, view};
+use crate::ecr::{Command, Mutability, ROLLBACK_TAG, Repository, Setting, view};
 use crate::iam::policy::{Document, Kind};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
@@ -203,6 +203,10 @@ fn tags(tags: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
     } else {
         EcrError::InvalidTagParameter
     };
+    if tags.iter().any(|tag| tag.key() == ROLLBACK_TAG && tag.value().parse::<u16>().is_err()) {
+        let message = format!("The tag {ROLLBACK_TAG} must be a number of deployments.");
+        return Err(ApiError::new(EcrError::InvalidTagParameter.into(), message));
+    }
     let parsed = tag::of_pairs(tags.iter().map(|tag| (tag.key(), tag.value())));
     parsed.map_err(|invalid| ApiError::new(error.into(), invalid.message))
 }

@@ -182,6 +182,9 @@ pub fn roll_back(
             format!("The task definition {} of the revision no longer exists.", revision.task_definition);
         return Err(ApiError::client(message));
     }
+    if let Some(image) = crate::ecr::view::deleted_image(revision, view) {
+        return Err(ApiError::client(format!("The image {image} of the revision no longer exists.")));
+    }
     let mut groups = revision.spec.load_balancers.iter().map(pb::LoadBalancer::target_group_arn);
     if let Some(lost) = groups.find(|arn| !arn.is_empty() && view.elb().group(arn, view.scope()).is_none()) {
         return Err(ApiError::client(format!("The target group {lost} of the revision no longer exists.")));

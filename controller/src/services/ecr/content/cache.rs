@@ -9,9 +9,10 @@ use berth_model::core::digest::{Algorithm, Digest};
 use berth_model::core::error::{ApiError, EcrError};
 use berth_model::ecr::limits::CACHE_FRESHNESS;
 use berth_model::ecr::manifest::Manifest;
-use berth_model::ecr::{Command, PutImage, Reference, name};
+use berth_model::ecr::{Command, PutImage, ROOT, Reference, name};
 use berth_model::state::{RegionView, State};
 use berth_process::shutdown::OnError;
+use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _};
 use tokio::sync::oneshot;
 
@@ -19,6 +20,8 @@ use super::{Content, Error, blob_error, bytes_stream, digest_of, image_not_found
 use crate::error::Unavailable;
 use crate::services::ecr::upstream::{Failure, Upstream};
 use crate::store::blobs::BlobInfo;
+
+mod complete;
 
 /// How long a pull of a tag waits for the upstream registry before it falls back to the cached copy.
 const REFRESH_WAIT: Duration = Duration::from_secs(3);
@@ -34,9 +37,20 @@ enum CacheStatus {
 // === impl Content ===
 
 impl Content {
-    /// Fetches a manifest from the upstream registry if a cache rule covers the repository and there is no fresh cached
-    /// copy. Returns the updated view.
+    /// Caches a manifest if a cache rule covers the repository, and starts to fetch its layers. Returns the updated view.
     pub(in crate::services::ecr) async fn cache_manifest(
+        &self,
+        view: RegionView,
+        repository: &str,
+        reference: &Reference,
+    ) -> Result<RegionView, Error> {
+        let view = self.fresh_manifest(view, repository, reference).await?;
+        self.complete_in_background(&view, repository, reference);
+        Ok(view)
+    }
+
+    /// Fetches a manifest from the upstream registry, unless there is a fresh cached copy.
+    async fn fresh_manifest(
         &self,
         view: RegionView,
         repository: &str,
@@ -144,7 +158,8 @@ impl Content {
         reference: Reference,
     ) -> Result<RegionView, Error> {
         let view = self.0.parts.consensus.view().in_region(view.region());
-        if self.cached(&view, &repository, &reference).await == CacheStatus::Fresh {
+        let status = self.cached(&view, &repository, &reference).await;
+        if status == CacheStatus::Fresh {
             return Ok(view);
         }
         let Some((rule, name)) = view.ecr().cache_rule(&repository) else { return Ok(view) };
@@ -153,16 +168,55 @@ impl Content {
             other => upstream_error(EcrError::UnableToGetUpstreamImage, &rule.url, &other),
         };
         let upstream = Upstream::new(&self.0, rule, &view).map_err(failed)?;
-        let (media_type, bytes) = upstream.manifest(&name, &reference).await.map_err(failed)?;
+        let Reference::Tag(tag) = &reference else {
+            let (put, _) = self.store_manifest(&upstream, (&repository, &name), &reference, failed).await?;
+            return self.propose(&view, Command::PutImage(Box::new(put))).await;
+        };
+        let cached = view.ecr().repositories.get(&repository).and_then(|it| it.image(&reference));
+        let cached = cached.filter(|_| status == CacheStatus::Stale);
+        let put = if let Some((digest, image)) = cached
+            && upstream.digest(&name, tag).await.map_err(failed)?.as_ref() == Some(digest)
+        {
+            untagged(&repository, digest.clone(), image.manifest.clone())
+        } else {
+            let (put, bytes) =
+                self.store_manifest(&upstream, (&repository, &name), &reference, failed).await?;
+            // The tag stays on the image that works until its successor can be pulled without the upstream registry.
+            if let Some(old) = cached.filter(|(digest, _)| **digest != put.digest) {
+                let mut view = self.propose(&view, Command::PutImage(Box::new(put.clone()))).await?;
+                for child in self.pulled_platforms(&view, &repository, old, &bytes).await? {
+                    let reference = Reference::Digest(child.clone());
+                    if self.cached(&view, &repository, &reference).await != CacheStatus::Fresh {
+                        let (put, _) =
+                            self.store_manifest(&upstream, (&repository, &name), &reference, failed).await?;
+                        view = self.propose(&view, Command::PutImage(Box::new(put))).await?;
+                    }
+                    self.complete(&view, &repository, &child).await?;
+                }
+                self.complete(&view, &repository, &put.digest).await?;
+            }
+            put
+        };
+        self.propose(&view, Command::PutImage(Box::new(PutImage { tag: Some(tag.clone()), ..put }))).await
+    }
+
+    /// Downloads a manifest into the blob store. `name` is the repository's name in the upstream registry.
+    async fn store_manifest(
+        &self,
+        upstream: &Upstream<'_>,
+        (repository, name): (&str, &str),
+        reference: &Reference,
+        failed: impl Fn(Failure) -> Error,
+    ) -> Result<(PutImage, Bytes), Error> {
+        let (media_type, bytes) = upstream.manifest(name, reference).await.map_err(&failed)?;
         let manifest = Manifest::parse(&bytes, media_type.as_deref());
         let manifest = manifest.map_err(|error| failed(Failure::Invalid(error.message)))?;
-        let (digest, tag) = match &reference {
-            Reference::Tag(tag) => (digest_of(Algorithm::Sha256, &bytes), Some(tag.clone())),
-            Reference::Digest(digest) => (digest.clone(), None),
+        let digest = match reference {
+            Reference::Tag(_) => digest_of(Algorithm::Sha256, &bytes),
+            Reference::Digest(digest) => digest.clone(),
         };
-        self.0.parts.blobs.put(bytes_stream(bytes), Some(&digest)).await.map_err(blob_error)?;
-        let put = PutImage { repository: repository.clone(), digest, manifest, tag, is_cached: true };
-        self.propose(&view, Command::PutImage(Box::new(put))).await
+        self.0.parts.blobs.put(bytes_stream(bytes.clone()), Some(&digest)).await.map_err(blob_error)?;
+        Ok((untagged(repository, digest, manifest), bytes))
     }
 
     async fn fetch_layer(
@@ -176,12 +230,27 @@ impl Content {
         let Some((size, (rule, name))) = size.zip(view.ecr().cache_rule(&repository)) else {
             return Ok(view);
         };
+        // Share layers only among the mirrors of one registry. A manifest from elsewhere must not be able to name the
+        // layer of a private image, and the rule `ROOT` also covers repositories that were pushed.
+        let is_mirror =
+            |name: &str| rule.prefix != ROOT && view.ecr().cache_rule(name).is_some_and(|(it, _)| it == rule);
+        let holder =
+            view.ecr().repositories.values().find(|it| it.layer(&digest).is_some() && is_mirror(&it.name));
+        if let Some(from) = holder.map(|holder| holder.name.clone())
+            && self.missing_layer(&view, &from, &digest).await.is_none()
+        {
+            return self.propose(&view, Command::MountLayer { repository, digest, from }).await;
+        }
         let failed = |failure| upstream_error(EcrError::UnableToGetUpstreamLayer, &rule.url, &failure);
         let upstream = Upstream::new(&self.0, rule, &view).map_err(failed)?;
         let body = upstream.layer(&name, &digest, size).await.map_err(failed)?;
         let size = self.0.parts.blobs.put(body, Some(&digest)).await.map_err(blob_error)?.size;
         self.propose(&view, Command::AddLayer { repository, digest, size }).await
     }
+}
+
+fn untagged(repository: &str, digest: Digest, manifest: Manifest) -> PutImage {
+    PutImage { repository: repository.to_owned(), digest, manifest, tag: None, is_cached: true }
 }
 
 fn upstream_error(exception: EcrError, url: &str, failure: &Failure) -> Error {

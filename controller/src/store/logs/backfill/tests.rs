@@ -5,7 +5,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::*;
+use crate::store::logs::catch_up::PendingWrite;
 use crate::store::logs::tests::{MIB, RunningDisk, all, batch, texts};
+
+const OWN_ID: u64 = 9;
+const NOW_MS: i64 = 10_000_000;
 
 /// Fake peer controllers, whose disks are called directly instead of over the network.
 #[derive(Clone, Default)]
@@ -29,6 +33,14 @@ impl FakePeers {
 
 #[async_trait]
 impl ArchivePeers for FakePeers {
+    fn own_id(&self) -> u64 {
+        OWN_ID
+    }
+
+    fn now_ms(&self) -> i64 {
+        NOW_MS
+    }
+
     fn voters(&self) -> Voters {
         self.voters.lock().clone()
     }
@@ -179,4 +191,37 @@ async fn remaining_voters_copy_from_each_other_when_a_voter_leaves() {
     other.put("a", &[(10, "known to one of those who are left")]).await;
     round(&one.disk, &FakePeers::of(7, &[(2, &other)])).await.unwrap();
     assert_eq!((one.disk.mark(), one.messages(all()).await.len()), (complete_mark(2), 1));
+}
+
+#[tokio::test]
+async fn a_voter_copies_the_writes_that_it_missed_and_no_older_ones() {
+    let dirs: [_; 3] = std::array::from_fn(|_| tempfile::tempdir().unwrap());
+    let one = opened(&dirs[0], Some(complete_mark(3))).await;
+    let other = opened(&dirs[1], Some(complete_mark(3))).await;
+    let own = opened(&dirs[2], Some(complete_mark(3))).await;
+    let (table, mut catch_up) = (FakePeers::of(1, &[(1, &one), (2, &other)]), CatchUp::default());
+    let miss = async |position, text, ingested_at_ms| {
+        let mut write = batch("a", &[(position, text)]);
+        write.events[0].ingested_at_ms = ingested_at_ms;
+        one.disk.store(write).await.unwrap();
+    };
+    let mut round = async || (catch_up.round(&own.disk, &table).await, own.messages(all()).await.join(" "));
+    own.disk.submit(Change::Checked(NOW_MS / 2)).await.unwrap();
+    miss(2, "evicted", 100).await;
+    miss(1, "down", NOW_MS / 2).await;
+    assert_eq!(round().await, (true, "down".into()));
+    assert_eq!(own.disk.checked_ms(), Some(NOW_MS));
+
+    miss(3, "slow", NOW_MS).await;
+    let pending = PendingWrite::new(Some(other.disk.clone()));
+    pending.failed_on(OWN_ID);
+    assert_eq!(round().await, (true, "down".into()), "nothing is copied without a reason");
+    drop(pending);
+    assert_eq!(round().await, (true, "down slow".into()));
+
+    miss(4, "unreported", NOW_MS).await;
+    table.disks.lock().remove("2");
+    assert_eq!(round().await, (true, "down slow unreported".into()), "the writer is gone with its count");
+    table.disks.lock().clear();
+    assert!(!round().await.0, "it cannot tell what it lacks");
 }
