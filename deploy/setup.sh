@@ -38,6 +38,7 @@ TOOLS
 git git
 faketime faketime
 jq jq
+restic restic
 skopeo skopeo
 ssh openssh-client
 tc iproute2

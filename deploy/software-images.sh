@@ -65,7 +65,7 @@ image_postgres() {
     server=$(dependencies postgresql '^postgresql-[0-9]+$')
     home=usr/lib/postgresql/${server#*-}
     extract "$server" "postgresql-client-${server#*-}" tzdata
-    copy "$home"/bin/{postgres,initdb,pg_ctl,pg_isready,psql,pg_dump,pg_amcheck} "$home"/lib/{plpgsql,dict_snowball,amcheck}.so
+    copy "$home"/bin/{postgres,initdb,pg_ctl,pg_isready,psql,pg_dump,pg_amcheck,pgbench} "$home"/lib/{plpgsql,dict_snowball,amcheck}.so
     copy usr/share/postgresql usr/share/zoneinfo/{UTC,Etc}
     rm -rf "$ROOT"/usr/share/postgresql/*/{man,extension/!(plpgsql*|amcheck*)}
     add_user postgres 999 /var/lib/postgresql
@@ -105,7 +105,7 @@ image_shop() {
     mapfile -t modules < <(dependencies python3-redis '^python3-')
     extract "$python-minimal" "lib$python"-{minimal,stdlib} python3-{psycopg2,redis,wrapt} "${modules[@]}"
     copy "usr/bin/$python" "usr/lib/$python" usr/lib/python3
-    rm -rf "$ROOT/usr/lib/$python"/{test,pydoc_data,sitecustomize.py,lib-dynload/@(_curses|_dbm|_sqlite|_test|_codecs|nis|readline)*}
+    rm -rf "$ROOT/usr/lib/$python"/{test,pydoc_data,sitecustomize.py,lib-dynload/@(_curses|_dbm|_test|_codecs|nis|readline)*}
     ln -s "$python" "$ROOT/usr/bin/python3"
     install -D -m 644 -t "$ROOT/app" deploy/examples/shop/*.py
     CONFIG='"Cmd": ["python3", "web.py"], "WorkingDir": "/app", "User": "nobody", "ExposedPorts": {"8000/tcp": {}}'

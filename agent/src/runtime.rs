@@ -282,6 +282,19 @@ pub struct ListedContainer {
     pub status: Status,
 }
 
+/// A running container with writable mounts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Writer {
+    pub runtime_id: String,
+    pub name: String,
+    pub labels: BTreeMap<String, String>,
+    /// Whether this instance created it.
+    pub is_own: bool,
+    pub is_paused: bool,
+    /// The names of its volumes, and the host paths of its bind mounts.
+    pub sources: Vec<String>,
+}
+
 /// A runtime event about a container of this instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
@@ -377,6 +390,10 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     /// Whether a volume exists.
     async fn has_volume(&self, _name: &str) -> Result<bool, Error> {
         Ok(true)
+    }
+    /// Lists the running containers with writable mounts, also those that this instance did not create.
+    async fn writers(&self) -> Result<Vec<Writer>, Error> {
+        Ok(Vec::new())
     }
     /// Returns the task-scoped volumes of this instance, as a map from volume name to task id.
     async fn task_volumes(&self) -> Result<BTreeMap<String, String>, Error>;

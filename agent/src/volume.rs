@@ -8,6 +8,7 @@ pub mod registry;
 pub mod tool;
 pub(crate) mod toolbox;
 mod tree;
+pub(crate) mod writers;
 
 /// The attribute that ECS requires for `configuredAtLaunch` volumes.
 pub const LAUNCH_CAPABILITY: &str = "ecs.capability.storage.ebs-task-volume-attach";

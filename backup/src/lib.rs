@@ -1,1 +1,23 @@
-//! Backups in restic's repository format.
+//! Copies data: into and out of repositories in restic's format, and from one host to another. See ADR 70.
+//!
+//! Everything here blocks, and opens no connection. Controllers use [`repository`]. The volume tool of a host uses
+//! [`volume`] and [`transfer`], and talks [`protocol`] on its standard streams.
+#![forbid(unsafe_code)]
+
+mod archive;
+mod backend;
+mod blocks;
+mod capture;
+mod entry;
+pub mod protocol;
+pub mod repository;
+mod spool;
+pub mod transfer;
+mod unpack;
+pub mod volume;
+
+pub use entry::STAGING;
+pub use unpack::SINGLE_FILE;
+
+#[cfg(test)]
+mod tests;

@@ -29,6 +29,9 @@ async function volumes() {
   return (await Promise.all((await clusters()).map(of))).flat();
 }
 
+const Backup = ({ of }) => html`${of.latest ? html`<${Age} of=${of.latest.createdAt} />` : 'none'}${' '}
+  ${!['OK', 'NONE'].includes(of.status) && html`<${Status} of=${of.status} title=${of.error || of.verifyError} />`}`;
+
 export const Volumes = () => html`<${List} title="Volumes" load=${volumes} id=${row => `${row.cluster}/${row.name}`} commands=${['berth volume list']}
   empty="No persistent volumes. A volume is created when the first task that mounts it starts." columns=${[
   { name: 'Volume', by: row => row.name, cell: row => row.name },
@@ -36,6 +39,7 @@ export const Volumes = () => html`<${List} title="Volumes" load=${volumes} id=${
   { name: 'Cluster', by: row => row.cluster, cell: row => row.cluster },
   { name: 'Host', by: row => row.hostName ?? '', cell: row => row.hostName || '–' },
   { name: 'Services', cell: row => row.services?.join(', ') || '–' },
+  { name: 'Backup', cell: ({ backup }) => backup ? html`<${Backup} of=${backup} />` : '–' },
   { name: 'Last operation', cell: ({ operation: last }) => last ? `${last.type} ${last.status} ${last.message ?? ''}` : '–' },
 ]} />`;
 

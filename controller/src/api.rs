@@ -38,7 +38,7 @@ pub mod edge;
 pub(crate) mod error;
 mod expiring;
 pub(crate) mod handlers;
-mod keyed_lock;
+pub(crate) mod keyed_lock;
 pub mod lengths;
 mod metrics;
 mod reflection;

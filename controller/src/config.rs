@@ -171,7 +171,7 @@ pub struct Args {
     blob: blobs::Args,
     #[command(flatten)]
     smtp: crate::mail::Args,
-    /// Log filter, in RUST_LOG syntax [default: info,openraft=off,fjall=warn,lsm_tree=warn].
+    /// Log filter, in RUST_LOG syntax [default: info,openraft=off,fjall=warn,lsm_tree=warn,rustic_core=off].
     #[arg(long, env = "BERTH_LOG", value_name = "FILTER")]
     log: Option<String>,
     /// Log in JSON, one object per line.
@@ -373,7 +373,7 @@ impl Default for Config {
             drivers: None,
             // openraft logs every retry, so it is turned off. `raft::peers` and `raft::leadership` log the important
             // events instead.
-            log: "info,openraft=off,fjall=warn,lsm_tree=warn".into(),
+            log: "info,openraft=off,fjall=warn,lsm_tree=warn,rustic_core=off".into(),
             log_json: false,
             otlp_endpoint: None,
             blob: blobs::Config::default(),

@@ -43,5 +43,6 @@ pub mod web;
 mod wiring;
 
 pub use job::BeforeRound;
+pub use services::backup::rebuild;
 pub use start::{Environment, Error, run};
 pub use threads::Threads;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use berth_controller::config::{Args, Config, Intent};
 use berth_controller::raft::Storage;
-use berth_controller::{Environment, Threads, run};
+use berth_controller::{Environment, Threads, rebuild, run};
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::files;
@@ -30,6 +30,13 @@ fn main() -> ExitCode {
 }
 
 fn start() -> anyhow::Result<ExitCode> {
+    if let [command, directory] = &std::env::args_os().skip(1).collect::<Vec<_>>()[..]
+        && command == rebuild::COMMAND
+    {
+        let fetched = rebuild::fetch(std::io::stdin(), directory.as_ref());
+        print(&tokio::runtime::Runtime::new()?.block_on(fetched)?);
+        return Ok(ExitCode::SUCCESS);
+    }
     let config = match Args::parse().resolve()? {
         Intent::Run(config) => config,
         Intent::Checked => return Ok(ExitCode::SUCCESS),

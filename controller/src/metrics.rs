@@ -13,6 +13,7 @@ use crate::session::Sessions;
 use crate::session::registry::Registry as LiveSessions;
 use crate::store::logs::Disk;
 
+mod backups;
 pub(crate) mod reconcilers;
 
 /// Computes the gauges from the current view on each scrape.
@@ -91,7 +92,7 @@ impl Collector for StateCollector {
             let gauge = ConstGauge::new(value);
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
-        Ok(())
+        backups::encode(&view, &mut encoder)
     }
 }
 

@@ -15,6 +15,7 @@ mod admin;
 mod application_autoscaling;
 mod audit;
 mod autoscaling;
+pub(crate) mod backup;
 mod capacity;
 mod cloudformation;
 mod cloudtrail;
@@ -54,6 +55,7 @@ pub(crate) static ALL: &[&Definition] = &[
     &admin::definition::SERVICE,
     &acm::definition::SERVICE,
     &audit::definition::SERVICE,
+    &backup::definition::SERVICE,
     &capacity::definition::SERVICE,
     &cloudformation::definition::SERVICE,
     &cloudtrail::definition::SERVICE,

@@ -1,8 +1,10 @@
 //! Data that is stored on the controllers' disks, outside the Raft log.
 
 pub(crate) mod audit;
+pub(crate) mod backups;
 pub mod blobs;
 pub(crate) mod copies;
 mod epoch;
 pub mod logs;
 pub mod metrics;
+mod s3_client;

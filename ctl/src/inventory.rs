@@ -23,6 +23,8 @@ pub(crate) struct Inventory {
     pub(crate) bootstrapped: bool,
     /// Whether strict mode was turned on and the shared keys off. It is done once, so that later choices last.
     pub(crate) secured: bool,
+    /// Whether a run with `--restore` has begun and not ended. The first controller must then not start empty.
+    pub(crate) restoring: bool,
     pub(crate) private_network: Option<String>,
     pub(crate) ssh: SshOptions,
     pub(crate) hosts: Vec<Entry>,

@@ -3,6 +3,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod alarm;
+pub(crate) mod backup;
 pub(crate) mod capacity;
 pub(crate) mod chart;
 pub(crate) mod cluster;

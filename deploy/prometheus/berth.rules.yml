@@ -86,3 +86,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The tasks of {{ $labels.ClusterName }}/{{ $labels.ServiceName }} use {{ $value | printf "%.0f" }} % of their CPU.
+      - alert: BerthBackupIsOld
+        expr: |
+          time() - max by (repository) (berth_backup_last_success_timestamp_seconds)
+            > 2 * max by (repository) (berth_backup_interval_seconds)
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.repository }} has no recent backup. `berth backup list` shows why."
+      - alert: BerthBackupFails
+        expr: max by (repository) (berth_backup_failed) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup of {{ $labels.repository }} or its verification fails. `berth backup list` shows why.

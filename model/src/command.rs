@@ -239,6 +239,8 @@ pub enum Command {
     Daemon(Box<crate::ecs::daemon::Command>),
     /// Changes hosted zones.
     Route53(Box<crate::route53::Command>),
+    /// Changes the settings or the status of scheduled backups.
+    Backup(Box<crate::backup::Command>),
     /// Changes a CloudFormation stack.
     Stack(Box<crate::cloudformation::Command>),
     /// Changes VPCs and their resources.
@@ -273,6 +275,12 @@ pub struct Bootstrap {
     pub initial_addressing: Option<InitialAddressing>,
 }
 
+impl From<crate::backup::Command> for Command {
+    fn from(command: crate::backup::Command) -> Self {
+        Self::Backup(Box::new(command))
+    }
+}
+
 impl From<crate::autoscaling::Command> for Command {
     fn from(command: crate::autoscaling::Command) -> Self {
         Self::Asg(Box::new(command))
@@ -300,6 +308,7 @@ impl Command {
                 | Self::NoteKeyUse(_)
                 | Self::Iam(_)
                 | Self::Route53(_)
+                | Self::Backup(_)
                 | Self::RaiseLevel(_)
                 | Self::ResetTime(_)
                 | Self::Access(_)

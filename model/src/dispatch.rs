@@ -168,6 +168,7 @@ impl Context<'_> {
             | Command::DeleteIdentityProvider(_)
             | Command::S3(_)
             | Command::Route53(_)
+            | Command::Backup(_)
             | Command::Access(_)
             | Command::ResetTime(_)
             | Command::RaiseLevel(_) => Err(not_regional()),
@@ -210,6 +211,7 @@ impl Context<'_, Installation> {
             Command::Host(command) => crate::host::apply::apply(self, command),
             Command::S3(command) => crate::s3::apply::apply(self, command),
             Command::Route53(command) => crate::route53::apply::apply(self, command),
+            Command::Backup(command) => crate::backup::apply::apply(self, command),
             Command::Access(command) => crate::access::apply::apply(self, command),
             Command::RaiseLevel(level) => self.raise_level(*level),
             // Nothing to do here: `time::advance`, which runs after every command, resets the time.

@@ -153,6 +153,8 @@ pub enum SealedRecord {
     Certificate(String),
     /// The key of the private CA.
     PrivateCa,
+    /// The passphrase and the credentials of the backup store.
+    BackupPlan,
     /// The data key of an S3 object, by bucket and key.
     Object(String, String),
     /// The data key of a multipart upload, by bucket and id.

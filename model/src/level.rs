@@ -142,6 +142,11 @@ impl Command {
             Self::Access(_) => crate::access::LEVEL,
             Self::SetInstanceHealth(..) => 12,
             Self::SetInstanceFaults(..) => 19,
+            Self::Backup(_) => crate::backup::LEVEL,
+            Self::Volume(command) if command.action.needs_backups() => crate::backup::LEVEL,
+            Self::RegisterTaskDefinition(new) if crate::volume::label::are_in(&new.definition) => {
+                crate::backup::LEVEL
+            }
             Self::Volume(_) => 12,
             Self::Host(_) => 13,
             Self::Stack(_) => crate::cloudformation::LEVEL,

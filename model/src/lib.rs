@@ -19,6 +19,7 @@ pub mod acm;
 pub mod application_autoscaling;
 pub mod apply;
 pub mod autoscaling;
+pub mod backup;
 pub mod blob;
 pub mod change;
 pub mod cloudformation;

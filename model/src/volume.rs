@@ -14,6 +14,7 @@ use crate::core::id::{ClusterName, InstanceId, Revision, ServiceName};
 use crate::core::time::Timestamp;
 
 pub(crate) mod apply;
+pub mod label;
 pub mod limits;
 pub mod obstacle;
 pub mod validate;
@@ -21,6 +22,9 @@ pub mod view;
 
 /// The capability attribute of container instances whose agents support persistent volumes.
 pub const CAPABILITY: &str = "berth.capability.persistent-volumes";
+
+/// The capability attribute of container instances whose agents can back up to a repository, and copy a volume in use.
+pub const BACKUP_CAPABILITY: &str = "berth.capability.backups";
 
 /// A persistent volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +50,9 @@ pub struct Volume {
     pub created_at: Timestamp,
     /// The operation in progress, or the most recent one.
     pub operation: Option<Operation>,
+    /// The backup interval that a label has chosen, and the service or task definition family that has the label.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_interval: Option<(label::Interval, String)>,
 }
 
 /// The storage that holds a volume's data on its host.
@@ -81,8 +88,8 @@ pub struct Attachment {
     pub must_exist: bool,
 }
 
-/// A move, backup, restore or deletion of a volume, during which no task may use it. Volumes that move together have
-/// the same operation id.
+/// A move, backup, restore or deletion of a volume, during which no task may use it, except in [`Phase::Preparing`].
+/// Volumes that move together have the same operation id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     /// A random id that identifies the operation.
@@ -104,6 +111,27 @@ pub struct Operation {
     pub message: String,
     /// When the operation's last step was recorded.
     pub updated_at: Timestamp,
+    #[serde(default, skip_serializing_if = "Method::is_archive")]
+    pub method: Method,
+}
+
+/// How an operation gets its data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Method {
+    /// From one tar archive.
+    #[default]
+    Archive,
+    /// A move that copies while the tasks run.
+    Live,
+    /// From the backup that an operator chose.
+    Backup {
+        /// The volume whose backup it is.
+        of: String,
+        id: String,
+        discards_current: bool,
+    },
+    /// From the newest backup, because the volume's host is lost.
+    Recovery,
 }
 
 /// The type of a volume operation.
@@ -122,6 +150,8 @@ pub enum Kind {
 /// The phases of a volume operation, in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Phase {
+    /// The data is being copied while the tasks still run.
+    Preparing,
     /// The tasks that use the volume are stopping.
     Stopping,
     /// All tasks were observed to stop, and the data is being copied.
@@ -155,7 +185,8 @@ pub struct Command {
 /// The change that a [`Command`] makes to its volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// Starts an operation, and stops the tasks that use the volumes.
+    /// Starts an operation, and stops the tasks that use the volumes unless it is a live move. A restore from a backup
+    /// creates the volume if it does not exist.
     Begin {
         /// The id of the new operation. See [`Operation::id`].
         id: u64,
@@ -164,6 +195,8 @@ pub enum Action {
         from: Option<InstanceId>,
         /// The instance that will hold the volume if the operation succeeds.
         to: InstanceId,
+        #[serde(default, skip_serializing_if = "Method::is_archive")]
+        method: Method,
     },
     /// Records a step of the operation with this id.
     Advance(u64, Step),
@@ -188,6 +221,10 @@ pub enum Action {
 pub enum Step {
     /// Records the progress of an operation that is still running.
     Heartbeat(Progress),
+    /// Stops the tasks, for the last changes of a live move.
+    Stop,
+    /// Records the data that a restore has replaced as a volume of this name.
+    Keep(String),
     /// Starts or restarts copying the data.
     Copy,
     /// Records that the copy was verified against this checksum.
@@ -218,6 +255,28 @@ impl Volume {
     /// for its last operation.
     pub fn is_older_than(&self, epoch: Revision) -> bool {
         self.epoch < epoch && self.operation.as_ref().is_none_or(|operation| operation.epoch < epoch)
+    }
+}
+
+// === impl Method ===
+
+impl Method {
+    pub const fn is_archive(&self) -> bool {
+        matches!(self, Self::Archive)
+    }
+
+    pub const fn reads_repository(&self) -> bool {
+        matches!(self, Self::Backup { .. } | Self::Recovery)
+    }
+}
+
+// === impl Action ===
+
+impl Action {
+    /// Whether the action needs the feature level of backups.
+    pub(crate) const fn needs_backups(&self) -> bool {
+        matches!(self, Self::Begin { method, .. } if !method.is_archive())
+            || matches!(self, Self::Advance(_, Step::Stop | Step::Keep(_)))
     }
 }
 
@@ -314,6 +373,7 @@ impl Phase {
     /// Returns the phase's name in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
+            Self::Preparing => "PREPARING",
             Self::Stopping => "STOPPING",
             Self::Copying => "COPYING",
             Self::Verified => "VERIFIED",

@@ -144,6 +144,11 @@ impl ClusterIdentity {
         file::read("controller", path)
     }
 
+    /// Returns the content of the controllers' file.
+    pub fn encode(&self) -> Vec<u8> {
+        file::encode("controller", self)
+    }
+
     /// Writes all identity files into `directory`, creating it if it is missing.
     ///
     /// If the directory already holds an identity, that identity is retained and returned, and the other files are

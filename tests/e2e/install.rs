@@ -6,6 +6,7 @@
 mod changes;
 mod earlier;
 mod hosts;
+mod restore;
 mod shop;
 
 use std::time::Duration;

@@ -6,6 +6,7 @@
 
 mod agents;
 mod audit;
+mod backups;
 mod blobs;
 mod blue_green;
 mod build;

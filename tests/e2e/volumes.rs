@@ -55,20 +55,20 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     )
     .await;
     until("the copy begins", SOON, async || {
-        ensure!(describe(&fleet, "rows").await?["operation"]["status"] != "STOPPING");
+        let status = describe(&fleet, "rows").await?["operation"]["status"].take();
+        ensure!(status != "PREPARING" && status != "STOPPING");
         Ok(())
     })
     .await;
     fleet.kill(leader);
     fleet.start(leader).await;
-    assert_eq!(shell(&fleet, LIST).await, (second, content.clone()));
-    // The task starts while the volume move is still cleaning up, so wait for the move to end.
     until("the move ends", SOON, async || {
         let volume = describe(&fleet, "rows").await?;
         ensure!(volume["operation"]["status"] == "SUCCEEDED", "{volume}");
         Ok(())
     })
     .await;
+    assert_eq!(shell(&fleet, LIST).await, (second, content.clone()));
     assert_eq!(describe(&fleet, "rows").await.unwrap()["operation"]["checksum"].as_str().unwrap().len(), 64);
     assert!(fleet.engine(first).docker(&["volume", "inspect", "rows"]).is_err(), "the old copy is removed");
     fleet.berth(&["instance", "activate", &ids[first]]).await.unwrap();
@@ -198,7 +198,7 @@ fn with_wrong_tree_digest(backup: &[u8]) -> Vec<u8> {
 }
 
 /// Registers the task definition `db`, which mounts each volume at a path named after the volume.
-async fn register(fleet: &Fleet, volumes: Value, labels: Value) {
+pub(super) async fn register(fleet: &Fleet, volumes: Value, labels: Value) {
     let names = volumes.as_array().into_iter().flatten().filter_map(|volume| volume["name"].as_str());
     let mounts: Vec<_> =
         names.map(|name| json!({"sourceVolume": name, "containerPath": format!("/{name}")})).collect();
@@ -207,25 +207,25 @@ async fn register(fleet: &Fleet, volumes: Value, labels: Value) {
     send(fleet, &["task-definition", "register", "-f", "-"], definition).await;
 }
 
-async fn send(fleet: &Fleet, arguments: &[&str], request: Value) {
+pub(super) async fn send(fleet: &Fleet, arguments: &[&str], request: Value) {
     let output = fleet.berth_piped(arguments, request.to_string().as_bytes()).await.expect("berth runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// Waits for the task of `db` to run, and runs a script in it. Returns the number of the task's agent and the script's
 /// output.
-async fn shell(fleet: &Fleet, script: &str) -> (usize, String) {
+pub(super) async fn shell(fleet: &Fleet, script: &str) -> (usize, String) {
     let task = until("db runs", LATER, async || fleet.running("db", 1).await).await.remove(0);
     let agent = fleet.agent_of(&task).expect("the task is on a known host");
     let output = fleet.engine(agent).docker(&["exec", task.containers[0].runtime_id(), "sh", "-c", script]);
     (agent, output.expect("the script succeeds"))
 }
 
-async fn describe(fleet: &Fleet, name: &str) -> Result<Value> {
+pub(super) async fn describe(fleet: &Fleet, name: &str) -> Result<Value> {
     Ok(fleet.berth_json(&["volume", "describe", name]).await?["volumes"][0].take())
 }
 
-async fn wait_for_output(fleet: &Fleet, arguments: &[&str], text: &str) {
+pub(super) async fn wait_for_output(fleet: &Fleet, arguments: &[&str], text: &str) {
     until(text, LATER, async || {
         let output = fleet.berth(arguments).await?;
         ensure!(output.contains(text), "{output}");
@@ -234,7 +234,7 @@ async fn wait_for_output(fleet: &Fleet, arguments: &[&str], text: &str) {
     .await;
 }
 
-async fn assert_fails(fleet: &Fleet, arguments: &[&str], text: &str) {
+pub(super) async fn assert_fails(fleet: &Fleet, arguments: &[&str], text: &str) {
     let error = format!("{:#}", fleet.berth(arguments).await.expect_err(text));
     assert!(error.contains(text), "{error}");
 }

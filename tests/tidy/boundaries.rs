@@ -8,18 +8,27 @@ use super::files::{SourceFile, root, rust};
 use super::paths::{PathUse, used_paths};
 
 /// The workspace crates that each crate may depend on. Every crate of the workspace must be listed here.
-pub(crate) const WORKSPACE: [(&str, &[&str]); 12] = [
+pub(crate) const WORKSPACE: [(&str, &[&str]); 13] = [
     ("proto", &[]),
     ("model", &["berth-proto", "berth-yaml"]),
     ("process", &[]),
     ("driver", &["berth-process"]),
     ("yaml", &[]),
+    ("backup", &[]),
     ("stack", &["berth-yaml"]),
     (
         "controller",
-        &["berth-driver", "berth-model", "berth-process", "berth-proto", "berth-stack", "berth-yaml"],
+        &[
+            "berth-backup",
+            "berth-driver",
+            "berth-model",
+            "berth-process",
+            "berth-proto",
+            "berth-stack",
+            "berth-yaml",
+        ],
     ),
-    ("agent", &["berth-model", "berth-process", "berth-proto"]),
+    ("agent", &["berth-backup", "berth-model", "berth-process", "berth-proto"]),
     ("proxy", &["berth-process", "berth-proto"]),
     ("ctl", &["berth-driver", "berth-process", "berth-proto", "berth-yaml"]),
     (

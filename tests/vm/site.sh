@@ -4,6 +4,7 @@
 #   site.sh FOLDER serve DISK ID PROGRAMS   is the network. Every machine ends with this process
 #   site.sh FOLDER on NAME...               boots machines, with the disk that they had, and waits for their services
 #   site.sh FOLDER off NAME...              cuts their power
+#   site.sh FOLDER wipe NAME...             cuts their power, and discards their disks
 #   site.sh FOLDER nat NAME                 puts a machine behind a router that forwards only SSH, from its next boot
 #   site.sh FOLDER public NAME...           adds a link in 203.0.113.0/24 with the default route, until the next power cut
 #   site.sh FOLDER run NAME LINE            runs a shell line: as root on a host, and as the operator on the client
@@ -210,7 +211,7 @@ serve)
     echo $$ >"$FOLDER/pid"
     exec unshare --net --mount --propagation private --pid --fork --kill-child --mount-proc "$0" "$FOLDER" inside-serve "${@:3}"
     ;;
-on | off | public | run | journal) enter_site "${@:2}" ;;
+on | off | wipe | public | run | journal) enter_site "${@:2}" ;;
 nat) mkdir -p "$FOLDER/$3" && touch "$FOLDER/$3/nat" ;;
 load) load "${@:3}" ;;
 inside-serve) serve "${@:3}" ;;
@@ -219,8 +220,12 @@ inside-on)
     for name in "${@:3}"; do await "$name"; done
     ;;
 inside-off) power_off "${@:3}" ;;
+inside-wipe)
+    power_off "${@:3}"
+    for name in "${@:3}"; do rm -rf --one-file-system "${FOLDER:?}/$name"; done
+    ;;
 inside-public) for name in "${@:3}"; do plug_public "$name"; done ;;
 inside-run) run "$3" "$4" ;;
 inside-journal) journal "$3" ;;
-*) sed -n '2,14p' "$0"; exit 2 ;;
+*) sed -n '2,15p' "$0"; exit 2 ;;
 esac

@@ -1,4 +1,4 @@
-//! Serves a controller's requests to probe, export, import and remove a persistent volume.
+//! Serves a controller's requests to probe, copy, back up, restore and remove a persistent volume.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -21,6 +21,10 @@ use crate::runtime::{self, Runtime, Status};
 use crate::volume::registry::{Registry, State};
 use crate::volume::tool::EMPTY;
 use crate::volume::toolbox::{self, IfMissing, Toolbox};
+use crate::volume::writers;
+
+mod import;
+mod pause;
 
 /// A simulated host's response to a storage probe. All simulated hosts share one storage, so moving a volume copies
 /// nothing.
@@ -28,6 +32,9 @@ const SIMULATED_STORAGE: &str = "simulated 0";
 /// The interval between attempts to remove the leftovers of failed imports, and the timeout of each attempt.
 const SWEEP_PERIOD: Duration = Duration::from_secs(15);
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a request waits for another one on the same volume, such as a backup that is being cancelled for it.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(20);
+const BUSY_POLL: Duration = Duration::from_millis(100);
 
 /// Gives exec streams access to the persistent volumes of this host.
 #[derive(Clone)]
@@ -37,6 +44,10 @@ pub struct Volumes {
     registry: Registry,
     /// The volume sources (host paths or Docker volume names) that requests are currently using.
     busy: Arc<Mutex<BTreeSet<String>>>,
+    /// The containers that are paused for a backup. It is locked throughout a pause, so that pauses do not overlap.
+    paused: Arc<tokio::sync::Mutex<Vec<String>>>,
+    /// Cancelled when the agent shuts down, to end a pause.
+    stopping: CancellationToken,
 }
 
 // === impl Volumes ===
@@ -44,11 +55,18 @@ pub struct Volumes {
 impl Volumes {
     #[must_use]
     pub fn new(runtime: Arc<dyn Runtime>, pauses: Arc<PauseContainers>, registry: Registry) -> Self {
-        Self { runtime, pauses, registry, busy: Arc::default() }
+        Self {
+            runtime,
+            pauses,
+            registry,
+            busy: Arc::default(),
+            paused: Arc::default(),
+            stopping: CancellationToken::new(),
+        }
     }
 
     /// Periodically removes the Docker volumes of imports that were interrupted by a crash, a full disk or a Docker
-    /// failure. Runs until shutdown.
+    /// failure, and resumes containers that could not be resumed before. Runs until shutdown.
     pub async fn sweep(self, token: CancellationToken) -> Result<(), Infallible> {
         let sweeps = async {
             loop {
@@ -58,10 +76,14 @@ impl Volumes {
                         self.release(&source).await;
                     }
                 }
+                self.resume(&mut *self.paused.lock().await).await;
                 tokio::time::sleep(SWEEP_PERIOD).await;
             }
         };
-        token.run_until_cancelled(sweeps).await.unwrap_or(Ok(()))
+        let ended = token.run_until_cancelled(sweeps).await.unwrap_or(Ok(()));
+        self.stopping.cancel();
+        self.resume(&mut *self.paused.lock().await).await;
+        ended
     }
 
     pub(super) async fn serve(
@@ -72,10 +94,20 @@ impl Volumes {
     ) -> StreamResult {
         let volume = access.volume.clone().unwrap_or_default();
         let source = Source::from_message(&volume).ok_or_else(|| failed("the volume has no source"))?;
-        if !self.busy.lock().insert(source.as_str().to_owned()) {
-            return Err(failed("another request is still using the volume"));
+        let action = Box::pin(self.run_action(access, (&volume, &source), inputs, output_sender));
+        // These change nothing, and run beside a backup or a move.
+        if matches!(access.action(), Action::Probe | Action::ExportLive | Action::Pause | Action::CheckIdle) {
+            return action.await;
         }
-        let ended = self.run_action(access.action(), (&volume, &source), inputs, output_sender).await;
+        let taken = async {
+            while !self.busy.lock().insert(source.as_str().to_owned()) {
+                tokio::time::sleep(BUSY_POLL).await;
+            }
+        };
+        timeout(BUSY_TIMEOUT, taken)
+            .await
+            .map_err(|_| failed("another request is still using the volume"))?;
+        let ended = action.await;
         self.release(&source).await;
         ended
     }
@@ -101,20 +133,10 @@ impl Volumes {
         let (runtime, name) = (&*self.runtime, source.as_str());
         toolbox::remove_of(runtime, source).await?;
         if runtime.has_volume(name).await? {
-            let toolbox = Toolbox::start(runtime, &self.pauses, source, IfMissing::Create).await?;
-            let options = ExecOptions { command: toolbox.command("abandon"), ..ExecOptions::default() };
-            let mut streams = runtime.exec(&toolbox.runtime_id, &options).await?;
-            let mut printed = Vec::new();
-            while let Some(Ok((_, bytes))) = streams.output.next().await {
-                printed.extend_from_slice(&bytes);
-            }
-            let code = command::exit_code(runtime, &streams.id).await;
+            let toolbox = Toolbox::start(runtime, &self.pauses, source, IfMissing::Create, None).await?;
+            let is_empty = self.is_empty(&toolbox, "abandon").await;
             toolbox.remove(runtime).await;
-            let printed = String::from_utf8_lossy(&printed);
-            if code != Ok(0) || printed.trim().is_empty() {
-                return Err(failed(format!("the volume tool failed: {}", printed.trim())));
-            }
-            if printed.trim() == EMPTY {
+            if is_empty? {
                 runtime.remove_volume(name).await?;
                 if runtime.has_volume(name).await? {
                     return Err(failed("a container still refers to it"));
@@ -126,11 +148,12 @@ impl Volumes {
 
     async fn run_action(
         &self,
-        action: Action,
+        access: &wire::VolumeAccess,
         (volume, source): (&wire::PersistentVolume, &Source),
         inputs: &mut Inputs,
         output_sender: &OutputSender,
     ) -> StreamResult {
+        let action = access.action();
         let (tool, missing) = match action {
             Action::Unspecified => return Err(failed("the agent is too old for this request")),
             Action::Adopt => return self.mark(volume, State::Imported).await,
@@ -143,73 +166,51 @@ impl Volumes {
                     .map(|()| 0);
             }
             _ if self.runtime.is_simulated() => return Err(failed("a simulated instance has no files")),
-            Action::Probe => ("probe", IfMissing::Fail),
-            Action::Export => ("export", IfMissing::Fail),
-            Action::ExportLive => ("export-live", IfMissing::Fail),
-            Action::Import if !self.registry.is_disposable(volume).await.map_err(failed)? => {
-                ("import", IfMissing::Create)
+            Action::Pause => return self.pause(access, inputs, output_sender).await,
+            Action::CheckIdle => return self.check_idle(volume).await,
+            Action::Import | Action::Replace | Action::Restore | Action::Receive => {
+                return Box::pin(self.import(access, (volume, source), inputs, output_sender)).await;
             }
-            Action::Import | Action::Replace => ("replace", IfMissing::Create),
+            Action::Probe => ("probe", IfMissing::Fail),
+            Action::Export => self.check_idle(volume).await.map(|_| ("export", IfMissing::Fail))?,
+            Action::ExportLive => ("export-live", IfMissing::Fail),
+            Action::Send => ("send", IfMissing::Fail),
+            Action::BackUp => ("back-up", IfMissing::FailButWrite),
         };
-        if matches!(action, Action::Export | Action::ExportLive) {
+        if action != Action::Probe {
             self.registry.check(volume).await.map_err(failed)?;
         }
-        let needs_quiet = !matches!(action, Action::Probe | Action::ExportLive);
-        if needs_quiet && self.containers(volume).await?.iter().any(|it| it.status == Status::Running) {
-            return Err(failed("a container is still using the volume"));
-        }
         let runtime = &*self.runtime;
-        if let (IfMissing::Create, Source::Docker(name)) = (missing, source)
-            && !runtime.has_volume(name).await?
-        {
-            self.mark(volume, State::Staged).await?;
-        }
-        let toolbox = match Toolbox::start(runtime, &self.pauses, source, missing).await {
+        let toolbox = match Toolbox::start(runtime, &self.pauses, source, missing, None).await {
             Err(runtime::Error::NotFound(_)) if action == Action::Probe => return Ok(0),
             toolbox => toolbox?,
         };
         let wanted = wire::Command { arguments: toolbox.command(tool), ..wire::Command::default() };
-        let mut ended = command::run(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender).await;
-        if missing == IfMissing::Create {
-            if ended == Ok(0) {
-                ended = self.commit(volume, &toolbox, output_sender).await;
-            }
-            if ended != Ok(0) {
-                // Ignore a failure to discard the failed import's partly unpacked files, because the next import
-                // removes them.
-                let _ = self.run_to_end(&toolbox, "discard", output_sender).await;
-            }
-        }
+        let ended = command::run(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender).await;
         toolbox.remove(runtime).await;
         ended
     }
 
-    async fn commit(
-        &self,
-        volume: &wire::PersistentVolume,
-        toolbox: &Toolbox,
-        output_sender: &OutputSender,
-    ) -> StreamResult {
-        self.mark(volume, State::Incomplete).await?;
-        match self.run_to_end(toolbox, "commit", output_sender).await? {
-            0 => self.mark(volume, State::Imported).await,
-            code => Ok(code),
+    async fn check_idle(&self, volume: &wire::PersistentVolume) -> StreamResult {
+        if self.containers(volume).await?.iter().any(|it| it.status == Status::Running) {
+            return Err(failed("a container is still using the volume"));
         }
+        writers::check_no_strangers(&self.runtime.writers().await?, volume).map(|()| 0).map_err(failed)
     }
 
-    /// Runs a volume tool action to completion, even if the controller disconnects.
-    async fn run_to_end(
-        &self,
-        toolbox: &Toolbox,
-        action: &str,
-        output_sender: &OutputSender,
-    ) -> StreamResult {
+    /// Runs an action of the volume tool that prints whether the volume is empty.
+    async fn is_empty(&self, toolbox: &Toolbox, action: &str) -> Result<bool, StreamError> {
         let options = ExecOptions { command: toolbox.command(action), ..ExecOptions::default() };
-        let mut streams = self.runtime.exec(&toolbox.runtime_id, &options).await?;
+        let (mut streams, mut printed) =
+            (self.runtime.exec(&toolbox.runtime_id, &options).await?, Vec::new());
         while let Some(Ok((_, bytes))) = streams.output.next().await {
-            let _ = output_sender.send_bytes(wire::LogSource::Stderr, bytes.to_vec()).await;
+            printed.extend_from_slice(&bytes);
         }
-        command::exit_code(&*self.runtime, &streams.id).await
+        let printed = String::from_utf8_lossy(&printed);
+        if command::exit_code(&*self.runtime, &streams.id).await != Ok(0) || printed.trim().is_empty() {
+            return Err(failed(format!("the volume tool failed: {}", printed.trim())));
+        }
+        Ok(printed.trim() == EMPTY)
     }
 
     async fn remove(&self, volume: &wire::PersistentVolume, source: &Source) -> StreamResult {

@@ -283,6 +283,10 @@ impl Runtime for Docker {
         volume::exists(&self.client().await?, name).await
     }
 
+    async fn writers(&self) -> Result<Vec<super::Writer>, Error> {
+        volume::writers(&self.client().await?, &self.instance_id).await
+    }
+
     async fn task_volumes(&self) -> Result<BTreeMap<String, String>, Error> {
         volume::of_tasks(&self.client().await?, self.instance_filter()).await
     }

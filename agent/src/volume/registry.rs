@@ -91,6 +91,20 @@ impl Registry {
         .await
     }
 
+    /// Returns the epoch and the state of this host's copy of the volume, if no other volume has the same source.
+    pub async fn copy_of(&self, volume: &PersistentVolume) -> io::Result<Option<(u64, State)>> {
+        let (source, name) = (Source::from_message(volume), volume.name.clone());
+        self.update(move |entries| {
+            let same =
+                entries.iter().filter(|it| Some(&it.source) == source.as_ref() && it.state != State::Removed);
+            Ok(match same.collect::<Vec<_>>()[..] {
+                [only] if only.name == name => Some((only.epoch, only.state)),
+                _ => None,
+            })
+        })
+        .await
+    }
+
     /// Fails if this host's copy of the volume must not be used, for example because it is outdated.
     pub async fn check(&self, volume: &PersistentVolume) -> io::Result<()> {
         let volume = volume.clone();

@@ -1,27 +1,30 @@
 //! `berth-agent volume ACTION PATH`: reads and writes the files of a volume, inside a helper container (the toolbox).
 //!
-//! GNU tar packs and unpacks. An import is unpacked beside the volume's files and verified there. Only `commit`
+//! GNU tar packs and unpacks archives. An import is unpacked beside the volume's files and verified there. Only `commit`
 //! replaces the volume's files.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use berth_backup::volume::Session;
+use berth_backup::{SINGLE_FILE, STAGING, transfer};
 use berth_process::volume_archive::{self, Trailer};
 
-use super::tree::{self, STAGING};
+use super::tree;
 
 /// The first argument that makes the agent binary run as the volume tool.
 pub const COMMAND: &str = "volume";
-/// The text that the `abandon` action prints if the volume has no files left.
+/// The text that the `abandon` and `occupancy` actions print if the volume has no files.
 pub(crate) const EMPTY: &str = "empty";
-/// The name of the only archive entry when the volume is a single file.
-const SINGLE_FILE: &str = ".berth-file";
+/// Where the `keep` action copies the volume's files.
+pub(crate) const KEPT: &str = "/kept";
 /// How often the volume tool writes an empty line to standard error to show that it is alive.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 
@@ -38,14 +41,24 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         let [action, root] = &arguments[..] else {
             return Err(io::Error::other("usage: volume ACTION PATH"));
         };
-        run_action(&action.to_string_lossy(), Path::new(root), io::stdin().lock(), io::stdout().lock())
+        // The standard library's handles would search binary output for line ends.
+        let input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+        let (output, root) = (File::from(io::stdout().as_fd().try_clone_to_owned()?), Path::new(root));
+        match &*action.to_string_lossy() {
+            "back-up" => Session::accept(input, output)?.back_up(root),
+            "restore-new" if is_occupied(root)? => Err(occupied()),
+            "restore" | "restore-new" => {
+                stage_with(root, |staging| Session::accept(input, output)?.restore(staging))
+            }
+            action => run_action(action, root, input, output),
+        }
     });
     let Err(error) = result else { return ExitCode::SUCCESS };
     let _ = writeln!(io::stderr(), "{error}");
     ExitCode::FAILURE
 }
 
-fn run_action(action: &str, root: &Path, input: impl Read, mut output: impl Write) -> io::Result<()> {
+fn run_action(action: &str, root: &Path, mut input: impl Read, mut output: impl Write) -> io::Result<()> {
     match action {
         "probe" => {
             let (metadata, boot) =
@@ -54,11 +67,13 @@ fn run_action(action: &str, root: &Path, input: impl Read, mut output: impl Writ
         }
         "export" => export(root, Some(tree::digest(root)?), &mut output)?,
         "export-live" => export(root, None, &mut output)?,
-        "import" if root.is_file() || (root.is_dir() && !content(root)?.is_empty()) => {
-            return Err(io::Error::other(
-                "the target instance already has other data in the volume's place; remove it there first",
-            ));
+        "send" => transfer::send(root, &mut input, &mut output)?,
+        "import" | "receive-new" if is_occupied(root)? => return Err(occupied()),
+        "receive" | "receive-new" => {
+            stage_with(root, |staging| transfer::receive(staging, &mut input, &mut output))?
         }
+        "occupancy" => write!(output, "{}", if is_occupied(root)? { "in use" } else { EMPTY })?,
+        "keep" => keep(root, Path::new(KEPT))?,
         "import" | "replace" => write!(output, "{}", stage(root, input)?.checksum())?,
         "commit" => commit(root)?,
         "discard" => remove(&staging(root))?,
@@ -89,26 +104,72 @@ fn export(root: &Path, tree: Option<volume_archive::Digest>, mut output: impl Wr
 }
 
 fn stage(root: &Path, input: impl Read) -> io::Result<Trailer> {
+    stage_with(root, |staging| {
+        let mut tar = tar(&[
+            "--extract",
+            "--same-owner",
+            "--same-permissions",
+            "--ignore-zeros",
+            "--warning=no-timestamp",
+        ]);
+        let mut tar = tar.arg("--directory").arg(staging).stdin(Stdio::piped()).spawn().map_err(no_tar)?;
+        let trailer = volume_archive::verify(input, tar.stdin.take().expect("stdin is piped"));
+        let (status, trailer) = (tar.wait()?, trailer?);
+        if !status.success() {
+            return Err(io::Error::other(format!("tar failed with {status}")));
+        }
+        rustix::fs::syncfs(File::open(staging)?)?;
+        if trailer.tree.is_some() && trailer.tree != Some(tree::digest(&staged(staging)?)?) {
+            return Err(io::Error::other("the unpacked files do not match the checksum of the original"));
+        }
+        Ok(trailer)
+    })
+}
+
+/// Lets `fill` write the volume's new content into an empty staging directory.
+fn stage_with<T>(root: &Path, fill: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     let staging = staging(root);
     remove(&staging)?;
     fs::create_dir(&staging)?;
-    let mut tar =
-        tar(&["--extract", "--same-owner", "--same-permissions", "--ignore-zeros", "--warning=no-timestamp"]);
-    let mut tar = tar.arg("--directory").arg(&staging).stdin(Stdio::piped()).spawn().map_err(no_tar)?;
-    let trailer = volume_archive::verify(input, tar.stdin.take().expect("stdin is piped"));
-    let (status, trailer) = (tar.wait()?, trailer?);
-    if !status.success() {
-        return Err(io::Error::other(format!("tar failed with {status}")));
-    }
-    rustix::fs::syncfs(File::open(&staging)?)?;
-    let staged = staged(&staging)?;
-    if root.exists() && root.is_dir() != staged.is_dir() {
+    let filled = fill(&staging)?;
+    if root.exists() && root.is_dir() != staged(&staging)?.is_dir() {
         return Err(io::Error::other("a directory and a single file cannot replace each other"));
     }
-    if trailer.tree.is_some() && trailer.tree != Some(tree::digest(&staged)?) {
-        return Err(io::Error::other("the unpacked files do not match the checksum of the original"));
+    Ok(filled)
+}
+
+/// Copies the volume's files into the directory `to`.
+fn keep(root: &Path, to: &Path) -> io::Result<()> {
+    /// Few enough names for one command line.
+    const BATCH: usize = 2_000;
+    let metadata = fs::metadata(root)?;
+    for batch in if metadata.is_dir() { content(root)? } else { vec![root.to_owned()] }.chunks(BATCH) {
+        let mut copy = Command::new("cp");
+        if !copy
+            .args(["--archive", "--reflink=auto", "--target-directory"])
+            .arg(to)
+            .args(batch)
+            .status()?
+            .success()
+        {
+            return Err(io::Error::other("the current data could not be kept, so nothing was replaced"));
+        }
     }
-    Ok(trailer)
+    if metadata.is_dir() {
+        chown(to, Some(metadata.uid()), Some(metadata.gid()))?;
+        fs::set_permissions(to, metadata.permissions())?;
+    }
+    Ok(rustix::fs::syncfs(File::open(to)?)?)
+}
+
+fn is_occupied(root: &Path) -> io::Result<bool> {
+    Ok(root.is_file() || (root.is_dir() && !content(root)?.is_empty()))
+}
+
+fn occupied() -> io::Error {
+    io::Error::other(
+        "the target instance already has other data in the volume's place; remove it there first",
+    )
 }
 
 fn commit(root: &Path) -> io::Result<()> {

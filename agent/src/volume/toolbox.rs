@@ -33,12 +33,22 @@ pub(crate) enum IfMissing {
     Create,
     /// Return an error if the volume is missing. Used for read-only actions, so the volume is also mounted read-only.
     Fail,
+    /// Like `Fail`, but the volume is writable, for the unnamed temporary file of a backup.
+    FailButWrite,
 }
 
-/// Removes the volume tool's containers that an earlier agent process left behind.
+/// Removes the volume tool's containers that an earlier agent process left behind, and resumes the containers that it
+/// may have paused for a backup.
 pub(crate) async fn remove_leftovers(runtime: &dyn Runtime) {
     for container in runtime.list().await.unwrap_or_default() {
         if container.labels.contains_key(label::TOOLBOX) {
+            for writer in
+                runtime.writers().await.unwrap_or_default().iter().filter(|it| it.is_own && it.is_paused)
+            {
+                if let Err(error) = runtime.resume(&writer.runtime_id).await {
+                    tracing::warn!(runtime_id = writer.runtime_id, %error, "cannot resume a container");
+                }
+            }
             remove(runtime, &container.runtime_id).await;
         }
     }
@@ -59,13 +69,20 @@ pub(crate) async fn remove_of(runtime: &dyn Runtime, source: &Source) -> Result<
 
 impl Toolbox {
     /// Starts a container for the volume tool. [`Error::NotFound`] means that the volume's source does not exist.
+    /// `kept` is a second Docker volume, for the `keep` action.
     pub(crate) async fn start(
         runtime: &dyn Runtime,
         pause_containers: &PauseContainers,
         source: &Source,
         missing: IfMissing,
+        kept: Option<&str>,
     ) -> Result<Self, Error> {
         let mut launch = launch(pause_containers, source).await?;
+        launch.mounts.extend(kept.map(|name| Mount {
+            source: name.to_owned(),
+            container_path: tool::KEPT.to_owned(),
+            read_only: false,
+        }));
         let mount = |source: &str| Mount {
             source: source.to_owned(),
             container_path: MOUNT_POINT.to_owned(),
@@ -90,7 +107,7 @@ impl Toolbox {
         } else {
             let name = source.as_str();
             if !runtime.has_volume(name).await? {
-                if missing == IfMissing::Fail || matches!(source, Source::Driver(_)) {
+                if missing != IfMissing::Create || matches!(source, Source::Driver(_)) {
                     return Err(Error::NotFound(format!("the Docker volume {name} does not exist")));
                 }
                 runtime.create_volume(&Volume { name: name.to_owned(), ..Volume::default() }).await?;

@@ -10,12 +10,11 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileExt as _, FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use berth_backup::STAGING;
 use berth_process::volume_archive::{self, Digest};
 use ring::digest::{Context, SHA256};
 use rustix::fs::SeekFrom;
 
-/// The directory in a volume where an import is unpacked. It is not part of the volume's content.
-pub(super) const STAGING: &str = ".berth-import";
 const BLOCK_BYTES: u64 = 64 << 10;
 
 /// The digest of a directory or file.
@@ -69,7 +68,11 @@ fn walk(root: &Path, mut visit: impl FnMut(&Path, &Metadata) -> io::Result<()>) 
     let staging = root.join(STAGING);
     let mut pending = vec![root.to_owned()];
     while let Some(path) = pending.pop() {
-        let metadata = fs::symlink_metadata(&path)?;
+        let metadata = match fs::symlink_metadata(&path) {
+            // The size of a volume is estimated while its tasks run.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && path != root => continue,
+            metadata => metadata?,
+        };
         if path == staging || metadata.file_type().is_socket() {
             continue;
         }

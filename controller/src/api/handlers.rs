@@ -265,6 +265,15 @@ impl Shared {
         self.parts.consensus.basis().await.map(|Basis { view, condition }| (view, Some(condition)))
     }
 
+    /// Proposes a command, and returns a state that includes it.
+    pub(crate) async fn commit(&self, command: Command) -> Result<View, Error> {
+        match self.parts.consensus.propose(command).await {
+            Ok((revision, _)) => self.wait_for_revision(revision).await,
+            Err(ProposeError::Rejected(Rejection::Refused(error))) => Err(error.into()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Returns the current wall-clock time.
     pub(crate) fn now(&self) -> Timestamp {
         Timestamp::from_unix_ms(self.parts.clock.unix_ms())

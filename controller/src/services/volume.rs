@@ -22,14 +22,14 @@ use crate::api::error::{Error, IntoStatus as _};
 use crate::api::handlers::{Handlers, RpcResult, ScopedRequest};
 use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
 
-mod access;
+pub(super) mod access;
 pub(super) mod definition;
 mod image;
-mod operation;
-mod permissions;
+pub(super) mod operation;
+pub(super) mod permissions;
 mod render;
 mod search;
-mod worker;
+pub(super) mod worker;
 
 type Stream<T> = BoxStream<'static, Result<T, Status>>;
 
@@ -41,8 +41,11 @@ impl Volumes for Handlers {
         &self,
         request: Request<pb::DescribeVolumesRequest>,
     ) -> RpcResult<pb::VolumesResponse> {
-        self.read(request, |request, view| Ok(render::volumes(validate::describe(request, view)?, view)))
-            .await
+        self.read(request, |request, view| {
+            let (whole, now) = (self.shared().parts.consensus.view(), self.shared().now());
+            Ok(render::with_backups(&validate::describe(request, view)?, view, &whole, now))
+        })
+        .await
     }
 
     async fn move_volume(&self, request: Request<pb::MoveVolumeRequest>) -> RpcResult<pb::VolumesResponse> {

@@ -109,6 +109,7 @@ macro_rules! streams {
 }
 
 mod acm;
+mod backup;
 mod capacity;
 mod cloudformation;
 mod ecr;

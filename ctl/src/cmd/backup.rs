@@ -1,4 +1,4 @@
-//! `berth backup`: saves the cluster state to a file, and inspects backup files.
+//! `berth backup`: saves the state to a file, and inspects such files. `scheduled` has the other subcommands.
 
 use std::fs::{self, File};
 use std::io::{BufReader, Write as _};
@@ -14,22 +14,30 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _, from_status};
 use crate::time::date_time;
 
-/// Back up the cluster state
+mod scheduled;
+pub(crate) mod store;
+
+/// Back up and restore volumes and the whole installation
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-A backup contains the replicated state, including encrypted secrets and access keys, but no container logs,
-metrics or volume data. It contains images and S3 objects only with --images. Back up controller.json too:
-a restore needs it.
+Scheduled backups hold the volumes, state, keys, images, objects and audit trail, in restic's format.
+`berth install --restore URL` rebuilds the installation from them.
 
 Examples:
-  berth backup save berth.backup
-  berth backup save --images berth.backup
-  berth backup inspect berth.backup
+  berth backup enable https://s3.example.com/bucket/berth
+  berth backup list
+  berth backup restore shop_db --at 2h
+  berth backup save --images berth.backup")]
+pub(crate) enum Backup {
+    #[command(flatten)]
+    Scheduled(Box<scheduled::Scheduled>),
+    /// Save the replicated state to a file
+    #[command(after_help = "\
+The file has encrypted secrets and access keys, but no container logs, metrics or volume data. Back up
+controller.json too: a restore needs it.
 
 To restore it, start one controller without data:
   berth-controller ... --restore berth.backup")]
-pub(crate) enum Backup {
-    /// Save a backup of the running cluster
     Save {
         /// Output file; replaced only by a complete backup
         file: PathBuf,
@@ -37,7 +45,7 @@ pub(crate) enum Backup {
         #[arg(long)]
         images: bool,
     },
-    /// Verify a backup and summarise its contents
+    /// Verify a file of `save` and summarise its contents
     Inspect {
         /// The backup
         file: PathBuf,
@@ -62,6 +70,7 @@ struct Report {
 impl Backup {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let report = match &self {
+            Self::Scheduled(command) => return Box::pin(command.run(context)).await,
             Self::Save { file, images } => save(context, file, *images).await?,
             Self::Inspect { file } => inspect(file)?,
         };

@@ -25,6 +25,7 @@ pub(crate) mod package;
 mod plan;
 pub(crate) mod probe;
 mod proof;
+mod restore;
 mod steps;
 
 use address::{Network, Place};
@@ -33,6 +34,7 @@ use host::{Facts, Host, all, each};
 use keys::Keys;
 use package::{Package, PackageOptions};
 use plan::{Plan, Situation};
+use restore::{Restore, RestoreOptions};
 use steps::Work;
 
 /// Install Berth on hosts over SSH, or add hosts
@@ -44,7 +46,8 @@ profile. It uses your ssh and its configuration, as root or with sudo. It is saf
 Examples:
   berth install root@a root@b root@c
   berth install a b c --zone a,b,c --private-network 10.0.0.0/16 --domain apps.example.com
-  berth install root@d --dry-run")]
+  berth install root@d --dry-run
+  berth install a b c --restore https://s3.example.com/bucket/berth --passphrase-file passphrase.txt")]
 pub(crate) struct Install {
     /// The hosts, as ssh takes them
     #[arg(required = true, value_name = "DESTINATION")]
@@ -65,6 +68,8 @@ pub(crate) struct Install {
     /// Print what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    restore: RestoreOptions,
 }
 
 /// Returns the address at which the operator reaches a host's controller: where SSH connects to, because the address
@@ -86,15 +91,20 @@ impl Install {
         let mut inventory = Inventory::load(context)?.unwrap_or_default();
         inventory.ssh = self.ssh.or_stored(&inventory.ssh);
         let packages = self.packages.find()?;
+        let restore = self.restore.read(&inventory)?;
         context.output.note("checking the hosts");
         let (hosts, absent) = Box::pin(self.connect(context, &inventory)).await?;
         let facts: Vec<&Facts> = hosts.iter().map(|host| &host.facts).collect();
-        let keys = Keys::find(context, &selected, &inventory, &hosts)?;
+        let mut keys = Keys::find(context, &selected, &inventory, &hosts)?;
         plan::check(&facts)?;
         let (members, joined) = match selected.profile.as_ref().map(|_| context.connect()).transpose()? {
             Some(session) => Box::pin(ask(&session)).await,
             None => (None, Vec::new()),
         };
+        if restore.is_some() {
+            restore::begin(&hosts, members.is_some(), &mut inventory)?;
+            keys.is_adopted = false;
+        }
         let situation = Situation {
             places: Box::pin(self.places(&hosts, &inventory)).await?,
             zones: facts.iter().enumerate().map(|(index, facts)| self.zone(index, facts)).collect(),
@@ -107,13 +117,15 @@ impl Install {
         let plan = situation.plan()?;
         let work = work(&hosts, &plan, &packages, &joined)?;
         if self.dry_run {
+            restore.iter().for_each(|it| context.output.note(&it.preview()));
             return report(context, &work, &selected.name, || preview(&work, &keys, &selected.name));
         }
         inventory.bootstrapped = situation.bootstrapped;
         inventory.secured |= keys.is_adopted;
         inventory.private_network =
             self.private_network.map(|net| net.to_string()).or(inventory.private_network);
-        Box::pin(apply(context, &work, &plan, (&keys, selected.name.as_str()), inventory)).await?;
+        Box::pin(apply(context, &work, &plan, (&keys, selected.name.as_str()), inventory, restore.as_ref()))
+            .await?;
         let has_domain = plan
             .hosts
             .iter()
@@ -133,7 +145,7 @@ impl Install {
         let others: Vec<&Entry> = inventory
             .hosts
             .iter()
-            .filter(|entry| !hosts.iter().any(|host| is_entry_of(entry, host)))
+            .filter(|entry| !self.restore.is_set() && !hosts.iter().any(|host| is_entry_of(entry, host)))
             .collect();
         let connected =
             each(others.iter().map(|entry| Host::connect(&entry.destination, &inventory.ssh))).await;
@@ -267,6 +279,7 @@ async fn apply(
     plan: &Plan,
     (keys, profile): (&Keys, &str),
     mut inventory: Inventory,
+    restore: Option<&Restore>,
 ) -> Result<(), Failure> {
     let mut endpoints = Vec::new();
     for Work { host, changes, .. } in work {
@@ -284,11 +297,18 @@ async fn apply(
             endpoints.push(endpoint(host, &controller.address).await);
         }
     }
+    if let Some(restore) = restore {
+        // The keys are in the backup, and only the installed programs can read it.
+        Box::pin(steps::prepare(context, work)).await?;
+        Box::pin(restore.fetch(context, work, (keys, profile), &plan.controllers)).await?;
+    }
     // Everything that a later run needs is stored before a host changes.
     inventory.installation = keys.create(context, &plan.controllers)?;
     inventory.store(context)?;
     keys.store_profile(context, profile, endpoints)?;
-    Box::pin(steps::prepare(context, work)).await?;
+    if restore.is_none() {
+        Box::pin(steps::prepare(context, work)).await?;
+    }
     let (session, key_file) = (context.connect()?, keys.controller_file()?);
     Box::pin(steps::start_controllers(context, &session, work, &key_file, &mut inventory)).await?;
     let session = session.for_waits();
@@ -298,7 +318,8 @@ async fn apply(
         inventory.store(context)?;
     }
     let host_ids = Box::pin(steps::join(context, &session, work, &plan.controllers)).await?;
-    Box::pin(proof::run(context, &session, work, &host_ids)).await
+    Box::pin(proof::run(context, &session, work, &host_ids)).await?;
+    if restore.is_some() { Box::pin(restore::finish(context, &session, inventory)).await } else { Ok(()) }
 }
 
 fn report(

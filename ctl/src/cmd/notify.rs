@@ -19,6 +19,8 @@ use crate::wait::POLL;
 
 const NAME: &str = "berth-notifications";
 const TARGET: &str = "topic";
+const BACKUP_EVENTS: [&str; 5] =
+    ["BACKUP_FAILED", "BACKUP_OVERDUE", "VERIFICATION_FAILED", "VOLUME_RECOVERED", "RECOVERY_FAILED"];
 /// How long `berth notify test` waits for a result. It is longer than one delivery attempt can take.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -26,6 +28,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Webhooks get the failed deployments, crash loops, lost hosts and failed scheduled runs of all clusters in the region.
+Those of the home region also get failed and overdue backups, and recoveries.
 
 Examples:
   berth notify add https://chat.example.com/hooks/SECRET
@@ -134,17 +137,34 @@ async fn add(client: &Client, topic: Option<String>, url: String) -> Result<Webh
     webhook(client, subscription.subscription_arn()).await
 }
 
+/// Adds the events of backups to a rule that an earlier version wrote, unless someone has edited it. Returns whether the
+/// rule matches them.
+pub(crate) async fn include_backups(client: &Client) -> Result<bool, Failure> {
+    let rules =
+        client.call(events::ListRulesRequest { name_prefix: text(NAME), ..Default::default() }).await?.rules;
+    let Some(rule) = rules.iter().find(|rule| rule.name() == NAME && rule.state() != "DISABLED") else {
+        return Ok(false);
+    };
+    if serde_json::from_str(rule.event_pattern()).ok() == Some(pattern(&[], &[])) {
+        return put_rule(client, find_topic(client).await?).await.map(|()| true);
+    }
+    Ok(rule.event_pattern().contains(BACKUP_EVENTS[0]))
+}
+
+fn pattern(more_types: &[&str], more_names: &[&str]) -> serde_json::Value {
+    let types = [
+        "ECS Deployment State Change",
+        "ECS Service Action",
+        "ECS Container Instance State Change",
+        "Scheduled Run Failed",
+    ];
+    let names = ["SERVICE_DEPLOYMENT_FAILED", "SERVICE_TASK_START_IMPAIRED", "LOST", "RUN_FAILED"];
+    let (types, names) = ([&types, more_types].concat(), [&names, more_names].concat());
+    json!({"source": ["aws.ecs", "berth"], "detail-type": types, "detail": {"eventName": names}})
+}
+
 async fn put_rule(client: &Client, topic_arn: Option<String>) -> Result<(), Failure> {
-    let pattern = json!({
-        "source": ["aws.ecs", "berth"],
-        "detail-type": [
-            "ECS Deployment State Change",
-            "ECS Service Action",
-            "ECS Container Instance State Change",
-            "Scheduled Run Failed",
-        ],
-        "detail": {"eventName": ["SERVICE_DEPLOYMENT_FAILED", "SERVICE_TASK_START_IMPAIRED", "LOST", "RUN_FAILED"]},
-    });
+    let pattern = pattern(&["Backup State Change"], &BACKUP_EVENTS);
     let rule = events::PutRuleRequest {
         name: text(NAME),
         event_pattern: Some(pattern.to_string()),

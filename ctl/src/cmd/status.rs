@@ -15,7 +15,7 @@ mod tests;
 /// The number of findings that a section shows, unless `-o wide` is given. It keeps a large outage on one screen.
 const FINDINGS_SHOWN: usize = 5;
 
-/// Show the health of controllers, hosts, services, disks and certificates
+/// Show the health of controllers, hosts, services, disks, certificates and backups
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Covers all clusters and regions. Exits with 1 if something is down or impaired, or could not be read, and with 3

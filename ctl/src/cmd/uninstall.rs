@@ -269,10 +269,15 @@ impl<'a> Target<'a> {
             }
         }
         let Some(controller) = &self.controller else { return Ok(()) };
-        session
-            .client
-            .call(RemoveControllerRequest { controller_id: controller.controller_id.clone() })
-            .await?;
+        // The removal is rejected while the other controllers still copy this one's data.
+        let request = RemoveControllerRequest { controller_id: controller.controller_id.clone() };
+        let remove = || async {
+            match session.client.call(request.clone()).await {
+                Err(failure) if failure.message.contains("is copying") => Err(failure),
+                ended => Ok(ended),
+            }
+        };
+        until(cluster::START_TIMEOUT, remove).await??;
         let gone = endpoint(self.host, &controller.address).await;
         let mut profiles = Profiles::load(&context.home)?;
         if let Some(profile) =

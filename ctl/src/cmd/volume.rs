@@ -40,7 +40,7 @@ pub(crate) enum Volume {
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Move a volume to another instance; its tasks stop during the copy
+    /// Move a volume to another instance; its tasks stop for the last changes
     Move {
         /// Volume name
         name: String,
@@ -61,7 +61,7 @@ pub(crate) enum Volume {
         #[arg(long)]
         live: bool,
     },
-    /// Replace a volume's content with a backup; its tasks stop during the copy
+    /// Replace a volume's content with an archive, and keep the old content; its tasks stop meanwhile
     Restore {
         /// Volume name
         name: String,

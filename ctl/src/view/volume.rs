@@ -16,6 +16,7 @@ pub(crate) fn table(volumes: &[Volume], now_unix_ms: i64) -> Table {
         ("HOST", Visibility::IfRoom(2)),
         ("SERVICES", Visibility::IfRoom(1)),
         ("AGE", Visibility::IfRoom(3)),
+        ("BACKUP", Visibility::Always),
     ]);
     for volume in volumes {
         table.row([
@@ -25,6 +26,7 @@ pub(crate) fn table(volumes: &[Volume], now_unix_ms: i64) -> Table {
             volume.host_name.as_str().into(),
             volume.services.join(",").into(),
             age(volume.created_at.as_ref(), now_unix_ms).into(),
+            volume.backup.as_ref().map(|it| super::backup::brief(it, now_unix_ms)).unwrap_or_default().into(),
         ]);
     }
     table
@@ -41,6 +43,12 @@ pub(crate) fn details(volume: &Volume) -> Details {
         .field("Services", volume.services.join(", "))
         .field("Writers", volume.writers.iter().map(|arn| short_id(arn)).collect::<Vec<_>>().join(", "))
         .field("Created", date_time(volume.created_at.as_ref()));
+    if let Some(backup) = &volume.backup {
+        let time = date_time(backup.latest.as_ref().and_then(|point| point.created_at.as_ref()));
+        details
+            .field("Backup", format!("{} {time}", backup.status).trim_end())
+            .field("Backup error", super::backup::errors(backup).join("; "));
+    }
     if let Some(last) = &volume.operation {
         details
             .field("Operation", operation(last))
@@ -55,7 +63,7 @@ pub(crate) fn operation(operation: &VolumeOperation) -> String {
     let text = format!("{} {}", operation.r#type, operation.status).to_lowercase().replace('_', " ");
     match (operation.copied_bytes, operation.total_bytes) {
         (0, _) => text,
-        (copied, total) if copied < total && operation.status == "COPYING" => {
+        (copied, total) if copied < total && matches!(&*operation.status, "PREPARING" | "COPYING") => {
             format!("{text}, {} of about {}", HumanBytes(copied), HumanBytes(total))
         }
         (copied, _) => format!("{text}, {}", HumanBytes(copied)),

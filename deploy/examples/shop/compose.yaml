@@ -50,6 +50,8 @@ services:
 
   queue:
     image: berth-redis:1
+    # It holds nothing of value, so it need not wait for a lost host.
+    x-berth: {image_volumes: false}
     restart: always
     healthcheck:
       test: [CMD, redis-cli, ping]

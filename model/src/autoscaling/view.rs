@@ -10,6 +10,7 @@ use crate::ecs::task::{DesiredStatus, Task};
 use crate::ecs::view::capacity_provider::{self, Settings};
 use crate::state::State;
 use crate::volume::Volume;
+use crate::volume::limits::OLD_COPY_RETENTION;
 
 pub mod launch;
 pub(crate) mod zone;
@@ -99,6 +100,18 @@ pub fn pinned_by(view: &State, machine: &Machine, now: Timestamp) -> Option<Stri
     if let Some(volume) = view.volumes().find(|volume| holds(view, machine, volume)) {
         return Some(format!(
             "Machine {} has the persistent volume {}. Move, release or delete the volume first.",
+            machine.id, volume.name
+        ));
+    }
+    // The data that a recovery left behind is newer than the backup that replaced it.
+    let left_behind = |volume: &&Volume| {
+        let restore =
+            volume.operation.as_ref().filter(|it| it.method.reads_repository() && it.from.is_some());
+        restore.is_some_and(|it| it.from == machine.instance && now.since(it.updated_at) < OLD_COPY_RETENTION)
+    };
+    if let Some(volume) = view.volumes().find(left_behind) {
+        return Some(format!(
+            "Machine {} has the data of volume {} from before its restore, and stays for 7 days.",
             machine.id, volume.name
         ));
     }

@@ -132,6 +132,9 @@ fn reseal(state: &mut Installation, value: &ResealedValue) {
             state.keys.get_mut(id).into_iter().for_each(|key| replace(&mut key.sealed_secret));
         }
         SealedRecord::PrivateCa => state.private_ca.iter_mut().for_each(|ca| replace(&mut ca.sealed_key)),
+        SealedRecord::BackupPlan => {
+            state.backups.plan.iter_mut().for_each(|plan| replace(&mut Arc::make_mut(plan).sealed))
+        }
         SealedRecord::Object(bucket, key) => {
             let object = state.s3.bucket_mut(bucket).and_then(|bucket| bucket.objects.get_mut(key));
             object.into_iter().for_each(|object| replace(&mut Arc::make_mut(object).sealed_key));
@@ -183,6 +186,7 @@ fn reseal_in_region(state: &mut State, value: &ResealedValue) {
         }
         SealedRecord::AccessKey(_)
         | SealedRecord::PrivateCa
+        | SealedRecord::BackupPlan
         | SealedRecord::Object(..)
         | SealedRecord::Upload(..) => {}
     }

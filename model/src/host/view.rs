@@ -134,7 +134,12 @@ fn installation_sealed_values(view: &Installation) -> impl Iterator<Item = Seale
         subject: key.id.clone(),
         sealed: &key.sealed_secret,
     });
-    keys.chain(data_keys(view)).chain(view.private_ca.iter().map(|ca| SealedValue {
+    let backups = view.backups.plan.iter().map(|plan| SealedValue {
+        record: SealedRecord::BackupPlan,
+        subject: crate::backup::SEAL_CONTEXT.to_owned(),
+        sealed: &plan.sealed,
+    });
+    keys.chain(backups).chain(data_keys(view)).chain(view.private_ca.iter().map(|ca| SealedValue {
         record: SealedRecord::PrivateCa,
         subject: acm::CA_SEAL_CONTEXT.to_owned(),
         sealed: &ca.sealed_key,

@@ -33,7 +33,7 @@ const POLICIES: [(&str, Preset, bool); 5] = [
 const VIEW: &str = "ecs:Describe* ecs:List* ecs:Get* logs:GetLogEvents logs:FilterLogEvents logs:StartLiveTail \
     berth:WatchEvents berth:ReadLogs berth:ReadUsage berth:DescribeLoad berth:DescribeNames berth:Explain \
     berth:DescribeDrains berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup \
-    berth:ListJobs berth:DescribeJob berth:ListHostStatus";
+    berth:ListJobs berth:DescribeJob berth:ListHostStatus berth:ListRecoveryPoints";
 
 /// Actions that read resources outside clusters. They exclude the values of secrets and parameters, and launch template
 /// versions, whose user data may hold secrets.
@@ -53,7 +53,8 @@ const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListT
     secretsmanager:DescribeSecret secretsmanager:List* servicediscovery:Discover* servicediscovery:Get* \
     servicediscovery:List* ssm:DescribeParameters ssm:ListTagsForResource berth:ListControllers \
     scheduler:Get* scheduler:List* sns:Get* sns:List* \
-    autoscaling:Describe* berth:ListReconcilers berth:DescribeSecurityGroups berth:DescribeMachineDrivers";
+    autoscaling:Describe* berth:ListReconcilers berth:DescribeSecurityGroups berth:DescribeMachineDrivers \
+    berth:DescribeBackups";
 
 /// Actions that change services and tasks.
 const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs:*ExpressGatewayService ecs:*TaskSet \

@@ -58,6 +58,7 @@ fn event_sentence(event: &Value) -> String {
             let (job, status) = (string(&detail["job"]), string(&detail["status"]));
             format!("Run {} of schedule {job} ended as {status}. {reason}", detail["run"])
         }
+        ("Backup State Change", _) => reason.to_owned(),
         ("ECS Task State Change", _) => {
             let [group, status, reason] =
                 ["group", "lastStatus", "stoppedReason"].map(|key| string(&detail[key]));

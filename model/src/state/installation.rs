@@ -53,6 +53,9 @@ pub struct Installation {
     /// Route 53 hosted zones.
     #[serde(default, skip_serializing_if = "route53::Tables::is_empty")]
     pub(crate) route53: route53::Tables,
+    /// The settings and the status of scheduled backups.
+    #[serde(default, skip_serializing_if = "crate::backup::Tables::is_empty")]
+    pub(crate) backups: crate::backup::Tables,
     /// The private CA that signs ACM certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) private_ca: Option<PrivateCa>,

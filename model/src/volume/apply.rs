@@ -13,7 +13,7 @@ use crate::ecs::command::StopTasks;
 use crate::ecs::task::{StopCode, Task};
 use crate::volume::limits::VOLUME_COPY_ATTEMPTS;
 use crate::volume::{
-    Action, Attachment, Command, Kind, Operation, Phase, Progress, Source, Step, Volume, view,
+    Action, Attachment, Command, Kind, Method, Operation, Phase, Progress, Source, Step, Volume, label, view,
 };
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
@@ -24,6 +24,9 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             (Some(volume), Action::Adopt { epoch, .. }) if !volume.is_older_than(*epoch) => return UNCHANGED,
             (Some(volume), _) => volume.clone(),
             (None, Action::Adopt { source, .. }) => unbound(context, cluster, name, source),
+            (None, Action::Begin { method: Method::Backup { .. }, .. }) => {
+                unbound(context, cluster, name, &Source::Docker(name.clone()))
+            }
             (None, _) => return Err(gone("volume", name)),
         };
         check(context, &volume, action)?;
@@ -31,7 +34,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     }
     for volume in volumes {
         match action {
-            Action::Begin { id, kind, to, .. } => begin(context, volume, *id, *kind, *to),
+            Action::Begin { id, kind, to, method, .. } => begin(context, volume, *id, *kind, *to, method),
             Action::Advance(_, step) => advance(context, volume, step),
             Action::Release(host) => release(context, volume, *host),
             Action::Forget => remove(context, &volume),
@@ -43,7 +46,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
 
 /// Records the volumes of a task that is being placed, and binds unbound volumes to the task's instance.
 pub(crate) fn attach(context: &mut Context<'_>, task: &mut Task) {
-    let Some(definition) = context.state.task_definition(&task.definition) else { return };
+    let Some(definition) = context.state.task_definition(&task.definition).cloned() else { return };
     let service = task.service().and_then(|key| context.state.service(&key)).cloned();
     let mut claims = view::claims(context.state, service.as_deref(), &definition.facts);
     claims.extend(task.scheduling.volumes.drain(..).map(|attachment| attachment.claim));
@@ -56,6 +59,15 @@ pub(crate) fn attach(context: &mut Context<'_>, task: &mut Task) {
             report_change(context, &volume, &format!("is bound to container instance {}", task.instance));
         }
         volume.services.extend(service.iter().map(|service| service.key.name.clone()));
+        // A task without the label undoes only the choice of its own service, not that of another one with this volume.
+        let chooser = service.as_ref().map_or(task.definition.family.as_str(), |it| it.key.name.as_str());
+        volume.backup_interval = match label::interval(&definition.definition, &claim.name, &claim.source) {
+            Some(interval) if volume.backup_interval.as_ref().is_some_and(|(old, _)| *old == interval) => {
+                volume.backup_interval
+            }
+            Some(interval) => Some((interval, chooser.to_owned())),
+            None => volume.backup_interval.filter(|(_, by)| by != chooser && !by.is_empty()),
+        };
         task.scheduling.volumes.push(Attachment { claim, epoch: volume.epoch, must_exist: volume.has_data });
         put(context, volume);
     }
@@ -85,6 +97,7 @@ fn check(context: &Context<'_>, volume: &Volume, action: &Action) -> Result<(), 
             let phase = operation.phase;
             let is_next = match step {
                 Step::Heartbeat(_) => true,
+                Step::Stop | Step::Keep(_) => true,
                 Step::Copy => view::is_ready_to_copy(context.state, volume),
                 Step::Verify(_) => matches!(phase, Phase::Copying | Phase::Verified),
                 Step::Rebind => phase >= Phase::Verified,
@@ -121,15 +134,28 @@ fn check(context: &Context<'_>, volume: &Volume, action: &Action) -> Result<(), 
     }
 }
 
-fn begin(context: &mut Context<'_>, mut volume: Volume, id: u64, kind: Kind, to: InstanceId) {
-    stop_users(context, &volume, format!("Stopped for a {} of volume {}.", kind.as_str(), volume.name));
+fn begin(
+    context: &mut Context<'_>,
+    mut volume: Volume,
+    id: u64,
+    kind: Kind,
+    to: InstanceId,
+    method: &Method,
+) {
+    let is_live = kind == Kind::Move
+        && context.shared.level >= crate::backup::LEVEL
+        && volume.host.into_iter().chain([to]).all(|host| view::can_back_up(context.state, host));
+    if !is_live {
+        stop_users(context, &volume, format!("Stopped for a {} of volume {}.", kind.as_str(), volume.name));
+    }
     volume.operation = Some(Operation {
         id,
         kind,
         from: volume.host,
         to,
         epoch: context.revision,
-        phase: Phase::Stopping,
+        phase: if is_live { Phase::Preparing } else { Phase::Stopping },
+        method: if is_live { Method::Live } else { method.clone() },
         attempts: 0,
         progress: Progress::default(),
         checksum: String::new(),
@@ -142,10 +168,16 @@ fn begin(context: &mut Context<'_>, mut volume: Volume, id: u64, kind: Kind, to:
 
 fn advance(context: &mut Context<'_>, mut volume: Volume, step: &Step) {
     let Some(mut operation) = volume.operation.take() else { return };
-    let kind = operation.kind.as_str();
+    let (kind, was_preparing) = (operation.kind.as_str(), operation.phase == Phase::Preparing);
     operation.updated_at = context.now;
     match step {
         Step::Heartbeat(progress) => operation.progress = *progress,
+        Step::Stop if was_preparing => {
+            operation.phase = Phase::Stopping;
+            stop_users(context, &volume, format!("Stopped for a {kind} of volume {}.", volume.name));
+        }
+        Step::Stop => {}
+        Step::Keep(name) => keep(context, &volume.cluster, name, operation.to),
         Step::Copy => {
             operation.phase = operation.phase.max(Phase::Copying);
             operation.attempts += 1;
@@ -167,12 +199,25 @@ fn advance(context: &mut Context<'_>, mut volume: Volume, step: &Step) {
             report_change(context, &volume, &format!("{kind} failed: {reason}"));
         }
     }
-    if operation.phase >= Phase::Succeeded {
+    // A move that fails while it prepares has completed no copy, and the tasks still run with the current epoch.
+    if operation.phase >= Phase::Succeeded && !was_preparing {
         // The operation has ended, so raise the volume's version (epoch). Any leftover copies that the operation made
         // then count as outdated, unless a task has used them.
         volume.epoch = context.revision;
     }
     put(context, Volume { operation: Some(operation), ..volume });
+}
+
+/// Records the data that a restore has replaced. It is not backed up until a task uses it.
+fn keep(context: &mut Context<'_>, cluster: &ClusterName, name: &str, host: InstanceId) {
+    if context.state.volume(cluster, name).is_none() {
+        let new = unbound(context, cluster, name, &Source::Docker(name.to_owned()));
+        let backup_interval = Some((label::Interval::Off, String::new()));
+        put(
+            context,
+            Volume { host: Some(host), epoch: context.revision, has_data: true, backup_interval, ..new },
+        );
+    }
 }
 
 fn release(context: &mut Context<'_>, volume: Volume, host: Option<InstanceId>) {
@@ -213,6 +258,7 @@ fn unbound(context: &Context<'_>, cluster: &ClusterName, name: &str, source: &So
         services: BTreeSet::new(),
         created_at: context.now,
         operation: None,
+        backup_interval: None,
     }
 }
 

@@ -46,7 +46,7 @@ impl Obstacle {
                 "volume {name} is on a draining instance; run `berth volume move {name}`, or activate the instance"
             ),
             Self::HostLost => format!(
-                "volume {name} is on an instance that is not connected; if it will not return, use `berth volume restore` or \
+                "volume {name} is on an instance that is not connected; if it will not return, use `berth backup restore`, `berth volume restore` or \
                  `berth volume release`"
             ),
             Self::Busy(kind) => format!("a {} of volume {name} is in progress", kind.as_str()),

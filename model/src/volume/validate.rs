@@ -18,7 +18,7 @@ pub(crate) mod definition;
 pub mod existing;
 pub(crate) mod launch;
 pub(crate) mod nested;
-mod target;
+pub(crate) mod target;
 
 /// Looks up the volume that a request names.
 pub fn find<'a>(cluster: &str, name: &str, view: &'a State) -> Result<&'a Volume, ApiError> {
@@ -228,7 +228,7 @@ fn moved_with<'a>(volume: &'a Volume, view: &'a State) -> impl Iterator<Item = &
         .filter(|other| other.host == volume.host)
 }
 
-fn check_movable(volume: &Volume) -> Result<(), ApiError> {
+pub(crate) fn check_movable(volume: &Volume) -> Result<(), ApiError> {
     if !matches!(volume.source, Source::Driver(_)) {
         return Ok(());
     }
@@ -241,7 +241,7 @@ fn check_movable(volume: &Volume) -> Result<(), ApiError> {
 
 /// Rejects a volume operation if a task mounts the same Docker volume or host path, but not as this persistent volume.
 /// The operation would not stop that task, so the task would keep writing.
-fn check_no_other_users(volume: &Volume, view: &State) -> Result<(), ApiError> {
+pub(crate) fn check_no_other_users(volume: &Volume, view: &State) -> Result<(), ApiError> {
     let own: BTreeSet<_> = view::users(view, volume).map(|(task, _)| task.id).collect();
     let tasks = volume.host.into_iter().flat_map(|host| view.tasks_on(host));
     let mut others = tasks.filter(|task| !task.is_stopped() && !own.contains(&task.id));
@@ -254,7 +254,7 @@ fn check_no_other_users(volume: &Volume, view: &State) -> Result<(), ApiError> {
     )))
 }
 
-fn cluster_name<'a>(reference: &str, view: &'a State) -> Result<&'a ClusterName, ApiError> {
+pub(crate) fn cluster_name<'a>(reference: &str, view: &'a State) -> Result<&'a ClusterName, ApiError> {
     Ok(&name::active_cluster(Some(reference).filter(|text| !text.is_empty()), view)?.name)
 }
 
@@ -270,7 +270,10 @@ fn instance(reference: &str, volume: &Volume, view: &State) -> Result<Option<Ins
 }
 
 fn begin(volume: &Volume, kind: Kind, to: InstanceId, ids: &mut Ids) -> volume::Command {
-    command(volume, Action::Begin { id: ids.short(), kind, from: volume.host, to })
+    command(
+        volume,
+        Action::Begin { id: ids.short(), kind, from: volume.host, to, method: volume::Method::Archive },
+    )
 }
 
 fn command(volume: &Volume, action: Action) -> volume::Command {

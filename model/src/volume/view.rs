@@ -41,6 +41,11 @@ pub fn users<'a>(view: &'a State, volume: &'a Volume) -> impl Iterator<Item = (&
     })
 }
 
+/// Returns whether an instance's agent can back up to a repository, and copy a volume in use.
+pub fn can_back_up(view: &State, host: InstanceId) -> bool {
+    view.instance(host).is_some_and(|instance| instance.attributes.has(super::BACKUP_CAPABILITY))
+}
+
 /// Returns whether the volume's tasks have stopped, so that the volume operation may start copying. Tasks on a lost
 /// host count as stopped only for a restore to another instance.
 pub fn is_ready_to_copy(view: &State, volume: &Volume) -> bool {

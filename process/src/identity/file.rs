@@ -77,11 +77,15 @@ pub(crate) fn read<T: DeserializeOwned>(kind: &'static str, path: &Path) -> Resu
 }
 
 pub(crate) fn write<T: Serialize>(kind: &'static str, path: &Path, identity: &T) -> Result<(), Error> {
+    replace(path, &encode(kind, identity))
+}
+
+pub(super) fn encode<T: Serialize>(kind: &'static str, identity: &T) -> Vec<u8> {
     let document = Document { version: VERSION, kind, identity };
     let mut text =
         serde_json::to_vec_pretty(&document).expect("strings and structs always serialise to JSON");
     text.push(b'\n');
-    replace(path, &text)
+    text
 }
 
 /// Replaces a file atomically: writes and syncs a temporary file, renames it, and syncs the directory. After a power

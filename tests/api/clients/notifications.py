@@ -10,6 +10,7 @@ import pathlib
 import re
 import socketserver
 import ssl
+import tempfile
 import threading
 
 from access import admin, allow, denied, document, user
@@ -94,6 +95,11 @@ def start_chat():
     gone = admin.berth("notify", "add", f"http://{HOST}/hooks/s3cret-gone", "-o", "name").strip()
     admin.berth_fails("404 Not Found", "notify", "test")
     admin.berth("notify", "remove", gone)
+    with tempfile.TemporaryDirectory() as store:
+        admin.berth("backup", "enable", store)
+        admin.berth("backup", "run")
+    admin.berth_fails("No such file or directory", "backup", "run")
+    admin.berth("backup", "disable")
     ecs.register_task_definition(**definition("job", container={"image": "sim/exit:3"}))
     admin.berth("schedule", "create", "job", "-t", "job", "--every", "1000d")
     admin.berth_fails("FAILED", "schedule", "run", "job", "--wait")
@@ -106,6 +112,7 @@ def start_chat():
 
 def check_chat():
     for text in (
+        "The backup of the installation failed: cannot read",
         "Run 1 of schedule job ended as FAILED. Container main exited with code 3.",
         "The deployment of service broken in cluster default failed.",
         "Service crashing in cluster default is in a crash loop.",

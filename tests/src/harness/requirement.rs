@@ -108,6 +108,11 @@ pub fn require_sshd() -> Option<PathBuf> {
         .then_some(sshd)?
 }
 
+/// Returns whether restic is installed.
+pub fn require_restic() -> bool {
+    require("restic (`deploy/setup.sh tests`)", || output(Command::new("restic").arg("version")).is_ok())
+}
+
 /// Returns whether skopeo is installed.
 pub fn require_skopeo() -> bool {
     require("skopeo (`deploy/setup.sh tests`)", || output(Command::new("skopeo").arg("--version")).is_ok())

@@ -157,6 +157,12 @@ impl Site {
         output(self.script("off").args(hosts)).map(drop)
     }
 
+    /// Replaces these hosts with blank ones, at the same addresses.
+    pub fn wipe(&self, hosts: &[&str]) -> Result<()> {
+        output(self.script("wipe").args(hosts))?;
+        self.power_on(hosts)
+    }
+
     /// Boots these hosts from their disks, and waits until systemd has started their units.
     pub fn power_on(&self, hosts: &[&str]) -> Result<()> {
         output(self.script("on").args(hosts)).map(drop)

@@ -1,6 +1,6 @@
 //! The final checks before creating or starting a container that has persistent volumes or needs the host's lease.
 
-use berth_model::volume::Source;
+use berth_model::volume::{Claim, Source};
 
 use super::{Operator, VOLUME};
 use crate::manifest::DesiredTask;
@@ -33,7 +33,7 @@ impl Operator {
     }
 
     /// Fails if the task needs a lease and this host holds none. Also fails if a container that the controllers
-    /// consider stopped is still running and uses one of the task's volumes.
+    /// consider stopped, or do not know, is still running and uses one of the task's volumes.
     pub(super) async fn check_exclusive(&self, task: &DesiredTask) -> Result<(), String> {
         if task.is_fenced && !self.lease.is_held().await {
             return Err(
@@ -47,6 +47,15 @@ impl Operator {
         }
         if task.volumes.is_empty() {
             return Ok(());
+        }
+        let writers = self.retry_until_timeout(&VOLUME, || self.runtime.writers()).await?;
+        for volume in &task.volumes {
+            let claim =
+                Source::from_message(volume).and_then(|it| Claim::of(&task.definition.message, "", &it));
+            if claim.is_some_and(|claim| claim.is_writable) {
+                crate::volume::writers::check_no_strangers(&writers, volume)
+                    .map_err(|why| format!("ResourceInitializationError: {why}"))?;
+            }
         }
         let is_stray = |container: &&ListedContainer| {
             container.status == Status::Running

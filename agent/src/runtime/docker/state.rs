@@ -14,6 +14,7 @@ use crate::runtime::{Container, ListedContainer, Status, label};
 
 /// Converts Docker's inspect response into a [`Container`].
 pub(super) fn container(found: ContainerInspectResponse) -> Container {
+    let retries = found.config.as_ref().and_then(|config| config.healthcheck.as_ref()?.retries);
     let state = found.state.unwrap_or_default();
     let status = match state.status {
         Some(ContainerStateStatusEnum::CREATED) => Status::Created,
@@ -31,7 +32,7 @@ pub(super) fn container(found: ContainerInspectResponse) -> Container {
         status,
         exit_code: state.exit_code.filter(|_| ended).and_then(|code| i32::try_from(code).ok()),
         out_of_memory: state.oom_killed == Some(true),
-        health: health(&state),
+        health: health(&state, retries),
         started_at_ms: state.started_at.as_deref().and_then(unix_ms),
         finished_at_ms: state.finished_at.as_deref().and_then(unix_ms),
         network_bindings: network::bindings(found.network_settings, &ranges),
@@ -66,8 +67,19 @@ pub(super) fn unix_ms(text: &str) -> Option<i64> {
         .then(|| time.seconds.saturating_mul(1_000).saturating_add(i64::from(time.nanos) / 1_000_000))
 }
 
-fn health(state: &ContainerState) -> Health {
-    match state.health.as_ref().and_then(|health| health.status) {
+fn health(state: &ContainerState, retries: Option<i64>) -> Health {
+    const DEFAULT_RETRIES: i64 = 3;
+    let Some(health) = &state.health else { return Health::Unknown };
+    let retries = retries.filter(|retries| *retries > 0).unwrap_or(DEFAULT_RETRIES);
+    match health.status {
+        // Docker calls a container unhealthy from a pause, such as a backup's, until its next check succeeds.
+        Some(HealthStatusEnum::UNHEALTHY)
+            if state.running == Some(true)
+                && health.failing_streak.is_some_and(|failed| failed < retries) =>
+        {
+            let has_passed = health.log.iter().flatten().any(|check| check.exit_code == Some(0));
+            if has_passed { Health::Healthy } else { Health::Unknown }
+        }
         Some(HealthStatusEnum::HEALTHY) => Health::Healthy,
         Some(HealthStatusEnum::UNHEALTHY) => Health::Unhealthy,
         Some(HealthStatusEnum::STARTING | HealthStatusEnum::NONE | HealthStatusEnum::EMPTY) | None => {
@@ -79,6 +91,18 @@ fn health(state: &ContainerState) -> Health {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pause_does_not_make_a_container_unhealthy() {
+        for (failed, code, expected) in
+            [(0, 0, Health::Healthy), (1, 1, Health::Unknown), (3, 0, Health::Unhealthy)]
+        {
+            let checks = serde_json::json!({"Status": "unhealthy", "FailingStreak": failed, "Log": [{"ExitCode": code}]});
+            let state =
+                serde_json::from_value(serde_json::json!({"Running": true, "Health": checks})).unwrap();
+            assert_eq!(health(&state, None), expected);
+        }
+    }
 
     #[test]
     fn timestamps_are_parsed_and_the_zero_time_is_none() {

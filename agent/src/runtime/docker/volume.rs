@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bollard::Docker as Client;
-use bollard::models::VolumeCreateRequest;
-use bollard::query_parameters::{ListVolumesOptions, RemoveVolumeOptions};
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum, VolumeCreateRequest};
+use bollard::query_parameters::{ListContainersOptions, ListVolumesOptions, RemoveVolumeOptions};
 
 use super::error::{is_status, to_runtime_error};
-use crate::runtime::{Error, Volume, label};
+use crate::runtime::{Error, Volume, Writer, label};
 
 /// Docker's default volume driver.
 const DRIVER: &str = "local";
@@ -63,6 +63,31 @@ pub(super) async fn of_tasks(
         Some((volume.name, task))
     };
     Ok(found.volumes.unwrap_or_default().into_iter().filter_map(of_task).collect())
+}
+
+pub(super) async fn writers(client: &Client, instance_id: &str) -> Result<Vec<Writer>, Error> {
+    let running = client.list_containers(None::<ListContainersOptions>).await.map_err(to_runtime_error)?;
+    let writer = |found: ContainerSummary| {
+        let labels: BTreeMap<_, _> = found.labels.unwrap_or_default().into_iter().collect();
+        let writable = found.mounts?.into_iter().filter(|mount| mount.rw == Some(true));
+        Some(Writer {
+            runtime_id: found.id?,
+            name: found
+                .names
+                .unwrap_or_default()
+                .pop()
+                .unwrap_or_default()
+                .trim_start_matches('/')
+                .to_owned(),
+            is_own: labels.get(label::CONTAINER_INSTANCE).is_some_and(|id| id == instance_id),
+            is_paused: found.state == Some(ContainerSummaryStateEnum::PAUSED),
+            sources: writable
+                .filter_map(|it| it.name.filter(|name| !name.is_empty()).or(it.source))
+                .collect(),
+            labels,
+        })
+    };
+    Ok(running.into_iter().filter_map(writer).collect())
 }
 
 /// Removes a volume unless a container uses it.

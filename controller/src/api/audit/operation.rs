@@ -44,8 +44,20 @@ pub(super) enum Kind {
 const READ_VERBS: [&str; 5] = ["BatchGet", "Describe", "Get", "List", "Simulate"];
 
 /// The protobuf packages that do not mirror an AWS service.
-const OWN_PACKAGES: [&str; 11] =
-    ["admin", "agent", "audit", "blob", "capacity", "host", "jobs", "peer", "scheduler", "traffic", "volume"];
+const OWN_PACKAGES: [&str; 12] = [
+    "admin",
+    "agent",
+    "audit",
+    "backup",
+    "blob",
+    "capacity",
+    "host",
+    "jobs",
+    "peer",
+    "scheduler",
+    "traffic",
+    "volume",
+];
 
 static AUDIT: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("audit"));
 static SECRET: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("secret"));

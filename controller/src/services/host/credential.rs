@@ -1,9 +1,7 @@
 //! The handlers that hosts call: joining, and refreshing a credential.
 
-use berth_model::command::{Command, Rejection};
 use berth_model::host::validate::{self, HashedToken};
 use berth_model::host::{ID_PREFIX, parse_key_id};
-use berth_model::state::View;
 use berth_process::identity::{AccessKey, Role};
 use berth_process::tls::Pin;
 use berth_process::token;
@@ -13,7 +11,6 @@ use ring::digest::{SHA256, digest};
 use tonic::{Request, Response};
 
 use super::render;
-use crate::api::ProposeError;
 use crate::api::auth::Principal;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, RpcResult, Shared};
@@ -54,7 +51,7 @@ impl HostCredentials for Handlers {
         let mut view = shared.installation().await?;
         let join = validate::join(&request, (&id, &hash(&request.token)), &view, shared.now());
         if let Some(join) = join.map_err(Error::from)? {
-            view = commit(shared, join).await?;
+            view = shared.commit(join).await?;
             tracing::info!(host = id, name = request.host_name, "a host joined");
         }
         let host = view.hosts().host(&id).ok_or(Error::DeletedConcurrently("the host"))?;
@@ -81,7 +78,7 @@ impl HostCredentials for Handlers {
             let is_signed_by = |key: &[u8]| token::verify_host(bearer, key, now.unix_ms()).is_ok();
             let renew = validate::renew(host, new_key, is_signed_by, (&view, now.minus(renewal)));
             if let Some(renew) = renew.map_err(Error::from)? {
-                view = commit(shared, renew).await?;
+                view = shared.commit(renew).await?;
             }
         }
         let key = host.and_then(|(id, component)| view.hosts().host(id)?.key(component));
@@ -97,13 +94,4 @@ impl HostCredentials for Handlers {
 fn hash(token: &str) -> HashedToken {
     let id = token.split('.').next().unwrap_or_default().to_owned();
     HashedToken { id, hash: hex::encode(digest(&SHA256, token.as_bytes())) }
-}
-
-/// Proposes a command and returns a view of the installation in which the command is applied.
-pub(super) async fn commit(shared: &Shared, command: Command) -> Result<View, Error> {
-    match shared.parts.consensus.propose(command).await {
-        Ok((revision, _)) => shared.wait_for_revision(revision).await,
-        Err(ProposeError::Rejected(Rejection::Refused(error))) => Err(error.into()),
-        Err(error) => Err(error.into()),
-    }
 }

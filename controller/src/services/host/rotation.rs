@@ -12,7 +12,6 @@ use berth_model::state::Installation;
 use berth_process::identity::{self, ClusterIdentity, KeyKind};
 use berth_proto::host::v1 as pb;
 
-use super::credential::commit;
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
 
@@ -91,7 +90,7 @@ pub(super) async fn activate(
     let all = [(&keys.agent_key, Role::Agent), (&keys.peer_key, Role::Peer)].into_iter().chain(admin);
     let new = all.filter(|(key, _)| view.access_key(&key.access_key_id).is_none()).map(record).collect();
     let command = host::Command::Activate { generation: keys.history.generation, keys: new };
-    commit(shared, validate::command(command)).await.map(drop)
+    shared.commit(validate::command(command)).await.map(drop)
 }
 
 /// Counts the stored values that are encrypted with an earlier key, and those that are encrypted with an unknown key.

@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use ring::aead::NONCE_LEN;
 use tokio::time::Instant;
 
-use super::credential::commit;
 use super::rotation::activate;
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
@@ -103,13 +102,13 @@ impl Rotation {
                 .await?;
         }
         for key in retired {
-            commit(shared, Command::DeleteAccessKey(key.id.clone())).await?;
+            shared.commit(Command::DeleteAccessKey(key.id.clone())).await?;
         }
         let worker = self.clone();
         let scan =
             move || view.every_region().flat_map(|region| worker.reseal(&view, region)).collect::<Vec<_>>();
         for command in compute::run(scan).await {
-            commit(shared, command).await?;
+            shared.commit(command).await?;
             job::progress();
         }
         Ok(())

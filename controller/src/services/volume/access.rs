@@ -24,11 +24,11 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 const ERROR_BYTES: usize = 1_000;
 
 /// A stream of byte chunks, which a `Failure` ends early.
-pub(super) type Bytes = BoxStream<'static, Result<Vec<u8>, Failure>>;
+pub(crate) type Bytes = BoxStream<'static, Result<Vec<u8>, Failure>>;
 
 /// Why a step of a volume operation failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// A transient failure: a retry may succeed.
     #[error("{0}")]
     Temporary(String),
@@ -38,15 +38,39 @@ pub(super) enum Failure {
 
 /// Runs `action` on a host's copy of a volume with `input`, and returns the output stream. Dropping that stream cancels
 /// the action.
-pub(super) fn open(
+pub(crate) fn open(
     shared: &Arc<Shared>,
     host: InstanceId,
     volume: &Volume,
     action: Action,
     input: Bytes,
 ) -> Bytes {
-    let (exec_streams, request) = (Arc::clone(&shared.parts.exec_streams), request(shared, volume, action));
-    let subject = format!("Volume {} on container instance {host}", volume.name);
+    open_request(shared, host, request(volume, action), input)
+}
+
+pub(crate) fn open_request(
+    shared: &Arc<Shared>,
+    host: InstanceId,
+    request: agent::VolumeAccess,
+    input: Bytes,
+) -> Bytes {
+    let subject =
+        format!("Volume {} on container instance {host}", request.volume.as_ref().map_or("", |it| &it.name));
+    let target = Some(agent::ConduitTarget { target: Some(Target::Volume(request)) });
+    open_stream(shared, host, agent::OpenConduit { target, ..Default::default() }, (subject, TIMEOUT), input)
+}
+
+/// Opens any exec stream. Errors begin with `subject`. The agent may be silent for as long as `patience`.
+pub(crate) fn open_stream(
+    shared: &Arc<Shared>,
+    host: InstanceId,
+    request: agent::OpenConduit,
+    (subject, patience): (String, Duration),
+    input: Bytes,
+) -> Bytes {
+    let request =
+        agent::OpenConduit { request_id: format!("{:032x}", shared.parts.entropy.u128()), ..request };
+    let exec_streams = Arc::clone(&shared.parts.exec_streams);
     let output = async_stream::try_stream! {
         let temporary = |why: &str| Failure::Temporary(format!("{subject}: {why}"));
         let (sender, receiver) = mpsc::channel(EXEC_CHUNKS_IN_FLIGHT);
@@ -57,7 +81,7 @@ pub(super) fn open(
         let mut outputs = std::pin::pin!(stream::select(outputs, stream::once(forward_input(input, sender)).map(Err)));
         let mut errors = Vec::new();
         loop {
-            let output = timeout(TIMEOUT, outputs.next()).await.ok().flatten();
+            let output = timeout(patience, outputs.next()).await.ok().flatten();
             let output = output.ok_or_else(|| temporary("the agent is not responding"))??;
             if !output.error.is_empty() {
                 Err(temporary(&output.error))?;
@@ -68,6 +92,7 @@ pub(super) fn open(
                     let why = String::from_utf8_lossy(&errors).trim().replace('\n', "; ");
                     Err(Failure::Permanent(format!("{subject}: {why} (exit code {code})")))?;
                 }
+                None if output.bytes.is_empty() => {}
                 None if output.source() != agent::LogSource::Stderr => yield output.bytes,
                 None => {
                     errors.extend(output.bytes.trim_ascii_start());
@@ -95,18 +120,22 @@ async fn forward_input(mut input: Bytes, sender: mpsc::Sender<agent::ConduitInpu
     }
 }
 
-fn request(shared: &Shared, volume: &Volume, action: Action) -> agent::OpenConduit {
-    let volume = agent::PersistentVolume {
+pub(crate) fn request(volume: &Volume, action: Action) -> agent::VolumeAccess {
+    agent::VolumeAccess { volume: Some(message(volume)), action: action.into(), ..Default::default() }
+}
+
+pub(crate) fn message(volume: &Volume) -> agent::PersistentVolume {
+    agent::PersistentVolume {
         cluster: volume.cluster.to_string(),
         name: volume.name.clone(),
         source: Some(volume.source.to_message()),
         epoch: volume.active_operation().map_or(volume.epoch, |operation| operation.epoch),
         must_exist: volume.has_data,
-    };
-    let target = Target::Volume(agent::VolumeAccess { volume: Some(volume), action: action.into() });
-    agent::OpenConduit {
-        request_id: format!("{:032x}", shared.parts.entropy.u128()),
-        target: Some(agent::ConduitTarget { target: Some(target) }),
-        ..agent::OpenConduit::default()
+    }
+}
+
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        Self::Permanent(error.to_string())
     }
 }

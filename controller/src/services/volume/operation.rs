@@ -7,7 +7,8 @@ use std::time::Duration;
 use berth_model::command::Command;
 use berth_model::core::id::{InstanceId, Region};
 use berth_model::state::{RegionView, State};
-use berth_model::volume::{self, Kind, Operation, Phase, Progress, Source, Step, Volume, view};
+use berth_model::volume::{self, Kind, Method, Operation, Phase, Progress, Source, Step, Volume, view};
+use berth_proto::agent::v1::VolumeAccess;
 use berth_proto::agent::v1::volume_access::Action;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
@@ -17,6 +18,8 @@ use tokio::time::{Instant, sleep};
 use super::access::{self, Bytes, Failure};
 use crate::api::ProposeError;
 use crate::api::handlers::Shared;
+
+mod live_move;
 
 /// How often a volume operation records its progress, which also shows the leader that it is still running.
 const HEARTBEAT: Duration = Duration::from_secs(2);
@@ -30,13 +33,13 @@ const RETRY_SECONDS: [u64; 4] = [1, 2, 4, 8];
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// A volume operation that this controller is running.
-pub(super) struct Job {
-    shared: Arc<Shared>,
+pub(crate) struct Job {
+    pub(crate) shared: Arc<Shared>,
     region: Option<Region>,
     /// The operation and its volumes, as they were when the job began.
-    operation: Operation,
-    volumes: Vec<Volume>,
-    progress: Arc<Mutex<Progress>>,
+    pub(crate) operation: Operation,
+    pub(crate) volumes: Vec<Volume>,
+    pub(crate) progress: Arc<Mutex<Progress>>,
 }
 
 // === impl Job ===
@@ -57,7 +60,7 @@ impl Job {
         })
     }
 
-    pub(super) fn view(&self) -> RegionView {
+    pub(crate) fn view(&self) -> RegionView {
         self.shared.parts.consensus.view().in_region(self.region.as_ref())
     }
 
@@ -103,14 +106,50 @@ impl Job {
             self.await_stop().await?;
             let Operation { from, to, .. } = self.operation;
             let action = if from == Some(to) { Action::Replace } else { Action::Import };
-            let checksum = self.call(to, &self.volumes[0], action, self.count(archive)).await?;
-            self.record(Step::Verify(checksum)).await?;
-            self.bind_restored().await
+            let request = self.replacing(&self.volumes[0], action);
+            let checksum = line(access::open_request(&self.shared, to, request, self.count(archive))).await;
+            if let Ok(checksum) = &checksum {
+                self.record(Step::Verify(checksum.clone())).await?;
+            }
+            let kept =
+                if action == Action::Replace { self.record_kept(&self.volumes[0]).await? } else { None };
+            checksum?;
+            Ok(kept.unwrap_or_default() + &self.bind_restored().await?)
         }))
         .await
     }
 
-    async fn bind_restored(&self) -> Result<String, Failure> {
+    /// Returns the request that replaces a volume's data on the target, and keeps what it replaces.
+    pub(crate) fn replacing(&self, volume: &Volume, action: Action) -> VolumeAccess {
+        let (keep_as, is_in_place) =
+            (self.kept_name(volume).unwrap_or_default(), self.operation.from == Some(self.operation.to));
+        VolumeAccess {
+            keep_as: if action == Action::Import { String::new() } else { keep_as },
+            is_in_place,
+            ..access::request(volume, action)
+        }
+    }
+
+    /// Records the replaced data as a volume, if the host has kept any, and returns a sentence about it.
+    pub(crate) async fn record_kept(&self, volume: &Volume) -> Result<Option<String>, Failure> {
+        let Some(name) = self.kept_name(volume) else { return Ok(None) };
+        let kept = Volume { name: name.clone(), source: Source::Docker(name.clone()), ..volume.clone() };
+        match self.call(self.operation.to, &kept, Action::Probe, no_input()).await {
+            Ok(found) if found.is_empty() => return Ok(None),
+            Ok(_) if self.shared.parts.consensus.view().level() >= berth_model::backup::LEVEL => {}
+            _ => return Ok(Some(format!("Any replaced data is kept in the Docker volume {name}."))),
+        }
+        self.record_for(std::slice::from_ref(volume), Step::Keep(name.clone())).await?;
+        Ok(Some(format!("The replaced data is kept as volume {name}.")))
+    }
+
+    fn kept_name(&self, volume: &Volume) -> Option<String> {
+        let discards = matches!(self.operation.method, Method::Backup { discards_current: true, .. });
+        let keeps = !discards && view::can_back_up(&self.view(), self.operation.to);
+        keeps.then(|| format!("replaced-{:08x}-{:.200}", self.operation.id as u32, volume.name))
+    }
+
+    pub(crate) async fn bind_restored(&self) -> Result<String, Failure> {
         self.record(Step::Rebind).await?;
         let old = self.operation.from.filter(|from| *from != self.operation.to);
         Ok(old
@@ -129,12 +168,12 @@ impl Job {
             .from
             .ok_or_else(|| Failure::Permanent("The volume has no instance.".to_owned()))?;
         if self.operation.phase < Phase::CleaningUp {
-            self.await_stop().await?;
-            for volume in self
-                .volumes
-                .iter()
-                .filter(|it| it.active_operation().is_some_and(|it| it.phase < Phase::Verified))
-            {
+            if self.operation.method == Method::Live {
+                retry(|| Box::pin(self.copy_live(from))).await?;
+            } else {
+                self.await_stop().await?;
+            }
+            for volume in &self.unverified() {
                 let before = *self.progress.lock();
                 let checksum = retry(|| self.copy(volume, from, before)).await?;
                 self.record_for(std::slice::from_ref(volume), Step::Verify(checksum)).await?;
@@ -161,8 +200,30 @@ impl Job {
         Ok(warnings.join(" "))
     }
 
+    /// Whether the volume's files are part of another volume of this operation, and so need no copy of their own.
+    pub(crate) fn is_enclosed(&self, volume: &Volume) -> bool {
+        self.volumes.iter().any(|outer| view::encloses(&outer.source, &volume.source))
+    }
+
+    /// Tells the target that the files in the volume's place are current.
+    pub(crate) async fn adopt(&self, volume: &Volume) -> Result<String, Failure> {
+        self.call(self.operation.to, volume, Action::Adopt, no_input()).await
+    }
+
+    /// Returns the volumes that have yet to be copied.
+    fn unverified(&self) -> Vec<Volume> {
+        let is_open = |it: &Operation| it.id == self.operation.id && it.phase < Phase::Verified;
+        self.volumes(&self.view())
+            .filter(|volume| volume.active_operation().is_some_and(is_open))
+            .cloned()
+            .collect()
+    }
+
     /// Copies a volume to the target and returns the checksum, which is empty if there was nothing to copy.
     async fn copy(&self, volume: &Volume, from: InstanceId, before: Progress) -> Result<String, Failure> {
+        if self.is_enclosed(volume) {
+            return self.adopt(volume).await;
+        }
         let to = self.operation.to;
         let probe = |host| self.call(host, volume, Action::Probe, no_input());
         let (source, target) = futures::try_join!(probe(from), probe(to))?;
@@ -173,7 +234,7 @@ impl Job {
         };
         // Both agents use the same storage, so the target adopts the files without a copy.
         if target.split(' ').next() == Some(storage) {
-            return self.call(to, volume, Action::Adopt, no_input()).await;
+            return self.adopt(volume).await;
         }
         let total_bytes = before.total_bytes.saturating_add(size.parse().unwrap_or(0));
         *self.progress.lock() = Progress { total_bytes, ..before };
@@ -183,7 +244,10 @@ impl Job {
 
     /// Runs `work` until it ends or the operation is cancelled, and records the result. On success, `work` returns its
     /// warnings.
-    async fn supervise(&self, work: impl Future<Output = Result<String, Failure>>) -> Result<(), Failure> {
+    pub(crate) async fn supervise(
+        &self,
+        work: impl Future<Output = Result<String, Failure>>,
+    ) -> Result<(), Failure> {
         let heartbeats = async {
             loop {
                 sleep(HEARTBEAT).await;
@@ -212,7 +276,7 @@ impl Job {
         self.record(Step::Heartbeat(progress)).await
     }
 
-    async fn await_stop(&self) -> Result<(), Failure> {
+    pub(crate) async fn await_stop(&self) -> Result<(), Failure> {
         let deadline = Instant::now() + STOP_TIMEOUT;
         loop {
             let view = self.view();
@@ -235,7 +299,7 @@ impl Job {
         self.record_for(&self.volumes, step).await
     }
 
-    async fn record_for(&self, volumes: &[Volume], step: Step) -> Result<(), Failure> {
+    pub(crate) async fn record_for(&self, volumes: &[Volume], step: Step) -> Result<(), Failure> {
         let command = Command::Volume(Box::new(volume::Command {
             cluster: self.volumes[0].cluster.clone(),
             names: volumes.iter().map(|volume| volume.name.clone()).collect(),
@@ -268,13 +332,7 @@ impl Job {
         action: Action,
         input: Bytes,
     ) -> Result<String, Failure> {
-        const LINE_BYTES: usize = 256;
-        let (mut output, mut line) = (self.open(host, volume, action, input), Vec::new());
-        while let Some(bytes) = output.try_next().await? {
-            line.extend(bytes);
-            line.truncate(LINE_BYTES);
-        }
-        Ok(String::from_utf8_lossy(&line).into_owned())
+        line(self.open(host, volume, action, input)).await
     }
 
     fn count(&self, bytes: Bytes) -> Bytes {
@@ -283,11 +341,24 @@ impl Job {
     }
 }
 
+/// Reads an agent's single line of output.
+async fn line(mut output: Bytes) -> Result<String, Failure> {
+    const LINE_BYTES: usize = 256;
+    let mut line = Vec::new();
+    while let Some(bytes) = output.try_next().await? {
+        line.extend(bytes);
+        line.truncate(LINE_BYTES);
+    }
+    Ok(String::from_utf8_lossy(&line).into_owned())
+}
+
 fn no_input() -> Bytes {
     stream::pending().boxed()
 }
 
-async fn retry<T, F: Future<Output = Result<T, Failure>>>(attempt: impl Fn() -> F) -> Result<T, Failure> {
+pub(crate) async fn retry<T, F: Future<Output = Result<T, Failure>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T, Failure> {
     for seconds in RETRY_SECONDS {
         match attempt().await {
             Err(Failure::Temporary(reason)) => {

@@ -50,7 +50,7 @@ pub(super) fn declare(operations: &mut Operations) {
     });
 }
 
-fn volume(cluster: &str, volume: &str, needs: &mut Needs<'_>) {
+pub(crate) fn volume(cluster: &str, volume: &str, needs: &mut Needs<'_>) {
     let Ok(cluster) = name::cluster(Some(cluster), needs.view) else { return };
     let arn = resources::arn("ecs", format_args!("volume/{cluster}/{volume}"), needs.view);
     needs.on(resources::in_cluster(arn, &cluster, needs.view));

@@ -1,8 +1,11 @@
 //! Volumes as the API returns them.
 
+use berth_model::backup::validate::describe;
+use berth_model::backup::view::Entry;
 use berth_model::core::id::ServiceKey;
+use berth_model::core::time::Timestamp;
 use berth_model::ecs::service::ServiceStatus;
-use berth_model::state::State;
+use berth_model::state::{Installation, State};
 use berth_model::volume::{Operation, Volume, view};
 use berth_proto::volume::v1 as pb;
 
@@ -11,6 +14,18 @@ pub(super) fn volumes<'a>(
     view: &State,
 ) -> pb::VolumesResponse {
     pb::VolumesResponse { volumes: volumes.into_iter().map(|one| volume(one, view)).collect() }
+}
+
+pub(super) fn with_backups(
+    volumes: &[&Volume],
+    view: &State,
+    whole: &Installation,
+    now: Timestamp,
+) -> pb::VolumesResponse {
+    let backup = |one| Some(describe::status(whole, &Entry::of_volume(whole, view, one), now));
+    pb::VolumesResponse {
+        volumes: volumes.iter().map(|one| pb::Volume { backup: backup(one), ..volume(one, view) }).collect(),
+    }
 }
 
 fn volume(volume: &Volume, view: &State) -> pb::Volume {
@@ -58,5 +73,6 @@ fn volume(volume: &Volume, view: &State) -> pb::Volume {
         writers: writers.map(|(task, _)| view.scope().task(cluster, task.id)).collect(),
         created_at: Some(volume.created_at.to_message()),
         operation: volume.operation.as_ref().map(operation),
+        backup: None,
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::state::View;
 use berth_model::volume::{Kind, Operation, Volume};
 
+use super::access::Failure;
 use super::operation;
 use crate::api::handlers::Shared;
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
@@ -21,29 +23,42 @@ const PERIOD: Duration = Duration::from_millis(500);
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 
 /// The background job that runs volume moves and deletions.
-pub(super) type Transfers = Operations<false>;
+pub(super) type Transfers = Operations<MovesAndDeletions>;
 
 /// The background job that ends backups and restores whose client has disconnected. It is separate, so that it does not
 /// wait behind long moves.
-pub(super) type Abandoned = Operations<true>;
+pub(super) type Abandoned = Operations<WithoutClient>;
 
-pub(super) struct Operations<const ABANDONED: bool>(Arc<Shared>);
+pub(crate) struct Operations<R>(Arc<Shared>, PhantomData<R>);
+pub(super) struct MovesAndDeletions;
+pub(super) struct WithoutClient;
+
+/// Selects and runs the operations of one background job.
+pub(crate) trait Runner: Send + Sync + 'static {
+    const NAME: &'static str;
+
+    fn is_due(operation: &Operation, now: Timestamp) -> bool;
+
+    fn run(job: &operation::Job) -> impl Future<Output = Result<(), Failure>> + Send {
+        job.resume()
+    }
+}
 
 /// Identifies a volume operation, which may cover several volumes of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Key(ClusterName, u64);
+pub(crate) struct Key(ClusterName, u64);
 
 // === impl Operations ===
 
-impl<const ABANDONED: bool> Worker for Operations<ABANDONED> {
+impl<R: Runner> Worker for Operations<R> {
     type Key = RegionalKey<Key>;
 
     fn new(job: &Job) -> Self {
-        Self(Arc::clone(job.handlers.shared()))
+        Self(Arc::clone(job.handlers.shared()), PhantomData)
     }
 
     fn settings(&self) -> Settings {
-        Settings::new(if ABANDONED { "volume-cleanup" } else { "volume" }, PERIOD)
+        Settings::new(R::NAME, PERIOD)
     }
 
     fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
@@ -61,21 +76,34 @@ impl<const ABANDONED: bool> Worker for Operations<ABANDONED> {
             return Outcome::quiescent("the operation has ended");
         };
         drop(state);
-        match work.resume().await {
+        match R::run(&work).await {
             Ok(()) => Outcome::quiescent("ended the operation"),
             Err(failure) => Outcome::failed(failure),
         }
     }
 }
 
-impl<const ABANDONED: bool> Operations<ABANDONED> {
+impl<R: Runner> Operations<R> {
     fn due(volume: &Volume, now: Timestamp) -> Option<Key> {
-        let Operation { id, kind, updated_at, .. } = volume.active_operation()?;
-        let is_due = match kind {
-            Kind::Move | Kind::Delete => !ABANDONED,
-            Kind::Backup | Kind::Restore => ABANDONED && now.since(*updated_at) > ABANDONED_AFTER,
-        };
-        is_due.then(|| Key(volume.cluster.clone(), *id))
+        volume.active_operation().filter(|it| R::is_due(it, now)).map(|it| Key(volume.cluster.clone(), it.id))
+    }
+}
+
+impl Runner for MovesAndDeletions {
+    const NAME: &'static str = "volume";
+
+    fn is_due(operation: &Operation, _: Timestamp) -> bool {
+        matches!(operation.kind, Kind::Move | Kind::Delete)
+    }
+}
+
+impl Runner for WithoutClient {
+    const NAME: &'static str = "volume-cleanup";
+
+    fn is_due(Operation { kind, method, updated_at, .. }: &Operation, now: Timestamp) -> bool {
+        matches!(kind, Kind::Backup | Kind::Restore)
+            && method.is_archive()
+            && now.since(*updated_at) > ABANDONED_AFTER
     }
 }
 

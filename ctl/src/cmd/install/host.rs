@@ -201,6 +201,12 @@ impl Host {
         self.remote.checked(doing, &words, input, ACTION_TIMEOUT).await
     }
 
+    /// Downloads the backup that `order` names. That takes as long as the installation's images need.
+    pub(crate) async fn fetch_backup(&self, order: &[u8]) -> Result<String, Failure> {
+        let words = ["sh", "-c", SCRIPT, "berth", "fetch_backup"];
+        self.remote.checked("reading the backup", &words, order, Duration::from_secs(48 * 3_600)).await
+    }
+
     /// Adds the end of a unit's log to a failure.
     pub(crate) async fn with_log(&self, mut failure: Failure, unit: &str) -> Failure {
         let log = self.act("reading the log", &["journal", unit]).await.unwrap_or_default();

@@ -7,6 +7,7 @@ umask 022
 ETC=/etc/berth
 DAEMON=/etc/docker/daemon.json
 PROBE_IMAGE=berth-install-check:1
+FETCHED=/var/lib/private/berth-fetched
 
 has() { command -v "$1" >/dev/null; }
 die() { printf '%s\n' "$*" >&2; exit 1; }
@@ -214,6 +215,14 @@ flags() {
     mv "$ETC/$1.env.new" "$ETC/$1.env"
 }
 
+# Standard input names the store and its secrets. Prints the keys. The data waits beside its place until `controller`.
+fetch_backup() {
+    umask 077
+    rm -rf $FETCHED
+    mkdir -p $FETCHED
+    /usr/bin/berth-controller fetch-backup $FETCHED || { rm -rf $FETCHED; exit 1; }
+}
+
 # controller start|restart FLAGS: standard input is controller.json. One that is there may have newer keys, and stays.
 controller() {
     if [ ! -e $ETC/controller.json ]; then
@@ -222,6 +231,7 @@ controller() {
         sync $ETC/controller.json.new
         mv $ETC/controller.json.new $ETC/controller.json
     fi
+    case $2 in *--restore*) [ ! -d $FETCHED ] || mv -T $FETCHED /var/lib/private/berth-controller ;; esac
     flags controller "$2"
     systemctl --quiet enable berth-controller
     systemctl "$1" berth-controller
@@ -303,7 +313,7 @@ erase() {
         /usr/share/zsh/vendor-completions/_berth /usr/share/fish/vendor_completions.d/berth.fish
     if [ "$data" = delete ]; then
         for unit in controller agent proxy; do rm -rf --one-file-system /var/lib/berth-$unit /var/lib/private/berth-$unit; done
-        rm -rf $ETC
+        rm -rf $ETC $FETCHED
     fi
     systemctl daemon-reload
 }

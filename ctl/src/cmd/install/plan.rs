@@ -249,6 +249,7 @@ impl Situation<'_> {
         let (facts, address) = (self.hosts[index], self.controller_address(index));
         let mut flags = facts.controller_flags.clone();
         flags.remove("--bootstrap");
+        flags.remove("--restore");
         let before = flags.clone();
         if facts.advertised().is_none() {
             flags.set("--advertise", &address);

@@ -56,7 +56,8 @@ pub(super) async fn start_controllers(
         let flags = controller.flags.to_string();
         if controller.step != Step::Keep {
             progress.update(&format!("starting the controller on {}", host.facts.name));
-            let first = if controller.step == Step::Bootstrap { " --bootstrap" } else { "" };
+            let origin = if inventory.restoring { super::restore::FLAG } else { " --bootstrap" };
+            let first = if controller.step == Step::Bootstrap { origin } else { "" };
             host.feed(
                 "starting the controller",
                 &["controller", "restart", &format!("{flags}{first}")],

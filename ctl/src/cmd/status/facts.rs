@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::acm::v1::{CertificateSummary, DescribeCertificateRequest, ListCertificatesRequest};
 use berth_proto::admin::v1::{Controller, ListControllersRequest};
+use berth_proto::backup::v1::{BackupStatus, DescribeBackupsRequest};
 use berth_proto::ecs::v1::{DeploymentRolloutState, ListClustersRequest, ListTasksRequest, Service};
 use berth_proto::host::v1::HostStatus;
 use prost_types::Timestamp;
@@ -28,6 +29,7 @@ pub(super) struct Facts {
     pub(super) services: Listed<ServiceCounts>,
     pub(super) certificates: Listed<Certificate>,
     pub(super) ca_expires_at: Option<Timestamp>,
+    pub(super) backups: Listed<BackupStatus>,
 }
 
 /// The items of one kind that could be read, and why the others could not.
@@ -66,6 +68,10 @@ pub(super) async fn gather(context: &Context) -> Result<Facts, Failure> {
         Ok(listed) => facts.controllers.items = listed.controllers,
         Err(failure) if failure.exit == Exit::Rejected => facts.controllers.errors.push(failure.message),
         Err(failure) => return Err(failure),
+    }
+    match client.call(DescribeBackupsRequest {}).await {
+        Ok(described) => facts.backups.items = described.backups,
+        Err(failure) => facts.backups.errors.push(with_hint(&failure)),
     }
     let mut regions = vec![connection.region.clone()];
     match api::host_status(&client, "").await {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use berth_process::version::with_commit;
 use berth_proto::admin::v1::Controller;
+use berth_proto::backup::v1::BackupStatus;
 use berth_proto::host::v1::{DiskSpace, HostStatus};
 use serde::Serialize;
 
@@ -12,6 +13,7 @@ use super::facts::{Certificate, Facts, Listed, ServiceCounts};
 use crate::names::short_id;
 use crate::time::{span_ms, unix_ms};
 use crate::view::admin::controller_problems;
+use crate::view::backup;
 use crate::view::host::{disk_space, one_line};
 
 /// A disk is reported once it is this full, and has less than [`LOW_BYTES`] left. The percentage alone would flag large
@@ -69,8 +71,10 @@ pub(super) fn report(facts: &Facts, now_unix_ms: i64) -> Report {
         disks(&facts.hosts),
         certificates(facts, now_unix_ms),
         versions(facts),
+        backups(&facts.backups, now_unix_ms),
     ];
-    // Figures that are only missing, as they are for some seconds after an election, do not fail the check.
+    // Figures that are only missing, as they are for some seconds after an election, do not fail the check. Nor do unread
+    // backups, because older controllers and policies do not know that call.
     let errors =
         [&facts.controllers.errors, &facts.hosts.errors, &facts.services.errors, &facts.certificates.errors];
     let healthy = errors.iter().all(|errors| errors.is_empty())
@@ -115,6 +119,39 @@ fn section<T>(
     let is_unread = listed.items.is_empty() && !listed.errors.is_empty();
     let summary = if is_unread { "could not be read".to_owned() } else { summary };
     Section { name, status: findings.first().map_or(Level::Ok, |worst| worst.status), summary, findings }
+}
+
+fn backups(listed: &Listed<BackupStatus>, now_unix_ms: i64) -> Section {
+    let (mut findings, mut oldest_ms) = (Vec::new(), None);
+    for one in &listed.items {
+        let (name, status) = (backup::name(one), one.status.as_str());
+        let age_ms = one
+            .latest
+            .as_ref()
+            .and_then(|point| point.created_at.as_ref())
+            .map(|at| now_unix_ms - unix_ms(at));
+        let has = age_ms
+            .map_or_else(|| "no backup".to_owned(), |age| format!("a backup from {} ago", span_ms(age)));
+        let is_failing = one.awaits_restore || matches!(status, "FAILED" | "UNVERIFIED");
+        let level = if is_failing { Level::Failed } else { Level::Warning };
+        findings.extend(backup::errors(one).iter().map(|error| finding(level, error)));
+        findings.extend(match status {
+            _ if one.awaits_restore => Some(finding(level, &format!("{name} is not restored yet"))),
+            "OFF" => Some(finding(Level::Ok, &format!("{name} has opted out, and has {has}"))),
+            "OVERDUE" => Some(finding(Level::Failed, &format!("{name} has {has}, and the next is overdue"))),
+            "NONE" | "DISABLED" | "FAILED" => Some(finding(Level::Warning, &format!("{name} has {has}"))),
+            _ => Some(finding(Level::Ok, &format!("{name} has {has}"))),
+        });
+        oldest_ms = oldest_ms.max(age_ms.filter(|_| status != "OFF"));
+    }
+    let summary = match oldest_ms {
+        _ if listed.items.iter().any(|one| one.status == "DISABLED") => {
+            "not enabled; run `berth backup enable URL`".to_owned()
+        }
+        Some(age) => format!("the oldest is from {} ago", span_ms(age)),
+        None => "none yet".to_owned(),
+    };
+    section("backups", listed, summary, findings)
 }
 
 fn controllers(listed: &Listed<Controller>) -> Section {

@@ -2,6 +2,7 @@
 
 use berth_proto::acm::v1::CertificateSummary;
 use berth_proto::admin::v1::Controller;
+use berth_proto::backup::v1::{BackupStatus, RecoveryPoint};
 use berth_proto::host::v1::{DiskSpace, HostStatus};
 use prost_types::Timestamp;
 
@@ -62,6 +63,13 @@ fn healthy() -> Facts {
         }),
         certificates: listed(Certificate { summary, failure_reason: String::new() }),
         ca_expires_at: in_days(900),
+        backups: listed(BackupStatus {
+            cluster: "default".into(),
+            volume: "db".into(),
+            status: "OK".into(),
+            latest: Some(RecoveryPoint { created_at: in_days(-3), ..Default::default() }),
+            ..Default::default()
+        }),
     }
 }
 
@@ -80,7 +88,7 @@ fn certificate(facts: &mut Facts, status: &str, reason: &str) {
 }
 
 #[test]
-fn a_healthy_installation_takes_six_lines() {
+fn a_healthy_installation_takes_a_line_for_each_section_and_backup() {
     let expected = "\
 controllers   ok       1 of 1 reachable, leader a:7400
 hosts         ok       1 of 1 connected
@@ -88,6 +96,8 @@ services      ok       1 of 1 have all their tasks
 disks         ok       the fullest is on m1: 95% full, 50.00 GiB left
 certificates  ok       1 of 1 in order, and the CA is valid
 versions      ok       2 with 0.4.0
+backups       ok       the oldest is from 3d ago
+  default/db has a backup from 3d ago
 ";
     let mut facts = healthy();
     // A lost task that has been replaced is no longer a problem of its service.
@@ -145,6 +155,11 @@ fn each_problem_is_named_in_its_section_and_decides_the_exit_code() {
             false,
             "issued: no DNS",
         ),
+        (|it| it.backups.items[0].status = "OVERDUE".into(), "backups", Failed, false, "is overdue"),
+        (|it| it.backups.items[0].status = "DISABLED".into(), "backups", Warning, true, "default/db has"),
+        (|it| it.backups.items[0].awaits_restore = true, "backups", Failed, false, "not restored yet"),
+        (|it| it.backups.items[0].recovery_error = "no lease".into(), "backups", Warning, true, "no lease"),
+        (|it| it.backups.errors.push("denied".into()), "backups", Unknown, true, "denied"),
         (|it| it.ca_expires_at = in_days(9), "certificates", Warning, true, "CA expires in 9d"),
         (|it| it.hosts.items[0].commit = "af7cb93f".into(), "versions", Warning, true, "mixed"),
         (|it| it.controllers.items[0].version.clear(), "versions", Unknown, true, "older than 0.4.0"),

@@ -62,6 +62,7 @@ pub(super) fn build(
     let (definition, mut facts) = normalize(draft(request), view)?;
     facts.volumes = crate::volume::validate::definition::claims(&definition)?;
     crate::volume::validate::nested::claim_enclosing(&definition, &mut facts.volumes);
+    crate::volume::label::check(&definition, &facts.volumes).map_err(ApiError::client)?;
     if !facts.volumes.is_empty() {
         facts.required_attributes.push(crate::volume::CAPABILITY.to_owned());
     }

@@ -3,7 +3,7 @@
 use berth_proto::ecs::v1 as pb;
 
 use crate::core::error::ApiError;
-use crate::volume::{Claim, Source};
+use crate::volume::{Claim, Source, label};
 
 /// The `dockerVolumeConfiguration` label that makes a volume persistent. Its value is the name of the persistent
 /// volume.
@@ -13,10 +13,15 @@ const VOLUME_LABEL: &str = "berth.volume";
 const CONTAINER_LABEL: &str = "berth.volume.";
 const NAME_LENGTH: usize = 255;
 
-/// Returns whether a label key declares a persistent volume. All other keys that begin with `berth.` are reserved for
-/// agents.
+/// Returns whether a label key declares a persistent volume or its backups. All other keys that begin with `berth.` are
+/// reserved for agents.
 pub(crate) fn is_label(key: &str) -> bool {
-    key == VOLUME_LABEL || key.starts_with(CONTAINER_LABEL)
+    key == VOLUME_LABEL || key.starts_with(CONTAINER_LABEL) || key.starts_with(label::PREFIX)
+}
+
+pub(crate) fn is_volume_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    (1..=NAME_LENGTH).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 /// Returns the persistent volumes that a task definition mounts.
@@ -30,8 +35,7 @@ pub(crate) fn claims(definition: &pb::TaskDefinition) -> Result<Vec<Claim>, ApiE
     for (volume, name) in of_volumes.chain(of_containers) {
         let invalid =
             |why: &str| ApiError::client(format!("The volume '{volume}' cannot be persistent: {why}."));
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
-        if !(1..=NAME_LENGTH).contains(&name.len()) || !name.bytes().all(is_allowed) {
+        if !is_volume_name(name) {
             return Err(invalid(
                 "the label's value must have 1 to 255 letters, numbers, hyphens, underscores and periods",
             ));

@@ -184,6 +184,7 @@ fn new_volume<'a>(
             services: BTreeSet::new(),
             created_at: Timestamp::from_unix_ms(0),
             operation: None,
+            backup_interval: None,
         };
         (volume, claim.clone(), facts)
     }))

@@ -16,7 +16,7 @@ use crate::volume::{CAPABILITY, view};
 
 /// Chooses target instances for a series of volume moves. Each choice accounts for the resources that earlier choices
 /// reserved.
-pub(super) struct Targets<'a> {
+pub(crate) struct Targets<'a> {
     view: &'a State,
     /// The instances that the volumes are leaving, which cannot be chosen as destinations.
     excluded: &'a [InstanceId],
@@ -26,13 +26,13 @@ pub(super) struct Targets<'a> {
 // === impl Targets ===
 
 impl<'a> Targets<'a> {
-    pub(super) fn new(view: &'a State, excluded: &'a [InstanceId]) -> Self {
+    pub(crate) fn new(view: &'a State, excluded: &'a [InstanceId]) -> Self {
         Self { view, excluded, reserved: BTreeMap::new() }
     }
 
     /// Returns the requested instance if the services fit on it. If none is requested, returns the instance with the
     /// most free memory on which they fit.
-    pub(super) fn choose(
+    pub(crate) fn choose(
         &mut self,
         cluster: &ClusterName,
         names: &[String],

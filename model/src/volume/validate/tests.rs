@@ -42,6 +42,7 @@ impl Cluster {
                 lease::CAPABILITY,
                 "ecs.capability.docker-plugin.local",
                 "ecs.capability.storage.ebs-task-volume-attach",
+                "com.amazonaws.ecs.capability.docker-remote-api.1.18",
                 "com.amazonaws.ecs.capability.docker-remote-api.1.25",
             ] {
                 instance.attributes.put(name, None);
@@ -441,3 +442,5 @@ fn requests_that_would_put_data_at_risk_are_rejected() {
     let delete = pb::DeleteVolumeRequest { name: "rows".into(), ..Default::default() };
     assert!(verdict(cluster.call(validate::delete, delete)).contains("in use by service db"));
 }
+
+mod backups;

@@ -6,7 +6,7 @@ use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::state::State;
 use crate::volume::obstacle::Obstacle;
-use crate::volume::{Claim, Volume, view};
+use crate::volume::{Claim, Phase, Volume, view};
 
 /// The placement constraints that a task's volumes impose. Computed once and checked against many instances.
 #[derive(Debug, Default)]
@@ -90,7 +90,7 @@ impl Pins {
 }
 
 fn obstacle(view: &State, volume: &Volume, service: Option<&Service>, claim: &Claim) -> Option<Obstacle> {
-    if let Some(operation) = volume.active_operation() {
+    if let Some(operation) = volume.active_operation().filter(|it| it.phase > Phase::Preparing) {
         return Some(Obstacle::Busy(operation.kind));
     }
     if volume.source != claim.source && volume.has_data {

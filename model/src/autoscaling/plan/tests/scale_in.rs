@@ -42,6 +42,7 @@ fn give_volume(world: &mut World, machine: &Machine) {
         services: Default::default(),
         created_at: fixture::START,
         operation: None,
+        backup_interval: None,
     };
     world.cluster.state.volumes.insert((cluster, volume.name.clone()), Arc::new(volume));
 }
@@ -78,6 +79,30 @@ fn empty_machines_are_removed_after_the_idle_time_down_to_the_minimum() {
     assert_mentions(&world.explanation().not_smaller, "minimum size of 1");
     let registered = world.cluster.state.instances().filter(|it| it.status != InstanceStatus::Inactive);
     assert_eq!(registered.count(), 1);
+}
+
+#[test]
+fn a_machine_keeps_the_copy_that_a_recovery_left_behind_for_a_week() {
+    use crate::volume::{self, Action, Kind, Method, Step};
+    let mut world = World::new();
+    world.serve("web", 2, (1000, 100));
+    world.advance(700);
+    let machines = world.machines();
+    give_volume(&mut world, &machines[0]);
+    let (from, to) = (machines[0].instance, machines[1].instance.unwrap());
+    let begin = Action::Begin { id: 1, kind: Kind::Restore, from, to, method: Method::Recovery };
+    let steps = [Step::Copy, Step::Verify("ab".into()), Step::Rebind, Step::Finish(String::new())];
+    for action in std::iter::once(begin).chain(steps.map(|step| Action::Advance(1, step))) {
+        let command = volume::Command {
+            cluster: ClusterName::new(fixture::CLUSTER),
+            names: vec!["data".into()],
+            action,
+        };
+        world.cluster.must_apply(crate::command::Command::Volume(Box::new(command)));
+    }
+    let pin = |now| crate::autoscaling::view::pinned_by(&world.cluster.state, &machines[0], now);
+    assert!(pin(world.cluster.now).is_some());
+    assert_eq!(pin(world.cluster.now.plus(volume::limits::OLD_COPY_RETENTION)), None);
 }
 
 #[test]

@@ -1,0 +1,136 @@
+//! Retention, verification and repair.
+
+use std::io;
+
+use rustic_core::jiff::Span;
+use rustic_core::repofile::{IndexFile, IndexId, SnapshotFile, SnapshotId};
+use rustic_core::{
+    CheckOptions, FileType, Id, KeepOptions, PruneOptions, ReadBackend as _, RepairIndexOptions,
+};
+
+use super::{Point, Repository, snapshot};
+use crate::archive;
+use crate::backend::{self, Backend, OrIo as _};
+use crate::protocol::{Method, Request, sha256};
+
+/// Every backup reads all index files and adds some. A prune merges them.
+const INDEX_FILES: usize = 64;
+
+/// For how many days, weeks and months the last backup is kept. Only periods that have a backup count.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Retention {
+    pub daily: u16,
+    pub weekly: u16,
+    pub monthly: u16,
+}
+
+/// Returns the IDs of the backups that retention does not keep. It always keeps the newest complete one, those of the 24
+/// hours before that one, the one with the ID `verified`, and those dated in the future.
+pub fn expired(
+    points: &[Point],
+    retention: Retention,
+    verified: &str,
+    now_ms: i64,
+) -> io::Result<Vec<String>> {
+    let mut options = KeepOptions::default().keep_last(1).keep_within(Span::new().hours(24));
+    options.keep_daily = Some(retention.daily.into());
+    options.keep_weekly = Some(retention.weekly.into());
+    options.keep_monthly = Some(retention.monthly.into());
+    let now = snapshot(&Point { at_ms: now_ms, ..Point::default() })?.time;
+    let mut ids = Vec::new();
+    // Dumps, copies of files and incomplete backups cannot stand in for each other.
+    let kind = |point: &Point| {
+        if point.lacks.is_empty() { u8::from(point.summary.method == Method::Dump) } else { 2 }
+    };
+    for wanted in 0..3 {
+        let alike = points.iter().filter(|point| kind(point) == wanted && point.at_ms <= now_ms);
+        let labelled = alike.map(|point| Ok(SnapshotFile { label: point.id.clone(), ..snapshot(point)? }));
+        let judged = options.apply(labelled.collect::<io::Result<_>>()?, &now).or_io()?;
+        ids.extend(judged.into_iter().filter(|one| !one.keep).map(|one| one.snapshot.label));
+    }
+    ids.retain(|id| id != verified);
+    Ok(ids)
+}
+
+// === impl Repository ===
+
+impl Repository {
+    pub fn forget(&self, ids: &[String]) -> io::Result<()> {
+        let ids: Vec<SnapshotId> = ids.iter().filter_map(|id| id.parse().ok()).collect();
+        self.inner.delete_snapshots(&ids).or_io()
+    }
+
+    pub fn has_many_index_files(&self) -> io::Result<bool> {
+        Ok(self.inner.list::<IndexId>().or_io()?.count() > INDEX_FILES)
+    }
+
+    /// Marks unused data, and deletes what was marked a day ago. A restore may run meanwhile, but no backup.
+    pub fn prune(&self) -> io::Result<()> {
+        let options = PruneOptions::default();
+        self.inner.prune(&options, self.inner.prune_plan(&options).or_io()?).or_io()
+    }
+
+    /// Downloads, decrypts and checks all data of all backups.
+    pub fn verify(&self) -> io::Result<()> {
+        let keys = Backend::new(&self.server).list(FileType::Key).or_io()?;
+        if keys.is_empty() || !self.damaged(FileType::Key)?.is_empty() {
+            return Err(io::Error::other("the key file that the passphrase opens is missing or damaged"));
+        }
+        let mut results = self.inner.check(CheckOptions::default().read_data(true)).or_io()?;
+        if results.is_ok().is_ok() {
+            return Ok(());
+        }
+        // Warnings are about the leftovers of interrupted backups. rustic does not export the type of a level.
+        results.0.retain(|(level, _)| format!("{level:?}") == "Error");
+        let first = results.0.first().map(|(_, error)| error.to_string()).unwrap_or_default();
+        let line = first.lines().next().unwrap_or_default();
+        Err(io::Error::other(format!("the backups are damaged: {line}")))
+    }
+
+    /// Moves damaged files, and the snapshots that need them, to the folder `damaged`. Later backups then store the
+    /// affected data again, instead of referring to it. Nothing else may use the repository meanwhile.
+    pub fn repair(&self) -> io::Result<()> {
+        for kind in [FileType::Key, FileType::Pack] {
+            self.damaged(kind)?.iter().try_for_each(|id| self.set_aside(kind, id))?;
+        }
+        for id in self.inner.list::<IndexId>().or_io()? {
+            if self.inner.get_file::<IndexFile>(&id).is_err() {
+                self.set_aside(FileType::Index, &id)?;
+            }
+        }
+        self.inner.repair_index(&RepairIndexOptions::default().read_all(true), false).or_io()?;
+        let indexed = self.indexed()?;
+        for id in self.inner.list::<SnapshotId>().or_io()? {
+            let whole = self.inner.get_file::<SnapshotFile>(&id).or_io().and_then(|snapshot| {
+                archive::visit(&indexed, &snapshot.tree.to_hex(), &mut |_, node| {
+                    node.content
+                        .iter()
+                        .flatten()
+                        .try_for_each(|id| indexed.get_index_entry(id).map(drop).or_io())
+                })
+            });
+            if whole.is_err() {
+                self.set_aside(FileType::Snapshot, &id)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the files whose content does not match their name.
+    fn damaged(&self, kind: FileType) -> io::Result<Vec<Id>> {
+        let (backend, mut damaged) = (Backend::new(&self.server), Vec::new());
+        for id in backend.list(kind).or_io()? {
+            if sha256(&backend.read_full(kind, &id).or_io()?) != id.to_hex().as_str() {
+                damaged.push(id);
+            }
+        }
+        Ok(damaged)
+    }
+
+    fn set_aside(&self, kind: FileType, id: &Id) -> io::Result<()> {
+        let (path, content) =
+            (backend::path(kind, id), Backend::new(&self.server).read_full(kind, id).or_io()?);
+        self.server.call(Request::Write(format!("damaged/{path}")), vec![content])?;
+        self.server.call(Request::Remove(path), Vec::new()).map(drop)
+    }
+}

@@ -1,0 +1,163 @@
+//! The handlers of scheduled backups. The work itself runs on the leader, in `worker` and `restore`.
+
+use berth_backup::repository;
+use berth_model::backup::validate::{self, describe};
+use berth_model::backup::{Command, Plan, Point, Subject, view};
+use berth_model::core::error::ApiError;
+use berth_model::core::time::Timestamp;
+use berth_model::state::View;
+use berth_proto::backup::v1 as pb;
+use berth_proto::backup::v1::backups_server::Backups;
+use tonic::{Request, Response, Status};
+
+use self::vault::Vault;
+use crate::api::error::IntoStatus as _;
+use crate::api::handlers::{Handlers, RpcResult};
+
+pub(super) mod definition;
+mod installation;
+pub mod rebuild;
+mod relay;
+mod restore;
+mod vault;
+mod volumes;
+mod worker;
+
+/// How long a request waits for the store. It is shorter than the CLI's timeout, so that the error names the store.
+const STORE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(25);
+
+impl Backups for Handlers {
+    async fn enable_backups(
+        &self,
+        request: Request<pb::EnableBackupsRequest>,
+    ) -> RpcResult<pb::BackupsResponse> {
+        let shared = self.shared();
+        let whole = shared.installation().await?;
+        let plan = validate::enable(request.get_ref(), &whole, shared.parts.entropy.u64(), shared.now());
+        let (plan, store) =
+            (plan.map_err(ApiError::into_status)?, request.get_ref().store.clone().unwrap_or_default());
+        let plan = ask_store(Box::pin(vault::set_up(shared, &whole, plan, store))).await?;
+        self.change(
+            request,
+            |_, _, _| Ok(((), Command::PutPlan(plan.clone()).into())),
+            |(), whole| Ok(all(self, whole)),
+        )
+        .await
+    }
+
+    async fn disable_backups(
+        &self,
+        request: Request<pb::DisableBackupsRequest>,
+    ) -> RpcResult<pb::BackupsResponse> {
+        let disabled = |plan: &Plan| ((), Command::PutPlan(Plan { enabled_at: None, ..plan.clone() }).into());
+        self.change(
+            request,
+            |_, whole, _| validate::plan(whole).map(disabled),
+            |(), whole| Ok(all(self, whole)),
+        )
+        .await
+    }
+
+    async fn describe_backups(
+        &self,
+        request: Request<pb::DescribeBackupsRequest>,
+    ) -> RpcResult<pb::BackupsResponse> {
+        self.read(request, |_, whole| Ok(all(self, whole))).await
+    }
+
+    async fn start_backup_jobs(
+        &self,
+        request: Request<pb::StartBackupJobsRequest>,
+    ) -> RpcResult<pb::BackupsResponse> {
+        let shared = self.shared();
+        let whole = shared.installation().await?;
+        let started = |subjects: Vec<Subject>| {
+            let whole = shared.parts.consensus.view();
+            describe::response(&whole, subjects.iter().filter_map(|it| view::entry(&whole, it)), shared.now())
+        };
+        // The request names volumes of its region, but the command is for the whole installation.
+        let (subjects, command) = self
+            .read(request, |request, region| validate::start(request, region, &whole))
+            .await?
+            .into_inner();
+        shared.commit(command).await?;
+        Ok(Response::new(started(subjects)))
+    }
+
+    async fn list_recovery_points(
+        &self,
+        request: Request<pb::ListRecoveryPointsRequest>,
+    ) -> RpcResult<pb::ListRecoveryPointsResponse> {
+        let subject = self
+            .read(request, |request, region| validate::subject(&request.cluster, &request.volume, region));
+        let found = points(self, subject.await?.get_ref()).await?;
+        let render = |it: &repository::Point| pb::RecoveryPoint {
+            incomplete: it.lacks.clone(),
+            ..describe::point(&point(it))
+        };
+        Ok(Response::new(pb::ListRecoveryPointsResponse {
+            recovery_points: found.iter().map(render).collect(),
+        }))
+    }
+
+    async fn start_restore_job(
+        &self,
+        request: Request<pb::StartRestoreJobRequest>,
+    ) -> RpcResult<pb::StartRestoreJobResponse> {
+        let copy = Request::from_parts(
+            request.metadata().clone(),
+            request.extensions().clone(),
+            request.get_ref().clone(),
+        );
+        let subject =
+            self.read(copy, |request, region| validate::subject(&request.cluster, &request.volume, region));
+        let found: Vec<Point> = points(self, subject.await?.get_ref()).await?.iter().map(point).collect();
+        let chosen = validate::choose(request.get_ref(), &found, self.shared().now())
+            .map_err(ApiError::into_status)?;
+        self.change(
+            request,
+            |request, region, admission| validate::restore(request, chosen, region, &mut admission.ids),
+            |volume, _| {
+                Ok(pb::StartRestoreJobResponse { volume, recovery_point: Some(describe::point(chosen)) })
+            },
+        )
+        .await
+    }
+}
+
+fn all(handlers: &Handlers, whole: &View) -> pb::BackupsResponse {
+    describe::response(whole, view::entries(whole), handlers.shared().now())
+}
+
+async fn points(handlers: &Handlers, subject: &Subject) -> Result<Vec<repository::Point>, Status> {
+    let shared = handlers.shared();
+    // Each listing occupies a thread.
+    let _slot = shared.load.open_stream()?;
+    validate::plan(&shared.parts.consensus.view()).map_err(ApiError::into_status)?;
+    ask_store(Box::pin(async { Vault::open(shared, subject)?.points().await })).await
+}
+
+async fn ask_store<T>(call: impl Future<Output = std::io::Result<T>>) -> Result<T, Status> {
+    let late = |_| Err(std::io::Error::other(format!("the store did not respond within {STORE_TIMEOUT:?}")));
+    let result = tokio::time::timeout(STORE_TIMEOUT, call).await.unwrap_or_else(late);
+    result.map_err(|error| {
+        ApiError::client(format!("The backup store cannot be used: {}.", one_line(&error))).into_status()
+    })
+}
+
+/// Makes an error fit for the state and for terminals. It may quote a store, a host or a dump command.
+fn one_line(error: &impl ToString) -> String {
+    error.to_string().chars().take(1_000).map(|one| if one.is_control() { ' ' } else { one }).collect()
+}
+
+fn point(stored: &repository::Point) -> Point {
+    Point {
+        id: stored.id.clone(),
+        at: Timestamp::from_unix_ms(stored.at_ms),
+        method: stored.summary.method.as_str().to_owned(),
+        size_bytes: stored.summary.bytes,
+        added_bytes: stored.summary.added_bytes,
+        pause_ms: stored.pause_ms,
+        is_special: stored.has_no_entries(),
+    }
+}

@@ -1,0 +1,184 @@
+//! The leader's jobs that start recoveries, and restore volumes from their repositories.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_backup::protocol;
+use berth_backup::repository::Point;
+use berth_model::backup::validate::recovery;
+use berth_model::backup::{Command, Subject, view};
+use berth_model::core::id::Ids;
+use berth_model::core::time::Timestamp;
+use berth_model::state::View;
+use berth_model::volume::{Method, Operation, Phase, Step, Volume};
+use berth_proto::agent::v1::volume_access::Action;
+
+use super::one_line;
+use super::relay::{Relay, out_of_turn};
+use super::vault::Vault;
+use crate::api::handlers::Shared;
+use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
+use crate::services::volume::access::{self, Failure};
+use crate::services::volume::operation::{self, retry};
+use crate::services::volume::worker::{Operations, Runner};
+
+/// Starts recoveries, and reports overdue backups. It is a job and not a planner, because it reads all regions.
+pub(super) struct Recoveries(Arc<Shared>);
+
+pub(super) type Restores = Operations<FromRepository>;
+pub(super) struct FromRepository;
+
+impl Worker for Recoveries {
+    type Key = WholeRegion;
+
+    fn new(job: &Job) -> Self {
+        Self(Arc::clone(job.handlers.shared()))
+    }
+
+    fn settings(&self) -> Settings {
+        Settings::new("volume-recovery", Duration::from_secs(2))
+    }
+
+    fn keys(&self, whole: &View, _: Timestamp) -> Vec<WholeRegion> {
+        whole.backup_plan().iter().map(|_| WholeRegion).collect()
+    }
+
+    async fn round(&self, _: WholeRegion, now: Timestamp) -> Outcome {
+        let (whole, mut ids) = (self.0.parts.consensus.view(), Ids::from_seed(self.0.parts.entropy.u128()));
+        let mut outcome = Outcome::quiescent("no recovery is due");
+        for command in crate::compute::run(move || recovery::plan(&whole, now, &mut ids)).await {
+            if let Err(error) = self.0.commit(command).await {
+                outcome = Outcome::failed(error);
+            }
+        }
+        outcome
+    }
+}
+
+impl Runner for FromRepository {
+    const NAME: &'static str = "volume-restore";
+
+    fn is_due(operation: &Operation, _: Timestamp) -> bool {
+        operation.method.reads_repository()
+    }
+
+    async fn run(job: &operation::Job) -> Result<(), Failure> {
+        job.supervise(Box::pin(async {
+            let ended = restore(job).await.map_err(|failure| Failure::Permanent(one_line(&failure)));
+            if job.operation.method == Method::Recovery {
+                let message = ended.as_ref().map_or_else(ToString::to_string, Clone::clone);
+                let subject = view::subject(&job.view(), &job.volumes[0]);
+                // The operation's own event has the same text, so a lost notification must not fail it.
+                let _ = job
+                    .shared
+                    .commit(Command::Recovered { subject, has_succeeded: ended.is_ok(), message }.into())
+                    .await;
+            }
+            ended
+        }))
+        .await
+    }
+}
+
+/// Returns what the operator should know about the result.
+async fn restore(job: &operation::Job) -> Result<String, Failure> {
+    if job.operation.phase == Phase::CleaningUp {
+        return Ok(String::new());
+    }
+    job.await_stop().await?;
+    let chosen = choose(job).await?;
+    job.progress.lock().total_bytes = chosen.iter().map(|(_, point)| point.summary.bytes).sum();
+    let oldest =
+        Timestamp::from_unix_ms(chosen.iter().map(|(_, point)| point.at_ms).min().unwrap_or_default());
+    let age = job.shared.now().since(oldest).as_secs();
+    let mut notes =
+        vec![format!("The data is from {}, {} min {} s ago.", oldest.to_message(), age / 60, age % 60)];
+    for (volume, (vault, point)) in job.volumes.iter().zip(&chosen) {
+        if volume.active_operation().is_some_and(|operation| operation.phase < Phase::Verified) {
+            let unpacked = retry(|| unpack(job, volume, vault, point)).await;
+            notes.extend(job.record_kept(volume).await?);
+            unpacked?;
+            job.record_for(std::slice::from_ref(volume), Step::Verify(point.id.clone())).await?;
+        }
+    }
+    let is_back =
+        job.operation.from.is_some_and(|host| job.view().instance(host).is_some_and(|it| it.connected));
+    if job.operation.method == Method::Recovery && is_back {
+        return Err(Failure::Permanent(
+            "Its host has returned, so the newer data there stays in use.".to_owned(),
+        ));
+    }
+    notes.push(job.bind_restored().await?);
+    Ok(notes.join(" ").trim_end().to_owned())
+}
+
+async fn unpack(job: &operation::Job, volume: &Volume, vault: &Vault, point: &Point) -> Result<(), Failure> {
+    if job.is_enclosed(volume) {
+        return job.adopt(volume).await.map(drop);
+    }
+    let (task, request) =
+        (protocol::Job::Restore { tree: point.summary.tree.clone() }, job.replacing(volume, Action::Restore));
+    let mut relay = Relay::start(vault, &task, |input| {
+        access::open_request(&job.shared, job.operation.to, request, input)
+    })?;
+    relay
+        .next(&|bytes| job.progress.lock().copied_bytes += bytes as u64)
+        .await?
+        .map_or(Ok(()), |_| Err(out_of_turn()))
+}
+
+/// Finds the backup for each volume of the operation.
+async fn choose(job: &operation::Job) -> Result<Vec<(Vault, Point)>, Failure> {
+    let (mut vaults, mut lists) = (Vec::new(), Vec::new());
+    let until_ms = job.shared.now().plus(Duration::from_secs(3_600)).unix_ms();
+    for volume in &job.volumes {
+        let named =
+            if let Method::Backup { of, id, .. } = &job.operation.method { Some((of, id)) } else { None };
+        let of = named.map_or(&volume.name, |(of, _)| of).clone();
+        let vault = Vault::open(
+            &job.shared,
+            &Subject::Volume(job.view().region().cloned(), volume.cluster.clone(), of),
+        )?;
+        let mut points = vault.points().await?;
+        // Earlier backups belong to a deleted volume of the same name, and later ones were dated by a wrong clock.
+        let own = volume.created_at.unix_ms()..until_ms;
+        points.retain(|point| named.map_or_else(|| own.contains(&point.at_ms), |(_, id)| point.id == *id));
+        if named.is_none()
+            && points.last().is_some_and(|point| point.summary.method == protocol::Method::Dump)
+        {
+            return Err(Failure::Permanent(format!(
+                "The newest backup of volume {} is a dump.",
+                volume.name
+            )));
+        }
+        vaults.push(vault);
+        lists.push((volume.name.as_str(), points));
+    }
+    Ok(vaults.into_iter().zip(newest_together(&lists)?).collect())
+}
+
+/// Returns the newest backup of each volume, but none whose partner from the same instant is missing. That happens if the
+/// leader was lost while it recorded them.
+fn newest_together(lists: &[(&str, Vec<Point>)]) -> Result<Vec<Point>, Failure> {
+    let is_whole = |point: &&Point| {
+        let mut partners = lists.iter().filter(|(name, _)| point.together.iter().any(|other| other == name));
+        partners.all(|(_, points)| points.iter().any(|other| other.at_ms == point.at_ms))
+    };
+    let missing = |name| Failure::Permanent(format!("The store has no such backup of volume {name}."));
+    lists
+        .iter()
+        .map(|(name, points)| points.iter().rfind(is_whole).cloned().ok_or_else(|| missing(name)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volumes_that_were_saved_together_are_restored_from_one_instant() {
+        let at = |at_ms| Point { at_ms, together: vec!["log".into(), "tables".into()], ..Point::default() };
+        let lists = [("log", vec![at(1), at(2)]), ("tables", vec![at(1)])];
+        assert_eq!(newest_together(&lists).unwrap(), [at(1), at(1)]);
+    }
+}

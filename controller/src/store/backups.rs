@@ -1,0 +1,192 @@
+//! The store of scheduled backups: a bucket or a folder outside the installation.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use berth_backup::protocol::{Request, Server};
+use berth_model::backup::location::Location;
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use object_store::path::Path;
+use object_store::{Certificate, ObjectStore, ObjectStoreExt as _};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::s3_client::S3Client;
+
+mod folder;
+
+/// The longest that one request may take. It ends the wait for a network file system that hangs.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// What a bucket needs beside its URL. It is stored as JSON, so fields can be added but not renamed.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Access {
+    pub(crate) region: Option<String>,
+    pub(crate) ca: Option<String>,
+    pub(crate) access_key_id: Option<String>,
+    pub(crate) secret_access_key: Option<String>,
+}
+
+/// A directory of the store. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Store {
+    place: Place,
+    /// Empty, or ending with a slash.
+    prefix: String,
+}
+
+#[derive(Clone)]
+enum Place {
+    Folder(PathBuf),
+    Bucket(Arc<dyn ObjectStore>),
+}
+
+/// Serves the requests of a blocking thread, until the first failure or until nobody waits for that thread.
+struct Bridge {
+    store: Store,
+    runtime: Handle,
+    ended: CancellationToken,
+    error: OnceLock<String>,
+    served: Notify,
+}
+
+// === impl Store ===
+
+impl Store {
+    /// Sends no request.
+    pub(crate) fn new(url: &str, access: &Access) -> io::Result<Self> {
+        let (endpoint, bucket, prefix) = match Location::parse(url).map_err(io::Error::other)? {
+            Location::Folder(path) => {
+                return Ok(Self { place: Place::Folder(path.into()), prefix: String::new() });
+            }
+            Location::Bucket { endpoint, bucket, prefix } => (endpoint, bucket, prefix),
+        };
+        let key = access.access_key_id.as_deref().zip(access.secret_access_key.as_deref());
+        let key = key.ok_or_else(|| io::Error::other("the store needs an access key and its secret"))?;
+        let region = access.region.as_deref().unwrap_or("us-east-1");
+        // Both become part of a header, and the region also of a host name.
+        if !key.0.bytes().all(|byte| byte.is_ascii_graphic())
+            || !region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        {
+            return Err(io::Error::other(
+                "the store's access key or region has a character that is not allowed",
+            ));
+        }
+        let certificates =
+            access.ca.as_ref().map(|pem| Certificate::from_pem_bundle(pem.as_bytes())).transpose()?;
+        let client = S3Client {
+            endpoint: endpoint.as_deref(),
+            bucket: &bucket,
+            region,
+            key,
+            certificates: certificates.unwrap_or_default(),
+        };
+        Ok(Self { place: Place::Bucket(client.build()?), prefix: format!("{prefix}/") })
+    }
+
+    pub(crate) fn below(&self, directory: &str) -> Self {
+        Self { place: self.place.clone(), prefix: format!("{}{directory}/", self.prefix) }
+    }
+
+    /// Serves a request for a file. `None` means that the file does not exist.
+    pub(crate) async fn call(&self, request: Request, body: Vec<Bytes>) -> io::Result<Option<Bytes>> {
+        let (verb, path) = match &request {
+            Request::List(path) => ("list", path),
+            Request::Read(path, _) => ("read", path),
+            Request::Write(path) => ("write", path),
+            Request::Remove(path) => ("delete", path),
+            _ => return Err(io::Error::other("the request is not for a file")),
+        };
+        let path = format!("{}{path}", self.prefix);
+        let served = async {
+            match self.place.clone() {
+                Place::Bucket(client) => {
+                    Box::pin(in_bucket(&*client, &Path::from(&*path), &request, body)).await
+                }
+                Place::Folder(root) => {
+                    let (path, request) = (path.clone(), request.clone());
+                    tokio::task::spawn_blocking(move || folder::serve(&root, &path, &request, &body)).await?
+                }
+            }
+        };
+        let served =
+            tokio::time::timeout(REQUEST_TIMEOUT, served).await.unwrap_or_else(|late| Err(late.into()));
+        served.map_err(|error| {
+            io::Error::other(format!("cannot {verb} {path:.100} in the backup store: {}", with_cause(&error)))
+        })
+    }
+
+    /// Runs `work` on a thread that may block. When this future is dropped, the thread's requests fail, so a former
+    /// leader changes nothing further.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Arc<dyn Server>) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (store, runtime, ended) = (self.clone(), Handle::current(), CancellationToken::new());
+        let _guard = ended.clone().drop_guard();
+        let bridge =
+            Arc::new(Bridge { store, runtime, ended, error: OnceLock::new(), served: Notify::new() });
+        let server: Arc<dyn Server> = bridge.clone();
+        let mut thread = tokio::task::spawn_blocking(move || work(&server));
+        let result = loop {
+            tokio::select! {
+                // Both are cancel-safe. A missed notification only delays the report of progress.
+                result = &mut thread => break result,
+                () = bridge.served.notified() => berth_process::reconcile::progress(),
+            }
+        };
+        // The store's own error is the real cause, and rustic may have ignored it.
+        bridge.error.get().map_or_else(|| result?, |error| Err(io::Error::other(error.clone())))
+    }
+}
+
+impl Server for Bridge {
+    fn call(&self, request: Request, body: Vec<Bytes>) -> io::Result<Option<Bytes>> {
+        let served = self.runtime.block_on(self.ended.run_until_cancelled(self.store.call(request, body)));
+        self.served.notify_one();
+        served.unwrap_or_else(|| Err(io::Error::other("it was cancelled"))).inspect_err(|error| {
+            self.error.get_or_init(|| error.to_string());
+            self.ended.cancel();
+        })
+    }
+}
+
+async fn in_bucket(
+    client: &dyn ObjectStore,
+    path: &Path,
+    request: &Request,
+    body: Vec<Bytes>,
+) -> io::Result<Option<Bytes>> {
+    let found = match request {
+        Request::List(_) => {
+            let files = client
+                .list(Some(path))
+                .map_ok(|it| (it.location.filename().unwrap_or_default().to_owned(), it.size));
+            Ok(serde_json::to_vec(&files.try_collect::<Vec<_>>().await?)?.into())
+        }
+        Request::Read(_, Some((offset, length))) => {
+            client.get_range(path, u64::from(*offset)..u64::from(*offset) + u64::from(*length)).await
+        }
+        Request::Read(_, None) => async { client.get(path).await?.bytes().await }.await,
+        // For a write, "not found" means the bucket, and is an error.
+        Request::Write(_) => Ok(client.put(path, body.into_iter().collect()).await.map(|_| Bytes::new())?),
+        _ => client.delete(path).await.map(|()| Bytes::new()),
+    };
+    match found {
+        Err(object_store::Error::NotFound { .. }) => Ok(None),
+        found => Ok(Some(found?)),
+    }
+}
+
+/// Puts the innermost cause first, such as "Connection refused", if the error's own text leaves it out.
+fn with_cause(error: &io::Error) -> String {
+    let chain = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+    let (text, cause) = (error.to_string(), chain.last().map(ToString::to_string).unwrap_or_default());
+    if text.contains(&cause) { text } else { format!("{cause} ({text})") }
+}

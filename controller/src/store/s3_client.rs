@@ -1,0 +1,58 @@
+//! Builds clients for S3-compatible stores. They take no credentials from the environment or from instance metadata.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::AmazonS3Builder;
+use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
+
+/// The longest wait for the next bytes of a response. For an upload, it includes sending the part.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How many times a failed request is retried, within `RETRY_TIMEOUT`.
+const RETRIES: usize = 3;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) struct S3Client<'a> {
+    /// `None` means Amazon S3.
+    pub(super) endpoint: Option<&'a str>,
+    pub(super) bucket: &'a str,
+    pub(super) region: &'a str,
+    /// The ID of the access key, and its secret.
+    pub(super) key: (&'a str, &'a str),
+    pub(super) certificates: Vec<Certificate>,
+}
+
+// === impl S3Client ===
+
+impl S3Client<'_> {
+    pub(super) fn build(self) -> object_store::Result<Arc<dyn ObjectStore>> {
+        // reqwest uses the process's default TLS crypto provider. Installing it fails only if one is already installed.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let is_plain = self.endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
+        let options = ClientOptions::new()
+            .with_allow_http(is_plain)
+            .with_no_system_certificates(is_plain)
+            // No overall timeout, because a download lasts as long as its client needs.
+            .with_timeout_disabled()
+            .with_read_timeout(READ_TIMEOUT);
+        let mut builder = AmazonS3Builder::new()
+            .with_bucket_name(self.bucket)
+            .with_region(self.region)
+            .with_access_key_id(self.key.0)
+            .with_secret_access_key(self.key.1)
+            .with_disable_bulk_delete(true)
+            .with_client_options(
+                self.certificates.into_iter().fold(options, ClientOptions::with_root_certificate),
+            )
+            .with_retry(RetryConfig {
+                max_retries: RETRIES,
+                retry_timeout: RETRY_TIMEOUT,
+                ..Default::default()
+            });
+        if let Some(endpoint) = self.endpoint {
+            builder = builder.with_endpoint(endpoint);
+        }
+        Ok(Arc::new(builder.build()?))
+    }
+}

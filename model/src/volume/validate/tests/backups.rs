@@ -1,0 +1,204 @@
+//! Tests of the schedule of backups, of recoveries, and of live moves.
+
+use berth_proto::backup::v1::{EnableBackupsRequest, StartRestoreJobRequest, Store};
+
+use super::*;
+use crate::backup::validate::{describe, recovery};
+use crate::backup::{self, Point, Subject, Work};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const URL: &str = "/mnt/backups";
+
+impl Cluster {
+    /// Returns a cluster with backups, and a database with these container labels.
+    fn backed_up(labels: Json, at_most_one: bool) -> Self {
+        let mut cluster = Self::new();
+        cluster.machine.must_apply(Command::RaiseLevel(backup::LEVEL));
+        for id in cluster.machine.state.instances.clone().keys() {
+            let instance = cluster.machine.state.instances.get_mut(id).unwrap();
+            std::sync::Arc::make_mut(instance).attributes.put(volume::BACKUP_CAPABILITY, None);
+        }
+        let request = EnableBackupsRequest {
+            store: Some(Store { url: URL.into(), ..Default::default() }),
+            ..Default::default()
+        };
+        let plan =
+            backup::validate::enable(&request, &cluster.machine.state, 1, cluster.machine.now).unwrap();
+        cluster.machine.must_apply(backup::Command::PutPlan(plan).into());
+        cluster.register(&labelled(labels)).unwrap();
+        let request = json!({"serviceName": "db", "taskDefinition": "db", "desiredCount": 1});
+        let mut request: berth_proto::ecs::v1::CreateServiceRequest = message(&request);
+        request.deployment_configuration.get_or_insert_default().at_most_one = Some(at_most_one);
+        cluster.call(ecs::validate::service::create, request).unwrap();
+        cluster.run();
+        cluster
+    }
+
+    fn entry(&self) -> backup::view::Entry<'_> {
+        backup::view::Entry::of_volume(&self.machine.state, &self.machine.state, self.volume())
+    }
+
+    fn report(&mut self, error: &str) {
+        let point = error.is_empty().then(|| Point { at: self.machine.now, ..Point::default() });
+        let (subject, url, error) = (self.entry().subject, URL.to_owned(), error.to_owned());
+        self.machine.must_apply(
+            backup::Command::Report { subject, work: Work::Backup, url, served: 0, point, error }.into(),
+        );
+    }
+
+    fn minutes_until_due(&self, work: Work) -> Option<u32> {
+        (0..20_000).find(|minutes| self.entry().is_due(work, self.machine.now.plus(MINUTE * *minutes)))
+    }
+
+    /// Lets time pass, and returns whether a restore is in progress then.
+    fn recovers_after(&mut self, time: Duration) -> bool {
+        self.wait(time);
+        for command in recovery::plan(&self.machine.state, self.machine.now, &mut self.ids) {
+            self.machine.must_apply(command);
+        }
+        self.volume().active_operation().is_some()
+    }
+
+    fn announcements(&self, text: &str) -> usize {
+        self.machine.state.history.iter().filter(|entry| entry.message.contains(text)).count()
+    }
+}
+
+fn labelled(labels: Json) -> Json {
+    let mut definition = definition("db", &[("rows", true)]);
+    definition["containerDefinitions"][0]["dockerLabels"] = labels;
+    definition
+}
+
+#[test]
+fn a_new_volume_is_backed_up_on_its_schedule_and_trouble_is_announced_once() {
+    let mut cluster = Cluster::backed_up(json!({"berth.backup.every.rows": "5m"}), false);
+    assert_eq!(cluster.minutes_until_due(Work::Backup), Some(0));
+    cluster.report("");
+    assert!(
+        backup::view::entry(&cluster.machine.state, &Subject::Installation)
+            .unwrap()
+            .status
+            .backup
+            .is_pending()
+    );
+    assert_eq!(cluster.minutes_until_due(Work::Backup), Some(5));
+    assert_eq!(cluster.minutes_until_due(Work::Verify), Some(7 * 24 * 60));
+    for minutes in [1, 2, 4, 5] {
+        cluster.report("the store is full");
+        assert_eq!(cluster.minutes_until_due(Work::Backup), Some(minutes));
+    }
+    assert_eq!(cluster.announcements("failed: the store is full"), 1);
+    for (minutes, announced) in [(14, 0), (2, 1), (60, 1)] {
+        cluster.recovers_after(MINUTE * minutes);
+        assert_eq!(cluster.announcements("is overdue"), announced);
+    }
+    cluster.report("");
+    assert!(
+        cluster.entry().is_due(Work::Backup, cluster.machine.now.minus(MINUTE * 30)),
+        "the clock was wrong"
+    );
+}
+
+#[test]
+fn a_volume_opts_out_until_its_service_drops_the_label() {
+    let mut cluster = Cluster::backed_up(json!({"berth.backup.every": "off"}), false);
+    cluster.create("reader", &[("rows", true)], json!({})).unwrap();
+    cluster.run();
+    assert_eq!(cluster.minutes_until_due(Work::Backup), None);
+    cluster.deploy("db", &[("rows", true)]);
+    cluster.run();
+    assert_eq!(cluster.minutes_until_due(Work::Backup), Some(0));
+    for labels in [
+        json!({"berth.backup.every": "4m"}),
+        json!({"berth.backup.every.other": "5m"}),
+        json!({"berth.backup.recovery": "true"}),
+        json!({"berth.backup.recover": "true", "berth.backup.command": "pg_dumpall"}),
+    ] {
+        assert!(cluster.register(&labelled(labels)).unwrap_err().message.contains("The label berth.backup."));
+    }
+}
+
+#[test]
+fn a_recovery_needs_a_request_a_backup_and_an_expired_lease() {
+    let rows = [
+        ("1s", true, true, None),
+        ("false", true, true, Some("")),
+        ("1s", false, true, Some("atMostOne")),
+        ("1s", true, false, Some("no backup")),
+    ];
+    for (label, at_most_one, has_backup, obstacle) in rows {
+        let mut cluster = Cluster::backed_up(json!({"berth.backup.recover": label}), at_most_one);
+        cluster.report(if has_backup { "" } else { "failed" });
+        let status = describe::status(&cluster.machine.state, &cluster.entry(), cluster.machine.now);
+        assert!(
+            status.recovery_error.contains(obstacle.unwrap_or_default()),
+            "it is shown before the host is lost"
+        );
+        let old = cluster.only("db").instance;
+        cluster.connect(old, false);
+        assert!(!cluster.recovers_after(lease::FENCED_AFTER - Duration::from_secs(2)));
+        assert_eq!(cluster.recovers_after(MINUTE), obstacle.is_none(), "{obstacle:?}");
+        cluster.run();
+        assert!(
+            cluster.live("db").iter().all(|task| task.instance == old),
+            "nothing starts without the data"
+        );
+        steps_of_a_move().into_iter().for_each(|step| _ = cluster.advance(step));
+        cluster.run();
+        assert_eq!(cluster.live("db").iter().any(|task| task.instance != old), obstacle.is_none());
+    }
+}
+
+#[test]
+fn after_a_rebuild_a_service_waits_for_its_data() {
+    let mut cluster = Cluster::backed_up(json!({}), false);
+    cluster.report("");
+    cluster.start_move().unwrap();
+    let (state, mut new) = (cluster.machine.state.clone(), fixture::instance(9, "a", 1000, 1000));
+    for command in recovery::rebuild(&state, state.backup_plan().unwrap().clone()) {
+        cluster.machine.must_apply(command);
+    }
+    new.attributes = state.instances().next().unwrap().attributes.clone();
+    cluster.machine.register(new);
+    cluster.run();
+    assert!(cluster.live("db").is_empty() && cluster.minutes_until_due(Work::Backup).is_none());
+    assert!(cluster.recovers_after(MINUTE));
+    assert!(cluster.advance(Step::Fail("the store is down".into())));
+    assert!(!cluster.recovers_after(MINUTE / 2) && cluster.live("db").is_empty());
+    assert!(
+        cluster.recovers_after(MINUTE) && steps_of_a_move().into_iter().all(|step| cluster.advance(step))
+    );
+    cluster.run();
+    assert!(cluster.only("db").scheduling.volumes[0].must_exist && !cluster.entry().awaits_restore());
+}
+
+#[test]
+fn a_move_stops_the_task_only_for_the_last_changes() {
+    let mut cluster = Cluster::backed_up(json!({}), false);
+    let task = cluster.only("db");
+    cluster.start_move().unwrap();
+    cluster.run();
+    assert!(cluster.only("db").id == task.id && !cluster.advance(Step::Copy));
+    assert!(cluster.advance(Step::Stop));
+    cluster.run();
+    assert!(cluster.live("db").is_empty() && steps_of_a_move().into_iter().all(|step| cluster.advance(step)));
+}
+
+#[test]
+fn the_backup_of_one_volume_replaces_another_only_on_request() {
+    let mut cluster = Cluster::backed_up(json!({}), false);
+    for (target, overwrite, is_accepted) in
+        [("rows", false, false), ("rows", true, true), ("new", false, true), ("../x", true, false)]
+    {
+        let request = StartRestoreJobRequest {
+            volume: "cache".into(),
+            target_volume: target.into(),
+            overwrite,
+            ..Default::default()
+        };
+        let result =
+            backup::validate::restore(&request, &Point::default(), &cluster.machine.state, &mut cluster.ids);
+        assert_eq!(result.is_ok(), is_accepted, "{target}");
+    }
+}

@@ -1,0 +1,189 @@
+//! Scheduled backups to a folder, on hosts with real Docker daemons. `install::restore` rebuilds a whole installation.
+
+mod databases;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::ensure;
+use berth_tests::harness::command::run;
+use berth_tests::harness::fleet::{Fleet, Member};
+use berth_tests::harness::wait::until;
+use berth_tests::harness::{require_hosts, require_restic, require_shell_image};
+use serde_json::{Value, json};
+
+use super::LATER;
+use super::volumes::{assert_fails, describe, register, shell, wait_for_output};
+
+const FILL: &str = "cd /rows && head -c 3000000 /dev/urandom >table && ln table hard && ln -s table soft && mkfifo pipe && \
+                    chown 70:71 . table && chmod 4750 table && chmod 700 . && echo 1 >/log/a";
+const LIST: &str =
+    "cd /rows && stat -c '%N %F %a %u:%g' . * && stat -c '%h %s %Y' table && sha256sum table /log/*";
+const REPOSITORY: &str = "volumes/us-east-1/default/rows";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn volumes_are_backed_up_verified_restored_and_recovered() {
+    if !require_hosts() || !require_shell_image() || !require_restic() {
+        return;
+    }
+    let mut fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
+    register(&fleet, volumes(&["rows", "log"]), json!({"berth.backup.recover": "35s"})).await;
+    fleet.berth(&["service", "create", "db", "-t", "db", "--at-most-one"]).await.unwrap();
+    let (first, content) = shell(&fleet, &format!("{FILL} && {LIST}")).await;
+    wait_for_output(&fleet, &["status"], "default/rows has no backup").await;
+
+    let store = enable(&fleet).await;
+    let wrong = fleet.scratch("wrong");
+    fs::write(&wrong, "another passphrase").unwrap();
+    assert_fails(
+        &fleet,
+        &["backup", "enable", "--passphrase-file", wrong.to_str().unwrap()],
+        "passphrase is wrong",
+    )
+    .await;
+    fleet.berth(&["backup", "run"]).await.unwrap();
+    let (rows, log) = (latest(&fleet, "rows").await, latest(&fleet, "log").await);
+    assert_eq!(rows["createdAt"], log["createdAt"], "one task writes to both");
+    let metrics = fleet.ops_response(Member::Controller(0), "/metrics").unwrap();
+    assert!(
+        metrics.contains(&format!(
+            "berth_backup_last_success_timestamp_seconds{{repository=\"{REPOSITORY}\"}} 1"
+        ))
+    );
+
+    let keys = fleet.scratch("controller.json");
+    let store_flag = format!("-r {}/installation", store.display());
+    fs::write(&keys, restic(&fleet, &format!("{store_flag} dump latest /controller.json"))).unwrap();
+    berth_process::identity::ClusterIdentity::load(&keys).unwrap();
+
+    let plain = fleet.scratch("plain").display().to_string();
+    restic(&fleet, "check --read-data");
+    restic(&fleet, &format!("restore latest --target {plain}"));
+    assert!(content.contains(&run(&format!("sha256sum {plain}/volume/table")).unwrap()[..64]));
+    assert_eq!(run(&format!("stat -c %a:%u:%h {plain}/volume/table")).unwrap().trim(), "4750:70:2");
+
+    Box::pin(a_restore_keeps_what_it_replaces(&fleet, rows["id"].as_str().unwrap(), &content)).await;
+    Box::pin(faults_of_the_store_are_reported(&fleet, &store)).await;
+    Box::pin(a_cut_off_host_is_replaced(&mut fleet, first, &content)).await;
+    Box::pin(a_dump_is_saved_instead_of_the_files(&fleet, 1 - first)).await;
+    fleet.allow("a backup job failed");
+    fleet.allow_disturbance();
+    fleet.finish().await;
+}
+
+async fn a_restore_keeps_what_it_replaces(fleet: &Fleet, id: &str, content: &str) {
+    shell(fleet, "echo second >/rows/later").await;
+    berth(fleet, &["backup", "run", "rows"]).await;
+    let (host, _) = shell(fleet, "echo third >/rows/later").await;
+    assert_fails(fleet, &["backup", "restore", "rows", "--at", "1d"], "No backup matches").await;
+    berth(fleet, &["backup", "restore", "rows", &id[..8]]).await;
+    assert_eq!(shell(fleet, LIST).await.1, content);
+    let names = berth(fleet, &["volume", "list", "-o", "name"]).await;
+    let kept = names.lines().find(|name| name.starts_with("replaced-")).expect("the data is kept");
+    assert_eq!(read(fleet, host, kept, "later"), "third\n");
+    berth(fleet, &["volume", "delete", kept]).await;
+}
+
+async fn faults_of_the_store_are_reported(fleet: &Fleet, store: &Path) {
+    // This is how a folder looks when its disk is not mounted.
+    let away = store.with_extension("away");
+    fs::rename(store, &away).and_then(|()| fs::create_dir(store)).expect("unmount");
+    assert_fails(fleet, &["backup", "run", "rows"], "is not mounted").await;
+    wait_for_output(fleet, &["events"], "The backup of volume rows in cluster default failed").await;
+    assert!(!fleet.berth_output(&["status"]).await.expect("berth runs").status.success());
+    fs::rename(&away, store).expect("nothing was written to the empty folder");
+
+    berth(fleet, &["backup", "verify"]).await;
+    let packs = run(&format!("find {}/{REPOSITORY}/data -size +1M", store.display())).expect("find runs");
+    run(&format!("dd if=/dev/zero of={} seek=9 count=1 conv=notrunc", packs.trim())).expect("dd runs");
+    assert_fails(fleet, &["backup", "verify", "rows"], "damaged").await;
+    berth(fleet, &["backup", "verify", "rows", "--repair"]).await;
+    berth(fleet, &["backup", "run", "rows"]).await;
+    berth(fleet, &["status"]).await;
+}
+
+async fn a_cut_off_host_is_replaced(fleet: &mut Fleet, old: usize, content: &str) {
+    shell(fleet, "echo unsaved >/rows/later").await;
+    fleet.partition(Member::Agent(old));
+    until("the recovery begins", LATER, async || {
+        ensure!(!describe(fleet, "log").await?["operation"].is_null());
+        Ok(())
+    })
+    .await;
+    assert_eq!(fleet.containers(old).expect("Docker responds"), [], "the old writer has ended");
+    wait_for_output(fleet, &["events"], "in cluster default succeeded. The data is from").await;
+    fleet.heal(Member::Agent(old));
+    wait_for_output(fleet, &["status"], "2 of 2 connected").await;
+    assert_eq!(shell(fleet, LIST).await, (1 - old, content.to_owned()));
+    assert_eq!(read(fleet, old, "rows", "later"), "unsaved\n");
+}
+
+async fn a_dump_is_saved_instead_of_the_files(fleet: &Fleet, host: usize) {
+    let stranger =
+        ["run", "--detach", "--name=stranger", "--network=none", "-v", "rows:/rows", "berth-shell:1"];
+    fleet.engine(host).docker(&stranger).expect("a container outside Berth starts");
+    register(fleet, volumes(&["rows"]), json!({"berth.backup.command": "echo BEGIN; cat /rows/sql"})).await;
+    fleet.deploy_newest("db").await.expect("deploy");
+    wait_for_output(fleet, &["events"], "the container stranger outside Berth writes to volume rows").await;
+    fleet.engine(host).docker(&["rm", "--force", "stranger"]).expect("it is removed");
+
+    shell(fleet, "true").await;
+    assert_fails(fleet, &["backup", "run", "rows"], "No such file").await;
+    shell(fleet, "echo COMMIT >/rows/sql").await;
+    berth(fleet, &["backup", "run", "rows"]).await;
+    assert_eq!(restic(fleet, "dump latest /volume/dump"), "BEGIN\nCOMMIT\n");
+    assert_fails(fleet, &["backup", "restore", "rows"], "is a dump").await;
+    berth(fleet, &["backup", "restore", "rows", "--as", "sql", "--to", fleet.instance(host)]).await;
+    assert_eq!(read(fleet, host, "sql", "dump"), "BEGIN\nCOMMIT\n");
+}
+
+fn volumes(names: &[&str]) -> Value {
+    let shared = |name| json!({"scope": "shared", "autoprovision": true, "labels": {"berth.volume": name}});
+    names.iter().map(|name| json!({"name": name, "dockerVolumeConfiguration": shared(name)})).collect()
+}
+
+/// Enables backups, and returns their folder.
+async fn enable(fleet: &Fleet) -> PathBuf {
+    let (store, passphrase) = (fleet.scratch("store"), fleet.scratch("passphrase"));
+    fs::create_dir(&store).and_then(|()| fs::write(&passphrase, "correct horse battery\r\n")).expect("write");
+    berth(
+        fleet,
+        &["backup", "enable", &store.to_string_lossy(), "--passphrase-file", &passphrase.to_string_lossy()],
+    )
+    .await;
+    store
+}
+
+async fn berth(fleet: &Fleet, arguments: &[&str]) -> String {
+    fleet.berth(arguments).await.expect("the command succeeds")
+}
+
+async fn latest(fleet: &Fleet, volume: &str) -> Value {
+    describe(fleet, volume).await.expect("the volume exists")["backup"]["latest"].take()
+}
+
+fn restic(fleet: &Fleet, arguments: &str) -> String {
+    let (repository, passphrase) = (fleet.scratch("store").join(REPOSITORY), fleet.scratch("passphrase"));
+    run(&format!(
+        "restic --no-cache --quiet -r {} -p {} {arguments}",
+        repository.display(),
+        passphrase.display()
+    ))
+    .expect("restic")
+}
+
+fn read(fleet: &Fleet, host: usize, volume: &str, file: &str) -> String {
+    let line = [
+        "run",
+        "--rm",
+        "--network=none",
+        "-w",
+        "/v",
+        "-v",
+        &format!("{volume}:/v:ro"),
+        "berth-shell:1",
+        "cat",
+        file,
+    ];
+    fleet.engine(host).docker(&line).expect("the file exists")
+}
