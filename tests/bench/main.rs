@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod backup;
 mod capacity;
 mod deployments;
 mod events;
@@ -80,6 +81,9 @@ async fn main() {
         launch::measure().await;
     } else if is_wanted("run-task") && require_docker() {
         launch::one_by_one().await;
+    }
+    if is_wanted("backup") && require_hosts() {
+        Box::pin(backup::measure()).await;
     }
     if is_wanted("install") {
         install::measure().await;

@@ -1,9 +1,11 @@
-//! The operator actions that run while faults are active: deployments, scaling, volume moves and one-off tasks.
+//! The operator actions that run while faults are active: deployments, scaling, volume moves, backups and one-off tasks.
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use berth_process::clock::Clock;
+use berth_proto::backup::v1::StartBackupJobsRequest;
+use berth_proto::backup::v1::backups_client::BackupsClient;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::volume::v1::MoveVolumeRequest;
 use berth_proto::volume::v1::volumes_client::VolumesClient;
@@ -96,6 +98,14 @@ async fn send(api: &Api, connection: &Connection, change: Change, round: u64) ->
         Change::MoveVolume => {
             let request = MoveVolumeRequest { name: VOLUME.to_owned(), ..Default::default() };
             VolumesClient::new(connection.clone()).move_volume(request).await?;
+        }
+        Change::BackUp => {
+            let request = StartBackupJobsRequest {
+                volumes: vec![VOLUME.to_owned()],
+                installation: true,
+                ..Default::default()
+            };
+            BackupsClient::new(connection.clone()).start_backup_jobs(request).await?;
         }
         Change::RunJobs => {
             let request =

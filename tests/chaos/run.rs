@@ -6,6 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use berth_tests::harness::command::output;
+use berth_tests::harness::software::POSTGRES;
 use berth_tests::harness::wait::try_until;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -15,12 +17,12 @@ use crate::checks::exclusive::{GRACE, Watcher};
 use crate::checks::recovery::{self, Roles};
 use crate::checks::{durability, leaks};
 use crate::clients::Clients;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, VOLUME};
 use crate::faults::{self, ActiveFault};
 use crate::planted_bugs::PlantedBug;
 use crate::progress::print_line;
 use crate::report::{self, Summary};
-use crate::schedule::{self, HOSTS, Round, Target};
+use crate::schedule::{self, Cut, Fault, HOSTS, Kind, Round, Target};
 use crate::violation::{Check, Violation};
 
 /// The deadline for each condition that must hold after the faults are healed. It covers the backoff of a service that
@@ -78,6 +80,7 @@ async fn play(cluster: &mut Cluster, options: Options, plants: &[PlantedBug]) ->
         roles = run.round(&round, roles).await?;
         ensure!(tasks.try_join_next().is_none(), "a client has panicked");
     }
+    Box::pin(run.lose_the_database(roles)).await?;
     let (clients, last_key) = (run.clients.clone(), run.clients.current_key());
     let is_checked =
         async |_: &Cluster| clients.has_checked(last_key).then_some(()).context("a history is incomplete");
@@ -138,6 +141,49 @@ impl Run<'_> {
         }
         print_line(&format!("each of the {} planted bugs failed its check, and no other", plants.len()));
         Ok(())
+    }
+
+    /// Verifies the backups that were made under faults. Then cuts the database's host off until the database is recovered
+    /// on another one, and lets it return. This comes last, because it discards acknowledged orders.
+    async fn lose_the_database(&mut self, roles: Roles) -> Result<()> {
+        print_line("last round: automatic recovery");
+        let berth = |cluster: &Cluster, line: &str| output(cluster.berth()?.args(line.split(' ')));
+        self.cluster.apply("services: {db: {x-berth: {backup: {recover: true}}}}")?;
+        let saved = self.clients.records().orders.clone();
+        for line in ["backup run", "backup verify"] {
+            berth(self.cluster, line).map_err(|error| Check::Backups.violated(error))?;
+        }
+        let fault = Fault {
+            kind: Kind::Partition(Cut::FromHosts),
+            target: Target::Database,
+            delay: Duration::ZERO,
+            choice: 0,
+        };
+        let cut = faults::inject(self.cluster, fault, roles.database, 0).await?;
+        let runs_elsewhere = async |cluster: &Cluster| {
+            let mut tasks = cluster.kernel.containers().into_iter().filter(|it| it.task_id().is_some());
+            tasks
+                .any(|it| it.host != roles.database && it.can_write(VOLUME))
+                .then_some(())
+                .context("it is not recovered")
+        };
+        self.cluster.require(Check::Backups, DEADLINE, runs_elsewhere).await?;
+        self.clients.records().orders = saved;
+        cut.heal(self.cluster).await?;
+        self.cluster.require(Check::Recovery, DEADLINE, async |cluster| berth(cluster, "status")).await?;
+        let (engine, mount) = (self.cluster.hosts.engine(roles.database), format!("{VOLUME}:/old:ro"));
+        let kept = engine.docker(&[
+            "run",
+            "--rm",
+            "--network=none",
+            "-v",
+            &mount,
+            POSTGRES,
+            "cat",
+            "/old/PG_VERSION",
+        ]);
+        kept.map_err(|error| Check::Backups.violated(error.context("the old copy is gone")))?;
+        durability::check_stored_rows(self.cluster, &self.clients, DEADLINE).await.map(drop)
     }
 
     async fn round(&mut self, round: &Round, roles: Roles) -> Result<Roles> {

@@ -16,7 +16,7 @@ const CLOCK_STEPS: [i64; 4] = [20, 50, 600, 3_600];
 /// timeouts for lost hosts and health checks.
 const HOLDS: [u64; 6] = [2, 6, 14, 18, 25, 40];
 
-const CHANGES: [Change; 9] = [
+const CHANGES: [Change; 12] = [
     Change::Deploy("shop-web"),
     Change::Deploy("shop-worker"),
     Change::Deploy("shop-db"),
@@ -26,6 +26,9 @@ const CHANGES: [Change; 9] = [
     Change::MoveVolume,
     Change::MoveVolume,
     Change::RunJobs,
+    Change::BackUp,
+    Change::BackUp,
+    Change::BackUp,
 ];
 
 const KINDS: [Kind; 23] = [
@@ -69,6 +72,7 @@ pub(crate) enum Change {
     ScaleWeb(i32),
     MoveVolume,
     RunJobs,
+    BackUp,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

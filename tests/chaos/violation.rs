@@ -17,6 +17,7 @@ pub(crate) enum Check {
     Leaks,
     Recovery,
     Crash,
+    Backups,
 }
 
 #[derive(Clone, Debug)]

@@ -53,6 +53,21 @@ pub(crate) async fn check_writes(
 
 /// Checks that every acknowledged order is in the shop's database, and waits until the worker has shipped the orders.
 pub(crate) async fn check_rows(cluster: &mut Cluster, clients: &Clients, deadline: Duration) -> Result<()> {
+    let acknowledged = check_stored_rows(cluster, clients, deadline).await?;
+    let is_shipped = async |cluster: &Cluster| {
+        let waiting = &acknowledged - &ids(cluster, "/shipped").await?;
+        anyhow::ensure!(waiting.is_empty(), "the worker has not shipped {waiting:?}");
+        Ok(())
+    };
+    cluster.require(Check::Recovery, deadline, is_shipped).await
+}
+
+/// Checks that every acknowledged order is in the shop's database, and returns them.
+pub(crate) async fn check_stored_rows(
+    cluster: &mut Cluster,
+    clients: &Clients,
+    deadline: Duration,
+) -> Result<BTreeSet<u64>> {
     let acknowledged = clients.records().orders.clone();
     let stored =
         cluster.require(Check::Recovery, deadline, async |cluster| ids(cluster, "/orders").await).await?;
@@ -62,12 +77,7 @@ pub(crate) async fn check_rows(cluster: &mut Cluster, clients: &Clients, deadlin
             .violated(format!("the database lacks the acknowledged orders {lost:?}"))
             .into());
     }
-    let is_shipped = async |cluster: &Cluster| {
-        let waiting = &acknowledged - &ids(cluster, "/shipped").await?;
-        anyhow::ensure!(waiting.is_empty(), "the worker has not shipped {waiting:?}");
-        Ok(())
-    };
-    cluster.require(Check::Recovery, deadline, is_shipped).await
+    Ok(acknowledged)
 }
 
 async fn missing(clients: &Clients, host: usize, values: &[u64]) -> Result<Vec<u64>> {

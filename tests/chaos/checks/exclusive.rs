@@ -101,11 +101,8 @@ fn writers(kernel: &Kernel) -> Vec<String> {
     // both passes had write access at the same time.
     containers.retain(|container| container.can_write(VOLUME));
     containers.retain(|container| container.can_write(VOLUME));
-    // During a volume move, the container at the destination writes to a copy that has not replaced the volume yet. So
-    // it only needs to be the sole writer on its own host.
-    let hosts: Vec<usize> = containers.iter().map(|container| container.host).collect();
-    let is_alone = |host: usize| hosts.iter().filter(|other| **other == host).count() == 1;
-    containers.retain(|container| !is_alone(container.host) || container.label("berth.toolbox").is_none());
+    // The volume tool runs beside the database for a backup, and fills a copy that is not in use yet for a move.
+    containers.retain(|container| container.label("berth.toolbox").is_none());
     containers
         .iter()
         .map(|container| format!("{:.12} on {}", container.id, host_name(container.host)))

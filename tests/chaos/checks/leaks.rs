@@ -130,9 +130,11 @@ impl ExpectedResources {
         // The addresses that the host may have, including that of Docker's bridge in a private range. The addresses
         // that Berth serves to tasks are link-local, and are filtered out below.
         let own = [cluster.hosts.address(host), cluster.virtual_ip(), Ipv4Addr::new(172, 31, 250, 1)];
+        // The VXLAN link has the first address of the host's block.
+        let is_tunnel = |it: &Ipv4Addr| matches!(it.octets(), [100, _, _, 0]);
         let foreign = kernel::addresses(init)
             .into_iter()
-            .filter(|it| !own.contains(it) && !it.is_loopback() && !it.is_link_local());
+            .filter(|it| !own.contains(it) && !is_tunnel(it) && !it.is_loopback() && !it.is_link_local());
         leaks.extend(foreign.map(|address| format!("address: {address}")));
         let routes =
             cluster.on_host(host, "ip -4 route show table all; ip -4 neighbour show nud permanent")?;

@@ -113,8 +113,17 @@ impl Cluster {
             Ok(())
         })
         .await?;
-        let mut apply = self.berth()?;
-        apply.args(["apply", "-f", COMPOSE_FILE, "--wait"]);
+        let store = self.slot.dir().join("backups");
+        fs::create_dir(&store)?;
+        output(self.berth()?.args(["backup", "enable", "--every", "5m"]).arg(store))?;
+        self.apply("services: {}")
+    }
+
+    /// Applies the example's Compose file with an override.
+    pub(crate) fn apply(&self, changes: &str) -> Result<()> {
+        let (mut apply, file) = (self.berth()?, self.slot.dir().join("override.yaml"));
+        fs::write(&file, changes)?;
+        apply.args(["apply", "--wait", "-f", COMPOSE_FILE, "-f"]).arg(file);
         output(apply.envs([("DB_PASSWORD", "chaos"), ("START_SECONDS", "3")])).map(drop)
     }
 
