@@ -16,10 +16,11 @@ use prost_reflect::{DescriptorPool, MessageDescriptor};
 use crate::clients::Clients;
 
 /// Packages of the schema that do not follow an AWS model. S3's requests are translated by `protocol::s3`.
-const NON_AWS_PACKAGES: [&str; 12] = [
+const NON_AWS_PACKAGES: [&str; 13] = [
     "admin",
     "agent",
     "audit",
+    "backup",
     "blob",
     "capacity",
     "host",

@@ -22,7 +22,7 @@ NOT_DENIED = {
     "ConfirmSubscription": "the token in the request is the credential",
 }
 # S3's REST protocol is translated into the calls of its package, and has its own test.
-BERTH_ONLY = {"admin", "agent", "audit", "blob", "capacity", "host", "jobs", "peer", "s3", "scheduler", "traffic", "volume"}
+BERTH_ONLY = {"admin", "agent", "audit", "backup", "blob", "capacity", "host", "jobs", "peer", "s3", "scheduler", "traffic", "volume"}
 BOTOCORE = {"asg": "autoscaling", "autoscaling": "application-autoscaling", "discovery": "servicediscovery", "schedules": "scheduler", "classic": "elb", "elb": "elbv2"}
 
 nobody = user("nobody")

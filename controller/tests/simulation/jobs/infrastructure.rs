@@ -42,6 +42,10 @@ const PLANNERS: [&str; 14] = [
     "reaper",
 ];
 
+/// The jobs that have work only once backups are enabled. That needs a real store and real threads, so no fault is
+/// planted in them here.
+const NOT_SIMULATED: [&str; 3] = ["backup", "volume-recovery", "volume-restore"];
+
 /// The longest timeout among the tested jobs. It belongs to the machine jobs, and is the sum of the timeouts of all
 /// calls to a driver.
 const MAX_JOB_TIMEOUT: Duration = Duration::from_secs(1440);
@@ -107,7 +111,10 @@ async fn check(world: &World, delay: Duration, error: &str) {
     home.must_call("ecs.RunTask", json!({"task_definition": "saved"})).await;
     for listed in items(&home.must_call("admin.ListReconcilers", json!({})).await["reconcilers"]) {
         let name = listed["name"].as_str().unwrap();
-        assert!([&jobs[..], &JOBS, &PLANNERS].concat().contains(&name), "no fault is planted in {name}");
+        assert!(
+            [&jobs[..], &JOBS, &PLANNERS, &NOT_SIMULATED].concat().contains(&name),
+            "no fault is planted in {name}"
+        );
     }
     IS_REPAIRED.store(true, Ordering::Relaxed);
     // Skip the recovery check if the injected fault is a hang: the retry hangs too, so checking would only double the
