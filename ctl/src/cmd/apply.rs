@@ -192,8 +192,7 @@ impl Apply {
         let notes = Box::pin(volume::check(session, wanted, &plan, storage)).await?;
         show(context, &plan.steps, &[&wanted.notes[..], &notes].concat())?;
         if !self.dry_run {
-            Box::pin(execute::run(context, session, wanted, plan, &self.wait, &self.volumes.volume_host))
-                .await?;
+            Box::pin(execute::run(context, session, wanted, plan, &self.wait, &self.volumes)).await?;
         }
         Ok(Exit::Success)
     }

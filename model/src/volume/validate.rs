@@ -18,6 +18,7 @@ pub(crate) mod definition;
 pub mod existing;
 pub(crate) mod launch;
 pub(crate) mod nested;
+pub(crate) mod replacement;
 pub(crate) mod target;
 
 /// Looks up the volume that a request names.

@@ -26,6 +26,7 @@ struct Run<'a> {
     session: &'a Session,
     manifest: &'a Manifest,
     plan: Plan,
+    volumes: &'a volume::VolumeArgs,
     waiter: Waiter<'a>,
 }
 
@@ -35,11 +36,17 @@ pub(super) async fn run(
     manifest: &Manifest,
     plan: Plan,
     wait: &WaitArgs,
-    volume_hosts: &[(String, String)],
+    volumes: &volume::VolumeArgs,
 ) -> Result<(), Failure> {
-    let mut run =
-        Run { context, session, manifest, plan, waiter: Waiter::new(context, session, wait.timeout) };
-    run.prepare(volume_hosts).await?;
+    let mut run = Run {
+        context,
+        session,
+        manifest,
+        plan,
+        volumes,
+        waiter: Waiter::new(context, session, wait.timeout),
+    };
+    run.prepare().await?;
     run.release().await?;
     let (mut met, mut deployments) = (BTreeSet::new(), BTreeMap::new());
     for wanted in run.changed() {
@@ -96,7 +103,7 @@ impl Run<'_> {
 
     /// Creates the resources that services refer to. Nothing is changed before the task definitions are known to be
     /// valid.
-    async fn prepare(&mut self, volume_hosts: &[(String, String)]) -> Result<(), Failure> {
+    async fn prepare(&mut self) -> Result<(), Failure> {
         let (session, manifest) = (self.session, self.manifest);
         if manifest.project.is_some() {
             // Check the controllers' version by calling `DescribeVolumes`. Controllers that lack this operation would
@@ -122,7 +129,8 @@ impl Run<'_> {
                 self.plan.definitions.insert(family.to_owned(), response.task_definition.unwrap_or_default());
             }
         }
-        Box::pin(volume::adopt(self.context, session, manifest, &self.plan, volume_hosts)).await?;
+        Box::pin(volume::adopt(self.context, session, manifest, &self.plan, &self.volumes.volume_host))
+            .await?;
         self.put_secrets(Kind::Changed).await?;
         if let Some(name) =
             manifest.namespace.clone().filter(|name| self.plan.changes(Resource::Namespace, name))
@@ -243,6 +251,7 @@ impl Run<'_> {
             ));
         }
         let mut update = service::update(&request, known)?;
+        update.replace_volumes.clone_from(&self.volumes.replace_volume);
         if scaled.is_enabled() {
             update.desired_count = None;
         }

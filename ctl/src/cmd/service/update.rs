@@ -43,6 +43,9 @@ pub(crate) struct Update {
     /// Replace all tasks, even when nothing else changes
     #[arg(long, visible_alias = "force")]
     force_new_deployment: bool,
+    /// Let the new task definition start without the data of this volume
+    #[arg(long, value_name = "NAME")]
+    replace_volume: Vec<String>,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -105,6 +108,7 @@ impl Update {
         request.enable_execute_command = settings.enable_execute_command.or(request.enable_execute_command);
         request.availability_zone_rebalancing =
             settings.availability_zone_rebalancing.map(i32::from).or(request.availability_zone_rebalancing);
+        request.replace_volumes.append(&mut self.replace_volume);
         if self.force_new_deployment {
             request.force_new_deployment = Some(true);
         }
@@ -154,7 +158,7 @@ mod tests {
             for flag in command.get_arguments().filter(|flag| !flag.is_positional() && !flag.is_global_set())
             {
                 let id = flag.get_id();
-                if !["help", "wait", "timeout"].contains(&id.as_str()) {
+                if !["help", "wait", "timeout", "replace_volume"].contains(&id.as_str()) {
                     flags.push((id.to_string(), group.get_args().any(|member| member == id)));
                 }
             }

@@ -176,12 +176,12 @@ pub fn roll_back(
         return Err(unsupported("A rollback of a service with task sets"));
     }
     let revision = roll_back_target(service, revision, view)?;
-    let definition = view.task_definition(&revision.task_definition);
-    if definition.is_none() {
+    let Some(definition) = view.task_definition(&revision.task_definition) else {
         let message =
             format!("The task definition {} of the revision no longer exists.", revision.task_definition);
         return Err(ApiError::client(message));
-    }
+    };
+    crate::volume::validate::replacement::check(service, definition, &[], view)?;
     if let Some(image) = crate::ecr::view::deleted_image(revision, view) {
         return Err(ApiError::client(format!("The image {image} of the revision no longer exists.")));
     }

@@ -35,6 +35,7 @@ pub fn create(
     let definition = name::usable_task_definition(request.task_definition.as_deref(), view)?;
     load_balancer::check(&request.load_balancers, definition, view)?;
     registry::check(&request.service_registries, definition, view)?;
+    crate::volume::validate::replacement::check(service, definition, &[], view)?;
     let launch = Launch {
         launch_type: request.launch_type,
         strategy: &request.capacity_provider_strategy,

@@ -13,10 +13,12 @@ const VOLUME_LABEL: &str = "berth.volume";
 const CONTAINER_LABEL: &str = "berth.volume.";
 const NAME_LENGTH: usize = 255;
 
-/// Returns whether a label key declares a persistent volume or its backups. All other keys that begin with `berth.` are
+/// Returns whether a label key is about persistent volumes or their backups. All other keys that begin with `berth.` are
 /// reserved for agents.
 pub(crate) fn is_label(key: &str) -> bool {
-    key == VOLUME_LABEL || key.starts_with(CONTAINER_LABEL) || key.starts_with(label::PREFIX)
+    [VOLUME_LABEL, super::replacement::LABEL].contains(&key)
+        || key.starts_with(CONTAINER_LABEL)
+        || key.starts_with(label::PREFIX)
 }
 
 pub(crate) fn is_volume_name(name: &str) -> bool {

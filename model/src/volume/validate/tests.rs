@@ -23,6 +23,7 @@ use crate::validate::{Accepted, Admission};
 use crate::volume::{self, Action, Source, Step, Volume, validate};
 
 mod hosts;
+mod replacement;
 
 /// A test cluster with three instances, the service planner, and simulated agents that start and stop tasks when the
 /// test calls `obey`.

@@ -105,6 +105,7 @@ pub(crate) fn deploy(
             view,
         )?;
         registry::check(&spec.service_registries, definition, view)?;
+        volume::validate::replacement::check(service, definition, &request.replace_volumes, view)?;
     }
     if starts || parsed.is_some() {
         let settings = parsed.as_ref().map_or(&service.settings, |parsed| &parsed.settings);
