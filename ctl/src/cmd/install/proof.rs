@@ -3,6 +3,7 @@
 //! Each host makes the image from its own `sleep`, so no registry is needed. The host's `berth` does the transfers,
 //! inside the task's network namespace.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_proto::ecs::v1::{
@@ -48,7 +49,18 @@ pub(super) async fn run(
     host_ids: &[String],
 ) -> Result<(), Failure> {
     let progress = Progress::start(&context.output, "checking that tasks reach each other");
-    let parties = parties(session, work, host_ids).await?;
+    let regions = parties(context, session, work, host_ids).await?;
+    for parties in regions.values() {
+        Box::pin(check(parties)).await?;
+    }
+    let has_pairs = regions.values().any(|parties| parties.len() > 1);
+    progress.done(if has_pairs { "a task on each host reaches the others" } else { "a task runs" });
+    Ok(())
+}
+
+/// Checks the hosts of one region. Each region has its own task definitions and its own task network.
+async fn check(parties: &[Party<'_>]) -> Result<(), Failure> {
+    let Some(Party { session, .. }) = parties.first() else { return Ok(()) };
     all(each(parties.iter().map(|party| party.host.act("making the image of the check", &["probe_image"])))
         .await)?;
     let registered = Box::pin(session.client.call(definition())).await?.task_definition.unwrap_or_default();
@@ -56,7 +68,7 @@ pub(super) async fn run(
     let started = each(parties.iter().map(|party| party.start(arn))).await;
     let tasks: Vec<Option<String>> = started.iter().map(|task| task.as_ref().ok().cloned()).collect();
     let outcome = match all(started) {
-        Ok(tasks) => Box::pin(transfer(&parties, &tasks)).await,
+        Ok(tasks) => Box::pin(transfer(parties, &tasks)).await,
         Err(failure) => Err(failure),
     };
     // What is left if these fail does no harm: the tasks end by themselves.
@@ -69,19 +81,18 @@ pub(super) async fn run(
         Failure::wait_failed(format!("Berth is installed, but its check failed:\n{}", failure.message)).hint(
             "`berth doctor` names the cause. The provider's firewall must pass UDP 4789 and 7412 between the hosts",
         )
-    })?;
-    progress.done(if parties.len() > 1 { "a task on each host reaches the others" } else { "a task runs" });
-    Ok(())
+    })
 }
 
-/// Leaves out the hosts that the operator has drained, and those without a credential of their own.
+/// Returns the hosts by region, except those that are drained or have no credential of their own.
 async fn parties<'a>(
+    context: &Context,
     session: &Session,
     work: &[Work<'a>],
     host_ids: &[String],
-) -> Result<Vec<Party<'a>>, Failure> {
+) -> Result<BTreeMap<String, Vec<Party<'a>>>, Failure> {
     let joined = cluster::joined(session).await?;
-    let mut parties = Vec::new();
+    let mut parties = BTreeMap::<String, Vec<Party<'a>>>::new();
     for (one, id) in work.iter().zip(host_ids) {
         let Some(record) =
             joined.iter().find(|record| record.host_id == *id && !record.container_instance_id.is_empty())
@@ -94,10 +105,14 @@ async fn parties<'a>(
             }
             continue;
         };
-        let (session, instance) = (session.in_cluster(&record.cluster), record.container_instance_id.clone());
+        let session = match parties.get(&record.region).and_then(|same| same.first()) {
+            Some(other) => other.session.in_cluster(&record.cluster),
+            None => context.connect_in(&record.region)?.for_waits().in_cluster(&record.cluster),
+        };
+        let instance = record.container_instance_id.clone();
         let described = api::instances(&session, std::slice::from_ref(&instance)).await?;
         if !described.container_instances.iter().any(|instance| instance.status() == "DRAINING") {
-            parties.push(Party {
+            parties.entry(record.region.clone()).or_default().push(Party {
                 host: one.host,
                 behind_nat: one.changes.place.behind_nat,
                 session,
