@@ -228,6 +228,8 @@ proptest! {
 fn a_small_change_adds_little_and_an_interrupted_backup_damages_nothing() {
     let (store, dir) = (Store::new(), volume());
     let (first, before) = (store.back_up(dir.path()).unwrap(), listing(dir.path()));
+    let paths = || store.memory.files.lock().keys().cloned().collect::<Vec<_>>();
+    let needed = paths();
     edit(dir.path(), &[(5, 1, 0, 0)]);
     let full = |request: &Request| match request {
         Request::Write(path) if path.starts_with("index") => Err(io::Error::other("the store is full")),
@@ -236,6 +238,10 @@ fn a_small_change_adds_little_and_an_interrupted_backup_damages_nothing() {
     *store.memory.hook.lock() = Some(Box::new(full));
     assert!(store.back_up(dir.path()).unwrap_err().to_string().contains("the store is full"));
     *store.memory.hook.lock() = None;
+    assert_ne!(paths(), needed);
+    // A host can upload an old pack again, so the list may name packs that are needed.
+    store.repository.discard(paths().into_iter().filter(|path| path.starts_with("data/")).collect()).unwrap();
+    assert_eq!(paths(), needed);
     assert_eq!(store.repository.points().unwrap(), std::slice::from_ref(&first));
     assert_eq!(listing(store.restore(&first).unwrap().path()), before);
 
@@ -245,6 +251,33 @@ fn a_small_change_adds_little_and_an_interrupted_backup_damages_nothing() {
     store.repository.prune().unwrap();
     store.repository.verify().unwrap();
     assert_eq!(listing(store.restore(&second).unwrap().path()), listing(dir.path()));
+}
+
+#[test]
+fn a_volume_is_restored_from_a_store_of_version_0_4() {
+    let dir = tempdir().unwrap();
+    let mut tar = std::process::Command::new("tar");
+    tar.args(["-xzf", concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures/backup-store.tar.gz")]);
+    assert!(tar.current_dir(&dir).status().unwrap().success());
+    let load = |repository: &str| {
+        let root = dir.path().join("store").join(repository);
+        let files = entry::walk(&root).flatten().filter(|it| it.node.is_file()).map(|it| {
+            let path = it.path.strip_prefix(entry::ROOT).unwrap();
+            (path.display().to_string(), Bytes::from(fs::read(root.join(path)).unwrap()))
+        });
+        Arc::new(Memory { files: Mutex::new(files.collect()), ..Memory::default() })
+    };
+    let path = "volumes/us-east-1/default/rows";
+    let key =
+        Key::unlock(&(load("installation") as _), "correct horse battery").unwrap().unwrap().derive(path);
+    let memory = load(path);
+    let repository = Repository::open(&(memory.clone() as _), &key).unwrap().unwrap();
+    let store = Store { memory, key, repository };
+    let restored = store.restore(&store.repository.points().unwrap()[0]).unwrap();
+    assert_eq!(fs::read_to_string(restored.path().join("link")).unwrap(), "saved\n");
+
+    store.memory.files.lock().retain(|path, _| !path.starts_with("data/"));
+    assert!(!store.repository.verify().unwrap_err().to_string().contains("rustic repair"));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Retention, verification and repair.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use rustic_core::jiff::Span;
@@ -70,6 +71,17 @@ impl Repository {
         self.inner.prune(&options, self.inner.prune_plan(&options).or_io()?).or_io()
     }
 
+    /// Deletes the packs at these paths, except those that an index lists. Unlike a prune, it needs no room in the store.
+    pub fn discard(&self, mut paths: BTreeSet<String>) -> io::Result<()> {
+        for index in self.inner.stream_files::<IndexFile>().or_io()? {
+            let (_, index) = index.or_io()?;
+            for pack in index.packs.iter().chain(&index.packs_to_delete) {
+                paths.remove(&backend::path(FileType::Pack, &pack.id));
+            }
+        }
+        paths.into_iter().try_for_each(|path| self.server.call(Request::Remove(path), Vec::new()).map(drop))
+    }
+
     /// Downloads, decrypts and checks all data of all backups.
     pub fn verify(&self) -> io::Result<()> {
         let keys = Backend::new(&self.server).list(FileType::Key).or_io()?;
@@ -83,7 +95,8 @@ impl Repository {
         // Warnings are about the leftovers of interrupted backups. rustic does not export the type of a level.
         results.0.retain(|(level, _)| format!("{level:?}") == "Error");
         let first = results.0.first().map(|(_, error)| error.to_string()).unwrap_or_default();
-        let line = first.lines().next().unwrap_or_default();
+        // rustic recommends its own repair, which must not run beside Berth's backups.
+        let line = first.lines().next().and_then(|line| line.split(" To repair").next()).unwrap_or_default();
         Err(io::Error::other(format!("the backups are damaged: {line}")))
     }
 

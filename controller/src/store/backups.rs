@@ -1,5 +1,6 @@
 //! The store of scheduled backups: a bucket or a folder outside the installation.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use object_store::path::Path;
 use object_store::{Certificate, ObjectStore, ObjectStoreExt as _};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -39,6 +41,9 @@ pub(crate) struct Store {
     place: Place,
     /// Empty, or ending with a slash.
     prefix: String,
+    /// The packs that this value and its clones have written since they last tried to write an index. An index whose
+    /// write has failed may still arrive, so only these are certain not to be in one of ours.
+    unindexed: Arc<Mutex<BTreeSet<String>>>,
 }
 
 #[derive(Clone)]
@@ -63,7 +68,11 @@ impl Store {
     pub(crate) fn new(url: &str, access: &Access) -> io::Result<Self> {
         let (endpoint, bucket, prefix) = match Location::parse(url).map_err(io::Error::other)? {
             Location::Folder(path) => {
-                return Ok(Self { place: Place::Folder(path.into()), prefix: String::new() });
+                return Ok(Self {
+                    place: Place::Folder(path.into()),
+                    prefix: String::new(),
+                    unindexed: Arc::default(),
+                });
             }
             Location::Bucket { endpoint, bucket, prefix } => (endpoint, bucket, prefix),
         };
@@ -87,11 +96,23 @@ impl Store {
             key,
             certificates: certificates.unwrap_or_default(),
         };
-        Ok(Self { place: Place::Bucket(client.build()?), prefix: format!("{prefix}/") })
+        Ok(Self {
+            place: Place::Bucket(client.build()?),
+            prefix: format!("{prefix}/"),
+            unindexed: Arc::default(),
+        })
     }
 
     pub(crate) fn below(&self, directory: &str) -> Self {
-        Self { place: self.place.clone(), prefix: format!("{}{directory}/", self.prefix) }
+        Self {
+            place: self.place.clone(),
+            prefix: format!("{}{directory}/", self.prefix),
+            unindexed: Arc::default(),
+        }
+    }
+
+    pub(crate) fn take_unindexed(&self) -> BTreeSet<String> {
+        std::mem::take(&mut self.unindexed.lock())
     }
 
     /// Serves a request for a file. `None` means that the file does not exist.
@@ -103,6 +124,11 @@ impl Store {
             Request::Remove(path) => ("delete", path),
             _ => return Err(io::Error::other("the request is not for a file")),
         };
+        match &request {
+            Request::Write(_) if path.starts_with("data/") => self.unindexed.lock().extend([path.clone()]),
+            Request::Write(_) => self.unindexed.lock().clear(),
+            _ => {}
+        }
         let path = format!("{}{path}", self.prefix);
         let served = async {
             match self.place.clone() {

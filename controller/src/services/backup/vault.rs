@@ -128,6 +128,17 @@ impl Vault {
         prepared.await
     }
 
+    /// Deletes what a failed backup has uploaded and no later one can reuse. Otherwise a volume that does not fit would
+    /// keep the store full for all others, because only a successful backup is followed by a prune.
+    pub(super) async fn discard_unfinished(&self) {
+        let packs = self.store.take_unindexed();
+        if !packs.is_empty()
+            && let Err(error) = self.with(|repository| repository.discard(packs)).await
+        {
+            tracing::info!(%error, "the data of a failed backup stays until the next prune");
+        }
+    }
+
     pub(super) async fn points(&self) -> io::Result<Vec<Point>> {
         let key = self.key.clone();
         self.store

@@ -36,6 +36,14 @@ pub(super) struct Member {
 
 /// Returns the recorded backups, in the order of `members`. It records none unless all have been saved.
 pub(super) async fn back_up(shared: &Arc<Shared>, members: &[Member]) -> Result<Vec<Point>, Failure> {
+    let recorded = Box::pin(save_and_record(shared, members)).await;
+    for member in members.iter().filter(|_| recorded.is_err()) {
+        member.vault.discard_unfinished().await;
+    }
+    recorded
+}
+
+async fn save_and_record(shared: &Arc<Shared>, members: &[Member]) -> Result<Vec<Point>, Failure> {
     let copied: Vec<&Member> = members.iter().filter(|member| member.dump.is_none()).collect();
     let (mut copies, mut saved) = (Box::pin(copy_files(shared, &copied)).await?.into_iter(), Vec::new());
     for member in members {
