@@ -8,7 +8,13 @@ use crate::output::Output;
 use crate::table::{Cell, Table, Visibility};
 use crate::time::{age, date_time, span_ms};
 
+/// Names a subject in a message. Two regions can have clusters and volumes of the same names.
 pub(crate) fn name(status: &BackupStatus) -> String {
+    let separator = if status.region.is_empty() { "" } else { "/" };
+    format!("{}{separator}{}", status.region, name_in_region(status))
+}
+
+fn name_in_region(status: &BackupStatus) -> String {
     if status.volume.is_empty() {
         "the installation".to_owned()
     } else {
@@ -56,7 +62,7 @@ pub(crate) fn overview(response: &BackupsResponse, output: &Output, now_unix_ms:
         let every =
             (status.interval_seconds > 0).then(|| span_ms(i64::from(status.interval_seconds) * 1_000));
         table.row([
-            name(status).into(),
+            name_in_region(status).into(),
             Cell::status(&status.status),
             of_latest(&|point| age(point.created_at.as_ref(), now_unix_ms)),
             every.unwrap_or_default().into(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, InstanceId};
-use crate::ecs::container_instance::ContainerInstance;
+use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::placement::rejection::Reason;
 use crate::ecs::resource::Requirements;
 use crate::ecs::service::Service;
@@ -53,6 +53,8 @@ impl<'a> Targets<'a> {
                     instance.id,
                     held,
                 )),
+                // After a rebuild all former hosts are inactive, and would hide why the new ones do not fit.
+                Err(_) if instance.status == InstanceStatus::Inactive && wanted.is_none() => {}
                 Err(reason) => why = format!("on {}, {}", instance.id, reason.detail()),
             }
         }
