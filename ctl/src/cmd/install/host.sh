@@ -218,6 +218,9 @@ flags() {
 # Standard input names the store and its secrets. Prints the keys. The data waits beside its place until `controller`.
 fetch_backup() {
     umask 077
+    # The download of an interrupted run goes on without its ssh, and would write into the same folder.
+    exec 9>/run/berth-fetch-backup.lock
+    flock 9
     rm -rf $FETCHED
     mkdir -p $FETCHED
     /usr/bin/berth-controller fetch-backup $FETCHED || { rm -rf $FETCHED; exit 1; }
