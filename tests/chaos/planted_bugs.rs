@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::ssm::v1::DeleteParameterRequest;
-use berth_tests::harness::command::signal;
+use berth_tests::harness::command::{output, signal};
 use berth_tests::harness::software::{POSTGRES, REDIS};
 use tokio::task::JoinSet;
 
@@ -23,7 +23,7 @@ use crate::violation::{Check, Violation};
 const LEAKS: [&str; 9] =
     ["task:", "container:", "volume:", "link:", "address:", "route:", "rule:", "cgroup:", "reservation:"];
 
-pub(crate) const PLANTED_BUGS: [PlantedBug; 9] = [
+pub(crate) const PLANTED_BUGS: [PlantedBug; 10] = [
     PlantedBug { name: "lost-write", bug: Bug::LostWrite, check: Check::Writes, evidence: &[] },
     PlantedBug { name: "lost-row", bug: Bug::LostRow, check: Check::Rows, evidence: &[] },
     PlantedBug {
@@ -46,6 +46,7 @@ pub(crate) const PLANTED_BUGS: [PlantedBug; 9] = [
         evidence: &["the task"],
     },
     PlantedBug { name: "leaks", bug: Bug::Leaks, check: Check::Leaks, evidence: &LEAKS },
+    PlantedBug { name: "lost-backup", bug: Bug::LostBackup, check: Check::Backups, evidence: &["damaged"] },
     PlantedBug { name: "crash", bug: Bug::Crash, check: Check::Crash, evidence: &["proxy"] },
     PlantedBug {
         name: "no-recovery",
@@ -84,6 +85,7 @@ enum Bug {
     TwoVirtualIps,
     TwoTaskAddresses,
     Leaks,
+    LostBackup,
     NoRecovery,
     Crash,
 }
@@ -151,6 +153,12 @@ impl PlantedBug {
             Bug::Leaks => {
                 script(0, "ip address add 192.0.2.1/32 dev lo", "ip address delete 192.0.2.1/32 dev lo")?;
                 undo.task = Some(run_endless_task(cluster).await?);
+            }
+            Bug::LostBackup => {
+                output(cluster.berth()?.args(["backup", "run"]))?;
+                let data =
+                    format!("{}/volumes/us-east-1/default/{VOLUME}/data", cluster.backup_store().display());
+                script(0, &format!("mv {data} {data}.lost"), &format!("cp -rlT {data}.lost {data}"))?;
             }
             Bug::NoRecovery => {
                 // Retag the Redis image, so that every replacement task runs without Redis and never becomes healthy.

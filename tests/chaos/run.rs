@@ -113,7 +113,8 @@ impl Run<'_> {
             let undo = plant.cause(self.cluster, &self.clients, roles).await.context("plant the bug")?;
             self.planted = Some(plant.check);
             let round = Round { number: 0, change: None, faults: Vec::new(), hold: 2 * GRACE };
-            let error = self.round(&round, roles).await.err().context("no check caught the planted bug")?;
+            let checked = self.round(&round, roles).await.and_then(|_| self.verify_backups());
+            let error = checked.err().context("no check caught the planted bug")?;
             self.planted = None;
             let violation: Violation = error.downcast()?;
             ensure!(
@@ -143,6 +144,11 @@ impl Run<'_> {
         Ok(())
     }
 
+    fn verify_backups(&self) -> Result<()> {
+        let verified = output(self.cluster.berth()?.args(["backup", "verify"]));
+        Ok(verified.map(drop).map_err(|error| Check::Backups.violated(error))?)
+    }
+
     /// Verifies the backups that were made under faults. Then cuts the database's host off until the database is recovered
     /// on another one, and lets it return. This comes last, because it discards acknowledged orders.
     async fn lose_the_database(&mut self, roles: Roles) -> Result<()> {
@@ -150,9 +156,8 @@ impl Run<'_> {
         let berth = |cluster: &Cluster, line: &str| output(cluster.berth()?.args(line.split(' ')));
         self.cluster.apply("services: {db: {x-berth: {backup: {recover: true}}}}")?;
         let saved = self.clients.records().orders.clone();
-        for line in ["backup run", "backup verify"] {
-            berth(self.cluster, line).map_err(|error| Check::Backups.violated(error))?;
-        }
+        berth(self.cluster, "backup run").map_err(|error| Check::Backups.violated(error))?;
+        self.verify_backups()?;
         let fault = Fault {
             kind: Kind::Partition(Cut::FromHosts),
             target: Target::Database,

@@ -4,12 +4,13 @@ mod databases;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::ensure;
-use berth_tests::harness::command::run;
+use berth_tests::harness::command::{output, run};
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::wait::until;
-use berth_tests::harness::{require_hosts, require_restic, require_shell_image};
+use berth_tests::harness::{binary, require_browser, require_hosts, require_restic, require_shell_image};
 use serde_json::{Value, json};
 
 use super::LATER;
@@ -20,6 +21,8 @@ const FILL: &str = "cd /rows && head -c 3000000 /dev/urandom >table && ln table 
 const LIST: &str =
     "cd /rows && stat -c '%N %F %a %u:%g' . * && stat -c '%h %s %Y' table && sha256sum table /log/*";
 const REPOSITORY: &str = "volumes/us-east-1/default/rows";
+const STORE_0_4: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/backup-store.tar.gz");
+const CONSOLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/volumes.py");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn volumes_are_backed_up_verified_restored_and_recovered() {
@@ -66,9 +69,27 @@ async fn volumes_are_backed_up_verified_restored_and_recovered() {
     Box::pin(faults_of_the_store_are_reported(&fleet, &store)).await;
     Box::pin(a_cut_off_host_is_replaced(&mut fleet, first, &content)).await;
     Box::pin(a_dump_is_saved_instead_of_the_files(&fleet, 1 - first)).await;
+    Box::pin(a_volume_is_replaced_only_on_request(&fleet)).await;
     fleet.allow("a backup job failed");
     fleet.allow_disturbance();
     fleet.finish().await;
+}
+
+#[test]
+fn the_installation_is_fetched_from_a_store_of_version_0_4() {
+    let dir = tempfile::tempdir().unwrap();
+    let (order, data) = (dir.path().join("order"), dir.path().join("data"));
+    output(Command::new("tar").args(["-xzf", STORE_0_4]).current_dir(&dir)).unwrap();
+    let text = json!({"url": dir.path().join("store"), "access": {}, "passphrase": "correct horse battery", "isDrill": false});
+    fs::write(&order, text.to_string()).and_then(|()| fs::create_dir(&data)).unwrap();
+    let mut fetch = Command::new(binary::path("berth-controller").unwrap());
+    let fetched =
+        fetch.arg("fetch-backup").arg(&data).stdin(fs::File::open(order).unwrap()).output().unwrap();
+    assert!(fetched.status.success(), "{}", String::from_utf8_lossy(&fetched.stderr));
+    for (path, text) in [("state.berth-backup", "berth-shell:1"), ("audit", "EnableBackups")] {
+        output(Command::new("grep").args(["-rq", text]).arg(data.join(path))).expect(text);
+    }
+    assert_eq!(fs::read_dir(data.join("blobs/sha256")).unwrap().count(), 1, "the content of an S3 object");
 }
 
 async fn a_restore_keeps_what_it_replaces(fleet: &Fleet, id: &str, content: &str) {
@@ -91,6 +112,11 @@ async fn faults_of_the_store_are_reported(fleet: &Fleet, store: &Path) {
     assert_fails(fleet, &["backup", "run", "rows"], "is not mounted").await;
     wait_for_output(fleet, &["events"], "The backup of volume rows in cluster default failed").await;
     assert!(!fleet.berth_output(&["status"]).await.expect("berth runs").status.success());
+    if require_browser().is_some() {
+        let link = berth(fleet, &["console", "--no-browser"]).await;
+        let page = output(Command::new("python3").args([CONSOLE, link.trim()])).expect("the page loads");
+        assert!(page.contains(" ago") && page.to_uppercase().contains("FAILED"), "{page}");
+    }
     fs::rename(&away, store).expect("nothing was written to the empty folder");
 
     berth(fleet, &["backup", "verify"]).await;
@@ -135,6 +161,13 @@ async fn a_dump_is_saved_instead_of_the_files(fleet: &Fleet, host: usize) {
     assert_fails(fleet, &["backup", "restore", "rows"], "is a dump").await;
     berth(fleet, &["backup", "restore", "rows", "--as", "sql", "--to", fleet.instance(host)]).await;
     assert_eq!(read(fleet, host, "sql", "dump"), "BEGIN\nCOMMIT\n");
+}
+
+async fn a_volume_is_replaced_only_on_request(fleet: &Fleet) {
+    register(fleet, volumes(&["renamed"]), json!({})).await;
+    let update = ["service", "update", "db", "-t", "db", "--replace-volume", "rows"];
+    assert_fails(fleet, &update[..5], "would start it without that data").await;
+    berth(fleet, &update).await;
 }
 
 fn volumes(names: &[&str]) -> Value {

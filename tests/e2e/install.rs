@@ -4,6 +4,7 @@
 //! `make test` runs the first test. `make compat` runs the others, which repeat it on less friendly hosts.
 
 mod changes;
+mod drill;
 mod earlier;
 mod hosts;
 mod restore;

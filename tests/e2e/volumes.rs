@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use super::{LATER, SOON};
 
 const FILL: &str = "cd /rows && head -c 3000000 /dev/urandom >table && ln table hard && ln -s table soft && mkfifo pipe && \
-                    truncate -s 5G sparse && chown 70:71 . table && chmod 4750 table && chmod 700 . && echo 1 | tee /files/a >/notes/b";
-const LIST: &str = "cd /rows && stat -c '%N %F %a %u:%g' . * && stat -c '%h %s %Y' table && du sparse && sha256sum table /files/* /notes/*";
+                    truncate -s 5G sparse && chown 70:71 . table && chmod 4750 table && chmod 700 . && echo 1 | tee /files/a /inner/c >/notes/b";
+const LIST: &str = "cd /rows && stat -c '%N %F %a %u:%g' . * && stat -c '%h %s %Y' table && du sparse && sha256sum table /files/* /notes/* /inner/*";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
@@ -30,8 +30,14 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
         // `/run/containerd`.
         {"name": "files", "host": {"sourcePath": fleet.scratch("files")}},
         {"name": "notes", "host": {"sourcePath": "/run/containerd/project/notes"}},
+        {"name": "inner", "host": {"sourcePath": "/run/containerd/project/notes/.inner"}},
     ]);
-    register(&fleet, volumes, json!({"berth.volume.files": "files", "berth.volume.notes": "notes"})).await;
+    register(
+        &fleet,
+        volumes,
+        json!({"berth.volume.files": "files", "berth.volume.notes": "notes", "berth.volume.inner": "inner"}),
+    )
+    .await;
     fleet.berth(&["service", "create", "db", "-t", "db"]).await.unwrap();
     let (first, content) = shell(&fleet, &format!("{FILL} && {LIST}")).await;
     let second = 1 - first;
@@ -100,7 +106,7 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     assert_eq!(fleet.containers(first).unwrap(), []);
     assert_fails(&fleet, &["volume", "release", "rows", "--to", &ids[first]], "has no data").await;
     fleet.berth(&["volume", "restore", "rows", &backup, "--to", &ids[first]]).await.unwrap();
-    for path in ["files", "notes"] {
+    for path in ["files", "notes", "inner"] {
         fleet.berth(&["volume", "release", path, "--to", &ids[first]]).await.unwrap();
     }
     assert_eq!(shell(&fleet, LIST).await, (first, content));

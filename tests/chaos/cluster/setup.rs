@@ -113,10 +113,14 @@ impl Cluster {
             Ok(())
         })
         .await?;
-        let store = self.slot.dir().join("backups");
+        let store = self.backup_store();
         fs::create_dir(&store)?;
         output(self.berth()?.args(["backup", "enable", "--every", "5m"]).arg(store))?;
         self.apply("services: {}")
+    }
+
+    pub(crate) fn backup_store(&self) -> PathBuf {
+        self.slot.dir().join("backups")
     }
 
     /// Applies the example's Compose file with an override.
