@@ -34,20 +34,26 @@ pub(crate) fn check(
         .filter_map(|claim| view.volume(cluster, &claim.name).filter(|volume| volume.has_data));
 
     let (before, after) = (mounts(&old.definition), mounts(&new.definition));
+    // The path of each new mount, whether it is persistent, and whether it is empty.
+    let added: Vec<(&str, bool, bool)> = after
+        .iter()
+        .filter(|mount| !claims.is_empty() && !before.contains(mount))
+        .map(|mount| {
+            let is_persistent = new.facts.volumes.iter().any(|it| is_in(mount, &it.source));
+            (mount.0, is_persistent, !is_existing_volume(mount, service, new, view))
+        })
+        .collect();
     for volume in at_stake {
         let is_dropped = !after.iter().any(|mount| is_in(mount, &volume.source));
         // Placement holds back a task that gives the volume another source, until the volume is released.
         if is_dropped && new.facts.volumes.iter().any(|claim| claim.name == volume.name) {
             continue;
         }
+        let is_rolled_away = is_dropped && is_rollback_past(&volume.source, service, new, view);
         for (path, _) in before.iter().filter(|mount| is_in(mount, &volume.source)) {
-            let successors = after.iter().filter(|mount| !before.contains(mount)).filter(|mount| {
-                mount.0 == *path
-                    || (is_dropped && new.facts.volumes.iter().any(|it| is_in(mount, &it.source)))
-            });
-            let is_empty = successors.map(|mount| !is_existing_volume(mount, service, new, view)).max();
-            if is_empty.unwrap_or_else(|| is_dropped && is_rollback_past(&volume.source, service, new, view))
-            {
+            let successors =
+                added.iter().filter(|(at, is_persistent, _)| at == path || (is_dropped && *is_persistent));
+            if successors.map(|(.., is_empty)| *is_empty).max().unwrap_or(is_rolled_away) {
                 let (service, name, key) = (&service.key.name, &volume.name, &new.key);
                 return Err(ApiError::invalid(format!(
                     "Service {service} has its data at {path} in volume {name}, and task definition {key} would start it \
