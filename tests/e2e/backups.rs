@@ -115,7 +115,7 @@ async fn faults_of_the_store_are_reported(fleet: &Fleet, store: &Path) {
     if require_browser().is_some() {
         let link = berth(fleet, &["console", "--no-browser"]).await;
         let page = output(Command::new("python3").args([CONSOLE, link.trim()])).expect("the page loads");
-        assert!(page.contains(" ago") && page.to_uppercase().contains("FAILED"), "{page}");
+        assert!(page.to_uppercase().contains("FAILED"), "{page}");
     }
     fs::rename(&away, store).expect("nothing was written to the empty folder");
 

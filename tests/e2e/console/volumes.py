@@ -9,5 +9,6 @@ with Browser() as browser:
     browser.see("Volumes")
     browser.script("location.hash = '#/volumes'")
     browser.see("Last operation")
+    browser.until("the Backup column shows an age", "/^[0-9]/.test(document.querySelector('tr.row')?.cells[5].innerText)")
     print(browser.script("document.querySelector('main table').innerText"))
     assert not browser.faults, browser.faults
