@@ -49,6 +49,7 @@ pub(crate) mod schedule;
 pub(crate) mod secret;
 pub(crate) mod security_group;
 pub(crate) mod service;
+mod sleep;
 pub(crate) mod stack;
 pub(crate) mod status;
 pub(crate) mod task;

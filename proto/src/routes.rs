@@ -22,3 +22,7 @@ pub fn digests(entries: impl Iterator<Item = (u64, u64)>) -> Vec<u64> {
     }
     digests
 }
+
+/// How long after its last use a target group stays in a proxy's `Activity`. Reports can be lost for this long without
+/// hiding a request.
+pub const ACTIVITY_WINDOW: std::time::Duration = std::time::Duration::from_secs(30);

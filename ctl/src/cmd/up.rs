@@ -81,6 +81,8 @@ pub(crate) struct Up {
     /// Maximum task count [default: 20]
     #[arg(long, value_name = "COUNT", visible_alias = "max")]
     most: Option<i32>,
+    #[command(flatten)]
+    sleep: super::sleep::SleepArgs,
     /// Do not wait for the deployment
     #[arg(short, long)]
     detach: bool,
@@ -174,6 +176,8 @@ impl Up {
             memory: self.memory.map(|mib| mib.to_string()),
             cpu_architecture: self.architecture(),
             scaling_target: Some(self.scaling()),
+            idle_seconds: self.sleep.idle_seconds(),
+            expires_in_seconds: self.sleep.expires_in_seconds(),
             ..CreateExpressGatewayServiceRequest::default()
         })
     }
@@ -192,6 +196,8 @@ impl Up {
                 .filter(|new| current(&known).and_then(|own| own.cpu_architecture) != Some(*new)),
             scaling_target: (self.least.is_some() || self.most.is_some()).then(|| self.scaling()),
             service_arn: known.service_arn,
+            idle_seconds: self.sleep.idle_seconds(),
+            expires_in_seconds: self.sleep.expires_in_seconds(),
             ..UpdateExpressGatewayServiceRequest::default()
         }
     }

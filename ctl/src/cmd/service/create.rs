@@ -97,6 +97,8 @@ impl Create {
         request.service_name = self.name.take().or(request.service_name);
         request.task_definition = settings.task_definition.clone().or(request.task_definition);
         request.desired_count = settings.desired_count.or(request.desired_count);
+        request.idle_seconds = settings.sleep.idle_seconds().or(request.idle_seconds);
+        request.expires_in_seconds = settings.sleep.expires_in_seconds().or(request.expires_in_seconds);
         request.launch_type = self.launch_type.map(i32::from).or(request.launch_type);
         request.enable_ecs_managed_tags =
             settings.enable_ecs_managed_tags.or(request.enable_ecs_managed_tags);

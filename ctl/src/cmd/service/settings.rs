@@ -21,6 +21,8 @@ pub(super) struct Settings {
     /// Desired number of tasks
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(0..))]
     pub(super) desired_count: Option<i32>,
+    #[command(flatten)]
+    pub(super) sleep: crate::cmd::sleep::SleepArgs,
     /// Minimum healthy tasks during a deployment, in percent of the desired count
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(i32).range(0..))]
     pub(super) minimum_healthy_percent: Option<i32>,

@@ -22,7 +22,7 @@ use crate::wait::WaitArgs;
         "task_definition", "desired_count", "minimum_healthy_percent", "maximum_percent", "circuit_breaker", "strategy", "bake_time",
         "health_check_grace_period", "availability_zone_rebalancing", "enable_execute_command", "placement_strategy",
         "placement_constraint", "propagate_tags", "enable_ecs_managed_tags", "subnets", "security_groups", "file",
-        "force_new_deployment", "capacity_provider", "at_most_one",
+        "force_new_deployment", "capacity_provider", "at_most_one", "idle", "expires",
     ])),
     override_usage = "berth service update <NAME> <OPTIONS>...",
     after_help = "\
@@ -99,6 +99,8 @@ impl Update {
         request.deployment_configuration = settings.deployment(request.deployment_configuration.take());
         request.task_definition = settings.task_definition.take().or_else(|| request.task_definition.take());
         request.desired_count = settings.desired_count.or(request.desired_count);
+        request.idle_seconds = settings.sleep.idle_seconds().or(request.idle_seconds);
+        request.expires_in_seconds = settings.sleep.expires_in_seconds().or(request.expires_in_seconds);
         request.health_check_grace_period_seconds =
             settings.health_check_grace_period.or(request.health_check_grace_period_seconds);
         request.network_configuration = settings.network.apply_to(request.network_configuration.take());
