@@ -150,6 +150,9 @@ impl ExecStreams {
         let (runtime, id) = (&*self.runtime, container.runtime_id.as_str());
         match target {
             Some(Target::Command(wanted)) => command::run(wanted, runtime, id, inputs, output_sender).await,
+            Some(Target::ExtendedCommand(wanted)) => {
+                command::run_extended(wanted, runtime, id, inputs, output_sender).await
+            }
             Some(Target::ReadFiles(wanted)) => {
                 files::read(&wanted.path, runtime, id, inputs, output_sender).await
             }

@@ -22,10 +22,28 @@ pub(super) async fn run(
     inputs: &mut Inputs,
     output_sender: &OutputSender,
 ) -> StreamResult {
+    let wanted = wire::ExtendedCommand { command: Some(wanted.clone()), ..Default::default() };
+    run_extended(&wanted, runtime, runtime_id, inputs, output_sender).await
+}
+
+/// Like [`run`], with further settings.
+pub(super) async fn run_extended(
+    wanted: &wire::ExtendedCommand,
+    runtime: &dyn Runtime,
+    runtime_id: &str,
+    inputs: &mut Inputs,
+    output_sender: &OutputSender,
+) -> StreamResult {
+    let command = wanted.command.clone().unwrap_or_default();
+    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let options = ExecOptions {
-        command: wanted.arguments.clone(),
-        tty: wanted.tty,
-        size: wanted.size.as_ref().map(size),
+        command: command.arguments,
+        tty: command.tty,
+        size: command.size.as_ref().map(size),
+        user: given(&wanted.user),
+        working_directory: given(&wanted.working_directory),
+        environment: wanted.environment.iter().map(|(name, value)| format!("{name}={value}")).collect(),
+        attach: wanted.attach,
     };
     let AttachedExec { id, output, input } = runtime.exec(runtime_id, &options).await?;
     let ended = async {
@@ -38,6 +56,7 @@ pub(super) async fn run(
         () = forward_input(inputs, input, &id, runtime) => Err(StreamError::Disconnected),
     };
     if ended.is_err()
+        && !options.attach
         && let Err(error) = runtime.exec_terminate(runtime_id, &id).await
     {
         tracing::info!(

@@ -18,6 +18,14 @@ pub struct ExecOptions {
     pub tty: bool,
     /// The initial size of the terminal.
     pub size: Option<TerminalSize>,
+    /// The user, instead of the container's.
+    pub user: Option<String>,
+    /// The working directory, instead of the container's.
+    pub working_directory: Option<String>,
+    /// Additional variables, as `NAME=VALUE`.
+    pub environment: Vec<String>,
+    /// Whether to connect to the container's main process instead of starting `command`.
+    pub attach: bool,
 }
 
 /// The size of a terminal, in characters.

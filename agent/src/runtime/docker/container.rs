@@ -43,6 +43,8 @@ pub(super) fn body(
         stop_timeout: i64::try_from(container_spec.stop_timeout.as_secs()).ok(),
         tty: container.pseudo_terminal,
         open_stdin: container.interactive,
+        // `berth compose run` sets this label, so that its command sees the end of the attached input.
+        stdin_once: container.docker_labels.contains_key("berth-compose.stdin-once").then_some(true),
         network_disabled: container.disable_networking,
         exposed_ports: Some(network::exposed_ports(container_spec, published)),
         host_config: Some(HostConfig {

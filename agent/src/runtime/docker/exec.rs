@@ -3,6 +3,7 @@
 use bollard::Docker as Client;
 use bollard::container::LogOutput;
 use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
+use bollard::query_parameters::ResizeContainerTTYOptions;
 use futures::StreamExt as _;
 use rustix::process::{Pid, Signal, kill_process_group};
 
@@ -10,6 +11,8 @@ use super::error::{is_status, to_runtime_error};
 use crate::limits;
 use crate::runtime::Error;
 use crate::runtime::access::{AttachedExec, ExecOptions, TerminalSize};
+
+mod attach;
 
 /// The exit code of a finished command for which Docker reports none.
 const UNKNOWN_EXIT: i32 = 255;
@@ -20,12 +23,18 @@ pub(super) async fn start(
     runtime_id: &str,
     options: &ExecOptions,
 ) -> Result<AttachedExec, Error> {
+    if options.attach {
+        return attach::start(client, runtime_id, options).await;
+    }
     let create = CreateExecOptions {
         attach_stdin: Some(true),
         attach_stdout: Some(true),
         attach_stderr: Some(true),
         tty: Some(options.tty),
         cmd: Some(options.command.clone()),
+        user: options.user.clone(),
+        working_dir: options.working_directory.clone(),
+        env: Some(options.environment.clone()),
         ..Default::default()
     };
     let id = client.create_exec(runtime_id, create).await.map_err(to_runtime_error)?.id;
@@ -49,8 +58,14 @@ pub(super) async fn start(
 
 /// Resizes a command's terminal. It is not an error if the command has exited.
 pub(super) async fn resize(client: &Client, id: &str, size: TerminalSize) -> Result<(), Error> {
-    let options = ResizeExecOptions { height: size.rows, width: size.columns };
-    match client.resize_exec(id, options).await {
+    let resized = match id.strip_prefix(attach::ID_PREFIX) {
+        Some(container) => {
+            let options = ResizeContainerTTYOptions { h: size.rows.into(), w: size.columns.into() };
+            client.resize_container_tty(container, options).await
+        }
+        None => client.resize_exec(id, ResizeExecOptions { height: size.rows, width: size.columns }).await,
+    };
+    match resized {
         Err(error) if is_status(&error, 404) || is_status(&error, 409) || is_status(&error, 500) => Ok(()),
         result => result.map_err(to_runtime_error),
     }
@@ -58,6 +73,9 @@ pub(super) async fn resize(client: &Client, id: &str, size: TerminalSize) -> Res
 
 /// Returns a command's exit code, or `None` while it is running.
 pub(super) async fn exit_code(client: &Client, id: &str) -> Result<Option<i32>, Error> {
+    if let Some(container) = id.strip_prefix(attach::ID_PREFIX) {
+        return attach::exit_code(client, container).await;
+    }
     let found = client.inspect_exec(id).await.map_err(to_runtime_error)?;
     let code = found.exit_code.and_then(|code| i32::try_from(code).ok());
     Ok(if found.running == Some(true) { None } else { Some(code.unwrap_or(UNKNOWN_EXIT)) })

@@ -141,6 +141,19 @@ fn check(start: &pb::ConduitStart) -> Result<(), ApiError> {
         Some(Target::Command(command)) if command.arguments.is_empty() => {
             Err(ApiError::invalid("Command can not be blank."))
         }
+        Some(Target::ExtendedCommand(wanted)) => {
+            let is_blank = wanted.command.as_ref().is_none_or(|command| command.arguments.is_empty());
+            let is_plain = wanted.user.is_empty()
+                && wanted.working_directory.is_empty()
+                && wanted.environment.is_empty();
+            match (wanted.attach, is_blank, is_plain) {
+                (true, true, true) | (false, false, _) => Ok(()),
+                (true, ..) => {
+                    Err(ApiError::invalid("attach cannot be combined with a command or its settings."))
+                }
+                (false, true, _) => Err(ApiError::invalid("Command can not be blank.")),
+            }
+        }
         Some(Target::ReadFiles(files)) if files.path.is_empty() => {
             Err(ApiError::invalid("The path to read can not be blank."))
         }
@@ -164,4 +177,5 @@ fn check(start: &pb::ConduitStart) -> Result<(), ApiError> {
 fn has_terminal(open: &OpenConduit) -> bool {
     let target = open.target.as_ref().and_then(|target| target.target.as_ref());
     matches!(target, Some(Target::Command(command)) if command.tty)
+        || matches!(target, Some(Target::ExtendedCommand(it)) if it.command.as_ref().is_some_and(|it| it.tty))
 }

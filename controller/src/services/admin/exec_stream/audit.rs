@@ -148,7 +148,10 @@ impl Drop for ActiveRecord {
 
 fn belongs_in_history(open: &OpenConduit) -> bool {
     let target = open.target.as_ref().and_then(|target| target.target.as_ref());
-    matches!(target, Some(Target::Command(_) | Target::ReadFiles(_) | Target::WriteFiles(_)))
+    matches!(
+        target,
+        Some(Target::Command(_) | Target::ExtendedCommand(_) | Target::ReadFiles(_) | Target::WriteFiles(_))
+    )
 }
 
 fn truncate_line(mut line: String) -> String {
@@ -161,6 +164,12 @@ fn truncate_line(mut line: String) -> String {
 fn action(open: &OpenConduit) -> String {
     match open.target.as_ref().and_then(|target| target.target.as_ref()) {
         Some(Target::Command(command)) => format!("run {:?}", command.arguments),
+        Some(Target::ExtendedCommand(wanted)) if wanted.attach => "attach".to_owned(),
+        Some(Target::ExtendedCommand(wanted)) => {
+            let arguments = wanted.command.as_ref().map(|it| it.arguments.as_slice()).unwrap_or_default();
+            let user = if wanted.user.is_empty() { String::new() } else { format!(" as {:?}", wanted.user) };
+            format!("run {arguments:?}{user}")
+        }
         Some(Target::ReadFiles(files)) => format!("read {}", files.path),
         Some(Target::StatFile(file)) => format!("stat {}", file.path),
         Some(Target::Volume(_)) => "volume access".to_owned(),

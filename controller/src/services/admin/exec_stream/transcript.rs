@@ -69,8 +69,8 @@ pub(super) fn group(
     view: &State,
 ) -> Result<Option<u64>, ApiError> {
     let target = open.target.as_ref().and_then(|target| target.target.as_ref());
-    let wanted =
-        validate::session_log(exec_target, view).filter(|_| matches!(target, Some(Target::Command(_))));
+    let wanted = validate::session_log(exec_target, view)
+        .filter(|_| matches!(target, Some(Target::Command(_) | Target::ExtendedCommand(_))));
     let Some(wanted) = wanted else { return Ok(None) };
     let elsewhere = wanted.region.and_then(|name| shared.parts.regions.choose(&name));
     let elsewhere = elsewhere.map(|region| shared.parts.consensus.view().in_region(region.0.as_ref()));
