@@ -377,6 +377,9 @@ pub const PROXIES: usize = 5_000;
 /// report every second.
 pub const PROXY_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a silent proxy keeps idle services awake, because it may still be serving them. It then counts as gone.
+pub const SILENT_PROXY_TIMEOUT: Duration = Duration::from_secs(900);
+
 /// The maximum number of proxies that receive their initial routing table concurrently. Further proxies wait.
 pub const PROXY_SYNCS: usize = 16;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use berth_model::application_autoscaling::sample::Sample;
 use berth_model::change::Change;
 use berth_model::command::{Command, Outcome as Applied};
-use berth_model::core::id::{InstanceId, Region, ServiceKey};
+use berth_model::core::id::{Ids, InstanceId, Region, ServiceKey};
 use berth_model::core::time::Timestamp;
 use berth_model::elbv2;
 use berth_model::plan::{Plan, Policy};
@@ -36,6 +36,9 @@ pub type Liveness = Arc<dyn Fn(&State) -> (BTreeMap<InstanceId, Duration>, Vec<I
 /// A function that turns the reports of a region's proxies into commands that update the health of load balancer
 /// targets.
 pub type TargetHealthPlanner = Arc<dyn Fn(&State, Timestamp) -> Plan + Send + Sync>;
+
+/// A function that turns the activity on a region's proxies into commands that put idle services to sleep.
+pub type SleepPlanner = Arc<dyn Fn(&State, Timestamp, &mut Ids) -> Plan + Send + Sync>;
 
 /// Returns the proxies of a region that can hold virtual IPs, or `None` while some proxies may not have reported yet.
 pub type AddressHolders = Arc<dyn Fn(&State) -> Option<Vec<elbv2::plan::address::LiveProxy>> + Send + Sync>;
@@ -64,6 +67,7 @@ pub struct Context {
     pub liveness: Liveness,
     /// Returns the commands that update the health of load balancer targets.
     pub target_health: TargetHealthPlanner,
+    pub sleep: SleepPlanner,
     /// Lists the proxies that can hold the virtual IPs of load balancers.
     pub holders: AddressHolders,
     /// Returns the recent load of an ECS service.

@@ -36,6 +36,7 @@ use crate::region::SelectedRegion;
 use crate::store::logs::LogArchive;
 
 mod access_log;
+mod activity;
 mod connection;
 mod counters;
 mod credential;
@@ -45,6 +46,7 @@ pub mod observations;
 mod publisher;
 mod registry;
 mod reports;
+mod wake;
 
 use connection::Connection;
 use jwks::KeySets;
@@ -66,6 +68,7 @@ pub struct Proxies {
     /// New sessions that the routing table publisher has not picked up yet.
     joining: Arc<Mutex<Vec<SessionHandle>>>,
     joined: Arc<Notify>,
+    wakes: Arc<wake::Queue>,
     /// Limits how many initial routing tables are in memory at a time.
     syncs: Arc<Semaphore>,
     turns: TurnQueue,
@@ -104,6 +107,7 @@ impl Proxies {
             registry: Arc::default(),
             joining: Arc::default(),
             joined: Arc::default(),
+            wakes: Arc::default(),
             syncs: Arc::new(Semaphore::new(PROXY_SYNCS)),
             turns,
             entropy,

@@ -24,11 +24,13 @@ pub mod custom;
 pub mod limits;
 pub mod plan;
 pub mod sample;
+pub mod sleep;
 pub mod step;
 pub mod target_tracking;
 pub mod validate;
 mod view;
 
+use sleep::Lifetime;
 use step::StepScaling;
 
 /// The only `ServiceNamespace` that Berth can scale.
@@ -45,6 +47,9 @@ pub struct Tables {
     /// retained after the scalable target is deregistered.
     #[serde(default)]
     pub(crate) activities: OrdMap<ServiceKey, Vector<Arc<Activity>>>,
+    /// The ACTIVE services that sleep when idle, or expire. They need no scalable target.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) lifetimes: OrdMap<ServiceKey, Lifetime>,
 }
 
 /// A scalable target: an ECS service whose desired count is scaled automatically.
@@ -202,6 +207,10 @@ pub enum Cause {
     Schedule {
         name: String,
     },
+    /// The service had no request for its idle time.
+    Idle,
+    /// A sleeping service is needed again.
+    Wake,
 }
 
 /// Why the desired count did not change although a policy wanted to scale. Source: Application Auto Scaling API,
@@ -223,6 +232,11 @@ pub enum Command {
     Scale(Scaling),
     /// Runs a scheduled action. Proposed by the scaling planner.
     Fire(Firing),
+    /// Replaces a service's idle time and expiry. It follows the service's creation or update in the same log entry.
+    SetLifetime { service: ServiceKey, idle_s: Option<u32>, expires_at: Option<Timestamp> },
+    /// Deletes the scalable target of a service that expires. It precedes the service's deletion in the same log entry,
+    /// and rejects the entry if the service has changed.
+    Expire { service: ServiceKey, generation: Generation },
 }
 
 /// A planner's decision about a service's desired count.
@@ -260,6 +274,10 @@ impl Command {
             matches!(&policy.rule, Rule::Track(TargetTracking { metric: Metric::Custom { .. }, .. }))
         };
         match self {
+            Self::SetLifetime { .. } | Self::Expire { .. } => sleep::LEVEL,
+            Self::Scale(scaling) if matches!(scaling.activity.cause, Cause::Idle | Cause::Wake) => {
+                sleep::LEVEL
+            }
             Self::PutTarget(target) if target.policies.values().any(is_custom) => 9,
             Self::PutTarget(_) | Self::DeleteTarget(_) | Self::Scale(_) | Self::Fire(_) => 8,
         }
@@ -269,9 +287,9 @@ impl Command {
 // === impl Tables ===
 
 impl Tables {
-    /// Returns true if there are no scalable targets and no scaling activities.
+    /// Returns true if all tables are empty.
     pub fn is_empty(&self) -> bool {
-        self.targets.is_empty() && self.activities.is_empty()
+        self.targets.is_empty() && self.activities.is_empty() && self.lifetimes.is_empty()
     }
 
     /// Returns all scalable targets, ordered by service.
@@ -369,6 +387,8 @@ impl Activity {
             Cause::Policy { name, alarm } => {
                 format!("monitor alarm {alarm} in state ALARM triggered policy {name}")
             }
+            Cause::Idle => "the service went to sleep".to_owned(),
+            Cause::Wake => "the service woke up".to_owned(),
             Cause::Schedule { name } => {
                 let Bounds { min, max } = self.bounds;
                 format!(

@@ -18,6 +18,7 @@ use crate::transport::socket_store::Sockets;
 mod early_response;
 mod framing;
 mod grpc;
+mod hold;
 mod http2;
 mod metrics;
 mod parking;

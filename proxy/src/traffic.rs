@@ -23,9 +23,11 @@ use crate::traffic::flows::Flows;
 use crate::traffic::log_buffer::AccessLogBuffer;
 use crate::transport::socket_store::Sockets;
 
+mod activity;
 mod apply;
 pub(crate) mod assignment;
 pub(crate) mod flows;
+mod hold;
 pub(crate) mod log_buffer;
 
 /// A handle to the proxy's routes, listeners and connections. Clones are cheap and share the state.
@@ -44,6 +46,8 @@ struct Inner {
     draining: Mutex<Vec<Arc<Target>>>,
     listeners: Mutex<BTreeMap<ListenSocket, Shutdown>>,
     flows: Flows,
+    held: Mutex<hold::Held>,
+    usage: Mutex<BTreeMap<String, activity::Usage>>,
     tunnel: Tunnel,
     access_logs: AccessLogBuffer,
     /// The virtual IPs that this host should hold.
@@ -82,6 +86,8 @@ impl Traffic {
             draining: Mutex::default(),
             listeners: Mutex::default(),
             flows: Flows::default(),
+            held: Mutex::default(),
+            usage: Mutex::default(),
             tunnel: Tunnel::default(),
             access_logs: AccessLogBuffer::default(),
             addresses: watch::Sender::default(),

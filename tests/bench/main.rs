@@ -24,6 +24,7 @@ mod proxy;
 mod registry;
 mod scale;
 mod stacks;
+mod wake;
 mod writes;
 
 use std::time::Duration;
@@ -81,6 +82,9 @@ async fn main() {
         launch::measure().await;
     } else if is_wanted("run-task") && require_docker() {
         launch::one_by_one().await;
+    }
+    if is_wanted("wake") && require_hosts() {
+        Box::pin(wake::measure()).await;
     }
     if is_wanted("backup") && require_hosts() {
         Box::pin(backup::measure()).await;

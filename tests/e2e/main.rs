@@ -58,6 +58,7 @@ mod scaling;
 mod scheduling;
 mod shared_resources;
 mod shop;
+mod sleeping;
 mod software;
 mod ssh_pool;
 mod storage;

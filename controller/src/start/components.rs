@@ -220,6 +220,10 @@ impl Components {
                 let feed = consensus.feed().clone();
                 Arc::new(move |view, now| seen.plan(view, feed.view().level(), now))
             },
+            sleep: {
+                let reports = proxy_reports.clone();
+                Arc::new(move |view, now, ids| reports.plan_sleep(view, now, ids))
+            },
             holders: Arc::new(move |view| live.live(view)),
             metrics: Arc::new(move |view| measured.for_region(&view.scope().region)),
             group_loads: {
@@ -288,6 +292,7 @@ impl Components {
         );
         until("names", Box::pin(self.sessions.clone().follow_names(self.traffic_domain)));
         until("task network", Box::pin(self.sessions.clone().follow_network(consensus.feed().clone())));
+        until("sleeping services", Box::pin(self.proxies.clone().wake_services()));
         until("routing tables", Box::pin(self.proxies.clone().publish()));
         let observing =
             observations::report(self.proxies.clone(), self.proxy_reports.clone(), samples.clone());

@@ -92,6 +92,7 @@ impl Connection {
                     );
                 }
             }
+            self.proxies.request_wake(&self.id, &report.waking);
             self.proxies.key_sets.mark_stale(&report.stale_key_sets);
             if !self.proxies.registry.lock().record_report(&self.id, &self.progress, report) {
                 return "the proxy opened another one";

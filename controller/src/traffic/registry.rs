@@ -39,6 +39,7 @@ struct ProxyEntry {
     targets: BTreeMap<(String, String), (i32, String)>,
     acme_tokens: Vec<String>,
     has_error: bool,
+    activity: Option<pb::Activity>,
     /// The load balancer targets whose health has changed since this proxy's status was last sent to the leader.
     changed: BTreeSet<(String, String)>,
     /// Whether the proxy has changes that must be sent to the leader promptly.
@@ -57,6 +58,10 @@ impl ProxyRegistry {
         self.proxies.len()
     }
 
+    pub(super) fn region(&self, id: &str) -> Option<String> {
+        self.proxies.get(id).map(|known| known.full_report.region.clone())
+    }
+
     /// Registers a session with its first report, replacing any older session of the same proxy. `version` is a random
     /// initial status version.
     pub(super) fn open(&mut self, first: pb::Report, progress: Arc<Progress>, version: u64) {
@@ -69,6 +74,7 @@ impl ProxyRegistry {
             targets: BTreeMap::new(),
             acme_tokens: first.proofs.clone(),
             has_error: false,
+            activity: None,
             changed: BTreeSet::new(),
             has_urgent_changes: true,
             // The version is never 0, because a base version of 0 means a full status instead of a delta.
@@ -210,6 +216,9 @@ impl ProxyEntry {
     }
 
     fn merge(&mut self, report: &pb::Report) {
+        if report.activity.is_some() {
+            self.activity.clone_from(&report.activity);
+        }
         let mut seen = BTreeSet::new();
         for target in &report.targets {
             let key = (target.target_group.clone(), target.address.clone());
@@ -248,6 +257,7 @@ impl ProxyEntry {
             proofs: self.acme_tokens.clone(),
             has_whole_tables: self.progress.has_full_tables(),
             has_error: self.has_error,
+            activity: self.activity.clone(),
             ..ProxyStatus::default()
         };
         if is_whole {

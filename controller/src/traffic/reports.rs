@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::id::ServiceKey;
+use berth_model::application_autoscaling::plan::sleep;
+use berth_model::core::id::{Ids, ServiceKey};
 use berth_model::core::time::Timestamp;
 use berth_model::elbv2::plan::address::LiveProxy;
 use berth_model::elbv2::plan::target_health::Planner;
@@ -19,6 +20,7 @@ use berth_proto::traffic::v1 as pb;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::activity::Activity;
 use super::counters::Counters;
 use crate::limits::PROXY_REPORT_TIMEOUT;
 
@@ -75,6 +77,7 @@ struct Region {
     planner: Planner,
     /// The request totals since this controller became the leader.
     counters: Counters,
+    activity: Activity,
     swept: Option<Instant>,
 }
 
@@ -246,9 +249,18 @@ impl ProxyReports {
             let (planner, scope) = (&region.planner, view.scope());
             region.counters.groups.retain(|arn, _| planner.is_served(arn));
             region.counters.balancers.retain(|arn, _| view.elb().balancer(arn, scope).is_some());
+            region.activity.retain_groups(|arn| planner.is_served(arn));
             region.swept = None;
         }
         plan
+    }
+
+    /// Returns the commands that put a region's idle services to sleep.
+    pub fn plan_sleep(&self, view: &State, now: Timestamp, ids: &mut Ids) -> Plan {
+        let mut reports = self.reports.lock();
+        let region = reports.regions.entry(view.scope().region.clone()).or_default();
+        let unused_for = region.activity.unused_for();
+        sleep::plan(view, &unused_for, now, ids)
     }
 
     /// Returns the proxies of a region that have a recent heartbeat, as candidates for virtual IPs. A new leader
@@ -312,6 +324,7 @@ impl Reports {
             has_error: status.has_error,
         };
         let region = self.regions.entry(source.region.clone()).or_default();
+        region.activity.record((&id, &source.host), heard, status.activity.filter(|_| !status.has_error));
         region.planner.votes.record_report(&id, proxy, &status.targets, is_whole);
         Ok(())
     }
@@ -325,7 +338,9 @@ impl Reports {
         {
             if !self.sources.contains_key(id) {
                 self.sources.insert(id.clone(), ProxyRecord::new(region.clone(), String::new(), *at));
-                self.regions.entry(region.clone()).or_default().planner.votes.add_live_proxy(id);
+                let region = self.regions.entry(region.clone()).or_default();
+                region.planner.votes.add_live_proxy(id);
+                region.activity.record((id, ""), *at, None);
             }
         }
         let is_silent = |id: &String, source: &mut ProxyRecord| {

@@ -17,6 +17,7 @@ mod proxy;
 mod seeded;
 mod services;
 mod sessions;
+mod sleeping;
 mod trace;
 mod workload;
 mod world;

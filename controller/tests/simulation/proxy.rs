@@ -25,6 +25,17 @@ pub(crate) struct Proxy {
     /// The target groups, by the key of their routing table entry.
     groups: Rc<RefCell<BTreeMap<u64, pb::TargetGroup>>>,
     has_session: Rc<Cell<bool>>,
+    load: Rc<Cell<Load>>,
+}
+
+/// What a proxy reports about the target groups of services that can sleep.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Load {
+    #[default]
+    Idle,
+    Requests,
+    /// The proxy is cut off from the controllers.
+    Silent,
 }
 
 // === impl Proxy ===
@@ -32,8 +43,14 @@ pub(crate) struct Proxy {
 impl Proxy {
     /// Starts a proxy on the host of the agent `number`. It connects to the controller `first` before trying others.
     pub(crate) fn start(world: &World, region: &'static str, number: u8, first: usize) -> Self {
-        let proxy =
-            Self { world: world.clone(), region, number, groups: Rc::default(), has_session: Rc::default() };
+        let proxy = Self {
+            world: world.clone(),
+            region,
+            number,
+            groups: Rc::default(),
+            has_session: Rc::default(),
+            load: Rc::default(),
+        };
         let running = proxy.clone();
         tokio::task::spawn_local(async move {
             for controller in (0..running.world.controllers()).cycle().skip(first) {
@@ -54,7 +71,18 @@ impl Proxy {
         self.groups.borrow().values().map(|group| group.targets.len()).sum()
     }
 
+    pub(crate) fn set_load(&self, load: Load) {
+        self.load.set(load);
+    }
+
+    pub(crate) fn holds_requests(&self) -> bool {
+        self.groups.borrow().values().any(|group| group.holds_requests)
+    }
+
     async fn session(&self, controller: usize) -> Option<()> {
+        if self.load.get() == Load::Silent {
+            return None;
+        }
         let (outbound, reports) = mpsc::unbounded();
         outbound.unbounded_send(self.report(0)).ok()?;
         let signer = self.world.signer(&self.world.identity().proxy_key()).in_region(Some(self.region));
@@ -62,10 +90,12 @@ impl Proxy {
         let mut tables = timeout(HEARTBEAT * 3, client.session(reports)).await.ok()?.ok()?.into_inner();
         self.has_session.set(true);
         // The proxy has sent no digests, so the first update contains every routing entry.
-        let mut groups = BTreeMap::new();
-        loop {
+        let (mut groups, mut revision) = (BTreeMap::new(), 0);
+        while self.load.get() != Load::Silent {
             let Ok(table) = timeout(HEARTBEAT, tables.message()).await else {
-                outbound.unbounded_send(pb::Report { is_beat: true, ..Default::default() }).ok()?;
+                let beat = pb::Report { is_beat: true, ..Default::default() };
+                let has_activity = self.holds_requests() || self.load.get() == Load::Requests;
+                outbound.unbounded_send(if has_activity { self.report(revision) } else { beat }).ok()?;
                 continue;
             };
             let update = table.ok()??.update.expect("a proxy at the current level gets incremental updates");
@@ -75,9 +105,11 @@ impl Proxy {
             }
             if !update.has_more {
                 self.groups.replace(groups.clone());
-                outbound.unbounded_send(self.report(update.revision)).ok()?;
+                revision = update.revision;
+                outbound.unbounded_send(self.report(revision)).ok()?;
             }
         }
+        None
     }
 
     fn report(&self, revision: u64) -> pb::Report {
@@ -90,7 +122,11 @@ impl Proxy {
                 detail: String::new(),
             }));
         }
+        let groups = self.groups.borrow();
+        let used = || groups.values().filter(|_| self.load.get() == Load::Requests);
         pb::Report {
+            waking: used().filter(|it| it.targets.is_empty()).map(|it| it.arn.clone()).collect(),
+            activity: Some(pb::Activity { idle_ms: used().map(|it| (it.arn.clone(), 0)).collect() }),
             proxy_id: format!("proxy-{}", self.number),
             host_name: format!("host-{}", self.number),
             level: WITH_UPDATES,

@@ -1,24 +1,26 @@
 //! Formats a service's auto scaling configuration and history as text.
 
 use berth_proto::autoscaling::v1::{ScalableTarget, ScalingActivity, ScalingPolicy, ScheduledAction};
+use berth_proto::ecs::v1::Service;
 
 use crate::details::Details;
 use crate::table::{Cell, Table, Tone, Visibility};
-use crate::time::date_time;
+use crate::time::{date_time, span_ms};
 
 /// Returns the detail view of a service's auto scaling: its task count limits, policies, schedules and scaling
 /// activities.
 pub(crate) fn details(
-    name: &str,
-    target: &ScalableTarget,
+    service: &Service,
+    target: Option<&ScalableTarget>,
     policies: &[ScalingPolicy],
     actions: &[ScheduledAction],
     activities: &[ScalingActivity],
 ) -> Details {
     let mut details = Details::new();
-    details.field("Service", name);
-    details.field("Tasks", format!("{} to {}", target.min_capacity(), target.max_capacity()));
-    let suspended = target.suspended_state.unwrap_or_default();
+    details.field("Service", service.service_name());
+    details.optional("Tasks", target.map(|it| format!("{} to {}", it.min_capacity(), it.max_capacity())));
+    sleep_fields(&mut details, service);
+    let suspended = target.and_then(|it| it.suspended_state).unwrap_or_default();
     let parts = [
         (suspended.dynamic_scaling_out_suspended(), "scale-out"),
         (suspended.dynamic_scaling_in_suspended(), "scale-in"),
@@ -38,6 +40,19 @@ pub(crate) fn details(
         details.table("Changes", changes(activities));
     }
     details
+}
+
+/// Adds a service's idle time and expiry, if it has them.
+pub(crate) fn sleep_fields(details: &mut Details, service: &Service) {
+    let state = match &service.sleep_obstacle {
+        _ if service.sleeping() => "sleeping".to_owned(),
+        _ if service.desired_count() == 0 => "stopped: requests do not wake it".to_owned(),
+        Some(obstacle) => format!("stays awake: {obstacle}"),
+        None => "awake".to_owned(),
+    };
+    let idle = service.idle_seconds.map(|seconds| span_ms(i64::from(seconds) * 1_000));
+    details.optional("Idle time", idle.map(|idle| format!("{idle} ({state})")));
+    details.optional("Expires", service.expires_at.as_ref().map(|at| date_time(Some(at))));
 }
 
 fn policies(policies: &[ScalingPolicy]) -> Table {

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use crate::application_autoscaling::limits::ACTIVITIES_PER_SERVICE;
+use crate::application_autoscaling::sleep::Lifetime;
 use crate::application_autoscaling::{Activity, Command, Firing, Scaling, Target};
 use crate::apply::{APPLIED, Context, gone};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
 use crate::core::error::ApiError;
 use crate::core::id::ServiceKey;
+use crate::core::time::Timestamp;
 use crate::ecs::apply::service;
 use crate::ecs::service::ServiceStatus;
 
@@ -21,6 +23,16 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         }
         Command::Scale(scaling) => scale(context, scaling),
         Command::Fire(firing) => fire(context, firing),
+        Command::SetLifetime { service, idle_s, expires_at } => {
+            set_lifetime(context, service, *idle_s, *expires_at)
+        }
+        Command::Expire { service: key, generation } => {
+            service::current(context, key, *generation)?;
+            context.state.autoscaling.targets.remove(key);
+            let message = format!("(service {}) has expired. Its persistent volumes are kept.", key.name);
+            service::record_event(context, key, &message);
+            APPLIED
+        }
     }
 }
 
@@ -45,12 +57,41 @@ fn scale(context: &mut Context<'_>, scaling: &Scaling) -> Reply {
         service.desired_count = activity.to;
         service.generation += 1;
         service.steady = false;
+        context.state.autoscaling.set_count_before_sleep(key, (activity.to == 0).then_some(activity.from));
         let (name, inputs) = (&key.name, &activity.inputs);
         let message = format!("(service {name}) {} {}: {inputs}.", activity.description(), activity.cause());
         service::record_event(context, key, &message);
         context.changed(Change::Service(key.clone()));
     }
     record(context, key, activity);
+    APPLIED
+}
+
+fn set_lifetime(
+    context: &mut Context<'_>,
+    key: &ServiceKey,
+    idle_s: Option<u32>,
+    expires_at: Option<Timestamp>,
+) -> Reply {
+    if context.service_mut(key)?.status != ServiceStatus::Active {
+        return Err(ApiError::service_not_active().into());
+    }
+    let known = context.state.autoscaling.lifetime(key);
+    match idle_s {
+        None => service::wake(context, key)?,
+        Some(seconds) if idle_s != known.idle_s => {
+            let message = format!("(service {}) sleeps after {seconds} seconds without a request.", key.name);
+            service::record_event(context, key, &message);
+        }
+        Some(_) => {}
+    }
+    let next = Lifetime { idle_s, expires_at, count_before_sleep: idle_s.and(known.count_before_sleep) };
+    if next == Lifetime::default() {
+        context.state.autoscaling.lifetimes.remove(key);
+    } else {
+        context.state.autoscaling.lifetimes.insert(key.clone(), next);
+    }
+    context.changed(Change::Service(key.clone()));
     APPLIED
 }
 

@@ -17,3 +17,6 @@ pub const SCHEDULED_ACTIONS_PER_TARGET: usize = 200;
 
 /// The maximum number of step adjustments per policy. A policy with more is rejected.
 pub const STEPS_PER_POLICY: usize = 20;
+
+/// The shortest idle time of a service that sleeps, in seconds. A shorter one is rejected.
+pub const MIN_IDLE_SECONDS: u32 = 5;

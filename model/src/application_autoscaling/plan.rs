@@ -18,6 +18,8 @@ use crate::ecs::service::{Rollout, Service, ServiceStatus};
 use crate::plan::Plan;
 use crate::state::State;
 
+pub mod sleep;
+
 /// Plans the scaling of one service. `samples` holds its load over the last few minutes, oldest first, and `source`
 /// provides custom metrics.
 pub fn plan(
@@ -90,8 +92,8 @@ impl Scaler<'_> {
             .iter()
             .zip(&tracked)
             .map(|((vote, _), (_, _, tracking))| (self.allowed(*vote), tracking.only_out));
-        let (to, at, obstacle) = match combine_votes(&votes.collect::<Vec<_>>(), desired, self.target.bounds)
-        {
+        let bounds = self.view.autoscaling().policy_bounds(self.target, desired);
+        let (to, at, obstacle) = match combine_votes(&votes.collect::<Vec<_>>(), desired, bounds) {
             Outcome::To(count, at) => (count, at, None),
             Outcome::AtMaximum(at) => (desired, at, Some(NotScaledReason::AlreadyAtMaxCapacity)),
             Outcome::Stay => return None,

@@ -282,7 +282,10 @@ fn step(view: &State, alarm: &Alarm, action: &str, now: Timestamp, ids: &mut Ids
     let desired = service.desired_count;
     // During the cooldown, apply the step adjustment to the desired count from before the last scaling activity. Tasks
     // are then added only if this adjustment is larger than the previous adjustment.
-    let to = target.bounds.clamp(steps.apply(last.map_or(desired, |last| last.from), distance));
+    let to = view
+        .autoscaling()
+        .policy_bounds(target, desired)
+        .clamp(steps.apply(last.map_or(desired, |last| last.from), distance));
     let is_allowed = match to.cmp(&desired) {
         std::cmp::Ordering::Greater => !target.suspended.scaling_out,
         std::cmp::Ordering::Less => !target.suspended.scaling_in && last.is_none(),

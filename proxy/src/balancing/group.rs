@@ -24,6 +24,8 @@ pub(crate) struct Group {
     pub(crate) protocol: wire::Protocol,
     /// Whether connections to targets start with a PROXY protocol header that carries the client's address.
     pub(crate) sends_proxy_header: bool,
+    /// Whether requests wait while no target is ready.
+    pub(crate) holds_requests: bool,
     algorithm: Algorithm,
     slow_start: Duration,
     /// The minimum count and the minimum percentage of healthy targets. If the group falls below either, all its
@@ -64,6 +66,7 @@ impl Group {
             stickiness: told.stickiness.clone(),
             protocol: told.protocol(),
             sends_proxy_header: told.tells_client,
+            holds_requests: told.holds_requests,
             algorithm: told.algorithm(),
             slow_start: Duration::from_secs(told.slow_start_s.into()),
             min_healthy: (count(told.least_healthy).max(1), count(told.least_healthy_percent)),
@@ -98,6 +101,7 @@ impl Group {
                 it.protocol,
                 it.algorithm,
                 it.tells_client,
+                it.holds_requests,
                 it.slow_start_s,
                 it.least_healthy,
                 it.least_healthy_percent,
@@ -136,6 +140,15 @@ impl Group {
         let preferred =
             || draw.prefer_same_zone(&candidates).or_else(|| self.choose(healthy, &candidates.warm, &draw));
         is_enough.then(preferred).flatten().or_else(|| self.choose(all, &[], &draw)).cloned()
+    }
+
+    /// Returns whether a request has to wait for a target. An ejected target is tried instead, as in any other group.
+    pub(crate) fn must_hold(&self) -> bool {
+        self.holds_requests && {
+            let candidates = self.candidates();
+            candidates.healthy.is_empty()
+                && candidates.members.all.iter().all(|it| it.healthy_since().is_none())
+        }
     }
 
     /// Returns the target that a stickiness cookie identifies, if that target is healthy.

@@ -49,6 +49,8 @@ struct State {
     detail: String,
     /// Whether a majority of the proxies that check the target find it healthy.
     has_healthy_verdict: bool,
+    /// Whether the target has passed a check for a held request, and the regular checks have had no result since.
+    is_ready_early: bool,
     /// Whether other proxies run the target's health checks.
     is_checked_elsewhere: bool,
     /// Cancels this proxy's health checks of the target. `None` if it runs none.
@@ -77,6 +79,7 @@ impl Target {
             health,
             detail: String::new(),
             has_healthy_verdict: false,
+            is_ready_early: false,
             is_checked_elsewhere: false,
             checks: None,
             healthy_since: passive_health.is_some().then(Instant::now),
@@ -131,7 +134,8 @@ impl Target {
     pub(crate) fn set_health(&self, health: TargetHealth, detail: String) {
         let mut state = self.state.write();
         state.detail = detail;
-        if std::mem::replace(&mut state.health, health) != health {
+        let was_ready_early = std::mem::take(&mut state.is_ready_early);
+        if std::mem::replace(&mut state.health, health) != health || was_ready_early {
             self.update_eligibility(&mut state);
             self.signal.report();
         }
@@ -141,6 +145,14 @@ impl Target {
     pub(crate) fn set_verdict(&self, is_healthy: bool) {
         let mut state = self.state.write();
         state.has_healthy_verdict = is_healthy;
+        state.is_ready_early &= !is_healthy;
+        self.update_eligibility(&mut state);
+    }
+
+    /// Makes the target eligible without waiting for the regular health checks, because it has just passed one.
+    pub(crate) fn set_ready_early(&self) {
+        let mut state = self.state.write();
+        state.is_ready_early = state.healthy_since.is_none() || state.is_ready_early;
         self.update_eligibility(&mut state);
     }
 
@@ -165,8 +177,8 @@ impl Target {
 
     fn update_eligibility(&self, state: &mut State) {
         let follows = state.is_checked_elsewhere || state.health == TargetHealth::Initial;
-        let is_healthy =
-            if follows { state.has_healthy_verdict } else { state.health == TargetHealth::Healthy };
+        let is_healthy = state.is_ready_early
+            || if follows { state.has_healthy_verdict } else { state.health == TargetHealth::Healthy };
         if is_healthy != state.healthy_since.is_some() {
             state.healthy_since = is_healthy.then(Instant::now);
             self.signal.invalidate();

@@ -72,7 +72,7 @@ struct ConnectionState {
 /// The reason for sending a report.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReportReason {
-    /// A target may have changed. A report is sent only if some target really has.
+    /// A target may have changed. A report is sent only if some target really has, or if requests are held.
     TargetChanged,
     Applied,
     /// The proxy's periodic report to the controller, which includes its traffic counters.
@@ -207,7 +207,8 @@ impl Session {
                 }
             };
             let report = self.report(connection_state, occasion);
-            if occasion == ReportReason::TargetChanged && report.is_delta && report.targets.is_empty() {
+            let is_empty = report.is_delta && report.targets.is_empty() && report.waking.is_empty();
+            if occasion == ReportReason::TargetChanged && is_empty {
                 continue;
             }
             if sender.try_send(report).is_err() {
@@ -264,6 +265,7 @@ impl Session {
         };
         let routes = self.traffic.routes();
         if report_reason == ReportReason::Tick {
+            report.activity = Some(self.traffic.sample_activity());
             report.stale_key_sets = routes.take_stale_key_sets();
             if report.is_delta {
                 connection_state.reporter.add_counters(&self.traffic, &mut report);
@@ -272,6 +274,7 @@ impl Session {
         Report {
             revision: connection_state.revision,
             error: self.replica.error().unwrap_or_default().to_owned(),
+            waking: self.traffic.waking(),
             proofs: routes.acme_responses.keys().cloned().collect(),
             ..report
         }

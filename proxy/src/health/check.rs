@@ -45,8 +45,12 @@ pub(crate) struct Start {
 
 /// Checks a target until the future is dropped. A simulated proxy opens no connection, and every check passes.
 pub(crate) async fn watch(target: &Target, start: Start, is_simulated: bool) {
-    schedule(target, start, || async move { if is_simulated { Ok(()) } else { check_once(target).await } })
-        .await;
+    schedule(
+        target,
+        start,
+        || async move { if is_simulated { Ok(()) } else { check_once(target, None).await } },
+    )
+    .await;
 }
 
 /// Runs the health checks of a target. A new target is checked more often than the group's interval, and its first
@@ -95,12 +99,24 @@ fn failed(error: impl Display) -> String {
     format!("Health checks failed: {error}")
 }
 
-async fn check_once(target: &Target) -> Result<(), String> {
+/// Runs one health check outside the schedule, and returns whether it passed.
+pub(crate) async fn passes(target: &Target, connect_timeout: Duration) -> bool {
+    matches!(
+        timeout(millis(target.check.timeout_ms), check_once(target, Some(connect_timeout))).await,
+        Ok(Ok(()))
+    )
+}
+
+async fn check_once(target: &Target, connect_timeout: Option<Duration>) -> Result<(), String> {
     let (check, scope, mut address) = (&target.check, &target.scope, target.address);
     if let Ok(port @ 1..) = u16::try_from(check.port) {
         address.set_port(port);
     }
-    let mut stream = TcpStream::connect(address).await.map_err(failed)?;
+    let connected = match connect_timeout {
+        Some(limit) => timeout(limit, TcpStream::connect(address)).await.map_err(failed)?,
+        None => TcpStream::connect(address).await,
+    };
+    let mut stream = connected.map_err(failed)?;
     if target.expects_proxy_header.load(Ordering::Relaxed) {
         stream.write_all(proxy_protocol::LOCAL).await.map_err(failed)?;
     }

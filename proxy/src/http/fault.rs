@@ -12,6 +12,10 @@ pub(crate) enum ProxyError {
     BadGateway,
     /// No target is available for the request.
     NoTarget,
+    /// Too many requests are already waiting for a service to wake.
+    TooManyHeld,
+    /// No task of a waking service became ready in time.
+    WakeTimeout,
     /// The target did not respond in time.
     Timeout,
     /// TRACE is rejected, because it would echo headers that the client must not see.
@@ -39,7 +43,7 @@ impl ProxyError {
             Self::WrongProtocol => StatusCode::from_u16(464).unwrap_or(StatusCode::BAD_REQUEST),
             Self::AmbiguousPath => StatusCode::BAD_REQUEST,
             Self::BadGateway => StatusCode::BAD_GATEWAY,
-            Self::NoTarget => StatusCode::SERVICE_UNAVAILABLE,
+            Self::NoTarget | Self::TooManyHeld | Self::WakeTimeout => StatusCode::SERVICE_UNAVAILABLE,
             Self::Timeout => StatusCode::GATEWAY_TIMEOUT,
             Self::Trace => StatusCode::METHOD_NOT_ALLOWED,
             Self::Rewrite | Self::NoKeys => StatusCode::INTERNAL_SERVER_ERROR,
@@ -53,6 +57,8 @@ impl ProxyError {
             Self::TooManyHops => "too_many_hops",
             Self::BadGateway => "bad_gateway",
             Self::NoTarget => "no_target",
+            Self::TooManyHeld => "too_many_held",
+            Self::WakeTimeout => "wake_timeout",
             Self::Timeout => "timeout",
             Self::Trace => "method_not_allowed",
             Self::Rewrite => "invalid_rewrite",

@@ -149,6 +149,12 @@ async fn forward(
         };
         let group = forward.group(&head.headers, traffic.entropy()).ok_or(ProxyError::NoTarget)?;
         check_protocol(head, group.protocol)?;
+        if group.must_hold() {
+            // Boxed, so that the future of an ordinary request does not grow.
+            Box::pin(traffic.hold(group, pace.deadline())).await?;
+            tried.clear();
+            continue;
+        }
         let fault = if tried.is_empty() { ProxyError::NoTarget } else { ProxyError::BadGateway };
         let is_suspect = |target: &Target| suspect.as_ref().is_some_and(|it| it.address == target.address);
         // If the target only closed an idle connection, that must not end the client's sticky session.
@@ -162,6 +168,10 @@ async fn forward(
         // target whose only failure was on a reused connection.
         if chosen.as_ref().is_none_or(|it| !it.is_healthy() || is_suspect(it)) {
             chosen = suspect.take().or(chosen);
+        }
+        // The service has gone to sleep since the check above.
+        if chosen.is_none() && group.must_hold() {
+            continue;
         }
         let target = &chosen.ok_or(fault)?;
         // The target started draining after it was chosen, so try again with the new table.

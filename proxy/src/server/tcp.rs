@@ -17,10 +17,11 @@ use http::HeaderMap;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf, copy_bidirectional};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::client::TlsStream;
 use tracing::debug;
 
+use crate::balancing::group::Group;
 use crate::balancing::routes::Listener;
 use crate::balancing::rule::Action;
 use crate::balancing::target::{InFlight, Target};
@@ -107,12 +108,24 @@ async fn connect(
     (at, peer): (SocketAddrV4, SocketAddr),
     protocol: Protocol,
 ) -> io::Result<(TargetStream, InFlight)> {
-    let mut tried = Vec::new();
+    let (mut tried, mut deadline) = (Vec::new(), None);
     for _ in 0..limits::ATTEMPTS {
         let routes = traffic.routes();
-        let listener = routes.find(at);
-        let chosen = listener.and_then(|listener| choose(listener, traffic.entropy(), peer.ip(), &tried));
-        let Some((target, tells_client)) = chosen else { break };
+        let Some(group) = routes.find(at).and_then(|it| choose_group(it, traffic.entropy())) else { break };
+        if group.must_hold() {
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + limits::TCP_HOLD_TIMEOUT);
+            Box::pin(traffic.hold(group, deadline))
+                .await
+                .map_err(|error| io::Error::other(error.reason()))?;
+            tried.clear();
+            continue;
+        }
+        let target = match choose_target(group, traffic.entropy(), peer.ip(), &tried) {
+            Some(target) => target,
+            // The service has gone to sleep since the check above.
+            None if group.must_hold() => continue,
+            None => break,
+        };
         // The target was removed after the routing table was read, so choose again.
         let Some(busy) = target.begin_request() else { continue };
         let patience = if target.passive_health.is_some() {
@@ -140,15 +153,13 @@ async fn connect(
             Ok(TargetStream::Plain(stream)) => stream,
             Ok(secure) => return Ok((secure, busy)),
             Err(_) => {
-                if let Some(group) = routes.groups.get(&target.group) {
-                    group.counters.unreachable();
-                }
+                group.counters.unreachable();
                 tried.push(target.address);
                 continue;
             }
         };
         stream.stream.set_nodelay(true)?;
-        if tells_client {
+        if group.sends_proxy_header {
             stream.write_all(&proxy_header(peer, at.into())).await?;
         }
         if matches!(target.transport, TargetTransport::Plain) {
@@ -162,7 +173,7 @@ async fn connect(
     Err(io::Error::other("no target accepted the connection"))
 }
 
-/// Chooses the target for a new connection or UDP flow, skipping the addresses in `tried`. Also returns whether the
+/// Chooses the target for a new UDP flow, skipping the addresses in `tried`. Also returns whether the
 /// target expects a PROXY protocol header.
 pub(crate) fn choose(
     listener: &Listener,
@@ -170,11 +181,26 @@ pub(crate) fn choose(
     client: IpAddr,
     tried: &[SocketAddr],
 ) -> Option<(Arc<Target>, bool)> {
+    let group = choose_group(listener, entropy)?;
+    Some((choose_target(group, entropy, client, tried)?, group.sends_proxy_header))
+}
+
+fn choose_group<'a>(listener: &'a Listener, entropy: &Entropy) -> Option<&'a Arc<Group>> {
     let Action::Forward(forward) = &listener.default()?.action else { return None };
-    let group = forward.group(&HeaderMap::new(), entropy)?;
+    forward.group(&HeaderMap::new(), entropy)
+}
+
+fn choose_target(
+    group: &Group,
+    entropy: &Entropy,
+    client: IpAddr,
+    tried: &[SocketAddr],
+) -> Option<Arc<Target>> {
     let known = group.stickiness.as_ref().and_then(|_| group.for_client(client, tried));
-    let target = known.or_else(|| group.next(tried, entropy))?;
-    Some((target, group.sends_proxy_header))
+    if known.is_some() && tried.is_empty() {
+        group.counters.count_request();
+    }
+    known.or_else(|| group.next(tried, entropy))
 }
 
 async fn splice(mut client: Socket, mut target: Socket, mut idle_timer: IdleTimer) -> io::Result<()> {

@@ -18,7 +18,7 @@ pub(crate) static SERVICE: Definition = Definition {
     is_throttled: true,
     routes: routes![pb::scalable_targets_server::ScalableTargetsServer],
     permissions: super::permissions::declare,
-    reconcilers: &[reconcile::start_scaling],
+    reconcilers: &[reconcile::start_scaling, reconcile::start_sleep],
     jobs: &[],
 };
 

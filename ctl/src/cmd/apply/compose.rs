@@ -22,6 +22,7 @@ pub(super) mod image_volumes;
 pub(super) mod load;
 mod networks;
 mod ports;
+mod sleep;
 mod volumes;
 
 use container::Report;
@@ -109,6 +110,8 @@ pub(super) fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<S
     for key in dependencies::order(&mut scope) {
         service(&mut scope.of("service", key, &model["services"][key]), &binds, &mut manifest);
     }
+    let expiry = sleep::expiry(&mut scope);
+    manifest.services.iter_mut().for_each(|service| service.request.expires_in_seconds = expiry);
     deploy::note_default_restart(&mut scope);
     if report.errors.is_empty() {
         Ok(Manifest { notes: report.notes, ..manifest })
@@ -134,6 +137,7 @@ fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest)
     let mut wanted =
         DesiredService { request, depends_on: dependencies::of(scope), ..DesiredService::default() };
     deploy::map(scope, &mut wanted);
+    sleep::idle_time(scope, &mut wanted.request);
     let mode = networks::attach(scope, &mut wanted.request, &mut manifest.networks);
     definition.network_mode = Some(mode.into());
     let mut container = definition.container_definitions.pop().unwrap_or_default();

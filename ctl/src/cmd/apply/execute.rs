@@ -47,6 +47,7 @@ pub(super) async fn run(
         waiter: Waiter::new(context, session, wait.timeout),
     };
     run.prepare().await?;
+    run.renew_expiry().await?;
     run.release().await?;
     let (mut met, mut deployments) = (BTreeSet::new(), BTreeMap::new());
     for wanted in run.changed() {
@@ -142,6 +143,23 @@ impl Run<'_> {
         }
         for one in manifest.networks.iter().filter(|one| self.plan.changes(Resource::Network, &one.group)) {
             network::put(session, one).await?;
+        }
+        Ok(())
+    }
+
+    /// Postpones the expiry of unchanged services too, so that a project's database does not expire before the rest.
+    async fn renew_expiry(&self) -> Result<(), Failure> {
+        for DesiredService { request, .. } in &self.manifest.services {
+            let kind = self.plan.kind(Resource::Service, request.service_name());
+            if request.expires_in_seconds() > 0 && kind == Some(Kind::Unchanged) {
+                let update = ecs::UpdateServiceRequest {
+                    cluster: self.session.cluster(),
+                    service: request.service_name.clone(),
+                    expires_in_seconds: request.expires_in_seconds,
+                    ..Default::default()
+                };
+                self.session.client.call(update).await?;
+            }
         }
         Ok(())
     }

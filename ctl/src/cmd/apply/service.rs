@@ -22,7 +22,7 @@ const NOT_COMPARED: [&str; 4] = ["volumeConfigurations", "taskDefinition", "desi
 
 /// Returns the optional service settings, each with its name in the settings tag, its JSON pointer in a request, and
 /// its default.
-fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 14] {
+fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 16] {
     let (minimum, maximum) = if is_daemon { (0, 100) } else { (100, 200) };
     [
         ("minimum", "/deploymentConfiguration/minimumHealthyPercent", json!(minimum)),
@@ -41,6 +41,8 @@ fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 14] {
         ("propagate", "/propagateTags", json!("NONE")),
         ("connect", "/serviceConnectConfiguration", json!({"enabled": false})),
         ("network", "/networkConfiguration", json!({})),
+        ("idle", "/idleSeconds", json!(0)),
+        ("expires", "/expiresInSeconds", json!(0)),
         ("restart", "/restartPolicy", json!({})),
         ("gateways", "/gatewayConnectors", json!([])),
     ]
@@ -120,7 +122,8 @@ pub(super) fn matches(
     tag(&known.tags, CHECKSUM) == Some(&settings_checksum(desired_service))
         && request.tags.iter().all(|one| tag(&known.tags, one.key()) == Some(one.value()))
         && request.restart_policy.filter(|policy| policy.only_on_failure()) == known.restart_policy
-        && (has_count || is_scaled || is_daemon(known))
+        && (has_count || is_scaled || is_daemon(known) || known.sleeping())
+        && request.idle_seconds.is_none_or(|seconds| seconds == known.idle_seconds())
         && !has_failed(known)
         && updatable_settings(&request).as_object().into_iter().flatten().all(is_met)
 }

@@ -88,8 +88,8 @@ impl Autoscale {
             context.output.note(&format!("Autoscaling is off for {name}; its task count is unchanged."));
             return Ok(());
         }
-        if let Some(target) = self.set(context, session).await? {
-            show(context, session, &name, &target).await?;
+        if self.set(context, session).await?.is_some() {
+            show(context, session, &name).await?;
         }
         Ok(())
     }
@@ -151,7 +151,7 @@ impl Autoscale {
             };
             session.client.call(request).await?;
         }
-        let target = target(session, &name).await?;
+        let target = target(session, &name).await?.ok_or_else(|| not_enabled(&name))?;
         clamp_desired_count(context, session, service, &target).await?;
         Ok(Some(target))
     }
@@ -204,9 +204,7 @@ async fn label(session: &Session, service: &Service) -> Result<String, Failure> 
 
 impl Scaling {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
-        let name = api::service_name(&self.name);
-        let target = target(session, &name).await?;
-        show(context, session, &name, &target).await
+        show(context, session, &api::service_name(&self.name)).await
     }
 }
 
@@ -214,24 +212,26 @@ fn resource_id(session: &Session, name: &str) -> Option<String> {
     Some(format!("service/{}/{name}", session.cluster))
 }
 
-async fn target(session: &Session, name: &str) -> Result<ScalableTarget, Failure> {
+async fn target(session: &Session, name: &str) -> Result<Option<ScalableTarget>, Failure> {
     let request = DescribeScalableTargetsRequest {
         service_namespace: Some(NAMESPACE.to_owned()),
         resource_ids: resource_id(session, name).into_iter().collect(),
         ..DescribeScalableTargetsRequest::default()
     };
-    session.client.call(request).await?.scalable_targets.pop().ok_or_else(|| {
-        Failure::usage(format!("autoscaling is not enabled for {name}"))
-            .hint(format!("enable it with `berth service autoscale {name} --cpu 60 --min 2 --max 20`"))
-    })
+    Ok(session.client.call(request).await?.scalable_targets.pop())
 }
 
-async fn show(
-    context: &Context,
-    session: &Session,
-    name: &str,
-    target: &ScalableTarget,
-) -> Result<(), Failure> {
+fn not_enabled(name: &str) -> Failure {
+    Failure::usage(format!("autoscaling is not enabled for {name}"))
+        .hint(format!("enable it with `berth service autoscale {name} --cpu 60 --min 2 --max 20`"))
+}
+
+async fn show(context: &Context, session: &Session, name: &str) -> Result<(), Failure> {
+    let target = target(session, name).await?;
+    let service = api::services(session, &[name.to_owned()]).await?.services.pop();
+    let service = service
+        .filter(|it| target.is_some() || it.idle_seconds.is_some())
+        .ok_or_else(|| not_enabled(name))?;
     let (resource_id, service_namespace) = (resource_id(session, name), Some(NAMESPACE.to_owned()));
     let policies = DescribeScalingPoliciesRequest {
         service_namespace: service_namespace.clone(),
@@ -257,7 +257,8 @@ async fn show(
         &activities,
         || vec![name.to_owned()],
         || {
-            let details = view::details(name, target, &policies, &actions, &activities.scaling_activities);
+            let details =
+                view::details(&service, target.as_ref(), &policies, &actions, &activities.scaling_activities);
             render_all(&[details], context.output.render_options())
         },
     )

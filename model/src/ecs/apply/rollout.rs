@@ -252,6 +252,7 @@ pub(crate) fn roll_back(context: &mut Context<'_>, back: &RollBackService) -> Re
         record: Some(back.record.clone()),
     };
     service::begin_deployment(service, &new, now);
+    service::wake(context, &back.key)?;
     context.changed(Change::Service(back.key.clone()));
     APPLIED
 }

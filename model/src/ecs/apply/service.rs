@@ -93,8 +93,22 @@ pub(crate) fn update(context: &mut Context<'_>, update: &ServiceUpdate) -> Reply
     if let Some(deployment) = &update.deployment {
         begin_deployment(service, deployment, now);
     }
+    if update.desired_count.is_some() {
+        context.state.autoscaling.set_count_before_sleep(key, None);
+    } else if update.deployment.is_some() {
+        wake(context, key)?;
+    }
     context.changed(Change::Service(key.clone()));
     APPLIED
+}
+
+/// Wakes a service that is being changed, if it is asleep. A deployment without tasks would succeed whatever it deploys.
+pub(crate) fn wake(context: &mut Context<'_>, key: &ServiceKey) -> Result<(), Rejection> {
+    if let Some(count) = context.state.autoscaling.wake(key) {
+        context.service_mut(key)?.desired_count = count;
+        record_event(context, key, &format!("(service {}) woke up for an update.", key.name));
+    }
+    Ok(())
 }
 
 pub(super) fn begin_deployment(
@@ -126,6 +140,7 @@ pub(crate) fn delete(context: &mut Context<'_>, key: &ServiceKey) -> Reply {
     service.generation += 1;
     service.desired_count = 0;
     service.steady = false;
+    context.state.autoscaling.lifetimes.remove(key);
     context.changed(Change::Service(key.clone()));
     APPLIED
 }

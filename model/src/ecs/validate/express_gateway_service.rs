@@ -64,7 +64,7 @@ pub fn create(
         cluster: Some(cluster.to_string()),
         service_name: Some(key.name.to_string()),
         task_definition: Some(definition.to_string()),
-        desired_count: Some(scaling::min_tasks(request.scaling_target.as_ref())),
+        desired_count: Some(scaling::initial_tasks(request)),
         launch_type: Some(pb::LaunchType::Fargate.into()),
         network_configuration: Some(network(request.network_configuration.as_ref(), view)),
         gateway_connectors: vec![connector(&found, path)?],
@@ -81,12 +81,15 @@ pub fn create(
             .health_check_grace_period_seconds
             .or(Some(GRACE_PERIOD_SECONDS)),
         tags: request.tags.clone(),
+        idle_seconds: request.idle_seconds,
+        expires_in_seconds: request.expires_in_seconds,
         ..pb::CreateServiceRequest::default()
     };
     draft.accept(&create, admission, service::create)?;
     let express = Express { infrastructure_role_arn: role.to_owned(), updated_at: admission.now };
     draft.add(Command::Gateway(Change::PutExpress(key.clone(), express)))?;
-    scaling::scale(&request.scaling_target.unwrap_or_default(), &key, &mut draft, admission)?;
+    let target = scaling::with_idle_time(request.scaling_target, request.idle_seconds, &key, view)?;
+    scaling::scale(&target.unwrap_or_default(), &key, &mut draft, admission)?;
     let command = draft.finish().ok_or_else(|| ApiError::invalid("There is nothing to create."))?;
     Ok((key, command))
 }
@@ -211,10 +214,13 @@ pub fn update(
         network_configuration: request.network_configuration.as_ref().map(|given| network(Some(given), view)),
         gateway_connectors: Some(pb::GatewayConnectorList { items: vec![connector] }),
         health_check_grace_period_seconds: request.health_check_grace_period_seconds,
+        idle_seconds: request.idle_seconds,
+        expires_in_seconds: request.expires_in_seconds,
         ..pb::UpdateServiceRequest::default()
     };
     draft.accept(&update, admission, service::update)?;
-    if let Some(target) = &request.scaling_target {
+    if let Some(target) = &scaling::with_idle_time(request.scaling_target, request.idle_seconds, &key, view)?
+    {
         scaling::scale(target, &key, &mut draft, admission)?;
     }
     let express = Express { updated_at: admission.now, ..express.clone() };

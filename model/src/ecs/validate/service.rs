@@ -28,6 +28,7 @@ pub mod create;
 mod daemon;
 mod deployment;
 mod hook;
+pub mod lifetime;
 pub(super) mod load_balancer;
 mod rebalancing;
 pub(super) mod registry;

@@ -24,6 +24,7 @@ use crate::servicediscovery::view::connect;
 use crate::state::State;
 
 mod entry;
+mod holding;
 mod index;
 pub mod update;
 
@@ -32,6 +33,7 @@ pub mod update;
 pub struct Routes {
     table: Table,
     members: Members,
+    holding: holding::Holding,
     /// For each resource, the keys of the routing table entries that were rendered from it.
     owned: BTreeMap<Owner, Vec<u64>>,
     /// The names of the load balancers whose allowed sources include the addresses of tasks or hosts.
@@ -90,6 +92,7 @@ impl Routes {
         // instance can affect every listener.
         let has_everything = has_rules || (touched.has_instances && view.vpcs.has_resources());
         self.add_dependents(&old, view, has_everything, &mut touched);
+        self.holding.update(&old, view, &mut touched);
         self.update_handovers(view, now, &mut touched);
         for name in &touched.balancers {
             self.render_balancer(view, name);
@@ -182,6 +185,7 @@ impl Routes {
             .any(|service| service.has_aliases());
         let addresses = targets.keys().map(ToString::to_string).collect();
         let mut rendered = table::target_group(group, arn.to_owned(), addresses, is_published);
+        rendered.holds_requests = self.holding.contains(arn);
         let health = view.elb.health(&group.name);
         if let Some(health) = health {
             let others = targets

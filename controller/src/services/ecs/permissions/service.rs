@@ -69,6 +69,9 @@ fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
         "ecs:propagate-tags",
         request.propagate_tags.map(|_| request.propagate_tags().aws_name()),
     );
+    if request.expires_in_seconds() > 0 {
+        needs.also("ecs:DeleteService", resources::service(request.cluster(), request.service(), view));
+    }
     if request.task_definition.is_none() {
         return;
     }
@@ -133,6 +136,9 @@ fn express(operations: &mut Operations) {
     });
     declare!(operations, UpdateExpressGatewayServiceRequest, |request, needs| {
         let (view, key) = (needs.view, express_service(request.service_arn(), needs));
+        if let Some(key) = key.as_ref().filter(|_| request.expires_in_seconds() > 0) {
+            needs.also("ecs:DeleteExpressGatewayService", resources::service_of(key, view));
+        }
         if let Some(reference) = &request.task_definition_arn {
             return needs.run_definition(reference, None);
         }

@@ -31,6 +31,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
             });
     }
     spec.load_balancers = view.user_balancers(&service.key, &spec.load_balancers);
+    let lifetime = view.autoscaling().lifetime(&service.key);
     pb::Service {
         service_arn: Some(scope.service(&service.key)),
         service_name: Some(service.key.name.to_string()),
@@ -40,6 +41,10 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
         running_count: Some(count(total.running)),
         pending_count: Some(count(total.pending)),
         steady: Some(service.steady),
+        idle_seconds: lifetime.idle_s.map(count),
+        expires_at: lifetime.expires_at.map(|at| at.to_message()),
+        sleeping: view.autoscaling().is_asleep(&service.key).then_some(true),
+        sleep_obstacle: view.sleep_obstacle(service).map(str::to_owned),
         lost_count: (total.lost > 0).then(|| count(total.lost)),
         // A service that uses task sets has no task definition until it has a primary task set.
         task_definition: (service.task_definition.revision > 0)

@@ -212,3 +212,23 @@ fn a_port_range_past_the_limit_gets_one_error() {
         );
     }
 }
+
+#[test]
+fn a_project_expires_as_a_whole_and_only_its_entry_points_sleep() {
+    let yaml = "
+x-berth: {expires: 1h}
+services:
+  db: {image: a, x-berth: {idle: ''}}
+  web: {image: a, depends_on: [db], x-berth: {idle: 10m}}";
+    let times = |it: &DesiredService| (it.request.idle_seconds, it.request.expires_in_seconds);
+    let times: Vec<_> = mapped(yaml).services.iter().map(times).collect();
+    assert_eq!(times, [(None, Some(3_600)), (Some(600), Some(3_600))]);
+    for (from, to, expected) in [
+        ("''", "1m", "web depends on it"),
+        ("1h", "soon", "not a duration"),
+        ("expires", "expire", "not supported"),
+    ] {
+        let errors = read_for(&yaml.replace(from, to), &Target::new("shop")).unwrap_err();
+        assert!(errors[0].contains(expected), "{errors:?}");
+    }
+}

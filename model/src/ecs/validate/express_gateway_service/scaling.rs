@@ -21,9 +21,30 @@ const CPU: &str = "ECSServiceAverageCPUUtilization";
 const MEMORY: &str = "ECSServiceAverageMemoryUtilization";
 const REQUESTS: &str = "ALBRequestCountPerTarget";
 
-/// Returns the requested minimum task count, or the default.
-pub(super) fn min_tasks(given: Option<&pb::ExpressGatewayScalingTarget>) -> i32 {
-    given.and_then(|given| given.min_task_count).unwrap_or(TASKS.0)
+/// Returns the desired count of a new service. One with an idle time starts awake, to prove that it works.
+pub(super) fn initial_tasks(request: &pb::CreateExpressGatewayServiceRequest) -> i32 {
+    let minimum = request.scaling_target.and_then(|given| given.min_task_count);
+    minimum.filter(|_| request.idle_seconds() == 0).unwrap_or(TASKS.0)
+}
+
+/// Adds the minimum that an idle time implies: 0 when it is set, and the default again when it is turned off.
+pub(super) fn with_idle_time(
+    given: Option<pb::ExpressGatewayScalingTarget>,
+    idle_seconds: Option<i32>,
+    key: &ServiceKey,
+    view: &State,
+) -> Result<Option<pb::ExpressGatewayScalingTarget>, ApiError> {
+    let could_sleep = view.autoscaling().lifetime(key).idle_s.is_some()
+        && view.autoscaling().target(key).is_some_and(|target| target.bounds.min == 0);
+    let minimum = match (idle_seconds, given.and_then(|given| given.min_task_count)) {
+        (Some(1..), Some(1..)) => {
+            return Err(ApiError::invalid("An idle time needs a minimum task count of 0."));
+        }
+        (Some(1..), None) => 0,
+        (Some(0), None) if could_sleep => TASKS.0,
+        _ => return Ok(given),
+    };
+    Ok(Some(pb::ExpressGatewayScalingTarget { min_task_count: Some(minimum), ..given.unwrap_or_default() }))
 }
 
 /// Adds the service's scalable target and scaling policy to `draft`. Omitted fields keep their current values, or take

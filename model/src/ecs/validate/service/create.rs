@@ -90,7 +90,12 @@ pub fn create(
     check_existing(view, &service)?;
     check_quota(view, &key.cluster)?;
     let command = connect::atomic_command(connected.names, Command::CreateService(Box::new(service)));
-    Ok((key, draft.finish_with(command)))
+    super::lifetime::finish(
+        key,
+        (request.idle_seconds, request.expires_in_seconds),
+        (draft, command),
+        admission,
+    )
 }
 
 /// Returns the service's launch type. A DAEMON service runs on the hosts of all capacity providers. So if the cluster's

@@ -142,7 +142,12 @@ pub(crate) fn deploy(
         settings: parsed.map(|parsed| parsed.settings).filter(|settings| *settings != service.settings),
     };
     let command = connect::atomic_command(connected.names, Command::UpdateService(Box::new(command)));
-    Ok((key, draft.finish_with(command)))
+    super::lifetime::finish(
+        key,
+        (request.idle_seconds, request.expires_in_seconds),
+        (draft, command),
+        admission,
+    )
 }
 
 /// Returns the service's load balancers after an update, including those of its gateway routes. A new deployment

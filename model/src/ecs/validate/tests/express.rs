@@ -1,11 +1,14 @@
 //! Tests of request validation for ECS Express services.
 
+use std::time::Duration;
+
 use berth_proto::ecs::v1 as pb;
 use serde_json::{Value as Json, json};
 
 use crate::core::error::ApiError;
 use crate::core::id::ServiceKey;
 use crate::ecs::validate::express_gateway_service as express;
+use crate::ecs::validate::service::lifetime::expire_next;
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
 
@@ -106,4 +109,40 @@ fn the_grace_period_has_a_default_and_survives_updates() {
     update(&mut world, json!({"healthCheckGracePeriodSeconds": 600}));
     update(&mut world, json!({"healthCheckPath": "/ready"}));
     assert_eq!(grace(&world), 600);
+}
+
+#[test]
+fn an_idle_time_implies_a_minimum_of_zero() {
+    let mut world = World::new();
+    for (changes, expected) in [
+        (json!({"idleSeconds": 4}), "at least 5"),
+        (json!({"expiresInSeconds": -1}), "at least 1"),
+        (json!({"idleSeconds": 60, "scalingTarget": {"minTaskCount": 2}}), "minimum task count of 0"),
+    ] {
+        let error = verdict(create(&mut world, changes));
+        assert!(error.contains(expected), "{error}");
+    }
+    let key = create(&mut world, json!({"idleSeconds": 60})).unwrap();
+    assert_eq!(world.state.service(&key).unwrap().desired_count, 1);
+    let tables = world.state.autoscaling();
+    assert_eq!([0, 1].map(|count| tables.policy_bounds(tables.target(&key).unwrap(), count).min), [0, 1]);
+    let mut minimum = |changes| update(&mut world, changes).scaling_target.unwrap().min_task_count();
+    assert_eq!(minimum(json!({})), 0);
+    assert_eq!(minimum(json!({"idleSeconds": 0})), 1);
+}
+
+#[test]
+fn an_expiry_loses_against_a_renewal_and_does_not_outlive_its_service() {
+    let mut world = World::new();
+    let key = create(&mut world, json!({"expiresInSeconds": 60})).unwrap();
+    let now = world.admission().now;
+    let expiry = |world: &World, seconds| expire_next(&world.state, now.plus(Duration::from_secs(seconds)));
+    assert_eq!(expiry(&world, 59), None);
+    let planned = expiry(&world, 60).unwrap();
+    update(&mut world, json!({"expiresInSeconds": 120}));
+    assert!(world.try_apply(planned).is_err());
+    update(&mut world, json!({}));
+    world.apply(expiry(&world, 120).unwrap());
+    assert_eq!(world.state.service(&key).unwrap().status.as_str(), "DRAINING");
+    assert!(world.state.autoscaling().is_empty());
 }

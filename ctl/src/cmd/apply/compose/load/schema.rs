@@ -65,6 +65,7 @@ pub(super) enum Kind {
 }
 
 pub(super) static PROJECT: Shape = Record(&[
+    (EXTENSION, SETTINGS),
     ("include", List(&INCLUDE)),
     ("services", KeepZero(&Map(&SERVICE))),
     ("networks", Map(&Special(Kind::Resource, &NETWORK))),

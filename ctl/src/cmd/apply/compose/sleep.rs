@@ -1,0 +1,34 @@
+//! Maps a service's `x-berth.idle`, and the project's `x-berth.expires`.
+
+use berth_proto::ecs::v1 as ecs;
+use serde_json::Value;
+
+use super::{Scope, entries, text};
+use crate::cmd::sleep::seconds;
+
+const KEY: &str = "x-berth";
+
+/// Checks the project's settings, and returns the seconds after which its services expire.
+pub(super) fn expiry(scope: &mut Scope<'_>) -> Option<i32> {
+    let settings = &scope.value[KEY];
+    scope.check_keys("x-berth.", settings, &["expires"], &[]);
+    duration(scope, "expires")
+}
+
+pub(super) fn idle_time(scope: &mut Scope<'_>, request: &mut ecs::CreateServiceRequest) {
+    request.idle_seconds = duration(scope, "idle");
+    let key = scope.key;
+    let needs_it = |(_, other): &(&str, &Value)| other["depends_on"].get(key).is_some();
+    if request.idle_seconds.is_some()
+        && let Some((other, _)) = entries(scope.services()).find(needs_it)
+    {
+        scope.error(format!("`{KEY}.idle` cannot be used: {other} depends on it, and connections between services do not wake it"));
+    }
+}
+
+/// Reads a duration. An empty value is the same as `off`, so that a variable can turn the setting on for previews only.
+fn duration(scope: &mut Scope<'_>, name: &str) -> Option<i32> {
+    let given = Some(text(&scope.value[KEY][name])).filter(|given| !given.is_empty() && given != "false")?;
+    let parsed = seconds(&given).inspect_err(|error| scope.error(format!("`{KEY}.{name}`: {error}")));
+    parsed.ok().filter(|seconds| *seconds > 0)
+}
