@@ -5,10 +5,11 @@
 use std::path::{Path, PathBuf};
 
 use http::Uri;
-use lettre::message::header::ContentType;
+use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::message::{Mailbox, Message};
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
+use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +32,10 @@ pub(crate) struct Args {
     /// Additional CA certificates (PEM) to trust for the SMTP server.
     #[arg(long, value_name = "FILE")]
     smtp_ca: Option<PathBuf>,
+    /// Domain name with which to greet the SMTP server (EHLO) [default: the host's name if it is fully qualified, or
+    /// else the domain of --smtp-from].
+    #[arg(long, env = "BERTH_SMTP_HELLO_NAME", value_name = "NAME")]
+    smtp_hello_name: Option<String>,
 }
 
 /// The settings of the SMTP server. Each field corresponds to the `--smtp-*` flag of the same name.
@@ -41,6 +46,7 @@ pub struct Config {
     from: Option<String>,
     credentials: Option<PathBuf>,
     ca: Option<PathBuf>,
+    hello_name: Option<String>,
 }
 
 /// A plain-text email.
@@ -66,6 +72,9 @@ pub(crate) enum Error {
     /// An SMTP error. It is not marked as a `source`, because lettre's message already includes its cause.
     #[error("the SMTP server did not accept the email: {0}")]
     Smtp(lettre::transport::smtp::Error),
+    /// The server refuses this recipient or this message for good.
+    #[error("the SMTP server did not accept the email: {0}")]
+    Refused(lettre::transport::smtp::Error),
     #[error("the SMTP server did not respond within {WEB_TIMEOUT:?}")]
     Timeout,
 }
@@ -93,6 +102,7 @@ impl Args {
             from: self.smtp_from.or(file.from),
             credentials: self.smtp_credentials.or(file.credentials),
             ca: self.smtp_ca.or(file.ca),
+            hello_name: self.smtp_hello_name.or(file.hello_name),
         }
     }
 }
@@ -103,7 +113,10 @@ impl Config {
     /// Validates the SMTP settings, and returns a message for each error.
     pub(crate) fn validation_errors(&self) -> Vec<String> {
         if self.url.is_none() {
-            let has_others = self.from.is_some() || self.credentials.is_some() || self.ca.is_some();
+            let has_others = self.from.is_some()
+                || self.credentials.is_some()
+                || self.ca.is_some()
+                || self.hello_name.is_some();
             return has_others.then(|| "the --smtp-* flags need --smtp-url".to_owned()).into_iter().collect();
         }
         let errors = [self.transport().err(), self.sender().err()];
@@ -115,7 +128,13 @@ impl Config {
         let transport = self.transport()?;
         let sending = Box::pin(transport.send(self.compose(mail)?));
         let sent = tokio::time::timeout(WEB_TIMEOUT, sending).await.map_err(|_| Error::Timeout)?;
-        sent.map(drop).map_err(Error::Smtp)
+        let Err(error) = sent else { return Ok(()) };
+        if !error.status().is_some_and(|code| is_about_message(code.into(), &error.to_string())) {
+            return Err(Error::Smtp(error));
+        }
+        // The error does not say which command failed, and servers reject greetings and logins with the same codes.
+        let login = tokio::time::timeout(WEB_TIMEOUT, Box::pin(transport.test_connection())).await;
+        Err(if matches!(login, Ok(Ok(_))) { Error::Refused(error) } else { Error::Smtp(error) })
     }
 
     fn compose(&self, mail: Mail<'_>) -> Result<Message, Error> {
@@ -131,6 +150,11 @@ impl Config {
             .to(to.into())
             .subject(line(mail.subject))
             .header(ContentType::TEXT_PLAIN)
+            // This prevents out-of-office replies. Source: RFC 3834, section 5.
+            .raw_header(HeaderValue::new(
+                HeaderName::new_from_ascii_str("Auto-Submitted"),
+                "auto-generated".to_owned(),
+            ))
             .body(mail.body)
             .map_err(|error| Error::Message(error.to_string()))
     }
@@ -163,7 +187,27 @@ impl Config {
             })?;
             builder = builder.credentials(Credentials::new(login.username, login.password));
         }
-        Ok(builder.build())
+        let own_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        Ok(builder.hello_name(ClientId::Domain(self.hello_name(own_name.trim())?)).build())
+    }
+
+    /// Returns the name for EHLO. Google's relay rejects loopback names, and Postfix is often set to reject short ones.
+    fn hello_name(&self, own_name: &str) -> Result<String, Error> {
+        let is_label = |label: &str| {
+            (1..=63).contains(&label.len())
+                && label.chars().all(|char| char.is_ascii_alphanumeric() || char == '-')
+        };
+        let is_name = |name: &str| name.len() <= 253 && name.split('.').all(is_label);
+        let is_local =
+            own_name.split('.').any(|label| ["localhost", "localdomain", "local"].contains(&label));
+        match &self.hello_name {
+            Some(name) if is_name(name) => Ok(name.clone()),
+            Some(_) => Err(Error::Settings("--smtp-hello-name must be a domain name".into())),
+            None if is_name(own_name) && own_name.contains('.') && !is_local => Ok(own_name.to_owned()),
+            None => {
+                Ok(self.sender().map_or_else(|_| own_name.to_owned(), |from| from.email.domain().to_owned()))
+            }
+        }
     }
 
     fn tls(&self, host: &str) -> Result<TlsParameters, Error> {
@@ -183,11 +227,17 @@ impl Error {
     /// correct them meanwhile.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
-            Self::NotConfigured | Self::Settings(_) | Self::Timeout => true,
-            Self::Message(_) => false,
-            Self::Smtp(error) => !error.is_permanent(),
+            Self::NotConfigured | Self::Settings(_) | Self::Timeout | Self::Smtp(_) => true,
+            Self::Message(_) | Self::Refused(_) => false,
         }
     }
+}
+
+/// Returns whether an SMTP reply can be a verdict on the recipient or the content. The excluded enhanced codes concern
+/// the sender, quotas, the protocol and permissions, which the operator can correct. Source: RFC 3463.
+fn is_about_message(code: u16, reply: &str) -> bool {
+    (550..=554).contains(&code)
+        && ![" 5.1.7 ", " 5.1.8 ", " 5.4.5 ", " 5.5.", " 5.7."].iter().any(|it| reply.contains(it))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
@@ -238,6 +288,19 @@ mod tests {
         for config in invalid {
             assert_eq!(config.validation_errors().len(), 1, "{config:?}");
         }
+    }
+
+    #[test]
+    fn the_greeting_has_a_fully_qualified_name() {
+        let mut config = config("smtp://example.com", "b@example.com");
+        assert_eq!(config.hello_name("m1.example.org").unwrap(), "m1.example.org");
+        for own_name in ["", "m1", "localhost.localdomain"] {
+            assert_eq!(config.hello_name(own_name).unwrap(), "example.com");
+        }
+        config.hello_name = Some("out.example.net".to_owned());
+        assert_eq!(config.hello_name("m1.example.org").unwrap(), "out.example.net");
+        config.hello_name = Some("a\r\nQUIT".to_owned());
+        assert_eq!(config.validation_errors(), ["--smtp-hello-name must be a domain name"]);
     }
 
     #[test]

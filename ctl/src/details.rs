@@ -60,6 +60,7 @@ impl Details {
         let label_width = self.fields.iter().map(|(label, _)| label.len()).max().unwrap_or_default() + 1;
         let mut text = String::new();
         for (label, value) in &self.fields {
+            let value = value.replace('\n', &format!("\n{:label_width$}  ", ""));
             text.push_str(&format!("{:label_width$}  {value}\n", format!("{label}:")));
         }
         let inner = RenderOptions {

@@ -17,8 +17,9 @@ use crate::ecs::capacity_provider::CapacityProvider;
 use crate::ecs::cluster::Cluster;
 use crate::ecs::command::{
     AccountSetting, AdvanceService, ChangeTaskSets, ContinueServiceDeployment, PlaceTasks, QueueTasks,
-    RecordHook, RecordPlacementFailure, RollBackService, ServiceUpdate, SetInstanceStatus, StartTasks,
-    StopServiceDeployment, StopTasks, Tagging, TaskNote, TaskProtection, TaskReport,
+    RecordAvailability, RecordHook, RecordPlacementFailure, RollBackService, ServiceUpdate,
+    SetInstanceStatus, StartTasks, StopServiceDeployment, StopTasks, Tagging, TaskNote, TaskProtection,
+    TaskReport,
 };
 use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::gateway;
@@ -123,6 +124,8 @@ pub enum Command {
     Forget(Forget),
     /// Records why tasks of a service could not be placed, or clears that record. Proposed by the service planner.
     RecordRefusal(Box<RecordPlacementFailure>),
+    /// Records whether a service is down. Proposed by the outage planner.
+    RecordAvailability(Box<RecordAvailability>),
     /// Stops a service deployment.
     StopServiceDeployment(StopServiceDeployment),
     /// Resolves a lifecycle hook that is waiting for a user's decision.

@@ -25,6 +25,7 @@ pub mod input;
 pub mod limits;
 pub mod outbox;
 pub mod pattern;
+pub mod plan;
 mod rule;
 pub mod target;
 #[cfg(test)]
@@ -43,6 +44,9 @@ pub const LEVEL: u32 = 16;
 
 /// The event bus that always exists, and that receives Berth's own events.
 pub const DEFAULT_BUS: &str = "default";
+
+/// The name of the rule and of the SNS topic that `berth notify` maintains.
+pub const NOTIFY_NAME: &str = "berth-notifications";
 
 /// The EventBridge state of one region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

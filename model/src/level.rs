@@ -140,6 +140,7 @@ impl Command {
             Self::Route53(_) => crate::route53::LEVEL,
             Self::Acm(command) if command.needs_private_ca_level() => crate::route53::LEVEL,
             Self::Access(_) => crate::access::LEVEL,
+            Self::RecordAvailability(_) => crate::ecs::service::availability::LEVEL,
             Self::SetInstanceHealth(..) => 12,
             Self::SetInstanceFaults(..) => 19,
             Self::Backup(_) => crate::backup::LEVEL,

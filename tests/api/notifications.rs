@@ -21,7 +21,8 @@ async fn messages_reach_web_servers_mailboxes_and_chats() {
         path.display().to_string()
     };
     let flags = format!(
-        "--smtp-url smtp://127.0.0.1:{smtp_port} --smtp-from berth@example.com --smtp-ca {} --smtp-credentials {}",
+        "--smtp-url smtp://127.0.0.1:{smtp_port} --smtp-from berth@example.com --smtp-hello-name out.example.com \
+         --smtp-ca {} --smtp-credentials {}",
         write("ca.pem", &authority.certificate_pem),
         write("login.json", r#"{"username": "berth", "password": "s3cret-smtp"}"#),
     );

@@ -12,6 +12,7 @@ mod external;
 mod failover;
 mod isolation;
 mod jobs;
+mod outages;
 mod pass_role;
 mod proxy;
 mod seeded;

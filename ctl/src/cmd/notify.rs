@@ -21,24 +21,37 @@ const NAME: &str = "berth-notifications";
 const TARGET: &str = "topic";
 const BACKUP_EVENTS: [&str; 5] =
     ["BACKUP_FAILED", "BACKUP_OVERDUE", "VERIFICATION_FAILED", "VOLUME_RECOVERED", "RECOVERY_FAILED"];
+/// Controllers that record outages remove the first of these from the rule, because the others cover it. Older
+/// controllers know only the first.
+const OUTAGE_EVENTS: [&str; 5] = [
+    "SERVICE_TASK_START_IMPAIRED",
+    "SERVICE_DOWN",
+    "SERVICE_RECOVERED",
+    "SERVICE_OUTAGE_CLOSED",
+    "SERVICE_DEGRADED",
+];
+const FORMAT_ATTRIBUTE: &str = "BerthChatFormat";
 /// How long `berth notify test` waits for a result. It is longer than one delivery attempt can take.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Send failed deployments, crash loops and lost hosts to a chat
+/// Send outages, failed deployments and lost hosts to a chat
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-Webhooks get the failed deployments, crash loops, lost hosts and failed scheduled runs of all clusters in the region.
-Those of the home region also get failed and overdue backups, and recoveries.
+Webhooks get the outages, failed deployments, lost hosts and failed scheduled runs of all clusters in the region.
+Those of the home region also get failed and overdue backups, and recoveries of volumes.
 
 Examples:
   berth notify add https://chat.example.com/hooks/SECRET
   berth notify add < webhook.txt
   berth notify test")]
 pub(crate) enum Notify {
-    /// Add an incoming webhook of Slack, Mattermost or Discord
+    /// Add an incoming webhook of Slack, Mattermost, Discord, Microsoft Teams or Google Chat
     Add {
         /// The webhook's URL; it is stored encrypted and never shown [default: read from standard input]
         url: Option<String>,
+        /// The message format; Mattermost takes slack [default: chosen by the URL]
+        #[arg(long, value_parser = ["slack", "discord", "teams", "google-chat"])]
+        format: Option<String>,
     },
     /// List webhooks and their last errors
     #[command(visible_alias = "ls")]
@@ -60,6 +73,7 @@ struct Webhook {
     id: String,
     subscription_arn: String,
     endpoint: String,
+    format: Option<String>,
     delivered: u64,
     pending: u64,
     last_error: Option<String>,
@@ -74,8 +88,8 @@ impl Notify {
         let topic = find_topic(client).await?;
         let ids = |all: &[Webhook]| all.iter().map(|webhook| webhook.id.clone()).collect();
         match self {
-            Self::Add { url } => {
-                let added = add(client, topic, input::value_of(url, None)?).await?;
+            Self::Add { url, format } => {
+                let added = add(client, topic, input::value_of(url, None)?, format).await?;
                 let text = format!(
                     "Added webhook {} ({}). Check it with `berth notify test`.",
                     added.id, added.endpoint
@@ -90,6 +104,11 @@ impl Notify {
             Self::Test => {
                 let all = send_test(client, topic).await?;
                 output.document(&all, || ids(&all), || output.table(&table(&all), ""))?;
+                if all.iter().any(|webhook| webhook.format.as_deref() == Some("teams")) {
+                    output.note(
+                        "Teams accepts a message before its workflow runs. Check that it is in the channel.",
+                    );
+                }
             }
             Self::Remove { id } => {
                 let removed = remove(client, topic.as_deref(), &id).await?;
@@ -106,7 +125,12 @@ impl Notify {
 
 /// Subscribes a webhook, creating the topic and the rule if needed. Each step is idempotent, so an interrupted command
 /// can be run again.
-async fn add(client: &Client, topic: Option<String>, url: String) -> Result<Webhook, Failure> {
+async fn add(
+    client: &Client,
+    topic: Option<String>,
+    url: String,
+    format: Option<String>,
+) -> Result<Webhook, Failure> {
     if !url.starts_with("http://") && !url.starts_with("https://") {
         return Err(Failure::usage("the webhook must be an http or https URL"));
     }
@@ -134,6 +158,15 @@ async fn add(client: &Client, topic: Option<String>, url: String) -> Result<Webh
     };
     let subscription = client.call(subscribe).await?;
     put_rule(client, topic_arn).await?;
+    if format.is_some() {
+        // A separate call also changes the format of a webhook that exists.
+        let request = sns::SetSubscriptionAttributesRequest {
+            subscription_arn: subscription.subscription_arn.clone(),
+            attribute_name: text(FORMAT_ATTRIBUTE),
+            attribute_value: format,
+        };
+        client.call(request).await?;
+    }
     webhook(client, subscription.subscription_arn()).await
 }
 
@@ -145,7 +178,11 @@ pub(crate) async fn include_backups(client: &Client) -> Result<bool, Failure> {
     let Some(rule) = rules.iter().find(|rule| rule.name() == NAME && rule.state() != "DISABLED") else {
         return Ok(false);
     };
-    if serde_json::from_str(rule.event_pattern()).ok() == Some(pattern(&[], &[])) {
+    let mut found: serde_json::Value = serde_json::from_str(rule.event_pattern()).unwrap_or_default();
+    if let Some(names) = found.pointer_mut("/detail/eventName").and_then(serde_json::Value::as_array_mut) {
+        names.retain(|name| !OUTAGE_EVENTS.contains(&name.as_str().unwrap_or_default()));
+    }
+    if found == pattern(&[], &[]) {
         return put_rule(client, find_topic(client).await?).await.map(|()| true);
     }
     Ok(rule.event_pattern().contains(BACKUP_EVENTS[0]))
@@ -158,13 +195,13 @@ fn pattern(more_types: &[&str], more_names: &[&str]) -> serde_json::Value {
         "ECS Container Instance State Change",
         "Scheduled Run Failed",
     ];
-    let names = ["SERVICE_DEPLOYMENT_FAILED", "SERVICE_TASK_START_IMPAIRED", "LOST", "RUN_FAILED"];
+    let names = ["SERVICE_DEPLOYMENT_FAILED", "LOST", "RUN_FAILED"];
     let (types, names) = ([&types, more_types].concat(), [&names, more_names].concat());
     json!({"source": ["aws.ecs", "berth"], "detail-type": types, "detail": {"eventName": names}})
 }
 
 async fn put_rule(client: &Client, topic_arn: Option<String>) -> Result<(), Failure> {
-    let pattern = pattern(&["Backup State Change"], &BACKUP_EVENTS);
+    let pattern = pattern(&["Backup State Change"], &[BACKUP_EVENTS, OUTAGE_EVENTS].concat());
     let rule = events::PutRuleRequest {
         name: text(NAME),
         event_pattern: Some(pattern.to_string()),
@@ -270,6 +307,7 @@ async fn webhook(client: &Client, arn: &str) -> Result<Webhook, Failure> {
         id: arn.rsplit(':').next().unwrap_or_default().chars().take(8).collect(),
         subscription_arn: arn.to_owned(),
         endpoint: take("Endpoint").unwrap_or_default(),
+        format: take(FORMAT_ATTRIBUTE),
         delivered: take("BerthDelivered").and_then(|count| count.parse().ok()).unwrap_or(0),
         pending: take("BerthPending").and_then(|count| count.parse().ok()).unwrap_or(0),
         last_error: take("BerthLastError"),
@@ -283,6 +321,7 @@ fn table(webhooks: &[Webhook]) -> Table {
         ("WEBHOOK", Visibility::Always),
         ("DELIVERED", Visibility::IfRoom(1)),
         ("PENDING", Visibility::IfRoom(2)),
+        ("FORMAT", Visibility::IfRoom(3)),
         ("LAST ERROR", Visibility::Always),
     ]);
     for webhook in webhooks {
@@ -291,6 +330,7 @@ fn table(webhooks: &[Webhook]) -> Table {
             webhook.endpoint.as_str().into(),
             webhook.delivered.to_string().into(),
             webhook.pending.to_string().into(),
+            webhook.format.clone().unwrap_or_default().into(),
             webhook.last_error.clone().unwrap_or_default().into(),
         ]);
     }

@@ -7,7 +7,6 @@ use clap::{Args, Subcommand};
 
 use crate::api;
 use crate::context::{Context, Session};
-use crate::details::render_all;
 use crate::failure::{Exit, Failure};
 use crate::json::HasDescriptor;
 use crate::time::parse_duration;
@@ -19,6 +18,7 @@ mod autoscale;
 mod create;
 mod delete;
 mod deployments;
+mod describe;
 mod events;
 mod expose;
 mod rebalance;
@@ -118,7 +118,7 @@ impl Service {
             Self::Autoscale(autoscale) => autoscale.run(context, &session).await?,
             Self::Scaling(scaling) => scaling.run(context, &session).await?,
             Self::List => list(context, &session).await?,
-            Self::Describe { names } => describe(context, &session, &names).await?,
+            Self::Describe { names } => describe::run(context, &session, &names).await?,
             Self::Delete(delete) => delete.run(context, &session).await?,
             Self::Wait(wait) => wait.run(context, &session).await?,
             Self::Events(events) => events.run(context, &session).await?,
@@ -180,28 +180,6 @@ async fn list(context: &Context, session: &Session) -> Result<(), Failure> {
     let when_empty =
         format!("Cluster {} has no services. Create one with `berth service create`.", session.cluster);
     show(context, &response, &response.services, &when_empty)
-}
-
-async fn describe(context: &Context, session: &Session, wanted: &[String]) -> Result<(), Failure> {
-    let response = api::services(session, wanted).await?;
-    let now = context.now_unix_ms();
-    let mut all: Vec<_> = response.services.iter().map(|one| view::service::details(one, now)).collect();
-    if context.output.is_human_readable() {
-        for (service, details) in response.services.iter().zip(&mut all) {
-            details.field("Address", api::service_urls(session, service).await.join(", "));
-            details.table("Names", view::name::table(&api::discovery_names(session, [service]).await));
-        }
-    }
-    context.output.result(
-        &response,
-        || names(&response.services),
-        || render_all(&all, context.output.render_options()),
-    )?;
-    api::ensure_all_found(
-        &response.failures,
-        "service",
-        "`berth service list` shows the services of the cluster",
-    )
 }
 
 // === impl Scale ===

@@ -1,8 +1,11 @@
 //! Formats ECS services as tables and text.
 
 use berth_proto::AwsName as _;
-use berth_proto::ecs::v1::{Deployment, PlacementConstraint, PlacementStrategy, Service, ServiceEvent};
+use berth_proto::ecs::v1::{
+    ContainerDefinition, Deployment, PlacementConstraint, PlacementStrategy, Service, ServiceEvent,
+};
 
+use super::host::one_line;
 use super::tags;
 use crate::details::Details;
 use crate::names::short;
@@ -30,7 +33,7 @@ pub(crate) fn table(services: &[Service], now_unix_ms: i64) -> Table {
             primary(service).map(|deployment| deployment.rollout_state().aws_name()).unwrap_or_default();
         table.row([
             service.service_name().into(),
-            Cell::status(service.status()),
+            status(service),
             running(service),
             service.pending_count().to_string().into(),
             short(service.task_definition()).into(),
@@ -41,6 +44,11 @@ pub(crate) fn table(services: &[Service], now_unix_ms: i64) -> Table {
         ]);
     }
     table
+}
+
+/// Returns the service's status, or `DOWN` during an outage.
+pub(crate) fn status(service: &Service) -> Cell {
+    if service.outage.is_some() { Cell::with_tone("DOWN", Tone::Bad) } else { Cell::status(service.status()) }
 }
 
 /// Formats the running and desired task counts, such as `6/6`, followed by the number of lost tasks. A task is lost if
@@ -77,13 +85,26 @@ pub(crate) fn primary(service: &Service) -> Option<&Deployment> {
 }
 
 /// Returns the detail view of a service.
-pub(crate) fn details(service: &Service, now_unix_ms: i64) -> Details {
+pub(crate) fn details(
+    service: &Service,
+    addresses: &[String],
+    containers: &[ContainerDefinition],
+    now_unix_ms: i64,
+) -> Details {
+    let status = match &service.outage {
+        Some(outage) => format!("DOWN for {}. {}", age(outage.since.as_ref(), now_unix_ms), outage.reason()),
+        None => service.status().to_owned(),
+    };
+    let images = of_containers(containers, |container| vec![container.image().to_owned()]);
     let mut details = Details::new();
     details
         .field("Name", service.service_name())
+        .field("Status", status)
+        .field("Address", one_line(&addresses.join(", ")))
+        .field("Image", images.join(", "))
+        .field("Variables", of_containers(containers, variables).join("\n"))
         .field("ARN", service.service_arn())
         .field("Cluster", short(service.cluster_arn()))
-        .field("Status", service.status())
         .field("Task definition", short(service.task_definition()))
         .field("Scheduling strategy", service.scheduling_strategy().aws_name())
         .field(
@@ -109,6 +130,27 @@ pub(crate) fn details(service: &Service, now_unix_ms: i64) -> Details {
             service.events.iter().take(EVENTS_SHOWN).map(|event| event_line(event, now_unix_ms)).collect(),
         );
     details
+}
+
+/// Returns the lines of all containers, each with its container's name if there are several.
+fn of_containers(
+    containers: &[ContainerDefinition],
+    lines: fn(&ContainerDefinition) -> Vec<String>,
+) -> Vec<String> {
+    let mut all = Vec::new();
+    for container in containers {
+        let prefix = if containers.len() > 1 { format!("{}: ", container.name()) } else { String::new() };
+        all.extend(lines(container).iter().map(|line| one_line(&format!("{prefix}{line}"))));
+    }
+    all
+}
+
+/// Lists a container's variables. Secrets and environment files appear only with their source.
+fn variables(container: &ContainerDefinition) -> Vec<String> {
+    let plain = container.environment.iter().map(|it| format!("{}={}", it.name(), it.value()));
+    let secrets = container.secrets.iter().map(|it| format!("{} (secret {})", it.name(), it.value_from()));
+    let files = container.environment_files.iter().map(|it| format!("(file {})", it.value()));
+    plain.chain(secrets).chain(files).collect()
 }
 
 fn deployment_rules(service: &Service) -> String {
@@ -227,7 +269,7 @@ web   ACTIVE  2/3      1        web:7            IN_PROGRESS  3m
             table(std::slice::from_ref(&service), 1_180_000).render(RenderOptions::default()),
             expected
         );
-        let text = details(&service, 1_180_000).render(RenderOptions::default());
+        let text = details(&service, &[], &[], 1_180_000).render(RenderOptions::default());
         assert!(text.contains("Tasks:                3 desired, 2 running, 1 pending\n"), "{text}");
         assert!(text.contains("Deployments:\n  ID  STATUS"), "{text}");
 
@@ -235,7 +277,7 @@ web   ACTIVE  2/3      1        web:7            IN_PROGRESS  3m
             Service { running_count: Some(3), pending_count: Some(0), lost_count: Some(2), ..service };
         let line = table(std::slice::from_ref(&service), 1_180_000).render(RenderOptions::default());
         assert!(line.contains("web   ACTIVE  3/3, 2 lost  0 "), "{line}");
-        let text = details(&service, 1_180_000).render(RenderOptions::default());
+        let text = details(&service, &[], &[], 1_180_000).render(RenderOptions::default());
         assert!(text.contains("3 desired, 3 running, 0 pending, 2 lost\n"), "{text}");
     }
 }

@@ -25,6 +25,7 @@ use crate::ecs::service::ServiceStatus;
 use crate::plan::Plan;
 use crate::state::State;
 
+mod hold;
 mod topic;
 
 /// The interval at which alarms are evaluated. Source: CloudWatch user guide, "Alarm evaluation".
@@ -57,7 +58,10 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
         }
         AlarmInput::Alarms(_) => None,
     });
-    let mut transitions: Vec<Transition> = figures.collect();
+    let is_due = |transition: &Transition| {
+        !view.cloudwatch().alarm(&transition.alarm).is_some_and(|alarm| hold::is_held(alarm, view, now))
+    };
+    let mut transitions: Vec<Transition> = figures.filter(is_due).collect();
     if transitions.is_empty() {
         // Composite alarms are evaluated from stored alarm states, so they wait until no metric alarm has a pending
         // transition.
@@ -65,7 +69,7 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
         let combined = |alarm: &Alarm| {
             evaluate_composite_alarm(view, alarm, states.get(alarm.name.as_str()).copied(), now)
         };
-        transitions = view.cloudwatch().alarms().filter_map(combined).collect();
+        transitions = view.cloudwatch().alarms().filter_map(combined).filter(is_due).collect();
     }
     if !transitions.is_empty() {
         plan.notes.push(format!("{} alarms changed state", transitions.len()));

@@ -18,7 +18,7 @@ pub use rollout::{
     ChangeTaskSets, ContinueServiceDeployment, RecordHook, RollBackService, RolloutStep,
     StopServiceDeployment, TaskSetChange,
 };
-pub use service::{AdvanceService, NewDeployment, ServiceUpdate};
+pub use service::{AdvanceService, NewDeployment, RecordAvailability, ServiceUpdate};
 
 /// A message to record in a task's event history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ use crate::core::wire::Wire;
 use crate::ecs::placement::PlacementRules;
 use crate::ecs::placement::rejection::PlacementFailure;
 
+pub mod availability;
 pub mod event;
 pub(crate) mod revert;
 pub mod rollout;
@@ -19,6 +20,7 @@ pub mod settings;
 pub mod shifting;
 pub mod task_set;
 
+use availability::Availability;
 pub use event::{NewEvent, ServiceAction, ServiceEvent};
 use rollout::{Records, TaskFailure};
 use settings::DeploymentSettings;
@@ -77,6 +79,9 @@ pub struct Service {
     /// The remaining settings in their API form, such as network configuration, load balancers and tags. Its counters,
     /// ARNs, deployments and events are empty.
     pub spec: Wire<pb::Service>,
+    /// Whether the service is down.
+    #[serde(default, skip_serializing_if = "Availability::is_empty")]
+    pub availability: Availability,
 }
 
 /// The lifecycle status of a service.

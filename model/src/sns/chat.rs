@@ -1,31 +1,16 @@
-//! Formats events and alarms as sentences for chat webhooks, in the JSON that Slack, Mattermost and Discord accept.
+//! Turns events and alarms into sentences for chat webhooks.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Protocol;
 use super::message::Message;
 
-/// The maximum characters of a chat message; longer text is truncated. Discord's limit is 2,000.
-const LENGTH: usize = 1_800;
+mod format;
 
-/// Returns the JSON request body that posts `message` to the chat webhook at `url`.
-pub fn body(message: &Message, url: &str) -> String {
-    let mut text = sentence(message);
-    if let Some((end, _)) = text.char_indices().nth(LENGTH) {
-        text.replace_range(end.., "…");
-    }
-    if url.contains("/api/webhooks/") && !url.contains("/slack") {
-        return json!({"content": text, "allowed_mentions": {"parse": []}}).to_string();
-    }
-    // Escape the text, so that stop reasons and published messages cannot mention chat users or disguise a link.
-    let mut text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-    for everyone in ["all", "channel", "everyone", "here"] {
-        text = text.replace(&format!("@{everyone}"), &format!("@\u{200b}{everyone}"));
-    }
-    json!({"text": text}).to_string()
-}
+pub use format::Format;
 
-fn sentence(message: &Message) -> String {
+/// Returns the message as text for people.
+pub fn sentence(message: &Message) -> String {
     let text = message.text_for(Protocol::Chat);
     match serde_json::from_str::<Value>(text) {
         Ok(Value::String(text)) => text,
@@ -45,6 +30,10 @@ fn event_sentence(event: &Value) -> String {
     let (detail, kind) = (&event["detail"], string(&event["detail-type"]));
     let (resource, cluster) = (name(&event["resources"][0]), name(&detail["clusterArn"]));
     let (reason, host) = (string(&detail["reason"]), string(&detail["ec2InstanceId"]));
+    // Retries can deliver a recovery before its outage, so these messages carry their time.
+    let outage = |what: &str| {
+        format!("Service {resource} in cluster {cluster} {what}. {reason} ({})", string(&event["time"]))
+    };
     match (kind, string(&detail["eventName"])) {
         (_, "SERVICE_DEPLOYMENT_FAILED") => {
             format!("The deployment of service {resource} in cluster {cluster} failed. {reason}")
@@ -52,6 +41,10 @@ fn event_sentence(event: &Value) -> String {
         (_, "SERVICE_TASK_START_IMPAIRED") => {
             format!("Service {resource} in cluster {cluster} is in a crash loop. {reason}")
         }
+        (_, "SERVICE_DOWN") => outage("is down"),
+        (_, "SERVICE_RECOVERED") => outage("has recovered"),
+        (_, "SERVICE_OUTAGE_CLOSED") => outage("no longer counts as down"),
+        (_, "SERVICE_DEGRADED") => outage("is degraded"),
         (_, "LOST") => format!("Host {host} in cluster {cluster} is lost (container instance {resource})."),
         (_, "RECONNECTED") => format!("Host {host} in cluster {cluster} is connected again."),
         ("Scheduled Run Failed", _) => {
@@ -83,11 +76,13 @@ fn name(arn: &Value) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::core::time::Timestamp;
 
     fn sent(text: &str, url: &str) -> Value {
-        serde_json::from_str(&body(&Message::new(1, text.to_owned(), Timestamp::default()), url)).unwrap()
+        Format::of("", url).body(&sentence(&Message::new(1, text.to_owned(), Timestamp::default())))
     }
 
     #[test]
@@ -99,12 +94,5 @@ mod tests {
         });
         let expected = "Service web in cluster prod is in a crash loop. &lt;!here&gt; @\u{200b}all";
         assert_eq!(sent(&event.to_string(), "https://chat.example.com/hooks/a"), json!({"text": expected}));
-    }
-
-    #[test]
-    fn discord_body_uses_discord_fields_and_is_truncated() {
-        let body = sent(&"é".repeat(5_000), "https://chat.example.com/api/webhooks/1/a");
-        assert_eq!(body["content"].as_str().unwrap().chars().count(), LENGTH + 1);
-        assert_eq!(body["allowed_mentions"], json!({"parse": []}));
     }
 }

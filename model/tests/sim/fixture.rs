@@ -97,6 +97,7 @@ pub(crate) fn service(name: &str, desired_count: u32, definition: &TaskDefinitio
         deployments: vec![deployment(1, definition)],
         events: Default::default(),
         refused: None,
+        availability: Default::default(),
         steady: false,
         client_token: None,
         controller: Default::default(),

@@ -18,6 +18,8 @@ from berth import client, definition, page, refused, until
 
 sns, ecs, events, cloudwatch = (client(name) for name in ("sns", "ecs", "events", "cloudwatch"))
 requests, mails, statuses = [], [], {}
+# The replies that replace the usual ones, by SMTP command.
+refusals: dict[bytes, bytes] = {}
 
 
 class Webhook(http.server.BaseHTTPRequestHandler):
@@ -41,7 +43,10 @@ class Smtp(socketserver.BaseRequestHandler):
         stream.write(b"220 test\r\n")
         while line := stream.readline():
             verb, reply = line[:4].upper(), b"250 ok"
-            if verb == b"EHLO":
+            if verb in refusals:
+                reply = refusals[verb]
+            elif verb == b"EHLO":
+                assert line == b"EHLO out.example.com\r\n", line
                 reply = b"250-test\r\n250 " + (b"AUTH PLAIN" if is_secure else b"STARTTLS")
             elif verb == b"STAR":
                 stream.write(b"220 go ahead\r\n")
@@ -86,6 +91,17 @@ def attributes(subscription):
     return sns.get_subscription_attributes(SubscriptionArn=subscription)["Attributes"]
 
 
+def check_formats() -> None:
+    hooks = {"/api/v10/webhooks/1/a": [], "/workflows/1/triggers/manual/paths/invoke": [], "/relay": ["--format", "discord"]}
+    ids = [admin.berth("notify", "add", f"http://{HOST}{path}", *flags, "-o", "name").strip() for path, flags in hooks.items()]
+    admin.berth("notify", "test")
+    discord, teams, named = (json.loads(received(path, "test message")[1]) for path in hooks)
+    assert discord["content"] == named["content"] == teams["attachments"][0]["content"]["body"][0]["text"]
+    refused("InvalidParameter", sns.subscribe, TopicArn=TOPIC, Protocol="chat", Endpoint=f"http://{HOST}/", Attributes={"BerthChatFormat": "irc"})
+    for one in ids:
+        admin.berth("notify", "remove", one)
+
+
 def start_chat():
     admin.berth("notify", "add", f"http://{HOST}/hooks/s3cret-chat")
     admin.berth("notify", "test")
@@ -105,7 +121,7 @@ def start_chat():
     admin.berth_fails("FAILED", "schedule", "run", "job", "--wait")
     pathlib.Path(os.environ["KILL"]).touch()
     for name, image, has_breaker in (("broken", "sim/start-fail", True), ("crashing", "sim/exit:1", False)):
-        ecs.register_task_definition(**definition(name, container={"image": image}))
+        ecs.register_task_definition(**definition(name, container={"image": image, "environment": [{"name": "A", "value": "b\nc"}]}))
         breaker = {"deploymentCircuitBreaker": {"enable": has_breaker, "rollback": False}}
         ecs.create_service(serviceName=name, taskDefinition=name, desiredCount=1, deploymentConfiguration=breaker)
 
@@ -115,10 +131,14 @@ def check_chat():
         "The backup of the installation failed: cannot read",
         "Run 1 of schedule job ended as FAILED. Container main exited with code 3.",
         "The deployment of service broken in cluster default failed.",
-        "Service crashing in cluster default is in a crash loop.",
+        "Service crashing in cluster default is down. Its tasks keep failing.",
         "in cluster default is lost",
     ):
         received("/hooks/s3cret-chat", text)
+    assert len([one for one in requests if "Service crashing" in one[2]]) == 1, requests
+    assert re.search(r"crashing +DOWN", admin.berth("service", "list"))
+    described = admin.berth("service", "describe", "crashing")
+    assert re.match(r"Name: +crashing\nStatus: +DOWN for .*\nImage: +sim/exit:1\nVariables: +A=b c\n", described), described
     admin.berth("notify", "remove", admin.berth("notify", "list", "-o", "name").strip())
     refused("ResourceNotFoundException", events.describe_rule, Name="berth-notifications")
 
@@ -170,13 +190,20 @@ def deliver_over_http():
 
 def deliver_by_mail():
     nobody = subscribe("email", "nobody@example.com")
-    subscribe("email", "ops@example.com")
+    ops = subscribe("email", "ops@example.com")
     page(re.search(r"http://\S+", mailed("confirm").get_content())[0])
     until("the failure is visible", lambda: "no such mailbox" in attributes(nobody).get("BerthLastError", ""))
     sns.publish(TopicArn=TOPIC, Subject="Größe", MessageStructure="json", Message=json.dumps({"default": "a", "email": "ü\n.\nb"}))
     mail = mailed("Größe")
     assert (mail["From"], mail["To"]) == ("Shop <berth@example.com>", "ops@example.com"), mail
     assert mail.get_content().splitlines()[:3] == ["ü", ".", "b"], mail
+    assert (mail["Auto-Submitted"], attributes(nobody)["BerthFailed"]) == ("auto-generated", "1")
+    for verb, reply in ((b"AUTH", "535 bad login"), (b"EHLO", "550 bad name"), (b"RCPT", "554 5.7.1 relay denied")):
+        refusals[verb] = reply.encode()
+        sns.publish(TopicArn=TOPIC, Subject=reply, Message="a")
+        until("the refusal is visible", lambda text=reply[4:]: text in attributes(ops).get("BerthLastError", ""))
+        refusals.clear()
+        mailed(reply)
 
 
 def publish_for_others():
@@ -207,6 +234,7 @@ socketserver.ThreadingTCPServer.allow_reuse_address = True
 serve(socketserver.ThreadingTCPServer(("127.0.0.1", int(os.environ["SMTP_PORT"])), Smtp))
 HOST = f"127.0.0.1:{serve(http.server.ThreadingHTTPServer(('127.0.0.1', 0), Webhook))}"
 TOPIC = sns.create_topic(Name="alerts", Attributes={"DisplayName": "Shop"}, Tags=[{"Key": "a", "Value": "1"}])["TopicArn"]
+check_formats()
 start_chat()
 manage()
 deliver_over_http()

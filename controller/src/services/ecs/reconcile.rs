@@ -31,12 +31,16 @@ const DRAIN_RESYNC: Duration = Duration::from_secs(30);
 /// The interval at which instances are checked for missed heartbeats.
 const INSTANCE_RESYNC: Duration = Duration::from_secs(1);
 
+/// The interval at which services are checked for outages.
+const OUTAGE_RESYNC: Duration = Duration::from_secs(2);
+
 #[derive(Debug)]
 struct Ecs {
     services: Handle<RegionalKey<ServiceKey>>,
     queues: Handle<RegionalKey<ClusterName>>,
     instances: Handle<RegionalKey<WholeRegion>>,
     drains: Handle<RegionalKey<WholeRegion>>,
+    outages: Handle<RegionalKey<WholeRegion>>,
 }
 
 pub(super) fn start_all(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
@@ -45,12 +49,19 @@ pub(super) fn start_all(context: &Context, shutdown: &Shutdown) -> Box<dyn Group
         queues: row("queue", QUEUE_RESYNC, queues, context, plan_queue).start(shutdown),
         instances: row("instance", INSTANCE_RESYNC, whole_region, context, plan_instances).start(shutdown),
         drains: row("drain", DRAIN_RESYNC, whole_region, context, plan_drains).start(shutdown),
+        outages: row("outage", OUTAGE_RESYNC, whole_region, context, plan_outages).start(shutdown),
     })
 }
 
 impl Group for Ecs {
     fn statuses(&self) -> Vec<Status> {
-        vec![self.services.status(), self.queues.status(), self.instances.status(), self.drains.status()]
+        vec![
+            self.services.status(),
+            self.queues.status(),
+            self.instances.status(),
+            self.drains.status(),
+            self.outages.status(),
+        ]
     }
 
     fn wake(&self, view: &State, change: &Change) {
@@ -176,6 +187,18 @@ fn plan_instances(context: &Context, view: &State, _: &WholeRegion, now: Timesta
     }
     plan.commands.extend(ecs::plan::instance::plan_reconnections(view, &returned, now));
     plan
+}
+
+fn plan_outages(context: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
+    if (context.view)().level() < ecs::service::availability::LEVEL {
+        return Plan::default();
+    }
+    // The rule comes first, so that it matches the outages that are found right after an upgrade.
+    if let Some(command) = berth_model::events::plan::upgrade_notify_rule(view) {
+        return Plan { commands: vec![command], ..Plan::default() };
+    }
+    let (silent, _) = (context.liveness)(view);
+    ecs::plan::service::outage::plan(view, &silent, now, &context.policy)
 }
 
 fn plan_drains(_: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {

@@ -64,8 +64,8 @@ pub(super) fn event(position: Position, entry: &Entry, view: &State, schema: &dy
         }
         EventPayload::Action { service, name, reason } => {
             let level = match name.as_str() {
-                "SERVICE_STEADY_STATE" => "INFO",
-                "SERVICE_TASK_START_IMPAIRED" => "WARN",
+                "SERVICE_STEADY_STATE" | "SERVICE_RECOVERED" | "SERVICE_OUTAGE_CLOSED" => "INFO",
+                "SERVICE_TASK_START_IMPAIRED" | "SERVICE_DEGRADED" => "WARN",
                 _ => "ERROR",
             };
             let detail = json!({

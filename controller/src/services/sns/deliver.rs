@@ -8,7 +8,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use berth_model::core::arn::fnv128;
 use berth_model::core::id::Region;
+use berth_model::events::NOTIFY_NAME;
 use berth_model::schedules;
+use berth_model::sns::chat::Format;
+use berth_model::sns::limits::SUBJECT_LENGTH;
 use berth_model::sns::message::Message;
 use berth_model::sns::validate::subscription::Vault as _;
 use berth_model::sns::{Protocol, Secrets, Subscription, chat, view};
@@ -95,7 +98,9 @@ pub(crate) async fn send(
         parts.aws_address
     );
     let body = match subscription.protocol {
-        Protocol::Chat => chat::body(&message, &endpoint),
+        Protocol::Chat => Format::of(subscription.attribute(Format::ATTRIBUTE), &endpoint)
+            .body(&chat::sentence(&message))
+            .to_string(),
         Protocol::Email if message.is_confirmation => format!(
             "You have chosen to subscribe to the topic {topic_arn}.\n\nTo confirm, open this link:\n{link}\n\nOr run:\n\
              aws sns confirm-subscription --topic-arn {topic_arn} --token {token}\n\nIf you did not expect this, ignore it.\n"
@@ -113,11 +118,7 @@ pub(crate) async fn send(
     if !matches!(subscription.protocol, Protocol::Email | Protocol::EmailJson) {
         return Box::pin(send_http(job, subscription, &message, &endpoint, body)).await;
     }
-    let subject = match message.subject.as_str() {
-        _ if message.is_confirmation => "Berth notification: confirm your subscription",
-        "" => "Berth notification",
-        subject => subject,
-    };
+    let subject = &subject(&message, topic_arn);
     let topic = state.sns().topic(topic_arn, state.scope());
     let sender_name = topic.and_then(|topic| topic.attributes.get("DisplayName")).map_or("", String::as_str);
     let mail = Mail { id: &message.id, sender_name, to: &endpoint, subject, body };
@@ -125,6 +126,20 @@ pub(crate) async fn send(
     sent.map_err(|error| {
         without_retry_delay(failure("EmailNotSent", error.to_string(), error.is_transient()))
     })
+}
+
+fn subject(message: &Message, topic_arn: &str) -> String {
+    match message.subject.as_str() {
+        _ if message.is_confirmation => "Berth notification: confirm your subscription".to_owned(),
+        // Events have no subject, and an outage must not look like its recovery in an inbox.
+        "" if topic_arn.rsplit(':').next() == Some(NOTIFY_NAME) => {
+            let text = chat::sentence(message);
+            let first = text.split(". ").next().unwrap_or_default();
+            "Berth notification: ".chars().chain(first.chars().take(SUBJECT_LENGTH)).collect()
+        }
+        "" => "Berth notification".to_owned(),
+        subject => subject.to_owned(),
+    }
 }
 
 /// Starts a POST request to `endpoint`, and returns it with the host name. A user and password in the URL become basic

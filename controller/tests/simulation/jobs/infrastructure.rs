@@ -30,6 +30,7 @@ const PLANNERS: [&str; 15] = [
     "queue",
     "instance",
     "drain",
+    "outage",
     "traffic",
     "address",
     "autoscaling",

@@ -13,6 +13,7 @@ operations! { sns, TopicsClient:
     ListTopicsRequest => ListTopicsResponse by list_topics, safe;
     PublishRequest => PublishResponse by publish, never;
     SubscribeRequest => SubscribeResponse by subscribe, safe;
+    SetSubscriptionAttributesRequest => SetSubscriptionAttributesResponse by set_subscription_attributes, safe;
     UnsubscribeRequest => UnsubscribeResponse by unsubscribe, safe;
     ListSubscriptionsByTopicRequest => ListSubscriptionsByTopicResponse by list_subscriptions_by_topic, safe;
     GetSubscriptionAttributesRequest => GetSubscriptionAttributesResponse by get_subscription_attributes, safe;
@@ -21,6 +22,7 @@ described! { "berth.sns.v1", sns:
     CreateTopicRequest, CreateTopicResponse, ListTopicsRequest, ListTopicsResponse, PublishRequest, PublishResponse,
     SubscribeRequest, SubscribeResponse, UnsubscribeRequest, UnsubscribeResponse, ListSubscriptionsByTopicRequest,
     ListSubscriptionsByTopicResponse, GetSubscriptionAttributesRequest, GetSubscriptionAttributesResponse,
+    SetSubscriptionAttributesRequest, SetSubscriptionAttributesResponse,
 }
 
 operations! { events, EventBridgeClient:

@@ -204,9 +204,13 @@ fn hosts(listed: &Listed<HostStatus>) -> Section {
 fn services(listed: &Listed<ServiceCounts>) -> Section {
     let mut all: Vec<&ServiceCounts> = listed.items.iter().collect();
     // Services that are down come before those that only lack some tasks.
-    all.sort_by_key(|service| service.running > 0);
+    all.sort_by_key(|service| service.running > 0 && service.outage.is_none());
     let findings = all.into_iter().filter_map(service_problem).collect();
-    let complete = listed.items.iter().filter(|service| service.running >= service.desired).count();
+    let complete = listed
+        .items
+        .iter()
+        .filter(|service| service.running >= service.desired && service.outage.is_none())
+        .count();
     section(
         "services",
         listed,
@@ -217,7 +221,9 @@ fn services(listed: &Listed<ServiceCounts>) -> Section {
 
 fn service_problem(service: &ServiceCounts) -> Option<Finding> {
     let ServiceCounts { desired, running, pending, lost, .. } = *service;
-    let (level, problem) = if running >= desired {
+    let (level, problem) = if service.outage.is_some() {
+        (Level::Failed, "is down")
+    } else if running >= desired {
         service.has_failed_deployment.then_some((Level::Warning, "has a failed deployment"))?
     } else if running == 0 {
         (Level::Failed, "is down")
@@ -227,7 +233,8 @@ fn service_problem(service: &ServiceCounts) -> Option<Finding> {
         (Level::Failed, "lacks tasks")
     };
     let lost = if lost > 0 { format!(", {lost} on lost hosts") } else { String::new() };
-    Some(finding(level, &format!("{} {problem}: {running} of {desired} running{lost}", service.name)))
+    let reason = service.outage.as_ref().map(|reason| format!(". {reason}")).unwrap_or_default();
+    Some(finding(level, &format!("{} {problem}: {running} of {desired} running{lost}{reason}", service.name)))
 }
 
 fn disks(listed: &Listed<HostStatus>) -> Section {

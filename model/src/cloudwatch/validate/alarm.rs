@@ -344,7 +344,7 @@ fn next_generation(alarm: &Alarm) -> Alarm {
     Alarm { generation: alarm.generation + 1, ..alarm.clone() }
 }
 
-/// Validates SetAlarmState. The alarm's next evaluation overrides the state.
+/// Validates SetAlarmState. An evaluation overrides the state once its actions have run.
 pub fn set_state(
     request: &pb::SetAlarmStateRequest,
     view: &State,

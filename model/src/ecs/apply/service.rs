@@ -6,7 +6,9 @@ use crate::command::{Rejection, Reply};
 use crate::core::error::ApiError;
 use crate::core::id::{Generation, ServiceKey};
 use crate::core::limits::EVENTS_PER_SERVICE;
-use crate::ecs::command::{AdvanceService, NewDeployment, RecordPlacementFailure, ServiceUpdate};
+use crate::ecs::command::{
+    AdvanceService, NewDeployment, RecordAvailability, RecordPlacementFailure, ServiceUpdate,
+};
 use crate::ecs::service::rollout::ServiceDeploymentStatus;
 use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{
@@ -193,6 +195,19 @@ pub(crate) fn record_placement_failure(context: &mut Context<'_>, record: &Recor
         return UNCHANGED;
     }
     service.refused.clone_from(&record.refused);
+    context.changed(Change::Service(record.key.clone()));
+    APPLIED
+}
+
+pub(crate) fn record_availability(context: &mut Context<'_>, record: &RecordAvailability) -> Reply {
+    let service = current(context, &record.key, record.generation)?;
+    if service.availability != record.before {
+        return UNCHANGED;
+    }
+    service.availability.clone_from(&record.after);
+    if let Some(event) = &record.event {
+        record_action(context, &record.key, event.message(), event.action());
+    }
     context.changed(Change::Service(record.key.clone()));
     APPLIED
 }

@@ -6,6 +6,7 @@ use super::RolloutStep;
 use crate::core::id::{DeploymentId, Generation, ServiceKey, TaskDefinitionKey};
 use crate::core::wire::Wire;
 use crate::ecs::placement::PlacementRules;
+use crate::ecs::service::availability::Availability;
 use crate::ecs::service::rollout::NewRecord;
 use crate::ecs::service::settings::DeploymentSettings;
 use crate::ecs::service::{DeploymentBounds, NewEvent, Rollout};
@@ -63,4 +64,17 @@ pub struct AdvanceService {
     /// The steps to apply to the service deployment, in order.
     #[serde(default)]
     pub steps: Vec<RolloutStep>,
+}
+
+/// A change to a service's availability, as determined by the outage planner.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordAvailability {
+    pub key: ServiceKey,
+    /// The service generation that the planner read.
+    pub generation: Generation,
+    /// What the planner read. If the service has something else, the command is late or repeated, and does nothing.
+    pub before: Availability,
+    pub after: Availability,
+    /// The service event that reports the change.
+    pub event: Option<NewEvent>,
 }

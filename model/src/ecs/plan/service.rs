@@ -49,6 +49,7 @@ mod faults;
 mod health;
 mod hooks;
 mod inventory;
+pub mod outage;
 mod place;
 mod placement_failure;
 mod rollout;

@@ -48,6 +48,15 @@ pub enum ServiceAction {
     TaskStartImpaired,
     /// A task fits on no instance, or has waited too long for capacity.
     TaskPlacementFailure,
+    /// An outage has begun. ECS has neither this kind nor the following ones. Their messages are one sentence and then
+    /// the reason.
+    Down,
+    /// An outage has ended, because the service works again.
+    Recovered,
+    /// An outage has ended, because the service was stopped or deleted.
+    OutageClosed,
+    /// Some tasks keep failing or were given up on, but the service has others.
+    Degraded,
 }
 
 // === impl NewEvent ===
@@ -88,6 +97,10 @@ impl ServiceAction {
             Self::SteadyState => "SERVICE_STEADY_STATE",
             Self::TaskStartImpaired => "SERVICE_TASK_START_IMPAIRED",
             Self::TaskPlacementFailure => "SERVICE_TASK_PLACEMENT_FAILURE",
+            Self::Down => "SERVICE_DOWN",
+            Self::Recovered => "SERVICE_RECOVERED",
+            Self::OutageClosed => "SERVICE_OUTAGE_CLOSED",
+            Self::Degraded => "SERVICE_DEGRADED",
         }
     }
 

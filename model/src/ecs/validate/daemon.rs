@@ -75,6 +75,7 @@ pub fn create(
         deployments: vec![Deployment::new(id, definition, now)],
         events: imbl::Vector::new(),
         refused: None,
+        availability: Default::default(),
         steady: false,
         client_token,
         controller: Controller::Ecs,

@@ -124,6 +124,10 @@ fn action(service: &Service, event: &ServiceEvent) -> Option<EventPayload> {
             service.primary().and_then(|it| it.trouble.last_failure.as_ref()).map(|it| it.reason.clone())
         }
         ServiceAction::TaskPlacementFailure => Some(event.message.clone()),
+        ServiceAction::Down
+        | ServiceAction::Recovered
+        | ServiceAction::OutageClosed
+        | ServiceAction::Degraded => event.message.split_once(". ").map(|(_, reason)| reason.to_owned()),
     };
     Some(EventPayload::Action { service: service.key.clone(), name: action.as_str().to_owned(), reason })
 }

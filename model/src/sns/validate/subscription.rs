@@ -12,6 +12,7 @@ use crate::core::http_url;
 use crate::core::page::{Order, Page};
 use crate::events::outbox::Origin;
 use crate::events::pattern::Pattern;
+use crate::sns::chat::Format;
 use crate::sns::limits::{SETTING_BYTES, SUBSCRIPTIONS, SUBSCRIPTIONS_PER_TOPIC};
 use crate::sns::message::Message;
 use crate::sns::view::send;
@@ -142,6 +143,10 @@ pub fn attributes(
         ("BerthFailed", (status.failed + status.dropped).to_string()),
         ("BerthPending", view.events.outbox.pending(&origin).to_string()),
     ];
+    if let Some(open) = (subscription.protocol == Protocol::Chat).then(|| vault.open(subscription)).flatten()
+    {
+        fixed.push((Format::ATTRIBUTE, Format::of("", &open.endpoint).as_str().to_owned()));
+    }
     if let Some((at, problem)) = status.last_problem.filter(|_| status.is_failing) {
         fixed.extend([
             ("BerthLastError", problem.message),
@@ -184,6 +189,10 @@ fn set(subscription: &mut Subscription, name: &str, value: &str) -> Result<(), A
             (value, true)
         }
         ("FilterPolicyScope", _) => (value, ["", "MessageAttributes", "MessageBody"].contains(&value)),
+        (Format::ATTRIBUTE, _) => (
+            value,
+            subscription.protocol == Protocol::Chat && (value.is_empty() || Format::named(value).is_some()),
+        ),
         ("DeliveryPolicy", _) => (value, value.is_empty() || is_object(value)),
         _ => return Err(invalid(format!("{name} is not an attribute of a subscription."))),
     };

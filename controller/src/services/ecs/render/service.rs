@@ -62,6 +62,11 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
         deployments: deployment::deployments(service, &spec, &counts, view),
         events: service.events.iter().rev().map(event).collect(),
         created_at: Some(service.created_at.to_message()),
+        outage: service.availability.outage.as_ref().map(|outage| pb::ServiceOutage {
+            cause: text(outage.cause.as_str()),
+            reason: text(&outage.reason),
+            since: Some(outage.since.to_message()),
+        }),
         created_by: text(&service.created_by),
         tags: shown.filter(spec.tags.clone()),
         service_connect_configuration: None,

@@ -110,7 +110,8 @@ impl<'a> HealthEvaluator<'a> {
         is_suspect(instance) || *self.is_fault_widespread.get_or_init(is_widespread)
     }
 
-    fn readiness(&self, task: &Task, facts: Option<&Facts>) -> (Readiness, Option<Timestamp>) {
+    /// Returns what the task's own checks say, whatever the state of its host.
+    pub(super) fn readiness(&self, task: &Task, facts: Option<&Facts>) -> (Readiness, Option<Timestamp>) {
         if task.observed.last_status != TaskStatus::Running {
             return (Readiness::Pending, None);
         }

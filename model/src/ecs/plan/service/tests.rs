@@ -25,6 +25,7 @@ mod grace;
 mod impaired;
 mod lifecycle;
 mod lost;
+mod outage;
 mod platforms;
 mod providers;
 mod restart;

@@ -309,6 +309,7 @@ fn build(
         deployments: definition.map(|definition| first(definition, &mut admission.ids)).into_iter().collect(),
         events: imbl::Vector::new(),
         refused: None,
+        availability: Default::default(),
         steady: false,
         client_token: request.client_token.clone(),
         controller,
