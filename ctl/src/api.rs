@@ -13,9 +13,9 @@ use berth_proto::ecs::v1::{
     DescribeContainerInstancesResponse, DescribeServiceDeploymentsRequest, DescribeServiceRevisionsRequest,
     DescribeServicesRequest, DescribeServicesResponse, DescribeTasksRequest, DescribeTasksResponse,
     DesiredStatus, Failure as Missing, ListAttributesRequest, ListClustersRequest,
-    ListContainerInstancesRequest, ListServiceDeploymentsRequest, ListServicesRequest,
-    ListTaskDefinitionFamiliesRequest, ListTaskDefinitionsRequest, ListTasksRequest, Service,
-    ServiceDeployment,
+    ListContainerInstancesRequest, ListServiceDeploymentsRequest, ListServicesByNamespaceRequest,
+    ListServicesRequest, ListTaskDefinitionFamiliesRequest, ListTaskDefinitionsRequest, ListTasksRequest,
+    Service, ServiceDeployment,
 };
 
 use berth_proto::events::v1::ListRulesRequest;
@@ -61,6 +61,7 @@ macro_rules! paged {
 paged! {
     ListClustersRequest.cluster_arns: String;
     ListServicesRequest.service_arns: String;
+    ListServicesByNamespaceRequest.service_arns: String;
     ListTasksRequest.task_arns: String;
     ListServiceDeploymentsRequest.service_deployments: berth_proto::ecs::v1::ServiceDeploymentBrief;
     ListContainerInstancesRequest.container_instance_arns: String;
@@ -268,7 +269,7 @@ pub(crate) async fn expand_instance_ids(session: &Session, ids: &[String]) -> Re
     ids.iter().map(|id| expand_instance_id(id, &arns, &names)).collect()
 }
 
-fn is_id_or_arn(text: &str) -> bool {
+pub(crate) fn is_id_or_arn(text: &str) -> bool {
     text.contains('/')
         || (text.len() >= 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-'))
 }

@@ -137,6 +137,8 @@ pub(crate) enum Command {
     Up(cmd::up::Up),
     /// Apply a Compose file, a Copilot workspace or a manifest
     Apply(cmd::apply::Apply),
+    /// Run Docker Compose's commands on a project: up, down, ps, logs, exec and more
+    Compose(cmd::apply::project::Compose),
     /// Print the environment for Terraform, the CDK and other AWS tools
     Env(cmd::env::Env),
     /// List which resources of a Terraform plan are supported
@@ -296,6 +298,10 @@ mod tests {
             "berth env --shell fish --url https://a",
             "berth check plan.json -o json",
             "berth apply --env test --prune",
+            "berth compose -f a.yaml -p shop up -d --build --scale web=2 web",
+            "berth compose logs -f -n all --no-color web",
+            "berth compose exec -it -u postgres db psql -c select -o out",
+            "berth compose run --rm -T --entrypoint sh web -c true",
             "berth up web --min 2 --max 4",
             "berth up web . -f docker/Dockerfile --build-arg A=b --platform linux/arm64 -- serve",
             "berth up web -- serve",

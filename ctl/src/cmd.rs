@@ -76,6 +76,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Console(console) => Box::pin(console.run(context)).await,
         Command::Run(run) => Box::pin(run.run(context)).await,
         Command::Apply(apply) => Box::pin(apply.run(context)).await,
+        Command::Compose(compose) => Box::pin(compose.run(context)).await,
         Command::Env(env) => Box::pin(env.run(context)).await,
         Command::Check(check) => check.run(context),
         Command::Status(status) => Box::pin(status.run(context)).await,

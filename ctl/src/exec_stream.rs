@@ -8,9 +8,9 @@ use berth_proto::agent::v1::{ConduitInput, ConduitOutput, ConduitTarget};
 use clap::Args;
 use tokio::sync::mpsc;
 
-use crate::api;
 use crate::context::Session;
 use crate::failure::{Failure, from_status, is_connection_loss};
+use crate::{api, service_tasks};
 
 /// The maximum size of one read from a terminal, a file or a connection.
 pub(crate) const CHUNK_BYTES: usize = 32 << 10;
@@ -19,14 +19,14 @@ pub(crate) const CHUNK_BYTES: usize = 32 << 10;
 const NOT_ENABLED: &str = "The execute command failed because execute command was not enabled";
 
 /// The options that select a container, and bypass the `enableExecuteCommand` check.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ContainerArgs {
     /// Container name; optional if the task has only one
     #[arg(short, long, value_name = "NAME")]
-    container: Option<String>,
+    pub(crate) container: Option<String>,
     /// Allow tasks started without enableExecuteCommand
     #[arg(long)]
-    force: bool,
+    pub(crate) force: bool,
 }
 
 /// The sending half of an exec stream into a container.
@@ -39,8 +39,11 @@ pub(crate) struct OutputReceiver(tonic::Streaming<ConduitOutput>);
 // === impl ContainerArgs ===
 
 impl ContainerArgs {
-    /// Resolves a task ID, ID prefix or ARN to the full task reference.
+    /// Resolves a task ID, ID prefix or ARN to the full task reference, and a service to one of its running tasks.
     pub(crate) async fn resolve_task(session: &Session, given: &str) -> Result<String, Failure> {
+        if let Some(service) = service_tasks::service_named(session, given).await? {
+            return Ok(service_tasks::running(session, &service, 1).await?.task_arn().to_owned());
+        }
         let ids = api::expand_task_ids(session, &[given.to_owned()]).await?;
         Ok(ids.into_iter().next().unwrap_or_default())
     }

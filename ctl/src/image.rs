@@ -6,6 +6,7 @@ mod archive;
 mod blob;
 mod build;
 mod cache;
+pub(crate) mod digest;
 mod docker;
 mod limits;
 pub(crate) mod name;

@@ -13,7 +13,7 @@ pub(crate) mod service;
 pub(crate) const POLL: Duration = Duration::from_millis(250);
 
 /// Options for waiting until a change completes
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct WaitArgs {
     /// Wait for completion and show progress
     #[arg(long)]

@@ -189,6 +189,7 @@ operations! { ecs, ServicesClient:
     CreateServiceRequest => CreateServiceResponse by create_service, safe;
     DescribeServicesRequest => DescribeServicesResponse by describe_services, safe;
     ListServicesRequest => ListServicesResponse by list_services, safe;
+    ListServicesByNamespaceRequest => ListServicesByNamespaceResponse by list_services_by_namespace, safe;
     UpdateServiceRequest => UpdateServiceResponse by update_service, unless_forced;
     DeleteServiceRequest => DeleteServiceResponse by delete_service, safe;
 }
@@ -211,6 +212,7 @@ operations! { ecs, ExpressGatewayServicesClient:
 
 operations! { ecs, TagsClient:
     TagResourceRequest => TagResourceResponse by tag_resource, safe;
+    UntagResourceRequest => UntagResourceResponse by untag_resource, safe;
 }
 
 operations! { discovery, NamespacesClient:
@@ -376,6 +378,7 @@ described! { "berth.ecs.v1", ecs:
     DescribeServiceDeploymentsRequest, DescribeServiceDeploymentsResponse, DescribeServiceRevisionsRequest,
     DescribeServiceRevisionsResponse, StopServiceDeploymentRequest, StopServiceDeploymentResponse,
     ContinueServiceDeploymentRequest, ContinueServiceDeploymentResponse, Service, ServiceRevision, TagResourceRequest, TagResourceResponse,
+    UntagResourceRequest, UntagResourceResponse, ListServicesByNamespaceRequest, ListServicesByNamespaceResponse,
     CreateExpressGatewayServiceRequest, CreateExpressGatewayServiceResponse, DescribeExpressGatewayServiceRequest,
     DescribeExpressGatewayServiceResponse, UpdateExpressGatewayServiceRequest, UpdateExpressGatewayServiceResponse,
 }

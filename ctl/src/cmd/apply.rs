@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use berth_proto::ecs::v1::{CapacityProviderStrategyItem, SchedulingStrategy};
+use berth_proto::ecs::v1::{CapacityProviderStrategyItem, RunTaskRequest, SchedulingStrategy};
 use clap::Args;
 
 use crate::context::{Context, Session};
@@ -21,11 +21,18 @@ mod copilot;
 mod deployed;
 mod execute;
 mod manifest;
+mod namespace;
 mod network;
+mod notes;
+mod one_off;
 mod ports;
+pub(crate) mod project;
+mod pull;
 mod scaling;
 mod secret;
+mod selection;
 mod service;
+mod stopped;
 mod storage;
 mod volume;
 
@@ -35,7 +42,7 @@ use manifest::Manifest;
 use storage::Storage;
 
 /// Deploy a Compose project, a Copilot workspace or a manifest
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = "\
 Reads Compose files, a Copilot workspace, or one manifest with `taskDefinitions` and `services` in the format of the ECS API.
 It compares them with what is running and changes only what differs. See docs/compose.md and docs/copilot.md.
@@ -78,6 +85,10 @@ pub(crate) struct Apply {
     #[arg(long)]
     print_config: bool,
     #[command(flatten)]
+    selection: selection::Selection,
+    #[arg(skip)]
+    one_off: Option<one_off::OneOff>,
+    #[command(flatten)]
     volumes: volume::VolumeArgs,
     #[command(flatten)]
     wait: WaitArgs,
@@ -88,6 +99,7 @@ pub(crate) struct Apply {
 impl Apply {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         if let Some(workspace) = copilot::Workspace::find(&self.file, self.env.is_some())? {
+            self.selection.check_unused()?;
             return Box::pin(copilot::run(&self, context, &workspace)).await;
         }
         let stdin = self.file.iter().any(|file| file == "-").then(|| input::read_text("-")).transpose()?;
@@ -101,6 +113,7 @@ impl Apply {
         if let Some((file, parsed)) = self.file.first().zip(parsed)
             && !text.as_deref().is_some_and(load::is_compose)
         {
+            self.selection.check_unused()?;
             let document = parsed.map_err(|problem| Failure::usage(format!("{file}: {problem}")))?;
             if self.print_config {
                 return print(context, &document);
@@ -110,7 +123,8 @@ impl Apply {
             let session = context.connect()?;
             let mut storage = Box::pin(deployed::storage_of(&session, &wanted)).await?;
             storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
-            return self.apply(context, &session, &wanted, Vec::new(), &storage).await;
+            self.apply(context, &session, &wanted, Vec::new(), &storage).await?;
+            return Ok(Exit::Success);
         }
         let project = load::load(&self.options(text, stdin)).map_err(|errors| invalid(&errors))?;
         for warning in &project.warnings {
@@ -119,21 +133,40 @@ impl Apply {
         if self.print_config {
             return print(context, &project.printable());
         }
+        Box::pin(self.deploy(context, project, former_name)).await?;
+        Ok(Exit::Success)
+    }
+
+    /// Deploys a Compose project. Returns the request that starts the one-off task, if there is one.
+    async fn deploy(
+        &self,
+        context: &Context,
+        mut project: load::Project,
+        former_name: String,
+    ) -> Result<Option<RunTaskRequest>, Failure> {
+        self.selection.prepare(&mut project)?;
         // Convert the project to ECS requests offline first, so that errors in the files are reported even when no
         // cluster is reachable.
         let offline =
             compose::Target { may_build: !self.no_build, ..compose::Target::new(&project.given_name) };
-        build::check(&compose::read(&project, &offline).map_err(|errors| invalid(&errors))?)?;
+        let mut checked = compose::read(&project, &offline).map_err(|errors| invalid(&errors))?;
+        self.selection.narrow(&mut checked);
+        build::check(&checked)?;
         let session = context.connect()?;
         let target = deployed::target(&session, &project, &former_name).await?;
         let mut target = compose::Target { may_build: !self.no_build, ..target };
         target.storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
         let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
         self.set_capacity(&mut wanted);
+        self.selection.narrow(&mut wanted);
+        Box::pin(pull::force_outdated(context, &session, &project, &mut wanted)).await?;
         let mode = if self.dry_run { Mode::DryRun } else { Mode::Push };
         let images = Box::pin(build::run(context, &session, &mut wanted, mode)).await?;
         let declared = Box::pin(volume::of_images(&session, &wanted, &target.storage)).await;
         compose::image_volumes::add(&project, &target, &declared, &mut wanted);
+        if let Some(one_off) = &self.one_off {
+            one_off.convert(&mut wanted);
+        }
         self.apply(context, &session, &wanted, images, &target.storage).await
     }
 
@@ -162,6 +195,7 @@ impl Apply {
             },
             name,
             profiles: self.compose_profile.clone(),
+            services: self.selection.services.clone(),
             env_files: self.env_file.clone(),
             stdin: piped.or(stdin),
         }
@@ -186,15 +220,24 @@ impl Apply {
         wanted: &Manifest,
         images: Vec<Step>,
         storage: &Storage,
-    ) -> Result<Exit, Failure> {
+    ) -> Result<Option<RunTaskRequest>, Failure> {
         let mut plan = Box::pin(change::plan(session, wanted, self.prune)).await?;
         plan.steps.splice(..0, images);
         let notes = Box::pin(volume::check(session, wanted, &plan, storage)).await?;
-        show(context, &plan.steps, &[&wanted.notes[..], &notes].concat())?;
-        if !self.dry_run {
-            Box::pin(execute::run(context, session, wanted, plan, &self.wait, &self.volumes)).await?;
+        if self.one_off.is_none() {
+            show(context, &plan.steps, &notes::merge(&[&wanted.notes[..], &notes].concat()))?;
+        } else {
+            // Standard output belongs to the task.
+            for one in wanted.services.iter().filter(|one| !one.is_one_off) {
+                if plan.changes(change::Resource::Service, one.request.service_name()) {
+                    context.output.note(&format!("Deploying {} first.", one.request.service_name()));
+                }
+            }
         }
-        Ok(Exit::Success)
+        if self.dry_run {
+            return Ok(None);
+        }
+        Box::pin(execute::run(context, session, wanted, plan, &self.wait, &self.volumes)).await
     }
 }
 

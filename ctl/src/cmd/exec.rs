@@ -5,14 +5,16 @@ use std::io::IsTerminal as _;
 
 use berth_proto::agent::v1::conduit_input::Input;
 use berth_proto::agent::v1::conduit_target::Target;
-use berth_proto::agent::v1::{Command, LogSource, TerminalSize};
+use berth_proto::agent::v1::{Command, ExtendedCommand, LogSource, TerminalSize};
+use berth_proto::ecs::v1::KeyValuePair;
 use clap::Args;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::context::Context;
+use crate::context::{Context, Session};
 use crate::exec_stream::{CHUNK_BYTES, ContainerArgs, InputSender, OutputReceiver};
 use crate::failure::{Exit, Failure, OrUsage as _};
+use crate::syntax;
 
 /// By shell convention, a process that is killed by a signal exits with this value plus the signal number.
 const SIGNAL_EXIT_BASE: u8 = 128;
@@ -23,14 +25,16 @@ const SIGNAL_EXIT_BASE: u8 = 128;
 Exits with the command's exit code. Piped input is always forwarded; terminal input needs -i.
 
 Examples:
-  berth exec -it 3f2a91c0b7e4 -- sh
+  berth exec -it web -- sh
   berth exec 3f2a91c0b7e4 -c app -- cat /etc/hosts
   tar c . | berth exec 3f2a91c0b7e4 -- tar x -C /srv")]
 pub(crate) struct Exec {
-    /// Task ID, ID prefix or ARN
+    /// A service, or a task ID, ID prefix or ARN
     task: String,
     #[command(flatten)]
     of: ContainerArgs,
+    #[command(flatten)]
+    settings: Settings,
     /// Forward terminal input
     #[arg(short, long)]
     interactive: bool,
@@ -40,6 +44,27 @@ pub(crate) struct Exec {
     /// The command and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
+}
+
+/// The user, working directory and variables of a command
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Settings {
+    /// Run as this user [default: the container's]
+    #[arg(short, long, value_name = "USER[:GROUP]")]
+    pub(crate) user: Option<String>,
+    /// The working directory [default: the container's]
+    #[arg(short, long, value_name = "PATH")]
+    pub(crate) workdir: Option<String>,
+    /// Environment variable as NAME=VALUE, or NAME to use the local value
+    #[arg(short, long = "env", value_parser = syntax::environment, value_name = "NAME=VALUE")]
+    pub(crate) environment: Vec<KeyValuePair>,
+}
+
+/// How the standard streams are connected to a container.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Streams {
+    pub(crate) tty: bool,
+    pub(crate) has_input: bool,
 }
 
 /// A guard that keeps the terminal in raw mode until it is dropped.
@@ -70,11 +95,52 @@ impl Exec {
         }
         let session = context.connect()?;
         let task = ContainerArgs::resolve_task(&session, &self.task).await?;
+        let streams =
+            Streams { tty: self.tty, has_input: self.interactive || !std::io::stdin().is_terminal() };
+        streams.connect(&session, task, &self.of, self.settings.command(self.command)).await
+    }
+}
+
+// === impl Settings ===
+
+impl Settings {
+    pub(crate) fn command(self, arguments: Vec<String>) -> ExtendedCommand {
+        ExtendedCommand {
+            command: Some(Command { arguments, ..Command::default() }),
+            user: self.user.unwrap_or_default(),
+            working_directory: self.workdir.unwrap_or_default(),
+            environment: self
+                .environment
+                .iter()
+                .map(|it| (it.name().to_owned(), it.value().to_owned()))
+                .collect(),
+            attach: false,
+        }
+    }
+}
+
+// === impl Streams ===
+
+impl Streams {
+    /// Connects the standard streams to a command in a container, and returns its exit code.
+    pub(crate) async fn connect(
+        &self,
+        session: &Session,
+        task: String,
+        container: &ContainerArgs,
+        mut wanted: ExtendedCommand,
+    ) -> Result<Exit, Failure> {
         // Listen for resizes before reading the terminal size, which may change while the command starts.
         let resized = listen(SignalKind::window_change())?;
-        let command =
-            Command { arguments: self.command.clone(), tty: self.tty, size: self.tty.then(size).flatten() };
-        let (inlet, mut outlet) = self.of.open(&session, task, Target::Command(command)).await?;
+        let arguments = wanted.command.take().unwrap_or_default().arguments;
+        let command = Command { arguments, tty: self.tty, size: self.tty.then(size).flatten() };
+        // Older controllers and agents know only the plain form.
+        let target = if wanted == ExtendedCommand::default() {
+            Target::Command(command)
+        } else {
+            Target::ExtendedCommand(ExtendedCommand { command: Some(command), ..wanted })
+        };
+        let (inlet, mut outlet) = container.open(session, task, target).await?;
         let ended = termination_signal()?;
         let raw = self.tty.then(RawModeGuard::enable).transpose()?;
         let exit = tokio::select! {
@@ -91,7 +157,7 @@ impl Exec {
     async fn forward_input(&self, input_sender: InputSender, mut resized: Signal) -> Infallible {
         let mut stdin = tokio::io::stdin();
         let mut buffer = vec![0; CHUNK_BYTES];
-        let mut is_open = self.interactive || !std::io::stdin().is_terminal();
+        let mut is_open = self.has_input;
         let mut is_taken = is_open || input_sender.send(Input::End(true)).await;
         loop {
             let input = tokio::select! {
@@ -117,7 +183,7 @@ impl Exec {
 }
 
 /// Returns a future that completes on SIGTERM or SIGHUP, so that the terminal can be restored before the CLI exits.
-fn termination_signal() -> Result<impl Future<Output = Exit>, Failure> {
+pub(crate) fn termination_signal() -> Result<impl Future<Output = Exit>, Failure> {
     let mut terminated = listen(SignalKind::terminate())?;
     let mut hung_up = listen(SignalKind::hangup())?;
     Ok(async move {

@@ -7,12 +7,12 @@ use berth_proto::ecs::v1::{ListTasksRequest, Task};
 use clap::Args;
 use futures::stream::{SelectAll, StreamExt as _};
 
-use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::logs::{self, LinePrinter, LogStream, Prefix, Source, Start};
-use crate::names::{cluster_of, short, short_id, without_kind};
+use crate::names::{cluster_of, short, short_id};
 use crate::time::parse_duration;
+use crate::{api, service_tasks};
 
 /// Show container logs
 #[derive(Debug, Args)]
@@ -21,11 +21,11 @@ For a service, shows the logs of its running tasks; `-f` also follows new tasks.
 
 Examples:
   berth logs 3f2a91c0b7e4 --tail 100
-  berth logs -f service/web
+  berth logs -f web
   berth logs service/web --since 5m -c app -o json")]
 pub(crate) struct Logs {
-    /// Tasks (ID, ID prefix or ARN) and services (service/NAME)
-    #[arg(required = true, value_name = "TASK|service/NAME")]
+    /// Tasks (ID, ID prefix or ARN) and services (NAME or service/NAME)
+    #[arg(required = true, value_name = "TASK|SERVICE")]
     targets: Vec<String>,
     /// Stream new log lines
     #[arg(short, long)]
@@ -42,6 +42,9 @@ pub(crate) struct Logs {
     /// Show timestamps
     #[arg(short, long)]
     timestamps: bool,
+    /// The prefix of each line. By default it depends on the number of tasks and containers.
+    #[arg(skip)]
+    prefix: Option<Prefix>,
 }
 
 /// How often a followed service is polled for new tasks.
@@ -60,22 +63,39 @@ struct LogPrinter<'a> {
 // === impl Logs ===
 
 impl Logs {
+    /// Returns the command that shows the logs of a project's services.
+    pub(crate) fn of_services(
+        names: &[String],
+        follow: bool,
+        start: Start,
+        timestamps: bool,
+        prefix: Prefix,
+    ) -> Self {
+        let targets = names.iter().map(|name| format!("service/{name}")).collect();
+        let Start { tail, since } = start;
+        Self { targets, follow, tail, since, container: None, timestamps, prefix: Some(prefix) }
+    }
+
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
         let session = if self.follow { session.for_waits() } else { session };
-        let is_service = |target: &&String| without_kind(target, &["service", "svc"]).len() < target.len();
-        let (services, tasks): (Vec<&String>, Vec<&String>) = self.targets.iter().partition(is_service);
-        let tasks: Vec<String> = tasks.into_iter().cloned().collect();
+        let (mut services, mut tasks) = (Vec::new(), Vec::new());
+        for target in &self.targets {
+            match service_tasks::service_named(&session, target).await? {
+                Some(service) => services.push(service),
+                None => tasks.push(target.clone()),
+            }
+        }
         let mut feed = LogPrinter {
             logs: &self,
             context,
-            services: services.into_iter().map(|service| api::service_name(service)).collect(),
+            services,
             shown: BTreeSet::new(),
             streams: SelectAll::new(),
             session,
         };
         let prefix = feed.open_initial(&tasks).await?;
-        feed.show(LinePrinter::new(&context.output, prefix, self.timestamps)).await?;
+        feed.show(LinePrinter::new(&context.output, self.prefix.unwrap_or(prefix), self.timestamps)).await?;
         Ok(Exit::Success)
     }
 

@@ -4,40 +4,43 @@ use std::time::Duration;
 
 use berth_proto::ecs::v1::{
     CapacityProviderStrategyItem, LaunchType, PlacementConstraint, PlacementStrategy, PortMapping,
-    RunTaskRequest, Tag, Task, TaskDefinition,
+    RunTaskRequest, Service, Tag, Task, TaskDefinition,
 };
 use clap::{ArgGroup, Args};
 
-use super::task::{self, Overrides, Queue};
-use super::task_definition;
+use super::task::{self, Network, Overrides, Queue};
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
+use crate::logs::Prefix;
 use crate::syntax;
 use crate::time::parse_duration;
 use crate::view;
 
-mod follow;
+pub(crate) mod follow;
 mod image;
+pub(crate) mod service;
 
 /// Run a task, print its output and exit with its exit code
 #[derive(Debug, Args)]
 #[command(
     group(ArgGroup::new("what").required(true).args(["task_definition", "image"])),
-    override_usage = "berth run [OPTIONS] <TASK_DEFINITION | --image IMAGE> [-- COMMAND...]",
+    override_usage = "berth run [OPTIONS] <SERVICE | TASK_DEFINITION | --image IMAGE> [-- COMMAND...]",
     after_help = "\
 Exits with the exit code of the container; with 5 when the task could not start. Ctrl-C stops the task.
 
+A service's task gets its current task definition, networks and placement constraints, but no traffic.
 --image registers the task definition run-NAME, or reuses it if unchanged.
 
 Examples:
   berth run --image alpine -- echo hello
   berth run --image postgres:16 -e PGPASSWORD -- psql -h db -c 'select 1'
   berth run migrate:4 -- ./migrate --verbose
+  berth run service/web -- ./manage.py migrate
   berth run web --detach
   berth run batch --queue --priority 5 --queue-timeout 10m"
 )]
 pub(crate) struct Run {
-    /// The task definition: family, family:revision or ARN
+    /// A service (NAME or service/NAME), or a task definition: family, family:revision or ARN
     task_definition: Option<String>,
     /// An image, instead of a task definition
     #[arg(long, value_name = "IMAGE")]
@@ -79,6 +82,8 @@ pub(crate) struct Run {
     enable_execute_command: bool,
     #[command(flatten)]
     queue: Queue,
+    #[command(flatten)]
+    network: Network,
 }
 
 /// The `startedBy` value of tasks that `berth run` starts.
@@ -89,13 +94,22 @@ const STARTED_BY: &str = "berth-run";
 impl Run {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
-        let definition = self.definition(&session).await?;
+        let (definition, like) = self.definition(&session).await?;
         let container = match self.overrides.container.clone() {
             Some(container) => container,
             None => task::main_container(&definition).map(|one| one.name().to_owned()).unwrap_or_default(),
         };
         let (detach, timeout) = (self.detach, self.timeout);
-        let request = self.request(&session, &definition, &container);
+        let network = self.network.clone();
+        let mut request = self.request(&session, &definition, &container);
+        if let Some(like) = like {
+            let revision = crate::names::short(definition.task_definition_arn());
+            context
+                .output
+                .note(&format!("Running {revision} with the settings of service {}.", like.service_name()));
+            service::inherit(&mut request, like);
+        }
+        request.network_configuration = network.apply_to(request.network_configuration.take());
         let response = session.client.call(request).await?;
         task::check_placed(&response.failures)?;
         let Some(task) = response.tasks.first() else {
@@ -105,19 +119,17 @@ impl Run {
             show(context, &response, task)?;
             return Ok(Exit::Success);
         }
-        follow::follow_task(context, &session.for_waits(), task, &container, timeout).await
+        let prefix = if task.containers.len() > 1 { Prefix::Container } else { Prefix::None };
+        follow::follow_task(context, &session.for_waits(), task, &container, timeout, prefix).await
     }
 
-    /// Returns the task definition named on the command line. With `--image`, returns a task definition registered for
-    /// that image instead.
-    async fn definition(&self, session: &Session) -> Result<TaskDefinition, Failure> {
+    /// Returns the task definition to run, and the service whose settings the task takes.
+    async fn definition(&self, session: &Session) -> Result<(TaskDefinition, Option<Service>), Failure> {
         match (&self.task_definition, &self.image) {
-            (Some(name), _) => {
-                Ok(task_definition::fetch(session, name).await?.task_definition.unwrap_or_default())
-            }
+            (Some(name), _) => Box::pin(service::resolve(session, name, &self.network)).await,
             (None, Some(image)) => {
                 let wanted = image::definition(image, self.cpu, self.memory, self.publish.clone());
-                image::ensure_registered(session, wanted).await
+                Ok((image::ensure_registered(session, wanted).await?, None))
             }
             (None, None) => Err(Failure::usage("specify a task definition or an image")),
         }

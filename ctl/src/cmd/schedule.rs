@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use berth_proto::AwsName as _;
-use berth_proto::ecs::v1::{KeyValuePair, LaunchType};
+use berth_proto::ecs::v1::{KeyValuePair, LaunchType, NetworkConfiguration};
 use berth_proto::jobs::v1 as pb;
 use clap::{ArgGroup, Args, Subcommand};
 use tokio::time::Instant;
@@ -68,7 +68,7 @@ pub(crate) enum Schedule {
 pub(crate) struct Create {
     /// Schedule name
     name: String,
-    /// The task definition; a family means its current revision
+    /// The task definition; a family means its current revision, and a service its family and network
     #[arg(short, long, value_name = "FAMILY[:REVISION]")]
     task_definition: String,
     /// AWS's six fields: minutes hours day-of-month month day-of-week year
@@ -150,8 +150,9 @@ impl Schedule {
         let session = &context.connect()?;
         let (client, output) = (&session.client, &context.output);
         match self {
-            Self::Create(create) => {
-                let response = client.call(create.request(session)).await?;
+            Self::Create(mut create) => {
+                let inherited = Box::pin(create.follow_service(context, session)).await?;
+                let response = client.call(create.request(session, inherited)).await?;
                 let job = response.job.clone().unwrap_or_default();
                 output.result(&response, || vec![job.name.clone()], || summary(&job))?;
             }
@@ -190,10 +191,31 @@ impl Schedule {
 // === impl Create ===
 
 impl Create {
-    fn request(self, session: &Session) -> pb::PutJobRequest {
+    /// Resolves a service to its family, and returns the network to use if the flags give none.
+    async fn follow_service(
+        &mut self,
+        context: &Context,
+        session: &Session,
+    ) -> Result<Option<NetworkConfiguration>, Failure> {
+        let (definition, service) =
+            super::run::service::resolve(session, &self.task_definition, &self.network).await?;
+        let Some(service) = service else { return Ok(None) };
+        if !self.task_definition.contains(':') {
+            definition.family().clone_into(&mut self.task_definition);
+        }
+        context.output.note(&format!(
+            "It runs {} on the network of service {}.",
+            self.task_definition,
+            service.service_name()
+        ));
+        Ok(service.network_configuration)
+    }
+
+    fn request(self, session: &Session, inherited: Option<NetworkConfiguration>) -> pb::PutJobRequest {
         let cron = self.cron.map(|fields| format!("cron({fields})"));
         let at = self.at.map(|time| format!("at({time})"));
-        let network = self.network.apply_to(None).and_then(|it| it.awsvpc_configuration).unwrap_or_default();
+        let network =
+            self.network.apply_to(inherited).and_then(|it| it.awsvpc_configuration).unwrap_or_default();
         let variable = |pair: &KeyValuePair| (pair.name().to_owned(), pair.value().to_owned());
         pb::PutJobRequest {
             name: self.name,

@@ -90,7 +90,7 @@ pub(super) fn temporary_file() -> Result<File, Failure> {
     tempfile::tempfile().or_usage(|| format!("creating a file in {}", std::env::temp_dir().display()))
 }
 
-async fn query(name: &str, arguments: &[&str]) -> Result<String, Failure> {
+pub(super) async fn query(name: &str, arguments: &[&str]) -> Result<String, Failure> {
     let file = temporary_file()?;
     run(name, command(arguments), Sink::File(&file), QUERY_TIMEOUT).await?;
     Ok(content(&file).or_usage(|| format!("reading the output of `{name}`"))?.trim().to_owned())

@@ -1,6 +1,7 @@
 //! Splits log chunks into lines, and prefixes each line with its task and container.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write};
 
 use berth_proto::agent::v1::{LogChunk, LogSource};
 use serde::Serialize;
@@ -18,6 +19,8 @@ pub(crate) enum Prefix {
     Container,
     /// The task ID and the container name.
     Task,
+    /// The output is not split into lines, and goes to the stream that the container wrote it to.
+    Raw,
 }
 
 /// A printer for the log lines of any number of containers.
@@ -63,6 +66,18 @@ impl LinePrinter {
 
     /// Prints the lines that this chunk completes.
     pub(crate) fn chunk(&mut self, chunk: &LogChunk) -> Result<(), Failure> {
+        if self.prefix == Prefix::Raw {
+            let write = |to: &mut dyn Write| to.write_all(&chunk.bytes).and_then(|()| to.flush());
+            let written = if chunk.source() == LogSource::Stderr {
+                write(&mut io::stderr())
+            } else {
+                write(&mut io::stdout())
+            };
+            return written.map_err(|error| match error.kind() {
+                io::ErrorKind::BrokenPipe => Failure::closed_pipe(),
+                _ => Failure::usage(format!("writing the output: {error}")),
+            });
+        }
         let place = (chunk.task_id.clone(), chunk.container.clone(), chunk.source);
         let mut bytes = self.partial.remove(&place).unwrap_or_default();
         bytes.extend_from_slice(&chunk.bytes);
@@ -106,7 +121,7 @@ impl LinePrinter {
             line.push(' ');
         }
         let origin = match self.prefix {
-            Prefix::None => None,
+            Prefix::None | Prefix::Raw => None,
             Prefix::Container => Some(chunk.container.clone()),
             Prefix::Task => Some(format!("{}/{}", short_id(&chunk.task_id), chunk.container)),
         };

@@ -51,7 +51,7 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// The registered task definition revisions that match the file, keyed by family.
     pub(super) definitions: BTreeMap<String, ecs::TaskDefinition>,
-    /// The services that are redeployed because one of their dependencies is redeployed.
+    /// The services that are redeployed on request, for a moved tag, or because a dependency is redeployed.
     pub(super) restarted: BTreeSet<String>,
     /// The services whose task definition changes.
     redefined: BTreeSet<String>,
@@ -120,7 +120,7 @@ impl Plan {
         }
     }
 
-    fn add(&mut self, kind: Kind, resource: Resource, name: &str) {
+    pub(super) fn add(&mut self, kind: Kind, resource: Resource, name: &str) {
         self.steps.push(Step { kind, resource, name: name.to_owned() });
     }
 
@@ -156,6 +156,9 @@ impl Plan {
         known: Option<&ecs::Service>,
     ) -> Result<Kind, Failure> {
         let name = desired_service.request.service_name();
+        if desired_service.is_one_off {
+            return Ok(Kind::New);
+        }
         let ports = Ports::load(session, name, &desired_service.exposed, known).await?;
         let Some(known) = known else { return Ok(Kind::New) };
         service::check_updatable(manifest, desired_service, known)?;
@@ -169,9 +172,17 @@ impl Plan {
             self.redefined.insert(name.to_owned());
             return Ok(Kind::Changed);
         };
-        if desired_service.depends_on.iter().any(|one| one.restarts && self.redefined.contains(&one.service))
+        if desired_service.is_forced
+            || super::pull::is_marked(known)
+            || desired_service
+                .depends_on
+                .iter()
+                .any(|one| one.restarts && self.redefined.contains(&one.service))
         {
             self.restarted.insert(name.to_owned());
+            return Ok(Kind::Changed);
+        }
+        if super::stopped::is_stopped(known) {
             return Ok(Kind::Changed);
         }
         let scaled = CurrentScaling::load(session, name).await?;

@@ -18,6 +18,7 @@ mod container;
 mod dependencies;
 mod deploy;
 mod extension;
+mod host_ports;
 pub(super) mod image_volumes;
 pub(super) mod load;
 mod networks;
@@ -54,6 +55,7 @@ pub(super) struct Target {
     /// The prefix of the project's ECS service names.
     pub(super) prefix: String,
     pub(super) cluster: String,
+    pub(super) namespace: String,
     /// The keys of the volumes that an earlier release created without the project name as a prefix.
     pub(super) bare_volumes: BTreeSet<String>,
     pub(super) storage: Storage,
@@ -86,7 +88,7 @@ pub(super) fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<S
     let (model, mut report) = (&project.model, Report::default());
     let mut manifest = Manifest {
         name: target.prefix.clone(),
-        namespace: Some(target.prefix.clone()),
+        namespace: Some(target.namespace.clone()),
         project: Some(project.name.clone()),
         inactive: project.disabled.iter().map(|key| service_name(&target.prefix, key)).collect(),
         ..Manifest::default()
@@ -113,6 +115,7 @@ pub(super) fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<S
     let expiry = sleep::expiry(&mut scope);
     manifest.services.iter_mut().for_each(|service| service.request.expires_in_seconds = expiry);
     deploy::note_default_restart(&mut scope);
+    note_unset_variables(&mut scope);
     if report.errors.is_empty() {
         Ok(Manifest { notes: report.notes, ..manifest })
     } else {
@@ -142,6 +145,7 @@ fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest)
     definition.network_mode = Some(mode.into());
     let mut container = definition.container_definitions.pop().unwrap_or_default();
     (container.port_mappings, wanted.exposed) = ports::map(scope, mode, &manifest.services);
+    host_ports::map(scope, &mut container, &mut wanted);
     definition.volumes.extend(volumes::mount(scope, binds, &mut container));
     extension::service(scope, &mut container, &mut wanted.request);
     definition.container_definitions.push(container);
@@ -150,6 +154,16 @@ fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest)
         .extend(secrets.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned())));
     manifest.definitions.push(definition);
     manifest.services.push(wanted);
+}
+
+fn note_unset_variables(scope: &mut Scope<'_>) {
+    let variables = entries(scope.services()).flat_map(|(_, service)| entries(&service["environment"]));
+    let unset: BTreeSet<&str> =
+        variables.filter(|(_, value)| value.is_null()).map(|(name, _)| name).collect();
+    if !unset.is_empty() {
+        let names = super::notes::abridged(&Vec::from_iter(unset));
+        scope.note(format!("variables without a value keep that of the image, if it has one: {names}"));
+    }
 }
 
 fn items(value: &Value) -> &[Value] {
@@ -172,6 +186,7 @@ impl Target {
     pub(super) fn new(project: &str) -> Self {
         Self {
             prefix: plain_name(project),
+            namespace: plain_name(project),
             cluster: "default".to_owned(),
             bare_volumes: BTreeSet::new(),
             storage: Storage::default(),

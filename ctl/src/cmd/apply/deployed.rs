@@ -117,6 +117,7 @@ pub(super) async fn target(
             owner.clone_into(&mut target.prefix);
         }
     }
+    target.namespace = super::namespace::choose(session, &target.prefix, &all).await?;
     let mut families = names(&target.prefix);
     let own = all.iter().filter(|one| tag(&one.tags, OWNER) == Some(&target.prefix));
     families.extend(own.map(|one| one.service_name().to_owned()));

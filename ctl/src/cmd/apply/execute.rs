@@ -37,7 +37,7 @@ pub(super) async fn run(
     plan: Plan,
     wait: &WaitArgs,
     volumes: &volume::VolumeArgs,
-) -> Result<(), Failure> {
+) -> Result<Option<ecs::RunTaskRequest>, Failure> {
     let mut run = Run {
         context,
         session,
@@ -62,6 +62,11 @@ pub(super) async fn run(
                 outcome => outcome?,
             }
         }
+        // It comes last, because the other services are its dependencies.
+        if wanted.is_one_off {
+            let definition = run.plan.definition(session, wanted).await?;
+            return Ok(Some(super::one_off::request(session, manifest, wanted, definition)));
+        }
         let name = wanted.request.service_name();
         deployments
             .insert(name, Box::pin(run.put(wanted)).await.map_err(|failure| with_context(name, failure))?);
@@ -84,12 +89,30 @@ pub(super) async fn run(
             // Wait for the specific deployment that this run started. It may have been rolled back while this run was
             // waiting for another service.
             servers.push((name.to_owned(), deployments.remove(name).flatten()));
+        } else if wanted.is_awaited && !wanted.is_one_shot && deployments.contains_key(name) {
+            run.waiter.until(name, Condition::Started).await?;
         }
     }
     if !servers.is_empty() {
         until_all_deployed(context, session, servers, run.waiter.remaining()).await?;
     }
-    Ok(())
+    Ok(None)
+}
+
+/// Deletes services of a project with everything that was created for them, as `--prune` does.
+pub(super) async fn remove(
+    context: &Context,
+    session: &Session,
+    owner: &str,
+    names: &[String],
+) -> Result<(), Failure> {
+    let mut plan = Plan::default();
+    for name in names {
+        plan.add(Kind::Removed, Resource::Service, name);
+    }
+    let manifest = Manifest { name: owner.to_owned(), ..Manifest::default() };
+    let (wait, volumes) = (WaitArgs::default(), volume::VolumeArgs::default());
+    Box::pin(run(context, session, &manifest, plan, &wait, &volumes)).await.map(drop)
 }
 
 // === impl Run ===
@@ -149,13 +172,26 @@ impl Run<'_> {
 
     /// Postpones the expiry of unchanged services too, so that a project's database does not expire before the rest.
     async fn renew_expiry(&self) -> Result<(), Failure> {
-        for DesiredService { request, .. } in &self.manifest.services {
-            let kind = self.plan.kind(Resource::Service, request.service_name());
-            if request.expires_in_seconds() > 0 && kind == Some(Kind::Unchanged) {
+        let requests = || self.manifest.services.iter().map(|one| &one.request);
+        let Some(seconds) = requests().find_map(|it| it.expires_in_seconds.filter(|it| *it > 0)) else {
+            return Ok(());
+        };
+        let is_put = |known: &ecs::Service| {
+            self.changed().any(|it| !it.is_one_off && it.request.service_name == known.service_name)
+        };
+        for known in deployed::services(self.session).await? {
+            let is_own = deployed::tag(&known.tags, OWNER) == Some(&self.manifest.name);
+            let given = requests().find(|it| it.service_name == known.service_name);
+            // The services that this apply leaves out expire with the others.
+            let is_left_out = known.expires_at.is_some()
+                && self.manifest.inactive.iter().any(|it| it == known.service_name());
+            let expires_in_seconds =
+                given.and_then(|it| it.expires_in_seconds).or_else(|| is_left_out.then_some(seconds));
+            if is_own && expires_in_seconds > Some(0) && !is_put(&known) {
                 let update = ecs::UpdateServiceRequest {
                     cluster: self.session.cluster(),
-                    service: request.service_name.clone(),
-                    expires_in_seconds: request.expires_in_seconds,
+                    service: known.service_name,
+                    expires_in_seconds,
                     ..Default::default()
                 };
                 self.session.client.call(update).await?;
@@ -192,7 +228,7 @@ impl Run<'_> {
             session.client.call(request).await?;
             self.context.output.note(&format!("Deleted service {name}."));
         }
-        for wanted in self.changed() {
+        for wanted in self.changed().filter(|one| !one.is_one_off) {
             let name = wanted.request.service_name();
             let others = self.changed().filter(|other| other.request.service_name() != name);
             let taken: BTreeSet<i32> =
@@ -241,6 +277,10 @@ impl Run<'_> {
         let result = match &known {
             Some(known) => self.update(desired_service, request, known).await?,
             None => {
+                // Set only at creation, so that an operator can turn it off.
+                if self.manifest.project.is_some() {
+                    request.enable_execute_command = Some(true);
+                }
                 request.client_token = Some(crate::cmd::task::client_token());
                 session.client.call(request).await?.service
             }
@@ -273,6 +313,9 @@ impl Run<'_> {
         if scaled.is_enabled() {
             update.desired_count = None;
         }
+        if super::stopped::is_stopped(known) && update.desired_count.is_none() {
+            update.desired_count = super::stopped::former_count(known).or(request.desired_count);
+        }
         let moves = service::changes_capacity(&request, known);
         if moves || self.plan.restarted.contains(name) || service::needs_new_deployment(known) {
             update.force_new_deployment = Some(true);
@@ -282,6 +325,7 @@ impl Run<'_> {
             .client
             .call(ecs::TagResourceRequest { resource_arn: known.service_arn.clone(), tags: request.tags })
             .await?;
+        super::stopped::clear(session, known).await?;
         Ok(updated)
     }
 }

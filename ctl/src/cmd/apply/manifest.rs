@@ -58,6 +58,12 @@ pub(super) struct DesiredService {
     pub(super) depends_on: Vec<Dependency>,
     /// Whether the service is expected to exit, and is not run again once it has completed.
     pub(super) is_one_shot: bool,
+    /// Whether it gets a new deployment even if nothing has changed.
+    pub(super) is_forced: bool,
+    /// Whether one task is run with these settings, and the service itself is left alone.
+    pub(super) is_one_off: bool,
+    /// Whether to wait until its tasks have started, also without `--wait`.
+    pub(super) is_awaited: bool,
 }
 
 /// A service that must reach a condition before another one is deployed.

@@ -157,6 +157,14 @@ impl<'a> Ports<'a> {
         Ok(attachments)
     }
 
+    /// Returns the addresses and ports at which the service is published.
+    pub(super) fn published(&self) -> Vec<String> {
+        let all = self.balancers.iter().flat_map(|one| {
+            one.listeners.iter().map(move |listener| format!("{}:{}", address(&one.message), listener.port()))
+        });
+        all.collect()
+    }
+
     fn owner(&self, session: &Session) -> String {
         format!("{}/{}", short(&session.cluster), self.service)
     }

@@ -38,6 +38,33 @@ impl CurrentScaling {
         self.target.is_some()
     }
 
+    /// Returns whether scaling in, scaling out and scheduled scaling are suspended.
+    pub(super) fn suspended(&self) -> [bool; 3] {
+        let state = self.target.as_ref().and_then(|it| it.suspended_state).unwrap_or_default();
+        [
+            state.dynamic_scaling_in_suspended(),
+            state.dynamic_scaling_out_suspended(),
+            state.scheduled_scaling_suspended(),
+        ]
+    }
+
+    /// Sets what [`Self::suspended`] returns, if the service has auto scaling.
+    pub(super) async fn suspend(self, session: &Session, wanted: [bool; 3]) -> Result<(), Failure> {
+        let Some(target) = self.target else { return Ok(()) };
+        let request = pb::RegisterScalableTargetRequest {
+            service_namespace: target.service_namespace,
+            resource_id: target.resource_id,
+            scalable_dimension: target.scalable_dimension,
+            suspended_state: Some(pb::SuspendedState {
+                dynamic_scaling_in_suspended: Some(wanted[0]),
+                dynamic_scaling_out_suspended: Some(wanted[1]),
+                scheduled_scaling_suspended: Some(wanted[2]),
+            }),
+            ..Default::default()
+        };
+        session.client.call(request).await.map(drop)
+    }
+
     /// Returns whether the current auto scaling matches `wanted`. A file without `scaling` always matches, because auto
     /// scaling may have been set up manually.
     pub(super) fn matches(&self, wanted: Option<Scaling>) -> bool {

@@ -211,7 +211,7 @@ fn has_failed(known: &ecs::Service) -> bool {
     })
 }
 
-fn is_daemon(known: &ecs::Service) -> bool {
+pub(super) fn is_daemon(known: &ecs::Service) -> bool {
     known.scheduling_strategy() == ecs::SchedulingStrategy::Daemon
 }
 

@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::{api, image};
 
 /// The flags of `berth apply` that decide about volumes.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct VolumeArgs {
     /// Let services start on new storage in place of this volume
     #[arg(long, value_name = "NAME")]

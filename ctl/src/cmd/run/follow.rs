@@ -18,11 +18,11 @@ use crate::wait::machines::ScalingProgress;
 /// output.
 const POLL: Duration = Duration::from_millis(100);
 
-/// How long to wait for the remaining log lines after the task has stopped.
+/// How long to wait for each remaining log chunk after the task has stopped.
 const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The exit code that shells use for a command interrupted by Ctrl-C.
-const INTERRUPTED: u8 = 130;
+pub(crate) const INTERRUPTED: u8 = 130;
 
 struct TaskFollower<'a> {
     context: &'a Context,
@@ -40,14 +40,14 @@ struct TaskFollower<'a> {
 }
 
 /// Follows the task until it has stopped, and returns the exit code of `container`.
-pub(super) async fn follow_task(
+pub(crate) async fn follow_task(
     context: &Context,
     session: &Session,
     task: &Task,
     container: &str,
     timeout: Option<Duration>,
+    prefix: Prefix,
 ) -> Result<Exit, Failure> {
-    let prefix = if task.containers.len() > 1 { Prefix::Container } else { Prefix::None };
     let mut attendance = TaskFollower {
         context,
         session,
@@ -202,8 +202,7 @@ impl TaskFollower<'_> {
     async fn drain_logs(&mut self) -> Result<(), Failure> {
         self.progress = None;
         if let Some(mut stream) = self.stream.take() {
-            let deadline = Instant::now() + LOG_DRAIN_TIMEOUT;
-            while let Ok(Some(chunk)) = tokio::time::timeout_at(deadline, stream.next()).await {
+            while let Ok(Some(chunk)) = tokio::time::timeout(LOG_DRAIN_TIMEOUT, stream.next()).await {
                 self.print(Some(chunk))?;
             }
         }

@@ -192,12 +192,7 @@ fn environment(mapping: &mut Mapping<'_>) {
     for (name, value) in entries(&mapping.service["environment"]) {
         if name.is_empty() || name.contains('\0') || text(value).contains('\0') {
             mapping.reject("environment", "has a variable with an empty name or a NUL character");
-        } else if value.is_null() {
-            mapping.no_effect(
-                &format!("environment.{name}"),
-                "it has no value, so the image's value stays if there is one",
-            );
-        } else {
+        } else if !value.is_null() {
             mapping
                 .container
                 .environment

@@ -120,7 +120,8 @@ fn update(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<ecs::DeploymentCon
         &["parallelism", "delay", "monitor", "max_failure_ratio"],
     );
     let mut configuration = ecs::DeploymentConfiguration::default();
-    let is_exclusive = scope.value["network_mode"] == "host"
+    let is_exclusive = super::host_ports::applies(scope)
+        || scope.value["network_mode"] == "host"
         || scope.value["deploy"]["placement"]["max_replicas_per_node"] == 1;
     if given["order"] == "stop-first" || is_one_shot || is_exclusive {
         (configuration.minimum_healthy_percent, configuration.maximum_percent) = (Some(0), Some(100));

@@ -70,6 +70,16 @@ pub(in crate::cmd::apply) fn add(
     }
 }
 
+/// Returns the paths among an image's volumes whose data a deployed container loses with its task, although the
+/// Compose `service` did not ask for that.
+pub(in crate::cmd::apply) fn at_risk(
+    service: &serde_json::Value,
+    container: &ecs::ContainerDefinition,
+    declared: &[String],
+) -> BTreeSet<String> {
+    if extension::keeps_image_volumes(service) { unmounted(container, declared) } else { BTreeSet::new() }
+}
+
 fn mount(
     scope: &mut Scope<'_>,
     container: &mut ecs::ContainerDefinition,

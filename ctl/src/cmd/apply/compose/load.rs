@@ -41,6 +41,8 @@ pub(crate) struct Options {
     pub(crate) files: Vec<PathBuf>,
     pub(crate) name: Option<String>,
     pub(crate) profiles: Vec<String>,
+    /// The services named on the command line, whose profiles are active too.
+    pub(crate) services: Vec<String>,
     /// The environment files to read instead of `.env`.
     pub(crate) env_files: Vec<PathBuf>,
     pub(crate) stdin: Option<String>,
@@ -149,7 +151,11 @@ fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String
     let scope = assemble::Scope { dir: &dir, variables: &variables, parents: &[] };
     let mut model = assemble::model(sources, scope, reader)?;
     model["name"] = name.clone().into();
-    let disabled = finish::select(&mut model, &discover::profiles(options, &variables));
+    let mut profiles = discover::profiles(options, &variables);
+    for key in &options.services {
+        profiles.extend(items(&model["services"][key]["profiles"]).map(|name| text(name).to_owned()));
+    }
+    let disabled = finish::select(&mut model, &profiles);
     finish::services(&mut model, &dir, &variables, reader);
     finish::resources(&mut model, reader);
     convert::omit_defaults(&mut model, &schema::PROJECT);

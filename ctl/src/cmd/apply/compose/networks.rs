@@ -45,6 +45,7 @@ pub(super) fn attach(
         Some(ecs::ServiceConnectConfiguration { enabled: Some(false), ..Default::default() });
     let mut joined = Vec::new();
     match text(&scope.value["network_mode"]).as_str() {
+        "" if super::host_ports::applies(scope) => return ecs::NetworkMode::Bridge,
         "" => {}
         "host" => return ecs::NetworkMode::Host,
         "none" => return ecs::NetworkMode::None,
@@ -82,7 +83,7 @@ pub(super) fn attach(
     request.network_configuration = Some(ecs::NetworkConfiguration { awsvpc_configuration: Some(own) });
     request.service_connect_configuration = Some(ecs::ServiceConnectConfiguration {
         enabled: Some(true),
-        namespace: Some(scope.target.prefix.clone()),
+        namespace: Some(scope.target.namespace.clone()),
         network_aliases: joined,
         ..Default::default()
     });

@@ -18,18 +18,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
         "build" => {}
         "missing" => mapping.docker.set_pull_policy(ecs::DockerPullPolicy::Missing),
         "never" => mapping.docker.set_pull_policy(ecs::DockerPullPolicy::Never),
-        policy
-            if ["always", "daily", "weekly", "refresh"].contains(&policy) || policy.starts_with("every_") =>
-        {
-            // For a service with both `build` and `image`, this `pull_policy` chooses between building and pulling. For
-            // other services it has no effect.
-            if service["build"].is_null() || service["image"].is_null() {
-                mapping.no_effect(
-                    &format!("pull_policy: {policy}"),
-                    "by default, agents pull for every new deployment",
-                );
-            }
-        }
+        policy if crate::cmd::apply::pull::follows_tag(policy) => {}
         other => mapping.unsupported(&format!("pull_policy: {other}"), "use always, build, missing or never"),
     }
 }

@@ -118,14 +118,7 @@ fn every_rejected_key_is_reported_at_once() {
 
 #[test]
 fn a_difference_from_compose_gets_a_note() {
-    for keys in [
-        "dns: 192.0.2.1",
-        "cpus: 0.05",
-        "gpus: all",
-        "stop_grace_period: 0s",
-        "environment: [UNSET]",
-        "attach: false",
-    ] {
+    for keys in ["dns: 192.0.2.1", "cpus: 0.05", "gpus: all", "stop_grace_period: 0s", "attach: false"] {
         let report = map_with(keys, "db: {image: db}", b"").1;
         assert_eq!((report.errors.len(), report.notes.len()), (0, 1), "{keys}: {report:?}");
     }

@@ -1,0 +1,133 @@
+//! `berth compose`: Docker Compose's commands for a project on a cluster. `up` and `run` deploy through [`Apply`].
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use super::compose::load;
+use super::selection::Selection;
+use super::{Apply, invalid};
+use crate::context::Context;
+use crate::failure::{Exit, Failure};
+use crate::input;
+use crate::time::parse_duration;
+
+mod command;
+mod down;
+mod lifecycle;
+mod logs;
+mod members;
+mod ps;
+mod up;
+
+/// Run Docker Compose's commands on a project
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Services have the names that the file gives them. With -p, only up, run and pull need the file. See docs/compose-commands.md.
+
+Examples:
+  berth compose up -d
+  berth compose logs -f web
+  berth compose exec db psql -U postgres
+  berth compose run --rm web ./manage.py migrate
+  berth compose -p shop down")]
+pub(crate) struct Compose {
+    #[command(flatten)]
+    files: Files,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Args)]
+struct Files {
+    /// A Compose file, or - for standard input; later files override earlier ones [default: compose.yaml]
+    #[arg(short, long, value_name = "FILE")]
+    file: Vec<String>,
+    /// The project [default: COMPOSE_PROJECT_NAME, the file's `name`, or the name of its folder]
+    #[arg(short, long, value_name = "NAME")]
+    project_name: Option<String>,
+    /// Enable the services of a Compose profile; --profile selects Berth's connection [default: COMPOSE_PROFILES]
+    #[arg(long, value_name = "NAME")]
+    compose_profile: Vec<String>,
+    /// Read variables from this file instead of .env
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Build and deploy the services
+    Up(up::Up),
+    /// Delete the services, their load balancers and their networks; volumes stay
+    Down(down::Down),
+    /// List the tasks
+    Ps(ps::Ps),
+    /// Show the logs
+    Logs(logs::Logs),
+    /// Run a command in a running task of a service
+    Exec(command::Exec),
+    /// Run a command in a new task with the settings of a service
+    Run(command::Run),
+    /// Replace the tasks of services, without applying changes to the file
+    Restart(lifecycle::Stop),
+    /// Stop the tasks of services until `start` or `up`
+    Stop(lifecycle::Stop),
+    /// Start stopped services
+    Start(lifecycle::Start),
+    /// Look for newer images, which the next `up` deploys
+    Pull(up::Pull),
+}
+
+#[derive(Debug, Args)]
+struct WaitLimit {
+    /// Maximum time to wait for services; exits with 4 on timeout
+    #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
+    wait_timeout: Duration,
+}
+
+// === impl Compose ===
+
+impl Compose {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        let files = &self.files;
+        match self.verb {
+            Verb::Exec(exec) => return Box::pin(exec.run(context, files)).await,
+            Verb::Run(run) => return Box::pin(run.run(context, files)).await,
+            Verb::Up(up) => Box::pin(up.run(context, files)).await,
+            Verb::Down(down) => Box::pin(down.run(context, files)).await,
+            Verb::Ps(ps) => Box::pin(ps.run(context, files)).await,
+            Verb::Logs(logs) => Box::pin(logs.run(context, files)).await,
+            Verb::Restart(stop) => Box::pin(stop.restart(context, files)).await,
+            Verb::Stop(stop) => Box::pin(stop.run(context, files)).await,
+            Verb::Start(start) => Box::pin(start.run(context, files)).await,
+            Verb::Pull(pull) => Box::pin(pull.run(context, files)).await,
+        }?;
+        Ok(Exit::Success)
+    }
+}
+
+// === impl Files ===
+
+impl Files {
+    fn apply(&self, services: &[String]) -> Apply {
+        Apply {
+            file: self.file.clone(),
+            name: self.project_name.clone(),
+            compose_profile: self.compose_profile.clone(),
+            env_file: self.env_file.clone(),
+            selection: Selection { services: services.to_vec(), ..Selection::default() },
+            ..Apply::default()
+        }
+    }
+
+    /// Reads the project, with the profiles of `services` active.
+    fn load(&self, services: &[String]) -> Result<load::Project, Failure> {
+        let stdin = self.file.iter().any(|file| file == "-").then(|| input::read_text("-")).transpose()?;
+        let piped = match self.file.as_slice() {
+            [file] if file != "-" && !Path::new(file).is_file() => Some(input::read_text(file)?),
+            _ => None,
+        };
+        load::load(&self.apply(services).options(piped, stdin)).map_err(|errors| invalid(&errors))
+    }
+}

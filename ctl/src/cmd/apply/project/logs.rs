@@ -1,0 +1,82 @@
+//! `berth compose logs`.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::Files;
+use super::members::Members;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::logs::{Prefix, Start};
+use crate::output::{ColorChoice, Output};
+use crate::time::parse_duration;
+
+/// The number of earlier lines of each container that `up` shows. An unchanged service may have run for months.
+const LINES_BEFORE_UP: u32 = 100;
+
+#[derive(Debug, Default, Args)]
+pub(super) struct Logs {
+    /// The services [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Stream new log lines
+    #[arg(short, long)]
+    follow: bool,
+    /// Number of most recent lines per container
+    #[arg(short = 'n', long, value_parser = tail, default_value = "all", value_name = "LINES")]
+    tail: Tail,
+    /// Only lines newer than this, such as 90s, 5m or 1h30m
+    #[arg(long, value_parser = parse_duration, value_name = "TIME")]
+    since: Option<Duration>,
+    /// Show timestamps
+    #[arg(short, long)]
+    timestamps: bool,
+    /// Leave out the name before each line
+    #[arg(long)]
+    no_log_prefix: bool,
+    /// Use no colours
+    #[arg(long)]
+    no_color: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Tail(Option<u32>);
+
+// === impl Logs ===
+
+impl Logs {
+    pub(super) fn following() -> Self {
+        Self { follow: true, tail: Tail(Some(LINES_BEFORE_UP)), ..Self::default() }
+    }
+
+    pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
+        self.show(context, &Members::find(context, files, &self.services).await?).await
+    }
+
+    pub(super) async fn show(&self, context: &Context, members: &Members) -> Result<(), Failure> {
+        let names: Vec<String> = members.services.iter().filter_map(|it| it.service_name.clone()).collect();
+        let prefix = match (self.no_log_prefix, members.services.iter().any(|it| it.desired_count() > 1)) {
+            (true, _) => Prefix::None,
+            (false, true) => Prefix::Task,
+            (false, false) => Prefix::Container,
+        };
+        let plain = self.no_color.then(|| Context {
+            output: Output::new(context.output.format, ColorChoice::Never, context.output.is_quiet()),
+            clock: context.clock.clone(),
+            home: context.home.clone(),
+            overrides: context.overrides.clone(),
+        });
+        let start = Start { tail: self.tail.0, since: self.since };
+        let logs = crate::cmd::logs::Logs::of_services(&names, self.follow, start, self.timestamps, prefix);
+        Box::pin(logs.run(plain.as_ref().unwrap_or(context))).await.map(drop)
+    }
+}
+
+fn tail(text: &str) -> Result<Tail, String> {
+    (text != "all")
+        .then(|| text.parse::<u32>())
+        .transpose()
+        .map(Tail)
+        .map_err(|_| "expected a number or `all`".to_owned())
+}

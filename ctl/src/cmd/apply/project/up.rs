@@ -1,0 +1,124 @@
+//! `berth compose up` and `pull`.
+
+use clap::Args;
+
+use super::super::compose::load::text;
+use super::super::selection::Selection;
+use super::super::volume::VolumeArgs;
+use super::super::{Apply, pull};
+use super::logs::Logs;
+use super::members::Members;
+use super::{Files, WaitLimit};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::wait::WaitArgs;
+
+#[derive(Debug, Args)]
+pub(super) struct Up {
+    #[command(flatten)]
+    selection: Selection,
+    /// Exit when the tasks have started, instead of following their logs
+    #[arg(short, long)]
+    detach: bool,
+    /// Exit when the services are healthy and their old tasks have stopped
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    limit: WaitLimit,
+    /// Build the images, which is the default
+    #[arg(long = "build", conflicts_with = "no_build")]
+    _build: bool,
+    /// Deploy the `image` of services that also have `build`
+    #[arg(long)]
+    no_build: bool,
+    /// Delete services of the project that are no longer in the file
+    #[arg(long)]
+    remove_orphans: bool,
+    /// Show what would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    volumes: VolumeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Pull {
+    /// The services [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Continue after an image that cannot be pulled
+    #[arg(long)]
+    ignore_pull_failures: bool,
+    /// Leave out the images that the project builds, which is the default
+    #[arg(long = "ignore-buildable")]
+    _ignore_buildable: bool,
+}
+
+// === impl Up ===
+
+impl Up {
+    pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
+        let project = files.load(&self.selection.services)?;
+        for warning in &project.warnings {
+            context.output.note(warning);
+        }
+        let apply = Apply {
+            selection: Selection { is_awaited: true, ..self.selection },
+            prune: self.remove_orphans,
+            no_build: self.no_build,
+            dry_run: self.dry_run,
+            volumes: self.volumes,
+            wait: WaitArgs { wait: self.wait, timeout: self.limit.wait_timeout },
+            ..files.apply(&[])
+        };
+        Box::pin(apply.deploy(context, project.clone(), apply.plain_name(Some(&project.model)))).await?;
+        if self.detach || self.wait || self.dry_run {
+            return Ok(());
+        }
+        context.output.note("Following the logs. Ctrl-C leaves the services running.");
+        let members = Members::of(context, project, &apply.selection.services).await?;
+        Logs::following().show(context, &members).await
+    }
+}
+
+// === impl Pull ===
+
+impl Pull {
+    pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
+        let members = Members::of(context, files.load(&self.services)?, &self.services).await?;
+        let (session, project) = (&members.session, &members.project);
+        let mut keys = pull::pulled_services(project);
+        keys.retain(|key| self.services.is_empty() || self.services.contains(key));
+        keys.retain(|key| {
+            let policy = text(&project.model["services"][key]["pull_policy"]);
+            let is_cached = ["missing", "never"].contains(&policy);
+            if is_cached {
+                context
+                    .output
+                    .note(&format!("Skipped {key}: with `pull_policy: {policy}`, hosts keep their image."));
+            }
+            !is_cached
+        });
+        for (image, users) in pull::by_image(session, project, &members.prefix, &keys).await? {
+            match users.outdated(context, session, image).await {
+                Ok(outdated) => {
+                    for service in outdated {
+                        pull::mark(session, &service).await?;
+                        let key = members.key(service.service_name());
+                        context
+                            .output
+                            .note(&format!("{key} has a newer image, which the next `up` deploys."));
+                    }
+                }
+                Err(failure) if self.ignore_pull_failures => {
+                    context.output.note(&format!("{image}: {failure}"))
+                }
+                Err(failure) => {
+                    return Err(Failure::rejected(format!("{image}: {failure}"))
+                        .hint("`berth compose up -d --force-recreate` makes the hosts pull instead"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
