@@ -182,8 +182,11 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     if opened.is_some() {
         host.capabilities.extend(endpoint::CAPABILITIES.map(str::to_owned));
     }
-    let files = options.mounts_task_files.then(|| TaskFiles::open(&instance_id)).flatten().map(Arc::new);
+    let files = options.mounts_task_files.then(|| TaskFiles::open(&instance_id)).flatten();
+    let data_dir = options.docker.as_ref().map(|(dir, _)| dir.clone());
+    let files = files.map(|files| Arc::new(files.with_disk(data_dir.as_deref())));
     if files.is_some() {
+        host.capabilities.push(berth_model::archive::CAPABILITY.to_owned());
         host.capabilities.push(SECRET_FILES.to_owned());
         host.capabilities.extend(firelens::CAPABILITIES.map(str::to_owned));
         host.log_drivers.push(firelens::DRIVER.to_owned());
@@ -279,7 +282,6 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let logs = options.sends_logs.then(|| Logs::new(log_parts));
     let outbox = Arc::new(Outbox::default());
     let health = Arc::<Health>::default();
-    let data_dir = options.docker.as_ref().map(|(dir, _)| dir.clone());
     let engine_parts = engine::Parts {
         health: health.clone(),
         has_host_restarted: data_dir.as_deref().is_some_and(boot::is_new),

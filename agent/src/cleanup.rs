@@ -117,8 +117,11 @@ impl Cleanup {
         let with_files = self.tasks_with_files();
         // If the task engine has stopped, the active tasks are unknown, so nothing is safe to remove.
         let Some(ActiveTasks { tasks: active, .. }) = self.parts.engine.active().await else { return Ok(()) };
-        if let Some(files) = &self.parts.files {
-            with_files.iter().filter(|task| !active.contains(*task)).for_each(|task| files.remove(task));
+        if let Some(files) = self.parts.files.clone() {
+            let ended: Vec<_> = with_files.into_iter().filter(|task| !active.contains(task)).collect();
+            // What is not removed now is listed again in the next pass.
+            let _ =
+                tokio::task::spawn_blocking(move || ended.iter().for_each(|task| files.remove(task))).await;
         }
         let wait = if is_under_pressure {
             self.options.container_wait.min(MIN_CONTAINER_AGE)

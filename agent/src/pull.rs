@@ -15,11 +15,14 @@ use berth_process::shutdown::Shutdown;
 use berth_process::token::Signer;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::image_pulls_client::ImagePullsClient;
+use berth_proto::ecs::v1::DockerArchive;
+use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
 use crate::channels::Channels;
 use crate::controllers::Controllers;
+use crate::runtime::access::Archive;
 use crate::runtime::progress::PullProgress;
 use crate::runtime::{Error, Runtime, image_name};
 
@@ -27,7 +30,7 @@ mod endpoint;
 mod source;
 
 use endpoint::Endpoint;
-use source::{Retry, Source};
+use source::{Blob, Retry, Source};
 pub use wire::image_use::Workload;
 
 /// An instance's client for the built-in registry.
@@ -139,6 +142,19 @@ impl Registry {
                 "the container engine must share the agent's network namespace to reach its loopback port: {error}"
             )),
         })
+    }
+
+    /// Streams an archive that a task's definition names. The download starts when the stream is first read.
+    pub(crate) fn archive(&self, task_id: &str, archive: &DockerArchive) -> Archive {
+        let request = wire::GetArchiveRequest {
+            container_instance_id: self.instance_id.clone(),
+            task_id: task_id.to_owned(),
+            secret_id: archive.secret_id().to_owned(),
+            offset: 0,
+        };
+        let source = self.source(&self.image_use(archive.secret_id(), Workload::TaskId(task_id.to_owned())));
+        let chunks = Arc::new(source).download(Blob::Archive(request), archive.size_bytes().unsigned_abs());
+        chunks.map_err(|status| std::io::Error::other(status.message().to_owned())).boxed()
     }
 
     /// Creates the client that downloads the image for one pull. It has its own controller connections, so that layer

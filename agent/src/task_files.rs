@@ -3,6 +3,8 @@
 //! They are stored in memory, never on disk, in a per-task directory that only root can enter. Containers see them
 //! through bind mounts. Writing a file again overwrites it, and the directory is removed when its task has stopped
 //! ([`TaskFiles::remove`]).
+//!
+//! Unpacked archives have such a directory on disk, because they can be large, and `/run` allows no executables.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -23,10 +25,11 @@ const TMPFS_LOCATIONS: [(&str, &str); 2] = [("/run", "berth"), ("/dev/shm", "ber
 /// Linux's file system type number for tmpfs (`TMPFS_MAGIC`).
 const TMPFS_MAGIC: u64 = 0x0102_1994;
 
-/// The in-memory files of one container instance's tasks.
+/// The files of one container instance's tasks.
 #[derive(Debug)]
 pub struct TaskFiles {
     dir: PathBuf,
+    disk_dir: Option<PathBuf>,
 }
 
 // === impl TaskFiles ===
@@ -38,7 +41,22 @@ impl TaskFiles {
         let places = TMPFS_LOCATIONS.iter().filter(|(place, _)| is_tmpfs(Path::new(place)));
         let mut dirs = places.map(|(place, name)| Path::new(place).join(name).join(instance_id));
         let dir = dirs.find(|dir| create_private_directory(dir).is_ok())?;
-        Some(Self { dir })
+        Some(Self { dir, disk_dir: None })
+    }
+
+    /// Keeps unpacked archives in the agent's data directory.
+    pub(crate) fn with_disk(self, data_dir: Option<&Path>) -> Self {
+        Self { disk_dir: data_dir.and_then(|dir| std::path::absolute(dir.join("task-files")).ok()), ..self }
+    }
+
+    /// Creates a task's directory on disk, and returns its path.
+    pub(crate) fn on_disk(&self, task_id: &str) -> io::Result<PathBuf> {
+        let dir = self
+            .disk_dir
+            .as_ref()
+            .ok_or_else(|| io::Error::other("the agent has no data directory"))?
+            .join(task_id);
+        create_private_directory(&dir).map(|()| dir)
     }
 
     /// Returns the path of a task's file or directory, without creating it.
@@ -108,14 +126,18 @@ impl TaskFiles {
     /// If the directory cannot be read.
     pub fn tasks(&self) -> io::Result<Vec<String>> {
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
-        fs::read_dir(&self.dir)?.map(name).collect()
+        let on_disk = self.disk_dir.iter().flat_map(fs::read_dir).flatten();
+        fs::read_dir(&self.dir)?.chain(on_disk).map(name).collect()
     }
 
     /// Removes the files of a task. A failure is only logged, and the call can be retried.
     pub fn remove(&self, task_id: &str) {
-        let folder = self.dir.join(task_id);
-        if let Err(error) = fs::remove_dir_all(&folder) {
-            tracing::warn!(folder = %folder.display(), error = %error, "cannot remove a task's files");
+        for folder in self.disk_dir.iter().chain([&self.dir]).map(|dir| dir.join(task_id)) {
+            if let Err(error) = fs::remove_dir_all(&folder)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                tracing::warn!(folder = %folder.display(), error = %error, "cannot remove a task's files");
+            }
         }
     }
 }
@@ -136,7 +158,8 @@ mod tests {
     #[test]
     fn files_have_the_right_modes_and_are_removed_with_their_task() {
         let scratch = tempfile::tempdir().unwrap();
-        let files = TaskFiles { dir: scratch.path().join("instance") };
+        let files = TaskFiles { dir: scratch.path().join("instance"), disk_dir: None }
+            .with_disk(Some(scratch.path()));
         let first = files.write("t1", "web-0", b"secret").unwrap();
         assert_eq!(files.write("t1", "web-0", b"again").unwrap(), first);
         assert_eq!(fs::read(&first).unwrap(), b"again");
@@ -145,6 +168,7 @@ mod tests {
         let folder = files.create_directory("t2", "log").unwrap();
         assert_eq!((mode(&folder), mode(folder.parent().unwrap())), (SHARED_DIR_MODE, DIR_MODE));
 
+        assert_eq!(mode(&files.on_disk("t1").unwrap()), DIR_MODE);
         files.remove("t1");
         assert!(!first.exists() && folder.exists());
         assert_eq!(files.tasks().unwrap(), ["t2"]);

@@ -5,9 +5,11 @@ use berth_proto::agent::v1::PersistentVolume;
 use crate::runtime::{Error, ListedContainer, Runtime, Status, label};
 
 pub mod registry;
+pub(crate) mod seed;
 pub mod tool;
 pub(crate) mod toolbox;
 mod tree;
+pub(crate) mod unpack;
 pub(crate) mod writers;
 
 /// The attribute that ECS requires for `configuredAtLaunch` volumes.

@@ -226,6 +226,8 @@ pub enum Command {
     Iam(Box<crate::iam::command::Command>),
     /// Sets or removes the resource policy of a secret.
     SetSecretPolicy(Box<SetSecretPolicy>),
+    /// Stores or frees the archives of secrets.
+    Archive(Box<crate::archive::Command>),
     /// Changes the access control mode (strict mode or audit mode).
     Access(crate::access::Command),
     /// Changes hosts and join tokens, or rotates keys.

@@ -132,6 +132,7 @@ impl Context<'_> {
             Command::EndAgent(id) => container_instance::end_agent(self, *id),
             Command::SetInstanceHealth(id, checks) => container_instance::set_health(self, *id, *checks),
             Command::SetInstanceFaults(id, faults) => container_instance::set_faults(self, *id, faults),
+            Command::Archive(command) => crate::archive::apply::apply(self, command),
             Command::SetSecretPolicy(change) => secretsmanager::apply::set_policy(self, change),
             Command::Elb(command) => elbv2::apply::apply(self, command),
             Command::Acm(command) => acm::apply::apply(self, command),

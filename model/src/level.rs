@@ -134,6 +134,12 @@ impl Command {
         match self {
             Self::EndAgent(_) => 1,
             Self::ResetTime(_) => 18,
+            Self::Archive(_) => crate::archive::LEVEL,
+            Self::RegisterTaskDefinition(new)
+                if crate::archive::named_by(&new.definition).next().is_some() =>
+            {
+                crate::archive::LEVEL
+            }
             Self::AdvanceService(advance) if advance.events.iter().any(|it| it.action().is_some()) => {
                 ACTION_LEVEL
             }

@@ -18,6 +18,7 @@ pub mod access;
 pub mod acm;
 pub mod application_autoscaling;
 pub mod apply;
+pub mod archive;
 pub mod autoscaling;
 pub mod backup;
 pub mod blob;

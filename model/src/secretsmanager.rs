@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use self::limits::SECRET_VERSIONS;
+use crate::archive::Archive;
 use crate::core::id::Generation;
 use crate::core::time::Timestamp;
 use crate::iam::policy::Document;
@@ -60,6 +61,9 @@ pub struct Secret {
     /// The secret's resource policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<Document>,
+    /// The files that the secret's value encrypts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<Archive>,
 }
 
 // === impl Secret ===
@@ -150,6 +154,7 @@ mod tests {
             generation: 1,
             tags: BTreeMap::new(),
             policy: None,
+            archive: None,
         }
     }
 

@@ -42,6 +42,7 @@ use crate::task::{ManifestStatus, Task};
 use crate::task_files::TaskFiles;
 use crate::volume::registry::Registry;
 
+mod archives;
 mod exclusive;
 mod kind;
 mod launch;

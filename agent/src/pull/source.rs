@@ -39,10 +39,17 @@ pub(super) struct Retry {
     backoff: Backoff,
 }
 
+/// What a download reads.
+pub(super) enum Blob {
+    /// A layer or a configuration, by digest.
+    OfImage(String),
+    Archive(wire::GetArchiveRequest),
+}
+
 /// The download of one blob.
 struct Download {
     source: Arc<Source>,
-    digest: String,
+    blob: Blob,
     offset: u64,
     size: u64,
     /// The open gRPC stream, and the offset at which it started.
@@ -90,7 +97,15 @@ impl Source {
         digest: String,
         size: u64,
     ) -> impl Stream<Item = Result<Bytes, Status>> {
-        let download = Download { source: self, digest, offset: 0, size, call: None };
+        self.download(Blob::OfImage(digest), size)
+    }
+
+    pub(super) fn download(
+        self: Arc<Self>,
+        blob: Blob,
+        size: u64,
+    ) -> impl Stream<Item = Result<Bytes, Status>> {
+        let download = Download { source: self, blob, offset: 0, size, call: None };
         futures::stream::try_unfold(download, |mut download| async move {
             Ok(download.next().await?.map(|bytes| (bytes, download)))
         })
@@ -140,15 +155,17 @@ impl Download {
         let (chunks, start) = match &mut self.call {
             Some(call) => call,
             call @ None => {
-                let request = wire::GetImageBlobRequest {
-                    image_use: Some(self.source.image_use.clone()),
-                    digest: self.digest.clone(),
-                    offset: self.offset,
+                let (mut client, offset) = (self.source.client(at)?, self.offset);
+                let response = match &self.blob {
+                    Blob::OfImage(digest) => {
+                        let (image_use, digest) = (Some(self.source.image_use.clone()), digest.clone());
+                        client.get_image_blob(wire::GetImageBlobRequest { image_use, digest, offset }).await?
+                    }
+                    Blob::Archive(request) => {
+                        client.get_archive(wire::GetArchiveRequest { offset, ..request.clone() }).await?
+                    }
                 };
-                call.insert((
-                    self.source.client(at)?.get_image_blob(request).await?.into_inner(),
-                    self.offset,
-                ))
+                call.insert((response.into_inner(), offset))
             }
         };
         match chunks.message().await? {

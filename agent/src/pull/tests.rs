@@ -30,6 +30,14 @@ enum Mock {
 
 impl ImagePulls for Mock {
     type GetImageBlobStream = BoxStream<'static, Result<wire::ImageBlobChunk, Status>>;
+    type GetArchiveStream = BoxStream<'static, Result<wire::ImageBlobChunk, Status>>;
+
+    async fn get_archive(
+        &self,
+        _: Request<wire::GetArchiveRequest>,
+    ) -> Result<Response<Self::GetArchiveStream>, Status> {
+        Err(Status::unimplemented(""))
+    }
 
     async fn get_image_digest(
         &self,

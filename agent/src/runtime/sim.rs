@@ -89,6 +89,7 @@ impl Default for Options {
             VPC_CAPABILITY,
             SHARED,
             SECRET_FILES,
+            berth_model::archive::CAPABILITY,
         ];
         let host = Host {
             cpus: 4,

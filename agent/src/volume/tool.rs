@@ -17,7 +17,7 @@ use berth_backup::volume::Session;
 use berth_backup::{SINGLE_FILE, STAGING, transfer};
 use berth_process::volume_archive::{self, Trailer};
 
-use super::tree;
+use super::{tree, unpack};
 
 /// The first argument that makes the agent binary run as the volume tool.
 pub const COMMAND: &str = "volume";
@@ -73,6 +73,8 @@ fn run_action(action: &str, root: &Path, mut input: impl Read, mut output: impl 
             stage_with(root, |staging| transfer::receive(staging, &mut input, &mut output))?
         }
         "occupancy" => write!(output, "{}", if is_occupied(root)? { "in use" } else { EMPTY })?,
+        "vacancy" => write!(output, "{}", if unpack::is_vacant(root)? { EMPTY } else { "in use" })?,
+        "seed" => unpack::if_vacant(io::BufReader::new(input), root, unpack::Durability::Synced)?,
         "keep" => keep(root, Path::new(KEPT))?,
         "import" | "replace" => write!(output, "{}", stage(root, input)?.checksum())?,
         "commit" => commit(root)?,

@@ -19,6 +19,7 @@ use self::content::Source;
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult, WriteResult};
 
+mod archive;
 mod bucket;
 mod checksum;
 mod cipher;

@@ -2,6 +2,7 @@
 //!
 //! A backup or restore runs in the call that requested it. Moves and deletions run on the leader, in `worker`.
 
+use berth_model::archive::validate as archive;
 use berth_model::core::error::ApiError;
 use berth_model::state::{RegionView, State};
 use berth_model::validate::{Accepted, Admission};
@@ -21,12 +22,14 @@ use self::operation::Job;
 use crate::api::error::{Error, IntoStatus as _};
 use crate::api::handlers::{Handlers, RpcResult, ScopedRequest};
 use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
+use crate::region::SelectedRegion;
 
 pub(super) mod access;
 pub(super) mod definition;
 mod image;
 pub(super) mod operation;
 pub(super) mod permissions;
+mod reconcile;
 mod render;
 mod search;
 pub(super) mod worker;
@@ -82,6 +85,27 @@ impl Volumes for Handlers {
         request: Request<pb::DescribeImageVolumesRequest>,
     ) -> RpcResult<pb::DescribeImageVolumesResponse> {
         Box::pin(image::describe(self, request)).await
+    }
+
+    async fn describe_archive(
+        &self,
+        request: Request<pb::DescribeArchiveRequest>,
+    ) -> RpcResult<pb::ArchiveResponse> {
+        self.read(request, |request, view| archive::describe(&request.secret_id, view)).await
+    }
+
+    async fn put_archive_part(
+        &self,
+        request: Request<pb::PutArchivePartRequest>,
+    ) -> RpcResult<pb::ArchiveResponse> {
+        let view = self.shared().linearized_view(SelectedRegion::of(request.extensions())).await?;
+        let (part, key) = Box::pin(self.shared().store_archive_part(request.get_ref(), &view)).await?;
+        self.decide(
+            request,
+            |request, view, _| archive::put_part(request, &part, &key, view),
+            |done| Ok(done.subject),
+        )
+        .await
     }
 
     async fn delete_volume(

@@ -155,6 +155,8 @@ operations! { volume, VolumesClient:
     DescribeVolumesRequest => VolumesResponse by describe_volumes, safe;
     DescribeImageVolumesRequest => DescribeImageVolumesResponse by describe_image_volumes, safe;
     AdoptVolumeRequest => AdoptVolumeResponse by adopt_volume, safe;
+    DescribeArchiveRequest => ArchiveResponse by describe_archive, safe;
+    PutArchivePartRequest => ArchiveResponse by put_archive_part, safe;
     MoveVolumeRequest => VolumesResponse by move_volume, never;
     ReleaseVolumeRequest => VolumesResponse by release_volume, never;
     DeleteVolumeRequest => VolumesResponse by delete_volume, never;
@@ -424,6 +426,7 @@ described! { "berth.volume.v1", volume:
     DescribeVolumesRequest, MoveVolumeRequest, ReleaseVolumeRequest, DeleteVolumeRequest, CancelVolumeOperationRequest,
     BackupVolumeRequest, ArchiveChunk, VolumesResponse, AdoptVolumeRequest, AdoptVolumeResponse,
     DescribeImageVolumesRequest, DescribeImageVolumesResponse,
+    DescribeArchiveRequest, PutArchivePartRequest, ArchiveResponse,
 }
 
 described! { "berth.ssm.v1", ssm:

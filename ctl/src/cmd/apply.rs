@@ -13,6 +13,7 @@ use crate::output::TextStyle;
 use crate::syntax;
 use crate::wait::WaitArgs;
 
+mod archive;
 mod build;
 mod change;
 mod compose;
@@ -20,6 +21,7 @@ mod condition;
 mod copilot;
 mod deployed;
 mod execute;
+mod fingerprint;
 mod manifest;
 mod namespace;
 mod network;
@@ -34,6 +36,7 @@ mod selection;
 mod service;
 mod stopped;
 mod storage;
+mod tarball;
 mod volume;
 
 use change::{Kind, Step};
@@ -167,6 +170,7 @@ impl Apply {
         if let Some(one_off) = &self.one_off {
             one_off.convert(&mut wanted);
         }
+        archive::pack(&session, &mut wanted)?;
         self.apply(context, &session, &wanted, images, &target.storage).await
     }
 

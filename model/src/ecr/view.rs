@@ -10,7 +10,7 @@ use crate::core::error::{ApiError, EcrError};
 use crate::core::time::Timestamp;
 use crate::state::State;
 
-mod targets;
+pub(crate) mod targets;
 mod usage;
 
 pub use usage::{ImageUser, Usage, deleted_image};

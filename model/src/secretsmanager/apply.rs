@@ -27,6 +27,7 @@ pub(crate) fn change(context: &mut Context<'_>, change: &ChangeSecret) -> Reply 
             generation: 0,
             tags: BTreeMap::new(),
             policy: None,
+            archive: None,
         },
     };
     secret.generation += 1;

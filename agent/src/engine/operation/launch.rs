@@ -155,6 +155,9 @@ impl Launcher {
         if let Err(reason) = self.operator.claim_volumes(&desired).await {
             return self.failure(Action::Create, reason);
         }
+        if let Err(reason) = self.operator.unpack_archives(&desired, &mut container_spec).await {
+            return self.failure(Action::Create, reason);
+        }
         if prerequisites.secrets {
             match self.secrets(container_spec.definition.name()).await {
                 Ok(found) => {

@@ -12,7 +12,10 @@ use crate::runtime::{ContainerSpec, Mount, Volume, label};
 /// configured.
 pub fn of_task(task: &Task, instance_id: &str, known: &FileSystems) -> Result<Vec<Volume>, String> {
     let volumes = &task.desired().definition.message.volumes;
-    let made = volumes.iter().filter(|volume| host_path(volume).is_none());
+    let has_archive = |volume: &ecs::Volume| {
+        berth_model::archive::named_by(&task.desired().definition.message).any(|it| it.volume == volume.name)
+    };
+    let made = volumes.iter().filter(|volume| host_path(volume).is_none() && !has_archive(volume));
     made.map(|volume| of_definition(task, volume, instance_id, known)).collect()
 }
 
@@ -79,7 +82,7 @@ fn persistent<'a>(task: &'a Task, source: &str) -> Option<&'a PersistentVolume> 
         .find(|volume| Source::from_message(volume).is_some_and(|it| it.as_str() == source))
 }
 
-fn host_path(volume: &ecs::Volume) -> Option<&str> {
+pub(crate) fn host_path(volume: &ecs::Volume) -> Option<&str> {
     volume.host.as_ref()?.source_path.as_deref().filter(|path| !path.is_empty())
 }
 

@@ -58,6 +58,8 @@ impl<'a> Workload<'a> {
             let registry = container.repository_credentials.iter().map(|it| it.credentials_parameter());
             let files = container.docker_options.iter().flat_map(|options| &options.files);
             let ids = files.flat_map(|file| &file.secret_ids).map(String::as_str);
+            let archives = container.docker_options.iter().flat_map(|options| &options.archives);
+            let ids = ids.chain(archives.map(ecs::DockerArchive::secret_id));
             let environment = container.environment_files.iter().map(|file| Source::of_file(file.value()));
             let router = router_file(container).map(Source::of_file);
             values.chain(registry.chain(ids).map(Source::of_credentials)).chain(environment).chain(router)

@@ -50,9 +50,9 @@ pub(crate) struct Incoming {
 
 /// The stored parts and the encrypted data key that are needed to read an object.
 pub(super) struct Source<'a> {
-    subject: String,
-    sealed_key: &'a [u8],
-    parts: &'a [Part],
+    pub(super) subject: String,
+    pub(super) sealed_key: &'a [u8],
+    pub(super) parts: &'a [Part],
 }
 
 /// The ETag and the checksum of an uploaded body, or the error that rejects it.

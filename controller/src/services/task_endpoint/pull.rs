@@ -26,6 +26,7 @@ use crate::limits::IMAGE_DOWNLOAD_REQUESTS;
 use crate::region::SelectedRegion;
 use crate::services::ecr::content::Content;
 
+mod archive;
 mod download;
 
 /// The session name used to check an execution role when an image is prefetched, before any task exists.
@@ -33,6 +34,14 @@ const PREFETCH: &str = "prefetch";
 
 impl ImagePulls for Handlers {
     type GetImageBlobStream = BoxStream<'static, Result<pb::ImageBlobChunk, Status>>;
+    type GetArchiveStream = BoxStream<'static, Result<pb::ImageBlobChunk, Status>>;
+
+    async fn get_archive(
+        &self,
+        request: Request<pb::GetArchiveRequest>,
+    ) -> RpcResult<Self::GetArchiveStream> {
+        archive::get(self, request).await
+    }
 
     async fn get_image_digest(
         &self,

@@ -50,7 +50,11 @@ impl ReferenceResolver<'_> {
     }
 
     /// Checks that the execution role may read `reference`, and returns the region that holds it.
-    fn authorized_region(&self, reference: &str, source: &Source<'_>) -> Result<RegionView, String> {
+    pub(super) fn authorized_region(
+        &self,
+        reference: &str,
+        source: &Source<'_>,
+    ) -> Result<RegionView, String> {
         match (&self.role, self.record) {
             (Some(role), _) => role.check(source)?,
             (None, Some(record)) => note_unchecked(source, self.home, self.deployment, record),

@@ -12,7 +12,7 @@ pub(crate) static SERVICE: Definition = Definition {
     is_throttled: true,
     routes: routes![pb::volumes_server::VolumesServer],
     permissions: super::permissions::declare,
-    reconcilers: &[],
+    reconcilers: &[super::reconcile::start_expiry],
     jobs: &[job::start::<super::worker::Transfers>, job::start::<super::worker::Abandoned>],
 };
 
@@ -28,4 +28,4 @@ request_scope! {
     RestoreVolumeRequest,
 }
 
-request_scope! { region: DescribeImageVolumesRequest }
+request_scope! { region: DescribeImageVolumesRequest, DescribeArchiveRequest, PutArchivePartRequest }

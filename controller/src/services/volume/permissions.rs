@@ -25,6 +25,18 @@ pub(super) fn declare(operations: &mut Operations) {
             | RestoreVolumeRequest,
         |request, needs| volume(&request.cluster, &request.name, needs)
     );
+    // An archive is part of its secret.
+    declare!(operations, DescribeArchiveRequest, |request, needs| {
+        needs.no_permission();
+        needs.also("secretsmanager:DescribeSecret", resources::secret(&request.secret_id, needs.view));
+    });
+    declare!(operations, PutArchivePartRequest, |request, needs| {
+        needs.no_permission();
+        // A secret with an archive is deleted when nothing uses the archive.
+        for action in ["secretsmanager:PutSecretValue", "secretsmanager:DeleteSecret"] {
+            needs.also(action, resources::secret(&request.secret_id, needs.view));
+        }
+    });
     // These two are steps of a deployment. They have no actions of their own, so that existing policies allow them.
     declare!(operations, AdoptVolumeRequest, |request, needs| {
         let Ok(cluster) = name::cluster(Some(&request.cluster), needs.view) else { return };

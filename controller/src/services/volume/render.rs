@@ -73,6 +73,7 @@ fn volume(volume: &Volume, view: &State) -> pb::Volume {
         writers: writers.map(|(task, _)| view.scope().task(cluster, task.id)).collect(),
         created_at: Some(volume.created_at.to_message()),
         operation: volume.operation.as_ref().map(operation),
+        unused: (!volume.has_data).then_some(true),
         backup: None,
     }
 }

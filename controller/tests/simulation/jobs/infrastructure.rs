@@ -41,6 +41,7 @@ const PLANNERS: [&str; 15] = [
     "rebalance",
     "schedule",
     "object-expiry",
+    "archive-expiry",
     "reaper",
 ];
 

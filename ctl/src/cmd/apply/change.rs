@@ -10,7 +10,7 @@ use super::deployed::{self, CHECKSUM, OWNER, tag};
 use super::manifest::{DesiredService, Manifest, checksum};
 use super::ports::Ports;
 use super::scaling::CurrentScaling;
-use super::{network, secret, service};
+use super::{archive, network, secret, service};
 use crate::api;
 use crate::context::Session;
 use crate::failure::Failure;
@@ -30,6 +30,7 @@ pub(super) enum Kind {
 pub(super) enum Resource {
     Image,
     Secret,
+    Files,
     Namespace,
     Network,
     Definition,
@@ -65,6 +66,10 @@ pub(super) async fn plan(session: &Session, wanted: &Manifest, prune: bool) -> R
     let mut plan = Plan::default();
     for (name, value) in &wanted.secrets {
         plan.add(secret::compare(session, name, value).await?, Resource::Secret, name);
+    }
+    for (name, bytes) in &wanted.archives {
+        let is_stored = archive::stored_bytes(session, name).await? == Some(bytes.len());
+        plan.add(if is_stored { Kind::Unchanged } else { Kind::New }, Resource::Files, name);
     }
     if let Some(name) = &wanted.namespace {
         let all = api::list_all(&session.client, ListNamespacesRequest::default()).await?;
@@ -200,6 +205,7 @@ impl Step {
         match self.resource {
             Resource::Image => "image",
             Resource::Secret => "secret",
+            Resource::Files => "files",
             Resource::Namespace => "namespace",
             Resource::Network => "network",
             Resource::Definition => "task definition",

@@ -13,7 +13,7 @@ use super::deployed::{self, CHECKSUM, OWNER, new_tag};
 use super::manifest::{Condition, DesiredService, Manifest};
 use super::ports::Ports;
 use super::scaling::CurrentScaling;
-use super::{network, secret, service, volume};
+use super::{archive, network, secret, service, volume};
 use crate::cmd::service::{Autoscale, GRACE_PERIOD_SECONDS, complete_pairs, refresh_pairs};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
@@ -140,6 +140,7 @@ impl Run<'_> {
         // Create new secrets first: registering a task definition needs permission to read its secrets, which may
         // depend on their tags.
         self.put_secrets(Kind::New).await?;
+        Box::pin(archive::put(session, manifest)).await?;
         for definition in &manifest.definitions {
             let family = definition.family();
             if self.plan.changes(Resource::Definition, family) {
@@ -153,6 +154,8 @@ impl Run<'_> {
                 self.plan.definitions.insert(family.to_owned(), response.task_definition.unwrap_or_default());
             }
         }
+        // An old archive may have expired just before a task definition named it again.
+        Box::pin(archive::put(session, manifest)).await?;
         Box::pin(volume::adopt(self.context, session, manifest, &self.plan, &self.volumes.volume_host))
             .await?;
         self.put_secrets(Kind::Changed).await?;

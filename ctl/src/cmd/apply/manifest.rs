@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::storage::Unkept;
+use super::tarball::Tree;
 use crate::failure::Failure;
 use crate::image::Build;
 use crate::input::message_of;
@@ -29,6 +30,10 @@ pub(super) struct Manifest {
     /// The paths that each built image declares with `VOLUME`, by the image's URI.
     pub(super) built_volumes: BTreeMap<String, Vec<String>>,
     pub(super) unkept: Vec<Unkept>,
+    /// The local content of the task definitions' volumes, by volume name.
+    pub(super) trees: BTreeMap<String, Tree>,
+    /// That content once it is packed, by the name of its secret.
+    pub(super) archives: BTreeMap<String, Vec<u8>>,
     /// The Compose project name, or `None` for a manifest of AWS requests.
     pub(super) project: Option<String>,
     /// Services of inactive profiles, which are neither deployed nor pruned.

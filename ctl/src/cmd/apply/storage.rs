@@ -82,6 +82,15 @@ impl Storage {
             .unwrap_or_default()
     }
 
+    /// Returns the archive that a deployed task definition has for a volume.
+    pub(super) fn archive(&self, volume: &str) -> Option<&ecs::DockerArchive> {
+        let containers = self.definitions.values().flat_map(|it| &it.container_definitions);
+        containers
+            .filter_map(|it| it.docker_options.as_ref())
+            .flat_map(|it| &it.archives)
+            .find(|it| it.volume() == volume)
+    }
+
     /// Fails if `wanted` gives a service new storage in place of a persistent volume. Returns a note for each volume
     /// that it merely stops using.
     pub(super) fn check(&self, service: &str, wanted: &[Mounted<'_>]) -> Result<Vec<String>, Failure> {

@@ -12,7 +12,7 @@ use crate::state::State;
 
 /// Lists each task definition with the schedule or rule that runs it. Disabled ones count, because they can be enabled
 /// again. So do pending deliveries, which keep the target that they were created with.
-pub(super) fn definitions(region: &State) -> Vec<(&TaskDefinitionKey, ImageUser)> {
+pub(crate) fn definitions(region: &State) -> Vec<(&TaskDefinitionKey, ImageUser)> {
     let mut found = Vec::new();
     let mut add = |target: &Target, input: &str, user: &ImageUser| {
         found.extend(definition(target, input, region).map(|key| (key, user.clone())));

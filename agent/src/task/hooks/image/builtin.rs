@@ -70,7 +70,7 @@ impl Images {
         Ok(image)
     }
 
-    fn registry(&self) -> Result<&Registry, Error> {
+    pub(crate) fn registry(&self) -> Result<&Registry, Error> {
         self.registry.get().ok_or_else(|| Error::Rejected("the built-in registry is unavailable".to_owned()))
     }
 

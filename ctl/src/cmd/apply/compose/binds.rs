@@ -1,9 +1,9 @@
-//! Decides which host path and which persistent volume each bind mount of a project means.
+//! Decides which files, persistent volume or host path each bind mount of a project means.
 //!
 //! A cluster outlives any checkout. So a path that depends on the caller's folder identifies its volume by its relative
 //! form, and the volume keeps the host path and the name that it got first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use berth_proto::ecs::v1 as ecs;
@@ -11,10 +11,15 @@ use serde_json::Value;
 
 use super::super::manifest::checksum;
 use super::super::storage::{Mounted, PERSISTENT_LABEL_PREFIX};
-use super::deploy::is_global;
 use super::load::Project;
 use super::volumes::{docker_name, plain};
 use super::{Scope, entries, items, service_name, text};
+
+mod content;
+mod kind;
+
+use content::Content;
+use kind::Kind;
 
 /// System paths that exist on every host and hold no application data, so mounting them does not bind a task to a host.
 const SYSTEM_PATHS: [&str; 13] = [
@@ -38,6 +43,12 @@ pub(super) struct Binds(BTreeMap<PathBuf, Bind>);
 
 #[derive(Default)]
 struct Bind {
+    kind: Kind,
+    /// The path as every checkout writes it.
+    shown: String,
+    content: Option<Content>,
+    /// Whether writable mounts are taken for project files. They become read-only, so that no write can be lost.
+    is_write_protected: bool,
     /// The name of the persistent volume, if a service writes to the path.
     name: Option<String>,
     /// The path on the hosts, if an earlier apply has fixed it.
@@ -51,16 +62,17 @@ struct Bind {
 impl Binds {
     pub(super) fn of(scope: &mut Scope<'_>) -> Self {
         let mut binds: BTreeMap<PathBuf, Bind> = BTreeMap::new();
-        for (key, given, path) in mounts(scope.services()).filter(|(.., path)| !is_system(path)) {
-            let bind = binds.entry(path.clone()).or_default();
-            if bind.name.is_none() && given["read_only"] != true && !is_global(&scope.services()[key]) {
-                *bind = persistent(scope, &path);
+        // A folder comes before the paths in it.
+        for path in mounts(scope.services()).map(|(.., path)| path).collect::<BTreeSet<_>>() {
+            if let Some(bind) = kind::decide(scope, &path, &binds) {
+                binds.insert(path, bind);
             }
         }
         let fixed: Vec<_> =
             binds.iter().filter_map(|(path, it)| Some((path.clone(), it.host_path.clone()?))).collect();
         for (path, bind) in &mut binds {
-            if bind.host_path.is_none() && relative(scope.project, path).is_some() {
+            if bind.kind != Kind::Files && bind.host_path.is_none() && relative(scope.project, path).is_some()
+            {
                 bind.host_path = fixed.iter().find_map(|(other, there)| beside(path, other, there));
             }
             if let Some(there) = bind.host_path.as_ref().filter(|there| *there != path) {
@@ -82,17 +94,26 @@ impl Binds {
                 ));
             }
         }
-        Self(binds)
+        let mut binds = Self(binds);
+        binds.find_content(scope);
+        binds
     }
 
     /// Maps a bind mount to an ECS volume, and the name of its persistent volume if it is one.
     pub(super) fn volume(&self, source: &str) -> (ecs::Volume, Option<String>) {
         let bind = self.0.get(Path::new(source));
+        if let Some(files) = bind.filter(|bind| bind.kind == Kind::Files) {
+            return (ecs::Volume { name: Some(files_name(&files.shown)), ..Default::default() }, None);
+        }
         let path = bind.and_then(|bind| bind.host_path.as_deref()).unwrap_or_else(|| Path::new(source));
         let persistent = bind.and_then(|bind| bind.name.clone());
         let name = persistent.as_deref().map_or_else(|| name_of(path), docker_name);
         let host = Some(ecs::HostVolumeProperties { source_path: Some(path.to_string_lossy().into_owned()) });
         (ecs::Volume { name: Some(name), host, ..Default::default() }, persistent)
+    }
+
+    pub(super) fn is_write_protected(&self, source: &str) -> bool {
+        self.0.get(Path::new(source)).is_some_and(|bind| bind.is_write_protected)
     }
 
     /// Ties a container that mounts `source` at `target` to the persistent volumes above and below that path, so that
@@ -107,7 +128,7 @@ impl Binds {
         let Some(own) = self.0.get(path) else { return volumes };
         for (other, _) in self.0.iter().filter(|(other, bind)| *other != path && !bind.is_apart_from(own)) {
             let below = other.strip_prefix(path).ok().filter(|_| own.name.is_none());
-            if below.is_none() && !path.starts_with(other) {
+            if below.is_none() && (own.kind == Kind::Files || !path.starts_with(other)) {
                 continue;
             }
             let (volume, Some(name)) = self.volume(&other.to_string_lossy()) else { continue };
@@ -172,6 +193,7 @@ fn persistent(scope: &Scope<'_>, path: &Path) -> Bind {
             .get(name)
             .map(|it| it.container_instance_arn.clone())
             .filter(|arn| !arn.is_empty()),
+        ..Bind::default()
     }
 }
 
@@ -233,6 +255,11 @@ fn beside(path: &Path, other: &Path, there: &Path) -> Option<PathBuf> {
     }
     let rest = other.strip_prefix(path).ok().filter(|rest| there.ends_with(rest))?;
     there.ancestors().nth(rest.components().count()).map(Path::to_owned)
+}
+
+/// Returns the name that a task definition gives the volume of a project's file or folder.
+fn files_name(shown: &str) -> String {
+    name_of(Path::new(shown)).replacen("bind", "files", 1)
 }
 
 fn name_of(path: &Path) -> String {

@@ -50,7 +50,8 @@ pub(super) fn service(
 
 /// Checks the settings of a top-level volume or a mount.
 pub(super) fn check_volume(scope: &mut Scope<'_>, path: &str, given: &Value) {
-    check(scope, path, &given[KEY], &["backup"], &["every"]);
+    let keys: &[&str] = if given["type"] == "bind" { &["backup", "kind"] } else { &["backup"] };
+    check(scope, path, &given[KEY], keys, &["every"]);
 }
 
 /// Labels a container with the backup interval of a volume that it mounts. A setting on any mount of the volume applies

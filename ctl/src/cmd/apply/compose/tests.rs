@@ -4,6 +4,7 @@ use super::super::manifest::{Condition, Transport};
 use super::*;
 use crate::image::{Architecture, Dockerfile};
 
+mod files;
 mod storage;
 
 fn read_for(yaml: &str, target: &Target) -> Result<Manifest, Vec<String>> {

@@ -79,7 +79,7 @@ pub(super) fn mount(
         container.mount_points.push(ecs::MountPoint {
             source_volume: volume.name.clone(),
             container_path: Some(path),
-            read_only: Some(mount.is_read_only),
+            read_only: Some(mount.is_read_only || binds.is_write_protected(&source)),
         });
         volumes.insert(volume.name.clone(), volume);
     }
@@ -87,6 +87,9 @@ pub(super) fn mount(
         for volume in binds.attach_nested(source, path, container) {
             volumes.entry(volume.name.clone()).or_insert(volume);
         }
+    }
+    for archive in volumes.values().filter_map(|volume| binds.archive(volume.name())) {
+        container.docker_options.get_or_insert_default().archives.push(archive);
     }
     volumes.into_values().collect()
 }

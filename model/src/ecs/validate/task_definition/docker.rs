@@ -7,6 +7,8 @@ use berth_proto::ecs::v1 as pb;
 
 use super::container::is_valid_file_path;
 use super::invalid_setting;
+use crate::archive;
+use crate::archive::limits::{ARCHIVE_BYTES, ARCHIVES_PER_DEFINITION};
 use crate::core::error::ApiError;
 
 /// The maximum number of secrets that one container's files may refer to. At 64 KiB each, they fit into one gRPC
@@ -30,6 +32,33 @@ pub(super) fn check(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
         return Err(ApiError::client(
             "Only one container can have dockerOptions.names when networkMode=awsvpc.",
         ));
+    }
+    check_archives(definition)
+        .map_err(|problem| ApiError::client(format!("dockerOptions.archives: {problem}.")))
+}
+
+fn check_archives(definition: &pb::TaskDefinition) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    for archive in archive::named_by(definition) {
+        let name = archive.volume();
+        let is_suitable = |it: &pb::Volume| {
+            *it == pb::Volume { name: Some(name.to_owned()), host: it.host.clone(), ..Default::default() }
+        };
+        if !definition.volumes.iter().any(is_suitable) || !seen.insert(name) {
+            return Err(format!(
+                "'{name}' must be a host path or a volume without configuration, and have one archive"
+            ));
+        }
+        // Expiry finds the users of an archive by name, within one region.
+        if archive.secret_id().is_empty() || archive.secret_id().contains(':') {
+            return Err("'secretId' must be the name of a secret".to_owned());
+        }
+        if !u64::try_from(archive.size_bytes()).is_ok_and(|size| (1..=ARCHIVE_BYTES).contains(&size)) {
+            return Err(format!("'sizeBytes' must be between 1 and {ARCHIVE_BYTES}"));
+        }
+        if seen.len() > ARCHIVES_PER_DEFINITION {
+            return Err(format!("a task can have at most {ARCHIVES_PER_DEFINITION} files and folders"));
+        }
     }
     Ok(())
 }

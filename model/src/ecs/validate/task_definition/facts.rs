@@ -217,6 +217,7 @@ impl RequiredAttributes {
         if let Some(options) = &container.docker_options {
             self.0.insert(DOCKER_OPTIONS.to_owned());
             self.0.extend((!options.files.is_empty()).then(|| SECRET_FILES.to_owned()));
+            self.0.extend((!options.archives.is_empty()).then(|| crate::archive::CAPABILITY.to_owned()));
         }
         self.add_linux(container);
         self.add_log(container, execution_role);

@@ -1,25 +1,21 @@
 //! Maps `secrets` and `configs` to files whose content is stored in Secrets Manager, so that it reaches every host.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use berth_proto::ecs::v1 as ecs;
-use ring::pbkdf2;
 use serde_json::Value;
 
 use super::load::{self, items, text};
 use super::mapping::Mapping;
+use crate::cmd::apply::fingerprint::fingerprint;
 
 /// The maximum size of a secret in Secrets Manager. A larger file is split across several secrets.
 const SECRET_BYTES: usize = 65_536;
 /// The maximum number of secrets that a container's `dockerOptions.files` may refer to.
 const SECRETS: usize = 48;
-/// The fingerprint in a secret's name is visible to anyone who can read the task definition. A slow, salted hash makes
-/// guessing a password from it expensive.
-const HASH_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("the constant is not zero");
 
 /// Maps the service's `secrets` and `configs` to container files, and returns the names and values of the secrets to
 /// store.
@@ -105,11 +101,9 @@ fn content(mapping: &Mapping<'_>, source: &Value) -> Result<Vec<u8>, String> {
 fn parts(file: &mut ecs::DockerFile, family: &str, key: &str, mut bytes: Vec<u8>) -> Vec<(String, Vec<u8>)> {
     let key = key.replace(|char: char| !char.is_ascii_alphanumeric() && !"._-".contains(char), "-");
     let prefix = format!("compose/{family}/{key}");
-    let mut hash = [0; 8];
     // HMAC pads a short key with zeros, so the salt includes the length to distinguish "a" from "a\0".
     let salt = format!("{prefix} {}", bytes.len());
-    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, HASH_ROUNDS, salt.as_bytes(), &bytes, &mut hash);
-    let name = format!("{prefix}-{:016x}", u64::from_be_bytes(hash));
+    let name = format!("{prefix}-{}", fingerprint(&salt, &bytes));
     if bytes.len() > SECRET_BYTES || str::from_utf8(&bytes).is_err() {
         bytes = BASE64_STANDARD.encode(bytes).into_bytes();
         file.base64 = Some(true);

@@ -8,7 +8,7 @@ use super::*;
 use crate::cmd::apply::storage;
 
 /// Maps a project as the user whose home is `home` would, from a checkout in it. The image `db` declares volumes.
-fn apply_from(home: &str, yaml: &str, target: &Target) -> Manifest {
+pub(super) fn apply_from(home: &str, yaml: &str, target: &Target) -> Manifest {
     let files = |_: &Path| Err(std::io::ErrorKind::NotFound.into());
     let dir = format!("{home}/shop");
     let environment = [("HOME".to_owned(), home.to_owned()), ("PWD".to_owned(), dir.clone())].into();
@@ -27,13 +27,13 @@ fn first(yaml: &str) -> Manifest {
     apply_from("/ann", yaml, &Target::new("shop"))
 }
 
-fn mounted(manifest: &Manifest, index: usize) -> Vec<storage::Mounted<'_>> {
+pub(super) fn mounted(manifest: &Manifest, index: usize) -> Vec<storage::Mounted<'_>> {
     let definition = &manifest.definitions[index];
     storage::mounts(&definition.container_definitions, &definition.volumes)
 }
 
 /// Returns the cluster in which a manifest runs.
-fn running(manifest: &Manifest) -> Target {
+pub(super) fn running(manifest: &Manifest) -> Target {
     let mut target = Target::new("shop");
     for (index, one) in manifest.definitions.iter().enumerate() {
         for (name, source) in mounted(manifest, index).iter().filter_map(|it| Some((it.name?, it.source))) {
@@ -48,7 +48,7 @@ fn running(manifest: &Manifest) -> Target {
     target
 }
 
-fn with_volumes(volumes: &str) -> String {
+pub(super) fn with_volumes(volumes: &str) -> String {
     format!("services: {{db: {{image: a, volumes: [{volumes}]}}}}")
 }
 

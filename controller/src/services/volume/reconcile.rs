@@ -1,0 +1,22 @@
+//! The reconciler that frees unused archives.
+
+use std::time::Duration;
+
+use berth_model::archive;
+use berth_model::core::time::Timestamp;
+use berth_model::plan::Plan;
+use berth_model::state::State;
+use berth_process::shutdown::Shutdown;
+
+use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
+
+/// The interval between checks. Archives are retained for days, so it need not be short.
+const EXPIRY_RESYNC: Duration = Duration::from_secs(600);
+
+pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    Box::new(row("archive-expiry", EXPIRY_RESYNC, whole_region, context, plan_expiry).start(shutdown))
+}
+
+fn plan_expiry(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {
+    context.expire(|now| archive::plan::plan(view, now))
+}

@@ -1,0 +1,193 @@
+//! Decides whether a bind mount is project files, data or a host path, and tells the user.
+//!
+//! A wrong guess must lose no data. So whatever may be written is data, except well-known configuration, and that is
+//! mounted read-only.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::super::deploy::is_global;
+use super::super::{Scope, text};
+use super::{Bind, files_name, is_system, mounts, persistent, relative};
+
+/// The extensions and names of files that people write and programs only read.
+const CONFIGURATION_FILES: &str = "Caddyfile cfg cnf conf crt css hcl html ini js key lua pem properties py rb sh sql \
+    template toml vcl xml yaml yml";
+/// The folders from which common images read configuration, scripts or static pages.
+const CONFIGURATION_FOLDERS: &str = "/docker-entrypoint-initdb.d /docker-entrypoint.d /etc/alertmanager /etc/caddy \
+    /etc/grafana/provisioning /etc/grafana/provisioning/dashboards /etc/grafana/provisioning/datasources \
+    /etc/mysql/conf.d /etc/nginx /etc/nginx/conf.d /etc/nginx/templates /etc/prometheus /usr/local/apache2/htdocs \
+    /usr/local/etc/haproxy /usr/share/caddy /usr/share/logstash/pipeline /usr/share/nginx/html";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    /// Content of the deployment.
+    Files,
+    /// A path on the host that local content seeds once.
+    Data,
+    /// A path on the host to which nothing is copied.
+    #[default]
+    Host,
+}
+
+/// What the project and the cluster say about a path.
+struct Facts<'a> {
+    path: &'a Path,
+    /// The entries of `volumes` that mount it.
+    uses: Vec<&'a Value>,
+    is_written: bool,
+    /// The nearest volume that contains it.
+    outer: Option<(&'a Path, &'a Bind)>,
+    /// What it is if it is a volume.
+    volume: Bind,
+    has_volume: bool,
+}
+
+/// Classifies a path, given the paths that sort before it. Returns `None` for a system path.
+pub(super) fn decide(scope: &mut Scope<'_>, path: &Path, earlier: &BTreeMap<PathBuf, Bind>) -> Option<Bind> {
+    let services = scope.services();
+    let all: Vec<_> = mounts(services).filter(|(.., source)| source == path).collect();
+    let uses: Vec<&Value> = all.iter().map(|(_, given, _)| *given).collect();
+    let shown = shown(scope, path);
+    let chosen = chosen(scope, &shown, &uses);
+    if is_system(path) && chosen.unwrap_or_default() == Kind::Host {
+        scope.note(format!("{shown}: host path"));
+        return None;
+    }
+    let volume = persistent(scope, path);
+    let facts = Facts {
+        path,
+        is_written: uses.iter().any(|given| given["read_only"] != true),
+        uses,
+        outer: path.ancestors().find_map(|it| {
+            Some((it, earlier.get(it).filter(|bind| bind.name.is_some() || bind.kind == Kind::Data)?))
+        }),
+        has_volume: volume.name.as_ref().is_some_and(|name| scope.target.storage.volumes.contains_key(name)),
+        volume,
+    };
+    let (kind, why) =
+        chosen.map_or_else(|| guess(scope, &facts, &shown), |kind| (kind, describe(kind).to_owned()));
+    scope.note(format!("{shown}: {why}"));
+    let is_volume = all.iter().any(|(key, given, _)| {
+        !is_global(&services[*key]) && (kind == Kind::Data || given["read_only"] != true)
+    });
+    let bind = match kind {
+        Kind::Files => Bind { is_write_protected: chosen.is_none(), ..Bind::default() },
+        _ if is_volume => facts.volume,
+        _ if facts.outer.is_some() => Bind::default(),
+        Kind::Data | Kind::Host => Bind { host_path: facts.volume.host_path, ..Bind::default() },
+    };
+    Some(Bind { kind, shown, ..bind })
+}
+
+fn guess(scope: &Scope<'_>, facts: &Facts<'_>, shown: &str) -> (Kind, String) {
+    let (path, storage) = (facts.path, &scope.target.storage);
+    let with = |kind, more: &str| (kind, format!("{}{more}", describe(kind)));
+    if !shown.starts_with('.') || (path.exists() && !path.is_file() && !path.is_dir()) {
+        return with(Kind::Host, "");
+    }
+    let was_files = storage.archive(&files_name(shown)).is_some();
+    let mut deciding = facts.uses.iter().filter(|given| !facts.is_written || given["read_only"] != true);
+    let is_configuration =
+        (was_files || has_content(path)) && deciding.all(|given| is_configuration(path, given));
+    // A service that mounts the whole project does not turn the configuration of the others into data.
+    let outer = facts.outer.filter(|(outer, _)| !(is_configuration && scope.project.dir.starts_with(outer)));
+    if let Some((_, outer)) = outer {
+        return (
+            if facts.is_written { Kind::Data } else { Kind::Host },
+            format!("data, as part of {}", outer.shown),
+        );
+    }
+    // If this checkout lacks deployed files, packing them fails, which is better than an empty folder.
+    if facts.is_written && !is_configuration && (!was_files || path.exists()) {
+        return with(
+            Kind::Data,
+            if has_content(path) { ". To deploy local changes, mount it with `:ro`" } else { "" },
+        );
+    }
+    let (name, was_on_host) =
+        (facts.volume.name.as_deref().unwrap_or_default(), facts.volume.host_path.is_some());
+    if !was_files
+        && !storage.replaced.contains(name)
+        && (facts.has_volume || (facts.is_written && was_on_host))
+    {
+        let advice = format!("`--replace-volume {name}` deploys the local files instead");
+        return (Kind::Data, format!("data, because an earlier apply made it a volume. {advice}"));
+    }
+    if !was_files && !has_content(path) && (was_on_host || !path.exists()) {
+        return with(
+            Kind::Host,
+            ", because it is missing or empty here. If the host lacks it too, it is an empty folder",
+        );
+    }
+    with(
+        Kind::Files,
+        if facts.is_written {
+            " and mounted read-only. If the service writes there, set `x-berth: {kind: data}`"
+        } else {
+            ""
+        },
+    )
+}
+
+fn describe(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Files => "project files, sent with the deployment",
+        Kind::Data => "data, kept in a volume that local content seeds only once",
+        Kind::Host => "host path",
+    }
+}
+
+/// Returns the kind that `x-berth` sets on any mount of a path.
+fn chosen(scope: &mut Scope<'_>, shown: &str, uses: &[&Value]) -> Option<Kind> {
+    let mut kinds = BTreeSet::new();
+    for given in uses.iter().map(|given| &given["x-berth"]["kind"]).filter(|kind| !kind.is_null()) {
+        match given.as_str() {
+            Some("files") => _ = kinds.insert(Kind::Files),
+            Some("data") => _ = kinds.insert(Kind::Data),
+            Some("host") => _ = kinds.insert(Kind::Host),
+            _ => scope.error(format!("`x-berth.kind` of {shown} must be files, data or host")),
+        }
+    }
+    if kinds.len() > 1 {
+        scope.error(format!("the mounts of {shown} differ in `x-berth.kind`"));
+    }
+    kinds.pop_first()
+}
+
+fn shown(scope: &Scope<'_>, path: &Path) -> String {
+    let path = match relative(scope.project, path) {
+        Some(outside) if outside.starts_with("..") || outside.starts_with("~") => outside,
+        Some(inside) => Path::new(".").join(inside),
+        None => path.to_owned(),
+    };
+    path.to_string_lossy().replace(char::is_control, "?")
+}
+
+fn is_configuration(path: &Path, given: &Value) -> bool {
+    let target = PathBuf::from(text(&given["target"]));
+    let is_known_folder =
+        |folder: &Path| CONFIGURATION_FOLDERS.split_whitespace().any(|it| folder == Path::new(it));
+    if !path.is_file() {
+        return is_known_folder(&target);
+    }
+    let ending = target.extension().or_else(|| target.file_name()).unwrap_or_default();
+    let is_program = target.extension().is_none()
+        && path.metadata().is_ok_and(|it| it.permissions().mode() & 0o102 == 0o100);
+    is_program
+        || target.parent().is_some_and(is_known_folder)
+        || CONFIGURATION_FILES.split_whitespace().any(|it| ending == it)
+}
+
+/// Returns whether a path has more than a placeholder, such as an empty file or `.gitkeep`. What cannot be read may have.
+fn has_content(path: &Path) -> bool {
+    match path.read_dir() {
+        Ok(entries) => entries
+            .flatten()
+            .any(|it| ![".gitkeep", ".gitignore", ".keep"].iter().any(|name| it.file_name() == *name)),
+        Err(_) => path.metadata().is_ok_and(|it| it.is_dir() || it.len() > 0),
+    }
+}

@@ -1,0 +1,15 @@
+//! Names a secret by its content.
+
+use std::num::NonZeroU32;
+
+use ring::pbkdf2;
+
+/// The fingerprint in a secret's name is visible to anyone who can read the task definition. A slow, salted hash makes
+/// guessing a password from it expensive.
+const HASH_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("the constant is not zero");
+
+pub(super) fn fingerprint(salt: &str, content: &[u8]) -> String {
+    let mut hash = [0; 8];
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, HASH_ROUNDS, salt.as_bytes(), content, &mut hash);
+    hex::encode(hash)
+}
