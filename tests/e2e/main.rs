@@ -16,6 +16,7 @@ mod clocks;
 mod cloudformation;
 mod command_line;
 mod compose;
+mod compose_commands;
 mod compose_settings;
 mod console;
 mod controllers;

@@ -152,6 +152,12 @@ pub fn require_grpc_clients() -> Option<(PathBuf, PathBuf)> {
     require("Go, jq, grpcurl and grpcio", || clients.is_some()).then_some(clients)?
 }
 
+/// Returns the path of Docker Compose, and installs it if it is missing.
+pub fn require_docker_compose() -> Option<PathBuf> {
+    let compose = script("conda-program.sh", &["docker-compose", "docker-compose"]);
+    require("Docker Compose (`make setup`)", || compose.is_some()).then_some(compose)?
+}
+
 /// Returns the path of OpenTofu, and installs it if it is missing.
 pub fn require_tofu() -> Option<PathBuf> {
     let tofu = script("conda-program.sh", &["opentofu=1.11.5", "tofu"]);

@@ -13,6 +13,8 @@ pub(super) fn applies(scope: &Scope<'_>) -> bool {
     let is_unused = |key: &str| {
         let network = &scope.project.model["networks"][key];
         text(&network["name"]) == format!("{}_{key}", scope.project.name)
+            // The networks of inactive services are unknown here, and most are on the default one.
+            && (key != "default" || scope.project.disabled.is_empty())
             && network["internal"] != true
             && entries(scope.services())
                 .all(|(name, other)| name == scope.key || other["networks"].get(key).is_none())
@@ -23,7 +25,6 @@ pub(super) fn applies(scope: &Scope<'_>) -> bool {
             .all(|port| port["mode"] == "host" && ["", "0.0.0.0"].contains(&text(&port["host_ip"]).as_str()))
         && scope.value["network_mode"].is_null()
         && ["domain", "domains", "idle"].iter().all(|key| scope.value["x-berth"][key].is_null())
-        && scope.project.disabled.is_empty()
         && entries(&scope.value["networks"]).all(|(key, _)| is_unused(key))
 }
 

@@ -1,0 +1,57 @@
+//! Tests of `berth compose`. Each runs a shell script from the folder of the same name, as a user would type it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use berth_tests::harness::fleet::{Fleet, Member};
+use berth_tests::harness::requirement::require_docker_compose;
+use berth_tests::harness::site::{CLIENT, Site, System, require_system};
+use berth_tests::harness::software::{NGINX, POSTGRES, SHOP, require_software};
+use berth_tests::harness::{require_hosts, require_shell_image};
+use tokio::process::Command;
+
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/compose_commands");
+const LIMIT: Duration = Duration::from_secs(600);
+
+async fn run_script(fleet: &Fleet, name: &str, arguments: &[&str]) {
+    let berth = fleet.berth_command(&[]).unwrap();
+    let variables = berth.as_std().get_envs().filter_map(|(name, value)| Some((name, value?)));
+    let mut script = Command::new("bash");
+    script.arg(Path::new(SCRIPTS).join(name)).args(arguments).kill_on_drop(true);
+    script.envs(variables).env("BIN", Path::new(berth.as_std().get_program()).parent().unwrap());
+    let ended = script.output().await.unwrap();
+    assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_are_selected_stopped_started_and_removed() {
+    let fleet = Fleet::builder().controllers(1).agents(1).simulated().limit(LIMIT).start().await;
+    run_script(&fleet, "lifecycle.sh", &[]).await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_run_with_the_settings_of_their_service() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+    run_script(&fleet, "containers.sh", &[&fleet.address(Member::Agent(0))]).await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_script_has_the_same_results_under_docker_compose_and_on_three_machines() {
+    let Some((disk, compose)) = require_system(System::Debian12).zip(require_docker_compose()) else {
+        return;
+    };
+    let images = [NGINX, POSTGRES, SHOP];
+    if !require_software(&images) {
+        return;
+    }
+    let site = Site::boot(&disk, 4).await.unwrap();
+    site.load_images(&images).unwrap();
+    std::fs::copy(compose, site.shared().join("docker-compose")).unwrap();
+    site.install("m1 m2 m3").unwrap();
+    site.run(CLIENT, "bash /mnt/tests/e2e/compose_commands/compare.sh").unwrap();
+}

@@ -1,0 +1,2 @@
+create table notes (note text primary key);
+insert into notes values ('init');
