@@ -112,8 +112,7 @@ pub struct Parts {
     pub traffic_domain: String,
     /// The pool of virtual IPs for new load balancers.
     pub pool: berth_model::elbv2::address::Pool,
-    /// Whether an ACME server is configured for issuing certificates.
-    pub issues_certificates: bool,
+    pub acme: AcmeConfig,
     /// The advertised address of the endpoint for AWS clients and browsers.
     pub aws_address: String,
     /// Whether clients must use TLS at `aws_address`.
@@ -126,6 +125,17 @@ pub struct Parts {
     pub registry: Option<dependencies::Registry>,
     /// The shutdown scope of background work that outlives a call.
     pub shutdown: Shutdown,
+}
+
+/// What this controller's own configuration says about certificates and DNS.
+#[derive(Clone, Debug, Default)]
+pub struct AcmeConfig {
+    /// The ACME directory to use until settings are stored.
+    pub directory: Option<String>,
+    /// The only folder from which DNS programs are run.
+    pub dns_dir: std::path::PathBuf,
+    /// The file that lists the host's DNS servers. Without it, only a configured resolver is asked.
+    pub resolv_conf: Option<std::path::PathBuf>,
 }
 
 /// The controller's API: its handlers and the state of its middleware.

@@ -133,12 +133,15 @@ pub struct Args {
     /// all controllers [default: none; load balancers share the hosts' addresses]
     #[arg(long, env = "BERTH_TRAFFIC_ADDRESSES", value_delimiter = ',', value_name = "ADDRESS[/PREFIX]")]
     traffic_addresses: Vec<String>,
-    /// ACME directory URL for `aws acm request-certificate`. Setting it accepts the server's terms of service.
+    /// ACME directory URL, until `berth acme` changes it. Setting it accepts the server's terms of service.
     #[arg(long, env = "BERTH_ACME_DIRECTORY", value_name = "URL")]
     acme_directory: Option<String>,
     /// JSON file with "keyId" and "hmacKey", for an ACME server that requires external account binding.
     #[arg(long, env = "BERTH_ACME_EAB_FILE", value_name = "FILE")]
     acme_eab_file: Option<PathBuf>,
+    /// Folder of the programs that `berth acme set --dns-program` may name [default: /etc/berth/acme-dns].
+    #[arg(long, value_name = "DIR")]
+    acme_dns_dir: Option<PathBuf>,
     /// HOST[:PORT] at which clients reach the built-in registry, such as a load balancer [default: the AWS address].
     #[arg(long, env = "BERTH_REGISTRY_HOST", value_name = "HOST")]
     registry_host: Option<String>,
@@ -268,6 +271,8 @@ pub struct Config {
     pub acme_directory: Option<String>,
     /// A file with the credentials for ACME external account binding.
     pub acme_eab_file: Option<PathBuf>,
+    /// The folder of the programs that write DNS-01 records.
+    pub acme_dns_dir: PathBuf,
     /// The host in the `repositoryUri` of the built-in registry.
     pub registry_host: Option<String>,
     /// The URL of an external registry for which the ECR API returns credentials.
@@ -362,6 +367,7 @@ impl Default for Config {
             traffic_addresses: Vec::new(),
             acme_directory: None,
             acme_eab_file: None,
+acme_dns_dir: "/etc/berth/acme-dns".into(),
             registry_host: None,
             registry: None,
             registry_secret: None,
@@ -459,6 +465,7 @@ impl Args {
             },
             acme_directory: self.acme_directory.or(file.acme_directory),
             acme_eab_file: self.acme_eab_file.or(file.acme_eab_file),
+acme_dns_dir: self.acme_dns_dir.unwrap_or(file.acme_dns_dir),
             registry_host: self.registry_host.or(file.registry_host),
             registry: self.registry.or(file.registry),
             registry_secret: self.registry_secret.or(file.registry_secret),

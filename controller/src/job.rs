@@ -51,8 +51,8 @@ pub(crate) struct Job {
 /// to inject faults.
 pub type BeforeRound = Arc<dyn Fn(&'static str, String) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// The ACME server that issues certificates.
-#[derive(Clone, Default)]
+/// The ACME server of the controller's flags.
+#[derive(Clone)]
 pub(crate) struct Acme {
     /// The URL of the ACME directory.
     pub(crate) directory: String,

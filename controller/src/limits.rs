@@ -232,6 +232,18 @@ pub const ACME_CONCURRENCY: usize = 16;
 /// The overall timeout of one ACME order. An order that times out is retried.
 pub const ACME_ORDER_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// How long a program may take to add or remove a DNS-01 record. It is then killed.
+pub const ACME_DNS_PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How long an order waits for name servers to return its DNS-01 records. It then goes on.
+pub const ACME_DNS_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The number of domains whose DNS records one request looks up at a time.
+pub const DNS_CHECK_CONCURRENCY: usize = 32;
+
+/// How long a request looks up the DNS records of domains. The rest are shown as unchecked.
+pub const DNS_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The longest `Retry-After` delay that is honoured. A longer delay is reduced to this.
 pub const MAX_RETRY_AFTER: Duration = Duration::from_secs(7 * 24 * 3_600);
 

@@ -96,6 +96,11 @@ impl Client {
         Ok(Self { tls, proxied, direct, transport, clock, deferred: Arc::default() })
     }
 
+    /// Returns a client like this one that trusts the system's CAs and those in `pem`.
+    pub(crate) fn trusting(&self, pem: &str) -> io::Result<Self> {
+        Self::new(WebConnector::new(Some(pem))?, self.clock.clone(), self.transport.clone())
+    }
+
     /// Returns a builder with this client's trusted CAs and proxy settings, for downloads that follow redirects and
     /// stream their bodies.
     pub(crate) fn builder(&self) -> reqwest::ClientBuilder {

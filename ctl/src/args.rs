@@ -184,6 +184,12 @@ pub(crate) enum Command {
     /// Inspect CloudFormation stacks
     #[command(subcommand, alias = "stacks")]
     Stack(cmd::stack::Stack),
+    /// Serve services over HTTPS at your own names
+    #[command(subcommand, alias = "domains")]
+    Domain(cmd::domain::Domain),
+    /// Get trusted certificates from Let's Encrypt or another ACME server
+    #[command(subcommand)]
+    Acme(cmd::acme::Acme),
     /// Manage load balancers
     #[command(subcommand, visible_alias = "lb", alias = "load-balancers")]
     LoadBalancer(cmd::load_balancer::LoadBalancer),

@@ -4,6 +4,7 @@ use crate::args::Command;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 
+pub(crate) mod acme;
 pub(crate) mod alarm;
 pub(crate) mod apply;
 pub(crate) mod attribute;
@@ -18,6 +19,7 @@ pub(crate) mod controller;
 pub(crate) mod cp;
 pub(crate) mod dev;
 pub(crate) mod doctor;
+pub(crate) mod domain;
 pub(crate) mod driver;
 pub(crate) mod env;
 pub(crate) mod events;
@@ -110,6 +112,8 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Token(token) => token.run(context),
         Command::Parameter(parameter) => Box::pin(parameter.run(context)).await,
         Command::Secret(secret) => Box::pin(secret.run(context)).await,
+        Command::Domain(domain) => Box::pin(domain.run(context)).await,
+        Command::Acme(acme) => Box::pin(acme.run(context)).await,
         Command::LoadBalancer(balancer) => Box::pin(balancer.run(context)).await,
         Command::Name(name) => Box::pin(name.run(context)).await,
         Command::Metric(metric) => Box::pin(metric.run(context)).await,

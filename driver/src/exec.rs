@@ -3,7 +3,7 @@
 mod reply;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -37,6 +37,21 @@ pub(crate) struct Exec {
     context: Context,
 }
 
+/// Runs another program of the operator as a driver is run: with a timeout, and with its standard error in a failure.
+pub async fn run(program: &Path, arguments: &[&str], timeout: Duration) -> Result<(), Error> {
+    child::run_checked(command(program).args(arguments), &[], timeout).await.map(drop)
+}
+
+/// Removes the controller's `BERTH_*` variables: they include secrets, and would configure any `berth` command that the
+/// program runs.
+fn command(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"BERTH_")) {
+        command.env_remove(name);
+    }
+    command
+}
+
 // === impl Exec ===
 
 impl Exec {
@@ -50,14 +65,7 @@ impl Exec {
 
     async fn call<T: DeserializeOwned>(&self, verb: &str, request: Value) -> Result<T, Error> {
         let Settings { program, arguments, environment } = &self.settings;
-        let mut command = Command::new(program);
-        // Remove the controller's `BERTH_*` variables: they include secrets, and would configure any `berth` command
-        // that the driver runs.
-        for (name, _) in
-            std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"BERTH_"))
-        {
-            command.env_remove(name);
-        }
+        let mut command = command(program);
         command.args(arguments).arg(verb).current_dir(&self.context.base);
         command.env("BERTH_DRIVER", &self.context.name).envs(environment);
         // No timeout here, because `Driver` applies the timeout for each verb.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use berth_proto::acm::v1 as pb;
 use serde::{Deserialize, Serialize};
 
+use self::settings::{Settings, is_in_zone, is_localhost};
 use crate::core::arn::Scope;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::Generation;
@@ -15,6 +16,7 @@ use crate::core::wire::Wire;
 
 pub(crate) mod apply;
 pub mod limits;
+pub mod settings;
 pub mod validate;
 mod view;
 
@@ -75,6 +77,15 @@ pub struct Request {
     /// affect the generated key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_algorithm: Option<String>,
+    /// True if the names must be validated with DNS-01.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_dns01: bool,
+    /// True if it was requested for a service's domain. It then follows the ACME settings, and never times out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_domain: bool,
+    /// The ACME directory that last issued the certificate of a domain.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub directory: String,
 }
 
 /// The CA that issues requested certificates while no ACME server is configured.
@@ -108,6 +119,8 @@ pub enum Command {
     Delete(String),
     /// Stores the private CA, unless one already exists.
     CreateCa(PrivateCa),
+    /// Replaces the ACME settings with their next generation.
+    PutSettings(Box<Settings>),
 }
 
 /// The ARN of the certificate with this id.
@@ -130,6 +143,15 @@ pub fn seal_context(id: &str) -> String {
 // === impl Command ===
 
 impl Command {
+    /// Returns whether the command requires [`settings::LEVEL`].
+    pub(crate) fn needs_settings_level(&self) -> bool {
+        match self {
+            Self::Put(certificate) => certificate.request.as_ref().is_some_and(|it| it.is_dns01 || it.is_for_domain),
+            Self::Delete(_) | Self::CreateCa(_) => false,
+            Self::PutSettings(_) => true,
+        }
+    }
+
     /// Returns whether the command requires the feature level that introduced the private CA.
     pub(crate) fn needs_private_ca_level(&self) -> bool {
         match self {
@@ -137,9 +159,25 @@ impl Command {
                 .request
                 .as_ref()
                 .is_some_and(|it| it.has_token_records || it.key_algorithm.is_some()),
-            Self::Delete(_) => false,
+            Self::Delete(_) | Self::PutSettings(_) => false,
             Self::CreateCa(_) => true,
         }
+    }
+}
+
+// === impl Request ===
+
+impl Request {
+    /// Returns whether the next order uses DNS-01. `zone` is the zone that Berth can write, or empty.
+    pub fn uses_dns(&self, zone: &str) -> bool {
+        self.is_dns01 || (self.is_for_domain && self.names.iter().all(|name| is_in_zone(name, zone)))
+    }
+
+    /// Returns the names whose validation record must exist in DNS. Within `zone`, a domain needs none. Nor does a name
+    /// whose record goes into a hosted zone, which the ACME server cannot see.
+    pub fn delegated_names<'a>(&'a self, zone: &'a str) -> impl Iterator<Item = &'a str> {
+        let is_direct = move |name: &str| (self.is_for_domain || self.has_token_records) && is_in_zone(name, zone);
+        self.names.iter().map(String::as_str).filter(move |name| self.is_dns01 && !zone.is_empty() && !is_direct(name))
     }
 }
 
@@ -156,6 +194,29 @@ impl Certificate {
         self.request.as_ref().is_some_and(|request| request.is_private)
     }
 
+    /// Returns whether the certificate was requested for a service's domain.
+    pub fn is_for_domain(&self) -> bool {
+        self.request.as_ref().is_some_and(|request| request.is_for_domain)
+    }
+
+    /// Returns whether this is a domain's certificate that `directory` should issue, and has not issued yet.
+    pub fn must_move_to(&self, directory: &str) -> bool {
+        self.request.as_ref().is_some_and(|it| {
+            it.is_for_domain && it.directory != directory && !it.names.iter().any(|name| is_localhost(name))
+        })
+    }
+
+    pub fn has_expired(&self, now: Timestamp) -> bool {
+        self.spec.not_after.as_ref().is_some_and(|end| end.seconds <= now.unix_ms() / 1_000)
+    }
+
+    /// Returns whether the certificate is for `host`, which is in lower case. A wildcard matches exactly one label.
+    pub fn covers(&self, host: &str) -> bool {
+        let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}")).unwrap_or_default();
+        let mut names = self.spec.subject_alternative_names.iter().chain(&self.spec.domain_name);
+        names.any(|name| name.eq_ignore_ascii_case(host) || name.eq_ignore_ascii_case(&wildcard))
+    }
+
     /// Returns why the last attempt to issue or renew the certificate failed, if it did.
     pub fn failure(&self) -> Option<&Failure> {
         self.request.as_ref()?.failure.as_ref()
@@ -163,7 +224,7 @@ impl Certificate {
 
     /// Returns whether a requested certificate is still not issued after the validation timeout.
     pub fn has_timed_out(&self, now: Timestamp) -> bool {
-        !self.is_issued() && now.since(self.created_at) >= VALIDATION_TIMEOUT
+        !self.is_issued() && !self.is_for_domain() && now.since(self.created_at) >= VALIDATION_TIMEOUT
     }
 
     /// Returns whether a requested certificate needs to be issued: for the first time, or for renewal once a third of

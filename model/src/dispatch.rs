@@ -218,6 +218,7 @@ impl Context<'_, Installation> {
             Command::RaiseLevel(level) => self.raise_level(*level),
             // Nothing to do here: `time::advance`, which runs after every command, resets the time.
             Command::ResetTime(_) => APPLIED,
+            Command::Acm(acm::Command::PutSettings(settings)) => acm::apply::put_settings(self, settings),
             Command::Acm(acm::Command::CreateCa(ca)) => acm::apply::create_ca(self, ca),
             Command::Together(commands) => self.apply_atomically(commands, Self::dispatch),
             _ => self.in_home(|home| home.dispatch(command)),

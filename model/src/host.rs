@@ -153,6 +153,8 @@ pub enum SealedRecord {
     Certificate(String),
     /// The key of the private CA.
     PrivateCa,
+    /// The secrets of the ACME settings.
+    AcmeSettings,
     /// The passphrase and the credentials of the backup store.
     BackupPlan,
     /// The data key of an S3 object, by bucket and key.

@@ -362,7 +362,7 @@ impl Shared {
             principal: caller.principal.arn(view.scope()),
             traceparent: telemetry::traceparent(),
             domain: self.parts.traffic_domain.clone(),
-            has_issuer: self.parts.issues_certificates,
+            has_issuer: self.parts.acme.directory.is_some(),
             // Only the home region allocates virtual IPs, because other regions cannot see which addresses are taken.
             pool: view.region().map_or_else(|| self.parts.pool.clone(), |_| Pool::default()),
             installation: Arc::clone(whole),

@@ -2,6 +2,7 @@
 //! only to proxies.
 
 use berth_model::acm::seal_context;
+use berth_model::acm::settings::delegated_name;
 use berth_model::acm::validate::{self, ImportedCertificate};
 use berth_model::core::arn::uuid;
 use berth_proto::acm::v1 as pb;
@@ -13,6 +14,7 @@ use crate::api::handlers::{Handlers, RpcResult};
 
 pub mod acme;
 pub(super) mod definition;
+pub(crate) mod dns;
 pub(crate) mod parse;
 mod permissions;
 mod private_ca;
@@ -62,10 +64,16 @@ impl Certificates for Handlers {
         request: Request<pb::DescribeCertificateRequest>,
     ) -> RpcResult<pb::DescribeCertificateResponse> {
         let (now, domain) = (self.shared().now(), &self.shared().parts.traffic_domain);
-        let response = self.read(request, |request, view| {
+        let response = self.read_as(request, |request, view, admission| {
             let mut certificate = validate::describe(request, view, now)?;
+            let (zone, id) = (admission.installation.acme(None).dns_zone, admission.installation.cluster_id());
             let records = certificate.domain_validation_options.iter_mut();
             for record in records.filter_map(|option| option.resource_record.as_mut()) {
+                if let Some(name) = record.name().strip_prefix("_acme-challenge.") {
+                    let target = delegated_name(name.trim_end_matches('.'), &zone, id);
+                    record.value = (!zone.is_empty()).then(|| format!("{target}."));
+                    continue;
+                }
                 // Point the validation record at the load balancers' domain, under which every name resolves to the
                 // hosts that run a proxy.
                 record.value.get_or_insert_with(|| format!("acm.{domain}."));

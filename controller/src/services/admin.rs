@@ -19,6 +19,7 @@ mod access;
 mod blob_sweep;
 mod copies;
 pub(super) mod definition;
+mod domains;
 mod events;
 mod exec_stream;
 mod keys;

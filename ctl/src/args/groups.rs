@@ -30,7 +30,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Debugging commands", &["ps", "top", "logs", "exec", "cp", "port-forward", "doctor"]),
     ("Monitoring commands", &["status", "events", "metric", "alarm", "notify", "rule"]),
     ("Storage commands", &["image", "volume", "parameter", "secret"]),
-    ("Networking commands", &["load-balancer", "name", "security-group"]),
+    ("Networking commands", &["domain", "acme", "load-balancer", "name", "security-group"]),
     ("Host commands", &["instance", "capacity", "host", "join-token", "join", "driver"]),
     ("Access commands", &["whoami", "key", "iam", "token", "audit"]),
     ("Administration commands", &["cluster", "controller", "backup", "rotate", "reconciler"]),

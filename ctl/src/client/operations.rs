@@ -112,6 +112,7 @@ mod acm;
 mod backup;
 mod capacity;
 mod cloudformation;
+mod domain;
 mod ecr;
 mod host;
 mod jobs;

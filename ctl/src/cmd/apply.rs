@@ -20,6 +20,7 @@ mod compose;
 mod condition;
 mod copilot;
 mod deployed;
+mod domain;
 mod execute;
 mod fingerprint;
 mod manifest;

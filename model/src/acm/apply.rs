@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::acm::settings::Settings;
 use crate::acm::{Command, PrivateCa, arn, in_use};
 use crate::apply::{APPLIED, Context, UNCHANGED, not_regional};
 use crate::command::{Rejection, Reply};
@@ -12,6 +13,15 @@ pub(crate) fn create_ca(context: &mut Context<'_, Installation>, ca: &PrivateCa)
         return UNCHANGED;
     }
     context.state.private_ca = Some(ca.clone());
+    APPLIED
+}
+
+pub(crate) fn put_settings(context: &mut Context<'_, Installation>, settings: &Settings) -> Reply {
+    let current = context.state.acme.as_ref().map_or(0, |known| known.generation);
+    if settings.generation != current + 1 {
+        return Err(Rejection::Stale { seen: settings.generation.saturating_sub(1), current });
+    }
+    context.state.acme = Some(Arc::new(settings.clone()));
     APPLIED
 }
 
@@ -27,7 +37,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             context.state.certificates.insert(certificate.id.clone(), kept);
             APPLIED
         }
-        Command::CreateCa(_) => Err(not_regional()),
+        Command::CreateCa(_) | Command::PutSettings(_) => Err(not_regional()),
         Command::Delete(id) => {
             let arn = arn(id, &context.state.scope);
             if context.state.certificate_users(&arn).next().is_some() {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use berth_proto::acm::v1 as pb;
 
 use crate::acm::limits::CERTIFICATES;
+use crate::acm::settings::challenge_name;
 use crate::acm::{self, Certificate, arn, in_use};
 use crate::command::Command;
 use crate::core::arn::fnv128;
@@ -15,6 +16,9 @@ use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted};
+
+pub(crate) mod domain;
+pub mod settings;
 
 /// The maximum number of domain names in a certificate. Source: ACM user guide, "Quotas".
 const MAX_DOMAIN_NAMES: usize = 10;
@@ -92,8 +96,9 @@ pub fn request(
     admission: &Admission,
 ) -> MaybeAccepted<String> {
     let hosted = admission.installation.route53();
-    let is_private = !admission.has_issuer;
-    let names = names(request, is_private)?;
+    let is_private = !settings::is_enabled(admission);
+    let has_dns = !is_private && settings::has_dns(admission);
+    let names = names(request, is_private || has_dns)?;
     let unsupported =
         |what: &str| Err(ApiError::new(Exception::Validation, format!("{what} is not supported.")));
     if !["", "DNS", "HTTP"].contains(&request.validation_method()) {
@@ -128,7 +133,10 @@ pub fn request(
     };
     let method = if request.validation_method() == "HTTP" { "HTTP" } else { "DNS" };
     let is_hosted = hosted.zones().any(|zone| names.iter().any(|name| zone.contains(name)));
+    // The ACME server cannot see a record in a hosted zone, so such names stay with HTTP-01 if they can.
+    let wants_dns = request.validation_method() == "DNS" && !is_hosted;
     let requested = acm::Request {
+        is_dns01: has_dns && (wants_dns || names.iter().any(|name| name.starts_with("*."))),
         names,
         method: method.to_owned(),
         token: token.to_owned(),
@@ -157,21 +165,9 @@ fn names(request: &pb::RequestCertificateRequest, allows_wildcards: bool) -> Res
         .chain(request.subject_alternative_names.iter().map(String::as_str))
     {
         if name.starts_with("*.") && !allows_wildcards {
-            return refuse(format!(
-                "{name} cannot be requested: HTTP-01 validation does not support wildcard names. Import one instead."
-            ));
+            return Err(needs_dns(name));
         }
-        let is_label = |label: &str| {
-            (1..=63).contains(&label.len())
-                && !label.starts_with('-')
-                && !label.ends_with('-')
-                && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-        };
-        let host = name.strip_prefix("*.").unwrap_or(name);
-        if name.len() > 253 || !host.contains('.') || !host.split('.').all(is_label) {
-            return refuse(format!("'{name}' is not a valid domain name, such as shop.example.com."));
-        }
-        let name = name.to_lowercase();
+        let name = domain_name(name)?;
         if !names.contains(&name) {
             names.push(name);
         }
@@ -180,6 +176,33 @@ fn names(request: &pb::RequestCertificateRequest, allows_wildcards: bool) -> Res
         return refuse(format!("A certificate can have at most {MAX_DOMAIN_NAMES} names."));
     }
     Ok(names)
+}
+
+/// Validates a domain name, which may be a wildcard, and returns it in lower case.
+pub(crate) fn domain_name(name: &str) -> Result<String, ApiError> {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && !label.starts_with('-')
+            && !label.ends_with('-')
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    let host = name.strip_prefix("*.").unwrap_or(name);
+    if name.len() > 253 || !host.contains('.') || !host.split('.').all(is_label) {
+        let text = format!("'{}' is not a valid domain name, such as shop.example.com.", name.escape_debug());
+        return Err(ApiError::new(Exception::Validation, text));
+    }
+    Ok(name.to_lowercase())
+}
+
+fn needs_dns(name: &str) -> ApiError {
+    let why = match name.starts_with("*.") {
+        true => "HTTP-01 validation does not support wildcard names",
+        false => "no DNS zone is configured",
+    };
+    let text = format!(
+        "{name} cannot be requested: {why}. Set up DNS-01 with `berth acme set --dns-zone`, or import a certificate."
+    );
+    ApiError::new(Exception::Validation, text)
 }
 
 fn check_quota(view: &State) -> Result<(), ApiError> {
@@ -211,7 +234,7 @@ pub fn describe(
     find(request.certificate_arn(), view).map(|found| render(found, view, now))
 }
 
-/// Returns the validation status and DNS record for each domain name of a requested certificate. ACME validation only
+/// Returns the validation status and DNS record for each domain name of a requested certificate. HTTP-01 only
 /// needs each name to resolve to a proxy host; the record is for clients that expect to create one.
 fn validations(certificate: &Certificate, now: Timestamp) -> Vec<pb::DomainValidation> {
     let status = match certificate.is_issued() {
@@ -230,8 +253,12 @@ fn validations(certificate: &Certificate, now: Timestamp) -> Vec<pb::DomainValid
 }
 
 /// Returns the DNS validation record for a domain name. As on AWS, a `_TOKEN` record is the same for a name and its
-/// wildcard, and for every certificate. Berth never looks the record up.
+/// wildcard, and for every certificate. Only the record of DNS-01 is looked up. The handler adds a missing value.
 fn validation_record(request: &acm::Request, name: &str) -> pb::ResourceRecord {
+    if request.is_dns01 {
+        let name = Some(format!("{}.", challenge_name(name)));
+        return pb::ResourceRecord { name, r#type: Some("CNAME".to_owned()), value: None };
+    }
     let host = name.strip_prefix("*.").unwrap_or(name);
     let token = format!("_{:032x}", fnv128(host.as_bytes()));
     pb::ResourceRecord {
@@ -244,7 +271,7 @@ fn validation_record(request: &acm::Request, name: &str) -> pb::ResourceRecord {
 fn render(certificate: &Certificate, view: &State, now: Timestamp) -> pb::CertificateDetail {
     let arn = arn(&certificate.id, view.scope());
     let spec = certificate.spec.to_owned_message();
-    let is_over = spec.not_after.as_ref().is_some_and(|end| end.seconds * 1_000 <= now.unix_ms());
+    let is_over = certificate.has_expired(now);
     let status = match certificate.is_issued() {
         true if is_over => "EXPIRED",
         true => "ISSUED",

@@ -16,6 +16,7 @@ use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, Generation, ServiceKey};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
+use crate::ecs::domain::Domain;
 use crate::ecs::service::{Service, ServiceStatus};
 
 /// The gateways, gateway routes and Express services of a region.
@@ -30,6 +31,9 @@ pub struct Tables {
     /// The services that were created as Express services.
     #[serde(default)]
     pub(crate) express: OrdMap<ServiceKey, Express>,
+    /// The custom domains of services, by name.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) domains: OrdMap<String, Arc<Domain>>,
 }
 
 /// A gateway: an automatically managed load balancer that services share.
@@ -101,6 +105,18 @@ pub enum Command {
     PutRoute(ServiceKey, Box<Route>),
     /// Marks a service as an Express service.
     PutExpress(ServiceKey, Express),
+    /// Creates or replaces a domain, unless another service has its name.
+    PutDomain(Box<Domain>),
+    /// Removes the named domain from a service.
+    DeleteDomain(ServiceKey, String),
+}
+
+// === impl Command ===
+
+impl Command {
+    pub(crate) fn is_for_domain(&self) -> bool {
+        matches!(self, Self::PutDomain(_) | Self::DeleteDomain(..))
+    }
 }
 
 // === impl Tables ===
@@ -108,7 +124,7 @@ pub enum Command {
 impl Tables {
     /// Returns whether there are no gateways, routes or Express services.
     pub fn is_empty(&self) -> bool {
-        self.gateways.is_empty() && self.routes.is_empty() && self.express.is_empty()
+        self.gateways.is_empty() && self.routes.is_empty() && self.express.is_empty() && self.domains.is_empty()
     }
 
     /// Returns all ECS gateways (managed load balancers), ordered by name.
@@ -129,6 +145,20 @@ impl Tables {
     pub fn routes_of<'a>(&'a self, service: &'a ServiceKey) -> impl Iterator<Item = &'a Route> {
         let routes = self.routes.range((service.clone(), String::new())..);
         routes.take_while(move |((of, _), _)| of == service).map(|(_, route)| route.as_ref())
+    }
+
+    /// Returns all domains, ordered by name.
+    pub fn domains(&self) -> impl Iterator<Item = &Domain> {
+        self.domains.values().map(AsRef::as_ref)
+    }
+
+    pub fn domain(&self, name: &str) -> Option<&Domain> {
+        self.domains.get(name).map(AsRef::as_ref)
+    }
+
+    /// Returns the route that a domain's requests take.
+    pub fn route_of(&self, domain: &Domain) -> Option<&Route> {
+        self.routes.get(&(domain.service.clone(), domain.gateway.clone())).map(AsRef::as_ref)
     }
 
     /// Returns a service's Express state, or `None` if it is not an Express service.

@@ -108,5 +108,11 @@ pub const FAULT_MESSAGE_BYTES: usize = 512;
 /// The maximum number of ECS gateways (managed load balancers) in a region; more are rejected.
 pub const GATEWAYS: usize = 100;
 
+/// The maximum number of custom domains in a region; more are rejected.
+pub const DOMAINS: usize = 500;
+
+/// The maximum number of domains that one request adds or removes; more are rejected.
+pub const DOMAINS_PER_REQUEST: usize = 20;
+
 /// The maximum number of gateways associated with one cluster. Source: ECS API, `AssociateGatewayWithCluster`.
 pub const GATEWAYS_PER_CLUSTER: usize = 5;

@@ -5,6 +5,7 @@ pub mod capacity_provider;
 pub mod cluster;
 pub mod container_instance;
 pub mod daemon;
+pub mod domain;
 pub mod execute_command;
 pub mod express_gateway_service;
 pub mod gateway;

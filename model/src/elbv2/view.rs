@@ -3,6 +3,7 @@
 use crate::elbv2::Tables;
 use crate::state::State;
 
+mod domains;
 pub mod handover;
 pub mod hosts;
 pub mod members;

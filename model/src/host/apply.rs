@@ -132,6 +132,12 @@ fn reseal(state: &mut Installation, value: &ResealedValue) {
             state.keys.get_mut(id).into_iter().for_each(|key| replace(&mut key.sealed_secret));
         }
         SealedRecord::PrivateCa => state.private_ca.iter_mut().for_each(|ca| replace(&mut ca.sealed_key)),
+        SealedRecord::AcmeSettings => {
+            if let Some(settings) = state.acme.as_mut().map(Arc::make_mut) {
+                replace(&mut settings.sealed_eab_key);
+                replace(&mut settings.sealed_tsig_secret);
+            }
+        }
         SealedRecord::BackupPlan => {
             state.backups.plan.iter_mut().for_each(|plan| replace(&mut Arc::make_mut(plan).sealed))
         }
@@ -186,6 +192,7 @@ fn reseal_in_region(state: &mut State, value: &ResealedValue) {
         }
         SealedRecord::AccessKey(_)
         | SealedRecord::PrivateCa
+        | SealedRecord::AcmeSettings
         | SealedRecord::BackupPlan
         | SealedRecord::Object(..)
         | SealedRecord::Upload(..) => {}

@@ -33,7 +33,7 @@ const POLICIES: [(&str, Preset, bool); 5] = [
 const VIEW: &str = "ecs:Describe* ecs:List* ecs:Get* logs:GetLogEvents logs:FilterLogEvents logs:StartLiveTail \
     berth:WatchEvents berth:ReadLogs berth:ReadUsage berth:DescribeLoad berth:DescribeNames berth:Explain \
     berth:DescribeDrains berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup \
-    berth:ListJobs berth:DescribeJob berth:ListHostStatus berth:ListRecoveryPoints";
+    berth:ListJobs berth:DescribeJob berth:ListHostStatus berth:ListRecoveryPoints berth:ListDomains";
 
 /// Actions that read resources outside clusters. They exclude the values of secrets and parameters, and launch template
 /// versions, whose user data may hold secrets.
@@ -54,12 +54,12 @@ const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListT
     servicediscovery:List* ssm:DescribeParameters ssm:ListTagsForResource berth:ListControllers \
     scheduler:Get* scheduler:List* sns:Get* sns:List* \
     autoscaling:Describe* berth:ListReconcilers berth:DescribeSecurityGroups berth:DescribeMachineDrivers \
-    berth:DescribeBackups";
+    berth:DescribeBackups berth:DescribeAcmeSettings";
 
 /// Actions that change services and tasks.
 const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs:*ExpressGatewayService ecs:*TaskSet \
     ecs:*ServiceDeployment ecs:RunTask ecs:StartTask ecs:StopTask ecs:UpdateTaskProtection ecs:TagResource \
-    ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance berth:*Job";
+    ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance berth:*Job berth:*Domains";
 
 /// Actions that create shared resources, such as task definitions and log groups. A service needs these resources, but
 /// no cluster owns them.

@@ -59,6 +59,9 @@ pub struct Installation {
     /// The private CA that signs ACM certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) private_ca: Option<PrivateCa>,
+    /// The ACME settings, once they have been changed through the API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) acme: Option<Arc<crate::acm::settings::Settings>>,
     /// When the newest command that changed the state was issued.
     #[serde(default)]
     pub(crate) newest: Timestamp,

@@ -1,11 +1,12 @@
 //! Orders, validates and renews certificates with an ACME server. Runs on the leader. Source: RFC 8555.
 //!
-//! The server validates each domain with an HTTP-01 challenge. The challenge response is in the state and in the
+//! The server validates each name with [`dns01`] or HTTP-01. The response to HTTP-01 is in the state and in the
 //! routing table of every proxy, so any proxy can serve it. The server is told to validate once the proxies report that
 //! they have it. A new leader restarts an order, but not before the server's last `Retry-After`.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::acm::{self, Certificate, Failure, seal_context};
@@ -22,21 +23,26 @@ use parking_lot::Mutex;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tokio::time::{sleep, timeout};
 
-use self::account::Accounts;
 use self::client::Client;
+use self::dns01::Record;
 use self::schedule::Timers;
+use self::server::Server;
 use crate::api::auth::SealingKey;
-use crate::job::{self, Acme, Job};
+use crate::job::{self, Job};
 use crate::limits::{ACME_ORDER_TIMEOUT, ACME_REASON_CHARS};
 use crate::proposer::ProposeError;
+use crate::services::acm::dns::Edit;
 use crate::services::acm::parse::parse_pem;
 
 mod account;
 mod client;
+mod dns01;
 mod renewal;
 mod schedule;
+mod server;
 
 pub use account::{BindingError, read_binding};
+pub(crate) use server::decode_key;
 
 /// How long to wait for proxies to receive a challenge response. If there are no proxies, validation fails with the
 /// ACME server's error.
@@ -57,8 +63,18 @@ type At = job::RegionalKey<String>;
 enum Error {
     #[error("the request to the ACME server failed")]
     Server(#[from] instant_acme::Error),
-    #[error("the ACME server offers no HTTP-01 challenge for {0}")]
-    NoChallenge(String),
+    #[error("the ACME server offers no {0} challenge for {1}")]
+    NoChallenge(&'static str, String),
+    #[error("it needs DNS-01, which is not set up: run `berth acme set --dns-zone`")]
+    NoZone,
+    #[error("the validation record is missing: {0} CNAME {1}")]
+    NoRecord(String, String),
+    #[error("cannot update the DNS server {0}")]
+    Update(String, #[source] std::io::Error),
+    #[error("cannot change the DNS-01 record")]
+    Program(#[source] berth_driver::Error),
+    #[error("cannot use the CA certificates of the ACME settings")]
+    Trust(#[source] std::io::Error),
     #[error("domain validation failed: {0}")]
     ValidationFailed(String),
     #[error("cannot create the certificate signing request")]
@@ -78,8 +94,7 @@ enum Error {
 /// The job that orders and renews certificates. [`schedule`] decides when.
 pub(super) struct AcmeIssuer {
     job: Job,
-    server: Acme,
-    accounts: Accounts,
+    server: Mutex<Option<Arc<Server>>>,
     timers: Mutex<BTreeMap<At, Timers>>,
 }
 
@@ -92,10 +107,6 @@ fn is_problem(error: &instant_acme::Error, name: &str) -> bool {
 // === impl AcmeIssuer ===
 
 impl AcmeIssuer {
-    fn client(&self) -> Client {
-        Client::new(self.job.web.clone(), self.job.proposer.clone())
-    }
-
     fn key(&self) -> &SealingKey {
         self.job.handlers.shared().authenticator.sealing_key()
     }
@@ -106,19 +117,27 @@ impl AcmeIssuer {
 
     /// Makes one attempt to order a certificate. On failure, stores the reason in the certificate.
     async fn attempt(&self, at: &At, client: &Client) -> Result<(), Error> {
+        let mut records = Vec::new();
         // The ACME library panics on a malformed URL in the server's directory.
-        let order = AssertUnwindSafe(Box::pin(self.issue(at, client))).catch_unwind();
-        let error = match timeout(ACME_ORDER_TIMEOUT, order).await {
+        let order = AssertUnwindSafe(Box::pin(self.issue(at, client, &mut records))).catch_unwind();
+        let result = timeout(ACME_ORDER_TIMEOUT, order).await;
+        Box::pin(self.clean_up(&records, &client.server)).await;
+        let error = match result {
             Ok(Ok(Ok(()) | Err(Error::Gone))) => return Ok(()),
             Ok(Ok(Err(error))) => error,
             Ok(Err(_panic)) => Error::Panic,
             Err(_elapsed) => Error::Timeout,
         };
         let reason: String = chain(&error).to_string().chars().take(ACME_REASON_CHARS).collect();
+        // A user learns the validation record from the certificate, so its absence is expected at first.
+        if !matches!(error, Error::NoRecord(..)) || self.find(at).is_some_and(|it| it.is_issued()) {
         tracing::warn!(certificate = at.key, error = reason, "cannot issue a certificate; will retry");
+        }
         let failure = Failure { reason, retry_after: client.retry_after() };
         let stored = self.change(at, |certificate, _| {
-            certificate.request.get_or_insert_default().failure = Some(failure.clone());
+            let request = certificate.request.get_or_insert_default();
+            request.proofs.clear();
+            request.failure = Some(failure.clone());
         });
         // Only log the error: the command that stores the failure reason is rejected until every controller has been
         // upgraded.
@@ -128,25 +147,18 @@ impl AcmeIssuer {
         Err(error)
     }
 
-    async fn issue(&self, at: &At, client: &Client) -> Result<(), Error> {
+    /// Orders a certificate. `records` receives the DNS records to remove afterwards, even if this is cancelled.
+    async fn issue(&self, at: &At, client: &Client, records: &mut Vec<Record>) -> Result<(), Error> {
         let certificate = self.find(at).ok_or(Error::Gone)?;
-        let names = certificate.request.clone().unwrap_or_default().names;
+        let (request, server) = (certificate.request.clone().unwrap_or_default(), &*client.server);
+        if request.is_dns01 {
+            self.check_delegation(&request, server).await?;
+        }
+        let names = request.names.clone();
         let account = self.account(at, client).await?;
         let identifiers: Vec<Identifier> = names.iter().cloned().map(Identifier::Dns).collect();
         let mut order = new_order(&account, &identifiers, &certificate, client).await?;
-        let mut authorizations = order.authorizations();
-        while let Some(authorization) = authorizations.next().await {
-            let mut authorization = authorization?;
-            if authorization.status == AuthorizationStatus::Valid {
-                continue;
-            }
-            let name = authorization.identifier().to_string();
-            let challenge = authorization.challenge(ChallengeType::Http01);
-            let mut challenge = challenge.ok_or(Error::NoChallenge(name))?;
-            let (token, proof) = (challenge.token.clone(), challenge.key_authorization().as_str().to_owned());
-            self.publish_challenge(at, &token, &proof).await?;
-            challenge.set_ready().await?;
-        }
+        Box::pin(self.respond(at, &request, &mut order, server, records)).await?;
         let status = order.poll_ready(&ORDER_POLL_POLICY).await?;
         if status != OrderStatus::Ready {
             return Err(Error::ValidationFailed(validation_error(&mut order).await));
@@ -169,9 +181,55 @@ impl AcmeIssuer {
             let request = certificate.request.get_or_insert_default();
             request.proofs.clear();
             request.failure = None;
+            if request.is_for_domain {
+                (request.is_private, request.directory) = (false, server.settings.directory.clone());
+            }
         })
         .await?;
         tracing::info!(certificate = at.key, "a certificate was issued");
+        Ok(())
+    }
+
+    /// Publishes the responses to all challenges of an order, and then asks the server to validate them.
+    async fn respond(
+        &self,
+        at: &At,
+        request: &acm::Request,
+        order: &mut Order,
+        server: &Server,
+        records: &mut Vec<Record>,
+    ) -> Result<(), Error> {
+        let uses_dns = request.uses_dns(&server.settings.dns_zone);
+        let (kind, label) = if uses_dns { (ChallengeType::Dns01, "DNS-01") } else { (ChallengeType::Http01, "HTTP-01") };
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let mut authorization = authorization?;
+            if authorization.status == AuthorizationStatus::Valid {
+                continue;
+            }
+            let name = authorization.identifier().to_string();
+            // The name reaches the DNS program, so it must be one that was ordered.
+            let challenge = authorization.challenge(kind.clone()).filter(|_| request.names.contains(&name));
+            let challenge = challenge.ok_or_else(|| Error::NoChallenge(label, name.clone()))?;
+            let (token, proof) = (challenge.token.clone(), challenge.key_authorization());
+            if uses_dns {
+                let record = self.record(request, &name, proof.dns_value(), server).await;
+                records.push(record.clone());
+                self.edit(Edit::Add, &record, server).await?;
+            } else {
+                self.publish_challenge(at, &token, proof.as_str()).await?;
+            }
+        }
+        self.until_visible(records, server).await;
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let mut authorization = authorization?;
+            if authorization.status != AuthorizationStatus::Valid
+                && let Some(mut challenge) = authorization.challenge(kind.clone())
+            {
+                challenge.set_ready().await?;
+            }
+        }
         Ok(())
     }
 
@@ -234,7 +292,8 @@ async fn new_order(
     current: &Certificate,
     client: &Client,
 ) -> Result<Order, instant_acme::Error> {
-    if let Some(id) = renewal::identifier(&current.body_pem) {
+    let is_same_server = !current.must_move_to(&client.server.settings.directory);
+    if let Some(id) = renewal::identifier(&current.body_pem).filter(|_| is_same_server) {
         let order = account.new_order(&NewOrder::new(identifiers).replaces(id)).await;
         if order.is_ok() || client.retry_after().is_some() {
             return order;

@@ -11,7 +11,7 @@ pub(crate) static SERVICE: Definition = Definition {
     package: "berth.admin.v1",
     aws: None,
     is_throttled: true,
-    routes: routes![pb::access_server::AccessServer, pb::admin_server::AdminServer],
+    routes: routes![pb::access_server::AccessServer, pb::admin_server::AdminServer, pb::domains_server::DomainsServer],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_reaper],
     jobs: &[job::start::<super::blob_sweep::BlobSweep>],
@@ -24,6 +24,8 @@ request_scope! {
     DeleteAccessKeyRequest,
     DescribeAccessModeRequest,
     UpdateAccessModeRequest,
+    DescribeAcmeSettingsRequest,
+    UpdateAcmeSettingsRequest,
 }
 
 request_scope! {
@@ -42,6 +44,9 @@ request_scope! {
 
 request_scope! {
     cluster(|request| Some(&request.cluster)):
+    AddDomainsRequest,
+    RemoveDomainsRequest,
+    ListDomainsRequest,
     ReadLogsRequest,
     DescribeLoadRequest,
     ReadUsageRequest,

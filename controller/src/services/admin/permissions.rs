@@ -41,6 +41,25 @@ pub(super) fn declare(operations: &mut Operations) {
         }
     });
     security_groups(operations);
+    domains(operations);
+}
+
+fn domains(operations: &mut Operations) {
+    operations.any_resource(&["DescribeAcmeSettings"]);
+    operations.administrator(&["UpdateAcmeSettings"]);
+    declare!(operations, AddDomainsRequest | RemoveDomainsRequest, |request, needs| {
+        needs.in_cluster(&request.cluster);
+        needs.keys("acm:DomainNames", request.names.iter().map(|name| name.to_lowercase()));
+        let service = resources::service(&request.cluster, &request.service, needs.view);
+        with_equivalent("ecs:UpdateService", service, needs);
+    });
+    declare!(operations, ListDomainsRequest, |request, needs| {
+        needs.in_cluster(&request.cluster);
+        needs.on(match request.service.as_str() {
+            "" => resources::cluster(&request.cluster, needs.view),
+            service => resources::service(&request.cluster, service, needs.view),
+        });
+    });
 }
 
 fn security_groups(operations: &mut Operations) {

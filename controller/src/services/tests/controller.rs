@@ -138,7 +138,7 @@ impl Controller {
                 .expect("the HTTP client can be built"),
             traffic_domain: "localhost".to_owned(),
             pool: berth_model::elbv2::address::Pool::default(),
-            issues_certificates: false,
+            acme: crate::api::AcmeConfig::default(),
             aws_address: "127.0.0.1:7402".to_owned(),
             smtp: crate::mail::Config::default(),
             aws_tls: false,

@@ -190,6 +190,9 @@ impl Plan {
         if super::stopped::is_stopped(known) {
             return Ok(Kind::Changed);
         }
+        if !super::domain::matches(session, desired_service).await? {
+            return Ok(Kind::Changed);
+        }
         let scaled = CurrentScaling::load(session, name).await?;
         let is_same = ports
             .attachments(&definition)

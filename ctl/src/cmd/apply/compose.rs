@@ -17,6 +17,7 @@ mod build;
 mod container;
 mod dependencies;
 mod deploy;
+mod domain;
 mod extension;
 mod host_ports;
 pub(super) mod image_volumes;
@@ -146,6 +147,7 @@ fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest)
     definition.network_mode = Some(mode.into());
     let mut container = definition.container_definitions.pop().unwrap_or_default();
     (container.port_mappings, wanted.exposed) = ports::map(scope, mode, &manifest.services);
+    domain::map(scope, &mut container, &mut wanted, &manifest.services);
     host_ports::map(scope, &mut container, &mut wanted);
     definition.volumes.extend(volumes::mount(scope, binds, &mut container));
     extension::service(scope, &mut container, &mut wanted.request);

@@ -13,7 +13,7 @@ use super::deployed::{self, CHECKSUM, OWNER, new_tag};
 use super::manifest::{Condition, DesiredService, Manifest};
 use super::ports::Ports;
 use super::scaling::CurrentScaling;
-use super::{archive, network, secret, service, volume};
+use super::{domain, archive, network, secret, service, volume};
 use crate::cmd::service::{Autoscale, GRACE_PERIOD_SECONDS, complete_pairs, refresh_pairs};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
@@ -96,6 +96,7 @@ pub(super) async fn run(
     if !servers.is_empty() {
         until_all_deployed(context, session, servers, run.waiter.remaining()).await?;
     }
+    Box::pin(domain::finish(context, session, manifest, wait.wait.then(|| run.waiter.remaining()))).await?;
     Ok(None)
 }
 
@@ -231,11 +232,14 @@ impl Run<'_> {
             session.client.call(request).await?;
             self.context.output.note(&format!("Deleted service {name}."));
         }
-        for wanted in self.changed().filter(|one| !one.is_one_off) {
+        let changed: Vec<_> = self.changed().filter(|one| !one.is_one_off).collect();
+        Box::pin(domain::release(session, &changed)).await?;
+        let shared = changed.iter().any(|one| !one.domains.is_empty()).then_some(domain::PORTS);
+        for wanted in changed {
             let name = wanted.request.service_name();
             let others = self.changed().filter(|other| other.request.service_name() != name);
             let taken: BTreeSet<i32> =
-                others.flat_map(|other| &other.exposed).map(|one| one.at.into()).collect();
+                others.flat_map(|other| &other.exposed).map(|one| i32::from(one.at)).chain(shared.into_iter().flatten()).collect();
             let known = deployed::service(session, name).await?;
             Ports::load(session, name, &wanted.exposed, known.as_ref())
                 .await?
@@ -263,6 +267,7 @@ impl Run<'_> {
             tags: service::tags(self.manifest, desired_service),
             ..desired_service.request.clone()
         };
+        domain::prepare(session, desired_service).await?;
         let ports = Ports::load(session, name, &desired_service.exposed, known.as_ref()).await?;
         let mut attached = ports.publish(self.context, session, &definition).await?;
         refresh_pairs(session, &mut attached).await?;
@@ -272,7 +277,7 @@ impl Run<'_> {
         if strategy.is_some_and(|it| it != i32::from(ecs::DeploymentStrategy::Rolling)) {
             complete_pairs(session, &mut attached).await?;
         }
-        if !attached.is_empty() && known.as_ref().is_none_or(|it| it.health_check_grace_period_seconds() == 0)
+        if !(attached.is_empty() && desired_service.domains.is_empty()) && known.as_ref().is_none_or(|it| it.health_check_grace_period_seconds() == 0)
         {
             request.health_check_grace_period_seconds.get_or_insert(GRACE_PERIOD_SECONDS);
         }
@@ -288,6 +293,7 @@ impl Run<'_> {
                 session.client.call(request).await?.service
             }
         };
+        domain::put(session, desired_service).await?;
         if let Some(it) = desired_service.scaling {
             Autoscale::new(name, (it.min, it.max), [it.cpu, it.memory, it.requests])
                 .set(self.context, session)

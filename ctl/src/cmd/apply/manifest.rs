@@ -59,6 +59,9 @@ pub(super) struct ImageBuild {
 pub(super) struct DesiredService {
     pub(super) request: CreateServiceRequest,
     pub(super) exposed: Vec<ExposedPort>,
+    /// The names at which it is served over HTTPS, in lower case.
+    pub(super) domains: Vec<String>,
+    pub(super) has_dns_validation: bool,
     pub(super) scaling: Option<Scaling>,
     pub(super) depends_on: Vec<Dependency>,
     /// Whether the service is expected to exit, and is not run again once it has completed.

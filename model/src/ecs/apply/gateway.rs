@@ -11,10 +11,14 @@ use crate::ecs::gateway::{Association, Command, Gateway, Route, in_use};
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::elbv2::{Listener, LoadBalancer};
 
+pub(super) mod domain;
+
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     match command {
         Command::Put(gateway) => put(context, gateway),
         Command::Delete(name) => delete(context, name),
+        Command::PutDomain(new) => domain::put(context.state, new),
+        Command::DeleteDomain(service, name) => domain::delete(context.state, service, name),
         Command::PutRoute(service, route) => {
             let key = (service.clone(), route.gateway.clone());
             context.state.gateways.routes.insert(key, Arc::new(Route::clone(route)));

@@ -143,6 +143,7 @@ pub(crate) fn delete(context: &mut Context<'_>, key: &ServiceKey) -> Reply {
     service.desired_count = 0;
     service.steady = false;
     context.state.autoscaling.lifetimes.remove(key);
+    super::gateway::domain::release(context.state, key);
     context.changed(Change::Service(key.clone()));
     APPLIED
 }

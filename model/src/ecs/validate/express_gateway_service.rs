@@ -134,7 +134,7 @@ fn network(
 }
 
 /// If the cluster has no gateway, associates it with the shared Express gateway, which is created on first use.
-fn ensure_gateway(
+pub(super) fn ensure_gateway(
     cluster: &ClusterName,
     role: &str,
     draft: &mut Draft,

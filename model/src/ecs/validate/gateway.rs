@@ -20,7 +20,7 @@ use crate::state::State;
 use crate::validate::draft::Draft;
 use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted, required_text, unsupported};
 
-mod load_balancer;
+pub(super) mod load_balancer;
 mod render;
 pub(super) mod route;
 

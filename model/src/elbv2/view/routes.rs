@@ -139,7 +139,7 @@ impl Routes {
 
     /// Adds to `dirty_set` the load balancers and services whose listeners depend on another resource that changed.
     fn add_dependents(&self, old: &State, view: &State, has_everything: bool, dirty_set: &mut DirtySet) {
-        if has_everything {
+        if has_everything || changes(&old.gateways.domains, &view.gateways.domains).next().is_some() {
             dirty_set.balancers.extend(view.elb.balancers.keys().cloned());
         } else if dirty_set.has_addresses || dirty_set.has_instances {
             dirty_set.balancers.extend(self.dynamic.iter().cloned());

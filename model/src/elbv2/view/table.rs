@@ -130,6 +130,8 @@ fn listener(
 ) -> wire::Listener {
     let default = pb::Rule { actions: listener.spec.default_actions.clone(), ..pb::Rule::default() };
     let rules = listener.rules.iter().map(|(priority, one)| rule(*priority, &one.spec));
+    let render = |priority, one: &crate::elbv2::Rule| rule(priority, &one.spec);
+    let rules = rules.chain(super::domains::rules(allowed_sources.view, balancer, listener, render));
     let rules = rules.chain([rule(0, &default)]);
     let default_shares = match listener.spec.default_actions.last() {
         Some(action) if !is_sticky(action) => {

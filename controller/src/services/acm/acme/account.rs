@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::STANDARD;
 use instant_acme::{Account, ExternalAccountKey, Key, NewAccount};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use serde_json::Value;
 use tokio::sync::OnceCell;
 
 use super::client::Client;
-use super::{AcmeIssuer, At, Error, is_problem};
+use super::{AcmeIssuer, At, Error, decode_key, is_problem};
 
 /// The associated data with which the private key of the ACME account is encrypted.
 const ACCOUNT: &str = berth_model::acm::ACCOUNT_SEAL_CONTEXT;
@@ -39,8 +39,7 @@ pub fn read_binding(path: &Path) -> Result<Arc<ExternalAccountKey>, BindingError
         text.ok_or_else(|| invalid(&format!("{name} is missing")))
     };
     let (id, key) = (member("keyId")?, member("hmacKey")?);
-    let key = URL_SAFE_NO_PAD.decode(key.trim_end_matches('=')).or_else(|_| STANDARD.decode(key));
-    let key = key.map_err(|_| invalid("hmacKey is not base64url"))?;
+    let key = decode_key(key).ok_or_else(|| invalid("hmacKey is not base64url"))?;
     Ok(Arc::new(ExternalAccountKey::new(id.to_owned(), &key)))
 }
 
@@ -50,7 +49,7 @@ impl AcmeIssuer {
     /// Returns the ACME account that other certificates were ordered with, or a new one, and stores its key in the
     /// certificate.
     pub(super) async fn account(&self, at: &At, client: &Client) -> Result<Account, Error> {
-        let key = self.accounts.get_or_try_init(|| self.account_key(client)).await?;
+        let key = client.server.accounts.get_or_try_init(|| self.account_key(client)).await?;
         let encoded = STANDARD.encode(key);
         let sealed = self.key().seal(ACCOUNT, &encoded, self.entropy());
         self.change(at, |certificate, _| {
@@ -60,12 +59,16 @@ impl AcmeIssuer {
             }
         })
         .await?;
-        Ok(self.log_in(key, client).await?)
+        let account = self.log_in(key, client).await?;
+        if let Some(contact) = contact(client) {
+            account.update_contacts(&[contact.as_str()]).await?;
+        }
+        Ok(account)
     }
 
     async fn account_key(&self, client: &Client) -> Result<Vec<u8>, instant_acme::Error> {
         let mut stored = self.stored_keys();
-        let Some(binding) = &self.server.binding else {
+        let Some(binding) = &client.server.binding else {
             let generate = || Ok(Key::generate_pkcs8()?.1.secret_pkcs8_der().to_vec());
             return stored.pop_first().map_or_else(generate, Ok);
         };
@@ -78,9 +81,11 @@ impl AcmeIssuer {
                 result => return result.map(|_| key),
             }
         }
-        let new = NewAccount { contact: &[], terms_of_service_agreed: true, only_return_existing: false };
+        let contact = contact(client);
+        let contact = contact.as_deref();
+        let new = NewAccount { contact: contact.as_slice(), terms_of_service_agreed: true, only_return_existing: false };
         let builder = Account::builder_with_http(Box::new(client.clone()));
-        let (_, credentials) = builder.create(&new, self.server.directory.clone(), Some(binding)).await?;
+        let (_, credentials) = builder.create(&new, client.server.settings.directory.clone(), Some(binding)).await?;
         Ok(credentials.private_key().secret_pkcs8_der().to_vec())
     }
 
@@ -89,8 +94,8 @@ impl AcmeIssuer {
         let der = PrivatePkcs8KeyDer::from(key.to_vec());
         let key = (Key::from_pkcs8_der(der.clone_key())?, PrivateKeyDer::Pkcs8(der));
         let builder = Account::builder_with_http(Box::new(client.clone()));
-        let directory = self.server.directory.clone();
-        let (account, _) = match self.server.binding {
+        let directory = client.server.settings.directory.clone();
+        let (account, _) = match client.server.binding {
             Some(_) => builder.from_key(key, directory).await?,
             None => builder.create_from_key(key, directory).await?,
         };
@@ -106,4 +111,9 @@ impl AcmeIssuer {
     fn unseal(&self, sealed: &[u8]) -> Option<Vec<u8>> {
         STANDARD.decode(self.key().unseal_stored(ACCOUNT, sealed)?).ok()
     }
+}
+
+fn contact(client: &Client) -> Option<String> {
+    let email = &client.server.settings.email;
+    (!email.is_empty()).then(|| format!("mailto:{email}"))
 }

@@ -13,6 +13,7 @@ use hyper::body::Bytes;
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
 use parking_lot::Mutex;
 
+use super::server::Server;
 use crate::limits::WEB_TIMEOUT;
 use crate::proposer::Proposer;
 use crate::web;
@@ -20,7 +21,7 @@ use crate::web;
 /// An HTTP client for the ACME server. Clones share the recorded `Retry-After`.
 #[derive(Clone)]
 pub(super) struct Client {
-    web: web::Client,
+    pub(super) server: Arc<Server>,
     proposer: Proposer,
     retry_after: Arc<Mutex<Option<Timestamp>>>,
 }
@@ -28,8 +29,8 @@ pub(super) struct Client {
 // === impl Client ===
 
 impl Client {
-    pub(super) fn new(web: web::Client, proposer: Proposer) -> Self {
-        Self { web, proposer, retry_after: Arc::default() }
+    pub(super) fn new(server: Arc<Server>, proposer: Proposer) -> Self {
+        Self { server, proposer, retry_after: Arc::default() }
     }
 
     /// The `Retry-After` of the last response.
@@ -38,7 +39,7 @@ impl Client {
     }
 
     pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, web::Error> {
-        let mut response = self.web.send(request, web::Body::Read, WEB_TIMEOUT).await?;
+        let mut response = self.server.web.send(request, web::Body::Read, WEB_TIMEOUT).await?;
         let now = self.proposer.now();
         let delay = web::retry_after(&response);
         response.headers_mut().remove(RETRY_AFTER);

@@ -35,7 +35,7 @@ impl AcmeIssuer {
     /// suggestion, for any reason. The certificate's expiry date then decides when it is renewed.
     pub(super) async fn suggested_renewal(&self, at: &At, client: &Client) -> Option<Timestamp> {
         let id = identifier(&self.find(at)?.body_pem)?;
-        let directory = get(client, &self.server.directory).await?;
+        let directory = get(client, &client.server.settings.directory).await?;
         let base = directory["renewalInfo"].as_str()?.trim_end_matches('/');
         let response = get(client, &format!("{base}/{id}")).await?;
         let bound = |name| timestamp(response["suggestedWindow"][name].as_str()?, Format::DateTimeWithOffset);

@@ -24,7 +24,7 @@ pub(super) fn service(
     request: &mut ecs::CreateServiceRequest,
 ) {
     let (settings, labels) = (&scope.value[KEY], &mut container.docker_labels);
-    check(scope, "", settings, &["backup", "idle", "image_volumes"], &["every", "command", "recover"]);
+    check(scope, "", settings, &["backup", "domain", "domain_port", "dns_validation", "idle", "image_volumes"], &["every", "command", "recover"]);
     let backup = &settings["backup"];
     for (path, value) in
         [("image_volumes", &settings["image_volumes"]), ("backup.recover", &backup["recover"])]
@@ -120,7 +120,7 @@ fn command(given: &Value) -> Option<String> {
 }
 
 /// Reads a boolean, which is a string if it comes from a variable.
-fn flag(value: &Value) -> Option<bool> {
+pub(super) fn flag(value: &Value) -> Option<bool> {
     match text(value).to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" => Some(true),
         "false" | "no" | "off" => Some(false),

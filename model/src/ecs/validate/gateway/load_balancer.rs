@@ -54,20 +54,12 @@ pub(super) fn test_header(given: &pb::DescribeGatewayAlbConfiguration) -> pb::Ga
 /// Returns whether a certificate for the gateways' domain exists or can be issued.
 pub(super) fn has_certificate(view: &State, admission: &Admission) -> bool {
     let host = format!("any.{}", domain(view, &admission.domain));
-    admission.has_issuer || certificate_for(&host, view, admission).is_some()
+    certificates::settings::is_enabled_for_gateways(admission) || certificate_for(&host, view, admission).is_some()
 }
 
 /// Returns the ARN of an issued, unexpired certificate that covers `host`. A wildcard matches exactly one DNS label.
 fn certificate_for(host: &str, view: &State, admission: &Admission) -> Option<String> {
-    let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}")).unwrap_or_default();
-    let now_s = admission.now.unix_ms() / 1_000;
-    let found = view.certificates().find(|known| {
-        let names = known.spec.subject_alternative_names.iter().chain(&known.spec.domain_name);
-        let is_over = known.spec.not_after.as_ref().is_some_and(|end| end.seconds <= now_s);
-        known.is_issued()
-            && !is_over
-            && names.map(|name| name.to_lowercase()).any(|name| name == host || name == wildcard)
-    });
+    let found = view.certificates().find(|it| it.is_issued() && !it.has_expired(admission.now) && it.covers(host));
     found.map(|known| crate::acm::arn(&known.id, view.scope()))
 }
 
@@ -83,7 +75,7 @@ pub(super) fn ensure_listener(
     {
         (false, _) => (None, None),
         (true, Some(known)) => (Some(known), None),
-        (true, None) if admission.has_issuer => {
+        (true, None) if certificates::settings::is_enabled_for_gateways(admission) => {
             let request = acm::RequestCertificateRequest {
                 domain_name: Some(host.to_owned()),
                 validation_method: Some("HTTP".to_owned()),
@@ -98,7 +90,7 @@ pub(super) fn ensure_listener(
         (true, None) => {
             return Err(ApiError::invalid(format!(
                 "The gateway {} uses HTTPS, but there is no certificate for {host}: import one for *.{}, or \
-                 configure an ACME server on the controllers with --acme-directory.",
+                 set --traffic-domain and run `berth acme enable`.",
                 gateway.name,
                 domain(draft.view(), &admission.domain)
             )));
@@ -187,7 +179,7 @@ fn redirect(
 }
 
 /// Returns the listener's default action: a 404 response for host names that belong to no service.
-fn not_found_action() -> elb::Action {
+pub(crate) fn not_found_action() -> elb::Action {
     elb::Action {
         r#type: Some("fixed-response".to_owned()),
         fixed_response_config: Some(elb::FixedResponseConfig {

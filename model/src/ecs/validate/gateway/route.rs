@@ -116,7 +116,7 @@ fn route(
 }
 
 /// Returns whether all of a route's target groups and listener rules still exist.
-fn is_intact(route: &Route, view: &State) -> bool {
+pub(crate) fn is_intact(route: &Route, view: &State) -> bool {
     let (tables, scope) = (view.elb(), view.scope());
     let has_groups = route.groups().iter().all(|arn| tables.group(arn, scope).is_some());
     has_groups && route.rules().iter().all(|arn| tables.rule(arn, scope).is_some())

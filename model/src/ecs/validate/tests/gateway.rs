@@ -240,7 +240,7 @@ fn invalid_gateways_and_connectors_are_rejected_up_front() {
             invalid(
                 "The gateway edge uses HTTPS, but there is no certificate for \
                  any.ecs.us-east-1.berth.example: import one for *.ecs.us-east-1.berth.example, or \
-                 configure an ACME server on the controllers with --acme-directory.",
+                 set --traffic-domain and run `berth acme enable`.",
             ),
         ),
         (json!({}), "ok".to_owned()),

@@ -1,0 +1,90 @@
+//! Maps `x-berth.domain` to a service's domains, and to the gateway connector that they need.
+
+use std::collections::BTreeSet;
+
+use berth_proto::ecs::v1 as ecs;
+
+use super::super::domain::PORTS;
+use super::super::manifest::DesiredService;
+use super::extension::flag;
+use super::{Scope, text};
+
+/// The container port of a service that declares none.
+const DEFAULT_PORT: i32 = 80;
+
+/// `others` are the services converted so far.
+pub(super) fn map(
+    scope: &mut Scope<'_>,
+    container: &mut ecs::ContainerDefinition,
+    wanted: &mut DesiredService,
+    others: &[DesiredService],
+) {
+    let settings = &scope.value["x-berth"];
+    let (given, validation) = (&settings["domain"], &settings["dns_validation"]);
+    let given = given.as_array().map_or_else(|| std::slice::from_ref(given), Vec::as_slice);
+    if given.iter().any(|name| !name.is_string() && !name.is_null()) {
+        scope.error("`x-berth.domain` must be a name or a list of names");
+    }
+    if !validation.is_null() && flag(validation).is_none() {
+        scope.error("`x-berth.dns_validation` must be true or false");
+    }
+    if settings["domain"].is_null() && !(validation.is_null() && settings["domain_port"].is_null()) {
+        scope.error("`x-berth.domain_port` and `x-berth.dns_validation` need `x-berth.domain`");
+    }
+    // An empty name, as from `${DOMAIN:-}`, stands for none.
+    let names: BTreeSet<String> = given.iter().map(|name| text(name).to_lowercase()).collect();
+    wanted.domains = names.into_iter().filter(|name| !name.is_empty()).collect();
+    wanted.has_dns_validation = flag(validation) == Some(true);
+    check_conflicts(scope, wanted, others);
+    if !wanted.domains.is_empty() {
+        match port_name(&text(&settings["domain_port"]), container) {
+            Ok(name) => wanted.request.gateway_connectors = vec![connector(name)],
+            Err(error) => scope.error(error),
+        }
+    }
+}
+
+fn check_conflicts(scope: &mut Scope<'_>, wanted: &DesiredService, others: &[DesiredService]) {
+    if let Some(name) = others.iter().flat_map(|other| &other.domains).find(|name| wanted.domains.contains(name)) {
+        scope.error(format!("another service also has the domain {name}"));
+    }
+    let blocks = |one: &DesiredService, other: &DesiredService| {
+        !other.domains.is_empty() && one.exposed.iter().any(|port| PORTS.contains(&i32::from(port.at)))
+    };
+    if others.iter().chain([wanted]).any(|other| blocks(wanted, other) || blocks(other, wanted)) {
+        scope.error("a project with `x-berth.domain` cannot publish port 80 or 443: use `expose` instead of `ports`");
+    }
+}
+
+/// Returns the name of the port mapping that gets the requests, which is added if necessary.
+fn port_name(given: &str, container: &mut ecs::ContainerDefinition) -> Result<String, &'static str> {
+    let tcp = container.port_mappings.iter().filter(|it| it.protocol() != ecs::TransportProtocol::Udp);
+    let declared: Vec<i32> = tcp.map(ecs::PortMapping::container_port).collect();
+    let port = match (given, declared.as_slice()) {
+        ("", []) => DEFAULT_PORT,
+        ("", [only]) => *only,
+        ("", _) => return Err("it has several ports: name the one for HTTP in `x-berth.domain_port`"),
+        _ => match given.parse::<u16>() {
+            Ok(port @ 1..) => port.into(),
+            _ => return Err("`x-berth.domain_port` must be a port from 1 to 65535"),
+        },
+    };
+    let name = format!("port-{port}");
+    if !declared.contains(&port) {
+        let mapping = ecs::PortMapping { container_port: Some(port), name: Some(name.clone()), ..Default::default() };
+        container.port_mappings.push(mapping);
+    }
+    Ok(name)
+}
+
+/// The health check is that of a published HTTP port.
+fn connector(port_name: String) -> ecs::GatewayConnector {
+    let matcher = ecs::GatewayConnectorHealthCheckMatcher { http_code: Some("200-499".to_owned()), grpc_code: None };
+    let health_check = ecs::GatewayConnectorHealthCheck {
+        health_check_interval_seconds: Some(10),
+        healthy_threshold_count: Some(2),
+        matcher: Some(matcher),
+        ..Default::default()
+    };
+    ecs::GatewayConnector { port_name: Some(port_name), health_check: Some(health_check), ..Default::default() }
+}

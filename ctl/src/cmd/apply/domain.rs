@@ -1,0 +1,108 @@
+//! Makes the domains of a service match its file. Domains that were added by hand are left alone.
+
+use std::time::Duration;
+
+use berth_proto::admin::v1 as pb;
+
+use super::deployed::is_unavailable;
+use super::manifest::{DesiredService, Manifest};
+use crate::cmd::domain::{list, settle};
+use crate::context::{Context, Session};
+use crate::failure::Failure;
+
+/// The ports of the hosts that all domains share.
+pub(super) const PORTS: [i32; 2] = [80, 443];
+
+pub(super) async fn matches(session: &Session, wanted: &DesiredService) -> Result<bool, Failure> {
+    let known = from_file(session, wanted).await?;
+    let is_right = |it: &pb::Domain| {
+        wanted.domains.contains(&it.name)
+            && it.dns_validation == wanted.has_dns_validation
+            && ["ACTIVE", "PENDING"].contains(&it.status.as_str())
+    };
+    Ok(known.len() == wanted.domains.len() && known.iter().all(is_right))
+}
+
+/// Frees the names that move to another service of the file, and checks all names before a port is closed for them.
+pub(super) async fn release(session: &Session, changed: &[&DesiredService]) -> Result<(), Failure> {
+    if changed.iter().all(|wanted| wanted.domains.is_empty()) {
+        return Ok(());
+    }
+    for wanted in changed {
+        remove(session, wanted, |it| changed.iter().any(|other| other.domains.contains(&it.name))).await?;
+    }
+    for wanted in changed {
+        match prepare(session, wanted).await {
+            // The project may be about to give up port 80 or 443.
+            Err(failure) if failure.is("ResourceInUseException") => {}
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+/// Gives the cluster the gateway that the service's connector needs.
+pub(super) async fn prepare(session: &Session, wanted: &DesiredService) -> Result<(), Failure> {
+    if !wanted.domains.is_empty() {
+        session.client.call(pb::AddDomainsRequest { prepare_only: true, ..request(session, wanted) }).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn put(session: &Session, wanted: &DesiredService) -> Result<(), Failure> {
+    if !wanted.domains.is_empty() {
+        session.client.call(request(session, wanted)).await?;
+    }
+    remove(session, wanted, |_| true).await
+}
+
+/// Prints the URLs and the missing DNS records. With a timeout, waits for the certificates first.
+pub(super) async fn finish(
+    context: &Context,
+    session: &Session,
+    manifest: &Manifest,
+    timeout: Option<Duration>,
+) -> Result<(), Failure> {
+    for wanted in manifest.services.iter().filter(|wanted| !wanted.is_one_off && !wanted.domains.is_empty()) {
+        let name = wanted.request.service_name();
+        for domain in settle(context, session, name, &wanted.domains, timeout).await?.domains {
+            context.output.note(&format!("{name} is published at {}", domain.url));
+        }
+    }
+    Ok(())
+}
+
+/// Removes the domains that have left the service in the file, and that `is_due` selects.
+async fn remove(
+    session: &Session,
+    wanted: &DesiredService,
+    is_due: impl Fn(&pb::Domain) -> bool,
+) -> Result<(), Failure> {
+    for known in from_file(session, wanted).await? {
+        if !wanted.domains.contains(&known.name) && is_due(&known) {
+            let pb::Domain { cluster, service, name, .. } = known;
+            session.client.call(pb::RemoveDomainsRequest { cluster, service, names: vec![name] }).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn from_file(session: &Session, wanted: &DesiredService) -> Result<Vec<pb::Domain>, Failure> {
+    match session.client.call(list(session, wanted.request.service_name())).await {
+        Ok(found) => Ok(found.domains.into_iter().filter(|domain| domain.from_file).collect()),
+        Err(failure) if failure.is("ServiceNotFoundException") => Ok(Vec::new()),
+        Err(failure) if wanted.domains.is_empty() && is_unavailable(&failure) => Ok(Vec::new()),
+        Err(failure) => Err(failure),
+    }
+}
+
+fn request(session: &Session, wanted: &DesiredService) -> pb::AddDomainsRequest {
+    pb::AddDomainsRequest {
+        cluster: session.cluster.clone(),
+        service: wanted.request.service_name().to_owned(),
+        names: wanted.domains.clone(),
+        dns_validation: wanted.has_dns_validation,
+        from_file: true,
+        ..pb::AddDomainsRequest::default()
+    }
+}

@@ -1,0 +1,218 @@
+//! `berth domain`, and the domain options of `berth up`.
+
+use std::time::Duration;
+
+use berth_proto::admin::v1 as pb;
+use clap::{Args, Subcommand};
+use tokio::time::{Instant, sleep};
+
+use crate::context::{Context, Session};
+use crate::failure::{Exit, Failure};
+use crate::time::parse_duration;
+use crate::wait::service::until_deployed;
+
+mod view;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Serve services over HTTPS at your own names
+#[derive(Debug, Subcommand)]
+#[command(after_help = "\
+Run `berth acme enable` once for certificates that browsers trust. See docs/domains.md.
+
+Examples:
+  berth domain add web shop.example.com
+  berth domain list
+  berth domain remove web shop.example.com")]
+pub(crate) enum Domain {
+    /// List domains, their certificates and missing DNS records
+    #[command(visible_alias = "ls")]
+    List {
+        /// Only the domains of this service
+        service: Option<String>,
+    },
+    /// Add domains to a service, or retry their certificates
+    Add(Add),
+    /// Remove domains from a service
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// The service
+        service: String,
+        /// The domains
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Add {
+    /// The service
+    service: String,
+    /// Names such as shop.example.com or '*.example.com'
+    #[arg(required = true)]
+    names: Vec<String>,
+    /// Container port [default: the service's only port]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
+    /// Validate with DNS-01, for hosts that the CA cannot reach
+    #[arg(long)]
+    dns_validation: bool,
+    /// Do not wait for the certificates
+    #[arg(short, long)]
+    detach: bool,
+    /// Maximum time to wait; exits with 4 on timeout
+    #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
+    timeout: Duration,
+}
+
+/// The domains to add to a service that is being deployed
+#[derive(Debug, Default, Args)]
+pub(crate) struct DomainArgs {
+    /// Serve HTTPS at this name, and redirect HTTP. Adds to the current domains
+    #[arg(long = "domain", value_name = "NAME")]
+    domain_names: Vec<String>,
+    /// Validate the domains with DNS-01, for hosts that the CA cannot reach
+    #[arg(long, requires = "domain_names")]
+    dns_validation: bool,
+}
+
+/// Returns the URLs of a service's domains, or none if they cannot be read, as from older controllers.
+pub(crate) async fn urls(session: &Session, service: &str) -> Vec<String> {
+    let found = session.client.call(list(session, service)).await.unwrap_or_default();
+    found.domains.into_iter().map(|domain| domain.url).collect()
+}
+
+pub(crate) fn list(session: &Session, service: &str) -> pb::ListDomainsRequest {
+    pb::ListDomainsRequest { cluster: session.cluster.clone(), service: service.to_owned(), check_dns: false }
+}
+
+/// Waits up to `timeout` for the certificates of `names`, and notes what the user still has to do.
+pub(crate) async fn settle(
+    context: &Context,
+    session: &Session,
+    service: &str,
+    names: &[String],
+    timeout: Option<Duration>,
+) -> Result<pb::DomainsResponse, Failure> {
+    let read = async |check_dns: bool| {
+        let mut found = session.client.call(pb::ListDomainsRequest { check_dns, ..list(session, service) }).await?;
+        found.domains.retain(|domain| names.iter().any(|name| name.eq_ignore_ascii_case(&domain.name)));
+        Ok::<_, Failure>(found)
+    };
+    let (began, mut awaited) = (Instant::now(), String::new());
+    while timeout.is_some_and(|timeout| began.elapsed() < timeout) {
+        let Some(pending) = read(false).await?.domains.into_iter().find(|it| it.status == "PENDING") else { break };
+        if pending.name != awaited {
+            awaited = pending.name;
+            context.output.note(&format!("Waiting for the certificate of {awaited}."));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    let found = read(true).await?;
+    view::advice(&found.domains).iter().for_each(|line| context.output.note(line));
+    let Some(domain) = found.domains.iter().find(|it| timeout.is_some() && it.status != "ACTIVE") else {
+        return Ok(found);
+    };
+    let failure = match domain.status.as_str() {
+        "PENDING" => Failure::timed_out(format!("the certificate of {} is not issued yet", domain.name)),
+        _ => Failure::wait_failed(format!("{} has no valid certificate or no route", domain.name)),
+    };
+    Err(failure.hint("the domain is added, and failed orders are retried: `berth domain list` shows its status"))
+}
+
+// === impl Domain ===
+
+impl Domain {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        let (session, output) = (context.connect()?, &context.output);
+        match self {
+            Self::List { service } => {
+                let request = list(&session, &service.unwrap_or_default());
+                let found = session.client.call(pb::ListDomainsRequest { check_dns: true, ..request }).await?;
+                let text = || {
+                    let empty = "No domains found. Add one with `berth domain add SERVICE NAME`.";
+                    let table = output.table(&view::table(&found.domains, context.now_unix_ms()), empty);
+                    let advice = view::advice(&found.domains).join("\n");
+                    if advice.is_empty() { table } else { format!("{table}\n{advice}\n") }
+                };
+                output.result(&found, || found.domains.iter().map(|it| it.name.clone()).collect(), text)?;
+            }
+            Self::Add(add) => Box::pin(add.run(context, &session)).await?,
+            Self::Remove { service, names } => {
+                let request = pb::RemoveDomainsRequest { cluster: session.cluster.clone(), service, names: names.clone() };
+                let left = session.client.call(request).await?;
+                output.result(&left, || names.clone(), || format!("Removed {}.\n", names.join(", ")))?;
+            }
+        }
+        Ok(Exit::Success)
+    }
+}
+
+// === impl Add ===
+
+impl Add {
+    async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
+        let Self { service, names, port, dns_validation, detach, timeout } = self;
+        let request = DomainArgs { domain_names: names.clone(), dns_validation }.request(session, &service);
+        let deployment = async || {
+            let found = crate::api::services(session, std::slice::from_ref(&service)).await?.services;
+            Ok::<_, Failure>(found.first().and_then(crate::view::service::primary).cloned().unwrap_or_default())
+        };
+        let (began, before) = (Instant::now(), deployment().await?);
+        session.client.call(pb::AddDomainsRequest { port: port.map_or(0, u32::from), ..request }).await?;
+        let after = deployment().await?;
+        if after.id != before.id {
+            context.output.note(&format!("Deploying {service} behind the gateway."));
+            if !detach {
+                Box::pin(until_deployed(context, session, &service, Some(&after), timeout)).await?;
+            }
+        }
+        let left = (!detach).then(|| timeout.saturating_sub(began.elapsed()));
+        let found = Box::pin(settle(context, session, &service, &names, left)).await?;
+        let text = || found.domains.iter().map(|domain| domain.url.clone() + "\n").collect();
+        context.output.result(&found, || names.clone(), text)
+    }
+}
+
+// === impl DomainArgs ===
+
+impl DomainArgs {
+    /// Rejects names that cannot be added, before anything is built or deployed.
+    pub(crate) async fn prepare(&self, session: &Session, service: &str) -> Result<(), Failure> {
+        if !self.domain_names.is_empty() {
+            session.client.call(pb::AddDomainsRequest { prepare_only: true, ..self.request(session, service) }).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn add(&self, session: &Session, service: &str) -> Result<(), Failure> {
+        if !self.domain_names.is_empty() {
+            session.client.call(self.request(session, service)).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the certificates if there is a timeout, and returns the URLs of all domains of the service.
+    pub(crate) async fn finish(
+        &self,
+        context: &Context,
+        session: &Session,
+        service: &str,
+        timeout: Option<Duration>,
+    ) -> Result<Vec<String>, Failure> {
+        if !self.domain_names.is_empty() {
+            Box::pin(settle(context, session, service, &self.domain_names, timeout)).await?;
+        }
+        Ok(urls(session, service).await)
+    }
+
+    fn request(&self, session: &Session, service: &str) -> pb::AddDomainsRequest {
+        pb::AddDomainsRequest {
+            cluster: session.cluster.clone(),
+            service: service.to_owned(),
+            names: self.domain_names.clone(),
+            dns_validation: self.dns_validation,
+            ..pb::AddDomainsRequest::default()
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Shows domains, and what remains to be done for them.
+
+use berth_proto::admin::v1::{Domain, DomainRecord};
+
+use crate::table::Visibility::{Always, IfRoom, Wide};
+use crate::table::{Cell, Table};
+use crate::time::{date_time, span_ms, unix_ms};
+
+pub(super) fn table(domains: &[Domain], now_unix_ms: i64) -> Table {
+    let mut table = Table::new(&[
+        ("DOMAIN", Always),
+        ("SERVICE", Always),
+        ("STATUS", Always),
+        ("DNS", IfRoom(1)),
+        ("ISSUER", IfRoom(2)),
+        ("EXPIRES", Always),
+        ("CERTIFICATE", Wide),
+    ]);
+    for domain in domains {
+        let dns = domain.records.iter().min_by_key(|record| record.status == "FOUND");
+        let expires = domain.expires_at.as_ref().map(|time| match unix_ms(time) - now_unix_ms {
+            ..=0 => format!("{:.10}", date_time(Some(time))),
+            left => format!("{:.10} (in {})", date_time(Some(time)), span_ms(left)),
+        });
+        table.row([
+            domain.name.as_str().into(),
+            domain.service.as_str().into(),
+            Cell::status(&domain.status),
+            dns.map_or("", |record| record.status.as_str()).into(),
+            domain.certificate_source.as_str().into(),
+            expires.unwrap_or_default().into(),
+            domain.certificate_arn.as_str().into(),
+        ]);
+    }
+    table
+}
+
+pub(super) fn advice(domains: &[Domain]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for domain in domains {
+        if !domain.status_reason.is_empty() {
+            lines.push(format!("{}: {}", domain.name, domain.status_reason));
+        }
+        lines.extend(domain.records.iter().filter_map(record_advice));
+    }
+    let is_private = |it: &Domain| it.certificate_source == "PRIVATE_CA" && !it.name.ends_with(".localhost");
+    if domains.iter().any(|it| is_private(it) && it.status != "FAILED") {
+        lines.push("Browsers do not trust Berth's private CA. `berth acme enable` replaces its certificates.".to_owned());
+    }
+    // Parts of these texts come from outside servers.
+    lines.iter().map(|line| line.replace(char::is_control, " ")).collect()
+}
+
+fn record_advice(record: &DomainRecord) -> Option<String> {
+    let values = if record.values.is_empty() { "HOST_ADDRESS".to_owned() } else { record.values.join(" or ") };
+    let (wanted, found) = (format!("{} {} {values}", record.name, record.r#type), record.found.join(", "));
+    Some(match record.status.as_str() {
+        "FOUND" => return None,
+        "MISSING" => format!("Missing DNS record: {wanted}"),
+        "DIFFERENT" if record.r#type == "A" => format!(
+            "Expected DNS record: {wanted}, but found {found}. If that reaches the hosts, as with NAT, set it with \
+             `berth acme set --public-addresses`."
+        ),
+        "DIFFERENT" => format!("Expected DNS record: {wanted}, but found {found}"),
+        _ => format!("Needed DNS record: {wanted} (not checked: {})", record.error),
+    })
+}

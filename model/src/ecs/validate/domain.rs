@@ -1,0 +1,113 @@
+//! Validates the requests that add and remove the domains of a service.
+
+use std::collections::BTreeSet;
+
+use berth_proto::admin::v1 as pb;
+
+use super::express_gateway_service::ensure_gateway;
+use super::service;
+use crate::acm::validate::domain as certificates;
+use crate::acm::validate::domain_name;
+use crate::command::Command;
+use crate::core::error::{ApiError, Exception};
+use crate::core::id::ServiceKey;
+use crate::ecs::domain::Domain;
+use crate::ecs::gateway::Command as Change;
+use crate::ecs::limits::{DOMAINS, DOMAINS_PER_REQUEST};
+use crate::ecs::view::name;
+use crate::state::State;
+use crate::validate::draft::Draft;
+use crate::validate::{Admission, MaybeAccepted, check_names};
+
+mod render;
+mod route;
+
+pub use render::{judge, list};
+
+/// The infrastructure role of a gateway that is created for a domain. It is only displayed.
+const ROLE: &str = "role/ecsInfrastructureRole";
+
+/// Validates AddDomains. Repeating the request changes nothing, unless there is something to repair.
+pub fn add(request: &pb::AddDomainsRequest, view: &State, admission: &mut Admission) -> MaybeAccepted<ServiceKey> {
+    let cluster = &name::active_cluster(Some(&request.cluster), view)?.name;
+    let key = name::service(&request.service, cluster, view)?;
+    let names = names(&request.names)?;
+    check_available(&names, &key, view)?;
+    for name in names.iter().filter(|_| request.prepare_only) {
+        certificates::ensure(name, request.dns_validation, view, admission)?;
+    }
+    route::check_ports(view)?;
+    let mut draft = Draft::new(view, admission);
+    let role = format!("arn:{}:iam::{}:{ROLE}", view.scope().partition, view.scope().account);
+    ensure_gateway(cluster, &role, &mut draft, admission)?;
+    if request.prepare_only {
+        return Ok((key, draft.finish()));
+    }
+    let service = service::find(Some(&request.cluster), Some(&request.service), view)?;
+    let gateway = route::connect(service, request.port, &mut draft, admission)?;
+    for name in names {
+        let known = view.gateways().domain(&name);
+        // A file states all settings of a domain, and a command only those that it changes.
+        let kept = known.filter(|_| !request.from_file);
+        let has_dns_validation = request.dns_validation || kept.is_some_and(|it| it.has_dns_validation);
+        let certificate = draft.decide(&name, admission, |name, view, admission| {
+            certificates::ensure(name, has_dns_validation, view, admission)
+        })?;
+        if known.is_some_and(|known| known.certificate != certificate) {
+            draft.add(Command::Gateway(Change::DeleteDomain(key.clone(), name.clone())))?;
+        }
+        route::listen(&gateway, &certificate, &mut draft, admission)?;
+        let is_from_file = request.from_file || kept.is_some_and(|it| it.is_from_file);
+        let (service, gateway) = (key.clone(), gateway.clone());
+        let domain = Domain { name, service, gateway, certificate, is_from_file, has_dns_validation };
+        if known != Some(&domain) {
+            draft.add(Command::Gateway(Change::PutDomain(Box::new(domain))))?;
+        }
+    }
+    Ok((key, draft.finish()))
+}
+
+/// Validates RemoveDomains. The service stays behind its gateway.
+pub fn remove(
+    request: &pb::RemoveDomainsRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> MaybeAccepted<ServiceKey> {
+    let key = &service::find(Some(&request.cluster), Some(&request.service), view)?.key;
+    let mut draft = Draft::new(view, admission);
+    for name in names(&request.names)? {
+        if view.gateways().domain(&name).is_none_or(|known| known.service != *key) {
+            let text = format!("The service {} has no domain {name}.", key.name);
+            return Err(ApiError::new(Exception::ResourceNotFound, text));
+        }
+        draft.add(Command::Gateway(Change::DeleteDomain(key.clone(), name)))?;
+    }
+    Ok((key.clone(), draft.finish()))
+}
+
+fn names(given: &[String]) -> Result<BTreeSet<String>, ApiError> {
+    check_names("Domain names", given, DOMAINS_PER_REQUEST)?;
+    let parse = |text: &String| {
+        let name = domain_name(text).map_err(|error| ApiError::invalid(error.message))?;
+        if name.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit())) {
+            return Err(ApiError::invalid(format!("{name} is an IP address, not a domain name.")));
+        }
+        Ok(name)
+    };
+    given.iter().map(parse).collect()
+}
+
+fn check_available(names: &BTreeSet<String>, key: &ServiceKey, view: &State) -> Result<(), ApiError> {
+    let tables = view.gateways();
+    if let Some(other) = names.iter().filter_map(|name| tables.domain(name)).find(|it| it.service != *key) {
+        return Err(other.taken());
+    }
+    if let Some((_, route)) = tables.routes().find(|(_, route)| names.contains(&route.host)) {
+        return Err(ApiError::invalid(format!("{} is the generated name of a service.", route.host)));
+    }
+    if tables.domains().filter(|known| !names.contains(&known.name)).count() + names.len() > DOMAINS {
+        let text = format!("A region can have at most {DOMAINS} domains.");
+        return Err(ApiError::new(Exception::LimitExceeded, text));
+    }
+    Ok(())
+}

@@ -1,0 +1,122 @@
+//! Describes domains: their status, their certificates and the DNS records that they need.
+
+use std::collections::BTreeSet;
+
+use berth_proto::admin::v1 as pb;
+
+use crate::acm::Certificate;
+use crate::acm::settings::{challenge_name, delegated_name, is_localhost};
+use crate::core::error::ApiError;
+use crate::core::time::Timestamp;
+use crate::ecs::container_instance::InstanceStatus;
+use crate::ecs::domain::{Domain, HTTPS_PORT};
+use crate::ecs::validate::service;
+use crate::ecs::view::name;
+use crate::state::{Installation, State};
+
+/// How many of the hosts' addresses are suggested for an A record.
+const SUGGESTED_ADDRESSES: usize = 8;
+
+/// Serves ListDomains, without looking up the records. Also returns all addresses that are right for an A record.
+pub fn list(
+    request: &pb::ListDomainsRequest,
+    (whole, view): (&Installation, &State),
+    acme: &pb::AcmeSettings,
+    now: Timestamp,
+) -> Result<(Vec<pb::Domain>, BTreeSet<String>), ApiError> {
+    let cluster = &name::active_cluster(Some(&request.cluster), view)?.name;
+    let only = match request.service.as_str() {
+        "" => None,
+        name => Some(&service::find(Some(&request.cluster), Some(name), view)?.key),
+    };
+    let addresses = addresses(view, acme);
+    let is_wanted = |it: &&Domain| it.service.cluster == *cluster && only.is_none_or(|key| it.service == *key);
+    let render = |domain: &Domain| {
+        let certificate = view.certificate(&domain.certificate);
+        let (status, status_reason) = status(domain, view, acme, now);
+        let suggested = addresses.iter().take(SUGGESTED_ADDRESSES).cloned().collect();
+        let address = (!is_localhost(&domain.name)).then(|| record(domain.name.clone(), "A", suggested));
+        let request = certificate.and_then(|it| it.request.as_ref()).filter(|_| acme.enabled);
+        let delegated = request.into_iter().flat_map(|request| request.delegated_names(&acme.dns_zone));
+        let validation = delegated.map(|name| {
+            record(challenge_name(name), "CNAME", vec![delegated_name(name, &acme.dns_zone, whole.cluster_id())])
+        });
+        pb::Domain {
+            name: domain.name.clone(),
+            cluster: cluster.to_string(),
+            service: domain.service.name.to_string(),
+            url: format!("https://{}", domain.name),
+            status: status.to_owned(),
+            status_reason,
+            certificate_arn: domain.certificate.clone(),
+            certificate_source: certificate.map_or("", source).to_owned(),
+            expires_at: certificate.and_then(|it| it.spec.not_after),
+            records: address.into_iter().chain(validation).collect(),
+            from_file: domain.is_from_file,
+            dns_validation: domain.has_dns_validation,
+        }
+    };
+    let domains = view.gateways().domains().filter(is_wanted).map(render).collect();
+    Ok((domains, addresses))
+}
+
+/// Records the result of a lookup. Every value must be right, because a client may pick any of them.
+pub fn judge(record: &mut pb::DomainRecord, found: Vec<String>, addresses: &BTreeSet<String>) {
+    let is_right = |value: &String| record.values.contains(value) || addresses.contains(value);
+    let status = match found.iter().all(is_right) {
+        _ if found.is_empty() => "MISSING",
+        true => "FOUND",
+        false => "DIFFERENT",
+    };
+    (record.status, record.found) = (status.to_owned(), found);
+}
+
+fn addresses(view: &State, acme: &pb::AcmeSettings) -> BTreeSet<String> {
+    if !acme.public_addresses.is_empty() {
+        return acme.public_addresses.iter().cloned().collect();
+    }
+    let hosts = view.instances().filter(|host| host.status != InstanceStatus::Inactive);
+    let addresses = hosts.filter_map(|host| host.address.or_else(|| host.network.map(|place| place.address)));
+    addresses.map(|address| address.to_string()).collect()
+}
+
+fn record(name: String, kind: &str, values: Vec<String>) -> pb::DomainRecord {
+    pb::DomainRecord { name, r#type: kind.to_owned(), values, status: "UNCHECKED".to_owned(), ..Default::default() }
+}
+
+fn source(certificate: &Certificate) -> &'static str {
+    match &certificate.request {
+        None => "IMPORTED",
+        Some(request) if request.is_private => "PRIVATE_CA",
+        Some(_) => "ACME",
+    }
+}
+
+fn status(domain: &Domain, view: &State, acme: &pb::AcmeSettings, now: Timestamp) -> (&'static str, String) {
+    let Some(certificate) = view.certificate(&domain.certificate).filter(|_| is_routed(domain, view)) else {
+        let text = "The service has left its gateway, as after a rollback to a revision without one, or the gateway's \
+                    load balancer was changed. Add the domain again.";
+        return ("NO_ROUTE", text.to_owned());
+    };
+    let reason = match certificate.failure() {
+        Some(failure) if acme.enabled => failure.reason.clone(),
+        _ if !acme.enabled && source(certificate) == "ACME" => {
+            "ACME is disabled, so the certificate is neither ordered nor renewed.".to_owned()
+        }
+        _ => String::new(),
+    };
+    let is_awaited = !certificate.is_issued() || (acme.enabled && certificate.must_move_to(&acme.directory));
+    let status = match is_awaited {
+        true if reason.is_empty() => "PENDING",
+        true => "FAILED",
+        false if certificate.has_expired(now) => "EXPIRED",
+        false => "ACTIVE",
+    };
+    (status, reason)
+}
+
+fn is_routed(domain: &Domain, view: &State) -> bool {
+    let rule = view.gateways().route_of(domain).and_then(|route| view.elb().rule(route.rules()[0], view.scope()));
+    let mut listeners = rule.into_iter().flat_map(|(balancer, ..)| &balancer.listeners);
+    listeners.any(|it| it.port == HTTPS_PORT && it.certificates().any(|arn| arn == domain.certificate))
+}
