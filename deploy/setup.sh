@@ -38,6 +38,8 @@ TOOLS
 git git
 faketime faketime
 jq jq
+nsupdate bind9-dnsutils
+openssl openssl
 restic restic
 skopeo skopeo
 ssh openssh-client
@@ -172,6 +174,7 @@ bring_tools_of_tests() {
         say "the image registry could not be fetched: the tests that need it will be skipped"
     ./fetch.sh busybox-static busybox >/dev/null ||
         say "busybox could not be fetched: the tests that need it will be skipped"
+    ./named.sh >/dev/null || say "bind9 could not be fetched: the tests of domains will be skipped"
     [ -x /usr/sbin/sshd ] || ./fetch.sh openssh-server sshd >/dev/null ||
         say "sshd could not be fetched: the test of the ssh driver will be skipped"
     ./conda-program.sh docker-compose docker-compose >/dev/null ||

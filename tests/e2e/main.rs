@@ -27,6 +27,7 @@ mod demo;
 mod deployment;
 mod disks;
 mod doctor;
+mod domains;
 mod drivers;
 mod exec;
 mod express;

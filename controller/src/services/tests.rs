@@ -13,6 +13,7 @@ mod controller;
 mod coverage;
 mod daemon;
 mod definition;
+mod domain;
 mod fixture;
 mod generated;
 mod identity;

@@ -31,7 +31,7 @@ update the given settings without downtime. With a folder, it builds the image w
 pushes it to the cluster's registry. See docs/images.md.
 
 Examples:
-  berth up web .
+  berth up web . --domain shop.example.com
   berth up web --image shop/web:1 --port 5000
   berth up web --image shop/web:2
   berth up web --env DEBUG=1 --min 2 --max 10
@@ -54,6 +54,8 @@ pub(crate) struct Up {
     /// Build for linux/amd64 or linux/arm64, and run on such hosts [default: that of the cluster's hosts]
     #[arg(long, requires = "folder", conflicts_with = "image", value_parser = Architecture::parse)]
     platform: Option<Architecture>,
+    #[command(flatten)]
+    domains: super::domain::DomainArgs,
     /// Container image [default: the current value]
     #[arg(long)]
     image: Option<String>,
@@ -101,6 +103,7 @@ impl Up {
         let build = self.build()?;
         let session = context.connect()?;
         let mut known = find(&session, &self.name).await?;
+        self.domains.prepare(&session, &self.name).await?;
         if let Some(build) = build {
             let built = Box::pin(image::build(context, &session, &self.name, &build, Mode::Push)).await?;
             // Read the service again: another user may have changed it during the build.
@@ -121,10 +124,13 @@ impl Up {
             }
             None => (None, session.client.call(self.create(&session)?).await?.service.unwrap_or_default()),
         };
+        self.domains.add(&session, &self.name).await?;
         if !self.detach {
             until_deployed(context, &session, &self.name, target.as_ref(), self.timeout).await?;
         }
-        let addresses = addresses(&service);
+        let timeout = (!self.detach).then_some(self.timeout);
+        let urls = self.domains.finish(context, &session, &self.name, timeout).await?;
+        let addresses = if urls.is_empty() { addresses(&service) } else { urls };
         let response = DescribeExpressGatewayServiceResponse { service: Some(service) };
         context.output.result(&response, || addresses.clone(), || addresses.join("\n") + "\n")?;
         Ok(Exit::Success)

@@ -99,6 +99,12 @@ pub fn require_seaweed() -> Option<PathBuf> {
     require("SeaweedFS (`make setup`)", || program.is_some()).then_some(program)?
 }
 
+/// Returns the path of bind9's DNS server, and fetches it if it is missing.
+pub fn require_named() -> Option<PathBuf> {
+    let program = script("named.sh", &[]);
+    require("bind9 (`make setup`)", || program.is_some()).then_some(program)?
+}
+
 /// Returns the path of OpenSSH's server, and fetches it if it is not installed. Also requires the `ssh` client.
 pub fn require_sshd() -> Option<PathBuf> {
     let installed = Some(PathBuf::from("/usr/sbin/sshd")).filter(|path| path.is_file());

@@ -17,6 +17,8 @@ use crate::servicediscovery::view::dns::Names;
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
 
+mod domain;
+
 /// Returns a test world with the task definition `web`, which maps one TCP port and one UDP port.
 fn world_with_definition() -> World {
     let mut world = World::new();
