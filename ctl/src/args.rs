@@ -134,7 +134,10 @@ pub(crate) enum Command {
     /// Run a task, print its output and exit with its exit code
     Run(cmd::run::Run),
     /// Deploy a web service from a Dockerfile or an image, and print its URL
-    Up(cmd::up::Up),
+    Up(Box<cmd::up::Up>),
+    /// Change a service's variables, secrets, volumes and release command
+    #[command(subcommand)]
+    Config(cmd::config::Config),
     /// Apply a Compose file, a Copilot workspace or a manifest
     Apply(cmd::apply::Apply),
     /// Run Docker Compose's commands on a project: up, down, ps, logs, exec and more

@@ -14,6 +14,7 @@ pub(crate) mod capacity;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod completion;
+pub(crate) mod config;
 pub(crate) mod console;
 pub(crate) mod controller;
 pub(crate) mod cp;
@@ -111,6 +112,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Whoami => Box::pin(whoami::run(context)).await,
         Command::Token(token) => token.run(context),
         Command::Parameter(parameter) => Box::pin(parameter.run(context)).await,
+        Command::Config(config) => Box::pin(config.run(context)).await,
         Command::Secret(secret) => Box::pin(secret.run(context)).await,
         Command::Domain(domain) => Box::pin(domain.run(context)).await,
         Command::Acme(acme) => Box::pin(acme.run(context)).await,

@@ -23,6 +23,7 @@ mod output;
 mod owner;
 mod profile;
 mod progress;
+mod release;
 mod service_tasks;
 mod ssh;
 mod syntax;

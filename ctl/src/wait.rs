@@ -7,6 +7,7 @@ use clap::Args;
 use crate::time::parse_duration;
 
 pub(crate) mod machines;
+pub(crate) mod release;
 pub(crate) mod service;
 
 /// The polling interval while waiting: short enough to feel responsive, and long enough not to burden a controller.

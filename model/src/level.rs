@@ -36,6 +36,12 @@ fn is_cross_cluster(decision: Option<&Arc<Decision>>) -> bool {
     decision.is_some_and(|decision| decision.lender.is_some())
 }
 
+/// Whether a task definition for Fargate has persistent volumes.
+fn has_fargate_volumes(new: &crate::ecs::task_definition::TaskDefinition) -> bool {
+    !new.facts.volumes.is_empty()
+        && new.definition.compatibilities().any(|it| it == pb::Compatibility::Fargate)
+}
+
 /// Whether a service sets `atMostOne` or `volumeConfigurations`.
 fn is_stateful(spec: &pb::Service) -> bool {
     !spec.volume_configurations.is_empty()
@@ -80,6 +86,11 @@ impl Command {
             && level < crate::ecr::platform::LEVEL
         {
             put.manifest.architectures.clear();
+        }
+        if let Self::ChangeSecret(change) = &mut self
+            && level < 21
+        {
+            change.evicted = None;
         }
         if let Self::RegisterInstance(offer) = &mut self
             && level < 3
@@ -140,6 +151,9 @@ impl Command {
             {
                 crate::archive::LEVEL
             }
+            Self::ChangeSecret(change) if change.evicted.is_some() => 21,
+            // An older controller would drop the volumes when it updates an Express service.
+            Self::RegisterTaskDefinition(new) if has_fargate_volumes(new) => 21,
             Self::AdvanceService(advance) if advance.events.iter().any(|it| it.action().is_some()) => {
                 ACTION_LEVEL
             }

@@ -18,6 +18,7 @@ mod command_line;
 mod compose;
 mod compose_commands;
 mod compose_settings;
+mod configuration;
 mod console;
 mod controllers;
 mod copilot;

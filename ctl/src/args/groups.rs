@@ -25,7 +25,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Deployment commands",
-        &["run", "up", "compose", "apply", "service", "task", "task-definition", "schedule", "stack"],
+        &["run", "up", "compose", "apply", "config", "service", "task", "task-definition", "schedule", "stack"],
     ),
     ("Debugging commands", &["ps", "top", "logs", "exec", "cp", "port-forward", "doctor"]),
     ("Monitoring commands", &["status", "events", "metric", "alarm", "notify", "rule"]),

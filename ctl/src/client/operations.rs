@@ -344,6 +344,8 @@ operations! { secretsmanager, SecretsClient:
     ListSecretsRequest => ListSecretsResponse by list_secrets, safe;
     DeleteSecretRequest => DeleteSecretResponse by delete_secret, never;
     RestoreSecretRequest => RestoreSecretResponse by restore_secret, safe;
+    GetResourcePolicyRequest => GetResourcePolicyResponse by get_resource_policy, safe;
+    PutResourcePolicyRequest => PutResourcePolicyResponse by put_resource_policy, safe;
 }
 
 // `Rebalance` is safe to retry only as a dry run, because a second call may move more tasks.
@@ -439,6 +441,7 @@ described! { "berth.secretsmanager.v1", secretsmanager:
     CreateSecretRequest, CreateSecretResponse, PutSecretValueRequest, PutSecretValueResponse, GetSecretValueRequest,
     GetSecretValueResponse, ListSecretsRequest, ListSecretsResponse, DeleteSecretRequest, DeleteSecretResponse,
     RestoreSecretRequest, RestoreSecretResponse, DescribeSecretRequest, DescribeSecretResponse,
+    GetResourcePolicyRequest, GetResourcePolicyResponse, PutResourcePolicyRequest, PutResourcePolicyResponse,
 }
 
 described! { "berth.admin.v1", admin:

@@ -40,6 +40,8 @@ mod storage;
 mod tarball;
 mod volume;
 
+pub(super) use compose::load::env_file;
+
 use change::{Kind, Step};
 use compose::load;
 use manifest::Manifest;

@@ -6,6 +6,7 @@ use berth_proto::ssm::v1::{
 };
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::config::redeploy::{Changed, Redeploy};
 use crate::api;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -67,6 +68,8 @@ pub(crate) struct Put {
     /// Description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    #[command(flatten)]
+    redeploy: Redeploy,
 }
 
 /// The type of an SSM parameter.
@@ -92,6 +95,7 @@ impl Parameter {
                 let made = client.call(request).await?;
                 let said = format!("{name} is now at version {}.", made.version());
                 context.output.result(&made, || vec![name.clone()], || said.clone())?;
+                Box::pin(put.redeploy.run(context, Changed::Parameter(&name))).await?;
             }
             Self::Get { name } => {
                 let request = GetParameterRequest { name: Some(name.clone()), with_decryption: Some(true) };
@@ -124,18 +128,18 @@ impl Parameter {
 // === impl Put ===
 
 impl Put {
-    fn request(self) -> Result<PutParameterRequest, Failure> {
-        let value = value_of(self.value, self.file.as_deref())?;
+    fn request(&self) -> Result<PutParameterRequest, Failure> {
+        let value = value_of(self.value.clone(), self.file.as_deref())?;
         let kind = match self.kind {
             Kind::String => "String",
             Kind::StringList => "StringList",
             Kind::SecureString => "SecureString",
         };
         Ok(PutParameterRequest {
-            name: Some(self.name),
+            name: Some(self.name.clone()),
             value: Some(value),
             r#type: Some(kind.to_owned()),
-            description: self.description,
+            description: self.description.clone(),
             overwrite: Some(true),
             // A file can exceed the size limit of AWS's default tier, so let the server choose the tier.
             tier: Some("Intelligent-Tiering".to_owned()),

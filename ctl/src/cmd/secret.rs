@@ -6,6 +6,7 @@ use berth_proto::secretsmanager::v1::{
 };
 use clap::{Args, Subcommand};
 
+use super::config::redeploy::{Changed, Redeploy};
 use crate::api;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -31,6 +32,8 @@ Examples:
         name: String,
         #[command(flatten)]
         value: Value,
+        #[command(flatten)]
+        redeploy: Redeploy,
     },
     /// Print the value of a secret
     Get {
@@ -100,7 +103,7 @@ impl Secret {
                 let arn = made.arn().to_owned();
                 context.output.result(&made, || vec![arn.clone()], || arn.clone())?;
             }
-            Self::Put { name, value } => {
+            Self::Put { name, value, redeploy } => {
                 let request = PutSecretValueRequest {
                     secret_id: Some(name),
                     secret_string: Some(value.read()?),
@@ -109,6 +112,8 @@ impl Secret {
                 let put = client.call(request).await?;
                 let said = format!("{} is now at version {}.", put.name(), put.version_id());
                 context.output.result(&put, || vec![put.version_id().to_owned()], || said.clone())?;
+                let changed = Changed::Secret { name: put.name(), arn: put.arn(), version: put.version_id() };
+                Box::pin(redeploy.run(context, changed)).await?;
             }
             Self::Get { name, stage } => {
                 let request =

@@ -11,6 +11,7 @@ use crate::failure::{Exit, Failure};
 use crate::json::HasDescriptor;
 use crate::time::parse_duration;
 use crate::view;
+use crate::wait::release::until_released;
 use crate::wait::{WaitArgs, service as wait};
 
 mod alternate_group;
@@ -162,8 +163,8 @@ async fn show_changed(
         return show(context, response, services, "");
     };
     let deployment = view::service::primary(service);
-    let stable =
-        wait::until_deployed(context, session, service.service_name(), deployment, wait.timeout).await?;
+    let left = until_released(context, session, service, deployment, wait.timeout).await?;
+    let stable = wait::until_deployed(context, session, service.service_name(), deployment, left).await?;
     if context.output.is_human_readable() {
         return Ok(());
     }

@@ -4,20 +4,26 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use berth_proto::ecs::v1::{
-    CreateExpressGatewayServiceRequest, Deployment, DescribeExpressGatewayServiceRequest,
-    DescribeExpressGatewayServiceResponse, EcsExpressGatewayService, ExpressCpuArchitecture,
-    ExpressGatewayContainer, ExpressGatewayScalingTarget, ExpressGatewayServiceConfiguration, KeyValuePair,
-    UpdateExpressGatewayServiceRequest,
+    CreateExpressGatewayServiceRequest, Deployment, DeploymentLifecycleHookList,
+    DescribeExpressGatewayServiceRequest, DescribeExpressGatewayServiceResponse, EcsExpressGatewayService,
+    ExpressCpuArchitecture, ExpressGatewayContainer, ExpressGatewayScalingTarget,
+    ExpressGatewayServiceConfiguration, KeyValuePair, UpdateExpressGatewayServiceRequest,
 };
 use clap::Args;
 
+use super::config::{Changes, SetFlags, volume};
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::image::{self, Architecture, Build, Dockerfile, Mode};
 use crate::syntax;
 use crate::time::parse_duration;
+use crate::wait::release::until_released;
 use crate::wait::service::until_deployed;
+
+mod configuration;
+
+use configuration::Configuration;
 
 /// The infrastructure role that AWS would use to create load balancers. Berth only displays this role.
 const ROLE: &str = "arn:aws:iam::000000000000:role/ecsInfrastructureRole";
@@ -28,13 +34,14 @@ const ACTIVE: &str = "ACTIVE";
 #[command(after_help = "\
 Creates a load-balanced, autoscaled service that rolls back a version that fails to start. Run it again to
 update the given settings without downtime. With a folder, it builds the image with the local Docker and
-pushes it to the cluster's registry. See docs/images.md.
+pushes it to the cluster's registry. See docs/images.md and docs/configuration.md.
 
 Examples:
   berth up web . --domain shop.example.com
   berth up web --image shop/web:1 --port 5000
   berth up web --image shop/web:2
-  berth up web --env DEBUG=1 --min 2 --max 10
+  berth up web --set DEBUG=1 --min 2 --max 10
+  berth up web . --env-file .env --secret DATABASE_URL --release './manage.py migrate'
   berth service delete web --force")]
 pub(crate) struct Up {
     /// Service name: letters, digits, - and _
@@ -65,6 +72,14 @@ pub(crate) struct Up {
     /// Environment variable as NAME=VALUE, or NAME to use the local value. Replaces the current variables
     #[arg(short, long = "env", value_parser = syntax::environment, value_name = "NAME=VALUE")]
     environment: Vec<KeyValuePair>,
+    /// Set one variable, and keep the others
+    #[arg(long, value_parser = syntax::environment, value_name = "NAME=VALUE")]
+    set: Vec<KeyValuePair>,
+    /// Remove one variable or secret
+    #[arg(long, value_name = "NAME")]
+    unset: Vec<String>,
+    #[command(flatten)]
+    settings: SetFlags,
     /// Health check path, which must return 200 [default: the current value, or /]
     #[arg(long, value_name = "PATH")]
     health_check: Option<String>,
@@ -80,7 +95,7 @@ pub(crate) struct Up {
     /// Minimum task count [default: 1]
     #[arg(long, value_name = "COUNT", visible_alias = "min")]
     least: Option<i32>,
-    /// Maximum task count [default: 20]
+    /// Maximum task count [default: 20, or the minimum with a volume]
     #[arg(long, value_name = "COUNT", visible_alias = "max")]
     most: Option<i32>,
     #[command(flatten)]
@@ -101,6 +116,7 @@ pub(crate) struct Up {
 impl Up {
     pub(crate) async fn run(mut self, context: &Context) -> Result<Exit, Failure> {
         let build = self.build()?;
+        let changes = self.settings.read(&self.set, &self.unset)?;
         let session = context.connect()?;
         let mut known = find(&session, &self.name).await?;
         self.domains.prepare(&session, &self.name).await?;
@@ -116,17 +132,29 @@ impl Up {
             }
             (self.image, self.platform) = (Some(built.pushed.image_uri), built.architecture);
         }
+        let configuration = Box::pin(self.configure(context, &session, changes, known.as_ref())).await?;
         let (target, service) = match known {
             Some(known) => {
-                let updated = session.client.call(self.update(known)).await?.service.unwrap_or_default();
+                let updated = session
+                    .client
+                    .call(self.update(known, &configuration))
+                    .await?
+                    .service
+                    .unwrap_or_default();
                 let service = describe(&session, updated.service_arn()).await?;
                 (updated.target_configuration.map(deployment), service)
             }
-            None => (None, session.client.call(self.create(&session)?).await?.service.unwrap_or_default()),
+            None => (
+                None,
+                session.client.call(self.create(&session, &configuration)).await?.service.unwrap_or_default(),
+            ),
         };
+        let deployed = configuration.confirm(&session, &self.name).await?;
         self.domains.add(&session, &self.name).await?;
         if !self.detach {
-            until_deployed(context, &session, &self.name, target.as_ref(), self.timeout).await?;
+            let awaited = target.as_ref().or_else(|| deployed.deployments.first());
+            let left = until_released(context, &session, &deployed, awaited, self.timeout).await?;
+            until_deployed(context, &session, &self.name, target.as_ref(), left).await?;
         }
         let timeout = (!self.detach).then_some(self.timeout);
         let urls = self.domains.finish(context, &session, &self.name, timeout).await?;
@@ -164,19 +192,45 @@ impl Up {
         })
     }
 
-    fn create(&self, session: &Session) -> Result<CreateExpressGatewayServiceRequest, Failure> {
-        if self.image.is_none() {
+    async fn configure(
+        &mut self,
+        context: &Context,
+        session: &Session,
+        mut changes: Changes,
+        known: Option<&EcsExpressGatewayService>,
+    ) -> Result<Configuration, Failure> {
+        if known.is_none() && self.image.is_none() {
             let text = format!("service {} does not exist, and creating it requires an image", self.name);
             return Err(
                 Failure::usage(text).hint("add `--image IMAGE`, or a folder with a Dockerfile, such as `.`")
             );
         }
-        Ok(CreateExpressGatewayServiceRequest {
+        changes.yield_to(&self.environment);
+        let now = known.and_then(current);
+        let before = now.and_then(|it| it.primary_container.clone()).unwrap_or_default();
+        let container = self.container(before.clone());
+        let made = Configuration::prepare(context, session, &self.name, &changes, now, container).await?;
+        let is_gone = |old: &&KeyValuePair| made.container.environment.iter().all(|new| new.name != old.name);
+        let gone: Vec<&str> = before.environment.iter().filter(is_gone).map(KeyValuePair::name).collect();
+        if !self.environment.is_empty() && !gone.is_empty() {
+            context.output.note(&format!("`--env` removes the variables {gone:?}. `--set` would keep them."));
+        }
+        if made.has_first_volume && self.most.is_none() {
+            let minimum = self.least.or_else(|| now?.scaling_target.as_ref()?.min_task_count);
+            self.most = Some(volume::max_tasks(context, &self.name, minimum));
+        }
+        Ok(made)
+    }
+
+    fn create(&self, session: &Session, configuration: &Configuration) -> CreateExpressGatewayServiceRequest {
+        CreateExpressGatewayServiceRequest {
             cluster: session.cluster(),
             service_name: Some(self.name.clone()),
             infrastructure_role_arn: Some(ROLE.to_owned()),
             health_check_path: self.health_check.clone().or_else(|| Some("/".to_owned())),
-            primary_container: Some(self.container(ExpressGatewayContainer::default())),
+            primary_container: Some(configuration.container.clone()),
+            storage: configuration.storage.clone(),
+            lifecycle_hooks: configuration.hooks.clone().unwrap_or_default(),
             health_check_grace_period_seconds: self.health_check_grace_period,
             cpu: self.cpu.map(|units| units.to_string()),
             memory: self.memory.map(|mib| mib.to_string()),
@@ -185,15 +239,22 @@ impl Up {
             idle_seconds: self.sleep.idle_seconds(),
             expires_in_seconds: self.sleep.expires_in_seconds(),
             ..CreateExpressGatewayServiceRequest::default()
-        })
+        }
     }
 
-    fn update(&self, known: EcsExpressGatewayService) -> UpdateExpressGatewayServiceRequest {
+    fn update(
+        &self,
+        known: EcsExpressGatewayService,
+        configuration: &Configuration,
+    ) -> UpdateExpressGatewayServiceRequest {
         let now = current(&known).and_then(|own| own.primary_container.clone()).unwrap_or_default();
-        let container = self.container(now.clone());
+        let container = configuration.container.clone();
         UpdateExpressGatewayServiceRequest {
             health_check_path: self.health_check.clone(),
             primary_container: (container != now).then_some(container),
+            storage: configuration.storage.clone(),
+            lifecycle_hooks: configuration.hooks.clone().map(|items| DeploymentLifecycleHookList { items }),
+            force_new_deployment: configuration.is_retry.then_some(true),
             health_check_grace_period_seconds: self.health_check_grace_period,
             cpu: self.cpu.map(|units| units.to_string()),
             memory: self.memory.map(|mib| mib.to_string()),
@@ -255,7 +316,8 @@ async fn find(session: &Session, name: &str) -> Result<Option<EcsExpressGatewayS
     let Some(service) = found.into_iter().find(|service| service.status() == ACTIVE) else { return Ok(None) };
     let described = describe(session, service.service_arn()).await;
     described.map(Some).map_err(|failure| {
-        failure.hint("use `berth service update` for services that `berth up` did not create")
+        failure
+            .hint("use `berth config` or `berth service update` for services that `berth up` did not create")
     })
 }
 

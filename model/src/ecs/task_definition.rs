@@ -74,6 +74,10 @@ pub const SECRET_FILES: &str = "berth.capability.secret-files";
 /// The attribute that an instance has if its agent can apply a container's `dockerOptions`.
 pub const DOCKER_OPTIONS: &str = "berth.capability.docker-options";
 
+/// The container label and its value that allow secrets without an execution role. Whoever registers or runs the task
+/// definition must then be allowed to read them.
+pub const NO_EXECUTION_ROLE: (&str, &str) = ("berth.execution-role", "none");
+
 /// Returns whether a container secret is delivered as a file, in which case its name is the file's path. In ECS the
 /// name is always an environment variable, which cannot contain a slash.
 pub fn is_secret_file(name: &str) -> bool {

@@ -42,6 +42,7 @@ pub(crate) fn change(context: &mut Context<'_>, change: &ChangeSecret) -> Reply 
         secret.tags.clone_from(tags);
     }
     if let Some(version) = &change.version {
+        secret.versions.retain(|known| Some(&known.id) != change.evicted.as_ref());
         secret.push(version.clone());
     }
     match change.deletion {

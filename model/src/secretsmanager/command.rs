@@ -52,6 +52,9 @@ pub struct ChangeSecret {
     /// The complete new set of tags. `None` leaves the tags unchanged.
     #[serde(default)]
     pub tags: Option<BTreeMap<String, String>>,
+    /// The id of the version that makes room for `version`, in place of the oldest one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evicted: Option<String>,
 }
 
 /// A change to a secret's scheduled deletion.

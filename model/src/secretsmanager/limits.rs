@@ -7,7 +7,8 @@
 /// Every controller holds all secrets in memory.
 pub const SECRETS: usize = 10_000;
 
-/// The maximum number of versions retained per secret. The oldest version without a staging label is removed first.
+/// The maximum number of versions retained per secret. The oldest version without a staging label is removed first,
+/// unless a service in its region uses it.
 pub const SECRET_VERSIONS: usize = 20;
 
 /// The maximum size of a secret's value; a longer value is rejected. Source: Secrets Manager quotas.

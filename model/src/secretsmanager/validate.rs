@@ -20,6 +20,7 @@ mod filter;
 pub mod password;
 pub mod policy;
 pub mod reference;
+mod retention;
 pub mod stage;
 pub mod tags;
 
@@ -131,6 +132,7 @@ pub fn create(
         version,
         deletion: None,
         tags: Some(tags::parse(&request.tags)?),
+        evicted: None,
     };
     Ok(((name.to_owned(), id), Some(Command::ChangeSecret(Box::new(change)))))
 }
@@ -162,7 +164,7 @@ pub fn put(
     }
     let version = version(sealed_value, token, &stages, admission);
     let id = version.as_ref().map(|version| version.id.clone()).unwrap_or_default();
-    let change = ChangeSecret { version, ..empty_change(secret) };
+    let change = ChangeSecret { version, evicted: retention::evicted(secret, view), ..empty_change(secret) };
     Ok(((secret.name.clone(), id), Some(Command::ChangeSecret(Box::new(change)))))
 }
 
@@ -183,6 +185,7 @@ pub fn update(
     let change = ChangeSecret {
         description: request.description.clone(),
         key_id: request.kms_key_id.clone(),
+        evicted: retention::evicted(secret, view),
         version,
         ..empty_change(secret)
     };
@@ -350,6 +353,7 @@ fn empty_change(secret: &Secret) -> ChangeSecret {
         version: None,
         deletion: None,
         tags: None,
+        evicted: None,
     }
 }
 

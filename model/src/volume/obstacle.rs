@@ -22,6 +22,8 @@ pub enum Obstacle {
     OtherSource(String),
     /// The service has been using a different copy of the volume, on the container instance with this id.
     OtherCopy(InstanceId),
+    /// The instance belongs to another cluster, whose Docker volume of the same name a Fargate task must not mount.
+    OtherCluster,
 }
 
 // === impl Obstacle ===
@@ -32,6 +34,7 @@ impl Obstacle {
     pub fn summary(&self, name: &str) -> String {
         match self {
             Self::Elsewhere(_) => format!("volume {name} is on another instance"),
+            Self::OtherCluster => format!("volume {name} belongs to another cluster"),
             Self::HostDraining | Self::HostLost => format!("holds volume {name}"),
             Self::Busy(_) | Self::Writer(_) => format!("volume {name} is busy"),
             Self::OtherSource(_) | Self::OtherCopy(_) => format!("volume {name} has two copies"),
@@ -49,6 +52,7 @@ impl Obstacle {
                 "volume {name} is on an instance that is not connected; if it will not return, use `berth backup restore`, `berth volume restore` or \
                  `berth volume release`"
             ),
+            Self::OtherCluster => format!("volume {name} needs an instance in its own cluster"),
             Self::Busy(kind) => format!("a {} of volume {name} is in progress", kind.as_str()),
             Self::Writer(task) => format!("task {task} still writes to volume {name}"),
             Self::OtherSource(source) => format!(

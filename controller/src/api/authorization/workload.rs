@@ -177,6 +177,19 @@ impl Needs<'_> {
         self.prevent_escalation(workload);
     }
 
+    /// Like [`Self::run`], for a further workload of the request, which must not change the request's condition keys.
+    pub(crate) fn run_also(&mut self, workload: Workload<'_>, resource: Resource) {
+        let own_keys = self.keys.len();
+        self.run(workload);
+        let keys = self.keys.split_off(own_keys);
+        let resource = resource.key("ecs:privileged", workload.is_privileged().to_string());
+        let resource = resource.key("berth:host-access", workload.has_host_access().to_string());
+        for (_, volumes) in keys.iter().filter(|(name, _)| name == "berth:shared-volumes") {
+            self.on_each(volumes, |volume| resource.clone().key("berth:shared-volumes", volume.as_str()));
+        }
+        self.on(resource);
+    }
+
     /// Prevents privilege escalation by a task whose role has no policy. Such a task may run a workload only if it
     /// already has the workload's roles, secrets and host access.
     pub(crate) fn prevent_escalation(&mut self, workload: Workload<'_>) {

@@ -24,6 +24,7 @@ pub(super) mod image_volumes;
 pub(super) mod load;
 mod networks;
 mod ports;
+mod release;
 mod sleep;
 mod volumes;
 
@@ -151,6 +152,7 @@ fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest)
     host_ports::map(scope, &mut container, &mut wanted);
     definition.volumes.extend(volumes::mount(scope, binds, &mut container));
     extension::service(scope, &mut container, &mut wanted.request);
+    release::map(scope, container.name(), &mut wanted.request);
     definition.container_definitions.push(container);
     manifest
         .secrets

@@ -19,6 +19,7 @@ use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::view::service::primary;
 use crate::wait::WaitArgs;
+use crate::wait::release::until_released;
 use crate::wait::service::until_all_deployed;
 
 struct Run<'a> {
@@ -298,6 +299,9 @@ impl Run<'_> {
             Autoscale::new(name, (it.min, it.max), [it.cpu, it.memory, it.requests])
                 .set(self.context, session)
                 .await?;
+        }
+        if let Some(service) = &result {
+            until_released(self.context, session, service, primary(service), self.waiter.remaining()).await?;
         }
         Ok(result.as_ref().and_then(primary).cloned())
     }

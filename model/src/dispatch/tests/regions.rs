@@ -178,6 +178,7 @@ fn a_region_with_only_a_parameter_or_a_secret_is_retained() {
         },
     };
     let secret = ChangeSecret {
+        evicted: None,
         name: "db".to_owned(),
         seen: 0,
         suffix: "AbCdEf".to_owned(),

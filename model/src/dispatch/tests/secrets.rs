@@ -42,6 +42,7 @@ fn change(machine: &Machine, seen: u64, deletion: Option<Deletion>) -> Command {
         created_at: machine.now,
     };
     Command::ChangeSecret(Box::new(ChangeSecret {
+        evicted: None,
         name: "db".to_owned(),
         seen,
         suffix: "AbCdEf".to_owned(),

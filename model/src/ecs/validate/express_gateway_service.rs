@@ -53,6 +53,7 @@ pub fn create(
         cpu: request.cpu.clone(),
         memory: request.memory.clone(),
         architecture: request.cpu_architecture,
+        storage: request.storage.clone(),
         definition: request.task_definition_arn.clone(),
     };
     let definition = tasks.register(&key, &mut draft, admission)?;
@@ -75,6 +76,7 @@ pub fn create(
                 rollback: Some(true),
                 ..pb::DeploymentCircuitBreaker::default()
             }),
+            lifecycle_hooks: request.lifecycle_hooks.clone(),
             ..pb::DeploymentConfiguration::default()
         }),
         health_check_grace_period_seconds: request
@@ -191,6 +193,7 @@ pub fn update(
         cpu: request.cpu.clone(),
         memory: request.memory.clone(),
         architecture: request.cpu_architecture,
+        storage: request.storage.clone(),
         definition: request.task_definition_arn.clone(),
     };
     let definition = if requested.is_empty() {
@@ -216,6 +219,11 @@ pub fn update(
         health_check_grace_period_seconds: request.health_check_grace_period_seconds,
         idle_seconds: request.idle_seconds,
         expires_in_seconds: request.expires_in_seconds,
+        deployment_configuration: request.lifecycle_hooks.as_ref().map(|hooks| pb::DeploymentConfiguration {
+            lifecycle_hooks: hooks.items.clone(),
+            ..pb::DeploymentConfiguration::default()
+        }),
+        force_new_deployment: request.force_new_deployment,
         ..pb::UpdateServiceRequest::default()
     };
     draft.accept(&update, admission, service::update)?;

@@ -66,6 +66,12 @@ impl Launch<'_> {
             Some(_) => pb::LaunchType::Ec2,
         };
         check_compatible(launch_type, definition)?;
+        let has_volumes = launch_type == pb::LaunchType::Fargate && !definition.facts.volumes.is_empty();
+        if has_volumes && fargate::uses_other_clusters(view, &self.cluster.name) {
+            return Err(ApiError::invalid(
+                "A persistent volume needs a container instance in the task's own cluster, which has none.",
+            ));
+        }
         let given = self.platform_version.filter(|version| !version.is_empty());
         let platform_version = match launch_type {
             pb::LaunchType::Fargate => Some(platform_version(given, &definition.definition)?.to_owned()),

@@ -175,6 +175,7 @@ mod tests {
             created_at: crate::fixture::START,
         };
         Command::ChangeSecret(Box::new(ChangeSecret {
+            evicted: None,
             name: "app".to_owned(),
             seen: 0,
             suffix: "AbCdEf".to_owned(),

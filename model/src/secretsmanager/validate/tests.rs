@@ -1,10 +1,12 @@
 //! Tests of request validation for secrets.
 
 use berth_proto::secretsmanager::v1 as pb;
+use serde_json::json;
 
 use crate::secretsmanager::CURRENT;
-use crate::secretsmanager::limits::SECRET_BYTES;
+use crate::secretsmanager::limits::{SECRET_BYTES, SECRET_VERSIONS};
 use crate::secretsmanager::validate::{self, SealedValue};
+use crate::validate::tests::json::message;
 use crate::validate::tests::world::World;
 
 const SEALED: SealedValue<'_> =
@@ -85,4 +87,29 @@ fn replica_regions_are_rejected_and_the_sort_order_is_honoured() {
         page.items.iter().map(|secret| secret.name.clone()).collect::<Vec<_>>()
     };
     assert_eq!((listed("asc"), listed("desc")), (vec!["a".into(), "b".into()], vec!["b".into(), "a".into()]));
+}
+
+#[test]
+fn the_version_that_a_service_uses_outlives_newer_ones() {
+    let mut world = World::new();
+    let mut admission = world.admission();
+    let ((_, first), command) =
+        validate::create(&create("s"), &SEALED, &world.state, &mut admission).unwrap();
+    world.apply(command.unwrap());
+    let from =
+        format!("arn:aws:secretsmanager:us-east-1:000000000000:secret:s:::{}", first.as_ref().unwrap());
+    world.register(&json!({"family": "web", "containerDefinitions": [{
+        "name": "web", "image": "web", "memory": 64, "secrets": [{"name": "S", "valueFrom": from}],
+        "dockerLabels": {"berth.execution-role": "none"},
+    }]}));
+    let request = message(&json!({"serviceName": "web", "taskDefinition": "web", "desiredCount": 0}));
+    let (_, command) = crate::ecs::validate::service::create(&request, &world.state, &mut admission).unwrap();
+    world.apply(command);
+    let request = pb::PutSecretValueRequest { secret_id: Some("s".to_owned()), ..Default::default() };
+    for _ in 0..2 * SECRET_VERSIONS {
+        let (_, command) = validate::put(&request, &SEALED, &world.state, &mut admission).unwrap();
+        world.apply(command.unwrap());
+    }
+    let versions = &world.state.secret("s").unwrap().versions;
+    assert_eq!((versions.len(), Some(&versions[0].id)), (SECRET_VERSIONS, first.as_ref()));
 }

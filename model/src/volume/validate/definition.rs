@@ -7,7 +7,7 @@ use crate::volume::{Claim, Source, label};
 
 /// The `dockerVolumeConfiguration` label that makes a volume persistent. Its value is the name of the persistent
 /// volume.
-const VOLUME_LABEL: &str = "berth.volume";
+pub(crate) const VOLUME_LABEL: &str = "berth.volume";
 /// The prefix of a container label that makes a volume persistent. The prefix is followed by the volume's name in the
 /// task definition. A container label is needed because host path volumes cannot have labels.
 const CONTAINER_LABEL: &str = "berth.volume.";

@@ -15,6 +15,7 @@ pub struct Pins(Vec<Pin>);
 #[derive(Debug)]
 struct Pin {
     name: String,
+    cluster: ClusterName,
     host: Option<InstanceId>,
     obstacle: Option<Obstacle>,
 }
@@ -28,9 +29,12 @@ impl Pins {
         let pin = |claim: &Claim| {
             let name = claim.name.clone();
             match view.volume(cluster, &name) {
-                Some(volume) => {
-                    Pin { name, host: volume.host, obstacle: obstacle(view, volume, service, claim) }
-                }
+                Some(volume) => Pin {
+                    name,
+                    cluster: cluster.clone(),
+                    host: volume.host,
+                    obstacle: obstacle(view, volume, service, claim),
+                },
                 None => {
                     let of_cluster =
                         || view::earlier_host(view, view.tasks_in(cluster).map(AsRef::as_ref), claim);
@@ -40,7 +44,7 @@ impl Pins {
                     let is_registered = |id: &InstanceId| {
                         view.instance(*id).is_some_and(|it| it.status != InstanceStatus::Inactive)
                     };
-                    Pin { name, host: host.filter(is_registered), obstacle: None }
+                    Pin { name, cluster: cluster.clone(), host: host.filter(is_registered), obstacle: None }
                 }
             }
         };
@@ -74,6 +78,7 @@ impl Pins {
         self.0.iter().filter_map(|pin| {
             let obstacle = match pin.host {
                 Some(host) if host != instance.id => Obstacle::Elsewhere(host),
+                None if instance.cluster != pin.cluster => Obstacle::OtherCluster,
                 Some(_) if !instance.has_agent() => Obstacle::HostLost,
                 Some(_) if pin.obstacle.is_none() && instance.status == InstanceStatus::Draining => {
                     Obstacle::HostDraining

@@ -1,8 +1,11 @@
 //! The IAM permissions that the operations on services, their deployments and their task sets require.
 
 use berth_model::core::id::ServiceKey;
+use berth_model::ecs::limits::HOOKS;
+use berth_model::ecs::service::ServiceStatus;
 use berth_model::ecs::task_definition::TaskDefinition;
 use berth_model::ecs::validate::service_deployment;
+use berth_model::ecs::view::name;
 use berth_model::state::State;
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as pb;
@@ -28,6 +31,8 @@ pub(super) fn declare(operations: &mut Operations) {
             request.propagate_tags.map(|_| request.propagate_tags().aws_name()),
         );
         needs.run_definition(request.task_definition(), None);
+        let key = resources::service_key(request.cluster(), request.service_name(), needs.view);
+        run_hooks(hooks(request.deployment_configuration.as_ref()), key.as_ref(), needs);
     });
     declare!(operations, UpdateServiceRequest, |request, needs| update(request, needs));
     declare!(
@@ -72,15 +77,37 @@ fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
     if request.expires_in_seconds() > 0 {
         needs.also("ecs:DeleteService", resources::service(request.cluster(), request.service(), view));
     }
+    let key = resources::service_key(request.cluster(), request.service(), view);
+    run_hooks(hooks(request.deployment_configuration.as_ref()), key.as_ref(), needs);
     if request.task_definition.is_none() {
         return;
     }
     needs.run_definition(request.task_definition(), None);
-    let key = resources::service_key(request.cluster(), request.service(), view);
     // Prevent privilege escalation: a calling task whose role has no policy may scale another service, but must not
     // make that service run the caller's own code.
     if let Some(current) = key.and_then(|key| current(&key, view)) {
         needs.prevent_escalation(Workload::of(&current.definition));
+    }
+}
+
+fn hooks(configuration: Option<&pb::DeploymentConfiguration>) -> &[pb::DeploymentLifecycleHook] {
+    configuration.map_or(&[], |it| it.lifecycle_hooks.as_slice())
+}
+
+/// Requires the permissions to run the task of each new hook, which gives the caller's command that task's roles and
+/// secrets.
+fn run_hooks(given: &[pb::DeploymentLifecycleHook], key: Option<&ServiceKey>, needs: &mut Needs<'_>) {
+    let (view, Some(key)) = (needs.view, key) else { return };
+    let service = view.service(key).filter(|it| it.status == ServiceStatus::Active);
+    let known = hooks(service.and_then(|it| it.spec.deployment_configuration.as_ref()));
+    for hook in given.iter().take(HOOKS).filter(|hook| !known.contains(hook)) {
+        let found = match hook.hook_target_arn() {
+            "task-definition:target" => service.and_then(|it| view.task_definition(&it.task_definition)),
+            reference => name::task_definition(reference, view).ok().flatten(),
+        };
+        if let Some(found) = found {
+            needs.run_also(Workload::of(&found.definition), resources::service_of(key, view));
+        }
     }
 }
 
@@ -123,6 +150,8 @@ fn express(operations: &mut Operations) {
         let name = Some(request.service_name()).filter(|name| !name.is_empty()).unwrap_or("express-");
         needs.in_cluster(request.cluster());
         create(resources::service(request.cluster(), name, needs.view), &request.tags, needs);
+        let key = resources::service_key(request.cluster(), name, needs.view);
+        run_hooks(&request.lifecycle_hooks, key.as_ref(), needs);
         if let Some(reference) = &request.task_definition_arn {
             return needs.run_definition(reference, None);
         }
@@ -130,14 +159,18 @@ fn express(operations: &mut Operations) {
             task_role_arn: request.task_role_arn.clone(),
             execution_role_arn: request.execution_role_arn.clone(),
             container_definitions: request.primary_container.iter().map(container).collect(),
+            volumes: request.storage.clone().unwrap_or_default().volumes,
             ..pb::TaskDefinition::default()
         };
-        register(resources::service_key(request.cluster(), name, needs.view).as_ref(), &own, needs);
+        register(key.as_ref(), &own, needs);
     });
     declare!(operations, UpdateExpressGatewayServiceRequest, |request, needs| {
         let (view, key) = (needs.view, express_service(request.service_arn(), needs));
         if let Some(key) = key.as_ref().filter(|_| request.expires_in_seconds() > 0) {
             needs.also("ecs:DeleteExpressGatewayService", resources::service_of(key, view));
+        }
+        if let Some(hooks) = &request.lifecycle_hooks {
+            run_hooks(&hooks.items, key.as_ref(), needs);
         }
         if let Some(reference) = &request.task_definition_arn {
             return needs.run_definition(reference, None);
@@ -146,6 +179,9 @@ fn express(operations: &mut Operations) {
         let mut own = current.definition.to_owned_message();
         own.task_role_arn = request.task_role_arn.clone().or(own.task_role_arn);
         own.execution_role_arn = request.execution_role_arn.clone().or(own.execution_role_arn);
+        if let Some(storage) = &request.storage {
+            own.volumes.clone_from(&storage.volumes);
+        }
         if let Some(primary) = &request.primary_container {
             own.container_definitions = vec![container(primary)];
         }

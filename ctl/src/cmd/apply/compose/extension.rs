@@ -24,7 +24,13 @@ pub(super) fn service(
     request: &mut ecs::CreateServiceRequest,
 ) {
     let (settings, labels) = (&scope.value[KEY], &mut container.docker_labels);
-    check(scope, "", settings, &["backup", "domain", "domain_port", "dns_validation", "idle", "image_volumes"], &["every", "command", "recover"]);
+    check(
+        scope,
+        "",
+        settings,
+        &["backup", "domain", "domain_port", "dns_validation", "idle", "image_volumes", "release", "release_timeout"],
+        &["every", "command", "recover"],
+    );
     let backup = &settings["backup"];
     for (path, value) in
         [("image_volumes", &settings["image_volumes"]), ("backup.recover", &backup["recover"])]

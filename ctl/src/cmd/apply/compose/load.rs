@@ -75,12 +75,33 @@ pub(crate) struct Host<'a> {
 
 /// Loads a project from this machine's files and environment.
 pub(crate) fn load(options: &Options) -> Result<Project, Vec<String>> {
-    let environment: Variables = std::env::vars_os()
-        .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
-        .collect();
+    let environment = local_variables();
     let current_dir =
         std::env::current_dir().map_err(|error| vec![format!("cannot read the current folder: {error}")])?;
     load_from(options, &Host { current_dir, environment, read: &read_file })
+}
+
+/// Reads environment files outside a project. What Compose only warns about is an error, because it changes a value.
+pub(crate) fn env_file(paths: &[PathBuf]) -> Result<Variables, String> {
+    let host = Host { current_dir: PathBuf::new(), environment: local_variables(), read: &read_file };
+    let (mut reader, mut found) = (Reader::new(&host), Variables::new());
+    for path in paths {
+        dotenv::File::required(path).read(&[&host.environment], &mut found, &mut reader)?;
+        let shown = path.display();
+        if let Some((name, _)) = found.iter().find(|(_, value)| value.contains(char::REPLACEMENT_CHARACTER)) {
+            return Err(format!("{shown}: the value of {name} is not valid UTF-8; save the file as UTF-8"));
+        }
+        if let Some(problem) = reader.warnings.first().and_then(|warning| warning.split(". ").next()) {
+            return Err(format!("{shown}: {problem}. Put a value with a literal `$` in single quotes."));
+        }
+    }
+    Ok(found)
+}
+
+fn local_variables() -> Variables {
+    std::env::vars_os()
+        .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
+        .collect()
 }
 
 /// Loads a project from the files and environment of `host`.

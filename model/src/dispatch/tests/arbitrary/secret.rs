@@ -77,6 +77,7 @@ fn secret(state: &State, now: Timestamp, seeded_rng: &mut SeededRng) -> ChangeSe
         Deletion::Never,
     ]);
     ChangeSecret {
+        evicted: None,
         name,
         seen: if seeded_rng.percent(85) { generation } else { seeded_rng.below(4) },
         suffix: "AbCdEf".into(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::rollout::outcome;
+use super::rollout::{outcome, release_container};
 use super::start::Template;
 use super::{PLACEMENT_RETRY, Planner, advance};
 use crate::command::Command;
@@ -161,6 +161,12 @@ impl Planner<'_, '_> {
         let Some(definition) = self.view.task_definition(key).cloned() else {
             return Gate::Failed(format!("The task definition {key} of a lifecycle hook no longer exists."));
         };
+        if let HookTarget::Task { overrides, .. } = &hook.target
+            && let Some(name) = release_container(overrides.as_deref())
+            && !definition.facts.containers.iter().any(|it| it.name == name && it.essential)
+        {
+            return Gate::Failed(format!("{key} has no essential container {name} for the release command."));
+        }
         let (view, cluster, group) = (self.view, &self.service.key.cluster, group(self.service));
         let launching = LaunchSettings::of(view, self.service, self.target.id);
         let pool = capacity_provider::pool(Distribution::new(launching.strategy, []).add());

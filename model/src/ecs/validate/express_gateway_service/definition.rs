@@ -7,7 +7,7 @@ use crate::command::Command;
 use crate::core::enums;
 use crate::core::error::ApiError;
 use crate::core::id::{ServiceKey, TaskDefinitionKey};
-use crate::ecs::task_definition::TaskDefinition;
+use crate::ecs::task_definition::{NO_EXECUTION_ROLE, TaskDefinition};
 use crate::ecs::validate::task_definition;
 use crate::ecs::view::name;
 use crate::state::State;
@@ -31,6 +31,7 @@ pub(super) struct TaskSettings {
     pub(super) cpu: Option<String>,
     pub(super) memory: Option<String>,
     pub(super) architecture: Option<i32>,
+    pub(super) storage: Option<pb::ExpressGatewayStorage>,
     /// An existing task definition to use. It cannot be combined with the other fields.
     pub(super) definition: Option<String>,
 }
@@ -45,6 +46,7 @@ impl TaskSettings {
         let platform = own.runtime_platform.map(|platform| platform.cpu_architecture());
         Self {
             container: main.map(described),
+            storage: main.map(|main| storage(own, main)),
             execution_role_arn: own.execution_role_arn.clone(),
             task_role_arn: own.task_role_arn.clone(),
             cpu: own.cpu.clone(),
@@ -70,6 +72,7 @@ impl TaskSettings {
             execution_role_arn: self.execution_role_arn.or(before.execution_role_arn),
             task_role_arn: self.task_role_arn.or(before.task_role_arn),
             cpu: self.cpu.or(before.cpu),
+            storage: self.storage.or(before.storage),
             memory: self.memory.or(before.memory),
             architecture: self.architecture.or(before.architecture),
             definition: None,
@@ -123,13 +126,15 @@ impl TaskSettings {
         };
         let mut family = format!("{}-{}", service.cluster, service.name);
         family.truncate(name::NAME_LENGTH);
+        let storage = self.storage.unwrap_or_default();
+        let main = main(container, self.execution_role_arn.is_some(), (service, region));
         Ok(pb::RegisterTaskDefinitionRequest {
             family: Some(family),
-            container_definitions: vec![main(
-                container,
-                self.execution_role_arn.is_some(),
-                (service, region),
-            )],
+            container_definitions: vec![pb::ContainerDefinition {
+                mount_points: storage.mount_points,
+                ..main
+            }],
+            volumes: storage.volumes,
             execution_role_arn: self.execution_role_arn,
             task_role_arn: self.task_role_arn,
             network_mode: Some(pb::NetworkMode::Awsvpc.into()),
@@ -164,6 +169,7 @@ fn main(
         ("awslogs-create-group", "true".to_owned()),
     ];
     let credentials = container.repository_credentials.and_then(|given| given.credentials_parameter);
+    let label = (!has_role && !container.secrets.is_empty()).then_some(NO_EXECUTION_ROLE);
     pb::ContainerDefinition {
         name: Some(CONTAINER.to_owned()),
         image: container.image,
@@ -177,6 +183,7 @@ fn main(
         command: container.command,
         environment: container.environment,
         secrets: container.secrets,
+        docker_labels: label.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         repository_credentials: credentials
             .map(|arn| pb::RepositoryCredentials { credentials_parameter: Some(arn) }),
         log_configuration: is_kept.then(|| pb::LogConfiguration {
@@ -186,6 +193,14 @@ fn main(
         }),
         ..pb::ContainerDefinition::default()
     }
+}
+
+/// Returns the persistent volumes of the main container, which an update keeps unless it names others.
+fn storage(definition: &pb::TaskDefinition, main: &pb::ContainerDefinition) -> pb::ExpressGatewayStorage {
+    let (mut volumes, mut mount_points) = (definition.volumes.clone(), main.mount_points.clone());
+    volumes.retain(|volume| volume.docker_volume_configuration.is_some());
+    mount_points.retain(|mount| volumes.iter().any(|volume| volume.name == mount.source_volume));
+    pb::ExpressGatewayStorage { volumes, mount_points }
 }
 
 /// Converts a container definition back to the Express API's form.

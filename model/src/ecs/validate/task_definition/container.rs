@@ -7,7 +7,7 @@ use berth_proto::ecs::v1 as pb;
 use super::size::MEMORY_MIB_MIN;
 use super::{health, invalid_setting, linux};
 use crate::core::error::ApiError;
-use crate::ecs::task_definition::is_secret_file;
+use crate::ecs::task_definition::{NO_EXECUTION_ROLE, is_secret_file};
 use crate::ecs::view::name::is_name;
 
 /// The maximum number of containers in a task definition. Source: ECS quotas; still 10 in August 2026.
@@ -165,7 +165,9 @@ pub(super) fn is_valid_file_path(path: &str) -> bool {
 /// Rejects container or volume labels that are reserved for the agent.
 pub(super) fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), ApiError> {
     match labels.keys().find(|label| {
-        label.starts_with(RESERVED_LABEL_PREFIX) && !crate::volume::validate::definition::is_label(label)
+        label.starts_with(RESERVED_LABEL_PREFIX)
+            && *label != NO_EXECUTION_ROLE.0
+            && !crate::volume::validate::definition::is_label(label)
     }) {
         None => Ok(()),
         Some(label) => Err(ApiError::client(format!(
@@ -215,11 +217,13 @@ fn check_timeouts(container: &pb::ContainerDefinition) -> Result<(), ApiError> {
 }
 
 fn check_secrets(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
-    let uses_secrets = definition.container_definitions.iter().any(|container| {
+    let needs_role = definition.container_definitions.iter().any(|container| {
         let log = container.log_configuration.as_ref();
-        !container.secrets.is_empty() || log.is_some_and(|log| !log.secret_options.is_empty())
+        let (label, none) = NO_EXECUTION_ROLE;
+        container.docker_labels.get(label).is_none_or(|value| value != none)
+            && (!container.secrets.is_empty() || log.is_some_and(|log| !log.secret_options.is_empty()))
     });
-    if !uses_secrets || !definition.execution_role_arn().is_empty() {
+    if !needs_role || !definition.execution_role_arn().is_empty() {
         return Ok(());
     }
     Err(ApiError::client(

@@ -9,6 +9,7 @@ use super::{invalid_setting, size};
 use crate::core::error::ApiError;
 use crate::ecr;
 use crate::state::State;
+use crate::volume::validate::definition::VOLUME_LABEL;
 
 /// Rejects a task definition that cannot run on Fargate, with ECS's error messages.
 pub(super) fn check(definition: &pb::TaskDefinition, view: &State) -> Result<(), ApiError> {
@@ -17,7 +18,7 @@ pub(super) fn check(definition: &pb::TaskDefinition, view: &State) -> Result<(),
     }
     check_size(definition)?;
     check_task(definition)?;
-    definition.volumes.iter().try_for_each(check_volume)?;
+    definition.volumes.iter().try_for_each(|volume| check_volume(definition, volume))?;
     definition
         .container_definitions
         .iter()
@@ -52,8 +53,16 @@ fn check_task(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn check_volume(volume: &pb::Volume) -> Result<(), ApiError> {
-    if volume.docker_volume_configuration.is_some() {
+/// Unlike ECS, allows persistent volumes in a definition that asks for Fargate. A driver or its options could expose the
+/// host's files.
+fn check_volume(definition: &pb::TaskDefinition, volume: &pb::Volume) -> Result<(), ApiError> {
+    let is_allowed = |docker: &pb::DockerVolumeConfiguration| {
+        docker.labels.contains_key(VOLUME_LABEL)
+            && matches!(docker.driver(), "" | "local")
+            && docker.driver_opts.is_empty()
+            && definition.requires_compatibilities().any(|it| it == pb::Compatibility::Fargate)
+    };
+    if !volume.docker_volume_configuration.as_ref().is_none_or(is_allowed) {
         return Err(unsupported("dockerVolumeConfiguration"));
     }
     if volume.host.as_ref().is_some_and(|host| !host.source_path().is_empty()) {

@@ -11,6 +11,8 @@ use crate::ecs::validate::express_gateway_service as express;
 use crate::ecs::validate::service::lifetime::expire_next;
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
+use crate::volume::view::claims_of;
+use crate::volume::view::placement::Pins;
 
 fn create(world: &mut World, changes: Json) -> Result<ServiceKey, ApiError> {
     let request = json!({
@@ -145,4 +147,38 @@ fn an_expiry_loses_against_a_renewal_and_does_not_outlive_its_service() {
     world.apply(expiry(&world, 120).unwrap());
     assert_eq!(world.state.service(&key).unwrap().status.as_str(), "DRAINING");
     assert!(world.state.autoscaling().is_empty());
+}
+
+fn storage(options: Json) -> Json {
+    let docker = json!({"scope": "shared", "labels": {"berth.volume": "data"}, "driverOpts": options});
+    json!({"storage": {
+        "volumes": [{"name": "data", "dockerVolumeConfiguration": docker}],
+        "mountPoints": [{"sourceVolume": "data", "containerPath": "/data"}],
+    }})
+}
+
+#[test]
+fn volumes_and_hooks_survive_an_update_from_an_aws_client() {
+    let mut world = World::new();
+    world.instance("default");
+    let hook = json!({"hookTargetArn": "task-definition:target", "lifecycleStages": ["PRE_SCALE_UP"]});
+    let key =
+        create(&mut world, with(&storage(json!({})), json!({"lifecycleHooks": [hook]}))).expect("a service");
+    update(&mut world, json!({"primaryContainer": {"image": "shop/web:2", "containerPort": 5000}}));
+    let service = world.state.service(&key).expect("created");
+    assert_eq!((claims_of(&world.state, service).len(), service.settings.hooks.len()), (1, 1));
+}
+
+#[test]
+fn a_volume_reaches_neither_host_files_nor_another_cluster() {
+    let mut world = World::new();
+    world.cluster("pool");
+    let foreign = world.instance("pool");
+    assert!(verdict(create(&mut world, storage(json!({})))).contains("own cluster"));
+    world.instance("default");
+    assert!(verdict(create(&mut world, storage(json!({"o": "bind"})))).contains("dockerVolumeConfiguration"));
+    let key = create(&mut world, storage(json!({}))).expect("a service");
+    let claims = claims_of(&world.state, world.state.service(&key).expect("created"));
+    let pins = Pins::new(&world.state, &key.cluster, None, &claims);
+    assert_eq!(pins.obstacles(world.state.instance(foreign).expect("registered")).count(), 1);
 }

@@ -1,0 +1,212 @@
+//! `berth config`: shows and changes the variables, secrets, volumes and release command of any service.
+//!
+//! A change registers a copy of the service's task definition and deploys it, so a rollback undoes it.
+
+use std::time::Duration;
+
+use berth_proto::ecs::v1 as ecs;
+use clap::{Args, Subcommand};
+
+use crate::context::{Context, Session};
+use crate::failure::{Exit, Failure};
+use crate::time::parse_duration;
+use crate::view::service::primary;
+use crate::wait::release::until_released;
+use crate::wait::service::until_deployed;
+use crate::{api, release, syntax};
+
+mod changes;
+pub(super) mod definition;
+mod flags;
+pub(super) mod redeploy;
+mod secret;
+mod show;
+pub(super) mod volume;
+
+pub(super) use changes::Changes;
+pub(super) use flags::SetFlags;
+
+/// Change a service's variables, secrets, volumes and release command
+#[derive(Debug, Subcommand)]
+pub(crate) enum Config {
+    /// Show the configuration of a service, without the values of secrets
+    #[command(visible_aliases = ["list", "ls"])]
+    Show(Target),
+    /// Add or change settings and deploy them; the others stay
+    #[command(after_help = "\
+See docs/configuration.md.
+
+Examples:
+  berth config set web LOG_LEVEL=debug WORKERS=4
+  berth config set web --env-file .env --secret DATABASE_URL
+  berth config set web --volume uploads:/app/uploads
+  berth config set web --release './manage.py migrate'")]
+    Set {
+        #[command(flatten)]
+        target: Target,
+        /// Variables as NAME=VALUE, or NAME to use the local value
+        #[arg(value_parser = syntax::environment, value_name = "NAME=VALUE")]
+        variables: Vec<ecs::KeyValuePair>,
+        #[command(flatten)]
+        flags: Box<SetFlags>,
+        #[command(flatten)]
+        rollout: Rollout,
+    },
+    /// Remove settings and deploy; stored secrets and the data of volumes are kept
+    #[command(
+        after_help = "Examples:\n  berth config unset web LOG_LEVEL\n  berth config unset web --volume uploads --release"
+    )]
+    Unset {
+        #[command(flatten)]
+        target: Target,
+        /// Variables or secrets
+        names: Vec<String>,
+        /// Detach a volume, by its name or its path in the container
+        #[arg(short, long, value_name = "NAME")]
+        volume: Vec<String>,
+        /// Remove the release command
+        #[arg(long)]
+        release: bool,
+        #[command(flatten)]
+        rollout: Rollout,
+    },
+}
+
+/// The container to configure
+#[derive(Debug, Args)]
+pub(crate) struct Target {
+    /// The service
+    service: String,
+    /// The container [default: the only essential one]
+    #[arg(long, value_name = "NAME")]
+    container: Option<String>,
+}
+
+/// Options for waiting for a deployment
+#[derive(Debug, Args)]
+pub(crate) struct Rollout {
+    /// Do not wait for the deployment
+    #[arg(short, long)]
+    detach: bool,
+    /// Maximum time to wait; exits with 4 on timeout
+    #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
+    timeout: Duration,
+}
+
+/// Returns whether a service's deployment failed and was not rolled back. Only a new one runs the release command again.
+pub(super) fn has_failed(service: &ecs::Service) -> bool {
+    primary(service).is_some_and(|it| it.rollout_state() == ecs::DeploymentRolloutState::Failed)
+}
+
+// === impl Config ===
+
+impl Config {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        let (target, changes, rollout) = match self {
+            Self::Show(target) => {
+                let (service, definition, at) = target.load(&context.connect()?).await?;
+                return show::print(context, &service, &definition.container_definitions[at])
+                    .map(|()| Exit::Success);
+            }
+            Self::Set { target, variables, flags, rollout } => {
+                (target, flags.read(&variables, &[])?, rollout)
+            }
+            Self::Unset { target, names, volume, release, rollout } => {
+                (target, Changes::removing(names, volume, release), rollout)
+            }
+        };
+        if changes == Changes::default() {
+            return Err(Failure::usage("no setting was given").hint("`--help` shows examples"));
+        }
+        Box::pin(target.change(context, &context.connect()?, &changes, &rollout)).await?;
+        Ok(Exit::Success)
+    }
+}
+
+// === impl Target ===
+
+impl Target {
+    /// Returns the service, a copy of its task definition, and the index of the container.
+    async fn load(
+        &self,
+        session: &Session,
+    ) -> Result<(ecs::Service, ecs::RegisterTaskDefinitionRequest, usize), Failure> {
+        let name = &self.service;
+        let found = api::services(session, std::slice::from_ref(name)).await?.services.pop();
+        let service = found.filter(|it| it.status() == "ACTIVE").ok_or_else(|| {
+            Failure::rejected(format!("there is no service `{name}`"))
+                .hint("`berth service list` shows the services of the cluster")
+        })?;
+        if service.task_definition().is_empty() {
+            return Err(Failure::rejected(format!("service {name} is configured through its task sets")));
+        }
+        let definition = definition::fetch(session, service.task_definition()).await?;
+        let at = definition::container(&definition, self.container.as_deref())?;
+        Ok((service, definition, at))
+    }
+
+    async fn change(
+        &self,
+        context: &Context,
+        session: &Session,
+        changes: &Changes,
+        rollout: &Rollout,
+    ) -> Result<(), Failure> {
+        let (service, before, at) = self.load(session).await?;
+        let (name, mut after) = (service.service_name(), before.clone());
+        let hooks = changes.hooks(release::hooks(&service), &before.container_definitions[at])?;
+        changes.apply(context, session, name, &mut after, at).await?;
+        let mut request = ecs::UpdateServiceRequest {
+            cluster: session.cluster(),
+            service: service.service_name.clone(),
+            force_new_deployment: has_failed(&service).then_some(true),
+            deployment_configuration: hooks.map(|lifecycle_hooks| ecs::DeploymentConfiguration {
+                lifecycle_hooks,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        if after != before {
+            request.task_definition = definition::register(session, after.clone()).await?;
+            if let Some(tool) = definition::owner(&service) {
+                context
+                    .output
+                    .note(&format!("{name} belongs to {tool}, whose next deployment undoes this change."));
+            }
+        } else if !request.force_new_deployment() {
+            context.output.note(match request.deployment_configuration {
+                Some(_) => "The change of the release command applies from the next deployment.",
+                None => "Nothing changed.",
+            });
+        }
+        let updated = session.client.call(request).await?.service.unwrap_or_default();
+        if volume::is_written(&after) && !volume::is_written(&before) {
+            volume::limit_scaling(context, session, &updated).await?;
+        }
+        rollout.wait(context, session, &updated).await?;
+        if context.output.is_human_readable() {
+            return Ok(());
+        }
+        show::print(context, &updated, &after.container_definitions[at])
+    }
+}
+
+// === impl Rollout ===
+
+impl Rollout {
+    async fn wait(
+        &self,
+        context: &Context,
+        session: &Session,
+        service: &ecs::Service,
+    ) -> Result<(), Failure> {
+        if !self.detach {
+            let left = until_released(context, session, service, primary(service), self.timeout).await?;
+            until_deployed(context, session, service.service_name(), primary(service), left).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;
