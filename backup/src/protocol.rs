@@ -1,7 +1,8 @@
 //! The messages between a host's volume tool and the controller that holds the repository's credentials.
 //!
 //! A frame is two little-endian 32-bit lengths, a JSON head and a binary body. The controller sends a [`Job`]. The tool
-//! then sends one [`Request`] at a time. The head of a response says whether the file exists.
+//! then sends [`Request`]s, which are served in order, and a failure ends the connection. The head of a response says
+//! whether the file exists.
 
 use std::io::{self, Read, Write};
 
@@ -84,7 +85,16 @@ pub trait Server: Send + Sync + 'static {
 }
 
 /// The controller at the other end of two streams.
-pub(crate) struct Remote<R, W>(pub(crate) Mutex<(R, W)>);
+///
+/// A write returns before its response, so that the next pack travels while the controller stores this one. If it fails,
+/// so does the next request, and a backup ends with a request that is not a write.
+pub(crate) struct Remote<R, W>(Mutex<Streams<R, W>>);
+
+struct Streams<R, W> {
+    input: R,
+    output: W,
+    has_unconfirmed_write: bool,
+}
 
 /// Returns the part of a frame that precedes its body.
 pub fn head(head: &impl Serialize, body_bytes: usize) -> io::Result<Vec<u8>> {
@@ -150,12 +160,25 @@ impl Method {
 
 // === impl Remote ===
 
+impl<R, W> Remote<R, W> {
+    pub(crate) fn new(input: R, output: W) -> Self {
+        Self(Mutex::new(Streams { input, output, has_unconfirmed_write: false }))
+    }
+}
+
 impl<R: Read + Send + 'static, W: Write + Send + 'static> Server for Remote<R, W> {
     fn call(&self, request: Request, body: Vec<Bytes>) -> io::Result<Option<Bytes>> {
-        let (input, output) = &mut *self.0.lock();
+        let Streams { input, output, has_unconfirmed_write } = &mut *self.0.lock();
         output.write_all(&head(&request, body.iter().map(Bytes::len).sum())?)?;
         body.iter().try_for_each(|part| output.write_all(part))?;
         output.flush()?;
+        let is_write = matches!(request, Request::Write(_));
+        if std::mem::replace(has_unconfirmed_write, is_write) {
+            read::<bool>(input)?;
+        }
+        if is_write {
+            return Ok(Some(Bytes::new()));
+        }
         let (exists, body): (bool, _) = read(input)?;
         Ok(exists.then_some(body))
     }
@@ -179,4 +202,22 @@ fn check_lengths(head: usize, body: usize) -> io::Result<()> {
         return Err(io::Error::other(format!("a message of {head} and {body} bytes is too large")));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_request_after_a_write_gets_its_own_response_or_the_failure() {
+        let after_write = |responses: &[&[u8]]| {
+            let frames = responses.iter().flat_map(|body| [head(&true, body.len()).unwrap(), body.to_vec()]);
+            let remote = Remote::new(io::Cursor::new(frames.collect::<Vec<_>>().concat()), io::sink());
+            remote.call(Request::Write("index/1".to_owned()), Vec::new()).unwrap();
+            remote.call(Request::Dump, Vec::new()).ok().flatten()
+        };
+        assert_eq!(after_write(&[b"", b"rows"]), Some(Bytes::from("rows")));
+        assert_eq!(after_write(&[b""]), None);
+        assert_eq!(after_write(&[]), None);
+    }
 }

@@ -5,7 +5,6 @@ use std::io::{self, BufWriter};
 use std::path::Path;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{MasterKey, Metadata, Node, NodeType};
 
@@ -31,7 +30,7 @@ pub struct Session {
 impl Session {
     pub fn accept(mut input: File, output: File) -> io::Result<Self> {
         let (job, key) = protocol::read(&mut input)?;
-        let server = Arc::new(Remote(Mutex::new((input, BufWriter::with_capacity(256 << 10, output)))));
+        let server = Arc::new(Remote::new(input, BufWriter::with_capacity(256 << 10, output)));
         Ok(Self { job, key: serde_json::from_slice(&key)?, server })
     }
 

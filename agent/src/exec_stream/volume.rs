@@ -25,6 +25,7 @@ use crate::volume::writers;
 
 mod import;
 mod pause;
+mod pipe;
 
 /// A simulated host's response to a storage probe. All simulated hosts share one storage, so moving a volume copies
 /// nothing.
@@ -186,7 +187,11 @@ impl Volumes {
             toolbox => toolbox?,
         };
         let wanted = wire::Command { arguments: toolbox.command(tool), ..wire::Command::default() };
-        let ended = command::run(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender).await;
+        let ended = if action == Action::BackUp {
+            Box::pin(pipe::run(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender)).await
+        } else {
+            command::run(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender).await
+        };
         toolbox.remove(runtime).await;
         ended
     }

@@ -25,6 +25,8 @@ pub const COMMAND: &str = "volume";
 pub(crate) const EMPTY: &str = "empty";
 /// Where the `keep` action copies the volume's files.
 pub(crate) const KEPT: &str = "/kept";
+/// A named pipe to the agent. If it exists, the `back-up` action uses it instead of its standard output.
+pub(crate) const OUTPUT_PIPE: &str = "/dev/berth-output";
 /// How often the volume tool writes an empty line to standard error to show that it is alive.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 
@@ -45,7 +47,10 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         let input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
         let (output, root) = (File::from(io::stdout().as_fd().try_clone_to_owned()?), Path::new(root));
         match &*action.to_string_lossy() {
-            "back-up" => Session::accept(input, output)?.back_up(root),
+            "back-up" => {
+                let output = File::options().write(true).open(OUTPUT_PIPE).unwrap_or(output);
+                Session::accept(input, output)?.back_up(root)
+            }
             "restore-new" if is_occupied(root)? => Err(occupied()),
             "restore" | "restore-new" => {
                 stage_with(root, |staging| Session::accept(input, output)?.restore(staging))

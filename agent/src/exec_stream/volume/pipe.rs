@@ -1,0 +1,53 @@
+//! Carries the data of a backup from the volume tool to the agent through a named pipe.
+//!
+//! Docker copies the output of a command through two more processes in small pieces, which costs more CPU time than
+//! encrypting it. The pipe is in the toolbox's `/dev`, so it needs no disk space and disappears with the container.
+
+use berth_proto::agent::v1 as wire;
+use rustix::fs::{CWD, Mode, mkfifoat};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::unix::pipe::{OpenOptions, Receiver};
+
+use super::failed;
+use crate::exec_stream::output::OutputSender;
+use crate::exec_stream::{Inputs, StreamResult, command};
+use crate::runtime::Runtime;
+use crate::volume::tool::OUTPUT_PIPE;
+
+/// The capacity of the pipe, and the most that one message carries.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// Runs the `back-up` action. If the agent cannot reach the container's files, for example because it is not root, there
+/// is no pipe, and the tool writes to its standard output.
+pub(super) async fn run(
+    wanted: &wire::Command,
+    runtime: &dyn Runtime,
+    runtime_id: &str,
+    inputs: &mut Inputs,
+    output_sender: &OutputSender,
+) -> StreamResult {
+    let path = runtime.main_pid(runtime_id).await?.map(|pid| format!("/proc/{pid}/root{OUTPUT_PIPE}"));
+    let ended = command::run(wanted, runtime, runtime_id, inputs, output_sender);
+    let Some(path) = path.filter(|path| mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR).is_ok()) else {
+        return ended.await;
+    };
+    // A pipe that is also open for writing does not report its end before the tool has opened it.
+    let pipe = OpenOptions::new().read_write(true).open_receiver(path).map_err(failed)?;
+    // The default capacity works too, only more slowly.
+    let _ = rustix::pipe::fcntl_setpipe_size(&pipe, CHUNK_BYTES);
+    tokio::select! {
+        // The tool waits for the response to its last request, so the pipe is empty when it succeeds.
+        ended = ended => ended,
+        // The caller removes the container, which ends the tool.
+        failure = forward(pipe, output_sender) => failure,
+    }
+}
+
+/// Returns only on an error.
+async fn forward(mut pipe: Receiver, output_sender: &OutputSender) -> StreamResult {
+    loop {
+        let mut bytes = Vec::with_capacity(CHUNK_BYTES);
+        pipe.read_buf(&mut bytes).await.map_err(failed)?;
+        output_sender.send_bytes(wire::LogSource::Stdout, bytes).await?;
+    }
+}
