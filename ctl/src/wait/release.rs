@@ -47,6 +47,8 @@ pub(crate) async fn until_released(
 
 /// Returns a service deployment's release command, and its run if that has begun.
 fn release_of(record: &ecs::ServiceDeployment) -> Option<(Release, ecs::DeploymentLifecycleHookDetail)> {
+    // A deployment can succeed without its release command, if the command was removed meanwhile.
+    let is_successful = record.status() == ecs::ServiceDeploymentStatus::Successful;
     let hooks = record.deployment_configuration.iter().flat_map(|it| &it.lifecycle_hooks);
     let (at, release) = hooks
         .filter(|hook| hook.lifecycle_stages().any(|it| it == ecs::DeploymentLifecycleHookStage::PreScaleUp))
@@ -55,7 +57,11 @@ fn release_of(record: &ecs::ServiceDeployment) -> Option<(Release, ecs::Deployme
     let runs = record.lifecycle_hook_details.iter();
     let run =
         runs.filter(|run| run.lifecycle_stage() == ecs::ServiceDeploymentLifecycleStage::PreScaleUp).nth(at);
-    Some((release, run.cloned().unwrap_or_default()))
+    let mut run = run.cloned().unwrap_or_default();
+    if is_successful {
+        run.set_status(Status::Succeeded);
+    }
+    Some((release, run))
 }
 
 fn printable(text: &str) -> String {
