@@ -93,6 +93,7 @@ fn changes_wake_a_sleeping_service_but_nothing_wakes_a_stopped_one() {
             until_running(&api, minimum).await;
         }
         assert!(proxy.holds_requests());
+        api.call("ecs.DeleteService", json!({"service": "web"})).await.unwrap_err();
 
         update(&api, json!({"desired_count": 0})).await;
         update(&api, json!({"force_new_deployment": true, "expires_in_seconds": 45})).await;

@@ -48,7 +48,13 @@ pub(crate) fn table(services: &[Service], now_unix_ms: i64) -> Table {
 
 /// Returns the service's status, or `DOWN` during an outage.
 pub(crate) fn status(service: &Service) -> Cell {
-    if service.outage.is_some() { Cell::with_tone("DOWN", Tone::Bad) } else { Cell::status(service.status()) }
+    if service.outage.is_some() {
+        Cell::with_tone("DOWN", Tone::Bad)
+    } else if service.sleeping() {
+        "SLEEPING".into()
+    } else {
+        Cell::status(service.status())
+    }
 }
 
 /// Formats the running and desired task counts, such as `6/6`, followed by the number of lost tasks. A task is lost if
@@ -122,7 +128,9 @@ pub(crate) fn details(
         .field("Placement", placement(&service.placement_strategy, &service.placement_constraints))
         .field("Deployment", deployment_rules(service))
         .field("Created", date_time(service.created_at.as_ref()))
-        .field("Tags", tags(&service.tags))
+        .field("Tags", tags(&service.tags));
+    super::scaling::sleep_fields(&mut details, service);
+    details
         .table("Deployments", deployments(&service.deployments, now_unix_ms))
         .lines("Waiting", service.deployments.iter().filter_map(|one| waiting(one, now_unix_ms)).collect())
         .lines(

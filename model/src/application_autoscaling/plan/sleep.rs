@@ -21,7 +21,9 @@ pub fn plan(view: &State, unused_for: &dyn Fn(&str) -> Duration, now: Timestamp,
     let commands = view.autoscaling.lifetimes.iter().filter_map(|(key, lifetime)| {
         let (service, idle_s) = (view.service(key)?, lifetime.idle_s?);
         if let Some(obstacle) = view.sleep_obstacle(service) {
-            return wake(view, key, obstacle, now, ids);
+            // Suspending scaling must not itself change the count.
+            let is_suspended = view.autoscaling.target(key).is_some_and(|it| it.suspended.scaling_out);
+            return if is_suspended { None } else { wake(view, key, obstacle, now, ids) };
         }
         let idle = Duration::from_secs(idle_s.into());
         let is_idle = is_settled(view, service, idle, now)
@@ -63,6 +65,7 @@ fn is_settled(view: &State, service: &Service, period: Duration, now: Timestamp)
     let tasks = || view.tasks_of(&service.key).filter(|task| !task.is_stopped() && view.is_reachable(task));
     service.desired_count > 0
         && service.steady
+        && service.availability.outage.is_none()
         && service.events.back().is_none_or(|event| now.since(event.created_at) >= period)
         && tasks().next().is_some()
         && tasks().all(|task| may_stop(task))

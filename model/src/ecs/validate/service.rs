@@ -48,6 +48,11 @@ pub fn delete(request: &pb::DeleteServiceRequest, view: &State) -> Accepted<Serv
     if is_wanted && !request.force() {
         return Err(ApiError::invalid("The service cannot be stopped while it is scaled above 0."));
     }
+    if view.autoscaling().is_asleep(&service.key) && !request.force() {
+        return Err(ApiError::invalid(
+            "The service is asleep, not stopped: scale it to 0, or force the deletion.",
+        ));
+    }
     // Also delete the service discovery names that the service owns.
     let own = view.discovery().services().filter(|name| name.owner.as_ref() == Some(&service.key));
     let names =
