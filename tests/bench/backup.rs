@@ -97,23 +97,23 @@ async fn throughput(fleet: &Fleet) -> Result<()> {
 /// Returns the time, and the most memory that the host's volume tool had.
 async fn back_up(fleet: &Fleet, name: &str) -> Result<(Duration, u64)> {
     let (start, mut peak_kib, mut ticks) = (Instant::now(), 0, interval(Duration::from_millis(500)));
-    let line = ["backup", "run", name];
+    let (line, mut tool) = (["backup", "run", name], None::<String>);
     let mut backup = Box::pin(fleet.berth(&line));
     loop {
         tokio::select! {
             // Both are cancel-safe: the backup is resumed.
             ended = &mut backup => return ended.map(|_| (start.elapsed(), peak_kib)),
-            _ = ticks.tick() => peak_kib = peak_kib.max(tool_peak_kib().unwrap_or(0)),
+            _ = ticks.tick() => {
+                // Only once, because a search of all processes takes CPU time from the backup.
+                tool = tool.or_else(|| run("pgrep -nf ^/berth-agent.volume.back-up").ok());
+                peak_kib = peak_kib.max(tool.as_deref().and_then(peak_kib_of).unwrap_or(0));
+            }
         }
     }
 }
 
-fn tool_peak_kib() -> Option<u64> {
-    let status = fs::read_to_string(format!(
-        "/proc/{}/status",
-        run("pgrep -nf ^/berth-agent.volume.back-up").ok()?.trim()
-    ))
-    .ok()?;
+fn peak_kib_of(pid: &str) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{}/status", pid.trim())).ok()?;
     status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?.split_whitespace().next()?.parse().ok()
 }
 

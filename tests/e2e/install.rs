@@ -9,6 +9,7 @@ mod earlier;
 mod hosts;
 mod restore;
 mod shop;
+mod tutorial;
 
 use std::time::Duration;
 

@@ -1,0 +1,57 @@
+//! Runs the commands of `docs/production.md` on blank machines, with Pebble, bind9 and SeaweedFS as the outside services.
+
+use std::fs;
+
+use berth_tests::harness::requirement::require_seaweed;
+use berth_tests::harness::site::{CLIENT, System};
+use berth_tests::harness::wait::until;
+use berth_tests::harness::{require_go_program, require_named};
+use tokio::process::Command;
+
+use super::restore::SEAWEED;
+use super::{PATIENCE, boot};
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/production.md");
+/// Takes the place of the reader's values, SSH configuration and resolver.
+const VALUES: &str = r"export HOSTS='m1 m2 m3' DOMAIN=shop.example.com EMAIL=you@example.com
+export STORE=http://10.0.0.100:8333/backups/berth AWS_ACCESS_KEY_ID=KEY AWS_SECRET_ACCESS_KEY=secret
+export BERTH_ACME_DIRECTORY=https://10.0.0.1:14000/dir BERTH_ACME_RESOLVER=10.0.0.1:53
+export BERTH_ACME_CA_FILE=/srv/acme/ca.pem CURL_CA_BUNDLE=/srv/acme/root.pem
+install -D -m 600 ssh_config .ssh/config
+printf 'silent\nshow-error\nresolve = %s\n' $DOMAIN:{80,443}:10.0.0.12 >.curlrc
+ln -s /mnt/deploy deploy
+set -x
+";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compose_project_goes_from_blank_machines_to_https_with_backups() {
+    let (Some(weed), Some(pebble), Some(named)) =
+        (require_seaweed(), require_go_program("pebble"), require_named())
+    else {
+        return;
+    };
+    let Some(site) = boot(System::Debian12, &[]).await else { return };
+    fs::copy(weed, site.shared().join("weed")).unwrap();
+    site.run(CLIENT, SEAWEED).unwrap();
+    let switch = fs::read_to_string(site.shared().with_file_name("pid")).unwrap();
+    let _servers = Command::new("nsenter")
+        .arg(format!("--net=/proc/{}/ns/net", switch.trim()))
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/pebble/serve.sh"))
+        .arg(site.shared().join("acme"))
+        .args(["10.0.0.1", "10.0.0.11"])
+        .envs([("PEBBLE", pebble), ("NAMED", named)])
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let ready = "test -e /srv/acme/env; curl -sSf -T /bin/sh http://10.0.0.100:8888/buckets/backups/ready";
+    until("the outside services are ready", PATIENCE, async || site.run(CLIENT, ready)).await;
+
+    let page = fs::read_to_string(PAGE).unwrap();
+    let blocks = page.split("```sh").skip(2).filter_map(|rest| rest.split("```").next());
+    // The client has no Docker engine, and `boot` has copied the images.
+    let script: String = blocks.filter(|block| !block.contains("docker save")).collect();
+    let printed = site.run(CLIENT, &format!("{VALUES}{script}")).unwrap();
+    let responses: Vec<&str> =
+        printed.lines().filter(|line| line.starts_with(['[', '{']) || line.starts_with("DELETE")).collect();
+    assert_eq!(responses, ["[1]", "[1]", "DELETE 1", "[1]", r#"{"version": "2"}"#], "{printed}");
+}
