@@ -46,7 +46,7 @@ pub(crate) fn table(services: &[Service], now_unix_ms: i64) -> Table {
     table
 }
 
-/// Returns the service's status, or `DOWN` during an outage.
+/// Returns the service's status, or `DOWN` or `SLEEPING`.
 pub(crate) fn status(service: &Service) -> Cell {
     if service.outage.is_some() {
         Cell::with_tone("DOWN", Tone::Bad)
@@ -99,6 +99,7 @@ pub(crate) fn details(
 ) -> Details {
     let status = match &service.outage {
         Some(outage) => format!("DOWN for {}. {}", age(outage.since.as_ref(), now_unix_ms), outage.reason()),
+        None if service.sleeping() => "SLEEPING".to_owned(),
         None => service.status().to_owned(),
     };
     let images = of_containers(containers, |container| vec![container.image().to_owned()]);
@@ -137,6 +138,7 @@ pub(crate) fn details(
             "Events",
             service.events.iter().take(EVENTS_SHOWN).map(|event| event_line(event, now_unix_ms)).collect(),
         );
+    super::scaling::sleep_fields(&mut details, service);
     details
 }
 

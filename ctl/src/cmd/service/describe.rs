@@ -41,8 +41,10 @@ async fn details(session: &Session, service: &Service, now_unix_ms: i64) -> Deta
     };
     let definition =
         session.client.call(request).await.unwrap_or_default().task_definition.unwrap_or_default();
-    let mut addresses = api::service_urls(session, service).await;
-    for address in Box::pin(balancer_addresses(&session.client, service)).await.unwrap_or_default() {
+    let mut addresses = crate::cmd::domain::urls(session, service.service_name()).await;
+    let mut others = api::service_urls(session, service).await;
+    others.extend(Box::pin(balancer_addresses(&session.client, service)).await.unwrap_or_default());
+    for address in others {
         if !addresses.iter().any(|known| known.trim_end_matches('/') == address.trim_end_matches('/')) {
             addresses.push(address);
         }

@@ -50,6 +50,8 @@ pub(super) struct ServiceCounts {
     pub(super) pending: i32,
     pub(super) lost: i32,
     pub(super) has_failed_deployment: bool,
+    /// Whether the service has an idle time, so that starting from no task is routine.
+    pub(super) can_sleep: bool,
     /// Why the service is down, if the controllers have recorded an outage.
     pub(super) outage: Option<String>,
 }
@@ -138,6 +140,7 @@ async fn services(session: &Session, prefix: &str) -> Result<Vec<ServiceCounts>,
         },
         pending: service.pending_count(),
         lost: service.lost_count(),
+        can_sleep: service.idle_seconds() > 0,
         outage: service.outage.as_ref().map(|outage| outage.reason().to_owned()),
         has_failed_deployment: primary(service)
             .is_some_and(|deployment| deployment.rollout_state() == DeploymentRolloutState::Failed),

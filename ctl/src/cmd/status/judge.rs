@@ -225,6 +225,8 @@ fn service_problem(service: &ServiceCounts) -> Option<Finding> {
         (Level::Failed, "is down")
     } else if running >= desired {
         service.has_failed_deployment.then_some((Level::Warning, "has a failed deployment"))?
+    } else if running == 0 && service.can_sleep && lost == 0 {
+        (Level::Warning, "is waking")
     } else if running == 0 {
         (Level::Failed, "is down")
     } else if running.saturating_add(pending) >= desired {

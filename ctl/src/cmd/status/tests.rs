@@ -126,6 +126,20 @@ fn each_problem_is_named_in_its_section_and_decides_the_exit_code() {
         (|it| it.hosts.errors.push("denied".into()), "hosts", Unknown, false, "denied"),
         (|it| it.hosts.errors.push("denied".into()), "disks", Unknown, false, "denied"),
         (|it| tasks(it, 0, 0, 2), "services", Failed, false, "is down: 0 of 2 running, 2 on lost hosts"),
+        (
+            |it| it.services.items[0].outage = Some("Why.".into()),
+            "services",
+            Failed,
+            false,
+            "is down: 2 of 2 running. Why.",
+        ),
+        (
+            |it| (it.services.items[0].can_sleep, it.services.items[0].running) = (true, 0),
+            "services",
+            Warning,
+            true,
+            "is waking",
+        ),
         (|it| tasks(it, 1, 0, 0), "services", Failed, false, "lacks tasks"),
         (|it| tasks(it, 1, 1, 0), "services", Warning, true, "is starting tasks"),
         (

@@ -12,6 +12,7 @@ use crate::command::Command;
 use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::ecs::command::RecordAvailability;
+use crate::ecs::limits::COMMANDS_PER_PLAN;
 use crate::ecs::service::availability::{Availability, Outage, OutageCause};
 use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{
@@ -38,6 +39,10 @@ const REASON_LENGTH: usize = 1_000;
 pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestamp, policy: &Policy) -> Plan {
     let mut plan = Plan::default();
     for service in view.services() {
+        if plan.commands.len() == COMMANDS_PER_PLAN {
+            plan.wake_at(now);
+            break;
+        }
         let mut assessment = Assessment {
             tasks: Tasks { view, service, silent, now, policy },
             next: service.availability.clone(),
@@ -54,7 +59,7 @@ pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestam
             })));
         }
     }
-    super::bounded(plan, now)
+    plan
 }
 
 /// One pass over one service.
