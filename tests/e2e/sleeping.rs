@@ -85,7 +85,7 @@ services:
     restart: always
     ports: ['8081:8080']
     volumes: ['data:/data']
-    x-berth: {idle: 5s}
+    x-berth: {idle: 5s, domain: shop-web.example.test}
 volumes: {data: }";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,10 +123,13 @@ async fn previews_wake_behind_domains_and_ports_and_expire_without_losing_data()
     let published = SocketAddr::new(fleet.address(Member::Agent(0)).parse().unwrap(), 8081);
     wake(&fleet, "shop-web", published).await;
 
-    until_asleep(&fleet, "site").await;
-    let curl = "curl -sSfk --noproxy * --resolve site.example.test:443:127.0.0.1 https://site.example.test";
-    let response = fleet.on_host(Member::Agent(0), &curl.split(' ').collect::<Vec<_>>()).unwrap();
-    assert!(response.contains("revision="), "{response}");
+    for name in ["site", "shop-web"] {
+        until_asleep(&fleet, name).await;
+        let host = format!("{name}.example.test");
+        let curl = format!("curl -sSfk --noproxy * --resolve {host}:443:127.0.0.1 https://{host}");
+        let response = fleet.on_host(Member::Agent(0), &curl.split(' ').collect::<Vec<_>>()).unwrap();
+        assert!(response.contains("revision="), "{response}");
+    }
 
     fleet.berth(&["up", "site", "--expires", "5s", "--detach"]).await.unwrap();
     apply(&PREVIEW.replace("1h", "5s")).await;

@@ -11,7 +11,10 @@ const KEY: &str = "x-berth";
 /// Checks the project's settings, and returns the seconds after which its services expire.
 pub(super) fn expiry(scope: &mut Scope<'_>) -> Option<i32> {
     let settings = &scope.value[KEY];
-    scope.check_keys("x-berth.", settings, &["expires"], &[]);
+    // Other keys are not errors, because the mapping may be a YAML anchor for the services' settings.
+    for (key, _) in entries(settings).filter(|(key, _)| *key != "expires") {
+        scope.note(format!("`{KEY}.{key}` has no effect at the top level"));
+    }
     duration(scope, "expires")
 }
 
@@ -23,6 +26,8 @@ pub(super) fn idle_time(scope: &mut Scope<'_>, request: &mut ecs::CreateServiceR
         && let Some((other, _)) = entries(scope.services()).find(needs_it)
     {
         scope.error(format!("`{KEY}.idle` cannot be used: {other} depends on it, and connections between services do not wake it"));
+    } else if request.idle_seconds.is_some() && entries(scope.services()).count() > 1 {
+        scope.note("only its domains and published ports wake it, not other services that call it by name");
     }
 }
 

@@ -224,11 +224,9 @@ services:
     let times = |it: &DesiredService| (it.request.idle_seconds, it.request.expires_in_seconds);
     let times: Vec<_> = mapped(yaml).services.iter().map(times).collect();
     assert_eq!(times, [(None, Some(3_600)), (Some(600), Some(3_600))]);
-    for (from, to, expected) in [
-        ("''", "1m", "web depends on it"),
-        ("1h", "soon", "not a duration"),
-        ("expires", "expire", "not supported"),
-    ] {
+    let notes = mapped(&yaml.replace("expires", "expire")).notes.join("\n");
+    assert!(notes.contains("`x-berth.expire` has no effect") && notes.contains("call it by name"), "{notes}");
+    for (from, to, expected) in [("''", "1m", "web depends on it"), ("1h", "soon", "not a duration")] {
         let errors = read_for(&yaml.replace(from, to), &Target::new("shop")).unwrap_err();
         assert!(errors[0].contains(expected), "{errors:?}");
     }
