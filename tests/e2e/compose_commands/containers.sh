@@ -34,14 +34,14 @@ says 0 logged berth logs shop-db
 
 ok berth image push berth-app:1 edge:latest
 ok compose up -d
-says 0 'version=1' edge "$1"
+says 0 'revision=1' edge "$1"
 says 0 'No changes' compose up --dry-run --pull always edge
 ok berth image push berth-app:2 edge:latest
 says 0 'No changes' compose up --dry-run
 says 0 '~ service shop-edge' compose up --dry-run --pull always edge
 says 0 'edge has a newer image' compose pull
 ok compose up -d
-says 0 'version=2' edge "$1"
+says 0 'revision=2' edge "$1"
 says 0 'No changes' compose up --dry-run
 
 ok compose down
