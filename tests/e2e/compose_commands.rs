@@ -14,12 +14,14 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/compose_commands
 const LIMIT: Duration = Duration::from_secs(600);
 
 async fn run_script(fleet: &Fleet, name: &str, arguments: &[&str]) {
-    let berth = fleet.berth_command(&[]).unwrap();
+    let berth = fleet.berth_command(&[]).expect("berth is built");
     let variables = berth.as_std().get_envs().filter_map(|(name, value)| Some((name, value?)));
     let mut script = Command::new("bash");
     script.arg(Path::new(SCRIPTS).join(name)).args(arguments).kill_on_drop(true);
-    script.envs(variables).env("BIN", Path::new(berth.as_std().get_program()).parent().unwrap());
-    let ended = script.output().await.unwrap();
+    script
+        .envs(variables)
+        .env("BIN", Path::new(berth.as_std().get_program()).parent().expect("it is in a folder"));
+    let ended = script.output().await.expect("bash starts");
     assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
 }
 

@@ -151,8 +151,10 @@ impl Schedule {
         let (client, output) = (&session.client, &context.output);
         match self {
             Self::Create(mut create) => {
-                let inherited = Box::pin(create.follow_service(context, session)).await?;
-                let response = client.call(create.request(session, inherited)).await?;
+                // The caller may lack the right to look, and the controller checks the request anyway.
+                let inherited = Box::pin(create.follow_service(context, session)).await.unwrap_or_default();
+                let response =
+                    client.call(create.request(session, inherited)).await.map_err(with_network_hint)?;
                 let job = response.job.clone().unwrap_or_default();
                 output.result(&response, || vec![job.name.clone()], || summary(&job))?;
             }
@@ -257,6 +259,14 @@ impl Update {
             reruns: self.reruns,
             is_enabled: (self.enable || self.disable).then_some(self.enable),
         }
+    }
+}
+
+fn with_network_hint(failure: Failure) -> Failure {
+    if failure.message.contains("awsvpc") {
+        failure.hint("give --security-group or --subnet, or name a service")
+    } else {
+        failure
     }
 }
 

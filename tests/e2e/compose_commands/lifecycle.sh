@@ -66,3 +66,18 @@ rm compose.yaml
 says 0 'Did not delete network' compose -p shop down
 prints '' berth service list -o name
 ok compose -p shop down
+says 1 'give --security-group' berth schedule create other -t shop-db --every 1h
+says 1 'give --security-group' berth run shop-db
+
+ok berth iam enforce
+key=$(berth key create --role deployer -C default -o json)
+BERTH_ACCESS_KEY_ID=$(jq -r '.. | .accessKeyId? // empty' <<<"$key")
+BERTH_SECRET_ACCESS_KEY=$(jq -r '.. | .secretAccessKey? // empty' <<<"$key")
+export BERTH_ACCESS_KEY_ID BERTH_SECRET_ACCESS_KEY
+echo '{name: own, services: {web: {image: web, read_only: true}}}' >compose.yaml
+says 0 deployer berth whoami
+ok compose up -d
+ok compose run -d web
+prints 'web web' eval 'compose ps -a --format json | jq -r .Service'
+for verb in stop start down; do ok compose $verb; done
+prints '' compose ps -aq

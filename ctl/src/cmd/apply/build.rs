@@ -32,11 +32,9 @@ pub(super) async fn run(
         };
         for definition in manifest.definitions.iter_mut().filter(uses) {
             set_image(definition, &built.pushed.image_uri, built.architecture);
-            if manifest
-                .services
-                .iter()
-                .any(|it| it.request.task_definition == definition.family && !it.is_one_shot)
-            {
+            if manifest.services.iter().any(|it| {
+                it.request.task_definition == definition.family && it.is_depended_on && !it.is_one_shot
+            }) {
                 expose(definition, &built.ports);
             }
         }

@@ -13,7 +13,7 @@ use super::deployed::{self, CHECKSUM, OWNER, new_tag};
 use super::manifest::{Condition, DesiredService, Manifest};
 use super::ports::Ports;
 use super::scaling::CurrentScaling;
-use super::{domain, archive, network, secret, service, volume};
+use super::{archive, domain, network, secret, service, volume};
 use crate::cmd::service::{Autoscale, GRACE_PERIOD_SECONDS, complete_pairs, refresh_pairs};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
@@ -239,8 +239,11 @@ impl Run<'_> {
         for wanted in changed {
             let name = wanted.request.service_name();
             let others = self.changed().filter(|other| other.request.service_name() != name);
-            let taken: BTreeSet<i32> =
-                others.flat_map(|other| &other.exposed).map(|one| i32::from(one.at)).chain(shared.into_iter().flatten()).collect();
+            let taken: BTreeSet<i32> = others
+                .flat_map(|other| &other.exposed)
+                .map(|one| i32::from(one.at))
+                .chain(shared.into_iter().flatten())
+                .collect();
             let known = deployed::service(session, name).await?;
             Ports::load(session, name, &wanted.exposed, known.as_ref())
                 .await?
@@ -278,7 +281,8 @@ impl Run<'_> {
         if strategy.is_some_and(|it| it != i32::from(ecs::DeploymentStrategy::Rolling)) {
             complete_pairs(session, &mut attached).await?;
         }
-        if !(attached.is_empty() && desired_service.domains.is_empty()) && known.as_ref().is_none_or(|it| it.health_check_grace_period_seconds() == 0)
+        if !(attached.is_empty() && desired_service.domains.is_empty())
+            && known.as_ref().is_none_or(|it| it.health_check_grace_period_seconds() == 0)
         {
             request.health_check_grace_period_seconds.get_or_insert(GRACE_PERIOD_SECONDS);
         }
@@ -286,12 +290,8 @@ impl Run<'_> {
         let result = match &known {
             Some(known) => self.update(desired_service, request, known).await?,
             None => {
-                // Set only at creation, so that an operator can turn it off.
-                if self.manifest.project.is_some() {
-                    request.enable_execute_command = Some(true);
-                }
                 request.client_token = Some(crate::cmd::task::client_token());
-                session.client.call(request).await?.service
+                Box::pin(self.create(request)).await?.service
             }
         };
         domain::put(session, desired_service).await?;
@@ -304,6 +304,23 @@ impl Run<'_> {
             until_released(self.context, session, service, primary(service), self.waiter.remaining()).await?;
         }
         Ok(result.as_ref().and_then(primary).cloned())
+    }
+
+    /// Creates a service. A Compose service allows exec unless a policy denies that. Updates leave the setting alone, so
+    /// an operator can turn it off.
+    async fn create(
+        &self,
+        request: ecs::CreateServiceRequest,
+    ) -> Result<ecs::CreateServiceResponse, Failure> {
+        if self.manifest.project.is_some() {
+            let with_exec =
+                ecs::CreateServiceRequest { enable_execute_command: Some(true), ..request.clone() };
+            match self.session.client.call(with_exec).await {
+                Err(failure) if failure.is("AccessDeniedException") => {}
+                result => return result,
+            }
+        }
+        self.session.client.call(request).await
     }
 
     async fn update(

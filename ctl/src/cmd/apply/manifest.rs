@@ -66,6 +66,8 @@ pub(super) struct DesiredService {
     pub(super) depends_on: Vec<Dependency>,
     /// Whether the service is expected to exit, and is not run again once it has completed.
     pub(super) is_one_shot: bool,
+    /// Whether another service depends on it, and so probably connects to it.
+    pub(super) is_depended_on: bool,
     /// Whether it gets a new deployment even if nothing has changed.
     pub(super) is_forced: bool,
     /// Whether one task is run with these settings, and the service itself is left alone.

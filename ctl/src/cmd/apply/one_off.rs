@@ -43,7 +43,6 @@ pub(super) fn request(
         started_by: Some(started_by(&manifest.name)),
         network_configuration: wanted.request.network_configuration.clone(),
         placement_constraints: wanted.request.placement_constraints.clone(),
-        enable_execute_command: Some(true),
         client_token: Some(crate::cmd::task::client_token()),
         ..Default::default()
     }

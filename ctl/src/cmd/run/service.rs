@@ -46,7 +46,6 @@ pub(crate) fn inherit(request: &mut ecs::RunTaskRequest, service: ecs::Service) 
     request
         .placement_constraints
         .extend(service.placement_constraints.into_iter().filter(|it| it.expression.is_some()));
-    request.enable_execute_command = request.enable_execute_command.or(service.enable_execute_command);
     if request.launch_type.is_none() && request.capacity_provider_strategy.is_empty() {
         request.launch_type = service.launch_type.filter(|_| service.capacity_provider_strategy.is_empty());
         request.capacity_provider_strategy = service.capacity_provider_strategy;

@@ -126,7 +126,12 @@ impl Run {
             if self.detach { Streams { tty: false, has_input: false } } else { self.line.streams() };
         let request = Box::pin(self.prepare(context, files, streams)).await?;
         let session = &context.connect()?.for_waits();
-        let mut response = session.client.call(request).await?;
+        let with_exec = ecs::RunTaskRequest { enable_execute_command: Some(true), ..request.clone() };
+        let mut response = match session.client.call(with_exec).await {
+            // A policy may forbid exec, which only the input needs.
+            Err(failure) if failure.is("AccessDeniedException") => session.client.call(request).await?,
+            result => result?,
+        };
         crate::cmd::task::check_placed(&response.failures)?;
         let task = response.tasks.pop().ok_or_else(|| Failure::rejected("no task was started"))?;
         if self.detach {
