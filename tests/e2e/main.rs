@@ -17,6 +17,7 @@ mod cloudformation;
 mod command_line;
 mod compose;
 mod compose_commands;
+mod compose_files;
 mod compose_settings;
 mod configuration;
 mod console;

@@ -1,4 +1,4 @@
-//! Tests of which image repositories an agent may read.
+//! Tests of which image repositories and archives an agent may read.
 
 use berth_model::command::Command;
 use berth_model::ecs::container_instance::ContainerInstance;
@@ -49,6 +49,16 @@ async fn an_agent_reads_only_the_repositories_of_its_tasks_and_its_cluster() {
     let key = &controller.identity.agent_key;
     let signer = Signer::new(&key.access_key_id, &key.secret_access_key, controller.clock.clone());
     let mut client = ImagePullsClient::with_interceptor(controller.channel(), signer.with_proof(&proof));
+    for (workload, expected) in [(&own_task, Code::PermissionDenied), (&foreign_task, Code::NotFound)] {
+        let Workload::TaskId(task_id) = workload.clone() else { unreachable!("both are tasks") };
+        let request = pb::GetArchiveRequest {
+            container_instance_id: own.to_string(),
+            task_id,
+            secret_id: "other".to_owned(),
+            offset: 0,
+        };
+        assert_eq!(client.get_archive(request).await.err().map(|it| it.code()), Some(expected));
+    }
     let rows = [
         (own, web, own_task.clone(), None),
         (own, web, service("web"), None),
