@@ -13,7 +13,7 @@ from typing import Any
 SCENARIO, DIR, ADDRESS = sys.argv[1:]
 APP = "--image berth-app:1 --port 8080"
 ENABLE = f"acme enable --directory https://{ADDRESS}:14000/dir --ca-file ca.pem --email ops@example.test"
-SHORT_LIVED = f"acme set --directory https://{ADDRESS}:14001/dir"
+SHORT_LIVED = f"acme set --directory https://{ADDRESS}:14001/dir --eab-key-id berth --eab-key-file eab.secret"
 RFC_2136 = f"acme set --dns-zone example.test --dns-server {ADDRESS} --tsig-key-name berth --tsig-secret-file"
 PROGRAM = f"""#!/bin/sh
 [ "$1" = present ] && edit=add || edit=delete
@@ -108,6 +108,10 @@ def at(*names: str) -> dict[str, Any]:
 
 
 def projects() -> None:
+    has(apply("shop", fails=True, web=at("a.test") | {"ports": ["443:8080"]}), "cannot publish port 80 or 443")
+    has(apply("shop", fails=True, web=at("a.test") | {"expose": [1, 2]}), "domain_port")
+    has(apply("shop", fails=True, web=at("a.test"), api=at("A.test")), "also has the domain")
+
     # A project gives up port 80 for a domain, whose first certificate is from the private CA.
     apply("shop", web={"ports": ["80:8080"]})
     has(berth(f"up site {APP} --domain blog.example.test", fails=True), "shop-web-80 uses port 80")
@@ -148,11 +152,13 @@ def projects() -> None:
 
 def failures() -> None:
     berth(ENABLE)
-    missing = f"Missing DNS record: new.example.com A {ADDRESS}"
+    missing = "Missing DNS record: new.example.com A"
     has(berth(f"up web {APP} -e REVISION=one --domain new.example.com", fails=True), missing, "validation failed")
-    has(berth("domain list"), "FAILED", missing)
+    has(berth("domain list"), f"{missing} <public address of a host>", "FAILED", "firewall")
     dns(f"add new.example.com 1 A {ADDRESS}")
     serves("new.example.com", "one")
+    berth("acme set --public-addresses 192.0.2.1")
+    has(berth("domain list"), f"A 192.0.2.1, but found {ADDRESS}")
 
     berth(f"{RFC_2136} -", "d3Jvbmc=")
     has(berth("domain add web *.example.test", fails=True), "cannot update the DNS server", "TSIG")
@@ -172,7 +178,7 @@ def failures() -> None:
     serves("any.eu.example.test", "one")
     challenges_are_removed()
 
-    has(berth("domain add web *.eu.example.com", fails=True), "Missing DNS record: _acme-challenge.eu.example.com CNAME")
+    has(berth("domain add web *.eu.example.com", fails=True), "_acme-challenge.eu.example.com CNAME")
     record = domains()["*.eu.example.com"]["records"][1]
     dns(f"add {record['name']} 1 CNAME {record['values'][0]}")
     serves("any.eu.example.com", "one")

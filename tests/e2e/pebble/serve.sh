@@ -5,6 +5,7 @@
 #                updates signed with the key `berth` (DIR/tsig.secret, or DIR/tsig.key for nsupdate).
 # ADDRESS:14000  Pebble, which validates for real. Its root certificate is DIR/root.pem.
 # ADDRESS:14001  Another, whose certificates last 12 seconds (DIR/short-root.pem).
+#                It requires external account binding, with the key id `berth` and DIR/eab.secret.
 # DIR/env appears once all are ready. It points `berth acme enable` and curl at them.
 set -euo pipefail
 mkdir -p "$1"
@@ -45,19 +46,21 @@ new=(openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 
 "${new[@]}" -subj /CN=acme -keyout server.key -out server.pem -CA ca.pem -CAkey ca.key \
     -addext "subjectAltName=IP:$ADDRESS" -addext basicConstraints=CA:FALSE 2>>openssl.log
 
+openssl rand -hex 32 >eab.secret
 export PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 PEBBLE_AUTHZREUSE=0
 pebble() {
     cat >"pebble-$1.json" <<END
 {"pebble": {
     "listenAddress": "$ADDRESS:1400$1", "managementListenAddress": "$ADDRESS:1500$1", "httpPort": 80, "tlsPort": 443,
+    "externalAccountBindingRequired": $4, "externalAccountMACKeys": {"berth": "$(cat eab.secret)"},
     "certificate": "server.pem", "privateKey": "server.key", "profiles": {"default": {"validityPeriod": $2}}
 }}
 END
     start "pebble-$1" "$PEBBLE" -config "pebble-$1.json" -dnsserver "$ADDRESS:53"
     retry curl --silent --fail --noproxy '*' --cacert ca.pem --output "$3" "https://$ADDRESS:1500$1/roots/0"
 }
-pebble 0 7776000 root.pem
-pebble 1 12 short-root.pem
+pebble 0 7776000 root.pem false
+pebble 1 12 short-root.pem true
 retry grep -q ' running$' named.log
 
 printf 'export %s\n' "BERTH_ACME_DIRECTORY=https://$ADDRESS:14000/dir" "BERTH_ACME_CA_FILE=$PWD/ca.pem" \

@@ -55,6 +55,9 @@ const ORDER_POLL_POLICY: RetryPolicy = RetryPolicy::new().timeout(Duration::from
 /// How many times a certificate update is retried after a conflict with a concurrent update.
 const MAX_CONFLICT_RETRIES: usize = 5;
 
+const UNREACHABLE_HINT: &str = ". The name must point to a host with a proxy, and the firewalls of the host and of \
+    its provider must admit ports 80 and 443, as with `ufw allow 80,443/tcp`";
+
 /// The id of a certificate, and its region.
 type At = job::RegionalKey<String>;
 
@@ -131,7 +134,7 @@ impl AcmeIssuer {
         let reason: String = chain(&error).to_string().chars().take(ACME_REASON_CHARS).collect();
         // A user learns the validation record from the certificate, so its absence is expected at first.
         if !matches!(error, Error::NoRecord(..)) || self.find(at).is_some_and(|it| it.is_issued()) {
-        tracing::warn!(certificate = at.key, error = reason, "cannot issue a certificate; will retry");
+            tracing::warn!(certificate = at.key, error = reason, "cannot issue a certificate; will retry");
         }
         let failure = Failure { reason, retry_after: client.retry_after() };
         let stored = self.change(at, |certificate, _| {
@@ -159,9 +162,21 @@ impl AcmeIssuer {
         let identifiers: Vec<Identifier> = names.iter().cloned().map(Identifier::Dns).collect();
         let mut order = new_order(&account, &identifiers, &certificate, client).await?;
         Box::pin(self.respond(at, &request, &mut order, server, records)).await?;
-        let status = order.poll_ready(&ORDER_POLL_POLICY).await?;
-        if status != OrderStatus::Ready {
-            return Err(Error::ValidationFailed(validation_error(&mut order).await));
+        let problem = match order.poll_ready(&ORDER_POLL_POLICY).await {
+            Ok(OrderStatus::Ready) => None,
+            Ok(_) => Some(validation_error(&mut order).await),
+            // Some servers put the error of a challenge into the order.
+            Err(instant_acme::Error::Api(problem)) if order.state().status == OrderStatus::Invalid => {
+                Some(problem.to_string())
+            }
+            Err(error) => return Err(error.into()),
+        };
+        if let Some(problem) = problem {
+            let hint = if problem.contains(":acme:error:connection") { UNREACHABLE_HINT } else { "" };
+            return Err(Error::ValidationFailed(format!(
+                "{}{hint}",
+                problem.trim_start_matches("API error: ")
+            )));
         }
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(names)?;
@@ -200,7 +215,8 @@ impl AcmeIssuer {
         records: &mut Vec<Record>,
     ) -> Result<(), Error> {
         let uses_dns = request.uses_dns(&server.settings.dns_zone);
-        let (kind, label) = if uses_dns { (ChallengeType::Dns01, "DNS-01") } else { (ChallengeType::Http01, "HTTP-01") };
+        let (kind, label) =
+            if uses_dns { (ChallengeType::Dns01, "DNS-01") } else { (ChallengeType::Http01, "HTTP-01") };
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
             let mut authorization = authorization?;

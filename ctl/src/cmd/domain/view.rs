@@ -45,14 +45,21 @@ pub(super) fn advice(domains: &[Domain]) -> Vec<String> {
     }
     let is_private = |it: &Domain| it.certificate_source == "PRIVATE_CA" && !it.name.ends_with(".localhost");
     if domains.iter().any(|it| is_private(it) && it.status != "FAILED") {
-        lines.push("Browsers do not trust Berth's private CA. `berth acme enable` replaces its certificates.".to_owned());
+        lines.push(
+            "Browsers do not trust Berth's private CA. `berth acme enable` replaces its certificates."
+                .to_owned(),
+        );
     }
     // Parts of these texts come from outside servers.
     lines.iter().map(|line| line.replace(char::is_control, " ")).collect()
 }
 
 fn record_advice(record: &DomainRecord) -> Option<String> {
-    let values = if record.values.is_empty() { "HOST_ADDRESS".to_owned() } else { record.values.join(" or ") };
+    let values = if record.values.is_empty() {
+        "<public address of a host>".to_owned()
+    } else {
+        record.values.join(" or ")
+    };
     let (wanted, found) = (format!("{} {} {values}", record.name, record.r#type), record.found.join(", "));
     Some(match record.status.as_str() {
         "FOUND" => return None,

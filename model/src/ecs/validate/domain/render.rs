@@ -12,6 +12,7 @@ use crate::ecs::container_instance::InstanceStatus;
 use crate::ecs::domain::{Domain, HTTPS_PORT};
 use crate::ecs::validate::service;
 use crate::ecs::view::name;
+use crate::elbv2::address::Audience;
 use crate::state::{Installation, State};
 
 /// How many of the hosts' addresses are suggested for an A record.
@@ -30,16 +31,24 @@ pub fn list(
         name => Some(&service::find(Some(&request.cluster), Some(name), view)?.key),
     };
     let addresses = addresses(view, acme);
-    let is_wanted = |it: &&Domain| it.service.cluster == *cluster && only.is_none_or(|key| it.service == *key);
+    // A private address is wrong advice for a public name, so it is suggested only if the operator has set it.
+    let suggested = addresses.iter().filter(|it| !acme.public_addresses.is_empty() || !is_private(it));
+    let suggested: Vec<String> = suggested.take(SUGGESTED_ADDRESSES).cloned().collect();
+    let is_wanted =
+        |it: &&Domain| it.service.cluster == *cluster && only.is_none_or(|key| it.service == *key);
     let render = |domain: &Domain| {
         let certificate = view.certificate(&domain.certificate);
         let (status, status_reason) = status(domain, view, acme, now);
-        let suggested = addresses.iter().take(SUGGESTED_ADDRESSES).cloned().collect();
-        let address = (!is_localhost(&domain.name)).then(|| record(domain.name.clone(), "A", suggested));
+        let address =
+            (!is_localhost(&domain.name)).then(|| record(domain.name.clone(), "A", suggested.clone()));
         let request = certificate.and_then(|it| it.request.as_ref()).filter(|_| acme.enabled);
         let delegated = request.into_iter().flat_map(|request| request.delegated_names(&acme.dns_zone));
         let validation = delegated.map(|name| {
-            record(challenge_name(name), "CNAME", vec![delegated_name(name, &acme.dns_zone, whole.cluster_id())])
+            record(
+                challenge_name(name),
+                "CNAME",
+                vec![delegated_name(name, &acme.dns_zone, whole.cluster_id())],
+            )
         });
         pb::Domain {
             name: domain.name.clone(),
@@ -60,15 +69,25 @@ pub fn list(
     Ok((domains, addresses))
 }
 
-/// Records the result of a lookup. Every value must be right, because a client may pick any of them.
+/// Records the result of a lookup. Every value must be right, because a client may pick any of them. Hosts that
+/// are known only by private addresses, as rented ones usually are, may have any public address.
 pub fn judge(record: &mut pb::DomainRecord, found: Vec<String>, addresses: &BTreeSet<String>) {
-    let is_right = |value: &String| record.values.contains(value) || addresses.contains(value);
+    let is_public_unknown = record.r#type == "A" && addresses.iter().all(|it| is_private(it));
+    let is_right = |value: &String| {
+        record.values.contains(value)
+            || addresses.contains(value)
+            || (is_public_unknown && !is_private(value))
+    };
     let status = match found.iter().all(is_right) {
         _ if found.is_empty() => "MISSING",
         true => "FOUND",
         false => "DIFFERENT",
     };
     (record.status, record.found) = (status.to_owned(), found);
+}
+
+fn is_private(address: &str) -> bool {
+    address.parse().is_ok_and(|it| Audience::Internal.may_reach(it) || Audience::Loopback.may_reach(it))
 }
 
 fn addresses(view: &State, acme: &pb::AcmeSettings) -> BTreeSet<String> {
@@ -81,7 +100,13 @@ fn addresses(view: &State, acme: &pb::AcmeSettings) -> BTreeSet<String> {
 }
 
 fn record(name: String, kind: &str, values: Vec<String>) -> pb::DomainRecord {
-    pb::DomainRecord { name, r#type: kind.to_owned(), values, status: "UNCHECKED".to_owned(), ..Default::default() }
+    pb::DomainRecord {
+        name,
+        r#type: kind.to_owned(),
+        values,
+        status: "UNCHECKED".to_owned(),
+        ..Default::default()
+    }
 }
 
 fn source(certificate: &Certificate) -> &'static str {
@@ -116,7 +141,8 @@ fn status(domain: &Domain, view: &State, acme: &pb::AcmeSettings, now: Timestamp
 }
 
 fn is_routed(domain: &Domain, view: &State) -> bool {
-    let rule = view.gateways().route_of(domain).and_then(|route| view.elb().rule(route.rules()[0], view.scope()));
+    let rule =
+        view.gateways().route_of(domain).and_then(|route| view.elb().rule(route.rules()[0], view.scope()));
     let mut listeners = rule.into_iter().flat_map(|(balancer, ..)| &balancer.listeners);
     listeners.any(|it| it.port == HTTPS_PORT && it.certificates().any(|arn| arn == domain.certificate))
 }

@@ -132,3 +132,22 @@ fn a_dns_program_is_a_file_name() {
         assert_eq!(result.is_ok(), name == "provider.sh", "{name}");
     }
 }
+
+#[test]
+fn a_public_address_is_wrong_only_if_the_right_ones_are_known() {
+    for (host, found, status) in [
+        ("10.0.0.1", "", "MISSING"),
+        ("10.0.0.1", "10.0.0.1", "FOUND"),
+        ("10.0.0.1", "192.0.2.1", "FOUND"),
+        ("10.0.0.1", "10.0.0.2", "DIFFERENT"),
+        ("192.0.2.1", "192.0.2.1 192.0.2.2", "DIFFERENT"),
+    ] {
+        let mut record = pb::DomainRecord { r#type: "A".into(), ..Default::default() };
+        domain::judge(
+            &mut record,
+            found.split_whitespace().map(str::to_owned).collect(),
+            &[host.to_owned()].into(),
+        );
+        assert_eq!(record.status, status, "{host} {found}");
+    }
+}
