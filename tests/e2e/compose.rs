@@ -144,6 +144,8 @@ async fn apply_converges_after_drift_failures_and_removed_settings() {
     let compose = |keys: &str| format!("services: {{web: {{image: a, {keys}}}}}");
     let http = compose("ports: [{target: 80, published: 8000, app_protocol: http}]");
     converge(&http).await;
+    let described = fleet.berth(&["service", "describe", "shop-web"]).await.unwrap();
+    assert!(described.contains(" http://") && described.contains(":8000/\nImage:"), "{described}");
     fleet.berth(&["service", "update", "shop-web", "--strategy", "canary=30%/10m"]).await.unwrap();
     assert_eq!(converge(&http).await, [""; 0]);
     for (keys, balancers) in [

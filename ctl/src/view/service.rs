@@ -138,7 +138,6 @@ pub(crate) fn details(
             "Events",
             service.events.iter().take(EVENTS_SHOWN).map(|event| event_line(event, now_unix_ms)).collect(),
         );
-    super::scaling::sleep_fields(&mut details, service);
     details
 }
 
