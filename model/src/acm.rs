@@ -146,7 +146,9 @@ impl Command {
     /// Returns whether the command requires [`settings::LEVEL`].
     pub(crate) fn needs_settings_level(&self) -> bool {
         match self {
-            Self::Put(certificate) => certificate.request.as_ref().is_some_and(|it| it.is_dns01 || it.is_for_domain),
+            Self::Put(certificate) => {
+                certificate.request.as_ref().is_some_and(|it| it.is_dns01 || it.is_for_domain)
+            }
             Self::Delete(_) | Self::CreateCa(_) => false,
             Self::PutSettings(_) => true,
         }
@@ -176,8 +178,12 @@ impl Request {
     /// Returns the names whose validation record must exist in DNS. Within `zone`, a domain needs none. Nor does a name
     /// whose record goes into a hosted zone, which the ACME server cannot see.
     pub fn delegated_names<'a>(&'a self, zone: &'a str) -> impl Iterator<Item = &'a str> {
-        let is_direct = move |name: &str| (self.is_for_domain || self.has_token_records) && is_in_zone(name, zone);
-        self.names.iter().map(String::as_str).filter(move |name| self.is_dns01 && !zone.is_empty() && !is_direct(name))
+        let is_direct =
+            move |name: &str| (self.is_for_domain || self.has_token_records) && is_in_zone(name, zone);
+        self.names
+            .iter()
+            .map(String::as_str)
+            .filter(move |name| self.is_dns01 && !zone.is_empty() && !is_direct(name))
     }
 }
 

@@ -66,7 +66,8 @@ impl Certificates for Handlers {
         let (now, domain) = (self.shared().now(), &self.shared().parts.traffic_domain);
         let response = self.read_as(request, |request, view, admission| {
             let mut certificate = validate::describe(request, view, now)?;
-            let (zone, id) = (admission.installation.acme(None).dns_zone, admission.installation.cluster_id());
+            let (zone, id) =
+                (admission.installation.acme(None).dns_zone, admission.installation.cluster_id());
             let records = certificate.domain_validation_options.iter_mut();
             for record in records.filter_map(|option| option.resource_record.as_mut()) {
                 if let Some(name) = record.name().strip_prefix("_acme-challenge.") {

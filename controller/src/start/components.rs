@@ -148,7 +148,11 @@ impl Components {
             web: web.clone(),
             traffic_domain: config.traffic_domain.clone(),
             pool: config.pool().unwrap_or_default(),
-            acme: crate::api::AcmeConfig { directory: config.acme_directory.clone(), dns_dir: config.acme_dns_dir.clone(), resolv_conf: Some("/etc/resolv.conf".into()) },
+            acme: crate::api::AcmeConfig {
+                directory: config.acme_directory.clone(),
+                dns_dir: config.acme_dns_dir.clone(),
+                resolv_conf: Some("/etc/resolv.conf".into()),
+            },
             blobs: blobs.clone(),
             registry_host: config.registry_host.clone().unwrap_or_else(|| aws_address.clone()),
             aws_address,

@@ -80,7 +80,9 @@ pub(crate) struct Options {
 impl Acme {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let request = match self {
-            Self::Enable(options) => Some(UpdateAcmeSettingsRequest { enabled: Some(true), ..options.request()? }),
+            Self::Enable(options) => {
+                Some(UpdateAcmeSettingsRequest { enabled: Some(true), ..options.request()? })
+            }
             Self::Set(options) => Some(options.request()?),
             Self::Disable => Some(UpdateAcmeSettingsRequest { enabled: Some(false), ..Default::default() }),
             Self::Describe => None,

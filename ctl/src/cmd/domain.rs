@@ -95,13 +95,16 @@ pub(crate) async fn settle(
     timeout: Option<Duration>,
 ) -> Result<pb::DomainsResponse, Failure> {
     let read = async |check_dns: bool| {
-        let mut found = session.client.call(pb::ListDomainsRequest { check_dns, ..list(session, service) }).await?;
+        let mut found =
+            session.client.call(pb::ListDomainsRequest { check_dns, ..list(session, service) }).await?;
         found.domains.retain(|domain| names.iter().any(|name| name.eq_ignore_ascii_case(&domain.name)));
         Ok::<_, Failure>(found)
     };
     let (began, mut awaited) = (Instant::now(), String::new());
     while timeout.is_some_and(|timeout| began.elapsed() < timeout) {
-        let Some(pending) = read(false).await?.domains.into_iter().find(|it| it.status == "PENDING") else { break };
+        let Some(pending) = read(false).await?.domains.into_iter().find(|it| it.status == "PENDING") else {
+            break;
+        };
         if pending.name != awaited {
             awaited = pending.name;
             context.output.note(&format!("Waiting for the certificate of {awaited}."));
@@ -117,7 +120,8 @@ pub(crate) async fn settle(
         "PENDING" => Failure::timed_out(format!("the certificate of {} is not issued yet", domain.name)),
         _ => Failure::wait_failed(format!("{} has no valid certificate or no route", domain.name)),
     };
-    Err(failure.hint("the domain is added, and failed orders are retried: `berth domain list` shows its status"))
+    Err(failure
+        .hint("the domain is added, and failed orders are retried: `berth domain list` shows its status"))
 }
 
 // === impl Domain ===
@@ -128,7 +132,8 @@ impl Domain {
         match self {
             Self::List { service } => {
                 let request = list(&session, &service.unwrap_or_default());
-                let found = session.client.call(pb::ListDomainsRequest { check_dns: true, ..request }).await?;
+                let found =
+                    session.client.call(pb::ListDomainsRequest { check_dns: true, ..request }).await?;
                 let text = || {
                     let empty = "No domains found. Add one with `berth domain add SERVICE NAME`.";
                     let table = output.table(&view::table(&found.domains, context.now_unix_ms()), empty);
@@ -139,7 +144,11 @@ impl Domain {
             }
             Self::Add(add) => Box::pin(add.run(context, &session)).await?,
             Self::Remove { service, names } => {
-                let request = pb::RemoveDomainsRequest { cluster: session.cluster.clone(), service, names: names.clone() };
+                let request = pb::RemoveDomainsRequest {
+                    cluster: session.cluster.clone(),
+                    service,
+                    names: names.clone(),
+                };
                 let left = session.client.call(request).await?;
                 output.result(&left, || names.clone(), || format!("Removed {}.\n", names.join(", ")))?;
             }
@@ -156,7 +165,9 @@ impl Add {
         let request = DomainArgs { domain_names: names.clone(), dns_validation }.request(session, &service);
         let deployment = async || {
             let found = crate::api::services(session, std::slice::from_ref(&service)).await?.services;
-            Ok::<_, Failure>(found.first().and_then(crate::view::service::primary).cloned().unwrap_or_default())
+            Ok::<_, Failure>(
+                found.first().and_then(crate::view::service::primary).cloned().unwrap_or_default(),
+            )
         };
         let (began, before) = (Instant::now(), deployment().await?);
         session.client.call(pb::AddDomainsRequest { port: port.map_or(0, u32::from), ..request }).await?;
@@ -180,7 +191,10 @@ impl DomainArgs {
     /// Rejects names that cannot be added, before anything is built or deployed.
     pub(crate) async fn prepare(&self, session: &Session, service: &str) -> Result<(), Failure> {
         if !self.domain_names.is_empty() {
-            session.client.call(pb::AddDomainsRequest { prepare_only: true, ..self.request(session, service) }).await?;
+            session
+                .client
+                .call(pb::AddDomainsRequest { prepare_only: true, ..self.request(session, service) })
+                .await?;
         }
         Ok(())
     }

@@ -18,9 +18,12 @@ impl Installation {
     pub fn acme(&self, flag: Option<&str>) -> AcmeSettings {
         match (&self.acme, flag) {
             (Some(stored), _) => stored.spec.to_owned_message(),
-            (None, Some(url)) => {
-                AcmeSettings { enabled: true, directory: url.to_owned(), from_flags: true, ..Default::default() }
-            }
+            (None, Some(url)) => AcmeSettings {
+                enabled: true,
+                directory: url.to_owned(),
+                from_flags: true,
+                ..Default::default()
+            },
             (None, None) => AcmeSettings::default(),
         }
     }

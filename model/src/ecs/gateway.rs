@@ -124,7 +124,10 @@ impl Command {
 impl Tables {
     /// Returns whether there are no gateways, routes or Express services.
     pub fn is_empty(&self) -> bool {
-        self.gateways.is_empty() && self.routes.is_empty() && self.express.is_empty() && self.domains.is_empty()
+        self.gateways.is_empty()
+            && self.routes.is_empty()
+            && self.express.is_empty()
+            && self.domains.is_empty()
     }
 
     /// Returns all ECS gateways (managed load balancers), ordered by name.

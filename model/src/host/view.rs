@@ -140,12 +140,18 @@ fn installation_sealed_values(view: &Installation) -> impl Iterator<Item = Seale
         sealed: &plan.sealed,
     });
     let acme = view.acme.iter().flat_map(|it| [&it.sealed_eab_key, &it.sealed_tsig_secret]).map(|sealed| {
-        SealedValue { record: SealedRecord::AcmeSettings, subject: acm::settings::SEAL_CONTEXT.to_owned(), sealed }
+        SealedValue {
+            record: SealedRecord::AcmeSettings,
+            subject: acm::settings::SEAL_CONTEXT.to_owned(),
+            sealed,
+        }
     });
-    keys.chain(backups).chain(acme).chain(data_keys(view)).chain(view.private_ca.iter().map(|ca| SealedValue {
-        record: SealedRecord::PrivateCa,
-        subject: acm::CA_SEAL_CONTEXT.to_owned(),
-        sealed: &ca.sealed_key,
+    keys.chain(backups).chain(acme).chain(data_keys(view)).chain(view.private_ca.iter().map(|ca| {
+        SealedValue {
+            record: SealedRecord::PrivateCa,
+            subject: acm::CA_SEAL_CONTEXT.to_owned(),
+            sealed: &ca.sealed_key,
+        }
     }))
 }
 

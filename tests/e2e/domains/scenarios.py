@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -121,6 +122,10 @@ def projects() -> None:
     berth(ENABLE)
     serves("shop.example.com", "shop-web")
 
+    # The rest needs only a deployer of one cluster.
+    key = dict(re.findall(r'"(\w+)": "(.*)"', berth("key create --role deployer --cluster default -o json")))
+    os.environ.update(BERTH_ACCESS_KEY_ID=key["accessKeyId"], BERTH_SECRET_ACCESS_KEY=key["secretAccessKey"])
+    has(berth("acme disable", fails=True), "AccessDenied")
     has(apply("blog", fails=True, web=at("shop.example.com")), "belongs to the service shop-web")
     apply("blog", web=at("blog.example.com"), admin={})
     berth(f"up site {APP} -e REVISION=one --domain blog.example.test")

@@ -29,7 +29,8 @@ const TTL_SECONDS: u32 = 10;
 /// How many of a zone's name servers are asked for a record.
 const MAX_NAME_SERVERS: usize = 8;
 /// Names that public DNS has no use for. Only a configured resolver is asked for them. Source: RFC 6761.
-const RESERVED: [&str; 7] = ["test", "example", "invalid", "localhost", "example.com", "example.net", "example.org"];
+const RESERVED: [&str; 7] =
+    ["test", "example", "invalid", "localhost", "example.com", "example.net", "example.org"];
 
 /// Asks a list of DNS servers in turn.
 #[derive(Clone)]
@@ -69,7 +70,9 @@ pub(super) async fn update(
     let mut response = timeout(UPDATE_TIMEOUT, over_tcp(server, &request.finish())).await??;
     match (response.header().rcode(), signature.answer(&mut response, now())) {
         (Rcode::NOERROR, Ok(())) => Ok(()),
-        (code, Ok(())) => Err(error(format!("it responded with {code}: check the zone and its update policy"))),
+        (code, Ok(())) => {
+            Err(error(format!("it responded with {code}: check the zone and its update policy")))
+        }
         (code, Err(cause)) => Err(error(format!("it responded with {code}, and TSIG failed: {cause}"))),
     }
 }
@@ -84,7 +87,8 @@ impl Resolver {
         if let Some(path) = parts.acme.resolv_conf.as_ref().filter(|_| own.is_none()) {
             let text = tokio::fs::read(path).await.unwrap_or_default();
             let (config, _) = resolv_conf::Config::parse_with_errors(&text);
-            servers.extend(config.nameservers.into_iter().map(|address| SocketAddr::new(address.into(), PORT)));
+            servers
+                .extend(config.nameservers.into_iter().map(|address| SocketAddr::new(address.into(), PORT)));
         }
         Self { servers, is_system: own.is_none(), entropy: parts.entropy.clone() }
     }
@@ -122,7 +126,8 @@ impl Resolver {
         let mut request = question(name, kind, &self.entropy)?;
         request.header_mut().set_rd(true);
         let request = request.into_message();
-        let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let any: IpAddr =
+            if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let socket = UdpSocket::bind((any, 0)).await?;
         socket.connect(server).await?;
         socket.send(request.as_slice()).await?;

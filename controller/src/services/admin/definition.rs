@@ -11,7 +11,11 @@ pub(crate) static SERVICE: Definition = Definition {
     package: "berth.admin.v1",
     aws: None,
     is_throttled: true,
-    routes: routes![pb::access_server::AccessServer, pb::admin_server::AdminServer, pb::domains_server::DomainsServer],
+    routes: routes![
+        pb::access_server::AccessServer,
+        pb::admin_server::AdminServer,
+        pb::domains_server::DomainsServer
+    ],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_reaper],
     jobs: &[job::start::<super::blob_sweep::BlobSweep>],

@@ -28,7 +28,10 @@ impl Domains for Handlers {
         self.decide(request, validate::add, |done| of_service(self.shared(), &done)).await
     }
 
-    async fn remove_domains(&self, request: Request<pb::RemoveDomainsRequest>) -> RpcResult<pb::DomainsResponse> {
+    async fn remove_domains(
+        &self,
+        request: Request<pb::RemoveDomainsRequest>,
+    ) -> RpcResult<pb::DomainsResponse> {
         self.decide(request, validate::remove, |done| of_service(self.shared(), &done)).await
     }
 
@@ -91,11 +94,17 @@ fn of_service(shared: &Shared, done: &WriteResult<ServiceKey>) -> Result<pb::Dom
         return Ok(pb::DomainsResponse::default());
     }
     let (cluster, service) = (key.cluster.to_string(), key.name.to_string());
-    let (domains, _) = list(shared, &pb::ListDomainsRequest { cluster, service, check_dns: false }, &done.view)?;
+    let (domains, _) =
+        list(shared, &pb::ListDomainsRequest { cluster, service, check_dns: false }, &done.view)?;
     Ok(pb::DomainsResponse { domains })
 }
 
-async fn check(domain: &mut pb::Domain, resolver: &Resolver, addresses: &BTreeSet<String>, deadline: Instant) {
+async fn check(
+    domain: &mut pb::Domain,
+    resolver: &Resolver,
+    addresses: &BTreeSet<String>,
+    deadline: Instant,
+) {
     for record in &mut domain.records {
         let kind = if record.r#type == "A" { Rtype::A } else { Rtype::CNAME };
         let result = timeout_at(deadline, resolver.lookup(&record.name, kind)).await;
@@ -114,7 +123,9 @@ fn seal(shared: &Shared, request: &pb::UpdateAcmeSettingsRequest) -> Result<Seal
         Some(text) if text.len() <= ACME_SETTING_BYTES && decode_key(text).is_some() => {
             Ok(Some(shared.authenticator.seal(SEAL_CONTEXT, text, &shared.parts.entropy)))
         }
-        Some(_) => Err(ApiError::invalid(format!("The {what} must be base64, of at most {ACME_SETTING_BYTES} bytes."))),
+        Some(_) => Err(ApiError::invalid(format!(
+            "The {what} must be base64, of at most {ACME_SETTING_BYTES} bytes."
+        ))),
     };
     Ok(SealedSecrets {
         eab_key: seal("EAB HMAC key", &request.eab_hmac_key)?,
@@ -134,5 +145,8 @@ fn check_usable(shared: &Shared, request: &pb::UpdateAcmeSettingsRequest) -> Res
     if request.dns_program().is_empty() || program.metadata().is_ok_and(is_executable) {
         return Ok(());
     }
-    Err(ApiError::invalid(format!("{} is not an executable file. Install it on every controller.", program.display())))
+    Err(ApiError::invalid(format!(
+        "{} is not an executable file. Install it on every controller.",
+        program.display()
+    )))
 }

@@ -12,10 +12,17 @@ use crate::validate::{Admission, MaybeAccepted};
 
 /// Returns the ARN of the certificate for a domain: a valid one that covers it, or else one of its own. If the last
 /// order of its own has failed, the command asks for another.
-pub(crate) fn ensure(name: &str, wants_dns: bool, view: &State, admission: &mut Admission) -> MaybeAccepted<String> {
+pub(crate) fn ensure(
+    name: &str,
+    wants_dns: bool,
+    view: &State,
+    admission: &mut Admission,
+) -> MaybeAccepted<String> {
     let now = admission.now;
-    let is_own = |it: &&Certificate| it.request.as_ref().is_some_and(|it| it.is_for_domain && it.names == [name]);
-    let is_valid = |it: &&Certificate| it.is_issued() && !it.is_private() && !it.has_expired(now) && it.covers(name);
+    let is_own =
+        |it: &&Certificate| it.request.as_ref().is_some_and(|it| it.is_for_domain && it.names == [name]);
+    let is_valid =
+        |it: &&Certificate| it.is_issued() && !it.is_private() && !it.has_expired(now) && it.covers(name);
     let current = view.gateways().domain(name).and_then(|domain| view.certificate(&domain.certificate));
     let valid = current.into_iter().chain(view.certificates()).find(is_valid);
     if let Some(other) = valid.filter(|found| !is_own(found)) {

@@ -41,7 +41,11 @@ pub fn update(
     };
     let next = Settings {
         sealed_eab_key: secret(&secrets.eab_key, known.sealed_eab_key, spec.eab_key_id == before.eab_key_id),
-        sealed_tsig_secret: secret(&secrets.tsig_secret, known.sealed_tsig_secret, !spec.dns_server.is_empty()),
+        sealed_tsig_secret: secret(
+            &secrets.tsig_secret,
+            known.sealed_tsig_secret,
+            !spec.dns_server.is_empty(),
+        ),
         generation: known.generation + 1,
         spec: Wire::new(spec),
     };
@@ -83,7 +87,10 @@ pub(crate) fn has_dns(admission: &Admission) -> bool {
     admission.installation.stored_acme().is_some_and(|stored| !stored.spec.dns_zone.is_empty())
 }
 
-fn merged(request: &pb::UpdateAcmeSettingsRequest, before: &pb::AcmeSettings) -> Result<pb::AcmeSettings, ApiError> {
+fn merged(
+    request: &pb::UpdateAcmeSettingsRequest,
+    before: &pb::AcmeSettings,
+) -> Result<pb::AcmeSettings, ApiError> {
     let mut spec = pb::AcmeSettings { from_flags: false, ..before.clone() };
     spec.enabled = request.enabled.unwrap_or(spec.enabled);
     // A binding is valid at one CA only.
@@ -132,7 +139,8 @@ fn check_server(Settings { spec, sealed_eab_key, .. }: &Settings) -> Result<(), 
         is_url || (!spec.enabled && spec.directory.is_empty()),
         "The ACME directory must be an http or https URL, without a user name.",
     )?;
-    let is_email = spec.email.split_once('@').is_some_and(|(user, host)| !user.is_empty() && is_plain_name(host));
+    let is_email =
+        spec.email.split_once('@').is_some_and(|(user, host)| !user.is_empty() && is_plain_name(host));
     require(spec.email.is_empty() || is_email, "The email address must be of the form you@example.com.")?;
     require(
         spec.ca_pem.len() <= ACME_CA_BYTES && !spec.ca_pem.contains("PRIVATE KEY"),
@@ -153,7 +161,8 @@ fn check_dns(Settings { spec, sealed_tsig_secret, .. }: &Settings) -> Result<(),
         spec.public_addresses.iter().all(|text| text.parse::<Ipv4Addr>().is_ok()),
         "The public addresses must be IPv4 addresses.",
     )?;
-    let (zone, has_server, has_program) = (&spec.dns_zone, !spec.dns_server.is_empty(), !spec.dns_program.is_empty());
+    let (zone, has_server, has_program) =
+        (&spec.dns_zone, !spec.dns_server.is_empty(), !spec.dns_program.is_empty());
     require(
         if zone.is_empty() { !has_server && !has_program } else { has_server != has_program },
         "DNS-01 needs a zone, and either a DNS server or a DNS program.",

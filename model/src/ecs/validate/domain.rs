@@ -28,7 +28,11 @@ pub use render::{judge, list};
 const ROLE: &str = "role/ecsInfrastructureRole";
 
 /// Validates AddDomains. Repeating the request changes nothing, unless there is something to repair.
-pub fn add(request: &pb::AddDomainsRequest, view: &State, admission: &mut Admission) -> MaybeAccepted<ServiceKey> {
+pub fn add(
+    request: &pb::AddDomainsRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> MaybeAccepted<ServiceKey> {
     let cluster = &name::active_cluster(Some(&request.cluster), view)?.name;
     let key = name::service(&request.service, cluster, view)?;
     let names = names(&request.names)?;

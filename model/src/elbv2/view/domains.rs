@@ -20,7 +20,8 @@ pub(super) fn rules(
         (HTTP_PORT, "HTTP") => false,
         _ => return Vec::new(),
     };
-    let is_here = |domain: &&Domain| view.gateway_balancer(&domain.gateway).is_some_and(|it| it.id == balancer.id);
+    let is_here =
+        |domain: &&Domain| view.gateway_balancer(&domain.gateway).is_some_and(|it| it.id == balancer.id);
     let mut domains: Vec<&Domain> = view.gateways().domains().filter(is_here).collect();
     if !is_secure {
         return (!domains.is_empty()).then(|| redirect(&domains)).into_iter().collect();
@@ -32,7 +33,9 @@ pub(super) fn rules(
         // The test rule comes before the production rule.
         for arn in view.gateways().route_of(domain).into_iter().flat_map(|route| route.rules()).rev() {
             let Some((_, own, Some(priority))) = view.elb().rule(arn, view.scope()) else { continue };
-            let Some(mut rule) = own.rules.get(&priority).map(|rule| render(priority, rule)) else { continue };
+            let Some(mut rule) = own.rules.get(&priority).map(|rule| render(priority, rule)) else {
+                continue;
+            };
             rule.conditions.retain(|condition| condition.part() != wire::Part::Host);
             rule.conditions.insert(0, host_is(&[domain]));
             rules.push(rule);

@@ -83,9 +83,14 @@ impl AcmeIssuer {
         }
         let contact = contact(client);
         let contact = contact.as_deref();
-        let new = NewAccount { contact: contact.as_slice(), terms_of_service_agreed: true, only_return_existing: false };
+        let new = NewAccount {
+            contact: contact.as_slice(),
+            terms_of_service_agreed: true,
+            only_return_existing: false,
+        };
         let builder = Account::builder_with_http(Box::new(client.clone()));
-        let (_, credentials) = builder.create(&new, client.server.settings.directory.clone(), Some(binding)).await?;
+        let (_, credentials) =
+            builder.create(&new, client.server.settings.directory.clone(), Some(binding)).await?;
         Ok(credentials.private_key().secret_pkcs8_der().to_vec())
     }
 

@@ -46,11 +46,23 @@ impl AcmeIssuer {
     }
 
     /// Returns the record that answers the challenge for `name`.
-    pub(super) async fn record(&self, request: &Request, name: &str, value: String, server: &Server) -> Record {
+    pub(super) async fn record(
+        &self,
+        request: &Request,
+        name: &str,
+        value: String,
+        server: &Server,
+    ) -> Record {
         let (direct, delegated) = (challenge_name(name), self.delegate(name, server));
-        let must_delegate = request.delegated_names(&server.settings.dns_zone).any(|it| challenge_name(it) == direct);
+        let must_delegate =
+            request.delegated_names(&server.settings.dns_zone).any(|it| challenge_name(it) == direct);
         let is_delegated = must_delegate
-            || self.resolver(server).await.lookup(&direct, Rtype::CNAME).await.is_ok_and(|it| it.contains(&delegated));
+            || self
+                .resolver(server)
+                .await
+                .lookup(&direct, Rtype::CNAME)
+                .await
+                .is_ok_and(|it| it.contains(&delegated));
         Record { name: if is_delegated { delegated } else { direct }, value }
     }
 

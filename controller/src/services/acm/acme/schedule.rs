@@ -97,7 +97,9 @@ impl Worker for AcmeIssuer {
             Ok(server) => Client::new(server, self.job.proposer.clone()),
             Err(error) => return Outcome::failed(chain(&error)),
         };
-        let Some(certificate) = self.find(&at) else { return Outcome::quiescent("the certificate was deleted") };
+        let Some(certificate) = self.find(&at) else {
+            return Outcome::quiescent("the certificate was deleted");
+        };
         let region = self.job.feed.view().in_region(at.region.as_ref());
         let (timers, outcome) = match timers.work(&certificate, &region, &client.server.settings, now) {
             None => return Outcome::quiescent("the certificate is not due"),
@@ -118,7 +120,13 @@ impl Worker for AcmeIssuer {
 }
 
 impl AcmeIssuer {
-    async fn order(&self, at: &At, client: &Client, records: Option<Vec<String>>, timers: Timers) -> (Timers, Outcome) {
+    async fn order(
+        &self,
+        at: &At,
+        client: &Client,
+        records: Option<Vec<String>>,
+        timers: Timers,
+    ) -> (Timers, Outcome) {
         let is_renewal = self.find(at).is_some_and(|it| it.is_issued() && !it.is_private());
         let result = self.attempt(at, client).await;
         let now = self.job.now();
@@ -146,7 +154,8 @@ impl AcmeIssuer {
             records,
         };
         let outcome = Outcome::failed(&failed.reason).wake_in(TICK);
-        let (failed_orders, dns_retries) = (timers.failed_orders.saturating_add(1), if is_free { 0 } else { timers.dns_retries });
+        let (failed_orders, dns_retries) =
+            (timers.failed_orders.saturating_add(1), if is_free { 0 } else { timers.dns_retries });
         (Timers { failed_orders, dns_retries, failed: Some(failed), ..timers }, outcome)
     }
 
@@ -172,7 +181,13 @@ impl AcmeIssuer {
 // === impl Timers ===
 
 impl Timers {
-    fn work(&self, certificate: &Certificate, region: &State, acme: &AcmeSettings, now: Timestamp) -> Option<Work> {
+    fn work(
+        &self,
+        certificate: &Certificate,
+        region: &State,
+        acme: &AcmeSettings,
+        now: Timestamp,
+    ) -> Option<Work> {
         let must_move = acme.enabled && certificate.must_move_to(&acme.directory);
         let is_due = must_move || certificate.is_due(now) || self.renew_at.is_some_and(|at| at <= now);
         if is_due && region.is_abandoned(certificate) {
@@ -181,7 +196,11 @@ impl Timers {
         if !acme.enabled || (certificate.is_private() && !must_move) {
             return None;
         }
-        if is_due { Some(Work::Order) } else { (certificate.is_issued() && self.check_at <= now).then_some(Work::Check) }
+        if is_due {
+            Some(Work::Order)
+        } else {
+            (certificate.is_issued() && self.check_at <= now).then_some(Work::Check)
+        }
     }
 
     /// Returns the failure because of which a due order has to wait, if any.
@@ -198,7 +217,8 @@ impl Timers {
         // `Retry-After` is stored in the state, so that a new leader obeys it too.
         if let Some(stored) = certificate.failure().filter(|it| it.retry_after.is_some_and(|at| now < at)) {
             let (reason, certificate) = (stored.reason.clone(), certificate.generation);
-            let failed = FailedOrder { reason, retry_at: Instant::now(), settings, certificate, records: None };
+            let failed =
+                FailedOrder { reason, retry_at: Instant::now(), settings, certificate, records: None };
             return Some(self.failed.get_or_insert(failed).reason.clone());
         }
         let failed = self.failed.as_ref().filter(|failed| Instant::now() < failed.retry_at)?;
@@ -224,7 +244,8 @@ mod tests {
         let (reason, retry_at) = ("no address".to_owned(), Instant::now() + MINUTE);
         let failure = Some(acm::Failure { reason: reason.clone(), retry_after });
         let request = Some(acm::Request { failure, is_for_domain: true, ..Default::default() });
-        let failed = Some(FailedOrder { reason, retry_at, settings: 1, certificate: 0, records: Some(Vec::new()) });
+        let failed =
+            Some(FailedOrder { reason, retry_at, settings: 1, certificate: 0, records: Some(Vec::new()) });
         (Timers { failed, ..Timers::default() }, Certificate { request, ..Certificate::default() })
     }
 
@@ -234,8 +255,13 @@ mod tests {
         assert!(timers.obstacle(&certificate, 1, Some(&[]), NOW).is_some());
         assert!(timers.obstacle(&certificate, 1, None, NOW).is_some(), "a failed lookup is no change");
         assert!(timers.obstacle(&certificate, 2, None, NOW).is_none());
-        assert!(timers.obstacle(&Certificate { generation: 1, ..Default::default() }, 1, None, NOW).is_none());
-        assert_eq!((0..10).filter(|_| timers.obstacle(&certificate, 1, Some(&found), NOW).is_none()).count(), 4);
+        assert!(
+            timers.obstacle(&Certificate { generation: 1, ..Default::default() }, 1, None, NOW).is_none()
+        );
+        assert_eq!(
+            (0..10).filter(|_| timers.obstacle(&certificate, 1, Some(&found), NOW).is_none()).count(),
+            4
+        );
         tokio::time::advance(MINUTE).await;
         assert!(timers.obstacle(&certificate, 1, None, NOW).is_none());
     }

@@ -51,14 +51,16 @@ impl AcmeIssuer {
             .map(|key| Arc::new(ExternalAccountKey::new(settings.eab_key_id.clone(), &key)))
             .or_else(|| flags?.binding.clone());
         let tsig = unseal(&stored.sealed_tsig_secret).and_then(|secret| {
-            let (algorithm, name) = (settings.tsig_algorithm.parse().ok()?, settings.tsig_key_name.parse().ok()?);
+            let (algorithm, name) =
+                (settings.tsig_algorithm.parse().ok()?, settings.tsig_key_name.parse().ok()?);
             tsig::Key::new(algorithm, &secret, name, None, None).ok()
         });
         let web = match settings.ca_pem.as_str() {
             "" => self.job.web.clone(),
             pem => self.job.web.trusting(pem).map_err(Error::Trust)?,
         };
-        let server = Server { settings, generation: stored.generation, binding, tsig, web, accounts: Accounts::new() };
+        let server =
+            Server { settings, generation: stored.generation, binding, tsig, web, accounts: Accounts::new() };
         Ok(Arc::clone(cached.insert(Arc::new(server))))
     }
 }

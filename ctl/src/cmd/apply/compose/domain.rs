@@ -45,14 +45,18 @@ pub(super) fn map(
 }
 
 fn check_conflicts(scope: &mut Scope<'_>, wanted: &DesiredService, others: &[DesiredService]) {
-    if let Some(name) = others.iter().flat_map(|other| &other.domains).find(|name| wanted.domains.contains(name)) {
+    if let Some(name) =
+        others.iter().flat_map(|other| &other.domains).find(|name| wanted.domains.contains(name))
+    {
         scope.error(format!("another service also has the domain {name}"));
     }
     let blocks = |one: &DesiredService, other: &DesiredService| {
         !other.domains.is_empty() && one.exposed.iter().any(|port| PORTS.contains(&i32::from(port.at)))
     };
     if others.iter().chain([wanted]).any(|other| blocks(wanted, other) || blocks(other, wanted)) {
-        scope.error("a project with `x-berth.domain` cannot publish port 80 or 443: use `expose` instead of `ports`");
+        scope.error(
+            "a project with `x-berth.domain` cannot publish port 80 or 443: use `expose` instead of `ports`",
+        );
     }
 }
 
@@ -71,7 +75,8 @@ fn port_name(given: &str, container: &mut ecs::ContainerDefinition) -> Result<St
     };
     let name = format!("port-{port}");
     if !declared.contains(&port) {
-        let mapping = ecs::PortMapping { container_port: Some(port), name: Some(name.clone()), ..Default::default() };
+        let mapping =
+            ecs::PortMapping { container_port: Some(port), name: Some(name.clone()), ..Default::default() };
         container.port_mappings.push(mapping);
     }
     Ok(name)
@@ -79,12 +84,17 @@ fn port_name(given: &str, container: &mut ecs::ContainerDefinition) -> Result<St
 
 /// The health check is that of a published HTTP port.
 fn connector(port_name: String) -> ecs::GatewayConnector {
-    let matcher = ecs::GatewayConnectorHealthCheckMatcher { http_code: Some("200-499".to_owned()), grpc_code: None };
+    let matcher =
+        ecs::GatewayConnectorHealthCheckMatcher { http_code: Some("200-499".to_owned()), grpc_code: None };
     let health_check = ecs::GatewayConnectorHealthCheck {
         health_check_interval_seconds: Some(10),
         healthy_threshold_count: Some(2),
         matcher: Some(matcher),
         ..Default::default()
     };
-    ecs::GatewayConnector { port_name: Some(port_name), health_check: Some(health_check), ..Default::default() }
+    ecs::GatewayConnector {
+        port_name: Some(port_name),
+        health_check: Some(health_check),
+        ..Default::default()
+    }
 }

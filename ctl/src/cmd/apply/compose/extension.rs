@@ -28,7 +28,16 @@ pub(super) fn service(
         scope,
         "",
         settings,
-        &["backup", "domain", "domain_port", "dns_validation", "idle", "image_volumes", "release", "release_timeout"],
+        &[
+            "backup",
+            "domain",
+            "domain_port",
+            "dns_validation",
+            "idle",
+            "image_volumes",
+            "release",
+            "release_timeout",
+        ],
         &["every", "command", "recover"],
     );
     let backup = &settings["backup"];

@@ -35,7 +35,8 @@ pub(super) fn delete(state: &mut State, service: &ServiceKey, name: &str) -> Rep
 
 /// Removes the domains of a deleted service at once, so that another can take them while it drains.
 pub(crate) fn release(state: &mut State, service: &ServiceKey) {
-    let own: Vec<Domain> = state.gateways.domains().filter(|domain| domain.service == *service).cloned().collect();
+    let own: Vec<Domain> =
+        state.gateways.domains().filter(|domain| domain.service == *service).cloned().collect();
     for domain in &own {
         remove(state, domain);
     }
@@ -56,7 +57,8 @@ fn remove(state: &mut State, domain: &Domain) {
 /// Takes a removed domain's certificate and listeners off the load balancer, unless other names need them.
 fn detach(state: &mut State, domain: &Domain) {
     let Some(mut next) = state.gateway_balancer(&domain.gateway).cloned() else { return };
-    let others: Vec<&Domain> = state.gateways.domains().filter(|other| other.gateway == domain.gateway).collect();
+    let others: Vec<&Domain> =
+        state.gateways.domains().filter(|other| other.gateway == domain.gateway).collect();
     let certificate = state.certificate(&domain.certificate);
     let is_needed = others.iter().any(|other| other.certificate == domain.certificate)
         || state.gateways.routes().any(|(_, route)| certificate.is_some_and(|it| it.covers(&route.host)));

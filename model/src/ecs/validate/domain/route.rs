@@ -25,11 +25,14 @@ pub(super) fn check_ports(view: &State) -> Result<(), ApiError> {
         if let Some(port) = [HTTP_PORT, HTTPS_PORT].into_iter().find(|port| balancer.has_port(*port))
             && view.gateways().gateways().all(|gateway| gateway.balancer != arn)
         {
-            return Err(ApiError::new(Exception::ResourceInUse, format!(
-                "Domains need the ports 80 and 443, but the load balancer {} uses port {port}. Move it to another \
+            return Err(ApiError::new(
+                Exception::ResourceInUse,
+                format!(
+                    "Domains need the ports 80 and 443, but the load balancer {} uses port {port}. Move it to another \
                  port, or stop publishing that port and give its service a domain.",
-                balancer.name
-            )));
+                    balancer.name
+                ),
+            ));
         }
     }
     Ok(())
@@ -68,7 +71,9 @@ pub(super) fn connect(
     };
     draft.accept(&request, admission, service::update)?;
     let route = draft.view().service(key).and_then(|service| current(service, draft.view()));
-    route.map(|route| route.gateway.clone()).ok_or_else(|| ApiError::invalid("The service has no gateway route."))
+    route
+        .map(|route| route.gateway.clone())
+        .ok_or_else(|| ApiError::invalid("The service has no gateway route."))
 }
 
 /// Ensures that a gateway listens on ports 80 and 443, and offers `certificate` there.
@@ -78,10 +83,12 @@ pub(super) fn listen(
     draft: &mut Draft,
     admission: &mut Admission,
 ) -> Result<(), ApiError> {
-    for (port, protocol, certificate) in [(HTTP_PORT, "HTTP", None), (HTTPS_PORT, "HTTPS", Some(certificate))] {
+    for (port, protocol, certificate) in [(HTTP_PORT, "HTTP", None), (HTTPS_PORT, "HTTPS", Some(certificate))]
+    {
         let view = draft.view();
         let balancer = view.gateway_balancer(gateway);
-        let balancer = balancer.ok_or_else(|| ApiError::invalid("The gateway's load balancer no longer exists."))?;
+        let balancer =
+            balancer.ok_or_else(|| ApiError::invalid("The gateway's load balancer no longer exists."))?;
         let next = match (balancer.listeners.iter().find(|known| known.port == port), certificate) {
             (Some(known), _) if known.spec.protocol() != protocol => {
                 let text = format!("Domains need {protocol} on port {port} of the gateway {gateway}.");
@@ -94,7 +101,14 @@ pub(super) fn listen(
             (None, _) => {
                 // Without a pool, a port that is taken is an error, and does not move the gateway to another address.
                 let (pool, actions) = (std::mem::take(&mut admission.pool), [not_found_action()]);
-                let next = listener::with_new_listener(balancer, port.into(), certificate, &actions, view, admission);
+                let next = listener::with_new_listener(
+                    balancer,
+                    port.into(),
+                    certificate,
+                    &actions,
+                    view,
+                    admission,
+                );
                 admission.pool = pool;
                 let mut next = next?;
                 if let Some(new) = next.listeners.last_mut() {
@@ -122,8 +136,10 @@ fn is_wanted(port: i32, requested: u32) -> bool {
 fn port_name(service: &Service, port: u32, view: &State) -> Result<String, ApiError> {
     let name = &service.key.name;
     let definition = view.task_definition(&service.task_definition);
-    let definition = definition.ok_or_else(|| ApiError::invalid(format!("{name} has no task definition.")))?;
-    let all = definition.definition.container_definitions.iter().flat_map(|container| &container.port_mappings);
+    let definition =
+        definition.ok_or_else(|| ApiError::invalid(format!("{name} has no task definition.")))?;
+    let all =
+        definition.definition.container_definitions.iter().flat_map(|container| &container.port_mappings);
     let found: Vec<&pb::PortMapping> = all
         .filter(|mapping| mapping.protocol() != pb::TransportProtocol::Udp)
         .filter(|mapping| mapping.container_port.is_some_and(|own| is_wanted(own, port)))
@@ -134,7 +150,9 @@ fn port_name(service: &Service, port: u32, view: &State) -> Result<String, ApiEr
             return Ok(only.name().to_owned());
         }
         [only] => format!("Port {} of {name} needs a name in its task definition.", only.container_port()),
-        [] if port == 0 => format!("The service {name} has no TCP port mapping. In a Compose file, add `expose`."),
+        [] if port == 0 => {
+            format!("The service {name} has no TCP port mapping. In a Compose file, add `expose`.")
+        }
         [] => format!("The service {name} has no mapping for TCP port {port}."),
         _ => format!("The service {name} has several ports. Specify the one that serves HTTP."),
     }))
@@ -142,12 +160,17 @@ fn port_name(service: &Service, port: u32, view: &State) -> Result<String, ApiEr
 
 /// The application has named no health check path, so any response other than a server error counts as healthy.
 fn connector(port_name: String) -> pb::GatewayConnector {
-    let matcher = pb::GatewayConnectorHealthCheckMatcher { http_code: Some("200-499".to_owned()), grpc_code: None };
+    let matcher =
+        pb::GatewayConnectorHealthCheckMatcher { http_code: Some("200-499".to_owned()), grpc_code: None };
     let health_check = pb::GatewayConnectorHealthCheck {
         health_check_interval_seconds: Some(10),
         healthy_threshold_count: Some(2),
         matcher: Some(matcher),
         ..pb::GatewayConnectorHealthCheck::default()
     };
-    pb::GatewayConnector { port_name: Some(port_name), health_check: Some(health_check), ..Default::default() }
+    pb::GatewayConnector {
+        port_name: Some(port_name),
+        health_check: Some(health_check),
+        ..Default::default()
+    }
 }

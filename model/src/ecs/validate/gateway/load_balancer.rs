@@ -54,12 +54,14 @@ pub(super) fn test_header(given: &pb::DescribeGatewayAlbConfiguration) -> pb::Ga
 /// Returns whether a certificate for the gateways' domain exists or can be issued.
 pub(super) fn has_certificate(view: &State, admission: &Admission) -> bool {
     let host = format!("any.{}", domain(view, &admission.domain));
-    certificates::settings::is_enabled_for_gateways(admission) || certificate_for(&host, view, admission).is_some()
+    certificates::settings::is_enabled_for_gateways(admission)
+        || certificate_for(&host, view, admission).is_some()
 }
 
 /// Returns the ARN of an issued, unexpired certificate that covers `host`. A wildcard matches exactly one DNS label.
 fn certificate_for(host: &str, view: &State, admission: &Admission) -> Option<String> {
-    let found = view.certificates().find(|it| it.is_issued() && !it.has_expired(admission.now) && it.covers(host));
+    let found =
+        view.certificates().find(|it| it.is_issued() && !it.has_expired(admission.now) && it.covers(host));
     found.map(|known| crate::acm::arn(&known.id, view.scope()))
 }
 
