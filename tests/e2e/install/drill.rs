@@ -91,7 +91,8 @@ async fn drill(site: &Site) -> Result<()> {
     }
     ensure!(site.run("m3", listing)? == before, "the drill has changed the store");
     site.berth("backup run")?;
-    site.berth("status").map(drop)
+    // The services have recovered only after their tasks have been healthy for a while.
+    try_until(PATIENCE, async || site.berth("status").map(drop)).await
 }
 
 /// Waits for the task on a host, and runs a line in it.
