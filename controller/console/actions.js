@@ -18,17 +18,21 @@ export function Scale({ service }) {
     commands=${[berth(request.cluster, 'service', 'scale', service.serviceName, desiredCount), aws('ecs', 'UpdateService', request)]}>
     <label>Tasks <input type="number" min="0" max="5000" required autofocus value=${desiredCount}
       onInput=${event => setWanted(Number(event.target.value))} /></label>
+    ${service.idleSeconds > 0 && html`<p>With 0 tasks the service is stopped, and requests no longer wake it.</p>`}
   <//>`;
 }
 
 /** To the last version that worked. A deployment that is under way is the one that is taken back. */
-export function RollBack({ service, revision = '', name = 'Roll back' }) {
+export function RollBack({ service, revision = '' }) {
   const [{ cluster }, serviceDeploymentArn] = [of(service), service.currentServiceDeployment];
+  // The first deployment is created with its service, and has no revision before it.
+  const primary = service.deployments?.find(one => one.status === 'PRIMARY');
+  if (!revision && (!primary || primary.createdAt === service.createdAt)) return null;
   const isUnderWay = !revision && rollout(service) === 'IN_PROGRESS' && serviceDeploymentArn;
   const stop = { serviceDeploymentArn, stopType: 'ROLLBACK' };
   const act = () => isUnderWay ? call('ecs.v1.ServiceDeployments/StopServiceDeployment', stop)
     : call('admin.v1.Admin/RollBackService', { ...of(service), serviceRevision: revision });
-  return html`<${Action} name=${name} to=${service.serviceName} act=${act}
+  return html`<${Action} name="Roll back" title=${`Roll back ${service.serviceName}${revision && ` to revision ${short(revision)}`}`} act=${act}
     needs=${isUnderWay ? ['ecs.v1.ServiceDeployments/StopServiceDeployment', stop] : ['admin.v1.Admin/RollBackService', { ...of(service), serviceRevision: revision }]}
     commands=${[berth(cluster, 'service', 'rollback', service.serviceName, ...(revision ? [short(revision)] : [])),
       isUnderWay && aws('ecs', 'StopServiceDeployment', stop)]}>
@@ -39,9 +43,11 @@ export function RollBack({ service, revision = '', name = 'Roll back' }) {
 
 /** New tasks of the same, or of another task definition. */
 export function Deploy({ service }) {
-  const [definition, setDefinition] = useState(short(service.taskDefinition));
+  const [typed, setDefinition] = useState();
+  // Until it is edited, it follows the service. Otherwise it would undo a change that was made while the page was open.
+  const definition = typed ?? short(service.taskDefinition);
   const request = { ...of(service), taskDefinition: definition, forceNewDeployment: true };
-  return html`<${Action} name="Deploy" to=${service.serviceName} act=${() => call('ecs.v1.Services/UpdateService', request)}
+  return html`<${Action} name="Deploy" to=${service.serviceName} act=${() => call('ecs.v1.Services/UpdateService', request)} closed=${() => setDefinition()}
     needs=${['ecs.v1.Services/UpdateService', of(service)]}
     commands=${[berth(request.cluster, 'service', 'update', service.serviceName, '--task-definition', definition, '--force-new-deployment'),
       aws('ecs', 'UpdateService', request)]}>
@@ -76,7 +82,7 @@ export function Drain({ instance }) {
   const cluster = clusterOf(instance.containerInstanceArn);
   const [id, isDraining] = [short(instance.containerInstanceArn), instance.status === 'DRAINING'];
   const request = { cluster, containerInstances: [id], status: isDraining ? 'ACTIVE' : 'DRAINING' };
-  return html`<${Action} name=${isDraining ? 'Activate' : 'Drain'} to=${`instance ${brief(id)}`}
+  return html`<${Action} name=${isDraining ? 'Activate' : 'Drain'} to=${`instance ${instance.ec2InstanceId || brief(id)}`}
     needs=${['ecs.v1.ContainerInstances/UpdateContainerInstancesState', request]}
     act=${() => call('ecs.v1.ContainerInstances/UpdateContainerInstancesState', request)}
     commands=${[berth(cluster, 'instance', isDraining ? 'activate' : 'drain', id), aws('ecs', 'UpdateContainerInstancesState', request)]}>

@@ -1,6 +1,7 @@
 // What there is in a cluster, as several pages need it.
 
 import { all, call, described, unlessDenied } from './api.js';
+import { short } from './ui.js';
 
 /** Stopped by somebody, or to make room: nothing that has to be looked at. */
 const ORDINARY = new Set(['UserInitiated', 'ServiceSchedulerInitiated', 'SpotInterruption', 'TerminationNotice']);
@@ -14,20 +15,50 @@ export const families = () => all('ecs.v1.TaskDefinitions/ListTaskDefinitionFami
 
 export async function services(cluster) {
   const arns = await all('ecs.v1.Services/ListServices', { cluster, maxResults: 100 }, 'serviceArns');
-  return described('ecs.v1.Services/DescribeServices', { cluster }, arns, 'services', 'services', 10);
+  return described('ecs.v1.Services/DescribeServices', { cluster, include: ['TAGS'] }, arns, 'services', 'services', 10);
 }
 
 export async function instances(cluster) {
   const body = { cluster, include: ['CONTAINER_INSTANCE_HEALTH'] };
   const arns = await all('ecs.v1.ContainerInstances/ListContainerInstances', { cluster }, 'containerInstanceArns');
-  return described('ecs.v1.ContainerInstances/DescribeContainerInstances', body, arns, 'containerInstances', 'containerInstances');
+  const found = await described('ecs.v1.ContainerInstances/DescribeContainerInstances', body, arns, 'containerInstances', 'containerInstances');
+  found.forEach(noteName);
+  return found;
 }
+
+/** @type {(cluster: string) => Promise<Record<string, any>[]>} */
+export const volumes = async cluster => (await call('volume.v1.Volumes/DescribeVolumes', { cluster })).volumes ?? [];
+
+/** The names of the container instances that were looked up, by id. */
+const hostNames = new Map();
+/** @type {(instance: Record<string, any>) => unknown} */
+const noteName = instance => hostNames.set(short(instance.containerInstanceArn), instance.ec2InstanceId);
+
+/**
+ * Adds `hostName` to each row. It is missing if the instance cannot be described, and pages then show its id.
+ * @type {(cluster: string, rows: any[], instanceOf: (row: any) => string) => Promise<any[]>}
+ */
+export async function withHostNames(cluster, rows, instanceOf) {
+  const unknown = [...new Set(rows.map(row => short(instanceOf(row))))].filter(id => id && !hostNames.has(id));
+  const found = await described('ecs.v1.ContainerInstances/DescribeContainerInstances', { cluster }, unknown, 'containerInstances', 'containerInstances').catch(() => []);
+  found.forEach(noteName);
+  return rows.map(row => ({ ...row, hostName: hostNames.get(short(instanceOf(row))) }));
+}
+
+/**
+ * Replaces the ids of the hosts that have been looked up with their names.
+ * @type {(message?: string) => string}
+ */
+export const namingHosts = (message = '') => message.replace(/\b[0-9a-f]{32}\b/g, id => hostNames.get(id) || id);
+
+/** @type {(task: Record<string, any>) => string} */
+export const instanceOf = task => task.containerInstanceArn ?? task.placedOnArn;
 
 /** Tasks that a filter finds; the newest first. */
 export async function tasks(cluster, filter, most = 10) {
   const arns = await all('ecs.v1.Tasks/ListTasks', { cluster, ...filter }, 'taskArns', most);
   const tasks = await described('ecs.v1.Tasks/DescribeTasks', { cluster }, arns, 'tasks', 'tasks');
-  return tasks.sort((left, right) => (right.createdAt || 0) - (left.createdAt || 0));
+  return withHostNames(cluster, tasks.sort((left, right) => (right.createdAt || 0) - (left.createdAt || 0)), instanceOf);
 }
 
 export const load = cluster => call('admin.v1.Admin/DescribeLoad', { cluster }).catch(unlessDenied({ isDenied: true }));
@@ -57,11 +88,34 @@ export const rollout = service => service.deployments?.find(one => one.status ==
 /** What is the matter with a service, in a word; empty when nothing is, or nothing yet. */
 export function trouble(service) {
   const primary = service.deployments?.find(one => one.status === 'PRIMARY') || {};
+  if (service.outage) return 'down';
   if (primary.rolloutState === 'FAILED') return 'FAILED';
   if (!isShort(service)) return '';
   if (service.events?.[0]?.message.includes('unable to place')) return 'no capacity';
+  const isWaking = service.idleSeconds > 0 && !primary.failedAttempts && !service.lostCount;
+  if (isWaking) return '';
   return primary.rolloutState !== 'IN_PROGRESS' || primary.lastFailureReason || service.lostCount ? 'degraded' : '';
 }
+
+/**
+ * The state of a service, in a word.
+ * @type {(service: Record<string, any>) => string}
+ */
+export function stateOf(service) {
+  if (service.status !== 'ACTIVE') return service.status;
+  if (trouble(service)) return trouble(service);
+  if (service.sleeping) return 'sleeping';
+  if (rollout(service) === 'IN_PROGRESS') return 'deploying';
+  if (!service.desiredCount) return service.deployments?.some(one => one.status === 'PRIMARY' && one.completedCount) ? 'COMPLETED' : 'STOPPED';
+  return isShort(service) ? 'starting' : 'RUNNING';
+}
+
+/** The tags that name the owner of a service, the most specific first. */
+const OWNERS = { 'berth:compose-project': 'Compose project', 'berth:manifest': 'Manifest', 'cloudformation:stack-name': 'Stack' };
+
+/** @type {(service: Record<string, any>) => { kind: string, name: string } | undefined} */
+export const projectOf = service => Object.entries(OWNERS)
+  .map(([key, kind]) => ({ kind, name: service.tags?.find(tag => tag.key === key)?.value })).find(owner => owner.name);
 
 const valueOf = (resources, name) => {
   const found = resources?.find(resource => resource.name === name) || {};

@@ -14,6 +14,7 @@ import { Instances } from './instances.js';
 import { LogsPage } from './logs.js';
 import { Terminal } from './terminal.js';
 import { Definition, Definitions } from './definitions.js';
+import { Domains } from './domains.js';
 import { Alarms } from './alarms.js';
 import { Balancers } from './balancers.js';
 import { Cluster, Clusters } from './clusters.js';
@@ -24,26 +25,37 @@ import { Schedule, Schedules } from './schedules.js';
 import { Stack, Stacks } from './stacks.js';
 import { Values } from './values.js';
 
-const PAGES = {
-  '': [Start, 'Start'],
-  services: [Services, 'Services'],
-  tasks: [Tasks, 'Tasks'],
-  schedules: [Schedules, 'Schedules'],
-  stacks: [Stacks, 'Stacks'],
-  instances: [Instances, 'Instances'],
-  capacity: [Capacity, 'Capacity'],
-  volumes: [Volumes, 'Volumes'],
-  logs: [LogsPage, 'Logs'],
-  definitions: [Definitions, 'Task definitions'],
-  images: [Images, 'Images'],
-  balancers: [Balancers, 'Load balancers'],
-  alarms: [Alarms, 'Alarms'],
-  values: [Values, 'Secrets and parameters'],
-  events: [Events, 'Events'],
-  audit: [Audit, 'Audit trail'],
-  clusters: [Clusters, 'Clusters'],
-  controllers: [Controllers, 'Controllers'],
+/** The groups of the menu, with the component and title of each page. */
+const MENU = {
+  '': { '': [Start, 'Overview'] },
+  Applications: {
+    services: [Services, 'Services'],
+    tasks: [Tasks, 'Tasks'],
+    schedules: [Schedules, 'Schedules'],
+    stacks: [Stacks, 'Stacks'],
+  },
+  Configuration: {
+    definitions: [Definitions, 'Task definitions'],
+    images: [Images, 'Images'],
+    values: [Values, 'Secrets and parameters'],
+    domains: [Domains, 'Domains'],
+  },
+  Infrastructure: {
+    instances: [Instances, 'Instances'],
+    capacity: [Capacity, 'Capacity'],
+    volumes: [Volumes, 'Volumes'],
+    balancers: [Balancers, 'Load balancers'],
+    clusters: [Clusters, 'Clusters'],
+    controllers: [Controllers, 'Controllers'],
+  },
+  Monitoring: {
+    logs: [LogsPage, 'Logs'],
+    alarms: [Alarms, 'Alarms'],
+    events: [Events, 'Events'],
+    audit: [Audit, 'Audit trail'],
+  },
 };
+const PAGES = Object.assign({}, ...Object.values(MENU));
 /** The request without which a page has nothing to show. */
 const NEEDS = {
   stacks: ['cloudformation.v1.Stacks/ListStacks'],
@@ -111,6 +123,7 @@ function AccessMode({ who }) {
 function Frame({ who }) {
   const { page, rest, query } = usePlace();
   const [region, setRegion] = useState('');
+  const [isMenuOpen, setMenuOpen] = useState(false);
   useEffect(() => {
     const look = () => document.hidden ? pause() : follow();
     look();
@@ -130,18 +143,22 @@ function Frame({ who }) {
   return html`
     <a class="unseen" href="#main" onClick=${event => { event.preventDefault(); document.querySelector('main').focus(); }}>Skip to content</a>
     <header>
+      <button class="menu" aria-expanded=${isMenuOpen} aria-controls="pages" onClick=${() => setMenuOpen(!isMenuOpen)}>Menu</button>
       <a class="brand" href="#/">Berth</a>
       <${Search} />
       ${who.regions.length > 1 && html`<select aria-label="Region" onChange=${choose}>
         ${who.regions.map(one => html`<option value=${one === who.region ? '' : one}>${one}</option>`)}</select>`}
       <${Life} />
-      <details class="who"><summary>${who.isAdministrator ? who.accessKeyId : who.arn.split('/').pop()}</summary><div>
+      <details class="who"><summary>${who.name || (who.isAdministrator ? 'Administrator' : who.accessKeyId)}</summary><div>
         <p>${who.arn}</p>
+        <p>Access key ${who.accessKeyId}</p>
         <p>${who.isAdministrator ? 'Administrator: you may do everything.' : 'You may do what your policies allow.'}</p>
         <p>Berth ${who.version}, ${who.region}</p><button onClick=${out}>Log out</button></div></details>
     </header>
-    <nav aria-label="Pages">${Object.entries(PAGES).map(([path, [, title]]) => html`
-      <${PageLink} key=${`${region} ${path}`} path=${path} title=${title} isCurrent=${path === page || (isBelow && path === name)} />`)}</nav>
+    <nav id="pages" aria-label="Pages" class=${isMenuOpen ? 'open' : undefined} onClick=${() => setMenuOpen(false)}>
+      ${Object.entries(MENU).map(([group, pages]) => html`<div role=${group ? 'group' : undefined} aria-label=${group || undefined}>
+        ${group && html`<b aria-hidden="true">${group}</b>`}${Object.entries(pages).map(([path, [, title]]) => html`
+        <${PageLink} key=${`${region} ${path}`} path=${path} title=${title} isCurrent=${path === page || (isBelow && path === name)} />`)}</div>`)}</nav>
     <main id="main" tabindex="-1"><${Careful} key=${`${region} ${page}/${rest.join('/')}`}>
       <${Page} path=${rest} query=${query} /><//>${!page && html`<${AccessMode} who=${who} />`}</main>`;
 }

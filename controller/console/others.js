@@ -2,7 +2,7 @@
 
 import { html, useEffect, useState } from './view.js';
 import { call, listen, parts } from './api.js';
-import { clusters } from './cluster.js';
+import { clusters, instances, namingHosts, volumes } from './cluster.js';
 import { Age, Commands, Fault, Loaded, OFTEN_MS, Status, brief, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 
@@ -23,16 +23,15 @@ export const Controllers = () => html`<${List} title="Controllers" load=${async 
     { name: 'Version', by: row => row.version || '', cell: row => html`<span title=${row.commit}>${row.version || '–'}</span>` },
   ]} />`;
 
-async function volumes() {
-  const of = async ({ clusterName: cluster }) =>
-    ((await call('volume.v1.Volumes/DescribeVolumes', { cluster })).volumes ?? []).map(volume => ({ ...volume, cluster }));
+async function allVolumes() {
+  const of = async ({ clusterName: cluster }) => (await volumes(cluster)).map(volume => ({ ...volume, cluster }));
   return (await Promise.all((await clusters()).map(of))).flat();
 }
 
-const Backup = ({ of }) => html`${of.latest ? html`<${Age} of=${of.latest.createdAt} />` : 'none'}${' '}
+const Backup = ({ of }) => html`${of.latest ? html`<${Age} of=${of.latest.createdAt} /> ago` : 'none'}${' '}
   ${!['OK', 'NONE'].includes(of.status) && html`<${Status} of=${of.status} title=${of.error || of.verifyError} />`}`;
 
-export const Volumes = () => html`<${List} title="Volumes" load=${volumes} id=${row => `${row.cluster}/${row.name}`} commands=${['berth volume list']}
+export const Volumes = () => html`<${List} title="Volumes" load=${allVolumes} id=${row => `${row.cluster}/${row.name}`} commands=${['berth volume list']}
   empty="No persistent volumes. A volume is created when the first task that mounts it starts." columns=${[
   { name: 'Volume', by: row => row.name, cell: row => row.name },
   { name: 'State', cell: row => html`<${Status} of=${row.status} />` },
@@ -53,10 +52,12 @@ export function Events() {
   const [state, setState] = useState({ events: [] });
   useEffect(() => {
     const abort = new AbortController();
+    const hostsLookedUp = clusters().then(found => Promise.all(found.map(one => instances(one.clusterName)))).catch(() => {});
     const read = async () => {
       const events = [];
       for await (const event of parts('admin.v1.Admin/WatchEvents', { sinceSeconds: 86400 }, abort.signal)) events.push(event);
-      setState({ events: events.reverse(), isRead: true });
+      await hostsLookedUp;
+      setState({ events: events.reverse().map(event => ({ ...event, message: namingHosts(event.message) })), isRead: true });
     };
     const look = () => read().catch(fault => abort.signal.aborted || setState(before => ({ ...before, fault })));
     look();
@@ -68,7 +69,7 @@ export function Events() {
     ${state.isRead && html`<${Table} label="Events" rows=${state.events} id=${row => `${row.revision} ${row.resourceId} ${row.message}`} columns=${[
       { name: 'Time', cell: row => html`<${Age} of=${row.time} /> ago` },
       { name: 'Cluster', by: row => row.cluster, cell: row => row.cluster },
-      { name: 'Resource', by: row => row.service || row.resourceId, cell: row => html`<a href=${whose(row)}>${row.service || brief(row.resourceId)}</a>` },
+      { name: 'Resource', by: row => row.service || row.resourceId, cell: row => html`<a href=${whose(row)}>${row.service || namingHosts(short(row.resourceId)).replace(/^[0-9a-f]{32}$/, brief)}</a>` },
       { name: 'Message', cell: row => html`<span class="text">${row.message}</span>` },
     ]} />`}<${Commands} commands=${['berth events -f']} />`;
 }

@@ -10,9 +10,11 @@ const REGISTER = 'ecs.v1.TaskDefinitions/RegisterTaskDefinition';
 const ADDED = ['taskDefinitionArn', 'revision', 'status', 'requiresAttributes', 'compatibilities', 'registeredAt', 'registeredBy', 'deregisteredAt', 'deleteRequestedAt'];
 const FIRST = { family: '', networkMode: 'bridge', containerDefinitions: [{ name: 'app', image: '', cpu: 128, memory: 256, portMappings: [{ containerPort: 80 }] }] };
 
+/** @type {(definition: Record<string, any>) => Record<string, any>} */
+export const registrable = definition => Object.fromEntries(Object.entries(definition).filter(([name]) => !ADDED.includes(name)));
+
 /** A task definition as JSON that can be registered. */
-export const written = definition => JSON.stringify(Object.fromEntries(Object.entries(definition).filter(([name]) => !ADDED.includes(name))),
-  (_name, value) => Array.isArray(value) && !value.length ? undefined : value, 2);
+export const written = definition => JSON.stringify(registrable(definition), (_name, value) => Array.isArray(value) && !value.length ? undefined : value, 2);
 
 const isObject = value => value && typeof value === 'object' && !Array.isArray(value);
 

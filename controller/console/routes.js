@@ -1,6 +1,6 @@
 // How requests reach a service: its target groups, and the URLs of the listeners and rules that forward to them.
 
-import { call } from './api.js';
+import { call, described, ifAllowed } from './api.js';
 import { unlessMissing } from './undo.js';
 
 export const BALANCERS = 'elb.v2.LoadBalancers';
@@ -15,9 +15,25 @@ export const rulesOf = async ListenerArn => (await call(`${RULES}/DescribeRules`
 export const forwardsTo = (actions, arns) => actions.some(action =>
   [action, ...action.ForwardConfig?.TargetGroups ?? []].some(target => arns.includes(target.TargetGroupArn)));
 
+/**
+ * The gateway routes of services, such as those of `berth up`. A service's `loadBalancers` leave them out.
+ * @type {(services: Record<string, any>[]) => Promise<Record<string, any>[]>}
+ */
+async function connectionsOf(services) {
+  const arns = services.flatMap(service => service.currentServiceRevisions ?? []).map(revision => revision.arn);
+  const revisions = await described('ecs.v1.ServiceDeployments/DescribeServiceRevisions', {}, arns, 'serviceRevisionArns', 'serviceRevisions', 20);
+  return revisions.flatMap(revision => revision.ecsManagedResources?.gatewayConnections ?? []);
+}
+
 /** The target groups of a service, with those to which deployments shift traffic. */
-export async function targetGroupsOf(service) {
-  const named = (service.loadBalancers ?? []).flatMap(one => [one.targetGroupArn, one.advancedConfiguration?.alternateTargetGroupArn]);
+export const targetGroupsOf = async service => targetGroups([...service.loadBalancers ?? [], ...balancersOf(await connectionsOf([service]))]);
+
+/** @type {(connections: Record<string, any>[]) => Record<string, any>[]} */
+const balancersOf = connections => connections.flatMap(connection => connection.resources?.hostSharedAlb ?? []);
+
+/** @type {(balancers: Record<string, any>[]) => Promise<Record<string, any>[]>} */
+async function targetGroups(balancers) {
+  const named = balancers.flatMap(one => [one.targetGroupArn, (one.advancedConfiguration ?? one).alternateTargetGroupArn]);
   const describe = arn => call(`${TARGET_GROUPS}/DescribeTargetGroups`, { TargetGroupArns: [arn] }).then(found => found.TargetGroups, unlessMissing([]));
   return (await Promise.all([...new Set(named.filter(Boolean))].map(describe))).flat();
 }
@@ -43,8 +59,7 @@ async function classicAddresses(service) {
     .map(({ Listener }) => addressOf({ DNSName: balancer.DNSName }, { Protocol: Listener.Protocol.toUpperCase(), Port: Listener.LoadBalancerPort })));
 }
 
-export async function addressesOf(service) {
-  const groups = await targetGroupsOf(service);
+async function addressesOf(service, groups) {
   const arns = groups.map(group => group.TargetGroupArn);
   const LoadBalancerArns = [...new Set(groups.flatMap(group => group.LoadBalancerArns ?? []))];
   const found = await classicAddresses(service);
@@ -57,4 +72,22 @@ export async function addressesOf(service) {
     }
   }
   return found;
+}
+
+/**
+ * The addresses and the target groups of services. A service's `domains` take the place of its generated gateway URL.
+ * @type {(services: Record<string, any>[], domains: Record<string, any>[]) => Promise<{ addresses: string[], groups: Record<string, any>[] }>}
+ */
+export async function routesOf(services, domains) {
+  const hasDomain = service => domains.some(domain => domain.service === service.serviceName);
+  const [named, unnamed] = await Promise.all([services.filter(hasDomain), services.filter(service => !hasDomain(service))].map(connectionsOf));
+  const addresses = [...domains.map(domain => domain.url), ...unnamed.map(connection => connection.serviceUrl)];
+  const groups = await ifAllowed(`${TARGET_GROUPS}/DescribeTargetGroups`, () => targetGroups(balancersOf([...named, ...unnamed])));
+  for (const service of services) {
+    const own = await targetGroups(service.loadBalancers ?? []);
+    groups.push(...own);
+    addresses.push(...await addressesOf(service, own));
+  }
+  const distinct = [...new Set(addresses.filter(Boolean))];
+  return { addresses: distinct.sort((left, right) => Number(right.includes('://')) - Number(left.includes('://'))), groups };
 }

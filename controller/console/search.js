@@ -22,7 +22,7 @@ async function everything() {
   return [
     ...allServices.map(one => ({ kind: 'Service', name: one.serviceName, more: clusterOf(one.serviceArn), href: to('service', clusterOf(one.serviceArn), one.serviceName) })),
     ...names.map(name => ({ kind: 'Task definition', name, href: to('definition', name) })),
-    ...hosts.map(one => ({ kind: 'Instance', name: brief(one.containerInstanceArn), more: `${one.ec2InstanceId || ''} ${short(one.containerInstanceArn)}`,
+    ...hosts.map(one => ({ kind: 'Instance', name: one.ec2InstanceId || brief(one.containerInstanceArn), more: short(one.containerInstanceArn),
       href: to('instances', { open: brief(one.containerInstanceArn) }) })),
     ...tasks.map(one => ({ kind: 'Task', name: brief(one.taskId), more: `${one.service || ''} ${one.taskId}`, href: to('task', one.cluster, one.taskId) })),
     ...allStacks.map(one => ({ kind: 'Stack', name: one.StackName, href: to('stack', one.StackName) })),

@@ -2,15 +2,18 @@
 
 import { html } from './view.js';
 import { all, call, described } from './api.js';
-import { clusters, isFailure, load, rollout, services, tasks, trouble } from './cluster.js';
+import { moment } from './chart.js';
+import { clusters, isFailure, load, projectOf, services, stateOf, tasks } from './cluster.js';
 import { Continue, CreateService, DeleteService, Deploy, RollBack, Scale } from './actions.js';
+import { ServiceDomains, visibleDomains } from './domains.js';
+import { Environment } from './environment.js';
 import { Explain } from './explain.js';
 import { ServiceLog } from './logs.js';
 import { ServiceMetrics } from './metrics.js';
-import { addressesOf } from './routes.js';
+import { routesOf } from './routes.js';
 import { ServiceTable, Stopped } from './start.js';
 import { TaskTable } from './tasks.js';
-import { Address, Age, Commands, Loaded, Meter, OFTEN_MS, Status, Tabs, amount, berth, clusterOf, duration, short, to, useData } from './ui.js';
+import { Address, Age, Commands, Facts, Loaded, OFTEN_MS, Status, Tabs, Usage, berth, clusterOf, duration, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 
 export function Services() {
@@ -22,26 +25,30 @@ export function Services() {
     <${Loaded} from=${found}>${data => html`<${ServiceTable} ...${data} />`}<//>`;
 }
 
-const TABS = { '': 'Tasks', deployments: 'Deployments', logs: 'Logs', events: 'Events', metrics: 'Metrics', place: 'Placement' };
+const TABS = { '': 'Tasks', environment: 'Environment', domains: 'Domains', deployments: 'Deployments', logs: 'Logs', events: 'Events', metrics: 'Metrics', place: 'Placement' };
 
 export function Service({ path: [cluster, name], query }) {
   const concerned = change => (change.kind === 'service' && change.id === name) || (change.kind === 'task' && change.service === name);
   const found = useData(async () => {
-    const [service] = await described('ecs.v1.Services/DescribeServices', { cluster }, [name], 'services', 'services');
+    const [service] = await described('ecs.v1.Services/DescribeServices', { cluster, include: ['TAGS'] }, [name], 'services', 'services');
     if (!service) throw new Error(`There is no service ${name} in cluster ${cluster}.`);
     return service;
   }, [cluster, name], concerned);
+  const domains = useData(() => visibleDomains([{ cluster, service: name }]), [cluster, name], () => false, 3 * OFTEN_MS);
   const tab = query.tab || '';
   return html`<${Loaded} from=${found}>${service => html`
-    <p class="way"><a href="#/services">Services</a> / <a href=${to('cluster', cluster)}>${cluster}</a></p>
-    <div class="head"><h1>${name}</h1> <${Status} of=${trouble(service) || rollout(service) || service.status} />
+    <p class="way"><a href="#/services">Services</a> / <a href=${to('cluster', cluster)}>${cluster}</a>${projectOf(service) && ` / ${projectOf(service).name}`}</p>
+    <div class="head"><h1>${name}</h1> <${Status} of=${stateOf(service)} />
       <span>${service.runningCount || 0} of ${service.desiredCount || 0} running, ${short(service.taskDefinition)}</span>
       <span class="buttons"><${Scale} service=${service} /> <${RollBack} service=${service} /> <${Deploy} service=${service} /> <${DeleteService} service=${service} /></span></div>
-    <${Addresses} service=${service} />
+    <${Availability} service=${service} />
+    <${Addresses} service=${service} domains=${domains.data ?? []} />
     <${Progress} service=${service} />
     <${Use} cluster=${cluster} name=${name} />
     <${Tabs} label="About the service" tabs=${TABS} current=${tab} href=${path => to('service', cluster, name, { tab: path })} />
     ${tab === '' && html`<${OfService} service=${service} cluster=${cluster} name=${name} concerned=${concerned} />`}
+    ${tab === 'environment' && html`<${Environment} service=${service} />`}
+    ${tab === 'domains' && html`<${ServiceDomains} service=${service} changed=${domains.reload} />`}
     ${tab === 'deployments' && html`<${Deployments} service=${service} />`}
     ${tab === 'logs' && html`<${ServiceLog} cluster=${cluster} name=${name} />`}
     ${tab === 'events' && html`<${Events} service=${service} />`}
@@ -61,22 +68,30 @@ function OfService({ service, cluster, name, concerned }) {
     <${Stopped} tasks=${failed} />`}<//>`;
 }
 
-async function gatewayUrls(serviceRevisionArns) {
-  if (!serviceRevisionArns.length) return [];
-  const { serviceRevisions = [] } = await call('ecs.v1.ServiceDeployments/DescribeServiceRevisions', { serviceRevisionArns });
-  return serviceRevisions.flatMap(revision => revision.ecsManagedResources?.gatewayConnections || []).map(connection => connection.serviceUrl);
+/**
+ * Why the service is down, and when it sleeps and expires.
+ * @type {(props: { service: Record<string, any> }) => unknown}
+ */
+function Availability({ service: { outage, sleeping, idleSeconds, sleepObstacle, expiresAt } }) {
+  const [unit, unitName] = idleSeconds % 60 ? [1, 's'] : idleSeconds % 3600 ? [60, 'min'] : [3600, 'h'];
+  const notes = [
+    sleeping && 'The next request wakes it.',
+    idleSeconds > 0 && `It sleeps after ${idleSeconds / unit} ${unitName} without requests.`,
+    sleepObstacle && `For now it stays awake: ${sleepObstacle.replace(/\.?$/, '.')}`,
+    expiresAt && `It expires on ${moment(expiresAt)}, and is then deleted.`,
+  ].filter(Boolean);
+  return html`${outage && html`<p class="notice fault"><b>Down for <${Age} of=${outage.since} />.</b> ${outage.reason}</p>`}
+    ${notes.length > 0 && html`<p class="notice">${notes.join(' ')}</p>`}`;
 }
 
 /** Where clients reach it, through a gateway or its load balancers. */
-function Addresses({ service }) {
+function Addresses({ service, domains }) {
   const arns = (service.currentServiceRevisions || []).map(revision => revision.arn);
-  const found = useData(async () => {
-    const urls = await gatewayUrls(arns);
-    return [...new Set(urls.length ? urls : await addressesOf(service))];
-  }, [arns.join()], () => false, 6 * OFTEN_MS);
+  const found = useData(async () => (await routesOf([service], domains)).addresses,
+    [arns.join(), domains.map(domain => domain.url).join()], () => false, 6 * OFTEN_MS);
   const isLocal = name => /(^|[./])localhost\b|^127\.|^\[::1]/.test(name);
   return found.data?.length > 0 && html`<p class="addresses">${found.data.map(address => html`<${Address} of=${address} />`)}
-    ${found.data.some(isLocal) && !isLocal(location.hostname) && html`<span class="quiet">Names under .localhost work only on a proxy host. From
+    ${found.data.every(isLocal) && !isLocal(location.hostname) && html`<span class="quiet">Names under .localhost work only on a proxy host. From
       elsewhere, use that host’s address, or give the controllers a <code>--traffic-domain</code>.</span>`}</p>`;
 }
 
@@ -86,11 +101,10 @@ function Use({ cluster, name }) {
   const tasks = (found.data?.tasks || []).filter(task => task.service === name);
   if (!tasks.length) return null;
   const sum = member => tasks.reduce((sum, task) => sum + (task[member] || 0), 0);
-  const row = (title, unit, used, reserved) => html`<div><dt>${title}</dt><dd>
-    <${Meter} name=${title} unit=${unit} used=${sum(used)} reserved=${sum(reserved)} of=${Math.max(sum(reserved), sum(used))} />
-    ${amount(sum(used), unit)} used, ${sum(reserved) ? `${amount(sum(reserved), unit)} reserved` : 'none reserved'}</dd></div>`;
-  return html`<dl class="facts">${row('CPU', 'cpu', 'usedCpuUnits', 'reservedCpuUnits')}
-    ${row('Memory', 'memory', 'usedMemoryMib', 'reservedMemoryMib')}</dl>`;
+  return html`<${Facts} of=${{
+    CPU: html`<${Usage} unit="cpu" used=${sum('usedCpuUnits')} reserved=${sum('reservedCpuUnits')} />`,
+    Memory: html`<${Usage} used=${sum('usedMemoryMib')} reserved=${sum('reservedMemoryMib')} />`,
+  }} />`;
 }
 
 // --- deployments ---
@@ -144,6 +158,7 @@ function Deployments({ service }) {
     const arns = brief.map(one => one.serviceDeploymentArn);
     return described('ecs.v1.ServiceDeployments/DescribeServiceDeployments', {}, arns, 'serviceDeploymentArns', 'serviceDeployments', 20);
   }, [service.serviceArn], change => change.kind === 'service' && change.id === service.serviceName);
+  const current = short(service.deployments?.find(one => one.status === 'PRIMARY')?.id);
   return html`<${Loaded} from=${found}>${deployments => html`<${Table} label="Deployments" rows=${deployments} id=${row => row.serviceDeploymentArn}
     detail=${row => html`<${Deployment} deployment=${row} service=${service} />`} columns=${[
       { name: 'Deployment', cell: row => short(row.serviceDeploymentArn) },
@@ -151,8 +166,8 @@ function Deployments({ service }) {
       { name: 'Started', by: row => row.createdAt, cell: row => html`<${Age} of=${row.createdAt} /> ago` },
       { name: 'Duration', cell: row => row.finishedAt ? duration(row.finishedAt - (row.startedAt || row.createdAt)) : '' },
       { name: 'Reason', cell: row => html`<span class="text">${row.statusReason}</span>` },
-      { name: 'Actions', cell: row => row.status === 'SUCCESSFUL' && html`
-        <${RollBack} service=${service} revision=${row.targetServiceRevision.arn} name="Roll back to this revision of" />` },
+      { name: 'Actions', cell: row => row.status === 'SUCCESSFUL' && short(row.targetServiceRevision.arn) !== current && html`
+        <${RollBack} service=${service} revision=${row.targetServiceRevision.arn} />` },
     ]} />
     <${Commands} commands=${[berth(request.cluster, 'service', 'deployments', service.serviceName)]} />`}<//>`;
 }

@@ -1,14 +1,16 @@
-// The start: what is wrong now, before all else; then how the services are.
+// The start: what is wrong now, before all else; then the applications and the hosts.
 
 import { html } from './view.js';
-import { call, unlessDenied } from './api.js';
-import { alike, clusters, exitCodes, faultsOf, instances, isFailure, rollout, serviceOf, services, tasks, trouble, whyStopped, zoneOf } from './cluster.js';
+import { call, denials, ifAllowed, unlessDenied } from './api.js';
+import { alike, clusters, exitCodes, faultsOf, instances, isFailure, projectOf, serviceOf, services, stateOf, tasks, trouble, volumes, whyStopped, zoneOf } from './cluster.js';
 import { Age, Loaded, OFTEN_MS, Status, brief, clusterOf, count, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 import { Explain } from './explain.js';
 import { groupsOf } from './capacity.js';
 import { LastLines } from './logs.js';
-import { RollBack, Scale } from './actions.js';
+import { domainProblem, visibleDomains } from './domains.js';
+import { HostOverview, freeSpace, isFull, withStatus } from './host-status.js';
+import { BACKUP_FAULTS, Projects, ServiceActions } from './projects.js';
 import { lastError, visibleRules } from './rules.js';
 import { jobsOf } from './schedules.js';
 import { visibleStacks } from './stacks.js';
@@ -17,35 +19,49 @@ import { FirstSteps } from './steps.js';
 /** What is not there in this deployment, or not for this key, is nothing that is wrong. */
 const orNone = promise => promise.catch(() => []);
 
+const DESCRIBE_BACKUPS = 'backup.v1.Backups/DescribeBackups';
+
+/** @type {(clusters: Record<string, any>[]) => Promise<Map<string, Record<string, any>[]>>} */
+async function volumesByCluster(clusters) {
+  const names = clusters.map(one => one.clusterName);
+  const denied = await denials('volume.v1.Volumes/DescribeVolumes', names.map(cluster => ({ cluster })));
+  const lists = await Promise.all(names.map((name, at) => denied[at] ? undefined : volumes(name).catch(() => undefined)));
+  return new Map(names.map((name, at) => [name, lists[at]]));
+}
+
 async function look() {
   const found = await clusters();
   const each = load => Promise.all(found.map(cluster => load(cluster.clusterName))).then(lists => lists.flat());
-  const [allServices, stopped, hosts, controllers, alarms, groups, allStacks, jobs, allRules] = await Promise.all([
+  const [allServices, stopped, hosts, controllers, alarms, groups, allStacks, jobs, allRules, allVolumes, backups, domains] = await Promise.all([
     each(services),
     each(cluster => tasks(cluster, { desiredStatus: 'STOPPED' }, 3)),
-    each(cluster => instances(cluster).catch(unlessDenied([]))),
+    each(cluster => instances(cluster).catch(unlessDenied([]))).then(withStatus),
     orNone(call('admin.v1.Admin/ListControllers').then(answer => answer.controllers)),
     orNone(call('cloudwatch.v1.Alarms/DescribeAlarms', { StateValue: 'ALARM' }).then(answer => answer.MetricAlarms || [])),
     orNone(groupsOf(found)),
     orNone(visibleStacks()),
     orNone(jobsOf(found)),
     orNone(visibleRules()),
+    volumesByCluster(found),
+    orNone(ifAllowed(DESCRIBE_BACKUPS, async () => (await call(DESCRIBE_BACKUPS)).backups ?? [])),
+    orNone(visibleDomains(found.map(one => ({ cluster: one.clusterName })))),
   ]);
   const waiting = found.filter(cluster => cluster.pendingTasksCount > 0);
   const pending = (await Promise.all(waiting.map(cluster => tasks(cluster.clusterName, {}, 5)))).flat()
     .filter(task => !serviceOf(task) && ['PROVISIONING', 'PENDING'].includes(task.lastStatus));
-  return { clusters: found, services: allServices, failed: stopped.filter(isFailure), hosts, controllers, alarms, groups, pending, stacks: allStacks, jobs, rules: allRules };
+  return { clusters: found, services: allServices, failed: stopped.filter(isFailure), hosts, controllers, alarms, groups, pending,
+    stacks: allStacks, jobs, rules: allRules, volumes: allVolumes, backups, domains };
 }
 
 /** One line for each thing that somebody should look at. */
-function problems({ services, hosts, controllers, alarms, groups, pending, stacks, jobs, rules }) {
+function problems({ services, hosts, controllers, alarms, groups, pending, stacks, jobs, rules, backups, domains }) {
   const ofServices = services.filter(trouble).map(service => {
     const [cluster, primary] = [clusterOf(service.serviceArn), service.deployments?.find(one => one.status === 'PRIMARY') || {}];
     return {
       id: service.serviceArn, state: trouble(service), href: to('service', cluster, service.serviceName), name: service.serviceName,
       kind: 'Service', cluster, explain: { service: service.serviceName },
-      what: `${service.runningCount || 0} of ${count(service.desiredCount || 0, 'task')} running`,
-      why: primary.lastFailureReason || (primary.rolloutState === 'FAILED' ? primary.rolloutStateReason : '') || service.events?.[0]?.message,
+      what: service.outage?.cause === 'RESTARTS_EXHAUSTED' ? 'is no longer restarted' : `${service.runningCount || 0} of ${count(service.desiredCount || 0, 'task')} running`,
+      why: service.outage?.reason || primary.lastFailureReason || (primary.rolloutState === 'FAILED' ? primary.rolloutStateReason : '') || service.events?.[0]?.message,
     };
   });
   const ofTasks = pending.map(task => ({
@@ -53,10 +69,19 @@ function problems({ services, hosts, controllers, alarms, groups, pending, stack
     kind: 'Task', cluster: clusterOf(task.taskArn), explain: { task: short(task.taskArn) }, what: 'is waiting for capacity or its image', why: task.group,
   }));
   const ofHosts = hosts.filter(host => !host.agentConnected || host.healthStatus?.overallStatus === 'IMPAIRED').map(host => ({
-    id: host.containerInstanceArn, state: host.agentConnected ? 'IMPAIRED' : 'disconnected', kind: 'Instance', name: brief(host.containerInstanceArn),
+    id: host.containerInstanceArn, state: host.agentConnected ? 'IMPAIRED' : 'disconnected', kind: 'Host', name: host.name,
     cluster: clusterOf(host.containerInstanceArn), href: to('instances', { open: brief(host.containerInstanceArn) }),
     what: `${count(host.runningTasksCount || 0, 'task')} on it`, why: faultsOf(host) || `zone ${zoneOf(host)}`,
   }));
+  const ofDisks = hosts.filter(host => isFull(host.disk)).map(host => ({
+    id: `disk ${host.containerInstanceArn}`, state: 'low disk', kind: 'Host', name: host.name, href: to('instances', { open: brief(host.containerInstanceArn) }),
+    what: `its disk is ${Math.round(host.disk.usedPercent)} % full`, why: freeSpace(host.disk),
+  }));
+  const ofBackups = backups.filter(backup => BACKUP_FAULTS.includes(backup.status)).map(backup => ({
+    id: `backup ${backup.repository}`, state: backup.status, kind: 'Backup of', name: backup.volume || 'the installation', href: backup.volume ? to('volumes') : undefined,
+    what: backup.latest ? html`the latest is from <${Age} of=${backup.latest.createdAt} /> ago` : 'there is none', why: backup.error || backup.verifyError,
+  }));
+  const ofDomains = domains.map(domainProblem).filter(Boolean);
   const ofControllers = controllers.filter(one => !one.reachable).map(one => ({
     id: one.controllerId, state: 'unreachable', kind: 'Controller', name: one.address, href: to('controllers'), what: 'is not responding',
   }));
@@ -79,7 +104,7 @@ function problems({ services, hosts, controllers, alarms, groups, pending, stack
     id: `deliveries ${rule.Arn}`, state: 'FAILING', kind: 'Rule', name: rule.Name, href: to('schedules', { 'event-rules.open': rule.Arn }),
     what: 'cannot deliver its events', why: lastError(rule),
   }));
-  return [...ofServices, ...ofControllers, ...ofHosts, ...ofGroups, ...ofStacks, ...ofJobs, ...ofRules, ...ofAlarms, ...ofTasks];
+  return [...ofServices, ...ofControllers, ...ofHosts, ...ofDisks, ...ofDomains, ...ofBackups, ...ofGroups, ...ofStacks, ...ofJobs, ...ofRules, ...ofAlarms, ...ofTasks];
 }
 
 export function Start() {
@@ -97,11 +122,12 @@ export function Start() {
           { name: 'Problem', cell: row => row.what },
           { name: 'Reason', cell: row => html`<span class="text">${row.why}</span>` },
         ]} />`}
-      <${Stopped} tasks=${alike(data.failed)} />
-      ${data.services.length > 0 ? html`<h2>Services</h2><${ServiceTable} services=${data.services} clusters=${data.clusters} />`
+      ${data.services.length > 0 ? html`<${Projects} services=${data.services} volumes=${data.volumes} domains=${data.domains} />`
         : first ? html`<${FirstSteps} key=${first.clusterName} cluster=${first} groups=${data.groups} />
           <p>To start with another cluster, open or create it under <a href=${to('clusters')}>Clusters</a>.</p>`
-        : html`<p>There is no cluster yet. Begin by creating one under <a href=${to('clusters')}>Clusters</a>.</p>`}`;
+        : html`<p>There is no cluster yet. Begin by creating one under <a href=${to('clusters')}>Clusters</a>.</p>`}
+      <${HostOverview} hosts=${data.hosts} />
+      <${Stopped} tasks=${alike(data.failed)} />`;
   }}<//>`;
 }
 
@@ -124,8 +150,8 @@ export const ServiceTable = ({ services, clusters = [] }) => html`<${Table} labe
       cell: row => html`<a href=${to('service', clusterOf(row.serviceArn), row.serviceName)}>${row.serviceName}</a>` },
     clusters.length > 1 && { name: 'Cluster', by: row => row.clusterArn, cell: row => clusterOf(row.serviceArn) },
     { name: 'Running', number: true, by: row => row.runningCount || 0, cell: row => `${row.runningCount || 0} of ${row.desiredCount || 0}` },
-    { name: 'Deployment', by: rollout, cell: row => html`<${Status} of=${trouble(row) || rollout(row) || row.status} />` },
+    { name: 'State', by: stateOf, cell: row => html`<${Status} of=${stateOf(row)} />` },
     { name: 'Task definition', by: row => row.taskDefinition, cell: row => short(row.taskDefinition) },
-    { name: 'Actions', cell: row => html`<a href=${to('logs', clusterOf(row.serviceArn), { service: row.serviceName })}
-      aria-label=${`Logs of ${row.serviceName}`}>Logs</a> <${Scale} service=${row} /> <${RollBack} service=${row} />` },
+    services.some(projectOf) && { name: 'Project', by: row => projectOf(row)?.name, cell: row => projectOf(row)?.name },
+    { name: 'Actions', cell: row => html`<${ServiceActions} service=${row} />` },
   ].filter(Boolean)} />`;

@@ -123,7 +123,7 @@ function Row({ row, at, columns, isOpen, called, turn }) {
   return useMemo(() => html`<tr class="row" aria-rowindex=${at + 2}>
     ${called && html`<td><button class="plain turn" aria-expanded=${isOpen} aria-label=${`More about ${called(row)}`}
       onClick=${() => latest.current()}><span aria-hidden="true">${isOpen ? '▾' : '▸'}</span></button></td>`}
-    ${columns.map(({ cell, number, bar }) => html`<td class=${number ? 'number' : bar ? 'bar' : ''}><${Cell} cell=${cell} row=${row} /></td>`)}
+    ${columns.map(({ name, cell, number, bar }) => html`<td data-label=${name} class=${number ? 'number' : bar ? 'bar' : ''}><${Cell} cell=${cell} row=${row} /></td>`)}
   </tr>`, [row, at, columns, isOpen]);
 }
 

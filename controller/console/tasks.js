@@ -2,13 +2,14 @@
 
 import { html } from './view.js';
 import { call } from './api.js';
-import { clusters, exitCodes, isFailure, load, serviceOf, tasks, whyStopped } from './cluster.js';
+import { clusters, exitCodes, instanceOf, isFailure, load, serviceOf, tasks, whyStopped, withHostNames } from './cluster.js';
 import { StopTask } from './actions.js';
 import { Explain } from './explain.js';
+import { HostLink } from './host-status.js';
 import { LastLines, Log } from './logs.js';
 import { RunTask } from './run.js';
 import { Stopped } from './start.js';
-import { Age, Commands, Loaded, Meter, OFTEN_MS, Status, amount, berth, brief, clusterOf, duration, short, to, useData } from './ui.js';
+import { Age, Commands, Loaded, OFTEN_MS, Status, Usage, amount, berth, brief, clusterOf, duration, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 
 const isTask = change => change.kind === 'task';
@@ -16,9 +17,9 @@ const isTask = change => change.kind === 'task';
 /** A user who may not see the load of the cluster gets the tasks that it may describe, without usage. */
 async function runningIn(cluster) {
   const { tasks: lines = [], isDenied } = await load(cluster);
-  if (!isDenied) return lines;
+  if (!isDenied) return withHostNames(cluster, lines, line => line.containerInstanceId);
   return (await tasks(cluster, {})).filter(task => task.lastStatus === 'RUNNING')
-    .map(task => ({ taskId: short(task.taskArn), service: serviceOf(task), containerInstanceId: short(task.containerInstanceArn) }));
+    .map(task => ({ taskId: short(task.taskArn), service: serviceOf(task), containerInstanceId: short(instanceOf(task)), hostName: task.hostName }));
 }
 
 /** Every running task is one short line of an answer, however many there are; the few others are asked for by themselves. */
@@ -37,12 +38,11 @@ export function Tasks() {
       { name: 'Task', cell: row => html`<a href=${to('task', row.cluster, row.taskId)}>${brief(row.taskId)}</a>` },
       { name: 'Service', by: row => row.service || '', cell: row => row.service
         && html`<a href=${to('service', row.cluster, row.service)}>${row.service}</a>` },
-      { name: 'Instance', by: row => row.containerInstanceId, cell: row => html`
-        <a href=${to('instances', { open: brief(row.containerInstanceId) })}>${brief(row.containerInstanceId)}</a>` },
+      { name: 'Host', by: row => row.hostName, cell: row => html`<${HostLink} id=${row.containerInstanceId} name=${row.hostName} />` },
       { name: 'CPU used', number: true, by: row => row.usedCpuUnits || 0, cell: row => amount(row.usedCpuUnits, 'cpu') },
-      { name: 'reserved', number: true, by: row => row.reservedCpuUnits || 0, cell: row => amount(row.reservedCpuUnits || 0, 'cpu') },
+      { name: 'CPU reserved', number: true, by: row => row.reservedCpuUnits || 0, cell: row => amount(row.reservedCpuUnits || 0, 'cpu') },
       { name: 'Memory used', number: true, by: row => row.usedMemoryMib || 0, cell: row => amount(row.usedMemoryMib) },
-      { name: 'reserved', number: true, by: row => row.reservedMemoryMib || 0, cell: row => amount(row.reservedMemoryMib || 0) },
+      { name: 'Memory reserved', number: true, by: row => row.reservedMemoryMib || 0, cell: row => amount(row.reservedMemoryMib || 0) },
     ]} />
     <${Stopped} tasks=${failed} />
     <${Commands} commands=${['berth ps', 'berth top']} />`}<//>`;
@@ -55,6 +55,7 @@ export const TaskTable = ({ tasks, empty }) => html`<${Table} label="Tasks" rows
     { name: 'State', by: row => row.lastStatus, cell: row => html`<${Status} of=${row.lastStatus} />
       ${row.healthStatus === 'UNHEALTHY' && html` <${Status} of="UNHEALTHY" />`}` },
     { name: 'Task definition', by: row => row.taskDefinitionArn, cell: row => short(row.taskDefinitionArn) },
+    { name: 'Host', by: row => row.hostName, cell: row => html`<${HostLink} id=${instanceOf(row)} name=${row.hostName} />` },
     { name: 'Zone', by: row => row.availabilityZone, cell: row => row.availabilityZone },
     { name: 'Since', by: row => row.startedAt || row.createdAt, cell: row => html`<${Age} of=${row.startedAt || row.createdAt} />` },
     { name: 'Actions', cell: row => row.lastStatus === 'RUNNING' && html`<a href=${shell(row)} aria-label=${`Shell in ${brief(row.taskArn)}`}>Shell</a>` },
@@ -74,7 +75,7 @@ export function Task({ path: [cluster, id] }) {
   const found = useData(async () => {
     const answer = await call('ecs.v1.Tasks/DescribeTasks', { cluster, tasks: [id], include: ['TAGS'] });
     if (!answer.tasks.length) throw new Error(`There is no task ${id} in cluster ${cluster}; stopped tasks are removed after an hour.`);
-    return answer.tasks[0];
+    return (await withHostNames(cluster, answer.tasks, instanceOf))[0];
   }, [cluster, id], change => isTask(change) && change.id === id);
   return html`<${Loaded} from=${found}>${task => html`
     <p class="way"><a href="#/tasks">Tasks</a> / ${cluster}</p>
@@ -107,14 +108,12 @@ function Facts({ task }) {
     ${fact('Service', service && html`<a href=${to('service', cluster, service)}>${service}</a>`)}
     ${fact('Task definition', task.taskDefinitionArn?.includes(':daemon-task-definition/') ? short(task.taskDefinitionArn)
       : html`<a href=${to('definition', short(task.taskDefinitionArn))}>${short(task.taskDefinitionArn)}</a>`)}
-    ${fact('Instance', task.containerInstanceArn && html`<a href=${to('instances', { open: brief(task.containerInstanceArn) })}>
-      ${brief(task.containerInstanceArn)}</a> ${task.availabilityZone}`)}
+    ${fact('Host', instanceOf(task) && html`<${HostLink} id=${instanceOf(task)} name=${task.hostName} />`)}
+    ${fact('Zone', task.availabilityZone)}
     ${fact('Running for', task.startedAt && (took(task.startedAt, task.stoppedAt) || html`<${Age} of=${task.startedAt} />`))}
     ${fact('Started in', took(task.createdAt, task.startedAt))}
-    ${own && fact('CPU', html`<${Meter} name="CPU" unit="cpu" used=${own.usedCpuUnits} reserved=${own.reservedCpuUnits}
-      of=${Math.max(own.reservedCpuUnits || 0, own.usedCpuUnits || 0)} /> ${amount(own.usedCpuUnits, 'cpu')} used, ${amount(own.reservedCpuUnits || 0, 'cpu')} reserved`)}
-    ${own && fact('Memory', html`<${Meter} name="Memory" used=${own.usedMemoryMib} reserved=${own.reservedMemoryMib}
-      of=${Math.max(own.reservedMemoryMib || 0, own.usedMemoryMib || 0)} /> ${amount(own.usedMemoryMib)} used, ${amount(own.reservedMemoryMib || 0)} reserved`)}
+    ${own && fact('CPU', html`<${Usage} unit="cpu" used=${own.usedCpuUnits} reserved=${own.reservedCpuUnits} />`)}
+    ${own && fact('Memory', html`<${Usage} used=${own.usedMemoryMib} reserved=${own.reservedMemoryMib} />`)}
     ${fact('Placed', task.placementDecision?.summary)}
   </dl>`;
 }

@@ -125,13 +125,13 @@ export function Life() {
     <span aria-hidden="true">${sign} ${text}</span></span>`;
 }
 
-const GOOD = /^(RUNNING|ACTIVE|IN_SERVICE|COMPLETED|SUCCESSFUL|SUCCEEDED|HEALTHY|OK|ENABLED|(CREATE|UPDATE|IMPORT)_COMPLETE|steady|connected|healthy|leader|follower)$/;
-const BAD = /FAIL|ROLLBACK|UNHEALTHY|ALARM|IMPAIRED|lost|degraded|no capacity|unreachable|disconnected|TIMED_OUT|NO_CAPACITY|DENIED|MISSED/i;
+const GOOD = /^(RUNNING|ACTIVE|IN_SERVICE|COMPLETED|SUCCESSFUL|SUCCEEDED|HEALTHY|OK|ENABLED|IN_USE|FOUND|(CREATE|UPDATE|IMPORT)_COMPLETE|steady|connected|healthy|leader|follower)$/;
+const BAD = /FAIL|ROLLBACK|UNHEALTHY|ALARM|IMPAIRED|^down$|OVERDUE|UNVERIFIED|EXPIRED|NO_ROUTE|MISSING|DIFFERENT|low disk|lost|degraded|no capacity|unreachable|disconnected|TIMED_OUT|NO_CAPACITY|DENIED|MISSED/i;
 /** A state, by its word, a sign and a colour. */
 export function Status({ of, title }) {
   if (!of) return null;
   const [kind, sign] = GOOD.test(of) ? ['good', '●'] : BAD.test(of) ? ['bad', '▲'] : ['busy', '◐'];
-  const isOver = /^(STOPPED|INACTIVE|DEPROVISIONING|CANCELLED|DISABLED|DELETE_COMPLETE|DELETE_SKIPPED|DELETED|OVERLAP|REPLACED|OBSOLETE)$/.test(of);
+  const isOver = /^(STOPPED|INACTIVE|DEPROVISIONING|CANCELLED|DISABLED|DELETE_COMPLETE|DELETE_SKIPPED|DELETED|OVERLAP|REPLACED|OBSOLETE|UNCHECKED|sleeping)$/.test(of);
   return html`<span class=${`status ${isOver ? 'over' : kind}`} title=${title}>
     <i aria-hidden="true">${isOver ? '○' : sign}</i> ${of.replaceAll('_', ' ').toLowerCase()}</span>`;
 }
@@ -146,6 +146,21 @@ export function Meter({ name, used, reserved, of, unit }) {
     ${used !== undefined && html`<span class="used" style=${{ width: share(used) }}></span>`}</span>`;
 }
 
+/**
+ * A bar that illustrates the figure beside it.
+ * @type {(props: { percent: number, isHigh?: boolean }) => unknown}
+ */
+export const Level = ({ percent, isHigh }) => html`<span class="meter" aria-hidden="true">
+  <span class=${isHigh ? 'level high' : 'level'} style=${{ width: `${Math.min(100, percent)}%` }}></span></span>`;
+
+/**
+ * Usage beside its reservation. Without a reservation there is nothing to fill, and so no meter.
+ * @type {(props: { used?: number, reserved?: number, unit?: string }) => unknown}
+ */
+export const Usage = ({ used, reserved, unit }) => html`
+  ${reserved > 0 && html`<${Level} percent=${100 * (used ?? 0) / reserved} />`}
+  ${amount(used, unit)} used, ${reserved ? amount(reserved, unit) : 'none'} reserved`;
+
 export function amount(value, unit) {
   if (value === undefined) return '–';
   if (unit === 'cpu') return `${(value / 1024).toFixed(value < 1024 ? 2 : 1)} vCPU`;
@@ -156,8 +171,8 @@ export function amount(value, unit) {
 export const Facts = ({ of }) => html`<dl class="facts">${Object.entries(of).filter(([, value]) => value).map(([name, value]) => html`
   <div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
 
-/** A link if it is an HTTP URL, and otherwise text. */
-export const Address = ({ of }) => /^https?:\/\/\S+$/.test(of) ? html`<a class="address" href=${of} target="_blank" rel="noreferrer">${of}</a>`
+/** A link if it is an HTTP URL without a wildcard, and otherwise text. */
+export const Address = ({ of }) => /^https?:\/\/[^\s*]+$/.test(of) ? html`<a class="address" href=${of} target="_blank" rel="noreferrer">${of}</a>`
   : html`<span class="address">${of}</span>`;
 
 /** The tabs of a page. `href` gives the address of a tab. */

@@ -1,10 +1,12 @@
-//! The console in a browser: diagnosis by keyboard while a controller fails, the first deployment, stacks and schedules.
+//! The console in a browser: diagnosis by keyboard while a controller fails, the first deployment, stacks, schedules
+//! and projects.
 
 use std::process::Stdio;
+use std::time::Duration;
 
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::wait::until;
-use berth_tests::harness::{require_browser, require_shell_image};
+use berth_tests::harness::{require_browser, require_hosts, require_shell_image};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::Command;
@@ -13,6 +15,8 @@ use crate::SOON;
 
 const QUESTIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/questions.py");
 const DEPLOYMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/deployment.py");
+const APPLICATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/applications.py");
+const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/pages.py");
 const STACKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/stacks.py");
 
 /// A container script that logs a `<script>` tag every second, to check that the console escapes log output.
@@ -125,5 +129,46 @@ async fn a_stack_is_created_updated_and_deleted_and_a_schedule_runs() {
     let status =
         Command::new("python3").arg(STACKS).arg(link.trim()).arg(axe).kill_on_drop(true).status().await;
     assert!(status.expect("python3 starts").success(), "see above for what is wrong");
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_project_is_shown_and_its_variables_secrets_and_domains_are_edited() {
+    Box::pin(browse_with_commands(APPLICATIONS)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn traffic_backups_and_sleep_are_shown_and_every_page_fits_a_phone() {
+    Box::pin(browse_with_commands(PAGES)).await;
+}
+
+/// Runs a browser script against one host with a proxy, and runs the commands that the script prints: `berth` as the
+/// administrator, and any other on the host.
+async fn browse_with_commands(script: &str) {
+    if !require_hosts() {
+        return;
+    }
+    let Some(axe) = require_browser() else { return };
+    let builder = Fleet::builder().controllers(1).agents(1).on_hosts().agent_flag("--host-name=alder");
+    let fleet = builder.limit(Duration::from_secs(900)).start().await;
+    let proxy = fleet.start_proxy_on_host(0).await.expect("the proxy starts");
+    let link = fleet.berth(&["console", "--no-browser"]).await.expect("the CLI prints a login link");
+    let mut browser = Command::new("python3");
+    browser.arg(script).arg(link.trim()).arg(axe).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut browser = browser.kill_on_drop(true).spawn().expect("python3 starts");
+    let mut commands = BufReader::new(browser.stdout.take().expect("stdout is piped")).lines();
+    let mut results = browser.stdin.take().expect("stdin is piped");
+    while let Some(line) = commands.next_line().await.expect("the output is text") {
+        let words: Vec<String> = serde_json::from_str(&line).expect("the line is a command");
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let result = match words.as_slice() {
+            ["berth", arguments @ ..] => fleet.berth(arguments).await,
+            command => fleet.on_host(Member::Agent(0), command),
+        };
+        let result = json!(result.map_err(|error| format!("{error:#}")));
+        results.write_all(format!("{result}\n").as_bytes()).await.expect("the script reads its input");
+    }
+    assert!(browser.wait().await.expect("python3 ends").success(), "see above for what is wrong");
+    drop(proxy);
     fleet.finish().await;
 }

@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use berth_model::iam::preset::Preset;
+use berth_model::state::Installation;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -101,6 +103,17 @@ fn with_cookie(mut response: Response, cookie: String) -> Response {
     response
 }
 
+/// Returns what to call the holder of an access key: its IAM user, its description or its preset role.
+fn display_name<'a>(access_key_id: &str, view: &'a Installation) -> Option<&'a str> {
+    let key = view.access_key(access_key_id)?;
+    match key.user.as_deref() {
+        // A user that was created together with its key is named after the key's id.
+        Some(user) if user != key.id => Some(user),
+        _ if !key.description.is_empty() => Some(key.description.as_str()),
+        user => Preset::of(view.user(user?)?, view.scope()).map(|(preset, _)| preset.name()),
+    }
+}
+
 fn invalid_credentials() -> Fault {
     Fault::new("UnrecognizedClientException", "The access key ID or secret access key is incorrect.")
 }
@@ -182,6 +195,7 @@ impl Console {
         serde_json::json!({
             "accessKeyId": principal.access_key_id,
             "arn": principal.arn(view.scope()),
+            "name": display_name(&principal.access_key_id, &view),
             "isAdministrator": has_administrator_rights(principal, &view),
             "isStrict": view.is_strict(),
             "auditedRoles": view.audited_roles().len(),

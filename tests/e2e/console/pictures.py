@@ -1,4 +1,4 @@
-"""Takes the screenshots of the manual from a running cluster. It needs a failing service, and a service `shop` with some history of requests:
+"""Takes the screenshots of the manual from a running cluster. It needs a service `shop-web` with some history of requests:
 
     pictures.py "$(berth console --no-browser)" docs/pictures"""
 
@@ -7,11 +7,12 @@ import time
 
 from browser import Browser
 
-# The address, the element to wait for, a script to run, and the height.
+# The address, the element to wait for, and the height.
 PICTURES = {
-    "start": ("#/", "[aria-label^='Tasks that failed']", "document.querySelector(\"[aria-label^='Tasks that failed'] .turn\").click()", 760),
-    "service": ("#/service/default/shop?tab=metrics", ".chart canvas", "", 1020),
-    "create-service": ("#/new-service?definition=shop", "form.page", "", 1000),
+    "start": ("#/", ".sparkline", 960),
+    "environment": ("#/service/default/shop-web?tab=environment", "[aria-label=Variables]", 720),
+    "service": ("#/service/default/shop-web?tab=metrics", ".chart canvas", 900),
+    "create-service": ("#/new-service?definition=shop-web", "form.page", 1000),
 }
 
 
@@ -20,12 +21,11 @@ def main():
     with Browser(isolated=False) as browser:
         browser.open(link)
         browser.until("the page", "!!document.querySelector('main')")
-        for name, (place, element, step, height) in PICTURES.items():
-            browser.call("Emulation.setDeviceMetricsOverride", width=1200, height=height, deviceScaleFactor=1, mobile=False)
+        for name, (place, element, height) in PICTURES.items():
+            browser.call("Emulation.setDeviceMetricsOverride", width=1280, height=height, deviceScaleFactor=1, mobile=False)
             browser.script(f"location.hash = {place!r}")
             browser.until(name, f"!!document.querySelector({element!r})")
-            browser.script(step)
-            # Usage and logs arrive a moment later.
+            # Usage arrives a moment later.
             time.sleep(2)
             browser.picture(f"{folder}/{name}.png")
 

@@ -1,0 +1,70 @@
+// Hosts by name, with their address and the load that their agents measure.
+
+import { html } from './view.js';
+import { all, ifAllowed } from './api.js';
+import { zoneOf } from './cluster.js';
+import { Level, Status, amount, brief, count, short, to } from './ui.js';
+import { Table } from './table.js';
+
+const LIST = 'host.v1.Hosts/ListHostStatus';
+/** The start page shows this many hosts. */
+const SHOWN = 10;
+/** When `berth status` warns of a disk. */
+const [FULL_PERCENT, LOW_BYTES] = [85, 20 * 2 ** 30];
+
+/** @typedef {{ usedPercent?: number, availableBytes?: number }} Disk */
+/** @typedef {Record<string, any> & { name: string, address?: string, cpuPercent?: number, memoryPercent?: number, load?: number, disk?: Disk }} Host */
+
+/** @type {(disk?: Disk) => boolean} */
+export const isFull = disk => disk?.usedPercent >= FULL_PERCENT && (disk.availableBytes ?? 0) < LOW_BYTES;
+
+/**
+ * Adds the name, address and load to container instances. The figures stay absent if they cannot be read, as during an election.
+ * @type {(instances: Record<string, any>[]) => Promise<Host[]>}
+ */
+export async function withStatus(instances) {
+  const listed = await ifAllowed(LIST, () => all(LIST, {}, 'hosts')).catch(() => []);
+  const byId = new Map(listed.map(host => [host.containerInstanceId, host]));
+  return instances.map(instance => {
+    const { address, cpuPercent, memoryPercent, load, dockerDisk, agentDisk } = byId.get(short(instance.containerInstanceArn)) ?? {};
+    const disk = [dockerDisk, agentDisk].find(isFull) ?? dockerDisk;
+    const measured = instance.agentConnected ? { cpuPercent, memoryPercent, load, disk } : {};
+    return { ...instance, name: instance.ec2InstanceId || brief(instance.containerInstanceArn), address, ...measured };
+  });
+}
+
+/** @type {(host: Host) => string} */
+export const hostState = host => !host.agentConnected ? 'disconnected' : host.healthStatus?.overallStatus === 'IMPAIRED' ? 'IMPAIRED' : host.status;
+
+/** @type {(props: { id?: string, name?: string }) => unknown} */
+export const HostLink = ({ id, name }) => id ? html`<a href=${to('instances', { open: brief(id) })} title=${short(id)}>${name || brief(id)}</a>` : '–';
+
+/** @type {(props: { of?: number, isHigh?: boolean }) => unknown} */
+const Percent = ({ of, isHigh = of >= 90 }) => of === undefined ? '–' : html`<${Level} percent=${of} isHigh=${isHigh} />${Math.round(of)} %`;
+
+/** @type {(disk: Disk) => string} */
+export const freeSpace = disk => disk.availableBytes === undefined ? '' : `${amount(disk.availableBytes / 2 ** 20)} free`;
+
+/** @type {(props: { of?: Disk }) => unknown} */
+export const DiskUse = ({ of }) => of ? html`<${Percent} of=${of.usedPercent ?? 0} isHigh=${isFull(of)} /><small>${freeSpace(of)}</small>` : '–';
+
+/** @type {(host: Host) => number} */
+const urgency = host => hostState(host) === 'ACTIVE' ? Math.max(host.cpuPercent ?? 0, host.memoryPercent ?? 0, host.disk?.usedPercent ?? 0) : 101;
+
+/**
+ * The hosts of the start page. They are chosen by load but listed by name, so that rows do not move with every sample.
+ * @type {(props: { hosts: Host[] }) => unknown}
+ */
+export const HostOverview = ({ hosts }) => hosts.length > 0 && html`<h2>Hosts</h2>
+  <${Table} label="Hosts" rows=${hosts.toSorted((left, right) => urgency(right) - urgency(left)).slice(0, SHOWN)} id=${row => row.containerInstanceArn}
+    sorted=${{ column: 0 }} columns=${[
+      { name: 'Host', by: row => row.name, cell: row => html`<${HostLink} id=${row.containerInstanceArn} name=${row.name} /><small>${row.address}</small>` },
+      { name: 'State', by: hostState, cell: row => html`<${Status} of=${hostState(row)} />` },
+      { name: 'Zone', by: zoneOf, cell: zoneOf },
+      { name: 'Tasks', number: true, by: row => row.runningTasksCount ?? 0, cell: row => row.runningTasksCount ?? 0 },
+      { name: 'Load', number: true, by: row => row.load ?? 0, cell: row => row.load?.toFixed(2) ?? '–' },
+      { name: 'CPU', bar: true, by: row => row.cpuPercent ?? 0, cell: row => html`<${Percent} of=${row.cpuPercent} />` },
+      { name: 'Memory', bar: true, by: row => row.memoryPercent ?? 0, cell: row => html`<${Percent} of=${row.memoryPercent} />` },
+      { name: 'Disk', bar: true, by: row => row.disk?.usedPercent ?? 0, cell: row => html`<${DiskUse} of=${row.disk} />` },
+    ]} />
+  ${hosts.length > SHOWN && html`<p>These ${SHOWN} are not active or have the most load. <a href=${to('instances')}>Show all ${count(hosts.length, 'host')}</a></p>`}`;
