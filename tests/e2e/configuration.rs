@@ -91,6 +91,8 @@ async fn a_changed_secret_deploys_the_services_that_use_it() {
     user.ok("task-definition register -f api.json", "").await;
     user.ok("service create api -t api -n 0 --wait", "").await;
     user.ok(r#"secret create default/db {"url":"one"}"#, "").await;
+    user.write("empty.env", "# nothing yet\n");
+    user.ok("config set api --container app --env-file empty.env", "Nothing changed").await;
     user.run("config set api A=1", &[], 2, "side, app").await;
     let set = "config set api --container app A=1 --secret OWN=x --secret-from DB=default/db:url --release";
     user.run(set, &["echo $A $OWN $DB"], 0, "  | 1 x one\n").await;
@@ -109,8 +111,8 @@ async fn a_changed_secret_deploys_the_services_that_use_it() {
 
     let project =
         |more: &str| format!("name: shop\nservices:\n  job: {{image: 'berth-shell:1', scale: 0, {more}}}\n");
-    user.write("compose.yaml", &project("x-berth: {release: 'echo no table; exit 3'}"));
-    user.run("apply -f compose.yaml", &[], FAILED, "  | no table\n").await;
+    user.write("compose.yaml", &project("x-berth: {release: 'echo 1; sleep 1; printf missing; exit 3'}"));
+    user.run("apply -f compose.yaml", &[], FAILED, "3\n  | 1\n  | missing\nerror").await;
     user.write("compose.yaml", &project(""));
     user.ok("apply -f compose.yaml --wait", "").await;
     assert!(!user.ok("config show shop-job", "").await.contains("Release"));

@@ -102,6 +102,7 @@ pub(super) fn has_failed(service: &ecs::Service) -> bool {
 
 impl Config {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        let has_files = matches!(&self, Self::Set { flags, .. } if flags.has_env_files());
         let (target, changes, rollout) = match self {
             Self::Show(target) => {
                 let (service, definition, at) = target.load(&context.connect()?).await?;
@@ -115,7 +116,7 @@ impl Config {
                 (target, Changes::removing(names, volume, release), rollout)
             }
         };
-        if changes == Changes::default() {
+        if changes == Changes::default() && !has_files {
             return Err(Failure::usage("no setting was given").hint("`--help` shows examples"));
         }
         Box::pin(target.change(context, &context.connect()?, &changes, &rollout)).await?;

@@ -39,7 +39,8 @@ pub(crate) async fn until_released(
     };
     if let Some(record) = api::service_deployments(&session, name, RECENT).await?.into_iter().find(is_awaited)
     {
-        let follower = Follower { context, session, name, stream: None, partial: Vec::new() };
+        let follower =
+            Follower { context, session, name, stream: None, received: 0, repeated: 0, partial: Vec::new() };
         Box::pin(follower.follow(record, deadline)).await?;
     }
     Ok(Duration::from_secs(deadline.saturating_duration_since(Instant::now()).as_secs()))
@@ -73,6 +74,10 @@ struct Follower<'a> {
     session: Session,
     name: &'a str,
     stream: Option<LogStream>,
+    /// The number of bytes of output so far.
+    received: usize,
+    /// The number of bytes at the start of `stream` that were already printed.
+    repeated: usize,
     /// The unfinished last line of output.
     partial: Vec<u8>,
 }
@@ -94,6 +99,10 @@ impl Follower<'_> {
             let is_missing =
                 run.task_arn.is_some() && !self.attach(run.task_arn(), &release.container).await?;
             if matches!(run.status(), Status::Succeeded | Status::Failed | Status::TimedOut) {
+                self.print_until(Instant::now() + DRAIN_TIMEOUT).await;
+                // Docker can drop the last output from a followed log when the container exits, so read the log again.
+                (self.stream, self.repeated) = (None, self.received);
+                self.attach(run.task_arn(), &release.container).await?;
                 self.print_until(Instant::now() + DRAIN_TIMEOUT).await;
                 self.flush();
                 return if run.status() == Status::Succeeded { Ok(()) } else { Err(self.failure(&run)) };
@@ -151,6 +160,9 @@ impl Follower<'_> {
             let Ok(Some(chunk)) = timeout_at(deadline, stream.next()).await else { return };
             let (bytes, error) =
                 chunk.map_or_else(|it| (Default::default(), it.message), |it| (it.bytes, it.error));
+            let (old, bytes) = bytes.split_at(self.repeated.min(bytes.len()));
+            self.repeated -= old.len();
+            self.received += bytes.len();
             for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
                 self.partial.extend_from_slice(piece);
                 if piece.ends_with(b"\n") || self.partial.len() >= LINE_BYTES {

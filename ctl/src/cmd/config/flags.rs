@@ -44,6 +44,10 @@ pub(crate) struct SetFlags {
 // === impl SetFlags ===
 
 impl SetFlags {
+    pub(super) fn has_env_files(&self) -> bool {
+        !self.env_file.is_empty() || !self.secret_env_file.is_empty()
+    }
+
     /// Reads and checks all input, together with the variables to `set` and `unset`. Arguments override files.
     pub(crate) fn read(&self, set: &[KeyValuePair], unset: &[String]) -> Result<Changes, Failure> {
         let mut changes = Changes {
