@@ -4,10 +4,13 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use berth_proto::ecs::v1 as ecs;
+use berth_proto::iam::v1 as iam;
 use berth_tests::harness::command::output;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::wait::until;
 use berth_tests::harness::{require_hosts, require_shell_image};
+use serde_json::json;
 
 use super::LATER;
 
@@ -65,10 +68,55 @@ async fn files_follow_deployments_and_data_is_seeded_once() -> Result<()> {
     prints(&fleet, "shop-db", "echo $AGAIN; cat /data/rows", "again written").await;
     prints(&fleet, "shop-web", "cat /etc/app.conf", "first-4711").await;
 
+    Box::pin(permissions_of_secrets_apply(&fleet, &second)).await?;
+
     locally("truncate -s 129M b/site/huge")?;
     let error = apply(&fleet, &second).await.expect_err("the folder is too large").to_string();
     ensure!(error.contains("./site") && error.contains("128 MiB"), "{error}");
     fleet.finish().await;
+    Ok(())
+}
+
+/// A cluster's deployer can upload files, and an execution role that may not read secrets cannot fetch them.
+async fn permissions_of_secrets_apply(fleet: &Fleet, checkout: &Path) -> Result<()> {
+    let project = "services: {a: {image: 'berth-shell:1', scale: 0, network_mode: none, volumes: ['./app.conf:/a:ro']}}";
+    std::fs::write(checkout.join("team.yaml"), project)?;
+    let key = fleet.berth_json(&["key", "create", "--role", "deployer", "--cluster", "default"]).await?;
+    let mut command = fleet.berth_command(&["apply", "-f", "team.yaml", "-p", "team"])?;
+    command.env("BERTH_ACCESS_KEY_ID", key["accessKey"]["accessKeyId"].as_str().unwrap_or_default());
+    command.env("BERTH_SECRET_ACCESS_KEY", key["secretAccessKey"].as_str().unwrap_or_default());
+    let applied = command.current_dir(checkout).output().await?;
+    ensure!(applied.status.success(), "{applied:?}");
+
+    let (mut api, name) = (fleet.api(), Some("logger".to_owned()));
+    let policy = |statement: serde_json::Value| {
+        Some(json!({"Version": "2012-10-17", "Statement": [statement]}).to_string())
+    };
+    let trust = json!({"Effect": "Allow", "Principal": {"Service": "ecs-tasks.amazonaws.com"}, "Action": "sts:AssumeRole"});
+    let role = iam::CreateRoleRequest {
+        role_name: name.clone(),
+        assume_role_policy_document: policy(trust),
+        ..Default::default()
+    };
+    api.roles.create_role(role).await?;
+    let policy_document = policy(json!({"Effect": "Allow", "Action": "logs:*", "Resource": "*"}));
+    api.roles
+        .put_role_policy(iam::PutRolePolicyRequest {
+            role_name: name.clone(),
+            policy_name: name.clone(),
+            policy_document,
+        })
+        .await?;
+    let overrides = Some(ecs::TaskOverride { execution_role_arn: name, ..Default::default() });
+    let run =
+        ecs::RunTaskRequest { task_definition: Some("team-a".to_owned()), overrides, ..Default::default() };
+    let arn = api.tasks.run_task(run).await?.into_inner().tasks[0].task_arn().to_owned();
+    until("the task is denied its files", LATER, async || {
+        let task = fleet.api().task(&arn).await?;
+        ensure!(task.stopped_reason().contains("secretsmanager:GetSecretValue"), "{}", task.stopped_reason());
+        Ok(())
+    })
+    .await;
     Ok(())
 }
 

@@ -24,6 +24,7 @@ use berth_proto::elb::v2::load_balancers_client::LoadBalancersClient;
 use berth_proto::elb::v2::rules_client::RulesClient;
 use berth_proto::elb::v2::target_groups_client::TargetGroupsClient;
 use berth_proto::events::v1::event_bridge_client::EventBridgeClient;
+use berth_proto::iam::v1::roles_client::RolesClient;
 use berth_proto::logs::v1::logs_client::LogsClient;
 use ecs::capacity_providers_client::CapacityProvidersClient;
 use ecs::clusters_client::ClustersClient;
@@ -69,6 +70,7 @@ pub struct Api {
     pub listeners: ListenersClient<SignedChannel>,
     /// The client for the rules of load balancer listeners.
     pub rules: Box<RulesClient<SignedChannel>>,
+    pub roles: Box<RolesClient<SignedChannel>>,
     pub target_groups: TargetGroupsClient<SignedChannel>,
     pub security_groups: Box<SecurityGroupsClient<SignedChannel>>,
     /// The client for Cloud Map namespaces.
@@ -121,6 +123,7 @@ impl Api {
             capacity: CapacityClient::with_interceptor(channel.clone(), signer.clone()),
             load_balancers: LoadBalancersClient::with_interceptor(channel.clone(), signer.clone()),
             rules: Box::new(RulesClient::with_interceptor(channel.clone(), signer.clone())),
+            roles: Box::new(RolesClient::with_interceptor(channel.clone(), signer.clone())),
             listeners: ListenersClient::with_interceptor(channel.clone(), signer.clone()),
             target_groups: TargetGroupsClient::with_interceptor(channel.clone(), signer.clone()),
             security_groups: Box::new(SecurityGroupsClient::with_interceptor(
