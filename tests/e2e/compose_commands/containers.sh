@@ -45,7 +45,7 @@ says 0 'revision=2' edge "$1"
 says 0 'No changes' compose up --dry-run
 
 ok compose down
-prints kept compose run db cat /data/file
+prints 'kept end' compose run db sh -c 'cat /data/file; sleep 1; printf end'
 sed 's/data: {}/data: {external: true, name: shop_data}/' compose.yaml >external.yaml
 ok compose -f external.yaml down -v
 prints shop_data berth volume list -o name

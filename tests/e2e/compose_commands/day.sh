@@ -19,7 +19,7 @@ compose logs --no-log-prefix migrate
 
 echo '# exec and run'
 echo "insert into notes values ('exec')" | compose exec -T -u postgres db psql
-compose exec -T -w /tmp -e WORD=given app sh -c 'pwd; env | grep WORD; exit 3' || echo "exit $?"
+compose exec -T -w /tmp -e WORD=given app sh -c 'pwd; env | grep ^WORD; exit 3' || echo "exit $?"
 echo run | compose run --rm -T --no-deps app python3 notes.py add
 compose run --rm -T --no-deps --entrypoint sh app -c 'env | grep PGHOST; exit 4' || echo "exit $?"
 get /

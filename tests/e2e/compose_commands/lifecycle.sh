@@ -39,10 +39,10 @@ ok berth service autoscale shop-web-app --min 2 --max 4 --cpu 50
 ok compose stop
 ok compose stop
 prints '' running
-says 0 'OutSuspended": true' berth service scaling shop-web-app -o json
+says 0 'Suspended.*scale-out' berth service scaling shop-web-app
 ok compose start
 prints 'agent db tool web.app web.app' running
-says 0 'OutSuspended": false' berth service scaling shop-web-app -o json
+! berth service scaling shop-web-app | grep Suspended || fail 'scaling stays suspended'
 says 0 'No changes' compose up -d
 ok compose stop web.app agent
 ok compose up -d
@@ -69,7 +69,7 @@ ok compose -p shop down
 says 1 'give --security-group' berth schedule create other -t shop-db --every 1h
 says 1 'give --security-group' berth run shop-db
 
-ok berth iam enforce
+ok berth iam enforce --strict --force
 key=$(berth key create --role deployer -C default -o json)
 BERTH_ACCESS_KEY_ID=$(jq -r '.. | .accessKeyId? // empty' <<<"$key")
 BERTH_SECRET_ACCESS_KEY=$(jq -r '.. | .secretAccessKey? // empty' <<<"$key")

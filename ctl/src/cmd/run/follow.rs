@@ -1,5 +1,6 @@
 //! Follows a task of `berth run` until it stops: shows its progress, prints its logs and returns its exit code.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_proto::ecs::v1::{Container, StopTaskRequest, Task};
@@ -34,6 +35,8 @@ struct TaskFollower<'a> {
     machines: ScalingProgress,
     stream: Option<LogStream>,
     log_ended: bool,
+    /// The last chunk that was printed of each container and output stream.
+    last_printed: BTreeMap<(String, i32), Vec<u8>>,
     interrupts: u32,
     stop_at: Option<Instant>,
     is_timed_out: bool,
@@ -57,6 +60,7 @@ pub(crate) async fn follow_task(
         machines: ScalingProgress::default(),
         stream: None,
         log_ended: false,
+        last_printed: BTreeMap::new(),
         interrupts: 0,
         stop_at: timeout.map(|timeout| Instant::now() + timeout),
         is_timed_out: false,
@@ -152,21 +156,21 @@ impl TaskFollower<'_> {
         if has_run && self.stream.is_none() && !self.log_ended {
             // Remove the progress line, because the task's output takes over the terminal.
             self.progress = None;
-            self.stream = Some(self.log(!is_stopped));
+            self.stream = Some(self.log(!is_stopped, Start::default()));
         } else if let Some(progress) = self.progress.as_mut().filter(|_| !is_stopped) {
             progress.update(&(status_line(&task) + self.machines.of_task(self.session, &task).await));
         }
         Ok(task)
     }
 
-    fn log(&self, follow: bool) -> LogStream {
+    fn log(&self, follow: bool, start: Start) -> LogStream {
         let source = Source {
             cluster: self.session.cluster.clone(),
             task: self.id.clone(),
             container: String::new(),
             follow,
         };
-        logs::open(&self.session.client, &self.context.clock, source, Start::default())
+        logs::open(&self.session.client, &self.context.clock, source, start)
     }
 
     fn print(
@@ -174,7 +178,10 @@ impl TaskFollower<'_> {
         chunk: Option<Result<berth_proto::agent::v1::LogChunk, Failure>>,
     ) -> Result<(), Failure> {
         match chunk {
-            Some(Ok(chunk)) if chunk.error.is_empty() => self.lines.chunk(&chunk)?,
+            Some(Ok(chunk)) if chunk.error.is_empty() => {
+                self.lines.chunk(&chunk)?;
+                self.last_printed.insert((chunk.container, chunk.source), chunk.bytes);
+            }
             Some(Ok(chunk)) => self.context.output.note(&format!("its log stream ended: {}", chunk.error)),
             Some(Err(failure)) if failure.silent => return Err(failure),
             // Keep waiting: the task is still running, and its exit code matters more than its output.
@@ -201,12 +208,31 @@ impl TaskFollower<'_> {
     /// Prints the log lines that are still in transit after the task has stopped.
     async fn drain_logs(&mut self) -> Result<(), Failure> {
         self.progress = None;
+        let was_open = self.stream.is_some();
         if let Some(mut stream) = self.stream.take() {
             while let Ok(Some(chunk)) = tokio::time::timeout(LOG_DRAIN_TIMEOUT, stream.next()).await {
                 self.print(Some(chunk))?;
             }
         }
+        if self.log_ended || was_open {
+            self.print_unterminated().await?;
+        }
         self.lines.finish()
+    }
+
+    /// Docker can drop a last line without a newline from a followed log, but returns it afterwards.
+    async fn print_unterminated(&mut self) -> Result<(), Failure> {
+        let (mut stream, mut last) = (self.log(false, Start { tail: Some(2), since: None }), BTreeMap::new());
+        while let Ok(Some(Ok(chunk))) = tokio::time::timeout(LOG_DRAIN_TIMEOUT, stream.next()).await {
+            last.insert((chunk.container.clone(), chunk.source), chunk);
+        }
+        for (key, mut chunk) in last {
+            chunk.bytes = chunk.bytes.rsplit(|byte| *byte == b'\n').next().unwrap_or_default().to_vec();
+            if self.last_printed.get(&key).is_none_or(|printed| !printed.ends_with(&chunk.bytes)) {
+                self.lines.chunk(&chunk)?;
+            }
+        }
+        Ok(())
     }
 }
 
