@@ -38,7 +38,8 @@ pub(crate) fn if_vacant(archive: impl Read, target: &Path, durability: Durabilit
         .and_then(|()| sync())
         .and_then(|()| publish(&staging.join(ROOT), target))
         .and_then(|()| sync());
-    unpacked.and(fs::remove_dir_all(&staging))
+    let removed = fs::remove_dir_all(&staging);
+    unpacked.and(removed)
 }
 
 /// Returns whether a path is missing or an empty directory.

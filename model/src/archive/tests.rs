@@ -37,6 +37,7 @@ fn with_secrets(names: &[&str]) -> Machine {
             version: Some(version),
             deletion: None,
             tags: None,
+            evicted: Default::default(),
         })));
     }
     machine
