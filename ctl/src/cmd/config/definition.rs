@@ -20,7 +20,9 @@ pub(crate) async fn fetch(
     let response = session.client.call(request).await?;
     let (known, mut tags) = (response.task_definition.unwrap_or_default(), response.tags);
     // With the checksum, `berth apply` would take the changed revision for that of its file.
-    tags.retain(|tag| tag.key() != "berth:checksum" && !tag.key().starts_with("aws:"));
+    tags.retain(|tag| tag.key() != "berth:checksum");
+    // The copy is no resource of a stack.
+    tags.retain(|tag| !tag.key().starts_with("aws:") && !tag.key().starts_with("cloudformation:"));
     // Every field is named, so that a new one cannot be dropped unnoticed.
     Ok(ecs::RegisterTaskDefinitionRequest {
         family: known.family,
@@ -77,7 +79,7 @@ pub(crate) fn container(
 pub(super) fn owner(service: &ecs::Service) -> Option<&'static str> {
     service.tags.iter().find_map(|tag| match tag.key() {
         "berth:manifest" => Some("an applied file"),
-        "aws:cloudformation:stack-name" => Some("a stack"),
+        "cloudformation:stack-name" => Some("a stack"),
         _ => None,
     })
 }
