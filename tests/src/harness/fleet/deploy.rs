@@ -250,10 +250,11 @@ impl Fleet {
             desired_count: Some(count),
             ..Default::default()
         };
-        match self.api().services.update_service(request.clone()).await {
+        let mut services = self.api().services;
+        match Box::pin(services.update_service(request.clone())).await {
             // A leader election left the outcome unknown. Retry, because setting the same count twice is safe.
             Err(status) if status.code() == tonic::Code::DeadlineExceeded => {
-                self.api().services.update_service(request).await
+                Box::pin(services.update_service(request)).await
             }
             response => response,
         }
