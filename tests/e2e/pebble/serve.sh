@@ -32,9 +32,12 @@ controls { };
 options {
     directory "$PWD"; pid-file none; session-keyfile none;
     listen-on { $ADDRESS; }; listen-on-v6 { none; };
-    recursion no; notify no; dnssec-validation no;
+    allow-recursion { any; }; notify no; dnssec-validation no;
 };
+# Only with recursion does it follow a CNAME into another zone. As its own root, it has nobody else to ask.
+zone "." { type primary; file "root.zone"; };
 END
+printf '%s\n' "\$TTL 1" "@ SOA ns admin 1 60 60 600 1" "@ NS ns" "ns A $ADDRESS" >root.zone
 for zone in example.com example.test; do
     echo "zone $zone { type primary; file \"$zone\"; allow-update { key berth; }; };" >>named.conf
     printf '%s\n' "\$TTL 1" "@ SOA ns admin 1 60 60 600 1" "@ NS ns" "ns A $ADDRESS" "shop A $TARGET" "blog A $TARGET" >"$zone"
