@@ -139,6 +139,13 @@ def check_chat():
     assert re.search(r"crashing +DOWN", admin.berth("service", "list"))
     described = admin.berth("service", "describe", "crashing")
     assert re.match(r"Name: +crashing\nStatus: +DOWN for .*\nImage: +sim/exit:1\nVariables: +A=b c\n", described), described
+    mails.clear()
+    topic = TOPIC.replace("alerts", "berth-notifications")
+    inbox = sns.subscribe(TopicArn=topic, Protocol="email", Endpoint="ops@example.com", ReturnSubscriptionArn=True)["SubscriptionArn"]
+    page(re.search(r"http://\S+", mailed("confirm").get_content())[0])
+    ecs.update_service(service="crashing", desiredCount=0)
+    mailed("Service crashing in cluster default no longer counts as down")
+    sns.unsubscribe(SubscriptionArn=inbox)
     admin.berth("notify", "remove", admin.berth("notify", "list", "-o", "name").strip())
     refused("ResourceNotFoundException", events.describe_rule, Name="berth-notifications")
 
