@@ -6,4 +6,5 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &str| {
     text(input);
+    let _ = berth_model::acm::validate::settings::dns_host(input);
 });
