@@ -62,8 +62,8 @@ function RemoveDomain({ domain: { cluster, service, name, fromFile }, done }) {
 
 /** @type {(props: { of: Resource }) => unknown} */
 const DnsRecord = ({ of: { name, type, values = [], status, found = [], error } }) => html`<div>
-  <code class="text">${name} ${type} ${values.join(' or ') || '(the public address of a host)'}</code> <${Status} of=${status} /></div>
-  <small class="text">${status === 'DIFFERENT' ? `It resolves to ${found.join(', ')}.` : error}</small>`;
+  <code class="text">${name} ${type} ${values.join(' or ') || '(the public address of a host)'}</code></div>
+  <small class="text"><${Status} of=${status} /> ${status === 'DIFFERENT' ? `It resolves to ${found.join(', ')}.` : error}</small>`;
 
 /**
  * DNS lookups can take seconds, so the domains are shown first, and their records are checked afterwards.

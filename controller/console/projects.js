@@ -34,6 +34,12 @@ function projects(services) {
 }
 
 /**
+ * Trouble decides what is shown, but not where: a row that moves loses the focus, and its open dialog.
+ * @type {<T>(list: T[], field: string) => T[]}
+ */
+const sortedBy = (list, field) => list.toSorted((left, right) => left[field].localeCompare(right[field], 'en', { numeric: true }));
+
+/**
  * The worst state among the volumes, or else the age of the oldest of their latest backups.
  * @type {(props: { volumes?: Resource[] }) => unknown}
  */
@@ -74,7 +80,7 @@ function Card({ project: { name, kind, cluster, services }, volumes, domains, sh
       'Traffic, last hour': fault ? html`<span class="quiet" title=${fault.message}>unknown</span>` : traffic ? html`<${Traffic} of=${traffic} />` : '…',
       Backups: html`<${Backups} volumes=${volumes?.filter(volume => volume.services?.some(user => names.includes(user)))} />`,
     }} />
-    <ul>${some(services, SERVICES).map(service => html`<li key=${service.serviceArn}>
+    <ul>${sortedBy(some(services, SERVICES), 'serviceName').map(service => html`<li key=${service.serviceArn}>
       <a href=${to('service', cluster, service.serviceName)}>${service.serviceName}</a><${Status} of=${stateOf(service)} />
       <span class="number">${service.runningCount || 0} of ${service.desiredCount || 0}</span><${ServiceActions} service=${service} /></li>`)}</ul>
     ${!isWhole && (services.length > SERVICES || addresses.length > ADDRESSES) && html`<p><button onClick=${() => setWhole(true)}>
@@ -94,7 +100,7 @@ export function Projects({ services, volumes, domains }) {
   return html`<h2>Applications</h2>
     ${(every.length > CARDS || find) && html`<p class="find"><input type="search" aria-label="Find an application" placeholder="Find…" value=${find}
       onInput=${event => setFind(event.target.value)} /><span class="quiet" role="status">${Math.min(most, matches.length)} of ${every.length}</span></p>`}
-    <div class="cards">${matches.slice(0, most).map(project => html`
+    <div class="cards">${sortedBy(matches.slice(0, most), 'name').map(project => html`
       <${Card} key=${project.key} project=${project} volumes=${volumes.get(project.cluster)} domains=${domains} showsCluster=${showsCluster} />`)}</div>
     ${matches.length > most && html`<p><button onClick=${() => setMost(most + CARDS)}>Show more applications</button></p>`}`;
 }

@@ -141,7 +141,7 @@ function Deployment({ deployment, service }) {
     ${deployment.statusReason && html`<p>${deployment.statusReason}</p>`}
     ${at >= 0 && html`<ol class="stages">${stages.map((stage, index) => html`
       <li aria-current=${index === at ? 'step' : undefined} class=${index < at ? 'past' : ''}>${said(stage)}</li>`)}</ol>`}
-    <table><thead><tr><th scope="col">Revision</th>${['Tasks', 'Traffic', 'Test traffic'].map(name => html`<th scope="col" class="number">${name}</th>`)}</tr></thead>
+    <table class="revisions"><thead><tr><th scope="col">Revision</th>${['Tasks', 'Traffic', 'Test traffic'].map(name => html`<th scope="col" class="number">${name}</th>`)}</tr></thead>
       <tbody>${revision(target, 'New')}${(deployment.sourceServiceRevisions || []).map(one => revision(one, 'Old'))}</tbody></table>
     ${deployment.phases?.length > 0 && html`<p>${deployment.phases.map(phase => html`<span class="phase">${phase.name}
       <b>${phase.finishedAt ? duration(phase.finishedAt - phase.startedAt) : html`<${Age} of=${phase.startedAt} />`}</b></span> `)}</p>`}

@@ -47,6 +47,9 @@ def every_page(person: Person) -> None:
             person.until(f"{place} fits into {width} px", f"document.documentElement.scrollWidth <= {width}")
             person.check(f"{place}, {scheme}, {width} px")
     layout(person, PHONE, "light")
+    visit(person, "#/service/default/shop-web?tab=deployments")
+    person.click(person.until("a deployment", "document.querySelector('.turn')?.ariaLabel"))
+    person.until("its revisions fit", f"document.querySelector('.revisions')?.getBoundingClientRect().right <= {PHONE}")
     is_shown = "document.querySelector('#pages').checkVisibility()"
     assert not person.script(is_shown)
     person.go("Menu")
@@ -76,6 +79,7 @@ def main() -> None:
         apply()
         run("berth", "up", "preview", "--image", "berth-app:1", "--port", "8080", "--idle", "1m", "--domain", "preview.example.test")
         run("berth", "backup", "enable", store)
+        run("berth", "backup", "run")
         figures(person)
         every_page(person)
         viewer(person)

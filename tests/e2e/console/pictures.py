@@ -9,10 +9,10 @@ from browser import Browser
 
 # The address, the element to wait for, and the height.
 PICTURES = {
-    "start": ("#/", ".sparkline", 960),
+    "start": ("#/", ".sparkline", 840),
     "environment": ("#/service/default/shop-web?tab=environment", "[aria-label=Variables]", 720),
-    "service": ("#/service/default/shop-web?tab=metrics", ".chart canvas", 900),
-    "create-service": ("#/new-service?definition=shop-web", "form.page", 1000),
+    "service": ("#/service/default/shop-web?tab=metrics", ".chart canvas", 752),
+    "create-service": ("#/new-service?definition=shop-web", "form.page", 975),
 }
 
 

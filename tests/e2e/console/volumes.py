@@ -1,4 +1,4 @@
-"""Prints the rows of the console's page of volumes: volumes.py LINK"""
+"""Expects a failed backup on the start page, and prints the rows of the console's page of volumes: volumes.py LINK"""
 
 import sys
 
@@ -6,7 +6,7 @@ from browser import Browser
 
 with Browser() as browser:
     browser.open(sys.argv[1])
-    browser.see("Volumes")
+    browser.see("Backup of rows")
     browser.script("location.hash = '#/volumes'")
     browser.see("Last operation")
     browser.until("the Backup column shows an age", "/^[0-9]/.test(document.querySelector('tr.row')?.cells[5].innerText)")
