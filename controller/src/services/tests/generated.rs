@@ -38,10 +38,11 @@ const CALLS_PER_OPERATION: usize = 5;
 
 /// The operations that would contact a server named in the request, or would wait for a controller component that this
 /// test does not run.
-const SKIPPED: [&str; 5] = [
+const SKIPPED: [&str; 6] = [
     "AssumeRoleWithWebIdentity",
     "CreatePullThroughCacheRule",
     "ExecuteCommand",
+    "ListDomains",
     "StartKeyRotation",
     "StartSession",
 ];

@@ -144,6 +144,7 @@ impl Generator {
     fn given(&self, kind: &Kind, json: &Json) -> Result<Value, String> {
         Ok(match (kind, json) {
             (Kind::Message(inner), _) => Value::Message(self.message(inner, json)?),
+            (Kind::Bytes, Json::String(text)) => Value::Bytes(text.clone().into()),
             (Kind::Enum(values), Json::String(name)) => {
                 let found = values.values().find(|value| value.name().ends_with(name));
                 Value::EnumNumber(found.ok_or_else(|| format!("{} has no {name}", values.name()))?.number())
