@@ -37,7 +37,8 @@ async fn commands_run_with_the_settings_of_their_service() {
     if !require_hosts() || !require_shell_image() {
         return;
     }
-    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+    let builder = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT);
+    let fleet = builder.agent_flag("--image-pull-behavior default").start().await;
     run_script(&fleet, "containers.sh", &[&fleet.address(Member::Agent(0))]).await;
     fleet.finish().await;
 }

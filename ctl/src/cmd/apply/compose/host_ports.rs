@@ -24,7 +24,7 @@ pub(super) fn applies(scope: &Scope<'_>) -> bool {
             .iter()
             .all(|port| port["mode"] == "host" && ["", "0.0.0.0"].contains(&text(&port["host_ip"]).as_str()))
         && scope.value["network_mode"].is_null()
-        && ["domain", "domains", "idle"].iter().all(|key| scope.value["x-berth"][key].is_null())
+        && ["domain", "idle"].iter().all(|key| scope.value["x-berth"][key].is_null())
         && entries(&scope.value["networks"]).all(|(key, _)| is_unused(key))
 }
 
