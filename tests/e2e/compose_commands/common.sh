@@ -5,6 +5,7 @@ PATH=$BIN:$PATH
 FOLDER=$(mktemp -d)
 cd "$FOLDER" || exit
 exec </dev/null
+status=0
 trap 'status=$?; ! cat "$FOLDER/failed" >&2 2>/dev/null || status=1; rm -rf "$FOLDER"; exit $status' EXIT
 
 fail() { echo "FAILED: $*" >>"$FOLDER/failed"; }
