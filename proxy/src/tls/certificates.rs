@@ -42,7 +42,8 @@ impl Certificates {
     /// Indexes the certificates, with the first usable one as the default. Returns `None` if none is usable.
     pub(crate) fn new(all: &[wire::Certificate]) -> Option<Self> {
         let (mut default, mut by_host) = (None, BTreeMap::<_, Vec<_>>::new());
-        for one in all {
+        // A certificate has no chain while its first order is pending.
+        for one in all.iter().filter(|one| !one.chain_pem.trim().is_empty()) {
             let Some(certificate) = Certificate::parse(one).map(Arc::new) else {
                 warn!(certificate = one.arn, "cannot load a certificate");
                 continue;
