@@ -213,6 +213,7 @@ async fn an_agent_cannot_impersonate_another_agent_by_knowing_its_ids() {
     until("the task runs", SOON, async || fleet.running("web", 1).await.map(drop)).await;
     let task = task_of(&fleet, "web").await;
     let question = wire::GetTaskCredentialsRequest {
+        for_berth: false,
         container_instance_id: fleet.instance(0).to_owned(),
         task_id: id_of(task.task_arn()).to_owned(),
     };

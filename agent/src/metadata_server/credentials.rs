@@ -105,6 +105,7 @@ impl Server {
     async fn fetch_credentials(&self, task_id: &str) -> Result<wire::GetTaskCredentialsResponse, String> {
         let mut client = self.parts.controllers.client().ok_or("no controller is reachable")?;
         let question = wire::GetTaskCredentialsRequest {
+            for_berth: false,
             container_instance_id: self.parts.instance_id.clone(),
             task_id: task_id.to_owned(),
         };

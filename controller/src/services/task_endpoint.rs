@@ -69,6 +69,7 @@ impl TaskEndpoints for Handlers {
             access_key_id: made.access_key_id,
             secret_access_key: made.secret,
             session_token: made.token,
+            renew_before_seconds: 0,
             expiration: Some(Timestamp::from_unix_ms(until.unix_ms()).to_message()),
         }))
     }
