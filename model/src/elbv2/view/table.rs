@@ -186,6 +186,7 @@ fn tls(balancer: &LoadBalancer, listener: &Listener) -> wire::Tls {
         has_tls12,
         has_tls13,
         has_http2: own.flag(attribute::HTTP2),
+        mutual: None,
     }
 }
 
@@ -208,6 +209,7 @@ fn http(balancer: &LoadBalancer, listener: &Listener) -> wire::HttpSettings {
         response_headers: responses.headers().map(header).collect(),
         hides_server: !responses.flag(attribute::SERVER),
         request_timeout_s: 0,
+        reserved_headers: Vec::new(),
     }
 }
 
