@@ -136,7 +136,11 @@ async fn cure(site: &Site, host: &str, name: &str, detail: &str) {
         check.cloned().with_context(|| format!("{findings:#?}"))
     })
     .await;
-    for command in check["commands"].as_array().unwrap() {
+    for (index, command) in check["commands"].as_array().unwrap().iter().enumerate() {
+        if index == 1 && detail.starts_with("firewalld") {
+            // The agent does this at some time after firewalld has started.
+            site.run(host, "firewall-cmd --reload").unwrap();
+        }
         let quoted = command.as_str().unwrap().replace('\'', r"'\''");
         site.run(host, &format!("{PRELUDE}; sh -c '{quoted}'")).unwrap();
     }

@@ -184,8 +184,9 @@ open() {
         else
             link=$(if [ "$source" = 0.0.0.0/0 ]; then ip route show default; else ip route get "$source"; fi | sed -n 's/.* dev \([^ ]*\).*/\1/p' | head -n 1)
             zone=$(firewall-cmd --get-zone-of-interface="$link" 2>/dev/null) || zone=$(firewall-cmd --get-default-zone)
-            firewall-cmd --quiet --zone="$zone" --add-rich-rule="$(rich_rule "$source" "$port")"
+            # The permanent rule is first: the agent may reload firewalld in between, which discards runtime rules.
             said=$(firewall-cmd --permanent --zone="$zone" --add-rich-rule="$(rich_rule "$source" "$port")" 2>&1)
+            firewall-cmd --quiet --zone="$zone" --add-rich-rule="$(rich_rule "$source" "$port")"
             case $said in *ALREADY_ENABLED*) continue ;; esac
         fi
         echo "$tool $zone $source $port" >>$ETC/firewall-rules
@@ -201,8 +202,8 @@ close() {
         elif [ "$tool" = ufw ]; then
             ufw delete allow from "$source" to any port "${port%/*}" proto "${port#*/}" >&2 </dev/null || true
         else
-            firewall-cmd --quiet --zone="$zone" --remove-rich-rule="$(rich_rule "$source" "$port")" || true
             firewall-cmd --quiet --permanent --zone="$zone" --remove-rich-rule="$(rich_rule "$source" "$port")" || true
+            firewall-cmd --quiet --zone="$zone" --remove-rich-rule="$(rich_rule "$source" "$port")" || true
         fi
     done <$ETC/firewall-rules >$ETC/firewall-rules.new
     mv $ETC/firewall-rules.new $ETC/firewall-rules

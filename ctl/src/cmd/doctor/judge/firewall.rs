@@ -86,8 +86,9 @@ fn opening(facts: &Facts, dropped: &Dropped, packet: &Packet<'_>) -> (&'static s
         );
         let rule =
             format!("rule family=ipv4 source address={from} port port={port} protocol={protocol} accept");
-        // Both, because a reload would disturb Docker's rules.
-        let lines = ["", " --permanent"]
+        // Both, because a reload would disturb Docker's rules. The permanent rule is first: the agent may reload
+        // firewalld between the two commands, which discards runtime rules.
+        let lines = [" --permanent", ""]
             .map(|when| format!(r#"firewall-cmd{when} --zone="{zone}" --add-rich-rule='{rule}'"#));
         ("firewalld", lines.to_vec())
     };
