@@ -7,6 +7,8 @@ function short(line) { return "    " substr(line, 1, 300) "\n" }
 # Subprocesses and the watchdog write past the test framework.
 name == "" { if (/^[A-Za-z_.]*(Error|Exception): | hangs: it was given |\(signal: [0-9]+/) other[++others] = short($0); next }
 /^$|^note: run with `RUST_BACKTRACE/ { next }
+# Backtraces would crowd out the message.
+/^[Ss]tack backtrace:|^ +[0-9]+: [A-Za-z_<]|^ +at [.\/]|^note: Some details are omitted/ { next }
 /^--- the end of the log of / { part = "log"; member = $8; next }
 /^thread .* panicked at / && part == "output" { part = "panic" }
 part == "panic" && ++panic_lines[name] <= 4 { message[name] = message[name] short($0); next }

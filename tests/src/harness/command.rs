@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 pub fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("run {command:?}"))?;
     let stderr = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{command:?}: {}: {}", output.status, stderr.trim());
+    ensure!(output.status.success(), "{command:?}: {}:\n{}", output.status, stderr.trim());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
