@@ -16,6 +16,8 @@ import time
 DEADLINE_S = 60
 # One process prints and waits. Between two commands, Ctrl-C would go to the shell and not end the second.
 INTERRUPTIBLE = "(echo go''ing; exec sleep 1000)\r"
+# A binary WebSocket frame. AWS's plugin can resend input on a new connection before it sends its token.
+EARLY_INPUT = b"\x82\x81\0\0\0\0x"
 
 
 def set_size(fd, columns, rows):
@@ -132,11 +134,12 @@ class Proxy:
     def carry(self, one, other):
         try:
             while piece := one.recv(65536):
-                other.sendall(piece)
                 if piece.startswith(b"HTTP/1.1 101 "):
                     self.upgraded.add(other)
+                    one.sendall(EARLY_INPUT)
                 elif one in self.upgraded:
                     self.talks.set()
+                other.sendall(piece)
         except OSError:
             pass
         for end in (one, other):
@@ -150,12 +153,13 @@ class Proxy:
         between the two."""
         self.upgraded.clear()
         self.talks.clear()
-        for end in self.open:
+        # The client may reconnect before the loop ends.
+        old, self.open = self.open, []
+        for end in old:
             try:
                 end.shutdown(socket.SHUT_RDWR)
             except OSError:
                 pass
-        self.open = []
         check(self.talks.wait(DEADLINE_S), "the client comes back")
 
 
@@ -166,10 +170,11 @@ def plugin(arguments):
     terminal = Terminal(arguments)
     terminal.expect("Starting session with SessionId: ecs-execute-command-")
     terminal.expect("# ")
-    terminal.type("stty size\r")
-    terminal.expect("41 101")
+    # The plugin sends keys and sizes from two threads without a lock, so the size changes only while nothing is typed.
+    wait = "until test \"$(stty size)\" = '%s'; do sleep 0.1; done"
+    terminal.type(f"{wait % '41 101'}; echo fir''st; {wait % '30 90'}; echo resi''zed\r")
+    terminal.expect("first")
     terminal.resize(90, 30)
-    terminal.type("until test \"$(stty size)\" = '30 90'; do sleep 0.1; done; echo resi''zed\r")
     terminal.expect("resized")
     # More than may be under way without an acknowledgement.
     terminal.type("seq 1 200000; echo coun''ted\r")

@@ -194,8 +194,9 @@ async fn read_opening(socket: &mut WebSocket) -> Option<Opening> {
     loop {
         match socket.recv().await?.ok()? {
             Frame::Text(text) => return serde_json::from_str(text.as_str()).ok(),
-            Frame::Ping(_) | Frame::Pong(_) => {}
-            Frame::Binary(_) | Frame::Close(_) => return None,
+            // A plugin that reconnects can resend input before its token. It repeats that until it is acknowledged.
+            Frame::Binary(_) | Frame::Ping(_) | Frame::Pong(_) => {}
+            Frame::Close(_) => return None,
         }
     }
 }
