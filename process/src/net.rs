@@ -22,7 +22,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use crate::tls;
 
 pub use client::{Connector, Dial};
-pub use server::{Encrypted, Error, Protocol, serve, serve_as, serve_with};
+pub use server::{Encrypted, Error, Protocol, TlsVersion, serve, serve_as, serve_with};
 pub use web::WebConnector;
 
 /// A bidirectional byte stream.

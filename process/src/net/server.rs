@@ -30,6 +30,10 @@ use crate::tls;
 #[derive(Clone, Copy, Debug)]
 pub struct Encrypted;
 
+/// The TLS version of a request's connection, `1.2` or `1.3`. It is in the request's extensions.
+#[derive(Clone, Copy, Debug)]
+pub struct TlsVersion(pub &'static str);
+
 /// An error that prevents a server from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -171,8 +175,8 @@ impl Server {
     /// Serves one connection. Errors are the peer's concern, so they are logged only at debug level.
     async fn serve_connection(&self, io: BoxedIo, peer: SocketAddr) {
         match self.handshake(io).await {
-            Ok(io) => {
-                if let Err(error) = self.serve_requests(io, peer).await {
+            Ok((io, version)) => {
+                if let Err(error) = self.serve_requests(io, peer, version).await {
                     debug!(%peer, %error, "connection ended");
                 }
             }
@@ -180,9 +184,9 @@ impl Server {
         }
     }
 
-    async fn handshake(&self, io: BoxedIo) -> io::Result<BoxedIo> {
+    async fn handshake(&self, io: BoxedIo) -> io::Result<(BoxedIo, Option<TlsVersion>)> {
         let Some(tls) = &self.tls else {
-            return Ok(io);
+            return Ok((io, None));
         };
         let stream = tokio::select! {
             biased;
@@ -191,15 +195,22 @@ impl Server {
             // Not cancel-safe, which is fine: cancelling the handshake also drops the connection.
             stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(io)) => stream??,
         };
-        Ok(Box::new(stream))
+        // rustls implements only these two versions.
+        let is_latest = stream.get_ref().1.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3);
+        Ok((Box::new(stream), Some(TlsVersion(if is_latest { "1.3" } else { "1.2" }))))
     }
 
-    async fn serve_requests(&self, io: BoxedIo, peer: SocketAddr) -> Result<(), hyper::Error> {
+    async fn serve_requests(
+        &self,
+        io: BoxedIo,
+        peer: SocketAddr,
+        version: Option<TlsVersion>,
+    ) -> Result<(), hyper::Error> {
         let addresses = TcpConnectInfo { local_addr: Some(self.local_addr), remote_addr: Some(peer) };
-        let is_encrypted = self.tls.is_some();
         let service = self.routes.clone().map_request(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(addresses.clone());
-            if is_encrypted {
+            if let Some(version) = version {
+                request.extensions_mut().insert(version);
                 request.extensions_mut().insert(Encrypted);
             }
             request
