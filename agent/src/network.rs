@@ -265,13 +265,13 @@ impl Network {
     }
 
     async fn reconcile(&self) -> Result<(), String> {
-        let failures = self.bring_up_to_date().await?;
+        let failures = self.bring_up_to_date(firewall::Recheck::Always).await?;
         let texts: Vec<String> = failures.into_iter().map(|failure| failure.text).collect();
         if texts.is_empty() { Ok(()) } else { Err(texts.join("; ")) }
     }
 
     /// Applies as much of the desired state to the kernel as possible, and returns the parts that failed.
-    async fn bring_up_to_date(&self) -> Result<Vec<Failure>, String> {
+    async fn bring_up_to_date(&self, recheck: firewall::Recheck) -> Result<Vec<Failure>, String> {
         let mut kernel = self.kernel.lock().await;
         let observed = kernel.observe().await?;
         let (wanted, filter) = self.wanted(&observed);
@@ -282,7 +282,7 @@ impl Network {
             text: format!("hosts now use the task address {}; replace the task", task.address),
         }));
         // Apply the firewall rules before creating links, so that forbidden traffic never passes, even briefly.
-        if let Err(text) = kernel.firewall.apply(&filter).await {
+        if let Err(text) = kernel.firewall.apply(filter, recheck).await {
             failures.push(Failure { link: None, text });
         }
         for step in plan::plan(&wanted, &observed) {
@@ -317,7 +317,7 @@ impl Network {
             (link::name(id), said)
         };
         let mut filter = filter::Filter::new(
-            &tasks,
+            &self.with_starting(&tasks, &state),
             &state.members.iter().map(said).collect(),
             fleet.as_deref(),
             &state.reserved,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use berth_model::ec2::network::Block;
 use tokio::time::Instant;
 
+use super::firewall::Recheck;
 use super::fleet::Fleet;
 use super::{Network, link};
 use crate::limits::ADDRESS_TIMEOUT;
@@ -30,8 +31,18 @@ impl Network {
     /// Gives a task its IP address and network namespace. Idempotent.
     pub(crate) async fn attach(&self, task: &DesiredTask) -> Result<Attached, String> {
         let address = self.reserve(task).await?;
-        let holder = self.pauses.ensure_running(task, Some(address)).await?;
-        if !self.state.lock().members.get(&task.id).is_some_and(|member| member.is_attached) {
+        let is_attached = || self.state.lock().members.get(&task.id).is_some_and(|member| member.is_attached);
+        // The firewall rules need no namespace, so they are written while the pause container starts.
+        let write_rules = async {
+            if !is_attached() {
+                // What fails here is repeated and reported below.
+                let _ = self.bring_up_to_date(Recheck::Always).await;
+            }
+        };
+        let holder =
+            tokio::join!(Box::pin(self.pauses.ensure_running(task, Some(address))), Box::pin(write_rules))
+                .0?;
+        if !is_attached() {
             holder.pid.ok_or("its network namespace is not on this host")?;
             let set_up = self.reconcile_for(&link::name(&task.id)).await;
             set_up.map_err(|error| format!("{}: {error}", crate::health::SETUP_FAILED))?;
@@ -40,6 +51,20 @@ impl Network {
             }
         }
         Ok(Attached { address, pause: holder.runtime_id })
+    }
+
+    /// Returns `links` and the future links of tasks whose pause containers are starting, ordered by name.
+    pub(super) fn with_starting(
+        &self,
+        links: &[link::TaskLink],
+        state: &super::State,
+    ) -> Vec<link::TaskLink> {
+        let starting = state.members.iter().filter(|(id, it)| !it.is_attached && !self.pauses.has_ended(id));
+        let mut all = links.to_vec();
+        all.extend(starting.map(|(id, member)| link::TaskLink::new(id, member.address, 0)));
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all.dedup_by(|one, other| one.name == other.name);
+        all
     }
 
     /// Releases the address of a task whose network namespace has been removed.
@@ -88,7 +113,7 @@ impl Network {
 
     /// Reconciles the kernel's state, and returns only the failures that affect this link or the firewall rules.
     async fn reconcile_for(&self, link: &str) -> Result<(), String> {
-        let failures = self.bring_up_to_date().await?;
+        let failures = self.bring_up_to_date(Recheck::IfChanged).await?;
         let ours: Vec<String> = failures
             .into_iter()
             .filter(|failure| failure.link.as_deref().is_none_or(|of| of == link))

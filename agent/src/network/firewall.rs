@@ -20,6 +20,15 @@ const SIDES: [&str; 2] = ["-i", "-o"];
 pub(super) struct Firewall {
     filter: Table,
     perimeter: Table,
+    /// The filter of the last call of [`Self::apply`], if that succeeded.
+    applied: Option<Filter>,
+}
+
+/// Whether rules that were applied before are compared with the kernel's. That runs several programs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Recheck {
+    Always,
+    IfChanged,
 }
 
 /// What this process last did to one nftables table.
@@ -43,7 +52,15 @@ pub(super) async fn check() -> Result<(), String> {
 
 impl Firewall {
     /// Applies the packet filter rules. Does nothing until a controller has sent the network configuration.
-    pub(super) async fn apply(&mut self, filter: &Filter) -> Result<(), String> {
+    pub(super) async fn apply(&mut self, filter: Filter, recheck: Recheck) -> Result<(), String> {
+        if self.applied.take().as_ref() != Some(&filter) || recheck == Recheck::Always {
+            self.write(&filter).await?;
+        }
+        self.applied = Some(filter);
+        Ok(())
+    }
+
+    async fn write(&mut self, filter: &Filter) -> Result<(), String> {
         let Some(outer) = &filter.perimeter else { return Ok(()) };
         if filter.is_empty() && !outer.has_peers() {
             return self.remove().await;
@@ -60,6 +77,7 @@ impl Firewall {
 
     /// Removes Berth's nftables tables and iptables rules, if they exist.
     pub(super) async fn remove(&mut self) -> Result<(), String> {
+        self.applied = None;
         self.remove_filter().await?;
         self.perimeter.remove(perimeter::TABLE).await
     }
