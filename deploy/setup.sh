@@ -184,6 +184,7 @@ bring_tools_of_tests() {
     ./conda-program.sh opentofu=1.11.5 tofu >/dev/null ||
         say "OpenTofu could not be installed: the test of its S3 backend will be skipped"
     ./axe.sh >/dev/null || say "axe-core could not be fetched, which needs npm: the test of the console will be skipped"
+    ./oidc-provider.sh >/dev/null || say "oidc-provider could not be installed, which needs npm: the login tests will be skipped"
     ./aws-clients.sh >/dev/null || say "the AWS clients could not be installed: the tests that need them will be skipped"
     wait
 }

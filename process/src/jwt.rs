@@ -1,12 +1,13 @@
 //! Parses and verifies JSON Web Tokens and key sets of external issuers. Keys and fields that Berth does not understand
 //! are ignored (RFC 7517, section 5, and RFC 7515, section 4). The parsers of `jsonwebtoken` would reject the whole
-//! document instead. Callers check the algorithm and the claims.
+//! document instead. Callers check the claims.
 
 use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, DecodingKey};
+use jsonwebtoken::DecodingKey;
+use p521::ecdsa::signature::Verifier as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -14,6 +15,18 @@ use serde_json::{Map, Value, json};
 /// The RSA and elliptic curve signature keys of a JWKS.
 #[derive(Default)]
 pub struct KeySet(Vec<(Value, DecodingKey)>);
+
+/// The supported signature algorithms. All are asymmetric, so a public key is never used as an HMAC secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub enum Algorithm {
+    RS256,
+    RS384,
+    RS512,
+    PS256,
+    ES256,
+    ES384,
+    ES512,
+}
 
 /// A token whose signature has not been verified.
 pub struct Token<'a> {
@@ -61,18 +74,23 @@ impl KeySet {
 
     /// Returns the token's claims if a key in this set signed it, otherwise `None`.
     pub fn verify<'t>(&self, token: &'t Token<'_>) -> Option<&'t Map<String, Value>> {
-        let is_signer = |key| {
-            jsonwebtoken::crypto::verify(token.signature, token.signed.as_bytes(), key, token.algorithm)
-                .unwrap_or(false)
+        let is_signer = |(fields, key): &(Value, DecodingKey)| match token.algorithm.in_library() {
+            Some(algorithm) => {
+                jsonwebtoken::crypto::verify(token.signature, token.signed.as_bytes(), key, algorithm)
+                    .unwrap_or(false)
+            }
+            None => verify_p521(fields, token).is_some(),
         };
         self.candidates(token).any(is_signer).then_some(&token.claims)
     }
 
-    fn candidates(&self, token: &Token<'_>) -> impl Iterator<Item = &DecodingKey> {
+    fn candidates(&self, token: &Token<'_>) -> impl Iterator<Item = &(Value, DecodingKey)> {
         let named =
             self.0.iter().filter(|(fields, _)| token.key_id.as_ref().is_none_or(|id| fields["kid"] == *id));
-        // Use only keys that match the token's algorithm: a public key must never be used as an HMAC secret.
-        named.map(|(_, key)| key).filter(|key| key.family().algorithms().contains(&token.algorithm))
+        named.filter(|(fields, key)| match token.algorithm.in_library() {
+            Some(algorithm) => key.family().algorithms().contains(&algorithm),
+            None => fields["crv"] == "P-521",
+        })
     }
 }
 
@@ -98,6 +116,37 @@ fn signature_key(given: &Value) -> Option<(Value, DecodingKey)> {
     Some((fields, key))
 }
 
+/// Verifies an ES512 signature, which `jsonwebtoken` does not support.
+fn verify_p521(fields: &Value, token: &Token<'_>) -> Option<()> {
+    const COORDINATE_BYTES: usize = 66;
+    // An uncompressed point of SEC 1. Some providers drop a coordinate's leading zeros.
+    let mut point = vec![4_u8];
+    for name in ["x", "y"] {
+        let bytes = URL_SAFE_NO_PAD.decode(fields[name].as_str()?).ok()?;
+        point.resize(point.len() + COORDINATE_BYTES.checked_sub(bytes.len())?, 0);
+        point.extend(bytes);
+    }
+    let signature =
+        p521::ecdsa::Signature::from_slice(&URL_SAFE_NO_PAD.decode(token.signature).ok()?).ok()?;
+    p521::ecdsa::VerifyingKey::from_sec1_bytes(&point).ok()?.verify(token.signed.as_bytes(), &signature).ok()
+}
+
+// === impl Algorithm ===
+
+impl Algorithm {
+    fn in_library(self) -> Option<jsonwebtoken::Algorithm> {
+        Some(match self {
+            Self::RS256 => jsonwebtoken::Algorithm::RS256,
+            Self::RS384 => jsonwebtoken::Algorithm::RS384,
+            Self::RS512 => jsonwebtoken::Algorithm::RS512,
+            Self::PS256 => jsonwebtoken::Algorithm::PS256,
+            Self::ES256 => jsonwebtoken::Algorithm::ES256,
+            Self::ES384 => jsonwebtoken::Algorithm::ES384,
+            Self::ES512 => return None,
+        })
+    }
+}
+
 // === impl Token ===
 
 impl<'a> Token<'a> {
@@ -114,6 +163,11 @@ impl<'a> Token<'a> {
         let Header { alg, kid, crit: None } = decode(header)? else { return None };
         Some(Self { algorithm: alg, key_id: kid, signed, signature, claims: decode(claims)? })
     }
+
+    /// Returns the claims without checking the signature.
+    pub fn unverified_claims(&self) -> &Map<String, Value> {
+        &self.claims
+    }
 }
 
 fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
@@ -122,8 +176,8 @@ fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
 
 #[cfg(test)]
 mod tests {
-    use jsonwebtoken::EncodingKey;
     use jsonwebtoken::jwk::{Jwk, JwkSet};
+    use jsonwebtoken::{Algorithm, EncodingKey};
 
     use super::*;
     use crate::entropy::Entropy;
@@ -176,6 +230,19 @@ mod tests {
             assert_eq!(is_valid(&sign(&header, &pair), &keys), expected, "{header}");
         }
         assert_eq!([json!(12.5), json!("12")].map(|claim| seconds(&claim)), [Some(12), None]);
+    }
+
+    #[test]
+    fn es512_signatures_are_verified() {
+        let x = "AEC5U5SLyl_RF_LyKioodszOE-QO3NGMZ-uZVOSZHBKSF99RSGdHkh66Pm6jtaa-f7V6oUnwx4v9Sf-HYo19TWcm";
+        let y = "AN8KkZSp6kCAd8bAk7T2yeScFdBXeZNsgRkvPfx98EoQ8FvgbJOWGII7EQzlo9455nYKYDIJ7SVlJeG2HaFqwQwJ";
+        let document = json!({ "keys": [{ "kty": "EC", "crv": "P-521", "x": x, "y": y }] });
+        let keys = KeySet::parse(document.to_string().as_bytes()).unwrap();
+        let token = "eyJhbGciOiJFUzUxMiJ9.e30.AMh9RU9LuDqCfWxatmAN9GCs1oDDaNAHAbllnCv-mlqvS\
+            rBytbzaaFE5UYX06ttcf9iOvrxlGRp-xSANNu3X32KkAb9cI5anZd29fcPaOYhpCCl04wV\
+            xtRqhH-5PhPcLo2OT9BsoEgperjPK2VNE98aNaSNftBb8DqEuqbteiK27lb08";
+        assert!(is_valid(token, &keys));
+        assert!(!is_valid(&token.replace(".e30.", ".eyB9."), &keys));
     }
 
     #[test]

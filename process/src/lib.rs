@@ -26,6 +26,7 @@ pub mod files;
 pub mod identity;
 pub mod jwt;
 pub mod net;
+pub mod oidc;
 pub mod ops;
 pub mod presence;
 pub mod reconcile;

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use berth_process::jwt::{self, Token, seconds};
+use berth_process::jwt::{self, Algorithm, Token, seconds};
 use berth_proto::traffic::v1 as wire;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
-use jsonwebtoken::Algorithm;
 use serde_json::Value;
 
 use crate::http::fault::ProxyError;

@@ -137,6 +137,12 @@ pub fn require_browser() -> Option<PathBuf> {
     require("chromium, and axe-core from npm (`make setup`)", || axe.is_some()).then_some(axe)?
 }
 
+/// Returns the folder with npm's oidc-provider, which is installed if it is missing.
+pub fn require_identity_provider() -> Option<PathBuf> {
+    let folder = script("oidc-provider.sh", &[]);
+    require("oidc-provider from npm (`make setup`)", || folder.is_some()).then_some(folder)?
+}
+
 /// Returns the Python interpreter that has the AWS clients in `tests/api/clients/requirements.txt`, and installs them
 /// if they are missing.
 pub fn require_aws_clients() -> Option<PathBuf> {

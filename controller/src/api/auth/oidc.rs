@@ -10,7 +10,6 @@ use berth_model::core::http_url;
 use berth_model::iam::{IdentityProvider, stored_issuer};
 use berth_process::jwt::{KeySet, Token, seconds};
 use berth_process::telemetry::chain;
-use jsonwebtoken::Algorithm;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -20,15 +19,6 @@ use crate::web;
 
 /// The allowed clock skew between the identity provider and this controller.
 const LEEWAY_S: i64 = 60;
-/// The accepted signature algorithms. All are asymmetric, so verification needs no secret of the provider.
-const ALGORITHMS: [Algorithm; 6] = [
-    Algorithm::RS256,
-    Algorithm::RS384,
-    Algorithm::RS512,
-    Algorithm::PS256,
-    Algorithm::ES256,
-    Algorithm::ES384,
-];
 
 /// A cache of the signing keys of identity providers, which are fetched on demand.
 #[derive(Debug)]
@@ -71,9 +61,6 @@ impl Providers {
     ) -> Result<Claims, ApiError> {
         let refuse = |text: &str| ApiError::new(Exception::InvalidIdentityToken, text);
         let token = Token::parse(token).ok_or_else(|| refuse("The ID Token provided is not a valid JWT."))?;
-        if !ALGORITHMS.contains(&token.algorithm) {
-            return Err(refuse("The ID Token is signed in a way that is not accepted."));
-        }
         let keys = self.keys(&provider.place, &token).await?;
         if !keys.has_key_for(&token) {
             return Err(refuse("Couldn't retrieve verification key from your identity provider"));
