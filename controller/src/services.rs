@@ -26,7 +26,7 @@ mod ec2;
 pub mod ecr;
 pub(crate) mod ecs;
 mod elb;
-mod elbv2;
+pub(crate) mod elbv2;
 mod events;
 pub(crate) mod host;
 mod iam;

@@ -73,6 +73,8 @@ pub enum Command {
     CreateCluster(Cluster),
     /// Replaces a cluster's `spec`, the settings that the API returns.
     UpdateCluster(Cluster),
+    /// Sets or removes limits of a cluster's quota.
+    UpdateQuota(crate::ecs::quota::UpdateQuota),
     /// Marks a cluster as INACTIVE.
     DeleteCluster(ClusterName),
     /// Adds the next revision of a task definition family.

@@ -87,6 +87,7 @@ impl Context<'_> {
         match command {
             Command::CreateCluster(cluster) => cluster::create(self, cluster),
             Command::UpdateCluster(cluster) => cluster::update(self, cluster),
+            Command::UpdateQuota(update) => cluster::update_quota(self, update),
             Command::DeleteCluster(name) => cluster::delete(self, name),
             Command::RegisterTaskDefinition(definition) => task_definition::register(self, definition),
             Command::DeregisterTaskDefinition(key) => task_definition::deregister(self, key),

@@ -18,6 +18,7 @@ pub mod lease;
 pub mod limits;
 pub mod placement;
 pub mod plan;
+pub mod quota;
 pub mod resource;
 pub mod service;
 pub mod task;

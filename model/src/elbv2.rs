@@ -17,9 +17,10 @@ use self::address::Holder;
 use self::attribute::{ACCESS_LOGS, Attributes, Kind};
 use self::classic::Classic;
 use self::health::{GroupHealth, HealthUpdate};
+pub use self::task_status::{TaskTargetStatus, TaskTargetStatusUpdate};
 use crate::core::arn::Scope;
 use crate::core::error::{ApiError, Exception};
-use crate::core::id::{Generation, TaskId};
+use crate::core::id::Generation;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
@@ -31,7 +32,9 @@ pub mod compatibility;
 pub mod health;
 pub mod limits;
 pub mod plan;
+mod task_status;
 pub mod tls_policy;
+pub mod trust_store;
 pub mod validate;
 pub mod view;
 
@@ -54,6 +57,9 @@ pub struct Tables {
     /// not listed is checked by every proxy.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) health: OrdMap<String, Arc<GroupHealth>>,
+    /// The trust stores, keyed by name.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) trust_stores: OrdMap<String, Arc<trust_store::TrustStore>>,
 }
 
 /// A load balancer with its listeners.
@@ -171,18 +177,10 @@ pub enum Command {
     HoldAddresses(Vec<(Ipv4Addr, Holder)>),
     /// Records the health checkers of target groups, and their verdicts on targets.
     NoteHealth(Vec<HealthUpdate>),
-}
-
-/// Whether a task is healthy and receives traffic from its service's load balancers. Derived from the health check
-/// results of the task's targets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TaskTargetStatus {
-    /// The task passes the health checks and receives requests.
-    Healthy,
-    /// The task fails the load balancers' health checks.
-    Unhealthy,
-    /// The task is due to stop, and receives no more traffic.
-    Released,
+    /// Creates or updates a trust store. An update must increment the generation.
+    PutTrustStore(Box<trust_store::TrustStore>),
+    /// Deletes the trust store with this ARN. Rejected if a listener uses it.
+    DeleteTrustStore(String),
 }
 
 /// Returns the ARN and weight of each target group that `actions` forward to.
@@ -211,9 +209,9 @@ fn arn_segment(arn: &str, from_end: usize) -> Option<&str> {
 // === impl Tables ===
 
 impl Tables {
-    /// Returns whether there are no load balancers and no target groups.
+    /// Returns whether there are no load balancers, target groups or trust stores.
     pub fn is_empty(&self) -> bool {
-        self.balancers.is_empty() && self.groups.is_empty()
+        self.balancers.is_empty() && self.groups.is_empty() && self.trust_stores.is_empty()
     }
 
     /// Returns all load balancers, ordered by name.
@@ -451,6 +449,8 @@ impl Command {
     /// Returns the feature level that the command requires. See [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
         match self {
+            Self::PutTrustStore(_) | Self::DeleteTrustStore(_) => trust_store::LEVEL,
+            Self::PutBalancer(balancer) if balancer.has_mutual_tls() => trust_store::LEVEL,
             Self::NoteHealth(_) => health::LEVEL,
             Self::PutBalancer(balancer) if balancer.has_fields_of_level_16() => 16,
             Self::PutBalancer(balancer) if !balancer.spec.host_addresses.is_empty() => 12,
@@ -474,12 +474,4 @@ impl Command {
 pub(crate) fn in_use(arn: &str) -> ApiError {
     let text = format!("Target group '{arn}' is currently in use by a listener or a rule");
     ApiError::new(Exception::ResourceInUse, text)
-}
-
-/// An update of a task's load balancer status, such as becoming healthy or being cleared to stop.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskTargetStatusUpdate {
-    pub task: TaskId,
-    /// The task's new load balancer status.
-    pub standing: TaskTargetStatus,
 }

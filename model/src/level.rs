@@ -163,6 +163,7 @@ impl Command {
             Self::Acm(command) if command.needs_private_ca_level() => crate::route53::LEVEL,
             Self::Access(_) => crate::access::LEVEL,
             Self::RecordAvailability(_) => crate::ecs::service::availability::LEVEL,
+            Self::UpdateQuota(_) => crate::ecs::quota::LEVEL,
             Self::SetInstanceHealth(..) => 12,
             Self::SetInstanceFaults(..) => 19,
             Self::Backup(_) => crate::backup::LEVEL,

@@ -1,3 +1,3 @@
-//! Berth's scheduling API: placement explanations, drains and rebalancing. It reads and changes the ECS state.
+//! Berth's scheduling API: placement explanations, drains, rebalancing and quotas. It reads and changes the ECS state.
 
 pub mod validate;

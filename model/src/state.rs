@@ -21,6 +21,7 @@ use crate::ecs::capacity_provider::CapacityProvider;
 use crate::ecs::cluster::{Cluster, ClusterStatus};
 use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::gateway;
+use crate::ecs::quota::{ClusterQuota, Usage};
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
@@ -42,6 +43,7 @@ mod restore;
 pub(crate) mod shared;
 pub mod snapshot;
 mod tasks;
+mod usage;
 
 pub use history::{EndedResource, HistoryEntry};
 pub(crate) use index::Index;
@@ -66,6 +68,9 @@ pub struct State {
     /// The partition, region and account that appear in ARNs.
     pub(crate) scope: Scope,
     pub(crate) clusters: OrdMap<ClusterName, Cluster>,
+    /// A quota outlives its cluster, because the cluster's own administrator may delete and recreate that.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) quotas: OrdMap<ClusterName, ClusterQuota>,
     pub(crate) families: OrdMap<Family, u32>,
     pub(crate) task_definitions: OrdMap<TaskDefinitionKey, Arc<TaskDefinition>>,
     pub(crate) services: OrdMap<ServiceKey, Arc<Service>>,
@@ -165,6 +170,7 @@ impl State {
         // new table's data could be dropped with the region.
         let Self {
             clusters,
+            quotas,
             families,
             instances,
             capacity_providers,
@@ -207,6 +213,7 @@ impl State {
             index: _,
         } = self;
         clusters.is_empty()
+            && quotas.is_empty()
             && families.is_empty()
             && instances.is_empty()
             && capacity_providers.is_empty()
@@ -398,12 +405,16 @@ impl State {
     pub(crate) fn put_task(&mut self, mut task: Task) {
         self.intern_task(&mut task);
         self.index.add(&task);
-        self.tasks.insert(task.id, Arc::new(task));
+        self.update_usage(&task, Usage::add_task);
+        if let Some(old) = self.tasks.insert(task.id, Arc::new(task)) {
+            self.update_usage(&old, Usage::remove_task);
+        }
     }
 
     pub(crate) fn remove_task(&mut self, id: TaskId) -> Option<Arc<Task>> {
         let task = self.tasks.remove(&id)?;
         self.index.remove(&task);
+        self.update_usage(&task, Usage::remove_task);
         self.protections.remove(&id);
         Some(task)
     }
@@ -423,7 +434,9 @@ impl State {
     pub(crate) fn put_instance(&mut self, instance: ContainerInstance) {
         let ids = self.index.instances_by_cluster.entry(instance.cluster.clone()).or_default();
         ids.insert(instance.id);
-        self.instances.insert(instance.id, Arc::new(instance));
+        self.recount_instance(instance.id, |state| {
+            drop(state.instances.insert(instance.id, Arc::new(instance)))
+        });
     }
 
     pub(crate) fn remove_instance(&mut self, id: InstanceId) {
@@ -438,8 +451,9 @@ impl State {
         let ids: Vec<TaskId> = self.tasks.keys().copied().collect();
         for id in ids {
             self.intern_stored_task(id);
-            if let Some(task) = self.tasks.get(&id) {
-                self.index.add(task);
+            if let Some(task) = self.tasks.get(&id).cloned() {
+                self.index.add(&task);
+                self.update_usage(&task, Usage::add_task);
             }
         }
         for service in self.services.values() {

@@ -17,6 +17,7 @@ mod reconcile;
 mod rule;
 mod tag;
 mod target_group;
+pub(crate) mod trust_store;
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the resource");
 

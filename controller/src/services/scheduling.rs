@@ -16,6 +16,7 @@ use crate::services::ecs::render::container_instance::{self as instance, Include
 
 pub(super) mod definition;
 mod permissions;
+mod quota;
 mod reconcile;
 mod render;
 

@@ -37,6 +37,7 @@ use berth_proto::elb::v2::target_groups_client::TargetGroupsClient;
 use berth_proto::iam::v1 as iam;
 use berth_proto::iam::v1::simulations_client::SimulationsClient;
 use berth_proto::scheduler::v1 as scheduler;
+use berth_proto::scheduler::v1::quotas_client::QuotasClient;
 use berth_proto::scheduler::v1::scheduler_client::SchedulerClient;
 use berth_proto::secretsmanager::v1 as secretsmanager;
 use berth_proto::secretsmanager::v1::secrets_client::SecretsClient;
@@ -348,6 +349,11 @@ operations! { secretsmanager, SecretsClient:
     PutResourcePolicyRequest => PutResourcePolicyResponse by put_resource_policy, safe;
 }
 
+operations! { scheduler, QuotasClient:
+    UpdateClusterQuotaRequest => UpdateClusterQuotaResponse by update_cluster_quota, safe;
+    DescribeClusterQuotaRequest => DescribeClusterQuotaResponse by describe_cluster_quota, safe;
+}
+
 // `Rebalance` is safe to retry only as a dry run, because a second call may move more tasks.
 operations! { scheduler, SchedulerClient:
     ExplainRequest => ExplainResponse by explain, safe;
@@ -395,6 +401,7 @@ described! { "berth.discovery.v1", discovery:
 described! { "berth.scheduler.v1", scheduler:
     ExplainRequest, ExplainResponse, DrainInstancesRequest, DrainInstancesResponse, DescribeDrainsRequest,
     DescribeDrainsResponse, InterruptInstancesRequest, InterruptInstancesResponse, RebalanceRequest, RebalanceResponse,
+    UpdateClusterQuotaRequest, UpdateClusterQuotaResponse, DescribeClusterQuotaRequest, DescribeClusterQuotaResponse,
 }
 
 described! { "berth.autoscaling.v1", autoscaling:

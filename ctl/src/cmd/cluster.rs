@@ -13,6 +13,8 @@ use crate::failure::{Exit, Failure};
 use crate::syntax;
 use crate::view;
 
+mod quota;
+
 /// Manage clusters
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
@@ -30,6 +32,11 @@ pub(crate) enum Cluster {
     },
     /// Change the settings of a cluster
     Update(Update),
+    /// Show or set a cluster's quota on CPU, memory and tasks
+    #[command(
+        after_help = "Examples:\n  berth cluster quota shop\n  berth cluster quota shop --cpu 8192 --memory 16384 --tasks none"
+    )]
+    Quota(quota::Quota),
     /// Delete an empty cluster
     #[command(visible_alias = "rm")]
     Delete {
@@ -96,6 +103,7 @@ impl Cluster {
                 let response = session.client.call(request).await?;
                 show_one(context, &response, response.cluster.as_ref())?;
             }
+            Self::Quota(quota) => quota.run(context, &session).await?,
             Self::Delete { name } => {
                 let response = session.client.call(DeleteClusterRequest { cluster: Some(name) }).await?;
                 show_one(context, &response, response.cluster.as_ref())?;

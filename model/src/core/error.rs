@@ -266,7 +266,7 @@ pub enum Exception {
     Route53(Route53Error),
     /// An error code that only CodeDeploy has.
     CodeDeploy(CodeDeployError),
-    /// An error code that only Classic Load Balancers have.
+    /// An error code of Classic Load Balancers or trust stores.
     Elb(ElbError),
     /// An error code that only CloudFormation has.
     Stack(StackError),

@@ -10,6 +10,8 @@ use crate::command::{Rejection, Reply};
 use crate::ecs::task::{DesiredStatus, Health, Task};
 use crate::elbv2::address::Holder;
 use crate::elbv2::health::{GroupHealth, HealthUpdate};
+use crate::elbv2::limits::TRUST_STORES;
+use crate::elbv2::trust_store::TrustStore;
 use crate::elbv2::{
     Command, Listener, LoadBalancer, TargetGroup, TaskTargetStatus, TaskTargetStatusUpdate, group_weights,
     in_use,
@@ -39,6 +41,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         Command::PutGroup(group) => put_group(context, group),
         Command::HoldAddresses(moves) => assign_virtual_ips(context, moves),
         Command::NoteHealth(notes) => record_health(context, notes),
+        Command::PutTrustStore(store) => put_trust_store(context, store),
+        Command::DeleteTrustStore(arn) => delete_trust_store(context, arn),
     }
 }
 
@@ -110,6 +114,10 @@ fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
     if let Some(lost) = certificates.find(|arn| context.state.certificate(arn).is_none()) {
         return Err(gone("certificate", lost));
     }
+    let mut stores = balancer.listeners.iter().filter_map(Listener::trust_store);
+    if let Some(lost) = stores.find(|arn| tables.trust_store(arn, &context.state.scope).is_none()) {
+        return Err(gone("trust store", lost));
+    }
     let before = context.state.elb.balancers.insert(balancer.name.clone(), Arc::new(balancer.clone()));
     wake_services(context, before.as_deref(), balancer);
     let before = before.map(|before| before.spec.security_groups.clone()).unwrap_or_default();
@@ -168,6 +176,26 @@ fn delete_group(context: &mut Context<'_>, name: &str) -> Reply {
     }
     context.state.elb.groups.remove(name);
     context.state.elb.health.remove(name);
+    APPLIED
+}
+
+fn put_trust_store(context: &mut Context<'_>, store: &TrustStore) -> Reply {
+    let stores = &mut context.state.elb.trust_stores;
+    let known = stores.get(&store.name);
+    let current = known.map_or(0, |known| known.generation);
+    let has_room = stores.len() < TRUST_STORES;
+    if store.generation != current + 1 || !known.map_or(has_room, |known| known.id == store.id) {
+        return Err(Rejection::Stale { seen: store.generation.saturating_sub(1), current });
+    }
+    stores.insert(store.name.clone(), Arc::new(store.clone()));
+    APPLIED
+}
+
+fn delete_trust_store(context: &mut Context<'_>, arn: &str) -> Reply {
+    let (tables, scope) = (&context.state.elb, &context.state.scope);
+    let name = tables.trust_store(arn, scope).ok_or_else(|| gone("trust store", arn))?.name.clone();
+    tables.check_trust_store_unused(arn, scope)?;
+    context.state.elb.trust_stores.remove(&name);
     APPLIED
 }
 

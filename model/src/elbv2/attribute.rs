@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use berth_proto::elb::v2 as pb;
 
+use super::trust_store::{is_header_name, renamed_header};
 use crate::core::error::{ApiError, Exception};
 
 /// A kind of load balancing resource. Each kind has its own set of attributes.
@@ -180,7 +181,6 @@ const LISTENER: &[Attribute] = &[
     ),
     Attribute("routing.http.response.x_content_type_options.header_value", "", Text(MAX_HEADER_VALUE_LENGTH)),
     Attribute("routing.http.response.x_frame_options.header_value", "", Text(MAX_HEADER_VALUE_LENGTH)),
-    // These attributes rename request headers that Berth never adds, so they have no effect.
     Attribute("routing.http.request.x_amzn_mtls_clientcert.header_name", "", Text(MAX_HEADER_VALUE_LENGTH)),
     Attribute(
         "routing.http.request.x_amzn_mtls_clientcert_issuer.header_name",
@@ -207,6 +207,7 @@ const LISTENER: &[Attribute] = &[
         "",
         Text(MAX_HEADER_VALUE_LENGTH),
     ),
+    // These attributes rename request headers that Berth never adds, so they have no effect.
     Attribute("routing.http.request.x_amzn_tls_cipher_suite.header_name", "", Text(MAX_HEADER_VALUE_LENGTH)),
     Attribute("routing.http.request.x_amzn_tls_version.header_name", "", Text(MAX_HEADER_VALUE_LENGTH)),
 ];
@@ -350,6 +351,11 @@ impl Kind {
                     "{kind} attribute '{key}' cannot be '{value}': it must be '{default}'{expected}"
                 ))
             })?;
+            if renamed_header(key).is_some() && !is_header_name(value) {
+                return Err(ApiError::invalid(format!(
+                    "Listener attribute '{key}' cannot be '{value}': that header name is invalid or reserved"
+                )));
+            }
             after.insert(key.to_owned(), value.to_owned());
         }
         if self == Self::Group {

@@ -37,3 +37,18 @@ pub const CERTIFICATES_PER_LISTENER: usize = 25;
 
 /// The maximum number of stickiness policies of a Classic Load Balancer. Each listener can use one of them.
 pub const POLICIES_PER_BALANCER: usize = 100;
+
+/// The maximum number of trust stores in a region.
+pub const TRUST_STORES: usize = 20;
+
+/// The maximum number of CA certificates in a trust store.
+pub const CERTIFICATES_PER_TRUST_STORE: usize = 25;
+
+/// The maximum size of a trust store's bundle of CA certificates.
+pub const CA_BUNDLE_BYTES: usize = 256 << 10;
+
+/// The maximum number of revocation lists in a trust store.
+pub const REVOCATION_LISTS: usize = 30;
+
+/// The maximum total size of a trust store's revocation lists. A whole trust store must fit into one log entry.
+pub const REVOCATION_BYTES: usize = 1 << 20;

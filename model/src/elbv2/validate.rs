@@ -33,6 +33,7 @@ pub mod rule;
 pub mod tag;
 pub mod target;
 pub mod target_group;
+pub mod trust_store;
 
 /// The maximum length of a load balancer or target group name. Source: ELB API, `CreateLoadBalancer.Name`.
 const NAME_LENGTH: usize = 32;

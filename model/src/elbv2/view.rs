@@ -7,6 +7,7 @@ mod domains;
 pub mod handover;
 pub mod hosts;
 pub mod members;
+mod mutual_tls;
 pub mod routes;
 pub mod table;
 pub mod target;

@@ -32,7 +32,7 @@ const POLICIES: [(&str, Preset, bool); 5] = [
 /// Actions that read the resources in a cluster.
 const VIEW: &str = "ecs:Describe* ecs:List* ecs:Get* logs:GetLogEvents logs:FilterLogEvents logs:StartLiveTail \
     berth:WatchEvents berth:ReadLogs berth:ReadUsage berth:DescribeLoad berth:DescribeNames berth:Explain \
-    berth:DescribeDrains berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup \
+    berth:DescribeDrains berth:DescribeClusterQuota berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup \
     berth:ListJobs berth:DescribeJob berth:ListHostStatus berth:ListRecoveryPoints berth:ListDomains";
 
 /// Actions that read resources outside clusters. They exclude the values of secrets and parameters, and launch template

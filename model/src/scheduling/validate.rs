@@ -20,6 +20,7 @@ use crate::validate::{Admission, check_names};
 pub use explain::{Explanation, explain};
 
 pub mod explain;
+pub mod quota;
 
 /// The result of validating a request that drains, interrupts or describes instances.
 #[derive(Clone, Debug, PartialEq)]

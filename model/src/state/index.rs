@@ -7,6 +7,7 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
 use crate::ec2::security_group::SecurityGroup;
+use crate::ecs::quota::Usage;
 use crate::ecs::service::Service;
 use crate::ecs::task::Task;
 use crate::servicediscovery::CloudMapService;
@@ -27,6 +28,8 @@ pub(crate) struct Index {
     pub(crate) moved_by_cluster: OrdMap<ClusterName, OrdSet<TaskId>>,
     /// Tasks that have an IP address from their VPC subnet, including stopped tasks.
     pub(crate) tasks_by_address: OrdSet<(Ipv4Addr, TaskId)>,
+    /// What each cluster's tasks count for against its quota.
+    pub(crate) usage: OrdMap<ClusterName, Usage>,
     /// DAEMON services. Indexed because every placement looks them up.
     pub(crate) daemons: OrdSet<ServiceKey>,
     /// Security group ids by group name. A name is unique only within a VPC.

@@ -232,7 +232,10 @@ impl Routes {
         }
         let mut inputs = ListenerInputs { config: Arc::clone(told), ..ListenerInputs::default() };
         let old = previous.map(|previous| &previous.inputs);
-        let mut rules: Vec<Rule> = told.rules.iter().map(|rule| self.rule(rule, &mut inputs, old)).collect();
+        // With mutual TLS, the first rule rejects every request. It stays in force if TLS could not be set up.
+        let skipped = usize::from(tls.as_ref().is_some_and(|tls| tls.client_auth.is_some()));
+        let mut rules: Vec<Rule> =
+            told.rules.iter().skip(skipped).map(|rule| self.rule(rule, &mut inputs, old)).collect();
         if rules.is_empty() {
             // Controllers of older Berth versions send only weighted target groups, without listener rules.
             let forward = Forward { shares: self.shares(&told.shares, &mut inputs), sticky_s: 0 };

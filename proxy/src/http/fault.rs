@@ -10,6 +10,8 @@ pub(crate) enum ProxyError {
     TooManyHops,
     /// No target could be reached, or the target sent no valid response.
     BadGateway,
+    /// The listener's mutual TLS settings have changed since the handshake, and reject the connection.
+    ClientCertificate,
     /// No target is available for the request.
     NoTarget,
     /// Too many requests are already waiting for a service to wake.
@@ -43,6 +45,8 @@ impl ProxyError {
             Self::WrongProtocol => StatusCode::from_u16(464).unwrap_or(StatusCode::BAD_REQUEST),
             Self::AmbiguousPath => StatusCode::BAD_REQUEST,
             Self::BadGateway => StatusCode::BAD_GATEWAY,
+            // Clients may repeat such a request on a new connection. Source: RFC 9110, section 15.5.20.
+            Self::ClientCertificate => StatusCode::MISDIRECTED_REQUEST,
             Self::NoTarget | Self::TooManyHeld | Self::WakeTimeout => StatusCode::SERVICE_UNAVAILABLE,
             Self::Timeout => StatusCode::GATEWAY_TIMEOUT,
             Self::Trace => StatusCode::METHOD_NOT_ALLOWED,
@@ -56,6 +60,7 @@ impl ProxyError {
         match self {
             Self::TooManyHops => "too_many_hops",
             Self::BadGateway => "bad_gateway",
+            Self::ClientCertificate => "client_certificate",
             Self::NoTarget => "no_target",
             Self::TooManyHeld => "too_many_held",
             Self::WakeTimeout => "wake_timeout",

@@ -40,6 +40,7 @@ use crate::server::forward::{self, ClientRequest};
 use crate::server::headers::{self, Origin};
 use crate::server::response::ResponseBody;
 use crate::server::{tcp, tunnel};
+use crate::tls::client::ClientCertificate;
 use crate::tls::server::{HTTP2, ListenerTls};
 use crate::traffic::{ClientPermit, Traffic};
 use crate::transport::cork::Corked;
@@ -52,6 +53,7 @@ struct Client {
     origin: Origin,
     /// The connection's access log fields. `None` if access logging is disabled.
     connection_info: Option<Arc<ConnectionInfo>>,
+    certificate: Option<Arc<ClientCertificate>>,
     began: Instant,
     /// The maximum age of the connection. `None` means unlimited.
     lifetime: Option<Duration>,
@@ -125,6 +127,7 @@ async fn open(
         connection_info: listener.access_log.as_ref().map(|_| Arc::new(ConnectionInfo::new(&traffic, None))),
         traffic,
         origin: Origin { at, peer, is_secure: listener.is_secure },
+        certificate: None,
         began: Instant::now(),
         lifetime: Some(lifetime).filter(|lifetime| !lifetime.is_zero()),
         idle_timeout: listener.idle_timeout(),
@@ -172,6 +175,7 @@ impl Client {
             header_case: HeaderCase::default(),
             sender,
             upgrade,
+            certificate: self.certificate.clone(),
         };
         let mut response =
             forward::respond(&self.traffic, (self.origin, self.connection_info.clone()), arrival).await;
@@ -193,7 +197,8 @@ impl Client {
         let mut response = {
             let (head, body, header_case) =
                 (request.head, RequestBody::Buffered(request.body), request.header_case);
-            let arrival = ClientRequest { head, body, header_case, sender: Sender::Relay, upgrade: None };
+            let (sender, certificate) = (Sender::Relay, self.certificate.clone());
+            let arrival = ClientRequest { head, body, header_case, sender, upgrade: None, certificate };
             let mut answering =
                 pin!(forward::respond(&self.traffic, (self.origin, self.connection_info.clone()), arrival));
             poll_fn(|context| match answering.as_mut().poll(context) {
@@ -230,6 +235,7 @@ impl Client {
             }
         };
         let agreed = stream.get_ref().1;
+        self.certificate = listener_tls.client_certificate(agreed);
         if self.connection_info.is_some() {
             self.connection_info =
                 Some(Arc::new(ConnectionInfo::new(&self.traffic, Some((agreed, certificate)))));

@@ -33,7 +33,9 @@ use crate::http::upstream::{Connection, Sender, UpstreamBody};
 use crate::limits;
 use crate::server::access_log::{ConnectionInfo, Record};
 use crate::server::headers::{self, Origin};
+use crate::server::mutual_tls;
 use crate::server::response::{self, RelayedBody, ResponseBody};
+use crate::tls::client::ClientCertificate;
 use crate::tls::upstream::TargetTransport;
 use crate::traffic::Traffic;
 use crate::transport::protocol::is_http2;
@@ -49,6 +51,7 @@ pub(crate) struct ClientRequest {
     pub(crate) sender: Sender,
     /// The client's connection, once the target has accepted an upgrade.
     pub(crate) upgrade: Option<OnUpgrade>,
+    pub(crate) certificate: Option<Arc<ClientCertificate>>,
 }
 
 /// The outcome of one attempt to send a request to a target.
@@ -74,7 +77,7 @@ struct StickyCookies(Vec<(&'static str, String, u32)>);
 pub(crate) async fn respond(
     traffic: &Traffic,
     (origin, visit): (Origin, Option<Arc<ConnectionInfo>>),
-    ClientRequest { mut head, body, header_case, sender, upgrade }: ClientRequest,
+    ClientRequest { mut head, body, header_case, sender, upgrade, certificate }: ClientRequest,
 ) -> Response<ResponseBody> {
     let routes = traffic.routes();
     let Some(listener) = routes.find(origin.at) else { return ProxyError::NoTarget.into_response() };
@@ -83,19 +86,28 @@ pub(crate) async fn respond(
         |balancer| Record::begin(traffic, balancer, (origin, visit.clone().unwrap_or_default()), &head);
     let mut record = listener.access_log.as_ref().map(begin);
     let body = TrackedBody::new(body, pace.clone(), record.as_ref().map(Record::received));
-    let answer = forward(
-        (traffic, &routes),
-        origin,
-        (&mut head, &header_case, sender),
-        (body, upgrade),
-        (pace, &mut record),
-    )
-    .await;
+    let admitted = mutual_tls::admit(listener, certificate.as_deref(), &mut head.headers);
+    let answer = match admitted {
+        Err(fault) => Err(fault),
+        Ok(()) => {
+            forward(
+                (traffic, &routes),
+                origin,
+                (&mut head, &header_case, sender),
+                (body, upgrade),
+                (pace, &mut record),
+            )
+            .await
+        }
+    };
     let mut response = answer.unwrap_or_else(|fault| {
         listener.counters.count_error(fault.reason());
         listener.error_counters.count(fault.status().as_u16());
         fault.into_response()
     });
+    if admitted.is_err() && head.version < Version::HTTP_2 {
+        response.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
+    }
     listener.counters.count_response(response.status().as_u16());
     headers::apply_response_settings(response.headers_mut(), &listener.http);
     if let Some(mut record) = record {

@@ -190,6 +190,7 @@ impl ProxyError {
         let text = match self {
             Self::TooManyHops => "X-Forwarded-For has too many addresses.\n",
             Self::BadGateway => "The target could not be reached or sent an invalid response.\n",
+            Self::ClientCertificate => "Connect again with a valid client certificate.\n",
             Self::NoTarget => "The service has no registered targets.\n",
             Self::Timeout => "The target did not respond before the timeout.\n",
             Self::Trace => "TRACE is not allowed.\n",

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use berth_proto::traffic::v1 as wire;
 use rustls::crypto::ring::{Ticketer, default_provider};
-use rustls::server::{Acceptor, ResolvesServerCert};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{Acceptor, NoServerSessionStorage, ResolvesServerCert};
 use rustls::version::{TLS12, TLS13};
-use rustls::{ServerConfig, SupportedProtocolVersion};
+use rustls::{ServerConfig, ServerConnection, SupportedProtocolVersion};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
@@ -16,6 +17,7 @@ use tracing::warn;
 
 use crate::limits::HANDSHAKE_TIMEOUT;
 use crate::tls::certificates::Certificates;
+use crate::tls::client::{ClientAuth, ClientCertificate};
 
 /// The ALPN identifier of HTTP/2.
 pub(crate) const HTTP2: &[u8] = b"h2";
@@ -30,6 +32,9 @@ pub(crate) struct ListenerTls {
     is_http: bool,
     config: Arc<ServerConfig>,
     certificates: Arc<Certificates>,
+    trust_store: Option<wire::Certificate>,
+    /// `None` if clients are not asked for a certificate.
+    pub(crate) client_auth: Option<Arc<ClientAuth>>,
 }
 
 // === impl ListenerTls ===
@@ -45,6 +50,12 @@ impl ListenerTls {
         timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake)).await?
     }
 
+    /// Returns the certificate that a client sent in a completed handshake.
+    pub(crate) fn client_certificate(&self, connection: &ServerConnection) -> Option<Arc<ClientCertificate>> {
+        let chain = connection.peer_certificates().filter(|chain| !chain.is_empty())?;
+        Some(Arc::new(ClientCertificate::new(self.client_auth.as_ref()?, chain)))
+    }
+
     /// Builds the TLS state from a listener's settings, or reuses `before` if they are unchanged. Returns `None` if no
     /// certificate or TLS version is usable.
     pub(crate) fn new(
@@ -55,8 +66,13 @@ impl ListenerTls {
     ) -> Option<Arc<Self>> {
         let named = told.certificates.iter().filter_map(|arn| all.iter().find(|one| one.arn == *arn));
         let certificates: Vec<wire::Certificate> = named.cloned().collect();
+        let trust_store =
+            told.mutual.as_ref().and_then(|it| all.iter().find(|one| one.arn == it.trust_store));
         let is_same = |before: &&Arc<Self>| {
-            before.is_http == is_http && before.settings.0 == *told && before.settings.1 == certificates
+            before.is_http == is_http
+                && before.settings.0 == *told
+                && before.settings.1 == certificates
+                && before.trust_store.as_ref() == trust_store
         };
         if let Some(same) = before.filter(is_same) {
             return Some(Arc::clone(same));
@@ -70,9 +86,13 @@ impl ListenerTls {
         let builder = builder
             .inspect_err(|error| warn!(%error, "the listener's policy enables no supported TLS version"))
             .ok()?;
-        let mut config = builder
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::clone(&resolver) as Arc<dyn ResolvesServerCert>);
+        let client_auth =
+            told.mutual.as_ref().map(|settings| Arc::new(ClientAuth::new(settings, trust_store)));
+        let builder = match &client_auth {
+            Some(auth) => builder.with_client_cert_verifier(Arc::clone(auth) as Arc<dyn ClientCertVerifier>),
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(Arc::clone(&resolver) as Arc<dyn ResolvesServerCert>);
         // Only HTTP listeners offer HTTP in ALPN. On other listeners, the offer would reject every client whose
         // protocol is not in the list.
         if is_http {
@@ -81,7 +101,11 @@ impl ListenerTls {
         } else {
             config.alpn_protocols = told.alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         }
-        if let Ok(ticketer) = Ticketer::new() {
+        if client_auth.is_some() {
+            // A resumed session would skip the check of the certificate, which may have expired since.
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+        } else if let Ok(ticketer) = Ticketer::new() {
             config.ticketer = ticketer;
         }
         Some(Arc::new(Self {
@@ -89,6 +113,8 @@ impl ListenerTls {
             is_http,
             config: Arc::new(config),
             certificates: resolver,
+            trust_store: trust_store.cloned(),
+            client_auth,
         }))
     }
 }

@@ -1,4 +1,4 @@
-//! Application and network load balancers, their listeners and rules, and target groups.
+//! Application and network load balancers, their listeners and rules, target groups and trust stores.
 
 use serde_json::{Value, json};
 
@@ -7,10 +7,17 @@ use super::spec::Part::{Items, Setting, Update};
 use super::spec::Source::{Derived, Id, Path, Property};
 use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, Tagging, named};
 use super::step::Step;
-use super::tag;
+use super::{Progress, tag};
 
-pub(super) const TYPES: &[Spec] =
-    &[LISTENER, LISTENER_CERTIFICATE, LISTENER_RULE, LOAD_BALANCER, TARGET_GROUP];
+pub(super) const TYPES: &[Spec] = &[
+    LISTENER,
+    LISTENER_CERTIFICATE,
+    LISTENER_RULE,
+    LOAD_BALANCER,
+    TARGET_GROUP,
+    TRUST_STORE,
+    TRUST_STORE_REVOCATION,
+];
 
 /// The default values that attributes get when they are removed from the template. Other booleans default to `false`,
 /// and other strings to empty.
@@ -176,9 +183,13 @@ const LISTENER: Spec = Spec {
                 let is_reset =
                     r.changes("SslPolicy") && r["SslPolicy"].is_null() && !is_blank(&r["Certificates"]);
                 let policy = r.or("SslPolicy", is_reset.then_some("ELBSecurityPolicy-2016-08"));
+                let mutual = r.or(
+                    "MutualAuthentication",
+                    r.changes("MutualAuthentication").then(|| json!({"Mode": "off"})),
+                );
                 r.except(
                     "ListenerAttributes LoadBalancerArn Tags",
-                    json!({"ListenerArn": r.id(), "SslPolicy": policy}),
+                    json!({"ListenerArn": r.id(), "SslPolicy": policy, "MutualAuthentication": mutual}),
                 )
             }),
         ),
@@ -243,6 +254,68 @@ const LISTENER_CERTIFICATE: Spec = Spec {
         }),
         is_removed_on_delete: true,
     })],
+    ..ELB
+};
+
+const BUNDLE: &str =
+    "CaCertificatesBundleS3Bucket CaCertificatesBundleS3Key CaCertificatesBundleS3ObjectVersion";
+
+const TRUST_STORE: Spec = Spec {
+    name: "AWS::ElasticLoadBalancingV2::TrustStore",
+    naming: named("Name", 32),
+    mutable: "CaCertificatesBundleS3Bucket CaCertificatesBundleS3Key CaCertificatesBundleS3ObjectVersion \
+        Tags",
+    required: "CaCertificatesBundleS3Bucket CaCertificatesBundleS3Key",
+    find: Find::ByName(Read::At(
+        Call("DescribeTrustStores", |r| json!({"Names": [r.name()]})),
+        "TrustStores/0",
+    )),
+    create: Some(Read::At(
+        Call("CreateTrustStore", |r| r.only(BUNDLE, json!({"Name": r.name(), "Tags": r.tags()}))),
+        "TrustStores/0",
+    )),
+    id: Path("TrustStoreArn"),
+    attributes: &[
+        ("NumberOfCaCertificates", Path("NumberOfCaCertificates")),
+        ("Status", Path("Status")),
+        ("TrustStoreArn", Id),
+    ],
+    parts: &[Update(BUNDLE, Call("ModifyTrustStore", |r| r.only(BUNDLE, json!({"TrustStoreArn": r.id()}))))],
+    // A new bundle may have another number of certificates.
+    wait: Some(|r, physical| {
+        Box::pin(async move {
+            let found = r.call("DescribeTrustStores", json!({"TrustStoreArns": [r.id()]})).await?;
+            let count = at(&found, "TrustStores/0/NumberOfCaCertificates").clone();
+            physical.attributes.insert("NumberOfCaCertificates".to_owned(), count);
+            Ok(Progress::Done)
+        })
+    }),
+    delete: Delete::Once(Call("DeleteTrustStore", |r| json!({"TrustStoreArn": r.id()}))),
+    ..ELB
+};
+
+/// A revocation list has no name or tag to find it by, so a creation that is interrupted and repeated adds it twice.
+const TRUST_STORE_REVOCATION: Spec = Spec {
+    name: "AWS::ElasticLoadBalancingV2::TrustStoreRevocation",
+    immutable: "RevocationContents TrustStoreArn",
+    required: "RevocationContents TrustStoreArn",
+    create: Some(Read::At(
+        Call("AddTrustStoreRevocations", |r| r.except("", Value::Null)),
+        "TrustStoreRevocations",
+    )),
+    id: Derived(|r, added| {
+        json!(format!("{}|{}", text(&added[0]["RevocationId"]), text(&r["TrustStoreArn"])))
+    }),
+    attributes: &[
+        ("RevocationId", Path("0/RevocationId")),
+        ("TrustStoreRevocations", Derived(|_, added| added.clone())),
+    ],
+    tags: None,
+    delete: Delete::Once(Call("RemoveTrustStoreRevocations", |r| {
+        let added = list(r.attribute("TrustStoreRevocations"));
+        let ids: Vec<&Value> = added.iter().map(|one| &one["RevocationId"]).collect();
+        r.only("TrustStoreArn", json!({"RevocationIds": ids}))
+    })),
     ..ELB
 };
 

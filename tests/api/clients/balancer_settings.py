@@ -80,7 +80,7 @@ refused("ValidationException", client("application-autoscaling").describe_scalab
 (old, old_der), (new, new_der) = certificate("old.example"), certificate("new.example")
 forward = [{"Type": "forward", "TargetGroupArn": http}]
 secure = {"LoadBalancerArn": app, "Protocol": "HTTPS", "Port": HTTPS_PORT, "Certificates": old, "DefaultActions": forward}
-refused("UnsupportedFeature", elb.create_listener, **secure, MutualAuthentication={"Mode": "verify", "TrustStoreArn": "arn:store"})
+refused("TrustStoreNotFound", elb.create_listener, **secure, MutualAuthentication={"Mode": "verify", "TrustStoreArn": "arn:store"})
 oidc = dict.fromkeys(["Issuer", "AuthorizationEndpoint", "TokenEndpoint", "UserInfoEndpoint", "ClientId", "ClientSecret"], "x")
 login = [{"Type": "authenticate-oidc", "Order": 1, "AuthenticateOidcConfig": oidc}, forward[0] | {"Order": 2}]
 refused("UnsupportedFeature", elb.create_listener, "An action of type authenticate-oidc is not supported yet.", **secure | {"DefaultActions": login})

@@ -141,18 +141,18 @@ pub(super) fn credentials(shared: &Shared, secret: &str, view: &State) -> Result
 }
 
 /// Returns the registry's base URL. A host without a port is assumed to be a load balancer with HTTPS on port 443.
-fn endpoint(shared: &Shared) -> String {
+pub(crate) fn endpoint(shared: &Shared) -> String {
     let host = &shared.parts.registry_host;
     let is_secure = shared.parts.aws_tls || !host.contains(':');
     format!("{}://{host}", if is_secure { "https" } else { "http" })
 }
 
-fn seal(shared: &Shared, subject: &str, value: &impl Serialize) -> String {
+pub(crate) fn seal(shared: &Shared, subject: &str, value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).expect("strings and numbers always serialise to JSON");
     URL_SAFE_NO_PAD.encode(shared.authenticator.seal(subject, &text, &shared.parts.entropy))
 }
 
-fn open<T: DeserializeOwned>(shared: &Shared, subject: &str, token: &str) -> Option<T> {
+pub(crate) fn open<T: DeserializeOwned>(shared: &Shared, subject: &str, token: &str) -> Option<T> {
     serde_json::from_str(&shared.authenticator.unseal_token(subject, &URL_SAFE_NO_PAD.decode(token).ok()?)?)
         .ok()
 }

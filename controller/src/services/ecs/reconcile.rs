@@ -89,8 +89,12 @@ impl Group for Ecs {
             Change::Instance { id, offers_more: false, .. } if is_draining(view, *id) => {
                 self.drains.wake(RegionalKey { region: view.region().cloned(), key: WholeRegion })
             }
+            // The cluster's quota may have been raised.
+            Change::Cluster(cluster) => {
+                self.wake_unsettled(view, cluster);
+                self.wake_queue(view, cluster);
+            }
             Change::Instance { offers_more: false, .. }
-            | Change::Cluster(_)
             | Change::TaskDefinition(_)
             | Change::Manifest(_)
             | Change::AccessKey(_)

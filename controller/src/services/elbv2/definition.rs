@@ -21,7 +21,8 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::load_balancers_server::LoadBalancersServer,
         pb::rules_server::RulesServer,
         pb::tags_server::TagsServer,
-        pb::target_groups_server::TargetGroupsServer
+        pb::target_groups_server::TargetGroupsServer,
+        pb::trust_stores_server::TrustStoresServer
     ],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_traffic, reconcile::start_addresses],
@@ -65,4 +66,15 @@ request_scope! {
     RemoveListenerCertificatesRequest,
     DescribeListenerCertificatesRequest,
     DescribeSslPoliciesRequest,
+    CreateTrustStoreRequest,
+    DescribeTrustStoresRequest,
+    ModifyTrustStoreRequest,
+    DeleteTrustStoreRequest,
+    GetTrustStoreCaCertificatesBundleRequest,
+    DescribeTrustStoreAssociationsRequest,
+    DeleteSharedTrustStoreAssociationRequest,
+    AddTrustStoreRevocationsRequest,
+    DescribeTrustStoreRevocationsRequest,
+    RemoveTrustStoreRevocationsRequest,
+    GetTrustStoreRevocationContentRequest,
 }

@@ -128,15 +128,15 @@ fn find_and_render((name, id): &ListenerKey, view: &State) -> Result<pb::Listene
 }
 
 fn render_listener(balancer: &LoadBalancer, listener: &Listener, view: &State) -> pb::Listener {
+    let off =
+        pb::MutualAuthentication { mode: Some("off".to_owned()), ..pb::MutualAuthentication::default() };
     pb::Listener {
         listener_arn: Some(balancer.listener_arn(listener, view.scope())),
         load_balancer_arn: Some(balancer.arn(view.scope())),
         port: Some(listener.port.into()),
         default_actions: action::to_api(&listener.spec.default_actions),
-        mutual_authentication: (listener.spec.protocol() == "HTTPS").then(|| pb::MutualAuthentication {
-            mode: Some("off".to_owned()),
-            ..pb::MutualAuthentication::default()
-        }),
+        mutual_authentication: (listener.spec.protocol() == "HTTPS")
+            .then(|| listener.spec.mutual_authentication.clone().unwrap_or(off)),
         ..listener.spec.to_owned_message()
     }
 }

@@ -1,10 +1,11 @@
 //! The IAM permissions that each Elastic Load Balancing operation requires.
 
+use berth_model::elbv2::limits::REVOCATION_LISTS;
 use berth_model::elbv2::validate::tag;
 use berth_model::state::State;
 use berth_proto::elb::v2 as pb;
 
-use crate::api::authorization::{Needs, Operations, Resource, declare};
+use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("elasticloadbalancing");
@@ -22,8 +23,12 @@ pub(super) fn declare(operations: &mut Operations) {
         "DescribeTargetGroupAttributes",
         "DescribeTargetGroups",
         "DescribeTargetHealth",
+        "DescribeTrustStoreAssociations",
+        "DescribeTrustStoreRevocations",
+        "DescribeTrustStores",
     ]);
     creations(operations);
+    trust_stores(operations);
     declare!(
         operations,
         DeleteLoadBalancerRequest
@@ -93,6 +98,46 @@ fn creations(operations: &mut Operations) {
         request_tags(&request.tags, needs);
         needs.on(resource(request.listener_arn(), needs.view));
     });
+}
+
+fn trust_stores(operations: &mut Operations) {
+    declare!(operations, CreateTrustStoreRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.on(Resource::new(needs.view.scope().elb(format_args!("truststore/{}/*", request.name()))));
+        read_object(
+            request.ca_certificates_bundle_s3_bucket(),
+            request.ca_certificates_bundle_s3_key(),
+            needs,
+        );
+    });
+    declare!(operations, ModifyTrustStoreRequest, |request, needs| {
+        needs.on(resource(request.trust_store_arn(), needs.view));
+        read_object(
+            request.ca_certificates_bundle_s3_bucket(),
+            request.ca_certificates_bundle_s3_key(),
+            needs,
+        );
+    });
+    declare!(operations, AddTrustStoreRevocationsRequest, |request, needs| {
+        needs.on(resource(request.trust_store_arn(), needs.view));
+        // The handler rejects a request with more lists before it reads any.
+        for content in request.revocation_contents.iter().take(REVOCATION_LISTS) {
+            read_object(content.s3_bucket(), content.s3_key(), needs);
+        }
+    });
+    declare!(
+        operations,
+        DeleteTrustStoreRequest
+            | DeleteSharedTrustStoreAssociationRequest
+            | RemoveTrustStoreRevocationsRequest
+            | GetTrustStoreCaCertificatesBundleRequest
+            | GetTrustStoreRevocationContentRequest,
+        |request, needs| needs.on(resource(request.trust_store_arn(), needs.view))
+    );
+}
+
+fn read_object(bucket: &str, key: &str, needs: &mut Needs<'_>) {
+    needs.also("s3:GetObject", resources::object(bucket, key, needs.deployment));
 }
 
 /// Returns the IAM resource for `arn`, with its tags. The ARN is used as given, because handlers accept only exact

@@ -155,8 +155,18 @@ impl Shared {
         object: &Object,
         limit: usize,
     ) -> Result<String, Error> {
-        let bytes = self.collect_object(Source::of(bucket, key, object), 0..object.size(), limit).await?;
+        let bytes = self.object_bytes((bucket, key), object, limit).await?;
         Ok(String::from_utf8(bytes).map_err(|_| ApiError::invalid("The object is not UTF-8 text."))?)
+    }
+
+    /// Reads a small object. The caller must have authorised the read.
+    pub(crate) async fn object_bytes(
+        &self,
+        (bucket, key): (&str, &str),
+        object: &Object,
+        limit: usize,
+    ) -> Result<Vec<u8>, Error> {
+        self.collect_object(Source::of(bucket, key, object), 0..object.size(), limit).await
     }
 
     pub(super) fn data_key(&self, subject: &str, sealed: &[u8]) -> Result<DataKey, Error> {

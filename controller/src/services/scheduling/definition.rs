@@ -10,7 +10,7 @@ pub(crate) static SERVICE: Definition = Definition {
     package: "berth.scheduler.v1",
     aws: None,
     is_throttled: false,
-    routes: routes![pb::scheduler_server::SchedulerServer],
+    routes: routes![pb::scheduler_server::SchedulerServer, pb::quotas_server::QuotasServer],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_rebalance],
     jobs: &[],
@@ -23,4 +23,6 @@ request_scope! {
     InterruptInstancesRequest,
     DescribeDrainsRequest,
     RebalanceRequest,
+    UpdateClusterQuotaRequest,
+    DescribeClusterQuotaRequest,
 }

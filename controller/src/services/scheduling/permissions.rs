@@ -24,7 +24,8 @@ pub(super) fn declare(operations: &mut Operations) {
             needs.also("ecs:UpdateContainerInstancesState", instance);
         }
     });
-    declare!(operations, DescribeDrainsRequest, |request, needs| {
+    operations.administrator(&["UpdateClusterQuota"]);
+    declare!(operations, DescribeDrainsRequest | DescribeClusterQuotaRequest, |request, needs| {
         needs.on(resources::cluster(&request.cluster, needs.view));
     });
     declare!(operations, RebalanceRequest, |request, needs| {

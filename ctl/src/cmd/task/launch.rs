@@ -259,6 +259,9 @@ pub(crate) fn check_placed(unplaced: &[Unplaced]) -> Result<(), Failure> {
         reason if reason.starts_with("RESOURCE") => {
             "`berth instance list` shows free capacity; stop a task, add a host, or request fewer resources"
         }
+        reason if reason.starts_with("QUOTA") => {
+            "`berth cluster quota` shows the usage; stop a task, or ask an administrator to raise the quota"
+        }
         "AGENT" => "the instance's agent is not connected: see `berth instance list`",
         "ATTRIBUTE" => {
             "no instance has the attributes that the task needs: `berth instance describe ID` shows them"

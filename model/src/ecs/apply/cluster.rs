@@ -6,6 +6,7 @@ use crate::command::{Bootstrap, Rejection, Reply};
 use crate::core::error::ApiError;
 use crate::core::id::ClusterName;
 use crate::ecs::cluster::{Cluster, ClusterStatus};
+use crate::ecs::quota::{QuotaResource, UpdateQuota};
 use crate::ecs::view::cluster::check_empty;
 use crate::state::{EndedResource, Installation, State};
 
@@ -41,6 +42,27 @@ pub(crate) fn create(context: &mut Context<'_>, cluster: &Cluster) -> Reply {
 pub(crate) fn update(context: &mut Context<'_>, cluster: &Cluster) -> Reply {
     let updated = Cluster { spec: cluster.spec.clone(), ..active(context.state, &cluster.name)?.clone() };
     put(context, updated, "updated");
+    APPLIED
+}
+
+pub(crate) fn update_quota(context: &mut Context<'_>, update: &UpdateQuota) -> Reply {
+    let name = &update.cluster;
+    let before = context.state.budget(name).quota;
+    let quota = update.limits.iter().fold(before, |quota, (resource, limit)| quota.with(*resource, *limit));
+    if quota == before {
+        return UNCHANGED;
+    }
+    let message = if quota.is_unlimited() {
+        context.state.quotas.remove(name);
+        format!("the quota of cluster {name} was removed")
+    } else {
+        context.state.quotas.insert(name.clone(), quota);
+        let text = |resource: QuotaResource| Some(format!("{} {}", quota.limit(resource)?, resource.unit()));
+        let limits: Vec<String> = QuotaResource::ALL.into_iter().filter_map(text).collect();
+        format!("the quota of cluster {name} was set to {}", limits.join(", "))
+    };
+    context.record_event(name, None, "cluster", name.to_string(), message);
+    context.changed(Change::Cluster(name.clone()));
     APPLIED
 }
 

@@ -183,11 +183,11 @@ pub(crate) fn set_connected(context: &mut Context<'_>, id: InstanceId, connected
     if is_so || instance.status == InstanceStatus::Inactive {
         return UNCHANGED;
     }
-    instance.connected = connected;
     instance.connected_at = now;
     instance.agent_ended_at = None;
     instance.version += 1;
-    let instance = instance.clone();
+    let instance = ContainerInstance { connected, ..instance.clone() };
+    context.state.put_instance(instance.clone());
     announce(context, &instance, if connected { "is back" } else { "is lost" }, connected);
     context.wake_services_on(id);
     context.wake_daemons(&instance.cluster);

@@ -12,6 +12,7 @@ use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::ecs::command::TaskReport;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use crate::ecs::quota::Usage;
 use crate::ecs::task::{DesiredStatus, Observed, Stop, StopCode, Task, TaskStatus};
 use crate::state::EndedResource;
 
@@ -76,6 +77,8 @@ fn observe(
     rollout::pin_images(context, &task, definition.as_deref());
     if task.is_stopped() {
         task.desired = DesiredStatus::Stopped;
+        context.state.update_usage(&known, Usage::remove_task);
+        instance_effect.offers_more |= context.state.quotas.contains_key(&task.cluster);
         context.manifest_changed(instance);
         context.ended(EndedResource::Task(task.id));
     }

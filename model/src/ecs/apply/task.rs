@@ -14,6 +14,7 @@ use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{StartTasks, StopTasks, TaskNote, TaskProtection};
 use crate::ecs::limits::{QUEUED_TASKS, TASK_NOTE_BYTES, TASKS_PER_EVENT};
 use crate::ecs::placement::rejection::Reason;
+use crate::ecs::quota::Usage;
 use crate::ecs::resource::{Requirements, Shortage};
 use crate::ecs::task::{DesiredStatus, Observed, Stop, StopCode, Task, TaskStatus};
 use crate::ecs::view::capacity_provider::rules_of;
@@ -150,6 +151,9 @@ pub(super) fn placement_obstacles(
     let group = u32::try_from(group).unwrap_or(u32::MAX);
     let mut reasons =
         conditions.reasons(&InstanceLoad { group, ..InstanceLoad::of(state, instance) }, &task.needs);
+    if let Some(excess) = state.budget(&task.cluster).excess(&task.needs) {
+        reasons.insert(0, Reason::Quota(excess));
+    }
     if instance.predates_vpcs() && network::needs_vpc_support(state, task) {
         reasons.push(Reason::Attribute(VPC_CAPABILITY.to_owned()));
     }
@@ -280,6 +284,9 @@ fn tasks_event(service: &str, verb: &str, kind: &str, tasks: &[TaskId]) -> Strin
 
 /// Marks a task as STOPPED and frees its resources, when no agent will ever report on it again.
 pub(super) fn force_stopped(context: &mut Context<'_>, id: TaskId, stop: &Stop) {
+    if let Some(known) = context.state.task(id).cloned() {
+        context.state.update_usage(&known, Usage::remove_task);
+    }
     let Some(task) = context.state.tasks.get_mut(&id) else { return };
     let task = Arc::make_mut(task);
     if task.observed.last_status == TaskStatus::Stopped {

@@ -6,6 +6,7 @@ use crate::core::id::{InstanceId, ServiceName};
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::InstanceStatus;
 use crate::ecs::instance_health::Impairment;
+use crate::ecs::quota::QuotaExcess;
 use crate::ecs::resource::Shortage;
 use crate::volume::obstacle::Obstacle;
 
@@ -52,6 +53,8 @@ pub enum Reason {
     },
     /// The task would be a load balancer's target at the address of a host that is behind NAT.
     BehindNat,
+    /// The task would exceed its cluster's quota, on any instance.
+    Quota(QuotaExcess),
 }
 
 /// An instance, and the reasons why it cannot run a task.
@@ -90,6 +93,7 @@ impl Reason {
             | Self::Attribute(_)
             | Self::MemberOf(_)
             | Self::BehindNat
+            | Self::Quota(_)
             | Self::DistinctInstance
             | Self::Volume(..)
             | Self::Full(_)

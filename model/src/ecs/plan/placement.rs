@@ -23,6 +23,7 @@ use crate::ecs::capacity_provider::required_by;
 use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::limits::STRATEGIES;
 use crate::ecs::placement::{Decision, DecisionMethod, PackField, PlacementRules, SpreadField, Strategy};
+use crate::ecs::quota::Budget;
 use crate::ecs::resource::Requirements;
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::ecs::task_definition::Facts;
@@ -89,6 +90,8 @@ pub struct Placer<'a> {
     /// capacity provider that the rules require.
     candidates: Vec<Candidate<'a>>,
     ranked: Option<RankedCandidates<'a>>,
+    /// The cluster's quota and usage, including the tasks placed during this plan.
+    budget: Budget,
 }
 
 /// An instance, with the tasks that have been placed on it during this plan.
@@ -184,6 +187,7 @@ impl<'a> Placer<'a> {
             group: request.counted.group(),
             candidates,
             ranked: None,
+            budget: view.budget(request.cluster),
         };
         placer.avoid_faults(service);
         if let Some(service) = service {
@@ -240,6 +244,9 @@ impl<'a> Placer<'a> {
     }
 
     fn choose(&mut self, ranked_candidates: &mut RankedCandidates<'a>) -> Option<InstanceId> {
+        if self.budget.excess(&ranked_candidates.needs).is_some() {
+            return None;
+        }
         let at = ranked_candidates.ranking.pop()?;
         self.take(at, &ranked_candidates.needs);
         ranked_candidates.ranking.count_more(ranked_candidates.cells[at], 1);
@@ -273,7 +280,7 @@ impl<'a> Placer<'a> {
         let at = self
             .find(id)
             .ok_or_else(|| InstanceRejection { instance: id, reasons: vec![Reason::Missing] })?;
-        let mut reasons = self.conditions.reasons(&self.situation(&self.candidates[at]), needs);
+        let mut reasons = self.reasons(&self.candidates[at], needs);
         reasons.retain(|reason| !trouble::is_advice(reason));
         if !reasons.is_empty() {
             return Err(InstanceRejection { instance: id, reasons });
@@ -291,6 +298,7 @@ impl<'a> Placer<'a> {
     }
 
     fn take(&mut self, at: usize, needs: &Requirements) {
+        self.budget.used.add_task(needs);
         let candidate = &mut self.candidates[at];
         let instance = candidate.instance;
         candidate.held.get_or_insert_with(|| Box::new(instance.held.clone())).add(needs);
@@ -378,12 +386,22 @@ impl<'a> Placer<'a> {
         Score { class, ranks, tie: load_ppm(candidate), id }
     }
 
+    fn reasons(&self, candidate: &Candidate<'a>, needs: &Requirements) -> Vec<Reason> {
+        let mut reasons = self.conditions.reasons(&self.situation(candidate), needs);
+        if let Some(excess) = self.budget.excess(needs) {
+            reasons.insert(0, Reason::Quota(excess));
+        }
+        reasons
+    }
+
     fn rejections(&self, needs: &Requirements) -> Rejections {
         let refused = self.candidates.iter().map(|candidate| InstanceRejection {
             instance: candidate.instance.id,
-            reasons: self.conditions.reasons(&self.situation(candidate), needs),
+            reasons: self.reasons(candidate, needs),
         });
-        Rejections::new(refused.collect()).with_provider(required_by(self.request.rules))
+        Rejections::new(refused.collect())
+            .with_provider(required_by(self.request.rules))
+            .with_budget(self.budget, needs)
     }
 }
 

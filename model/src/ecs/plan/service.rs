@@ -52,6 +52,7 @@ mod inventory;
 pub mod outage;
 mod place;
 mod placement_failure;
+mod quota;
 mod rollout;
 mod routing;
 pub(super) mod start;
@@ -206,7 +207,9 @@ impl<'a> Planner<'a, '_> {
         let replaces_healthy = self.service.desired_count > 0 && inventory.live.iter().any(is_serving);
         let obstacle =
             replaces_healthy.then(|| faults::start_obstacle(self.view, self.service, self.primary)).flatten();
-        let is_obstructed = obstacle.is_some();
+        let over_quota = self.quota_obstacle().filter(|_| replaces_healthy);
+        let is_obstructed = obstacle.is_some() || over_quota.is_some();
+        texts.extend(over_quota.map(|excess| self.await_quota(excess)));
         texts.extend(obstacle.map(NewEvent::from));
         if inventory.is_any_cut_off {
             texts.push(faults::cut_off(self.service).into());

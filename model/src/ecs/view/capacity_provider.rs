@@ -205,7 +205,16 @@ pub fn queued_tasks<'a>(view: &'a State, group: &'a Group, cluster: &'a ClusterN
             view.task_definition(&task.definition)
                 .is_some_and(|it| !is_pinned(view, queue, service, &it.facts))
         };
-        waiting.extend(view.queued_in(queue).map(AsRef::as_ref).filter(is_own).filter(is_free));
+        // The cluster's groups share its quota, so each of them also counts the tasks that wait for the others.
+        let mut budget = view.budget(queue);
+        let is_within_quota = |task: &&Task| {
+            budget.quota.is_unlimited()
+                || (CapacitySource::of_task(view, task).is_some()
+                    && is_free(task)
+                    && budget.admit(&task.needs))
+        };
+        let queued = view.queued_in(queue).map(AsRef::as_ref).filter(is_within_quota);
+        waiting.extend(queued.filter(is_own).filter(is_free));
     }
     waiting
 }

@@ -32,7 +32,6 @@ pub fn create(
     let arn = request.load_balancer_arn();
     let balancer = balancer(arn, view)?;
     let port = port(request.port)?;
-    check_mutual_authentication(request.mutual_authentication.as_ref())?;
     let spec = spec(
         pb::Listener {
             protocol: request.protocol.clone(),
@@ -40,6 +39,7 @@ pub fn create(
             certificates: request.certificates.clone(),
             ssl_policy: request.ssl_policy.clone(),
             alpn_policy: request.alpn_policy.clone(),
+            mutual_authentication: mutual_authentication(request.mutual_authentication.as_ref(), None, view)?,
             ..pb::Listener::default()
         },
         balancer,
@@ -133,7 +133,11 @@ pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Lis
         wanted =
             pb::Listener { protocol: request.protocol.clone(), default_actions, ..pb::Listener::default() };
     }
-    check_mutual_authentication(request.mutual_authentication.as_ref())?;
+    wanted.mutual_authentication = mutual_authentication(
+        request.mutual_authentication.as_ref(),
+        wanted.mutual_authentication.take(),
+        view,
+    )?;
     if !request.alpn_policy.is_empty() {
         wanted.alpn_policy.clone_from(&request.alpn_policy);
     }
@@ -240,6 +244,10 @@ fn spec(given: pb::Listener, balancer: &LoadBalancer, view: &State) -> Result<pb
         }
     };
     check_alpn(&given)?;
+    if given.mutual_authentication.is_some() && given.protocol() != "HTTPS" {
+        let text = "Mutual authentication can be specified for HTTPS listeners only";
+        return Err(ApiError::new(Exception::InvalidConfigurationRequest, text));
+    }
     let default_actions = super::action::parse(&given.default_actions, given.protocol(), view)?;
     let policy = given.ssl_policy().to_owned();
     if !is_secure {
@@ -278,18 +286,41 @@ fn check_alpn(listener: &pb::Listener) -> Result<(), ApiError> {
     Err(ApiError::invalid(text))
 }
 
-fn check_mutual_authentication(given: Option<&pb::MutualAuthentication>) -> Result<(), ApiError> {
-    let Some(given) = given else { return Ok(()) };
-    check_choice("mutual authentication mode", given.mode(), &["off"], &["passthrough", "verify"])?;
-    let has_options = !given.trust_store_arn().is_empty()
-        || given.ignore_client_certificate_expiry()
-        || given.advertise_trust_store_ca_names() == "on";
-    if has_options {
+/// Returns the mutual TLS settings to store, which are `None` for the mode `off`. In a request without a mode, omitted
+/// members keep their `known` values, so that a partial request never turns verification off.
+fn mutual_authentication(
+    given: Option<&pb::MutualAuthentication>,
+    known: Option<pb::MutualAuthentication>,
+    view: &State,
+) -> Result<Option<pb::MutualAuthentication>, ApiError> {
+    let Some(given) = given else { return Ok(known) };
+    let advertises = given.advertise_trust_store_ca_names();
+    check_choice("mutual authentication mode", given.mode(), &["off", "passthrough", "verify"], &[])?;
+    check_choice("AdvertiseTrustStoreCaNames value", advertises, &["on", "off"], &[])?;
+    let known = known.filter(|_| given.mode().is_empty()).unwrap_or_default();
+    let first = |values: [&str; 3]| values.into_iter().find(|it| !it.is_empty()).map(str::to_owned);
+    let wanted = pb::MutualAuthentication {
+        mode: first([given.mode(), known.mode(), "off"]),
+        trust_store_arn: first([given.trust_store_arn(), known.trust_store_arn(), ""]),
+        ignore_client_certificate_expiry: given
+            .ignore_client_certificate_expiry
+            .or(known.ignore_client_certificate_expiry)
+            .or(Some(false)),
+        advertise_trust_store_ca_names: first([advertises, known.advertise_trust_store_ca_names(), "off"]),
+        trust_store_association_status: Some("active".to_owned()),
+    };
+    if wanted.mode() == "verify" {
+        let missing = || ApiError::invalid("The mutual authentication mode verify requires a TrustStoreArn");
+        super::trust_store::find(wanted.trust_store_arn.as_deref().ok_or_else(missing)?, view)?;
+        return Ok(Some(wanted));
+    }
+    if wanted.trust_store_arn.is_some() || wanted.ignore_client_certificate_expiry() || advertises == "on" {
         return Err(ApiError::invalid(
             "Trust store options can be specified only with the mutual authentication mode verify",
         ));
     }
-    Ok(())
+    let is_on = wanted.mode() != "off";
+    Ok(is_on.then(|| pb::MutualAuthentication { mode: wanted.mode, ..pb::MutualAuthentication::default() }))
 }
 
 pub(super) fn check_certificate(arn: &str, view: &State) -> Result<(), ApiError> {

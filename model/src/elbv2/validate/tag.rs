@@ -1,8 +1,8 @@
-//! Validates the requests for the tags of load balancers, listeners, rules and target groups.
+//! Validates the requests for the tags of load balancers, listeners, rules, target groups and trust stores.
 
 use berth_proto::elb::v2 as pb;
 
-use super::{Tags, listener, next_generation, put, rule, target_group};
+use super::{Tags, listener, next_generation, put, rule, target_group, trust_store};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
@@ -25,6 +25,11 @@ pub fn change(arn: &str, put_tags: &[pb::Tag], remove: &[String], view: &State) 
         ApiError::new(Exception::TooManyTags, text)
     })?;
     let tables = view.elb();
+    if let Some(store) = tables.trust_store(arn, view.scope()) {
+        let mut next = store.clone();
+        next.settings.tags = tags;
+        return Ok(((), trust_store::put(next)));
+    }
     if let Some(group) = tables.group(arn, view.scope()) {
         let settings = Settings { tags, ..group.settings.clone() };
         return Ok(((), put_group(TargetGroup { settings, ..group.clone() })));
@@ -84,6 +89,7 @@ fn settings<'a>(arn: &str, view: &'a State) -> Result<&'a Settings, ApiError> {
     match resource.split('/').next().unwrap_or_default() {
         "targetgroup" => target_group::find(arn, view).map(|group| &group.settings),
         "listener" => listener::find(arn, view).map(|(_, listener)| &listener.settings),
+        "truststore" => trust_store::find(arn, view).map(|store| &store.settings),
         "listener-rule" => rule::settings(arn, view),
         "loadbalancer" => super::balancer(arn, view).map(|balancer| &balancer.settings),
         _ => Err(ApiError::invalid(format!("'{arn}' is not a valid ARN of a taggable resource"))),

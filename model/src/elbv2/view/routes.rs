@@ -11,7 +11,7 @@ use berth_proto::traffic::v1 as wire;
 use self::entry::{Entry, Value};
 pub use self::update::{Host, Subscriber, Table};
 use super::members::{DirtySet, Members};
-use super::{handover, table};
+use super::{handover, mutual_tls, table};
 use crate::acm::Certificate;
 use crate::core::diff::changes;
 use crate::core::id::ServiceKey;
@@ -63,6 +63,7 @@ enum Owner {
     Group(String),
     Service(ServiceKey),
     Certificates,
+    TrustStores,
     Tunnel,
 }
 
@@ -104,6 +105,12 @@ impl Routes {
         self.render_services(view, &touched.services);
         if has_certificates {
             self.render_certificates(view, unseal);
+        }
+        if !old.elb.trust_stores.ptr_eq(&view.elb.trust_stores)
+            || !old.elb.balancers.ptr_eq(&view.elb.balancers)
+        {
+            let stores = mutual_tls::trust_stores(view).map(|store| Entry::new(Value::Certificate(store)));
+            self.replace(Owner::TrustStores, stores.collect());
         }
         if has_addresses {
             self.all_clients = None;

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use berth_proto::elb::v2 as pb;
 use berth_proto::traffic::v1 as wire;
 
+use super::mutual_tls;
 use crate::ec2::network::Block;
 use crate::ec2::security_group::{Peer, Protocol, Rule as GroupRule};
 use crate::ec2::view::network;
@@ -144,7 +145,7 @@ fn listener(
     wire::Listener {
         port: listener.port.into(),
         shares: default_shares,
-        rules: rules.collect(),
+        rules: mutual_tls::rule_for_old_proxies(listener).into_iter().chain(rules).collect(),
         is_restricted: sources.is_some(),
         sources: sources.unwrap_or_default(),
         is_internal: allowed_sources.is_internal,
@@ -186,7 +187,7 @@ fn tls(balancer: &LoadBalancer, listener: &Listener) -> wire::Tls {
         has_tls12,
         has_tls13,
         has_http2: own.flag(attribute::HTTP2),
-        mutual: None,
+        mutual: mutual_tls::settings(listener),
     }
 }
 
@@ -209,7 +210,7 @@ fn http(balancer: &LoadBalancer, listener: &Listener) -> wire::HttpSettings {
         response_headers: responses.headers().map(header).collect(),
         hides_server: !responses.flag(attribute::SERVER),
         request_timeout_s: 0,
-        reserved_headers: Vec::new(),
+        reserved_headers: mutual_tls::reserved_headers(balancer),
     }
 }
 

@@ -109,12 +109,13 @@ fn of_service(view: &State, service: &Service) -> Result<Explanation, ApiError> 
             format!("{count} of them are waiting for an instance: {}.{supply}", response.text())
         }
         (Some(refused), _, _) => {
-            let why = if refused.groups.is_empty() {
+            let is_over_quota = response.instance_results.quota().is_some();
+            let why = if refused.groups.is_empty() || is_over_quota {
                 response.text()
             } else {
                 PlacementFailure::text(&refused.groups)
             };
-            let hint = strategy_hint(view, &service.key.cluster);
+            let hint = strategy_hint(view, &service.key.cluster).filter(|_| !is_over_quota);
             let hint = hint.filter(|_| pool.is_none() && !launching.is_fargate && !service.is_daemon());
             format!("{} could not be placed: {why}.{}", refused.unplaced, spaced(hint))
         }
@@ -206,6 +207,7 @@ fn describe_queued(
 /// Describes where new instances for a queued task would come from. The text is empty or starts with a space.
 fn describe_capacity(view: &State, task: &Task) -> String {
     match CapacitySource::of_task(view, task) {
+        _ if view.budget(&task.cluster).excess(&task.needs).is_some() => String::new(),
         Some(supply) => {
             format!(
                 " New instances come from the {}.{}",
@@ -310,6 +312,9 @@ fn try_placement(request: &Request<'_>, needs: &Requirements) -> TrialPlacement 
 
 impl TrialPlacement {
     fn text(&self) -> String {
+        if let Some(excess) = self.instance_results.quota() {
+            return excess.detail();
+        }
         let groups = self.instance_results.groups();
         if groups.is_empty() {
             format!("the {} has no container instances", self.instance_results.scope())

@@ -10,7 +10,8 @@ use crate::core::time::Timestamp;
 use crate::ec2::network::TASK_ENI;
 use crate::ecs::limits::REJECTION_GROUPS;
 use crate::ecs::placement::rejection::{InstanceRejection, PlacementFailure, Reason};
-use crate::ecs::resource::Shortage;
+use crate::ecs::quota::{Budget, QuotaExcess};
+use crate::ecs::resource::{Requirements, Shortage};
 use crate::volume::obstacle::Obstacle;
 
 /// The reasons why each instance of the cluster rejected a task that could not be placed.
@@ -19,6 +20,9 @@ pub struct Rejections {
     rejected: Vec<InstanceRejection>,
     /// The capacity provider whose instances were considered. `None` if the whole cluster was.
     provider: Option<String>,
+    /// The cluster's quota and usage, including the tasks placed earlier in the plan.
+    budget: Box<Budget>,
+    excess: Option<QuotaExcess>,
 }
 
 /// An entry of `failures` in the response to RunTask and StartTask.
@@ -51,7 +55,25 @@ pub(super) struct Distance {
 impl Rejections {
     /// Wraps the reasons why each registered instance rejected the task.
     pub(crate) fn new(rejected: Vec<InstanceRejection>) -> Self {
-        Self { rejected, provider: None }
+        let excess = rejected
+            .iter()
+            .flat_map(|one| &one.reasons)
+            .find_map(|reason| if let Reason::Quota(excess) = reason { Some(*excess) } else { None });
+        Self { rejected, excess, ..Self::default() }
+    }
+
+    /// Records the cluster's budget, which also applies if there are no instances.
+    pub(super) fn with_budget(self, budget: Budget, needs: &Requirements) -> Self {
+        Self { budget: Box::new(budget), excess: budget.excess(needs), ..self }
+    }
+
+    pub(crate) fn budget(&self) -> Budget {
+        *self.budget
+    }
+
+    /// Returns the quota that the task would exceed. If there is one, more instances would not help.
+    pub fn quota(&self) -> Option<QuotaExcess> {
+        self.excess
     }
 
     /// Records that only the instances of this capacity provider were considered.
@@ -99,6 +121,9 @@ impl Rejections {
 
     /// Returns the text of the service event for this placement failure. Source: ECS service event messages.
     pub fn event(&self, service: &str) -> String {
+        if let Some(excess) = self.excess {
+            return excess.event(service);
+        }
         let mut closest = self.closest().into_iter().flat_map(|closest| &closest.reasons);
         if let Some(reason) = closest.find(|reason| matches!(reason, Reason::Volume(..))) {
             return format!("(service {service}) is waiting for a volume: {}.", reason.detail());
@@ -112,6 +137,9 @@ impl Rejections {
 
     /// Returns the stop reason for a task that timed out in the queue.
     pub fn timeout_reason(&self) -> String {
+        if let Some(excess) = self.excess {
+            return format!("The task timed out in the queue: {}.", excess.detail());
+        }
         let why = match self.closest() {
             None => self.cause(),
             Some(closest) if closest.reasons.is_empty() => {
@@ -130,6 +158,10 @@ impl Rejections {
 
     /// Returns the `failures` of the API response: one for each ACTIVE instance.
     pub fn failures(&self) -> Vec<Failure> {
+        if let Some(excess) = self.excess {
+            let reason = excess.resource.failure_code().to_owned();
+            return vec![Failure { instance: None, reason, detail: excess.detail() }];
+        }
         let active = self.rejected.iter().filter(|rejection| rejection.is_active());
         let failures: Vec<Failure> = active.map(InstanceRejection::failure).collect();
         if failures.is_empty() {
@@ -163,6 +195,9 @@ impl Rejections {
 
     /// Returns a one-line summary with the number of instances for each rejection reason.
     pub fn summary(&self) -> String {
+        if let Some(excess) = self.excess {
+            return format!("cannot be placed: {}", excess.detail());
+        }
         let Some(closest) = self.closest() else {
             return format!("the {} has no container instances", self.scope());
         };
@@ -236,6 +271,7 @@ impl Reason {
             Self::MemberOf(_) => "MemberOf placement constraint unsatisfied.",
             Self::DistinctInstance => "DistinctInstance placement constraint unsatisfied.",
             Self::BehindNat => "ATTRIBUTE",
+            Self::Quota(excess) => excess.resource.failure_code(),
             Self::Full(_) => "RESOURCE:TASKS",
             Self::Volume(..) => "VOLUME",
             Self::Short(Shortage::Cpu { .. }) => "RESOURCE:CPU",
@@ -262,6 +298,7 @@ impl Reason {
             Self::MemberOf(expression) => format!("memberOf {expression}"),
             Self::DistinctInstance => "distinctInstance".to_owned(),
             Self::BehindNat => "behind NAT".to_owned(),
+            Self::Quota(excess) => format!("cluster quota on {}", excess.resource.name()),
             Self::Full(_) => "number of tasks".to_owned(),
             Self::Volume(name, obstacle) => obstacle.summary(name),
             Self::Short(Shortage::Cpu { .. }) => "cpu".to_owned(),
@@ -288,6 +325,7 @@ impl Reason {
                 "encountered error \"DistinctInstance placement constraint unsatisfied.\""
             }
             Self::BehindNat => "is behind NAT, where load balancers reach only awsvpc tasks",
+            Self::Quota(_) => "cannot be used within the cluster's quota",
             Self::Full(_) => "encountered error \"RESOURCE:TASKS\"",
             Self::Volume(..) => "cannot provide a volume required by your task",
             Self::Short(Shortage::Cpu { .. }) => "has insufficient CPU units available",
@@ -305,6 +343,7 @@ impl Reason {
     pub fn detail(&self) -> String {
         match self {
             Self::Missing => "there is no such container instance".to_owned(),
+            Self::Quota(excess) => excess.detail(),
             Self::NotActive(status) => format!("the container instance is {}", status.as_str()),
             Self::Disconnected => "its agent is not connected".to_owned(),
             Self::Impaired(impairment) => format!("it is IMPAIRED: {}", impairment.message()),
@@ -349,7 +388,7 @@ impl Reason {
             // Rank the hosts without the volume last, so that the host with the volume is reported as the closest
             // match, even if that host is unavailable.
             Self::Volume(_, Obstacle::Elsewhere(_)) => 5,
-            Self::Volume(..) => 0,
+            Self::Volume(..) | Self::Quota(_) => 0,
         }
     }
 
@@ -369,6 +408,7 @@ impl Reason {
             | Self::Attribute(_)
             | Self::MemberOf(_)
             | Self::BehindNat
+            | Self::Quota(_)
             | Self::DistinctInstance
             | Self::Volume(..)
             | Self::Architecture { .. }

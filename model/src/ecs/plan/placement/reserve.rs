@@ -80,8 +80,8 @@ fn claim<'a>(view: &'a State, daemon: &'a Service, others_wait: bool, candidates
     let needs = definition.facts.requirements();
     let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints)
         .with_images(view, Images::of_service(view, daemon));
-    // A halted deployment starts no tasks, so other tasks would wait for this daemon for ever.
-    let is_coming = !primary.trouble.halted;
+    // A daemon that is halted or over its quota starts no tasks, so other tasks would wait for it for ever.
+    let is_coming = !primary.trouble.halted && view.budget(&daemon.key.cluster).excess(&needs).is_none();
     let mut on: BTreeMap<InstanceId, DaemonUsage> = BTreeMap::new();
     for task in view.tasks_of(&daemon.key) {
         let here = on.entry(task.instance).or_default();

@@ -15,6 +15,7 @@ impl Placer<'_> {
     /// Records a task that a different `Placer` placed on instance `id`. `same_group` says whether that task is in the
     /// task group being placed here.
     pub(crate) fn record_placement(&mut self, id: InstanceId, needs: &Requirements, same_group: bool) {
+        self.budget.used.add_task(needs);
         let Some(at) = self.find(id) else { return };
         let candidate = &mut self.candidates[at];
         let instance = candidate.instance;
@@ -37,6 +38,10 @@ impl Placer<'_> {
     /// Returns the instances that could fit `needs` once the tasks for which `leaves` returns true have stopped. The
     /// instance that is closest to fitting now comes first.
     pub(crate) fn nearest(&self, needs: &Requirements, leaves: fn(&Task) -> bool) -> Vec<InstanceId> {
+        // Reserving instances would not bring a task within the quota.
+        if self.budget.excess(needs).is_some() {
+            return Vec::new();
+        }
         let mut nearest = Vec::new();
         for candidate in &self.candidates {
             let id = candidate.instance.id;

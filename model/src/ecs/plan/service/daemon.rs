@@ -323,7 +323,14 @@ impl<'a> Planner<'a> {
         }
         let mut spare = daemon_inventory.healthy.saturating_sub(floor);
         let mut is_held = false;
-        let is_paused = is_baking || self.primary.trouble.halted;
+        // Old tasks are kept if the quota would leave no room for any replacement.
+        let excess = self.view.replacement_excess(&self.service.key, &self.definition.facts.requirements());
+        if let Some(excess) = excess.filter(|_| !daemon_inventory.old.is_empty()) {
+            self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
+            texts
+                .push(ServiceAction::TaskPlacementFailure.with(excess.event(self.service.key.name.as_str())));
+        }
+        let is_paused = is_baking || self.primary.trouble.halted || excess.is_some();
         for (id, is_healthy) in daemon_inventory.old.iter().filter(|_| !is_paused) {
             if *is_healthy && spare == 0 {
                 is_held = true;

@@ -128,26 +128,28 @@ impl<'a> Planner<'a, '_> {
         };
         let rules = launching.rules(pool);
         let refusals = self.placer(&launching, &rules, facts, &leaving).reasons_by_instance(&needs);
-        let is_possible = refusals.iter().any(|rejection| {
-            let is_temporary = |reason: &Reason| {
-                matches!(
-                    reason,
-                    Reason::Short(_)
-                        | Reason::Full(_)
-                        | Reason::DistinctInstance
-                        | Reason::Volume(_, Obstacle::Writer(_))
-                )
-            };
-            let instance =
-                view.instance(rejection.instance).filter(|_| rejection.reasons.iter().all(is_temporary));
-            instance.is_some_and(|instance| {
-                let mut held = instance.held.clone();
-                view.tasks_on(instance.id)
-                    .filter(|task| leaving.contains(&task.id))
-                    .for_each(|task| held.subtract(&task.held));
-                fits(&needs, &instance.capacity, &held).is_ok()
-            })
-        });
+        let is_possible = self.quota_obstacle().is_none()
+            && refusals.iter().any(|rejection| {
+                let is_temporary = |reason: &Reason| {
+                    matches!(
+                        reason,
+                        Reason::Short(_)
+                            | Reason::Full(_)
+                            | Reason::Quota(_)
+                            | Reason::DistinctInstance
+                            | Reason::Volume(_, Obstacle::Writer(_))
+                    )
+                };
+                let instance =
+                    view.instance(rejection.instance).filter(|_| rejection.reasons.iter().all(is_temporary));
+                instance.is_some_and(|instance| {
+                    let mut held = instance.held.clone();
+                    view.tasks_on(instance.id)
+                        .filter(|task| leaving.contains(&task.id))
+                        .for_each(|task| held.subtract(&task.held));
+                    fits(&needs, &instance.capacity, &held).is_ok()
+                })
+            });
         if !is_possible {
             let mut shortfall = Shortfall::default();
             self.leave_unplaced((pool, demand), refusals, facts, &mut shortfall, texts);

@@ -194,8 +194,9 @@ impl Planner<'_, '_> {
                 (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
             }
             // Queue the task without a deadline, because the hook's own timeout ends the wait.
-            Err(_)
-                if CapacitySource::of(view, cluster, launching.is_fargate, pool).is_some()
+            Err(refusals)
+                if refusals.quota().is_none()
+                    && CapacitySource::of(view, cluster, launching.is_fargate, pool).is_some()
                     && view.queued_in(cluster).count() < QUEUED_TASKS =>
             {
                 task.scheduling.queue =
@@ -204,6 +205,9 @@ impl Planner<'_, '_> {
             Err(refusals) => {
                 self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
                 self.plan.notes.push(format!("the task of a hook cannot be placed: {}", refusals.summary()));
+                if refusals.quota().is_some_and(|excess| self.announce_quota(excess)) {
+                    return Gate::Progressing;
+                }
                 return Gate::Closed;
             }
         }

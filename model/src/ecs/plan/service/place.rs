@@ -194,8 +194,9 @@ impl<'a> Planner<'a, '_> {
     ) {
         let (view, service, cluster) = (self.view, self.service, &self.service.key.cluster);
         let launching = self.launching();
+        let is_within_quota = rejections.quota().is_none();
         let supply = CapacitySource::of(view, cluster, launching.is_fargate, pool);
-        let supply = supply.filter(|_| !is_pinned(view, cluster, Some(service), facts));
+        let supply = supply.filter(|_| is_within_quota && !is_pinned(view, cluster, Some(service), facts));
         let unplaced = demand.waiting.len() + demand.new.len();
         shortfall.unplaced += u32::try_from(unplaced).unwrap_or(u32::MAX);
         let obstacle = supply.map(|supply| supply.blocked_reason(view, cluster)).unwrap_or_default();
@@ -204,6 +205,10 @@ impl<'a> Planner<'a, '_> {
             let room = QUEUED_TASKS.saturating_sub(view.queued_in(cluster).count() + shortfall.queued);
             let mut new = demand.new;
             new.truncate(room);
+            // A task beyond the quota would wait until it timed out, and then count as a failed start.
+            let mut budget = rejections.budget();
+            demand.waiting.iter().for_each(|task| budget.used.add_task(&task.needs));
+            new.retain(|task| budget.admit(&task.needs));
             new.iter_mut()
                 .for_each(|task| task.scheduling.queue = Some(capacity_provider::queueing(self.now)));
             shortfall.queued += new.len();
@@ -213,7 +218,8 @@ impl<'a> Planner<'a, '_> {
                 events::waiting(service, &supply.name(), &format!("{}{obstacle}", rejections.cause())).into(),
             );
         } else {
-            let hint = strategy_hint(view, cluster).filter(|_| pool.is_none() && !launching.is_fargate);
+            let hint = strategy_hint(view, cluster)
+                .filter(|_| is_within_quota && pool.is_none() && !launching.is_fargate);
             let hint = hint.map(|hint| format!(" {hint}")).unwrap_or_default();
             texts.push(
                 ServiceAction::TaskPlacementFailure

@@ -143,6 +143,9 @@ impl Planner<'_, '_> {
             if self.fits_nowhere(inventory) {
                 return self.fail_deployment(events::NO_SUITABLE_INSTANCE, breaker.rollback);
             }
+            if let Some(reason) = self.quota_failure(inventory) {
+                return self.fail_deployment(&reason, breaker.rollback);
+            }
         }
         self.plan_stage(&record, counts)
     }
@@ -362,7 +365,9 @@ impl Planner<'_, '_> {
                 return Some(format!("tasks failed to start: (task {}) {}", failure.task, failure.reason));
             }
         }
-        self.fits_nowhere(inventory).then(|| events::NO_SUITABLE_INSTANCE.to_owned())
+        self.fits_nowhere(inventory)
+            .then(|| events::NO_SUITABLE_INSTANCE.to_owned())
+            .or_else(|| self.quota_failure(inventory))
     }
 }
 

@@ -92,7 +92,9 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
         for provider in providers {
             let (instance, decision) = match placer.decide(&template.needs) {
                 Ok((instance, decision)) => (instance, Some(Arc::new(decision))),
-                Err(_) if queue.is_some() => (InstanceId::UNPLACED, None),
+                Err(refusals) if queue.is_some() && refusals.quota().is_none() => {
+                    (InstanceId::UNPLACED, None)
+                }
                 // The remaining tasks of this capacity provider are identical, so they would fail for the same reasons.
                 Err(refusals) => {
                     start.failures.extend(refusals.failures());

@@ -1,0 +1,159 @@
+//! The handlers of trust stores.
+
+use berth_model::elbv2::validate::trust_store as validate;
+use berth_proto::elb::v2 as pb;
+use berth_proto::elb::v2::trust_stores_server::TrustStores;
+use tonic::Request;
+
+use self::file::{BUNDLE, REVOCATION_LIST};
+use crate::api::error::Error;
+use crate::api::handlers::{Handlers, RpcResult};
+
+pub(crate) mod download;
+mod file;
+
+impl TrustStores for Handlers {
+    async fn create_trust_store(
+        &self,
+        request: Request<pb::CreateTrustStoreRequest>,
+    ) -> RpcResult<pb::CreateTrustStoreResponse> {
+        let given = request.get_ref();
+        let object = [
+            given.ca_certificates_bundle_s3_bucket(),
+            given.ca_certificates_bundle_s3_key(),
+            given.ca_certificates_bundle_s3_object_version(),
+        ];
+        let bundle = BUNDLE.read(self.shared(), object).await?;
+        let create =
+            |request: &_, view: &_, admission: &mut _| validate::create(request, &bundle, view, admission);
+        self.change(request, create, |store, _| {
+            Ok(pb::CreateTrustStoreResponse { trust_stores: vec![store] })
+        })
+        .await
+    }
+
+    async fn describe_trust_stores(
+        &self,
+        request: Request<pb::DescribeTrustStoresRequest>,
+    ) -> RpcResult<pb::DescribeTrustStoresResponse> {
+        let response = self.read(request, |request, view| {
+            let page = validate::describe(request, view)?;
+            Ok(pb::DescribeTrustStoresResponse { trust_stores: page.items, next_marker: page.next_token })
+        });
+        response.await
+    }
+
+    async fn modify_trust_store(
+        &self,
+        request: Request<pb::ModifyTrustStoreRequest>,
+    ) -> RpcResult<pb::ModifyTrustStoreResponse> {
+        let given = request.get_ref();
+        let object = [
+            given.ca_certificates_bundle_s3_bucket(),
+            given.ca_certificates_bundle_s3_key(),
+            given.ca_certificates_bundle_s3_object_version(),
+        ];
+        let bundle = BUNDLE.read(self.shared(), object).await?;
+        self.change(
+            request,
+            |request, view, _| validate::modify(request.trust_store_arn(), &bundle, view),
+            |store, _| Ok(pb::ModifyTrustStoreResponse { trust_stores: vec![store] }),
+        )
+        .await
+    }
+
+    async fn delete_trust_store(
+        &self,
+        request: Request<pb::DeleteTrustStoreRequest>,
+    ) -> RpcResult<pb::DeleteTrustStoreResponse> {
+        let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
+        self.change(request, delete, |(), _| Ok(pb::DeleteTrustStoreResponse {})).await
+    }
+
+    async fn get_trust_store_ca_certificates_bundle(
+        &self,
+        request: Request<pb::GetTrustStoreCaCertificatesBundleRequest>,
+    ) -> RpcResult<pb::GetTrustStoreCaCertificatesBundleResponse> {
+        let response = self.read(request, |request, view| {
+            let url = download::url(self.shared(), request.trust_store_arn(), None, view)?;
+            Ok(pb::GetTrustStoreCaCertificatesBundleResponse { location: Some(url) })
+        });
+        response.await
+    }
+
+    async fn describe_trust_store_associations(
+        &self,
+        request: Request<pb::DescribeTrustStoreAssociationsRequest>,
+    ) -> RpcResult<pb::DescribeTrustStoreAssociationsResponse> {
+        let response = self.read(request, |request, view| {
+            let page = validate::associations(request, view)?;
+            let all = page.items.into_iter().map(|arn| pb::TrustStoreAssociation { resource_arn: Some(arn) });
+            Ok(pb::DescribeTrustStoreAssociationsResponse {
+                trust_store_associations: all.collect(),
+                next_marker: page.next_token,
+            })
+        });
+        response.await
+    }
+
+    async fn delete_shared_trust_store_association(
+        &self,
+        request: Request<pb::DeleteSharedTrustStoreAssociationRequest>,
+    ) -> RpcResult<pb::DeleteSharedTrustStoreAssociationResponse> {
+        self.read(request, |request, view| Err(validate::shared_association_error(request, view))).await
+    }
+
+    async fn add_trust_store_revocations(
+        &self,
+        request: Request<pb::AddTrustStoreRevocationsRequest>,
+    ) -> RpcResult<pb::AddTrustStoreRevocationsResponse> {
+        let contents = &request.get_ref().revocation_contents;
+        validate::check_contents(contents).map_err(Error::from)?;
+        let mut lists = Vec::new();
+        for content in contents {
+            let object = [content.s3_bucket(), content.s3_key(), content.s3_object_version()];
+            lists.push(REVOCATION_LIST.read(self.shared(), object).await?);
+            validate::check_size(lists.iter()).map_err(Error::from)?;
+        }
+        self.change(
+            request,
+            |request, view, _| validate::add_revocations(request.trust_store_arn(), &lists, view),
+            |added, _| Ok(pb::AddTrustStoreRevocationsResponse { trust_store_revocations: added }),
+        )
+        .await
+    }
+
+    async fn describe_trust_store_revocations(
+        &self,
+        request: Request<pb::DescribeTrustStoreRevocationsRequest>,
+    ) -> RpcResult<pb::DescribeTrustStoreRevocationsResponse> {
+        let response = self.read(request, |request, view| {
+            let page = validate::revocations(request, view)?;
+            Ok(pb::DescribeTrustStoreRevocationsResponse {
+                trust_store_revocations: page.items,
+                next_marker: page.next_token,
+            })
+        });
+        response.await
+    }
+
+    async fn remove_trust_store_revocations(
+        &self,
+        request: Request<pb::RemoveTrustStoreRevocationsRequest>,
+    ) -> RpcResult<pb::RemoveTrustStoreRevocationsResponse> {
+        let remove = |request: &_, view: &_, _: &mut _| validate::remove_revocations(request, view);
+        self.change(request, remove, |(), _| Ok(pb::RemoveTrustStoreRevocationsResponse {})).await
+    }
+
+    async fn get_trust_store_revocation_content(
+        &self,
+        request: Request<pb::GetTrustStoreRevocationContentRequest>,
+    ) -> RpcResult<pb::GetTrustStoreRevocationContentResponse> {
+        let response = self.read(request, |request, view| {
+            let url =
+                download::url(self.shared(), request.trust_store_arn(), Some(request.revocation_id()), view)?;
+            Ok(pb::GetTrustStoreRevocationContentResponse { location: Some(url) })
+        });
+        response.await
+    }
+}

@@ -1,0 +1,32 @@
+//! The handlers for the quotas of clusters.
+
+use berth_model::scheduling::validate::quota;
+use berth_proto::scheduler::v1 as pb;
+use berth_proto::scheduler::v1::quotas_server::Quotas;
+use tonic::Request;
+
+use crate::api::handlers::{Handlers, RpcResult};
+
+impl Quotas for Handlers {
+    async fn update_cluster_quota(
+        &self,
+        request: Request<pb::UpdateClusterQuotaRequest>,
+    ) -> RpcResult<pb::UpdateClusterQuotaResponse> {
+        let update = |request: &_, view: &_, _: &mut _| quota::update(request, view);
+        let response = self.change(request, update, |cluster, view| {
+            Ok(pb::UpdateClusterQuotaResponse { quota: Some(quota::describe(&cluster, view)) })
+        });
+        response.await
+    }
+
+    async fn describe_cluster_quota(
+        &self,
+        request: Request<pb::DescribeClusterQuotaRequest>,
+    ) -> RpcResult<pb::DescribeClusterQuotaResponse> {
+        let response = self.read(request, |request, view| {
+            let cluster = quota::find(&request.cluster, view)?;
+            Ok(pb::DescribeClusterQuotaResponse { quota: Some(quota::describe(&cluster, view)) })
+        });
+        response.await
+    }
+}

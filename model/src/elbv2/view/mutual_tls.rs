@@ -1,0 +1,52 @@
+//! Renders trust stores and the mutual TLS settings of listeners for the routing table.
+
+use std::collections::BTreeSet;
+
+use berth_proto::traffic::v1 as wire;
+
+use crate::elbv2::trust_store::{is_header_name, renamed_header};
+use crate::elbv2::{Listener, LoadBalancer};
+use crate::state::State;
+
+pub(super) fn settings(listener: &Listener) -> Option<wire::MutualTls> {
+    let given = listener.spec.mutual_authentication.as_ref()?;
+    // Names that were stored before they had an effect may be invalid.
+    let names = listener.settings.attributes.iter().filter(|(_, name)| is_header_name(name));
+    let names = names.filter_map(|(key, name)| Some((renamed_header(key)?, name.to_ascii_lowercase())));
+    Some(wire::MutualTls {
+        trust_store: given.trust_store_arn().to_owned(),
+        ignores_expiry: given.ignore_client_certificate_expiry(),
+        advertises_names: given.advertise_trust_store_ca_names() == "on",
+        header_names: names.collect(),
+    })
+}
+
+/// Returns the custom header names of all listeners, because several of them may forward to the same targets.
+pub(super) fn reserved_headers(balancer: &LoadBalancer) -> Vec<String> {
+    let all = balancer.listeners.iter().filter_map(settings).flat_map(|it| it.header_names.into_values());
+    all.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Returns the first rule of a listener with mutual TLS. Only a proxy that does not know mutual TLS obeys it. It thus
+/// also covers a proxy that was rolled back and starts from its cached table.
+pub(super) fn rule_for_old_proxies(listener: &Listener) -> Option<wire::Rule> {
+    listener.spec.mutual_authentication.as_ref()?;
+    let reply = wire::Reply {
+        status: 503,
+        content_type: "text/plain".to_owned(),
+        body: "This listener uses mutual TLS, which needs a newer version of berth-proxy.\n".to_owned(),
+    };
+    Some(wire::Rule { action: Some(wire::rule::Action::Reply(reply)), ..wire::Rule::default() })
+}
+
+/// Renders each trust store that is in use, once for all its listeners.
+pub(super) fn trust_stores(view: &State) -> impl Iterator<Item = wire::Certificate> {
+    let listeners = view.elb.balancers().flat_map(|balancer| &balancer.listeners);
+    let used: BTreeSet<&str> = listeners.filter_map(Listener::trust_store).collect();
+    used.into_iter().filter_map(move |arn| {
+        let store = view.elb.trust_store(arn, view.scope())?;
+        let files = std::iter::once(&store.bundle).chain(store.revocations.values());
+        let chain_pem = files.map(|file| &*file.text).collect::<Vec<_>>().join("\n");
+        Some(wire::Certificate { arn: arn.to_owned(), chain_pem, ..wire::Certificate::default() })
+    })
+}
