@@ -216,6 +216,9 @@ pub const PROVIDER_RETRY: Duration = Duration::from_secs(30);
 /// The minimum interval between two fetches of a load balancer's JWKS, regardless of how many tokens fail verification.
 pub const JWKS_REFETCH: Duration = Duration::from_secs(10);
 
+/// The timeout for exchanging a token at AWS's STS, and for reading a published document of the issuer.
+pub const STS_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// The timeout for fetching an identity provider's keys.
 pub const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -40,7 +40,7 @@ mod secretsmanager;
 mod servicediscovery;
 mod sns;
 mod ssm;
-mod sts;
+pub(crate) mod sts;
 mod task_endpoint;
 mod volume;
 

@@ -193,6 +193,9 @@ pub(crate) enum Command {
     /// Get trusted certificates from Let's Encrypt or another ACME server
     #[command(subcommand)]
     Acme(cmd::acme::Acme),
+    /// Let tasks use AWS without access keys
+    #[command(subcommand)]
+    Federation(cmd::federation::Federation),
     /// Manage load balancers
     #[command(subcommand, visible_alias = "lb", alias = "load-balancers")]
     LoadBalancer(cmd::load_balancer::LoadBalancer),

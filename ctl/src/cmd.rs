@@ -26,6 +26,7 @@ pub(crate) mod env;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod explain;
+pub(crate) mod federation;
 pub(crate) mod host;
 pub(crate) mod iam;
 pub(crate) mod image;
@@ -115,6 +116,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Config(config) => Box::pin(config.run(context)).await,
         Command::Secret(secret) => Box::pin(secret.run(context)).await,
         Command::Domain(domain) => Box::pin(domain.run(context)).await,
+        Command::Federation(federation) => Box::pin(federation.run(context)).await,
         Command::Acme(acme) => Box::pin(acme.run(context)).await,
         Command::LoadBalancer(balancer) => Box::pin(balancer.run(context)).await,
         Command::Name(name) => Box::pin(name.run(context)).await,

@@ -157,6 +157,8 @@ pub enum SealedRecord {
     AcmeSettings,
     /// The passphrase and the credentials of the backup store.
     BackupPlan,
+    /// The signing keys of outbound identity federation.
+    Federation,
     /// The data key of an S3 object, by bucket and key.
     Object(String, String),
     /// The data key of a multipart upload, by bucket and id.

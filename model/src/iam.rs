@@ -16,6 +16,7 @@ pub(crate) mod apply;
 pub mod built_in;
 pub mod command;
 pub mod entity;
+pub mod federation;
 pub mod limits;
 pub mod policy;
 pub mod preset;
@@ -31,6 +32,9 @@ pub struct Tables {
     pub(crate) groups: OrdMap<String, Arc<Group>>,
     pub(crate) policies: OrdMap<String, Arc<ManagedPolicy>>,
     pub(crate) instance_profiles: OrdMap<String, Arc<InstanceProfile>>,
+    /// The issuer of outbound identity federation, once it has been configured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) federation: Option<Arc<federation::Federation>>,
 }
 
 /// An IAM role.
@@ -86,8 +90,12 @@ pub fn stored_issuer(url: &str) -> &str {
 
 impl Tables {
     pub(crate) fn is_empty(&self) -> bool {
-        let Self { users, groups, policies, instance_profiles } = self;
-        users.is_empty() && groups.is_empty() && policies.is_empty() && instance_profiles.is_empty()
+        let Self { users, groups, policies, instance_profiles, federation } = self;
+        users.is_empty()
+            && groups.is_empty()
+            && policies.is_empty()
+            && instance_profiles.is_empty()
+            && federation.is_none()
     }
 }
 

@@ -194,6 +194,9 @@ impl Command {
             }
             Self::CreateService(service) if is_stateful(&service.spec) => 12,
             Self::UpdateService(update) if update.spec.as_ref().is_some_and(|spec| is_stateful(spec)) => 12,
+            Self::Iam(command) if matches!(**command, crate::iam::command::Command::PutFederation(_)) => {
+                crate::iam::federation::LEVEL
+            }
             Self::Iam(_) | Self::SetSecretPolicy(_) => 13,
             Self::PutAccessKey(key) if key.is_limited() => 13,
             Self::PutIdentityProvider(provider) if provider.generation > 0 => 16,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use berth_tests::harness::fleet::Fleet;
+use berth_tests::harness::fleet::{Fleet, Member};
 use tokio::process::Command;
 
 /// The default deadline of a script, which is long enough for the slowest script on two busy cores.
@@ -57,6 +57,16 @@ impl Clients {
     /// Runs a script, and asserts that it exits with 0.
     pub(crate) async fn run(&self, program: &str) {
         self.run_within(program, DEADLINE).await;
+    }
+
+    /// Like [`Self::run`], on the host of a member.
+    pub(crate) fn run_on_host(&self, program: &str, fleet: &Fleet, member: Member) {
+        let mut line = vec!["timeout".to_owned(), DEADLINE.as_secs().to_string(), "env".to_owned()];
+        line.extend(self.environment.iter().map(|(name, value)| format!("{name}={value}")));
+        line.push(self.python.display().to_string());
+        line.push(format!("{}/api/clients/{program}", env!("CARGO_MANIFEST_DIR")));
+        let line: Vec<&str> = line.iter().map(String::as_str).collect();
+        fleet.on_host(member, &line).expect("the script succeeds");
     }
 
     /// Like [`Self::run`], with a custom deadline.

@@ -13,6 +13,7 @@ mod clients;
 mod coverage;
 mod errors;
 mod events;
+mod federation;
 mod iam;
 mod limits;
 mod manual;

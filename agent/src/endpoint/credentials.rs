@@ -9,12 +9,17 @@ use prost::Message as _;
 
 use crate::task_files::TaskFiles;
 
-/// The name of the credentials file. It cannot collide with a task's other files: their names start with a container
-/// name, and so never with a dot.
-const FILE: &str = ".credentials";
+/// Which credentials a task asks for. They differ only if its role names an AWS role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Kind {
+    /// Those at the URI that SDKs are given.
+    Default,
+    /// Those for Berth's own API.
+    Berth,
+}
 
-pub(crate) fn save(files: &TaskFiles, task_id: &str, credentials: &Credentials) {
-    if let Err(error) = files.write_private(task_id, FILE, &credentials.encode_to_vec()) {
+pub(crate) fn save(files: &TaskFiles, task_id: &str, kind: Kind, credentials: &Credentials) {
+    if let Err(error) = files.write_private(task_id, kind.file(), &credentials.encode_to_vec()) {
         tracing::info!(
             task = task_id,
             %error,
@@ -24,8 +29,8 @@ pub(crate) fn save(files: &TaskFiles, task_id: &str, credentials: &Credentials) 
 }
 
 /// Returns the task's saved credentials, if they are still valid at `at_ms`.
-pub(crate) fn load(files: &TaskFiles, task_id: &str, at_ms: i64) -> Option<Credentials> {
-    let saved = Credentials::read(&std::fs::read(files.path(task_id, FILE)).ok()?).ok()?;
+pub(crate) fn load(files: &TaskFiles, task_id: &str, kind: Kind, at_ms: i64) -> Option<Credentials> {
+    let saved = Credentials::read(&std::fs::read(files.path(task_id, kind.file())).ok()?).ok()?;
     (saved.expiration?.seconds > at_ms / 1_000).then_some(saved)
 }
 
@@ -39,4 +44,24 @@ pub(crate) fn to_response(credentials: &Credentials) -> Response {
         "Expiration": credentials.expiration.unwrap_or_default().to_string(),
     });
     ([(header::CONTENT_TYPE, "application/json")], body.to_string()).into_response()
+}
+
+// === impl Kind ===
+
+impl Kind {
+    pub(crate) fn route(self) -> &'static str {
+        match self {
+            Self::Default => "/v2/credentials/{id}",
+            Self::Berth => "/v2/credentials/{id}/berth",
+        }
+    }
+
+    /// The name of the credentials file. It cannot collide with a task's other files: their names start with a
+    /// container name, and so never with a dot.
+    fn file(self) -> &'static str {
+        match self {
+            Self::Default => ".credentials",
+            Self::Berth => ".berth-credentials",
+        }
+    }
 }

@@ -18,6 +18,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::address::{ADDRESS, PORT, STANDARD_PORT};
+use super::credentials::Kind;
 use super::id::IdSigner;
 use super::{FILE, credentials, load_stored};
 use crate::diversion::Diversion;
@@ -68,11 +69,17 @@ async fn watch_agent() {
 
 fn router(id_signer: IdSigner, files: TaskFiles) -> Router {
     let shared = Arc::new((id_signer, files, Clock::system()));
-    let respond = move |extract::Path(id): extract::Path<String>| async move {
-        let (id_signer, files, clock) = &*shared;
-        let saved =
-            id_signer.credentials(&id).and_then(|task_id| credentials::load(files, task_id, clock.unix_ms()));
-        saved.as_ref().map_or_else(|| UNAVAILABLE.into_response(), credentials::to_response)
-    };
-    Router::new().route("/v2/credentials/{id}", get(respond)).fallback(async || UNAVAILABLE)
+    let mut router = Router::new();
+    for kind in [Kind::Default, Kind::Berth] {
+        let shared = Arc::clone(&shared);
+        let respond = move |extract::Path(id): extract::Path<String>| async move {
+            let (id_signer, files, clock) = &*shared;
+            let saved = id_signer
+                .credentials(&id)
+                .and_then(|task_id| credentials::load(files, task_id, kind, clock.unix_ms()));
+            saved.as_ref().map_or_else(|| UNAVAILABLE.into_response(), credentials::to_response)
+        };
+        router = router.route(kind.route(), get(respond));
+    }
+    router.fallback(async || UNAVAILABLE)
 }

@@ -20,6 +20,7 @@ use super::stats::Samples;
 use super::throttle::Throttle;
 use super::{fault, json, v2};
 use crate::controllers::Controllers;
+use crate::endpoint::credentials::Kind;
 use crate::endpoint::{BoundEndpoint, Endpoint};
 use crate::engine::{self, TaskSnapshot};
 use crate::fault::Faults;
@@ -84,15 +85,15 @@ impl Server {
     ) -> Result<(), net::Error> {
         let BoundEndpoint { endpoint, listen, routing } = bound_endpoint;
         let runtime = parts.runtime.clone();
+        let serving = Shutdown::new();
         let server = Arc::new(Self {
             endpoint,
             parts,
             samples: Samples::default(),
-            credentials: Credentials::default(),
+            credentials: Credentials::new(serving.clone()),
             throttle: Throttle::default(),
         });
         let routes = Routes::from(router(server.clone()));
-        let serving = Shutdown::new();
         let keep = async {
             let admitted = crate::endpoint::Admitted {
                 bindings: &|| Box::pin(bindings(server.parts.engine.clone())),
@@ -159,7 +160,8 @@ fn router(server: Arc<Server>) -> Router {
         .route("/api/{id}/task-protection/v1/state", get(protection).put(update_protection))
         .route("/api/{id}/fault/v1/{fault}/{step}", post(fault::inject))
         .merge(v2::routes())
-        .route("/v2/credentials/{id}", get(credentials))
+        .route(Kind::Default.route(), get(credentials))
+        .route(Kind::Berth.route(), get(berth_credentials))
         .route("/v2/credentials", get(no_credentials))
         .layer(from_fn_with_state(Arc::clone(&server), throttle))
         .fallback(async || StatusCode::NOT_FOUND)
@@ -227,7 +229,11 @@ async fn update_protection(State(server): Shared, Path(id): Path<String>, body: 
 }
 
 async fn credentials(State(server): Shared, Path(id): Path<String>) -> Response {
-    server.credentials(&id).await
+    server.credentials(&id, Kind::Default).await
+}
+
+async fn berth_credentials(State(server): Shared, Path(id): Path<String>) -> Response {
+    server.credentials(&id, Kind::Berth).await
 }
 
 async fn no_credentials() -> Response {

@@ -50,6 +50,12 @@ impl Dialect {
             (Self::Common, "InvalidParameterException") => "ValidationError",
             (Self::Common, "ServerException") => "InternalFailure",
             (Self::Common, "AlreadyExistsException" | "InsufficientCapabilitiesException") => name,
+            (
+                Self::Common,
+                "JWTPayloadSizeExceededException"
+                | "OutboundWebIdentityFederationDisabledException"
+                | "SessionDurationEscalationException",
+            ) => name,
             (Self::Ec2, "InvalidSignatureException" | "UnrecognizedClientException") => "AuthFailure",
             (Self::Ec2, "ExpiredTokenException") => "RequestExpired",
             (Self::Ec2, "AccessDeniedException") => "UnauthorizedOperation",
@@ -166,6 +172,11 @@ pub(super) fn status(fault: &Fault) -> StatusCode {
     );
     match &*fault.name {
         _ if is_of_identity => StatusCode::FORBIDDEN,
+        "OutboundWebIdentityFederationDisabledException" | "SessionDurationEscalationException" => {
+            StatusCode::FORBIDDEN
+        }
+        "FeatureDisabled" => StatusCode::NOT_FOUND,
+        "FeatureEnabled" => StatusCode::CONFLICT,
         "DryRunOperation" => StatusCode::PRECONDITION_FAILED,
         "NoSuchEntityException" => StatusCode::NOT_FOUND,
         "EntityAlreadyExistsException" | "DeleteConflictException" => StatusCode::CONFLICT,

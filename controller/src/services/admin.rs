@@ -22,6 +22,7 @@ pub(super) mod definition;
 mod domains;
 mod events;
 mod exec_stream;
+mod federation;
 mod keys;
 mod load;
 mod logs;

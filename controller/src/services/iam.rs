@@ -2,6 +2,7 @@
 
 mod access_key;
 pub(super) mod definition;
+mod federation;
 mod group;
 mod instance_profile;
 mod macros;

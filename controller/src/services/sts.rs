@@ -19,8 +19,11 @@ use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, RpcResult, Shared};
 
 pub(super) mod definition;
+pub(super) mod exchange;
+pub(crate) mod issuer;
 mod permissions;
 mod session;
+pub(super) mod signing;
 
 /// The allowed session durations. Source: STS API, `GetSessionToken.DurationSeconds`.
 const SECONDS: std::ops::RangeInclusive<i32> = 900..=129_600;

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_model::access::role_name;
 use berth_model::core::error::ApiError;
 use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::task::Task;
 use berth_model::ecs::task_definition::TaskDefinition;
 use berth_model::ecs::validate::task_endpoint as validate;
+use berth_model::iam::federation::AwsRole;
 use berth_model::state::RegionView;
 use berth_process::token::proof::ProvenId;
 use berth_proto::agent::v1 as pb;
@@ -19,12 +21,13 @@ use tonic::{Request, Response, Status};
 
 use crate::api::audit::record::CallRecord;
 use crate::api::auth::{Claims, TaskRole};
-use crate::api::authorization::Workload;
 use crate::api::authorization::execution::ExecutionRole;
+use crate::api::authorization::{Workload, resources};
 use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{Handlers, RpcResult};
 use crate::region::SelectedRegion;
 use crate::services::ecs::render;
+use crate::services::sts::exchange;
 
 pub(super) mod definition;
 mod log;
@@ -55,6 +58,15 @@ impl TaskEndpoints for Handlers {
             return Err(ApiError::client("The task has no role.").into_status());
         };
         let shared = self.shared();
+        let whole = shared.parts.consensus.view();
+        if !request.for_berth
+            && let Some(role) = whole.role(role_name(&role_arn))
+            && let Some(target) = AwsRole::of(&role.tags).map_err(Error::from)?
+        {
+            let task_arn = resources::arn("ecs", format_args!("task/{}/{}", task.cluster, task.id), &view);
+            let assumed = Box::pin(exchange::assume(shared, (role, target), &task_arn, &whole)).await;
+            return Ok(Response::new(assumed.map_err(Error::from)?));
+        }
         let until = shared.host_now().plus(CREDENTIALS_LIFETIME);
         let role = TaskRole {
             role_arn: role_arn.clone(),

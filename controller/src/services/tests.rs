@@ -14,6 +14,7 @@ mod coverage;
 mod daemon;
 mod definition;
 mod domain;
+mod federation;
 mod fixture;
 mod generated;
 mod identity;

@@ -194,9 +194,10 @@ impl Components {
         );
         let downloads =
             |routes| services::elbv2::trust_store::download::add_routes(api.handlers().clone(), routes);
+        let issuer = |routes| services::sts::issuer::add_routes(api.handlers(), routes);
         let images = crate::registry::Registry::new(&api, routes.clone());
         let aws = api::audit::source::add_layer(
-            aws.into_routes(|routes| console.add_routes(images.add_routes(downloads(routes)))),
+            aws.into_routes(|routes| console.add_routes(images.add_routes(downloads(issuer(routes))))),
         );
         let aws = if config.aws_trust_loopback { api::auth::loopback::trust(aws) } else { aws };
         metrics::register(registry, &sessions, consensus.feed(), [disk.clone(), audit.disk.clone()]);

@@ -43,7 +43,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Storage commands", &["image", "volume", "parameter", "secret"]),
     ("Networking commands", &["domain", "acme", "load-balancer", "name", "security-group"]),
     ("Host commands", &["instance", "capacity", "host", "join-token", "join", "driver"]),
-    ("Access commands", &["whoami", "key", "iam", "token", "audit"]),
+    ("Access commands", &["whoami", "key", "iam", "federation", "token", "audit"]),
     ("Administration commands", &["cluster", "controller", "backup", "rotate", "reconciler"]),
 ];
 

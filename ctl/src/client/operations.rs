@@ -115,6 +115,7 @@ mod capacity;
 mod cloudformation;
 mod domain;
 mod ecr;
+mod federation;
 mod host;
 mod jobs;
 mod notify;

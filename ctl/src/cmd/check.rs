@@ -10,8 +10,10 @@ use crate::failure::{Exit, Failure, OrUsage as _};
 use crate::table::{Cell, Table, Tone, Visibility};
 
 mod plan;
+mod providers;
 
 use plan::{Finding, Support};
+use providers::Skipped;
 
 /// The maximum size of a Terraform plan. A plan contains the configuration and two Terraform states, so it is far
 /// larger than the CLI's other input files.
@@ -21,7 +23,7 @@ const PLAN_BYTES: u64 = 256 << 20;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Reads a plan or a state as JSON, and contacts no cluster. Exits with 1 if a resource is rejected or not offered.
-See docs/terraform.md.
+In a plan, it skips provider aliases that set profile, access_key or endpoints. See docs/terraform.md.
 
 Examples:
   tofu plan -out plan && tofu show -json plan | berth check -
@@ -30,6 +32,12 @@ pub(crate) struct Check {
     /// The output of `tofu show -json`, or - for standard input
     #[arg(value_name = "PLAN.json")]
     file: String,
+    /// Skip the resources of this provider block, such as aws.cloud
+    #[arg(long, value_name = "NAME")]
+    skip_provider: Vec<String>,
+    /// Check this alias although it has its own credentials or endpoints
+    #[arg(long, value_name = "NAME")]
+    include_provider: Vec<String>,
 }
 
 // === impl Check ===
@@ -48,7 +56,9 @@ impl Check {
         let json = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes);
         let document: Value =
             serde_json::from_slice(json).map_err(|error| invalid(&format!("it is not JSON: {error}")))?;
-        let findings = plan::review(&document).map_err(invalid)?;
+        let skipped = Skipped::of(&document, &self.skip_provider, &self.include_provider)
+            .map_err(|problem| Failure::usage(format!("{name}: {problem}")))?;
+        let findings = plan::review(&document, &skipped).map_err(invalid)?;
         let failing = || findings.iter().filter(|finding| finding.support >= Support::Rejected);
         context.output.document(
             &findings,

@@ -11,6 +11,8 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _};
 use crate::profile::{Profiles, write_private};
 
+mod services;
+
 /// Print the environment for Terraform, the CDK, the AWS CLI and the SDKs
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -19,6 +21,7 @@ would send requests to AWS.
 
 Examples:
   eval \"$(berth env)\"
+  eval \"$(berth env --services)\"
   berth env --shell fish | source
   berth env --profile prod --region eu-west-1 -o json
   eval \"$(berth env --unset)\"")]
@@ -29,6 +32,10 @@ pub(crate) struct Env {
     /// URL of the AWS endpoint [default: the address that the controller reports]
     #[arg(long, env = "BERTH_CONSOLE_URL", value_name = "URL")]
     url: Option<String>,
+    /// Send only Berth's services, or only these, to Berth, and all others to AWS
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', num_args = 0..=1, conflicts_with = "unset")]
+    #[arg(default_missing_value = services::ALL, value_parser = services::parser())]
+    services: Vec<String>,
     /// Print the commands that remove the variables
     #[arg(long, conflicts_with = "url")]
     unset: bool,
@@ -120,13 +127,21 @@ impl Env {
         // S3 Control clients prefix the host name with the account ID. Many resolvers resolve `*.localhost`, but none
         // resolves `*.127.0.0.1`.
         let control = url.strip_prefix("http://127.0.0.1:").map(|port| format!("http://localhost:{port}"));
+        let (url, control) = if self.services.is_empty() {
+            (Some(url), control)
+        } else {
+            let names = services::variables(&self.services);
+            let has_s3 = names.iter().any(|name| name.ends_with("_S3"));
+            all.extend(names.into_iter().map(|name| (name, Some(url.clone()))));
+            (None, control.or(Some(url)).filter(|_| has_s3))
+        };
         let on = || Some("true".to_owned());
         let values = [
             ("AWS_ACCESS_KEY_ID", Some(id)),
             ("AWS_DEFAULT_REGION", Some(region.clone())),
             ("AWS_DISABLE_HOST_PREFIX_INJECTION", on()),
             ("AWS_EC2_METADATA_DISABLED", on()),
-            ("AWS_ENDPOINT_URL", Some(url)),
+            ("AWS_ENDPOINT_URL", url),
             ("AWS_ENDPOINT_URL_S3_CONTROL", control),
             ("AWS_REGION", Some(region)),
             ("AWS_SECRET_ACCESS_KEY", Some(secret)),
@@ -157,10 +172,13 @@ impl Shell {
 /// user set is left alone.
 fn unset(home: &Path) -> Variables {
     let is_own = |name: &&str| std::env::var_os(name).is_some_and(|path| Path::new(&path).starts_with(home));
+    let endpoints = services::variables(&[services::ALL.to_owned()]);
     MANAGED_VARIABLES
         .into_iter()
         .chain(BUNDLES.into_iter().filter(is_own))
-        .map(|name| (name.to_owned(), None))
+        .map(str::to_owned)
+        .chain(endpoints.into_iter().filter(|name| std::env::var_os(name).is_some()))
+        .map(|name| (name, None))
         .collect()
 }
 

@@ -8,6 +8,7 @@ mod constructors;
 mod ec2;
 mod ecr;
 mod elb;
+mod federation;
 mod kind;
 mod route53;
 mod s3;
@@ -19,6 +20,7 @@ pub use codedeploy::CodeDeployError;
 pub use ec2::Ec2Error;
 pub use ecr::EcrError;
 pub use elb::ElbError;
+pub use federation::FederationError;
 pub use kind::Kind;
 pub use route53::Route53Error;
 pub use s3::S3Error;
@@ -272,6 +274,8 @@ pub enum Exception {
     Stack(StackError),
     /// An error code of SNS.
     Sns(SnsError),
+    /// An error code of outbound identity federation.
+    Federation(FederationError),
 }
 
 /// An API error: the exception type, and a message that explains what was wrong with which input.
@@ -306,6 +310,7 @@ impl Exception {
             Self::Elb(error) => error.name_and_kind(),
             Self::Stack(error) => error.name_and_kind(),
             Self::Sns(error) => error.name_and_kind(),
+            Self::Federation(error) => error.name_and_kind(),
             Self::Ecr(error) => error.name_and_kind(),
             Self::S3(error) => error.name_and_kind(),
             Self::Ec2(error) => error.name_and_kind(),

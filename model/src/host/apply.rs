@@ -141,6 +141,11 @@ fn reseal(state: &mut Installation, value: &ResealedValue) {
         SealedRecord::BackupPlan => {
             state.backups.plan.iter_mut().for_each(|plan| replace(&mut Arc::make_mut(plan).sealed))
         }
+        SealedRecord::Federation => {
+            if let Some(issuer) = state.iam.federation.as_mut().map(Arc::make_mut) {
+                issuer.current.iter_mut().chain(&mut issuer.next).for_each(|key| replace(&mut key.sealed));
+            }
+        }
         SealedRecord::Object(bucket, key) => {
             let object = state.s3.bucket_mut(bucket).and_then(|bucket| bucket.objects.get_mut(key));
             object.into_iter().for_each(|object| replace(&mut Arc::make_mut(object).sealed_key));
@@ -194,6 +199,7 @@ fn reseal_in_region(state: &mut State, value: &ResealedValue) {
         | SealedRecord::PrivateCa
         | SealedRecord::AcmeSettings
         | SealedRecord::BackupPlan
+        | SealedRecord::Federation
         | SealedRecord::Object(..)
         | SealedRecord::Upload(..) => {}
     }

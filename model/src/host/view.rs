@@ -134,6 +134,12 @@ fn installation_sealed_values(view: &Installation) -> impl Iterator<Item = Seale
         subject: key.id.clone(),
         sealed: &key.sealed_secret,
     });
+    let signing_keys = view.iam.federation.iter().flat_map(|it| it.current.iter().chain(&it.next));
+    let keys = keys.chain(signing_keys.map(|key| SealedValue {
+        record: SealedRecord::Federation,
+        subject: crate::iam::federation::SEAL_CONTEXT.to_owned(),
+        sealed: &key.sealed,
+    }));
     let backups = view.backups.plan.iter().map(|plan| SealedValue {
         record: SealedRecord::BackupPlan,
         subject: crate::backup::SEAL_CONTEXT.to_owned(),

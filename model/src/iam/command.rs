@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::iam::entity::{Group, Header, InstanceProfile, ManagedPolicy, User};
+use crate::iam::federation::Federation;
 
 /// A change of the IAM tables.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,4 +32,6 @@ pub enum Command {
     PutInstanceProfile(InstanceProfile),
     /// Deletes an instance profile.
     DeleteInstanceProfile(Header),
+    /// Creates or replaces the issuer of outbound identity federation.
+    PutFederation(Federation),
 }

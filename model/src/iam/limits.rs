@@ -44,6 +44,14 @@ pub const POLICIES_PER_GROUP: usize = 10;
 /// The maximum number of identity providers.
 pub const IDENTITY_PROVIDERS: usize = 100;
 
+/// The maximum number of audiences in `GetWebIdentityToken`.
+pub const TOKEN_AUDIENCES: usize = 10;
+
+/// The maximum size of the claims of a token from `GetWebIdentityToken`.
+///
+/// Berth's own limit, with which a token fits into the 20,000 characters of `AssumeRoleWithWebIdentity`.
+pub const TOKEN_PAYLOAD_BYTES: usize = 12_288;
+
 /// The maximum size of a trust policy, in characters without white space.
 pub const TRUST_SIZE: usize = 4_096;
 

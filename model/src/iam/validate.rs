@@ -16,6 +16,7 @@ use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
 pub mod access_key;
+pub mod federation;
 pub mod group;
 pub mod identity;
 pub mod instance_profile;
@@ -264,7 +265,9 @@ fn retag(current: &mut BTreeMap<String, String>, put: &[pb::Tag], remove: &[Stri
 }
 
 fn tags(given: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
-    tag::of_pairs(given.iter().map(|tag| (tag.key(), tag.value())))
+    let tags = tag::of_pairs(given.iter().map(|tag| (tag.key(), tag.value())))?;
+    iam::federation::AwsRole::of(&tags)?;
+    Ok(tags)
 }
 
 #[cfg(test)]

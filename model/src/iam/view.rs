@@ -29,6 +29,11 @@ impl Installation {
         self.scope.role(&role.path, &role.name)
     }
 
+    /// Returns the issuer of outbound identity federation, even if it is disabled.
+    pub fn federation(&self) -> Option<&super::federation::Federation> {
+        self.iam.federation.as_deref()
+    }
+
     pub fn user(&self, name: &str) -> Option<&User> {
         self.iam.users.get(name).map(AsRef::as_ref)
     }

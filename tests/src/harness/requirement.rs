@@ -151,6 +151,13 @@ pub fn require_aws_clients() -> Option<PathBuf> {
     require("the AWS clients (`make setup`)", || python.is_some()).then(|| python.clone())?
 }
 
+/// Returns the path of a Python interpreter with boto3 and PyJWT, and installs them if they are missing.
+pub fn require_jwt_clients() -> Option<PathBuf> {
+    let folder = script("venv.sh", &["jwt-clients", "tests/api/clients/jwt-requirements.txt"]);
+    require("boto3 and PyJWT (python3-venv)", || folder.is_some());
+    Some(folder?.join("bin/python"))
+}
+
 /// Returns the paths of the gRPC examples' Python interpreter and of grpcurl, and installs them if they are missing.
 /// Also requires Go and jq.
 pub fn require_grpc_clients() -> Option<(PathBuf, PathBuf)> {

@@ -14,6 +14,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![
         pb::access_server::AccessServer,
         pb::admin_server::AdminServer,
+        pb::federation_server::FederationServer,
         pb::domains_server::DomainsServer
     ],
     permissions: super::permissions::declare,
@@ -26,6 +27,10 @@ request_scope! {
     CreateAccessKeyRequest,
     UpdateAccessKeyRequest,
     DeleteAccessKeyRequest,
+    DescribeFederationRequest,
+    UpdateFederationRequest,
+    RotateFederationKeysRequest,
+    GetFederationTrustPolicyRequest,
     DescribeAccessModeRequest,
     UpdateAccessModeRequest,
     DescribeAcmeSettingsRequest,

@@ -20,6 +20,8 @@ pub(super) fn declare(operations: &mut Operations) {
     operations.administrator(&["UpdateAccessMode", "ResetClusterTime", "ListLostContent"]);
     operations.any_resource(&["ListControllers", "RemoveController", "ListReconcilers", "SaveBackup"]);
     operations.any_resource(&["ListAccessKeys"]);
+    operations.any_resource(&["DescribeFederation", "GetFederationTrustPolicy"]);
+    operations.administrator(&["UpdateFederation", "RotateFederationKeys", "CheckFederation"]);
     operations.administrator(&["CreateAccessKey", "UpdateAccessKey", "DeleteAccessKey"]);
     declare!(operations, RollBackServiceRequest, |request, needs| roll_back(request, needs));
     declare!(operations, WatchEventsRequest, |request, needs| watch(request, needs));

@@ -14,7 +14,10 @@ pub(crate) static SERVICE: Definition = Definition {
         is_global: false,
     }),
     is_throttled: true,
-    routes: routes![pb::security_tokens_server::SecurityTokensServer],
+    routes: routes![
+        pb::security_tokens_server::SecurityTokensServer,
+        pb::web_identity_tokens_server::WebIdentityTokensServer
+    ],
     permissions: super::permissions::declare,
     reconcilers: &[],
     jobs: &[],

@@ -1,14 +1,24 @@
 //! The IAM permissions that each STS operation requires.
 
+use berth_model::iam::validate::federation::DEFAULT_TOKEN_S;
 use berth_proto::sts::v1 as pb;
 
-use crate::api::authorization::{Operations, declare};
+use crate::api::authorization::{Operations, Resource, declare};
 
 /// Declares the permissions of STS. AssumeRoleWithWebIdentity has no principal, so its handler checks the role's trust
 /// policy instead.
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("sts");
     operations.any_caller(&["GetCallerIdentity", "GetSessionToken"]);
+    declare!(operations, GetWebIdentityTokenRequest, |request, needs| {
+        needs.keys("sts:IdentityTokenAudience", &request.audience);
+        needs.key("sts:DurationSeconds", request.duration_seconds.unwrap_or(DEFAULT_TOKEN_S));
+        needs.key("sts:SigningAlgorithm", request.signing_algorithm());
+        needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
+        if !request.tags.is_empty() {
+            needs.also("sts:TagGetWebIdentityToken", Resource::any());
+        }
+    });
     declare!(operations, AssumeRoleRequest, |request, needs| {
         needs.key("sts:RoleSessionName", request.role_session_name());
         needs.optional_key("sts:ExternalId", request.external_id.as_ref());

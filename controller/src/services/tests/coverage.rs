@@ -41,7 +41,8 @@ const PACKAGES: [(&str, &str); 4] = [
 ];
 
 /// Operations that need no test of a rejected request, because they have no input to reject.
-const NO_REJECTION_CASE: [&str; 8] = [
+const NO_REJECTION_CASE: &[&str] = &[
+    "admin.DescribeFederation",
     "admin.DescribeAcmeSettings",
     "admin.ListLostContent",
     "admin.ListControllers",
@@ -78,6 +79,8 @@ fn every_operation_has_a_success_and_a_rejection_case() {
         super::protection::COVERED,
         super::agents::COVERED,
         super::sts::COVERED,
+        super::federation::COVERED,
+        super::federation::tokens::COVERED,
         super::daemon::COVERED,
         super::domain::COVERED,
         super::missing_gateways::COVERED,

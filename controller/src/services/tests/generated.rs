@@ -38,11 +38,13 @@ const CALLS_PER_OPERATION: usize = 5;
 
 /// The operations that would contact a server named in the request, or would wait for a controller component that this
 /// test does not run.
-const SKIPPED: [&str; 6] = [
+const SKIPPED: &[&str] = &[
     "AssumeRoleWithWebIdentity",
+    "CheckFederation",
     "CreatePullThroughCacheRule",
     "ExecuteCommand",
     "ListDomains",
+    "RotateFederationKeys",
     "StartKeyRotation",
     "StartSession",
 ];

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::providers::Skipped;
+
 const TYPES: &str = include_str!("types.txt");
 
 /// Berth's level of support for a resource, from best to worst.
@@ -14,7 +16,7 @@ const TYPES: &str = include_str!("types.txt");
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Support {
     Supported,
-    /// The resource belongs to a Terraform provider that does not call AWS's API.
+    /// The resource belongs to a Terraform provider or a provider block that does not call Berth.
     OtherProvider,
     NoEffect,
     /// The resource type is supported, but the resource uses an unsupported argument.
@@ -35,7 +37,7 @@ pub(super) struct Finding {
 
 /// Returns a finding for each resource, sorted by support level and address. Resources that the plan only deletes are
 /// left out.
-pub(super) fn review(document: &Value) -> Result<Vec<Finding>, &'static str> {
+pub(super) fn review(document: &Value, skipped: &Skipped) -> Result<Vec<Finding>, &'static str> {
     if !document["format_version"].as_str().is_some_and(|version| version.starts_with(['0', '1'])) {
         return Err("it is not the output of `tofu show -json` or `terraform show -json`");
     }
@@ -44,7 +46,11 @@ pub(super) fn review(document: &Value) -> Result<Vec<Finding>, &'static str> {
     }
     let mut found = BTreeMap::new();
     let mut add = |resource: &Value, values: &Value| {
-        let finding = classify(resource, values);
+        let mut finding = classify(resource, values);
+        if let Some(block) = skipped.block_of(&finding.address) {
+            finding.support = Support::OtherProvider;
+            finding.reason = format!("It uses the provider block {block}.");
+        }
         found.insert(finding.address.clone(), finding);
     };
     // Data sources that were read while planning are only in the prior state.
@@ -170,8 +176,11 @@ mod tests {
                 change("random_id", "create", json!({})),
             ],
         });
-        let found: Vec<String> =
-            review(&plan).unwrap().iter().map(|one| format!("{} {}", one.kind, one.support.text())).collect();
+        let found: Vec<String> = review(&plan, &Skipped::default())
+            .unwrap()
+            .iter()
+            .map(|one| format!("{} {}", one.kind, one.support.text()))
+            .collect();
         let expected = [
             "aws_alb_listener supported",
             "aws_sns_topic supported",
@@ -182,7 +191,7 @@ mod tests {
             "data.aws_kms_key not offered",
         ];
         assert_eq!(found, expected);
-        assert!(review(&json!({"version": 4, "resources": []})).is_err());
+        assert!(review(&json!({"version": 4, "resources": []}), &Skipped::default()).is_err());
     }
 
     #[test]

@@ -23,6 +23,14 @@ pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) 
             let is_used = state.keys_of(&seen.name).next().is_some();
             delete(&mut state.iam.users, |user| &user.header, seen, is_used)
         }
+        Command::PutFederation(next) => {
+            let current = state.federation().map_or(0, |known| known.generation);
+            if next.generation != current + 1 {
+                return Err(Rejection::Stale { seen: next.generation.saturating_sub(1), current });
+            }
+            state.iam.federation = Some(Arc::new(next.clone()));
+            APPLIED
+        }
         Command::PutGroup(group) => put_group(state, &group.header.name, group),
         Command::RenameGroup(name, group) => put_group(state, name, group),
         Command::DeleteGroup(seen) => {
