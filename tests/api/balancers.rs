@@ -42,3 +42,16 @@ async fn log_events_become_metrics_that_alarms_see() {
     Clients::new(&python, &fleet).run("monitoring.py").await;
     fleet.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mutual_tls_passes_on_and_verifies_client_certificates() {
+    let Some(python) = require_aws_clients() else { return };
+    let fleet = Fleet::builder().controllers(1).agents(0).start().await;
+    let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
+    Clients::new(&python, &fleet)
+        .with("PORTS", &[free_port(), free_port()].join(" "))
+        .run("mutual_tls.py")
+        .await;
+    drop(proxy);
+    fleet.finish().await;
+}

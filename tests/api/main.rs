@@ -20,6 +20,7 @@ mod manual;
 mod network;
 mod notifications;
 mod outbound;
+mod quotas;
 mod regions;
 mod registry;
 mod s3;

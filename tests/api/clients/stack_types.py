@@ -11,6 +11,7 @@ from pathlib import Path
 import botocore.exceptions
 import yaml
 from berth import client, until
+from pki import issue, revoke
 
 HERE = Path(__file__).resolve().parent
 DECLARED = yaml.safe_load((HERE / "stack_types.yaml").read_text())
@@ -100,7 +101,7 @@ def inventory():
         "ecr": "describe_repositories describe_pull_through_cache_rules",
         "ecs": "list_clusters describe_capacity_providers",
         "elb": "describe_load_balancers",
-        "elbv2": "describe_load_balancers describe_target_groups",
+        "elbv2": "describe_load_balancers describe_target_groups describe_trust_stores",
         "events": "list_event_buses list_connections list_api_destinations",
         "iam": "list_roles list_users list_groups list_instance_profiles list_open_id_connect_providers",
         "logs": "describe_metric_filters describe_resource_policies",
@@ -175,11 +176,16 @@ def secret():
     return read("secretsmanager", "get_secret_value", SecretId="token")["SecretString"]
 
 
+read("s3", "create_bucket", Bucket="pki")
+root = issue("root", kind="authority")
+files = {"one": root, "two": root + issue("middle", "root", "authority"), "none": revoke("root"), "revoked": revoke("root", "middle")}
+for key, body in files.items():
+    read("s3", "put_object", Bucket="pki", Key=key, Body=body)
 empty, bare = inventory(), template(False)
 untested = set(ATTRIBUTES) - {it["Type"] for it in bare["Resources"].values()}
 assert untested == {"AWS::AutoScaling::LifecycleHook", "AWS::Lambda::Permission", "Custom::CloudwatchLogResourcePolicy"}, untested
 first = {it["Type"]: name for name, it in reversed(bare["Resources"].items())}
-lists = "CidrBlockAssociations DnsEntries Ipv6CidrBlocks LoadBalancerArns NameServers NetworkInterfaceIds SecurityGroups".split()
+lists = "CidrBlockAssociations DnsEntries Ipv6CidrBlocks LoadBalancerArns NameServers NetworkInterfaceIds SecurityGroups TrustStoreRevocations".split()
 outputs = {
     re.sub(r"\W", "", name + attribute): {"Value": {"Fn::GetAtt": [name, attribute]}}
     for kind, name in first.items()

@@ -168,6 +168,13 @@ Listener:
     Certificates: [{CertificateArn: {Ref: Certificate}}]
     DefaultActions: [{Type: forward, TargetGroupArn: {Ref: Green}}]
     ListenerAttributes+: [{Key: routing.http.response.server.enabled, Value: false}]
+    MutualAuthentication+: {Mode: verify, TrustStoreArn: {Ref: TrustStore}}
+TrustStore:
+  - ElasticLoadBalancingV2::TrustStore
+  - {CaCertificatesBundleS3Bucket: pki, CaCertificatesBundleS3Key: one, CaCertificatesBundleS3Key+: two, Tags+: *tags}
+Revocation:
+  - ElasticLoadBalancingV2::TrustStoreRevocation
+  - {TrustStoreArn: {Ref: TrustStore}, RevocationContents: [{S3Bucket: pki, S3Key: none, S3Key+: revoked}]}
 MoreCertificates: [ElasticLoadBalancingV2::ListenerCertificate, {ListenerArn: {Ref: Listener}, Certificates: [{CertificateArn: {Ref: OtherCertificate}}]}]
 ListenerRule:
   - ElasticLoadBalancingV2::ListenerRule

@@ -16,6 +16,7 @@ import urllib.parse
 from pathlib import Path
 
 from berth import client, until
+from pki import issue, revoke
 
 STACK = os.environ["STACK"]
 IMAGES = os.environ.get("IMAGES", "berth-app:1 berth-app:2").split()
@@ -43,6 +44,7 @@ LISTS = [
     ("elb", "describe_load_balancers", "LoadBalancerDescriptions[].LoadBalancerName"),
     ("elbv2", "describe_load_balancers", "LoadBalancers[].LoadBalancerName"),
     ("elbv2", "describe_target_groups", "TargetGroups[].TargetGroupName"),
+    ("elbv2", "describe_trust_stores", "TrustStores[].Name"),
     ("events", "list_rules", "Rules[].Name"),
     ("iam", "list_instance_profiles", "InstanceProfiles[].InstanceProfileName"),
     ("iam", "list_policies", "Policies[].Arn"),
@@ -129,6 +131,9 @@ source = "".join(file.read_text() for file in FOLDER.glob("*.tf"))
 if "key.pem" in source:
     request = "req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=shop.example.com"
     subprocess.run(["openssl", *request.split(), "-addext", "subjectAltName=DNS:shop.example.com"], cwd=FOLDER, capture_output=True, check=True)
+if STACK == "mutual-tls":
+    files = {"root": issue("root", kind="authority"), "middle": issue("middle", "root", "authority"), "revoked": revoke("root", "middle")}
+    environment["TF_VAR_files"] = json.dumps(files)
 has_jobs = STACK == "stack-jobs"
 before = inventory()
 

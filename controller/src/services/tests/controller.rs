@@ -25,6 +25,7 @@ use berth_proto::ecs::v1::task_definitions_client::TaskDefinitionsClient;
 use berth_proto::ecs::v1::task_sets_client::TaskSetsClient;
 use berth_proto::ecs::v1::tasks_client::TasksClient;
 use berth_proto::peer::v1::StoreMetricsRequest;
+use berth_proto::scheduler::v1::quotas_client::QuotasClient;
 use berth_proto::scheduler::v1::scheduler_client::SchedulerClient;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
@@ -228,6 +229,10 @@ impl Controller {
 
     pub(super) fn scheduler(&self) -> SchedulerClient<SignedChannel> {
         SchedulerClient::new(self.signed())
+    }
+
+    pub(super) fn quotas(&self) -> QuotasClient<SignedChannel> {
+        QuotasClient::new(self.signed())
     }
 
     pub(super) fn admin(&self) -> AdminClient<SignedChannel> {

@@ -35,6 +35,11 @@ fn drain(instance: &str, deadline_seconds: Option<u32>) -> pb::DrainInstancesReq
     }
 }
 
+fn limit_tasks(remove: &str) -> pb::UpdateClusterQuotaRequest {
+    let limits = Some(pb::QuotaAmounts { tasks: Some(2), ..Default::default() });
+    pb::UpdateClusterQuotaRequest { limits, remove: vec![remove.to_owned()], ..Default::default() }
+}
+
 cases!(
     "scheduler",
     (Explain, Succeeded, a_hypothetical_task_is_explained_per_instance, async |controller| {
@@ -93,6 +98,33 @@ cases!(
             let attributes = &answer.container_instances[0].attributes;
             assert_eq!(attributes.iter().any(|one| one.name() == "berth.interrupted"), !end);
         }
+    }),
+    (UpdateClusterQuota, Succeeded, a_quota_is_set, async |controller| {
+        let response = controller.quotas().update_cluster_quota(limit_tasks("cpu")).await.unwrap();
+        assert_eq!(response.into_inner().quota.unwrap().limits, limit_tasks("cpu").limits);
+    }),
+    (UpdateClusterQuota, Rejected, a_quota_change_must_be_clear, async |controller| {
+        for request in [limit_tasks("tasks"), limit_tasks("disk"), pb::UpdateClusterQuotaRequest::default()] {
+            assert_eq!(
+                exception(controller.quotas().update_cluster_quota(request).await),
+                "InvalidParameterException"
+            );
+        }
+    }),
+    (DescribeClusterQuota, Succeeded, usage_is_shown_without_a_quota, async |controller| {
+        controller.define(small_definition("small")).await;
+        controller.join("zone-a").await;
+        controller.run("small").await;
+        let response =
+            controller.quotas().describe_cluster_quota(pb::DescribeClusterQuotaRequest::default()).await;
+        assert_eq!(response.unwrap().into_inner().quota.unwrap().used.unwrap().cpu_units, Some(100));
+    }),
+    (DescribeClusterQuota, Rejected, the_quota_of_an_unknown_cluster, async |controller| {
+        let request = pb::DescribeClusterQuotaRequest { cluster: "gone".into() };
+        assert_eq!(
+            exception(controller.quotas().describe_cluster_quota(request).await),
+            "ClusterNotFoundException"
+        );
     }),
     (InterruptInstances, Rejected, an_interruption_needs_instances, async |controller| {
         let request = pb::InterruptInstancesRequest::default();

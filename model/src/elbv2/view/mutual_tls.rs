@@ -50,3 +50,33 @@ pub(super) fn trust_stores(view: &State) -> impl Iterator<Item = wire::Certifica
         Some(wire::Certificate { arn: arn.to_owned(), chain_pem, ..wire::Certificate::default() })
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use berth_proto::elb::v2 as pb;
+
+    use super::*;
+    use crate::core::wire::Wire;
+    use crate::elbv2::view::table;
+    use crate::elbv2::{Command, trust_store};
+
+    #[test]
+    fn older_versions_cannot_serve_a_listener_with_mutual_tls() {
+        let mutual_authentication =
+            Some(pb::MutualAuthentication { mode: Some("passthrough".into()), ..Default::default() });
+        let spec = Wire::new(pb::Listener {
+            protocol: Some("HTTPS".into()),
+            mutual_authentication,
+            ..Default::default()
+        });
+        let balancer = LoadBalancer {
+            listeners: vec![Listener { spec, ..Listener::default() }],
+            ..LoadBalancer::default()
+        };
+        let listeners = table::listeners(&State::default(), &balancer);
+        let first = &listeners[0].rules[0];
+        assert!(first.conditions.is_empty());
+        assert!(matches!(&first.action, Some(wire::rule::Action::Reply(reply)) if reply.status == 503));
+        assert_eq!(Command::PutBalancer(Box::new(balancer)).level(), trust_store::LEVEL);
+    }
+}

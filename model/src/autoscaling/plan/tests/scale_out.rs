@@ -2,8 +2,10 @@
 
 use super::{World, assert_mentions, shape};
 use crate::autoscaling::machine::Phase;
+use crate::command::Command;
 use crate::ecs::placement::Constraint;
-use crate::fixture::SeededRng;
+use crate::ecs::quota::{QuotaResource, UpdateQuota};
+use crate::fixture::{CLUSTER, SeededRng};
 
 #[test]
 fn one_task_on_an_empty_group_gets_one_machine_which_stays() {
@@ -136,4 +138,17 @@ fn a_task_that_fits_once_another_stops_launches_no_machine() {
     world.serve("web", 1, (1000, 100));
     world.plan();
     assert_eq!((world.explanation().waiting_tasks, world.machines().len()), (1, 1));
+}
+
+#[test]
+fn no_machine_is_launched_for_tasks_over_the_quota() {
+    let mut world = World::new();
+    world.serve("web", 4, (1000, 100));
+    world.serve("api", 4, (1000, 100));
+    for tasks in [0_u8, 3, 5] {
+        let limits = vec![(QuotaResource::Tasks, Some(tasks.into()))];
+        world.must(Command::UpdateQuota(UpdateQuota { cluster: CLUSTER.into(), limits }));
+        world.advance(120);
+        assert_eq!([world.created, world.running()], [usize::from(tasks); 2]);
+    }
 }

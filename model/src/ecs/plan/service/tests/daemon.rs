@@ -259,3 +259,16 @@ fn a_deployment_skips_an_impaired_instance_until_it_recovers() {
     world.run_until_idle();
     assert_eq!((running(&world), updated(&world)), (3, 3));
 }
+
+#[test]
+fn a_daemon_obeys_the_quota_and_keeps_tasks_that_it_could_not_replace() {
+    let mut world = world(percent(0, 100));
+    world.limit_tasks(2);
+    world.settle();
+    world.simulate_agents();
+    assert_eq!((running(&world), world.quota_events()), (2, 1));
+    world.limit_tasks(0);
+    world.deploy(|_| {});
+    world.settle();
+    assert_eq!(running(&world), 2);
+}

@@ -298,3 +298,20 @@ fn fargate_tasks_wait_for_one_backing_group_even_in_another_cluster() {
     world.run_until_idle();
     assert_eq!(world.running_in(["FARGATE_SPOT"]), [2]);
 }
+
+#[test]
+fn an_exclusive_task_is_replaced_at_the_quota_and_kept_above_it() {
+    let mut world = World::provided_with(1, A, |service| service.settings.at_most_one = true);
+    let mut host = instance(1, "zone", 100, 100);
+    host.attributes.put(ATTRIBUTE, Some("a"));
+    host.attributes.put(lease::CAPABILITY, None);
+    world.machine.register(host);
+    world.limit_tasks(1);
+    world.run_until_idle();
+    let second = world.deploy(|_| {});
+    world.run_until_idle();
+    world.limit_tasks(0);
+    world.deploy(|_| {});
+    world.settle();
+    assert_eq!((world.task_ids_of(second).len(), world.quota_events()), (1, 1));
+}

@@ -158,3 +158,17 @@ fn a_timed_out_hook_applies_its_timeout_action() {
         assert_eq!(world.record().hooks[0].status, HookStatus::TimedOut);
     }
 }
+
+#[test]
+fn a_hook_at_the_quota_says_what_it_waits_for() {
+    let mut world = World::new(2);
+    world.limit_tasks(2);
+    world.run_until_idle();
+    world.configure(migration());
+    world.deploy(|_| {});
+    world.settle();
+    assert_eq!((world.machine.state.task_count(), world.quota_events()), (2, 1));
+    world.limit_tasks(3);
+    world.settle();
+    assert_eq!(world.machine.state.task_count(), 3);
+}
