@@ -2,6 +2,7 @@
 //!
 //! These calls are validated, authorised and audited like any other, as the principal of the given [`Caller`].
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
 use berth_model::iam::access_key::Role;
 pub(crate) use berth_stack::Failure;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::api::auth::session::{Claims, RoleSession};
@@ -40,14 +42,31 @@ pub(crate) struct Caller {
     region: Option<Region>,
 }
 
+/// The form in which a [`Caller`] is stored. Earlier releases stored only the claims.
+#[derive(Serialize, Deserialize)]
+struct StoredCaller {
+    #[serde(flatten)]
+    claims: Claims,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source_ip: Option<IpAddr>,
+}
+
 // === impl Caller ===
 
 impl Caller {
     /// Creates a caller. A `region` of `None` is the installation's home region.
-    pub(crate) fn new(principal: Principal, region: Option<&Region>) -> Self {
+    fn new(principal: Principal, region: Option<&Region>) -> Self {
         // These calls never leave the process, which satisfies policies that require TLS.
         let origin = Origin { is_secure: true, ..principal.origin };
         Self { principal: Principal { origin, ..principal }, region: region.cloned() }
+    }
+
+    /// Creates the caller with which `service` acts for a principal. It keeps the principal's address.
+    pub(crate) fn on_behalf_of(principal: Principal, service: &'static str, region: Option<&Region>) -> Self {
+        // As on AWS, a service role acts for itself, so its calls have no `aws:CalledVia`.
+        let called_via = principal.assumed().is_none_or(|session| !session.is_service).then_some(service);
+        let http_keys = vec![("aws:UserAgent", service.to_owned())];
+        Self::new(Principal { called_via, http_keys, ..principal }, region)
     }
 
     /// Serialises the caller for storage in the state. [`Client::resume`] restores it with the same rights on any
@@ -55,7 +74,8 @@ impl Caller {
     pub(crate) fn stored(&self, now: Timestamp) -> String {
         let claims = self.principal.claims_until(now);
         let claims = Claims { until_unix_ms: now.plus(SESSION_DURATION).unix_ms(), ..claims };
-        serde_json::to_string(&claims).expect("the claims are always serialisable as JSON")
+        serde_json::to_string(&StoredCaller { claims, source_ip: self.principal.origin.ip })
+            .expect("the claims are always serialisable as JSON")
     }
 }
 
@@ -88,7 +108,7 @@ impl Client {
         let deployment = self.shared.parts.consensus.view();
         let role = deployment.role(role_name(role_arn));
         let role = role.ok_or_else(|| denied(format!("The role {role_arn} does not exist.")))?;
-        if !trusts_service(role, service, source_arn, &deployment) {
+        if !trusts_service(role, service, source_arn, &deployment, self.shared.now()) {
             return Err(denied(format!("The trust policy of the role {role_arn} does not allow {service}.")));
         }
         let assumed = RoleSession {
@@ -100,7 +120,10 @@ impl Client {
             ..RoleSession::default()
         };
         let until_unix_ms = self.shared.now().plus(SESSION_DURATION).unix_ms();
-        self.caller_of_claims(Claims { assumed: Some(assumed), until_unix_ms, ..Claims::default() }, region)
+        let issued_unix_ms = Some(self.shared.now().unix_ms());
+        let claims = Claims { assumed: Some(assumed), until_unix_ms, issued_unix_ms, ..Claims::default() };
+        let http_keys = vec![("aws:UserAgent", service.to_owned())];
+        Ok(Caller::new(Principal { http_keys, ..self.principal_of(claims)? }, region))
     }
 
     /// Returns a caller that acts as `service` with administrator rights. Use it for a stored call that was authorised
@@ -112,10 +135,17 @@ impl Client {
 
     /// Restores a caller from the output of [`Caller::stored`]. Fails if it has expired, or if its key, role or task no
     /// longer exists.
-    pub(crate) fn resume(&self, stored: &str, region: Option<&Region>) -> Result<Caller, Failure> {
-        let claims = serde_json::from_str(stored)
+    pub(crate) fn resume(
+        &self,
+        stored: &str,
+        service: &'static str,
+        region: Option<&Region>,
+    ) -> Result<Caller, Failure> {
+        let StoredCaller { claims, source_ip } = serde_json::from_str(stored)
             .map_err(|_| denied("The stored caller is not readable.".to_owned()))?;
-        self.caller_of_claims(claims, region)
+        let mut principal = self.principal_of(claims)?;
+        principal.origin.ip = source_ip;
+        Ok(Caller::on_behalf_of(principal, service, region))
     }
 
     /// Calls an operation. `service` is the service's name in botocore. See [`berth_stack::Api::call`] for the JSON
@@ -143,19 +173,14 @@ impl Client {
         &*self.transport
     }
 
-    fn caller_of_claims(&self, claims: Claims, region: Option<&Region>) -> Result<Caller, Failure> {
+    fn principal_of(&self, claims: Claims) -> Result<Principal, Failure> {
         if self.shared.now().unix_ms() >= claims.until_unix_ms {
             return Err(denied(Error::from(Unauthenticated::SessionExpired).to_string()));
         }
         // Disable the API's own check for session expiry: it uses the host's clock, so a clock jump could fail a stack
         // operation. The check above is enough, because it runs again for each step of the operation.
         let claims = Claims { until_unix_ms: i64::MAX, ..claims };
-        let principal = self
-            .shared
-            .authenticator
-            .principal_of_claims(claims)
-            .map_err(|error| denied(error.to_string()))?;
-        Ok(Caller::new(principal, region))
+        self.shared.authenticator.principal_of_claims(claims).map_err(|error| denied(error.to_string()))
     }
 }
 

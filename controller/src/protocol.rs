@@ -180,7 +180,7 @@ impl Endpoint {
         };
         let sent = self.body_budget.collect(body).await?;
         authorization.verify(&request, &sent.bytes, &held.secret, self.clock.unix_ms())?;
-        let principal = held.principal.with_origin(&request.extensions);
+        let principal = held.principal.with_origin(&request.extensions).with_headers(&request.headers);
         let body = body::decompress(&request.headers, sent.bytes.clone())?;
         let found = codec.operation(&request, &body);
         let (service, operation) = found.ok_or_else(|| codec.not_served(&request, &body))?;

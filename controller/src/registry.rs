@@ -141,7 +141,7 @@ impl Registry {
             Ok((principal, region)) => Ok(Call {
                 registry: self,
                 request,
-                principal: principal.with_origin(&request.extensions),
+                principal: principal.with_origin(&request.extensions).with_headers(&request.headers),
                 region,
                 id,
             }),

@@ -129,7 +129,10 @@ impl Authenticator {
             return Ok(ResolvedCredential { secret, principal: Principal::of_stored(key, &view) });
         };
         let opened = session::decrypt_token(&self.sealing_key, id, token);
-        let opened = opened.ok_or_else(|| Unauthenticated::UnknownKey(id.to_owned()))?;
+        let mut opened = opened.ok_or_else(|| Unauthenticated::UnknownKey(id.to_owned()))?;
+        // A token of an earlier release has no issue time. Assume the earliest, so that a policy can revoke it.
+        let earliest = opened.claims.until_unix_ms.saturating_sub(session::LONGEST_MS);
+        opened.claims.issued_unix_ms.get_or_insert(earliest);
         Ok(ResolvedCredential {
             secret: opened.secret,
             principal: Principal::of_claims(Arc::new(opened.claims), &view, now)?,
@@ -137,7 +140,8 @@ impl Authenticator {
     }
 
     /// Issues temporary credentials with the given claims.
-    pub(crate) fn issue(&self, claims: Claims, entropy: &Entropy) -> session::TemporaryCredentials {
+    pub(crate) fn issue(&self, mut claims: Claims, entropy: &Entropy) -> session::TemporaryCredentials {
+        claims.issued_unix_ms.get_or_insert_with(|| self.clock.unix_ms());
         session::issue(&self.sealing_key, claims, entropy)
     }
 
@@ -231,7 +235,7 @@ pub(crate) async fn authenticate(
     let (mut parts, body) = request.into_parts();
     if !access::allows_anonymous(parts.uri.path()) && parts.extensions.get::<Principal>().is_none() {
         let principal = match authenticator.retry_if_unknown(|| authenticator.signer(&parts.headers)).await {
-            Ok(principal) => principal.with_origin(&parts.extensions),
+            Ok(principal) => principal.with_origin(&parts.extensions).with_headers(&parts.headers),
             Err(error) => return Status::from(error).into_http(),
         };
         parts.extensions.insert(principal);

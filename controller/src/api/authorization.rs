@@ -30,8 +30,12 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tonic::{Code, Status};
 
+mod context;
 mod evaluate;
 pub(crate) mod execution;
+#[cfg(test)]
+mod inspect;
+mod launch;
 mod needs;
 mod operations;
 pub(crate) mod pull;

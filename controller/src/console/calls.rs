@@ -31,7 +31,7 @@ pub(super) async fn call(
         return error_response(StatusCode::FORBIDDEN, &fault);
     }
     let principal = match console.principal(&request.headers) {
-        Ok(principal) => principal.with_origin(&request.extensions),
+        Ok(principal) => principal.with_origin(&request.extensions).with_headers(&request.headers),
         Err(fault) => return unauthenticated_response(&fault),
     };
     let called = async {

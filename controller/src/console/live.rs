@@ -63,7 +63,7 @@ pub(super) async fn live(State(console): State<Arc<Console>>, request: Request) 
     let headers = request.headers().clone();
     let allowed = origin::check(&headers).and_then(|()| console.principal(&headers)).and_then(|principal| {
         auth::check(OPERATION, Some(&principal)).map_err(|error| Fault::from(&tonic::Status::from(error)))?;
-        Ok(principal.with_origin(request.extensions()))
+        Ok(principal.with_origin(request.extensions()).with_headers(request.headers()))
     });
     let principal = match allowed {
         Ok(principal) => principal,

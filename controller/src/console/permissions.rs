@@ -38,7 +38,7 @@ pub(super) async fn check_permissions(
         return error_response(StatusCode::FORBIDDEN, &fault);
     }
     let principal = match console.principal(&request.headers) {
-        Ok(principal) => principal.with_origin(&request.extensions),
+        Ok(principal) => principal.with_origin(&request.extensions).with_headers(&request.headers),
         Err(fault) => return unauthenticated_response(&fault),
     };
     let denials = async {

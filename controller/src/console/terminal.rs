@@ -57,7 +57,7 @@ pub(super) async fn connect(
 ) -> Response {
     let allowed = origin::check(request.headers()).and_then(|()| console.principal(request.headers()));
     let principal = match allowed {
-        Ok(principal) => principal.with_origin(request.extensions()),
+        Ok(principal) => principal.with_origin(request.extensions()).with_headers(request.headers()),
         Err(fault) => return unauthenticated_response(&fault),
     };
     let from = request.extensions().get::<TcpConnectInfo>().cloned();

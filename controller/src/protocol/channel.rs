@@ -19,7 +19,7 @@ use berth_proto::admin::v1::{ConduitRequest, ConduitStart};
 use berth_proto::agent::v1::conduit_target::Target;
 use berth_proto::agent::v1::{Command, ConduitTarget, Dial};
 use futures::FutureExt;
-use http::Extensions;
+use http::request::Parts as Head;
 use tokio::sync::{Semaphore, mpsc};
 use tonic::service::Routes;
 use tonic::transport::server::TcpConnectInfo;
@@ -80,7 +80,7 @@ impl Channels {
     }
 
     /// Verifies a new WebSocket's token, and then starts its session, resumes it, or relays it to another controller.
-    async fn begin(self: Arc<Self>, mut socket: WebSocket, session_id: String, connection: Extensions) {
+    async fn begin(self: Arc<Self>, mut socket: WebSocket, session_id: String, head: Head) {
         let Ok(_opening) = self.opening.try_acquire() else { return };
         let opening = tokio::time::timeout(OPENING_TIMEOUT, read_opening(&mut socket)).await;
         let Ok(Some(opening)) = opening else { return };
@@ -88,13 +88,14 @@ impl Channels {
         let Some((granted, principal)) = granted.filter(|(granted, _)| granted.session_id == session_id)
         else {
             debug!(session = session_id, "rejected a data channel: invalid token");
-            self.parts.trail.invalid_session_token(connection.get());
+            self.parts.trail.invalid_session_token(head.extensions.get());
             return;
         };
         match self.parts.sessions.resume(&session_id, ClientConnection::from_socket(socket)).await {
             Ok(()) => {}
             Err(line) if granted.command.is_some() || granted.port.is_some() => {
-                self.run(line, granted, principal.with_origin(&connection), connection.get().cloned());
+                let principal = principal.with_origin(&head.extensions).with_headers(&head.headers);
+                self.run(line, granted, principal, head.extensions.get().cloned());
             }
             Err(line) => self.relay(line, session_id),
         }
@@ -184,9 +185,9 @@ pub(super) async fn connect(
     upgrade: WebSocketUpgrade,
     request: Request,
 ) -> Response {
-    let connection = request.into_parts().0.extensions;
+    let (head, _) = request.into_parts();
     let upgrade = upgrade.max_message_size(FRAME_BYTES).max_frame_size(FRAME_BYTES);
-    upgrade.on_upgrade(move |socket| channels.begin(socket, session_id, connection)).into_response()
+    upgrade.on_upgrade(move |socket| channels.begin(socket, session_id, head)).into_response()
 }
 
 /// Reads the client's first text frame, which contains its token.

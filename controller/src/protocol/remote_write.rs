@@ -83,7 +83,7 @@ impl Endpoint {
                 return Err(fault);
             }
         };
-        let principal = principal.with_origin(&request.extensions);
+        let principal = principal.with_origin(&request.extensions).with_headers(&request.headers);
         let sent = self.body_budget.collect(body).await?;
         let mut region = SelectedRegion::default();
         if let Some((signed, secret)) = signed {

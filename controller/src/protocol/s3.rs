@@ -136,9 +136,11 @@ async fn respond(
     let held = || endpoint.authenticator.credentials(&claim.access_key_id, token, endpoint.clock.unix_ms());
     let held = endpoint.authenticator.retry_if_unknown(held).await;
     let held = held.map_err(|cause| failed(error::from_fault(credential_fault(cause), id)))?;
+    let mut principal = held.principal.with_origin(&request.extensions).with_headers(&request.headers);
+    principal.http_keys.extend(claim.condition_keys(&request, endpoint.clock.unix_ms()));
     let exchange = Arc::new(RequestContext {
         endpoint: Arc::clone(&endpoint),
-        principal: held.principal.with_origin(&request.extensions),
+        principal,
         region: claim
             .region
             .as_ref()

@@ -222,7 +222,7 @@ fn no_date() -> SignatureError {
 }
 
 /// Parses a date such as `20260131T120000Z` to Unix seconds.
-fn unix_seconds(date: &str) -> Option<i64> {
+pub(super) fn unix_seconds(date: &str) -> Option<i64> {
     let shape = date.bytes().enumerate().all(|(index, byte)| match index {
         8 => byte == b'T',
         15 => byte == b'Z',

@@ -146,7 +146,8 @@ impl Deployments for Handlers {
         &self,
         mut request: Request<pb::CreateDeploymentRequest>,
     ) -> RpcResult<pb::CreateDeploymentResponse> {
-        let is_from_s3 = self.read_app_spec(request.get_mut()).await?;
+        let authorized = request.get_ref().revision.clone();
+        self.read_app_spec(request.get_mut()).await?;
         if let Some(revision) = &mut request.get_mut().revision {
             let contents = [&mut revision.app_spec_content, &mut revision.string];
             contents
@@ -156,9 +157,11 @@ impl Deployments for Handlers {
                 .try_for_each(as_json)
                 .map_err(Error::from)?;
         }
-        // Authorise again: the AppSpec from S3 names the task definition, which determines the roles that the
-        // deployment passes.
-        if is_from_s3 && let Some(guard) = request.extensions().get::<Arc<dyn Authorize>>() {
+        // Authorise again: an AppSpec in S3 or in YAML was not readable before. It names the task definition, which
+        // determines the roles that the deployment passes.
+        if request.get_ref().revision != authorized
+            && let Some(guard) = request.extensions().get::<Arc<dyn Authorize>>()
+        {
             guard.authorize(Decoded {
                 message: request.get_ref(),
                 encoded: &Bytes::new(),
@@ -259,10 +262,10 @@ impl Deployments for Handlers {
 // === impl Handlers ===
 
 impl Handlers {
-    /// If the revision is in S3, adds its content to the request and returns true.
-    async fn read_app_spec(&self, request: &mut pb::CreateDeploymentRequest) -> Result<bool, Error> {
-        let Some(revision) = &mut request.revision else { return Ok(false) };
-        let Some(location) = &revision.s3_location else { return Ok(false) };
+    /// If the revision is in S3, adds its content to the request.
+    async fn read_app_spec(&self, request: &mut pb::CreateDeploymentRequest) -> Result<(), Error> {
+        let Some(revision) = &mut request.revision else { return Ok(()) };
+        let Some(location) = &revision.s3_location else { return Ok(()) };
         let view = self.shared().installation().await?;
         let object = deployment::app_spec_object(location, &view)?;
         let text =
@@ -272,7 +275,7 @@ impl Handlers {
             other => other,
         })?;
         revision.app_spec_content = Some(pb::AppSpecContent { content: Some(content), sha256: None });
-        Ok(true)
+        Ok(())
     }
 }
 

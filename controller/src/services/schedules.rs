@@ -135,7 +135,9 @@ fn check_role(handlers: &Handlers, target: &pb::Target, group: &str, view: &Stat
     let (arn, deployment) = (target.role_arn(), handlers.shared().parts.consensus.view());
     let source_arn = group_arn(view.scope(), validate::group_name(group));
     let reason = match deployment.role(berth_model::access::role_name(arn)) {
-        Some(role) if trusts_service(role, PRINCIPAL, &source_arn, &deployment) => return Ok(()),
+        Some(role) if trusts_service(role, PRINCIPAL, &source_arn, &deployment, handlers.shared().now()) => {
+            return Ok(());
+        }
         Some(_) => format!("The trust policy of {arn} does not allow {PRINCIPAL}."),
         None => format!("The role {arn} does not exist."),
     };

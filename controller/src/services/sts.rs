@@ -71,7 +71,10 @@ impl SecurityTokens for Handlers {
         let wanted_unix_ms = shared.parts.clock.host().unix_ms() + i64::from(seconds) * 1_000;
         let own_unix_ms = principal.temporary.as_ref().map_or(i64::MAX, |claims| claims.until_unix_ms);
         let (parent, until_unix_ms) = (principal.access_key_id.to_string(), wanted_unix_ms.min(own_unix_ms));
-        let credentials = Some(shared.credentials(Claims { parent, until_unix_ms, ..Claims::default() }));
+        // A session that a policy has revoked by its issue time must not be able to renew itself.
+        let issued_unix_ms = principal.temporary.as_ref().and_then(|claims| claims.issued_unix_ms);
+        let credentials =
+            Some(shared.credentials(Claims { parent, until_unix_ms, issued_unix_ms, ..Claims::default() }));
         Ok(Response::new(pb::GetSessionTokenResponse { credentials }))
     }
 
@@ -197,7 +200,15 @@ impl Shared {
     ) -> (Option<pb::Credentials>, Option<pb::AssumedRoleUser>) {
         let user = session::user(&role_session, view.scope());
         let until_unix_ms = self.parts.clock.host().unix_ms() + i64::from(seconds) * 1_000;
-        (Some(self.credentials(Claims { assumed: Some(role_session), until_unix_ms, ..base })), Some(user))
+        (
+            Some(self.credentials(Claims {
+                assumed: Some(role_session),
+                until_unix_ms,
+                issued_unix_ms: None,
+                ..base
+            })),
+            Some(user),
+        )
     }
 
     fn credentials(&self, claims: Claims) -> pb::Credentials {

@@ -22,6 +22,7 @@ mod layers;
 mod log;
 mod missing_gateways;
 mod permissions;
+mod policies;
 mod protection;
 mod pull;
 mod pull_through_cache;

@@ -9,7 +9,7 @@ pub mod domain;
 pub mod execute_command;
 pub mod express_gateway_service;
 pub mod gateway;
-mod launch;
+pub mod launch;
 pub mod report;
 pub mod service;
 pub mod service_deployment;

@@ -1,12 +1,13 @@
 //! The managed policies that every installation has, under `arn:aws:iam::aws:policy/`.
 //!
-//! `built_in/aws.json` has the AWS managed policies that ECS users attach. They are reduced to the services that Berth
-//! has, and extended with the corresponding `berth:` actions. Policies of other AWS services are included so that
-//! stacks can attach them. The remaining built-in policies are the [presets](super::preset).
+//! `built_in/aws.json` has AWS's documents, reduced to the services that Berth has. `deploy/iam_reference.py` writes
+//! it. `built_in/additions.json` adds the corresponding `berth:` actions, and what earlier releases granted beyond
+//! AWS's documents. The remaining built-in policies are the [presets](super::preset).
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::core::arn::fnv128;
@@ -20,11 +21,30 @@ const CREATED_AT: Timestamp = Timestamp::from_unix_ms(1_735_689_600_000);
 
 /// The built-in policies, by name.
 static POLICIES: LazyLock<BTreeMap<String, ManagedPolicy>> = LazyLock::new(|| {
-    let aws: BTreeMap<String, Value> = serde_json::from_str(include_str!("built_in/aws.json"))
+    let aws: BTreeMap<String, Vec<Value>> = serde_json::from_str(include_str!("built_in/aws.json"))
         .expect("the embedded file is valid JSON, which a test checks");
-    let all = aws.into_iter().chain(preset::statements()).map(|(name, statements)| policy(&name, statements));
+    let additions: Vec<Addition> = serde_json::from_str(include_str!("built_in/additions.json"))
+        .expect("the embedded file is valid JSON, which a test checks");
+    let aws = aws.into_iter().map(|(path, mut statements)| {
+        let name = path.rsplit('/').next().unwrap_or_default();
+        for one in additions.iter().filter(|one| one.policies.iter().any(|it| it == name)) {
+            statements
+                .push(json!({"Sid": one.sid, "Effect": "Allow", "Action": one.action, "Resource": "*"}));
+        }
+        (path, Value::Array(statements))
+    });
+    let all = aws.chain(preset::statements()).map(|(name, statements)| policy(&name, statements));
     all.map(|policy| (policy.header.name.clone(), policy)).collect()
 });
+
+/// Actions that Berth's copies of these AWS policies also allow.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Addition {
+    sid: String,
+    policies: Vec<String>,
+    action: Vec<String>,
+}
 
 /// Returns the built-in policy with this name.
 pub fn get(name: &str) -> Option<&'static ManagedPolicy> {
@@ -71,6 +91,7 @@ mod tests {
     fn every_policy_parses_and_has_its_own_id() {
         for policy in all() {
             let parsed = Document::parse(policy.document().unwrap().text(), Kind::Identity);
+            assert_eq!(policy.document().unwrap().unset_keys().next(), None, "{}", policy.header.name);
             assert_eq!(parsed.err(), None, "{}", policy.header.name);
         }
         assert_eq!(all().map(|policy| &policy.header.id).collect::<BTreeSet<_>>().len(), all().count());

@@ -16,6 +16,7 @@ mod context;
 mod decision;
 mod evaluate;
 mod json;
+pub mod keys;
 mod parse;
 mod pattern;
 mod principal;

@@ -34,6 +34,13 @@ pub fn allows(document: &Document, web_identity: &WebIdentity<'_>, context: Cont
 // === impl WebIdentity ===
 
 impl WebIdentity<'_> {
+    /// Returns the condition keys that stay with the role session. Only these few do, to keep its token small.
+    pub fn session_keys(&self) -> BTreeMap<String, Vec<String>> {
+        let claim = |name: &str| Some((format!("{}:{name}", self.issuer), self.claims.get(name)?.clone()));
+        let provider = ("aws:FederatedProvider".to_owned(), vec![self.provider.to_owned()]);
+        ["amr", "aud", "sub"].into_iter().filter_map(claim).chain([provider]).collect()
+    }
+
     /// Adds the token's claims to a request's condition keys. If claim names differ only in case, the lower-case name
     /// wins.
     pub fn context(&self, mut context: Context) -> Context {

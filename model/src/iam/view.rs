@@ -6,6 +6,7 @@ use crate::iam::{IdentityProvider, Role, built_in};
 use crate::state::Installation;
 
 mod principal;
+mod warnings;
 
 // === impl Installation ===
 

@@ -28,7 +28,8 @@ pub mod tags;
 const NAME_LENGTH: usize = 512;
 /// The valid range of a recovery window. Source: Secrets Manager API, `DeleteSecret.RecoveryWindowInDays`.
 const RECOVERY_DAYS: std::ops::RangeInclusive<i64> = 7..=30;
-const DEFAULT_RECOVERY_DAYS: i64 = 30;
+/// The recovery window of a deletion that names none.
+pub const DEFAULT_RECOVERY_DAYS: i64 = 30;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The number of random letters that follow the name and a hyphen in a secret's ARN.
 pub(crate) const SUFFIX_LENGTH: usize = 6;

@@ -106,6 +106,7 @@ fn a_message_reaches_the_confirmed_subscribers_whose_filters_match() {
 fn the_default_policy_admits_alarms_and_not_rules() {
     let (world, arn) = with_topic();
     let topic = view::topic(&arn, &world.state).unwrap();
-    assert_eq!(view::check_service(topic, view::ALARMS, "arn:source", &world.state), Ok(()));
-    assert!(view::check_service(topic, "events.amazonaws.com", "arn:source", &world.state).is_err());
+    let now = crate::core::time::Timestamp::from_unix_ms(0);
+    assert_eq!(view::check_service(topic, view::ALARMS, "arn:source", &world.state, now), Ok(()));
+    assert!(view::check_service(topic, "events.amazonaws.com", "arn:source", &world.state, now).is_err());
 }

@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::message::Message;
 use super::{Command as Change, Subscription, Tables, Topic};
 use crate::command::Command;
+use crate::core::time::Timestamp;
 use crate::events::pattern::{Fields, Pattern};
 use crate::iam::policy::{self, AttachedPolicy, Caller, Context, Policies, Request};
 use crate::state::State;
@@ -20,14 +21,16 @@ pub fn topic<'a>(arn: &str, view: &'a State) -> Result<&'a Topic, String> {
 /// Checks that the policy of a topic lets a service publish on behalf of `source_arn`.
 ///
 /// As on AWS, the default policy allows CloudWatch alarms, which send `aws:SourceOwner`, but not EventBridge rules.
-pub fn check_service(topic: &Topic, service: &str, source_arn: &str, view: &State) -> Result<(), String> {
+pub fn check_service(
+    topic: &Topic,
+    service: &str,
+    source_arn: &str,
+    view: &State,
+    now: Timestamp,
+) -> Result<(), String> {
     let (arn, account) = (super::topic_arn(view.scope(), &topic.name), view.scope().account.as_str());
-    let mut context = Context::default();
-    context.set("aws:SourceArn", source_arn);
-    context.set("aws:SourceAccount", account);
-    context.set("aws:SecureTransport", "true");
-    context.set("aws:PrincipalIsAWSService", "true");
-    context.set("aws:PrincipalServiceName", service);
+    let mut context = Context::of_service(service, source_arn, view.scope(), now);
+    context.set_tags("aws:ResourceTag", &topic.tags);
     if service == ALARMS {
         context.set("aws:SourceOwner", account);
     }

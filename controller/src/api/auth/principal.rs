@@ -10,7 +10,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
 use berth_model::state::{Installation, View};
 use berth_process::net::Encrypted;
-use http::Extensions;
+use http::{Extensions, HeaderMap};
 use serde::{Deserialize, Serialize};
 use tonic::transport::server::TcpConnectInfo;
 
@@ -33,6 +33,10 @@ pub struct Principal {
     pub(crate) temporary: Option<Arc<Claims>>,
     /// The connection on which the call arrived.
     pub origin: Origin,
+    /// The condition keys that come from the headers and the signature of the HTTP request.
+    pub(crate) http_keys: Vec<(&'static str, String)>,
+    /// The service that makes this call on the principal's behalf.
+    pub(crate) called_via: Option<&'static str>,
     /// Whether the access key is stored in the replicated state.
     pub(crate) is_stored: bool,
 }
@@ -81,6 +85,8 @@ impl Principal {
             user: None,
             temporary: None,
             origin: Origin::default(),
+            http_keys: Vec::new(),
+            called_via: None,
             is_stored: false,
         }
     }
@@ -120,6 +126,14 @@ impl Principal {
     #[must_use]
     pub(crate) fn with_origin(self, extensions: &Extensions) -> Self {
         Self { origin: Origin::of(extensions), ..self }
+    }
+
+    /// Returns this principal with the condition keys of a request's headers.
+    #[must_use]
+    pub(crate) fn with_headers(self, headers: &HeaderMap) -> Self {
+        let keys = [("aws:UserAgent", "user-agent"), ("aws:referer", "referer")].into_iter();
+        let text = |name: &str| Some(String::from_utf8_lossy(headers.get(name)?.as_bytes()).into_owned());
+        Self { http_keys: keys.filter_map(|(key, name)| Some((key, text(name)?))).collect(), ..self }
     }
 
     /// Fails if the principal's credential has been revoked or has expired.

@@ -52,6 +52,9 @@ pub(crate) struct RoleSession {
     pub(crate) transitive_tag_keys: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) source_identity: Option<String>,
+    /// The condition keys of the web identity that assumed the role.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) identity_keys: BTreeMap<String, Vec<String>>,
 }
 
 /// The identity and the expiry time of temporary credentials. Tokens issued by earlier Berth releases must stay
@@ -68,6 +71,9 @@ pub(crate) struct Claims {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) assumed: Option<RoleSession>,
     pub(crate) until_unix_ms: i64,
+    /// The value of `aws:TokenIssueTime`. `None` if the claims stand for a long-term key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) issued_unix_ms: Option<i64>,
 }
 
 /// The decrypted contents of a session token.
@@ -87,6 +93,9 @@ impl RoleSession {
         self.policy.is_some() || !self.policy_arns.is_empty()
     }
 }
+
+/// The longest lifetime of temporary credentials. Source: `GetSessionToken`, 36 hours.
+pub(super) const LONGEST_MS: i64 = 36 * 3_600_000;
 
 /// The prefix of temporary access key ids. The ids of long-term keys begin with `BK`.
 const PREFIX: &str = "BKT";
@@ -131,8 +140,12 @@ mod tests {
         let opened: TokenPayload = serde_json::from_str(text).unwrap();
         let assumed =
             RoleSession { role: "ci".to_owned(), session: "s".to_owned(), ..RoleSession::default() };
-        let claims =
-            Claims { parent: "BK1".to_owned(), task: None, assumed: Some(assumed), until_unix_ms: 5 };
+        let claims = Claims {
+            parent: "BK1".to_owned(),
+            assumed: Some(assumed),
+            until_unix_ms: 5,
+            ..Claims::default()
+        };
         assert_eq!(opened, TokenPayload { claims, secret: "x".to_owned() });
     }
 }

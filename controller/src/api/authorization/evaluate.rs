@@ -19,6 +19,7 @@ use berth_model::iam::policy::{
 };
 use berth_model::state::{Installation, View};
 
+use super::context;
 use super::needs::{Need, Needs, Rule};
 use super::resources::{self, CLUSTER};
 use super::workload::TASKS;
@@ -76,19 +77,17 @@ pub(super) fn evaluate(mut needs: Needs<'_>, now: Timestamp) -> Vec<ActionCheck>
         return list.into_iter().map(|need| checked(need, Verdict::Allowed, String::new())).collect();
     }
     let inline = principal.assumed().and_then(|assumed| assumed.policy.as_deref()).map(Document::stored);
-    let mut identity = Identity::of(principal, inline.as_ref(), deployment);
-    let context = &mut identity.context;
-    context.set_time(now);
-    context.set("aws:RequestedRegion", needs.view.scope().region.as_str());
-    context.set("aws:ResourceAccount", deployment.scope().account.as_str());
-    context.set("aws:SecureTransport", principal.origin.is_secure.to_string());
-    if let Some(ip) = principal.origin.ip {
-        context.set("aws:SourceIp", ip.to_canonical().to_string());
+    let mut identity = Identity::of(principal, inline.as_ref(), deployment, now);
+    context::set_request(&mut identity.context, &needs, now);
+    let sized = needs.with_implied_sizes(&list);
+    let mut checks: Vec<ActionCheck> = list.into_iter().filter_map(|need| identity.check(need)).collect();
+    for check in sized.into_iter().filter_map(|need| identity.check(need)) {
+        // The audit trail needs the second check only if its verdict differs.
+        if checks.iter().all(|known| (&known.action, &known.verdict) != (&check.action, &check.verdict)) {
+            checks.push(check);
+        }
     }
-    for (name, values) in needs.keys {
-        context.set_all(&name, values);
-    }
-    list.into_iter().filter_map(|need| identity.check(need)).collect()
+    checks
 }
 
 /// Returns whether the principal has full access. An administrator's key has it, and so does a session of a role whose
@@ -108,10 +107,12 @@ pub(crate) fn trusts_service(
     service: &str,
     source_arn: &str,
     deployment: &Installation,
+    now: Timestamp,
 ) -> bool {
-    let mut context = Context::default();
-    context.set("aws:SourceArn", source_arn);
-    context.set("aws:SourceAccount", deployment.scope().account.as_str());
+    let mut context = Context::of_service(service, source_arn, deployment.scope(), now);
+    for (name, value) in &role.tags {
+        context.add(&format!("aws:ResourceTag/{name}"), [value]);
+    }
     let resource = deployment.role_arn(role);
     let request = Request {
         caller: Caller::Service(service),
@@ -144,7 +145,12 @@ fn allow_all() -> Vec<AttachedPolicy<'static>> {
 
 impl<'a> Identity<'a> {
     /// Builds the identity of a principal. `inline` is the principal's inline session policy.
-    fn of(principal: &'a Principal, inline: Option<&'a Document>, deployment: &'a View) -> Self {
+    fn of(
+        principal: &'a Principal,
+        inline: Option<&'a Document>,
+        deployment: &'a View,
+        now: Timestamp,
+    ) -> Self {
         if let Some(assumed) = principal.assumed() {
             let mut identity = Self::of_role(&assumed.role, &assumed.session, deployment);
             // A role without policies has default permissions. Deleting a role's last policy must not give those
@@ -174,6 +180,7 @@ impl<'a> Identity<'a> {
             identity.require_trust(
                 role,
                 &resources::arn("ecs", format_args!("task/{cluster}/{}", task.task_id), &home),
+                now,
             );
             return identity;
         }
@@ -182,6 +189,10 @@ impl<'a> Identity<'a> {
         let mut identity = Self::new(principal.arn(deployment.scope()), deployment);
         if principal.role == Role::Admin {
             identity.policies.identity = allow_all();
+            identity.context.add("aws:PrincipalType", ["User"]);
+            identity.context.add("aws:PrincipalIsAWSService", ["false"]);
+            identity.context.add("aws:username", [&principal.access_key_id]);
+            identity.context.add("aws:userid", [&principal.access_key_id]);
             identity.context.set("aws:PrincipalArn", identity.arn.as_str());
             identity.context.set("aws:PrincipalAccount", deployment.scope().account.as_str());
         } else if let Some(user) = user {
@@ -223,9 +234,9 @@ impl<'a> Identity<'a> {
 
     /// Denies everything to a task if the trust policy of its role does not let ECS assume the role. This applies only
     /// if the role's policies are enforced.
-    pub(super) fn require_trust(&mut self, name: &str, task_arn: &str) {
+    pub(super) fn require_trust(&mut self, name: &str, task_arn: &str, now: Timestamp) {
         let Some(role) = self.deployment.role(name).filter(|_| !self.is_unrestricted) else { return };
-        if !trusts_service(role, TASKS, task_arn, self.deployment) {
+        if !trusts_service(role, TASKS, task_arn, self.deployment, now) {
             self.disabled =
                 Some(format!("because the trust policy of the role {name} does not allow {TASKS}"));
         }
@@ -233,13 +244,7 @@ impl<'a> Identity<'a> {
 
     /// Evaluates one required permission. Returns `None` if it does not apply to this identity.
     pub(super) fn check(&self, need: Need) -> Option<ActionCheck> {
-        let mut context = self.context.clone();
-        let service = need.resource.arn.split(':').nth(2).unwrap_or("aws");
-        context.set_tags("aws:ResourceTag", &need.resource.tags);
-        context.set_tags(&format!("{service}:ResourceTag"), &need.resource.tags);
-        for (name, value) in &need.resource.keys {
-            context.set(name, value.as_str());
-        }
+        let context = context::of_need(&self.context, &need);
         let enforced = match &need.rule {
             Rule::Foreign(what) if self.is_unrestricted => {
                 Err(format!("because a task whose role has no policy cannot {what}"))

@@ -9,6 +9,7 @@ use berth_model::ecs::task::Task;
 use berth_model::secretsmanager::validate::reference::Source;
 use berth_model::state::{RegionView, View};
 
+use super::context::set_internal;
 use super::evaluate::{Identity, denial};
 use super::needs::{Need, Rule};
 use super::workload::read_permission;
@@ -43,11 +44,9 @@ impl<'a> ExecutionRole<'a> {
     ) -> Self {
         let name = role_name(role);
         let mut identity = Identity::of_role(name, &task.id.to_string(), deployment);
-        identity.require_trust(name, &home.scope().task(&task.cluster, task.id));
-        identity.context.set_time(now);
-        identity.context.set("aws:RequestedRegion", home.scope().region.as_str());
-        identity.context.set("aws:ResourceAccount", home.scope().account.as_str());
-        identity.context.set("aws:SecureTransport", "true");
+        identity.require_trust(name, &home.scope().task(&task.cluster, task.id), now);
+        let host = home.instance(task.instance).and_then(|instance| instance.address);
+        set_internal(&mut identity.context, home.scope(), host, now);
         Self { name, identity, home, deployment, record }
     }
 

@@ -24,6 +24,10 @@ pub(crate) struct Needs<'a> {
     /// that action is required on the resource `*`.
     has_own: bool,
     pub(super) keys: Vec<(String, Vec<String>)>,
+    /// The keys of [`Self::add_key`].
+    pub(super) added: Vec<(String, Vec<String>)>,
+    /// The sizes of a task that has no task-level size. The request must be allowed both with and without these keys.
+    pub(super) implied: Vec<(&'static str, u64)>,
     list: Vec<Need>,
 }
 
@@ -35,6 +39,10 @@ pub(crate) struct Resource {
     pub(super) tags: BTreeMap<String, String>,
     /// Condition keys of this resource. They override the request's condition keys.
     pub(super) keys: Vec<(&'static str, String)>,
+    /// The keys of [`Self::add_key`].
+    pub(super) added: Vec<(String, Option<String>)>,
+    /// The service that uses the resource on the caller's behalf.
+    pub(super) via: Option<&'static str>,
     pub(super) policy: Option<Document>,
 }
 
@@ -82,6 +90,8 @@ impl<'a> Needs<'a> {
             action,
             has_own: false,
             keys: Vec::new(),
+            added: Vec::new(),
+            implied: Vec::new(),
             list: Vec::new(),
         }
     }
@@ -148,6 +158,14 @@ impl<'a> Needs<'a> {
         }
     }
 
+    /// Like [`Self::keys`], for a value that the operation did not set before feature level 22. It cannot cut off a
+    /// running service at the upgrade: see `Context::add`.
+    pub(crate) fn add_key(&mut self, name: &str, values: impl IntoIterator<Item = impl ToString>) {
+        let known = self.keys.len();
+        self.keys(name, values);
+        self.added.extend(self.keys.drain(known..));
+    }
+
     /// Sets the condition keys `aws:RequestTag/*` and `aws:TagKeys`.
     pub(crate) fn request_tags<K: AsRef<str>, V: AsRef<str>>(
         &mut self,
@@ -177,7 +195,7 @@ impl<'a> Needs<'a> {
 
     /// Returns whether the request exceeds the limit on permission checks or on condition values.
     pub(super) fn is_full(&self) -> bool {
-        let values: usize = self.keys.iter().map(|(_, values)| values.len()).sum();
+        let values: usize = self.keys.iter().chain(&self.added).map(|(_, values)| values.len()).sum();
         self.list.len() > AUTHORIZATION_CHECKS || values > AUTHORIZATION_CHECKS
     }
 
@@ -196,13 +214,37 @@ impl<'a> Needs<'a> {
         }
         std::mem::take(&mut self.list)
     }
+
+    /// Returns the ECS actions in `list` again, with the implied sizes.
+    pub(super) fn with_implied_sizes(&self, list: &[Need]) -> Vec<Need> {
+        let applies = |need: &&Need| {
+            !self.implied.is_empty() && need.rule == Rule::Policies && need.action.starts_with("ecs:")
+        };
+        let sized = |need: &Need| {
+            let sizes = self.implied.iter().map(|(key, size)| ((*key).to_owned(), Some(size.to_string())));
+            let added = sizes.chain(need.resource.added.iter().cloned()).collect();
+            Need {
+                action: need.action.clone(),
+                resource: Resource { added, ..need.resource.clone() },
+                rule: Rule::Policies,
+            }
+        };
+        list.iter().filter(applies).map(sized).collect()
+    }
 }
 
 // === impl Resource ===
 
 impl Resource {
     pub(crate) fn new(arn: impl Into<String>) -> Self {
-        Self { arn: arn.into(), tags: BTreeMap::new(), keys: Vec::new(), policy: None }
+        Self {
+            arn: arn.into(),
+            tags: BTreeMap::new(),
+            keys: Vec::new(),
+            added: Vec::new(),
+            via: None,
+            policy: None,
+        }
     }
 
     /// Returns the resource `*`. It is used for actions that have no resource, and for invalid resource names, which
@@ -226,6 +268,17 @@ impl Resource {
     pub(crate) fn key(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.keys.push((name, value.into()));
         self
+    }
+
+    /// Like [`Needs::add_key`], for this resource only. `None` makes the key absent.
+    pub(crate) fn add_key(mut self, name: &str, value: Option<impl ToString>) -> Self {
+        self.added.push((name.to_owned(), value.map(|value| value.to_string())));
+        self
+    }
+
+    /// Declares that `service` uses the resource on the caller's behalf, for `aws:CalledVia`.
+    pub(crate) fn via(self, service: &'static str) -> Self {
+        Self { via: Some(service), ..self }
     }
 
     /// Sets the resource policy.

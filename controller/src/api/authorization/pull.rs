@@ -13,6 +13,7 @@ use berth_model::ecs::container_instance::ContainerInstance;
 use berth_model::iam::policy::{AttachedPolicy, Context, Document, Policies};
 use berth_model::state::{RegionView, View};
 
+use super::context::set_internal;
 use super::evaluate::{Identity, denial};
 use super::needs::{Need, Rule};
 use super::resources;
@@ -58,15 +59,12 @@ impl Puller<'_> {
             Some(role) => {
                 let mut identity = Identity::of_role(role, self.session, self.deployment);
                 let task = format_args!("task/{}/{}", self.cluster, self.session);
-                identity.require_trust(role, &resources::arn("ecs", task, self.home));
+                identity.require_trust(role, &resources::arn("ecs", task, self.home), now);
                 identity
             }
             None => self.host(),
         };
-        identity.context.set_time(now);
-        identity.context.set("aws:RequestedRegion", scope.region.as_str());
-        identity.context.set("aws:ResourceAccount", scope.account.as_str());
-        identity.context.set("aws:SecureTransport", "true");
+        set_internal(&mut identity.context, scope, self.instance.address, now);
         let resource = resources::repository(repository, self.home);
         for action in ACTIONS {
             let need = Need { action: action.to_owned(), resource: resource.clone(), rule: Rule::Policies };
@@ -90,6 +88,8 @@ impl Puller<'_> {
         let mut context = Context::default();
         context.set("aws:PrincipalArn", role_arn.as_str());
         context.set("aws:PrincipalAccount", scope.account.as_str());
+        context.add("aws:PrincipalType", ["AssumedRole"]);
+        context.add("aws:PrincipalIsAWSService", ["false"]);
         let identity = vec![AttachedPolicy { name: HOST_ROLE, document: &HOST_POLICY }];
         Identity {
             deployment: self.deployment,

@@ -8,6 +8,7 @@ use berth_model::access::role_name;
 use berth_model::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
 use berth_model::core::tag::Tag;
 use berth_model::ec2::security_group::SecurityGroup;
+use berth_model::ec2::view::vpc::default_vpc_id;
 use berth_model::ecs::task_definition::TaskDefinition;
 use berth_model::ecs::view::name;
 use berth_model::s3::view as s3;
@@ -35,9 +36,14 @@ pub(crate) fn bucket(name: &str, deployment: &Installation) -> Resource {
     resource.tags(&found.settings.tags).policy(found.policy.as_ref())
 }
 
-/// Returns the IAM resource for an S3 object, with the policy of its bucket.
+/// Returns the IAM resource for an S3 object, with its tags and the policy of its bucket.
 pub(crate) fn object(bucket_name: &str, key: &str, deployment: &Installation) -> Resource {
-    Resource { arn: s3::arn(&format!("{bucket_name}/{key}"), deployment), ..bucket(bucket_name, deployment) }
+    let arn = s3::arn(&format!("{bucket_name}/{key}"), deployment);
+    let found = deployment.s3().bucket(bucket_name).and_then(|bucket| bucket.object(key));
+    let tags = found.into_iter().flat_map(|object| &object.attributes.tags);
+    tags.fold(Resource { arn, ..bucket(bucket_name, deployment) }, |resource, (name, value)| {
+        resource.add_key(&format!("s3:ExistingObjectTag/{name}"), Some(value))
+    })
 }
 
 /// Returns ECS tags as key-value pairs.
@@ -146,7 +152,11 @@ pub(crate) fn role(reference: &str, deployment: &Installation) -> Resource {
 pub(crate) fn secret(reference: &str, view: &State) -> Resource {
     match secrets::find(reference, view) {
         Ok(found) => {
-            Resource::new(secrets::arn(found, view.scope())).tags(&found.tags).policy(found.policy.as_ref())
+            let arn = secrets::arn(found, view.scope());
+            Resource::new(&arn)
+                .tags(&found.tags)
+                .policy(found.policy.as_ref())
+                .add_key("secretsmanager:SecretId", Some(arn))
         }
         Err(_) => {
             let in_arn = reference.split_once(":secret:").filter(|(start, _)| start.starts_with("arn:"));
@@ -201,7 +211,17 @@ pub(crate) fn log_stream(group: &str, stream: &str, view: &State) -> Resource {
 pub(crate) fn security_group(group: Option<&SecurityGroup>, view: &State) -> Resource {
     let id = group.map_or("*", |group| &group.id);
     let tags = group.into_iter().flat_map(|group| &group.tags);
-    Resource::new(arn("ec2", format_args!("security-group/{id}"), view)).tags(tags)
+    let resource = Resource::new(arn("ec2", format_args!("security-group/{id}"), view)).tags(tags);
+    let Some(group) = group else { return resource };
+    in_vpc(resource, group.vpc_id.as_deref(), view).add_key("ec2:SecurityGroupID", Some(id))
+}
+
+/// Adds the condition keys of an EC2 resource's VPC. `None` is the default VPC.
+pub(crate) fn in_vpc(resource: Resource, id: Option<&str>, view: &State) -> Resource {
+    let id = id.filter(|id| !id.is_empty()).map_or_else(|| default_vpc_id(view), str::to_owned);
+    resource
+        .add_key("ec2:Vpc", Some(arn("ec2", format_args!("vpc/{id}"), view)))
+        .add_key("ec2:VpcID", Some(id))
 }
 
 // === impl Needs ===

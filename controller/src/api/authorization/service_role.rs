@@ -5,6 +5,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::state::{RegionView, View};
 
 use super::Resource;
+use super::context::set_internal;
 use super::evaluate::{Identity, denial};
 use super::needs::{Need, Rule};
 use crate::api::audit::record::Verdict;
@@ -21,10 +22,7 @@ pub(crate) fn check(
 ) -> Result<(), String> {
     let mut identity = Identity::of_role(role_name(role_arn), "delivery", deployment);
     (identity.is_unrestricted, identity.is_audited) = (false, false);
-    identity.context.set_time(now);
-    identity.context.set("aws:RequestedRegion", home.scope().region.as_str());
-    identity.context.set("aws:ResourceAccount", home.scope().account.as_str());
-    identity.context.set("aws:SecureTransport", "true");
+    set_internal(&mut identity.context, home.scope(), None, now);
     let check = identity.check(Need { action: action.to_owned(), resource, rule: Rule::Policies });
     check
         .filter(|it| it.verdict == Verdict::Denied)

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use berth_model::access::role_name;
 use berth_model::core::id::Region;
 use berth_model::ecs::task_definition::router_file;
-use berth_model::ecs::validate::task_definition::size;
 use berth_model::ecs::view::name;
 use berth_model::iam::access_key::Role;
 use berth_model::s3;
@@ -156,8 +155,7 @@ impl Needs<'_> {
     /// be allowed to read the workload's secrets.
     pub(crate) fn run(&mut self, workload: Workload<'_>) {
         self.key("ecs:privileged", workload.is_privileged());
-        self.optional_key("ecs:task-cpu", size::cpu_units(workload.definition.cpu()).ok());
-        self.optional_key("ecs:task-memory", size::memory_mib(workload.definition.memory()).ok());
+        self.size_keys(workload);
         self.key("berth:host-access", workload.has_host_access());
         let shared = workload.definition.volumes.iter().filter(|volume| {
             let docker = volume.docker_volume_configuration.as_ref();
@@ -180,8 +178,11 @@ impl Needs<'_> {
     /// Like [`Self::run`], for a further workload of the request, which must not change the request's condition keys.
     pub(crate) fn run_also(&mut self, workload: Workload<'_>, resource: Resource) {
         let own_keys = self.keys.len();
+        let own = (self.added.clone(), self.implied.clone());
         self.run(workload);
+        (self.added, self.implied) = own;
         let keys = self.keys.split_off(own_keys);
+        let resource = resource.with_size_of(workload);
         let resource = resource.key("ecs:privileged", workload.is_privileged().to_string());
         let resource = resource.key("berth:host-access", workload.has_host_access().to_string());
         for (_, volumes) in keys.iter().filter(|(name, _)| name == "berth:shared-volumes") {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use berth_process::net::TlsVersion;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use s3s::S3Result;
@@ -19,6 +20,22 @@ const SIGNATURE_PARAMETERS: [&str; 6] = [
     "x-amz-expires",
     "x-amz-signature",
     "x-amz-signedheaders",
+];
+
+/// The condition keys whose value is the header of the same name.
+const HEADER_KEYS: [&str; 12] = [
+    "s3:x-amz-acl",
+    "s3:x-amz-content-sha256",
+    "s3:x-amz-grant-full-control",
+    "s3:x-amz-grant-read",
+    "s3:x-amz-grant-read-acp",
+    "s3:x-amz-grant-write",
+    "s3:x-amz-grant-write-acp",
+    "s3:x-amz-metadata-directive",
+    "s3:x-amz-server-side-encryption-aws-kms-key-id",
+    "s3:x-amz-server-side-encryption-customer-algorithm",
+    "s3:x-amz-storage-class",
+    "s3:x-amz-website-redirect-location",
 ];
 
 /// The access key and region that a request claims to be signed with, before verification.
@@ -71,6 +88,27 @@ impl Claim {
         let field = |name: &str| fields.split(',').find_map(|field| field.trim().strip_prefix(name));
         let signed = field("SignedHeaders=").unwrap_or_default().to_owned();
         Self::scoped(field("Credential=")?, Form::Header { signed })
+    }
+
+    /// Returns the condition keys that describe a prepared request's signature, connection and headers.
+    pub(super) fn condition_keys(&self, request: &Parts, now_unix_ms: i64) -> Vec<(&'static str, String)> {
+        let header =
+            |name: &str| Some(String::from_utf8_lossy(request.headers.get(name)?.as_bytes()).into_owned());
+        let (place, version, signed_unix_s) = match self.form {
+            Form::Header { .. } => ("REST-HEADER", "AWS4-HMAC-SHA256", None),
+            Form::Presigned { .. } => {
+                let date = parameters(&request.uri).remove("X-Amz-Date").unwrap_or_default();
+                ("REST-QUERY-STRING", "AWS4-HMAC-SHA256", crate::protocol::sigv4::unix_seconds(&date))
+            }
+            Form::Legacy { .. } => ("REST-QUERY-STRING", "AWS", None),
+        };
+        let mut keys = vec![("s3:authType", place.to_owned()), ("s3:signatureversion", version.to_owned())];
+        keys.extend(
+            signed_unix_s.map(|at| ("s3:signatureAge", (now_unix_ms - at * 1_000).max(0).to_string())),
+        );
+        keys.extend(request.extensions.get::<TlsVersion>().map(|it| ("s3:TlsVersion", it.0.to_owned())));
+        keys.extend(HEADER_KEYS.into_iter().filter_map(|key| Some((key, header(key.strip_prefix("s3:")?)?))));
+        keys
     }
 
     fn scoped(credential: &str, form: Form) -> Option<Self> {

@@ -9,6 +9,19 @@ pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("acm");
     operations.any_resource(&["ListCertificates"]);
     declare!(operations, RequestCertificateRequest, |request, needs| {
+        let options = request.options.clone().unwrap_or_default();
+        for (key, given, default) in [
+            ("acm:ValidationMethod", request.validation_method(), "DNS"),
+            ("acm:KeyAlgorithm", request.key_algorithm(), "EC_prime256v1"),
+            (
+                "acm:CertificateTransparencyLogging",
+                options.certificate_transparency_logging_preference(),
+                "ENABLED",
+            ),
+            ("acm:Export", options.export(), "DISABLED"),
+        ] {
+            needs.add_key(key, [if given.is_empty() { default } else { given }]);
+        }
         let others = request.subject_alternative_names.iter().map(String::as_str);
         needs.keys("acm:DomainNames", others.chain([request.domain_name()]));
         tagged(&request.tags, needs);

@@ -69,7 +69,8 @@ fn security_groups(operations: &mut Operations) {
         with_equivalent("ec2:DescribeSecurityGroups", Resource::any(), needs);
     });
     declare!(operations, CreateSecurityGroupRequest, |_, needs| {
-        with_equivalent("ec2:CreateSecurityGroup", security_group(None, needs.view), needs);
+        let group = resources::in_vpc(security_group(None, needs.view), None, needs.view);
+        with_equivalent("ec2:CreateSecurityGroup", group, needs);
     });
     declare!(operations, DeleteSecurityGroupRequest, |request, needs| {
         let group = security_group(needs.view.security_group(&request.group), needs.view);
@@ -103,6 +104,9 @@ fn roll_back(request: &pb::RollBackServiceRequest, needs: &mut Needs<'_>) {
     with_equivalent("ecs:UpdateService", resources::service_of(&key, view), needs);
     let revision = Some(request.service_revision.as_str());
     let target = view.service(&key).and_then(|service| roll_back_target(service, revision, view).ok());
+    if let Some(target) = target {
+        needs.service_keys(&target.spec);
+    }
     if let Some(found) = target.and_then(|target| view.task_definition(&target.task_definition)) {
         needs.key("ecs:task-definition", view.scope().task_definition(&found.key));
         needs.run(Workload::of(&found.definition));

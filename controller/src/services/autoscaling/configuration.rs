@@ -5,7 +5,7 @@ use berth_proto::asg::v1 as pb;
 use berth_proto::asg::v1::launch_configurations_server::LaunchConfigurations;
 use tonic::Request;
 
-use crate::api::authorization::{Operations, Resource, declare};
+use crate::api::authorization::{Needs, Operations, Resource, declare};
 use crate::api::handlers::{Handlers, RpcResult};
 
 impl LaunchConfigurations for Handlers {
@@ -43,24 +43,32 @@ impl LaunchConfigurations for Handlers {
 /// Declares the permissions. User data runs as root and may contain secrets, so it is protected as in a launch
 /// template.
 pub(super) fn declare(operations: &mut Operations) {
-    declare!(
-        operations,
-        CreateLaunchConfigurationRequest | DeleteLaunchConfigurationRequest,
-        |request, needs| {
-            let (name, view) = (request.launch_configuration_name(), needs.view);
-            let known =
-                configuration::find(name, view).ok().and_then(|template| template.configuration.as_ref());
-            let new = || {
-                view.scope().autoscaling(format_args!("launchConfiguration:*:launchConfigurationName/{name}"))
-            };
-            needs.key("berth:host-access", true);
-            needs.on(Resource::new(
-                known.map_or_else(new, |known| known.launch_configuration_arn().to_owned()),
-            ));
+    declare!(operations, CreateLaunchConfigurationRequest, |request, needs| {
+        needs.add_key("autoscaling:ImageId", request.image_id.as_ref());
+        needs.add_key("autoscaling:InstanceType", request.instance_type.as_ref());
+        needs.add_key("autoscaling:SpotPrice", request.spot_price.as_ref());
+        if let Some(metadata) = &request.metadata_options {
+            needs.add_key("autoscaling:MetadataHttpEndpoint", metadata.http_endpoint.as_ref());
+            needs
+                .add_key("autoscaling:MetadataHttpPutResponseHopLimit", metadata.http_put_response_hop_limit);
+            needs.add_key("autoscaling:MetadataHttpTokens", metadata.http_tokens.as_ref());
         }
-    );
+        on_configuration(request.launch_configuration_name(), needs);
+    });
+    declare!(operations, DeleteLaunchConfigurationRequest, |request, needs| {
+        on_configuration(request.launch_configuration_name(), needs);
+    });
     declare!(operations, DescribeLaunchConfigurationsRequest, |_request, needs| {
         needs.on(Resource::default());
         needs.also("ec2:DescribeLaunchTemplateVersions", Resource::default());
     });
+}
+
+fn on_configuration(name: &str, needs: &mut Needs<'_>) {
+    let view = needs.view;
+    let known = configuration::find(name, view).ok().and_then(|template| template.configuration.as_ref());
+    let new =
+        || view.scope().autoscaling(format_args!("launchConfiguration:*:launchConfigurationName/{name}"));
+    needs.key("berth:host-access", true);
+    needs.on(Resource::new(known.map_or_else(new, |known| known.launch_configuration_arn().to_owned())));
 }

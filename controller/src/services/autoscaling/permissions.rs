@@ -59,6 +59,8 @@ pub(super) fn group(name: &str, view: &State) -> Resource {
 
 fn groups(operations: &mut Operations) {
     declare!(operations, CreateAutoScalingGroupRequest, |request, needs| {
+        needs.add_key("autoscaling:LoadBalancerNames", &request.load_balancer_names);
+        needs.add_key("autoscaling:TargetGroupARNs", &request.target_group_arns);
         needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
         define!(request, needs);
     });
@@ -73,15 +75,23 @@ fn groups(operations: &mut Operations) {
             launch(desired.launch_template.as_ref(), desired.mixed_instances_policy.as_ref(), needs);
         }
     });
+    declare!(operations, AttachLoadBalancersRequest | DetachLoadBalancersRequest, |request, needs| {
+        needs.add_key("autoscaling:LoadBalancerNames", &request.load_balancer_names);
+        needs.on(group(request.auto_scaling_group_name(), needs.view));
+    });
+    declare!(
+        operations,
+        AttachLoadBalancerTargetGroupsRequest | DetachLoadBalancerTargetGroupsRequest,
+        |request, needs| {
+            needs.add_key("autoscaling:TargetGroupARNs", &request.target_group_arns);
+            needs.on(group(request.auto_scaling_group_name(), needs.view));
+        }
+    );
     declare!(
         operations,
         SetDesiredCapacityRequest
             | SuspendProcessesRequest
             | ResumeProcessesRequest
-            | AttachLoadBalancersRequest
-            | DetachLoadBalancersRequest
-            | AttachLoadBalancerTargetGroupsRequest
-            | DetachLoadBalancerTargetGroupsRequest
             | EnableMetricsCollectionRequest
             | DisableMetricsCollectionRequest
             | CancelInstanceRefreshRequest
@@ -122,7 +132,7 @@ fn launch(
 ) {
     let mixed = policy.and_then(|policy| policy.launch_template.as_ref());
     let overrides = mixed.into_iter().flat_map(|mixed| &mixed.overrides);
-    needs.keys("autoscaling:InstanceTypes", overrides.filter_map(|item| item.instance_type.as_ref()));
+    needs.keys("autoscaling:InstanceTypes", overrides.clone().filter_map(|item| item.instance_type.as_ref()));
     let Some(reference) = template.or_else(|| mixed?.launch_template_specification.as_ref()) else { return };
     // Using a launch template counts as host access, because its user data runs as root on the host.
     needs.key("berth:host-access", true);
@@ -131,8 +141,22 @@ fn launch(
     let found = referenced_template(reference, view);
     let id = found.map_or("*", |template| template.id.as_str());
     let resource = Resource::new(resources::arn("ec2", format_args!("launch-template/{id}"), view));
-    needs.also("ec2:RunInstances", resource.tags(found.into_iter().flat_map(|template| &template.tags)));
+    let resource = resource.tags(found.into_iter().flat_map(|template| &template.tags));
     let version = found.and_then(|template| template.version(reference.version()));
+    let mut types: Vec<&String> = overrides.filter_map(|item| item.instance_type.as_ref()).collect();
+    if let Some(data) = version.map(|version| &version.data) {
+        if types.is_empty() {
+            types.extend(&data.instance_type);
+        }
+        needs.add_key("autoscaling:ImageId", data.image_id.as_ref());
+        needs.add_key("ec2:ImageID", data.image_id.as_ref());
+    }
+    needs.add_key("autoscaling:InstanceTypes", &types);
+    needs.add_key("ec2:LaunchTemplate", [&resource.arn]);
+    // `ec2:InstanceType` has one value, so each type is a check of its own.
+    for index in 0..types.len().max(1) {
+        needs.also("ec2:RunInstances", resource.clone().add_key("ec2:InstanceType", types.get(index)));
+    }
     let Some(profile) = version.and_then(|version| version.data.iam_instance_profile.as_ref()) else {
         return;
     };

@@ -77,12 +77,17 @@ fn define(stack: &str, role: &str, url: &str, tags: &[pb::Tag], needs: &mut Need
         needs.key("cloudformation:RoleArn", role);
         needs.pass_role(role, SERVICE_PRINCIPAL);
     }
+    // Roles are found by name, and a stack keeps its role unless the request names another.
+    let kept = needs.view.stacks().stack(stack).and_then(|stack| stack.role_arn.as_deref());
+    let used = Some(role).filter(|role| !role.is_empty()).or(kept);
+    let arn = used.map(|role| resources::role(role, needs.deployment).arn);
+    needs.add_key("cloudformation:RoleArn", arn);
 }
 
 fn template(url: &str, needs: &mut Needs<'_>) {
     if let Ok((bucket, key)) = source::location(url) {
         needs.key("cloudformation:TemplateUrl", url);
-        needs.also("s3:GetObject", resources::object(&bucket, &key, needs.deployment));
+        needs.also("s3:GetObject", resources::object(&bucket, &key, needs.deployment).via(SERVICE_PRINCIPAL));
     }
 }
 

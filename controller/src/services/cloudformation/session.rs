@@ -143,7 +143,7 @@ impl Session {
         let region = SelectedRegion::of(request.extensions()).cloned();
         let client = Client::of(handlers)
             .ok_or_else(|| ApiError::new(Exception::Server, "The controller is shutting down."))?;
-        let caller = Caller::new(principal, region.as_ref());
+        let caller = Caller::on_behalf_of(principal, SERVICE_PRINCIPAL, region.as_ref());
         Ok(Self { shared: Arc::clone(handlers.shared()), client, caller, region })
     }
 

@@ -74,7 +74,14 @@ fn deployments(operations: &mut Operations) {
     declare!(operations, CreateDeploymentRequest, |request, needs| {
         needs.on(group(request.application_name(), request.deployment_group_name(), needs.view));
         if let Some(file) = request.revision.as_ref().and_then(|revision| revision.s3_location.as_ref()) {
-            needs.also("s3:GetObject", resources::object(file.bucket(), file.key(), needs.deployment));
+            needs.also(
+                "s3:GetObject",
+                resources::object(file.bucket(), file.key(), needs.deployment)
+                    .via("codedeploy.amazonaws.com"),
+            );
+        }
+        if let Ok(settings) = deployment::service_settings(request) {
+            needs.service_keys(&settings);
         }
         if let Ok(reference) = deployment::task_definition(request) {
             needs.run_definition(&reference, None);

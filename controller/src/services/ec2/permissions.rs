@@ -8,7 +8,7 @@ use berth_model::ec2::vpc::Spec;
 use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
 
-use crate::api::authorization::resources::{arn, parameter, security_group};
+use crate::api::authorization::resources::{arn, in_vpc, parameter, security_group};
 use crate::api::authorization::{Needs, Operations, Resource, declare};
 
 mod vpc;
@@ -35,7 +35,7 @@ pub(super) fn declare(operations: &mut Operations) {
     declare!(operations, CreateSecurityGroupRequest, |request, needs| {
         let tags = request.tag_specifications.iter().flat_map(|specification| &specification.tags);
         needs.request_tags(tags.map(|tag| (tag.key(), tag.value())));
-        needs.on(security_group(None, needs.view));
+        needs.on(in_vpc(security_group(None, needs.view), request.vpc_id.as_deref(), needs.view));
     });
     declare!(operations, DeleteSecurityGroupRequest, |request, needs| {
         group(request.group_id.as_deref(), request.group_name.as_deref(), needs);
@@ -101,7 +101,7 @@ fn contents(data: Option<&pb::LaunchTemplateData>, needs: &mut Needs<'_>) {
     needs.key("berth:host-access", true);
     let reference = data.and_then(|data| data.image_id().strip_prefix(image::ALIAS));
     if let Some(private) = reference.filter(|reference| image::public_name(reference).is_none()) {
-        needs.also("ssm:GetParameters", parameter(private, needs.view));
+        needs.also("ssm:GetParameters", parameter(private, needs.view).via("ec2.amazonaws.com"));
     }
 }
 

@@ -30,6 +30,7 @@ pub(super) fn declare(operations: &mut Operations) {
 fn clusters(operations: &mut Operations) {
     operations.any_resource(&["ListClusters", "DiscoverPollEndpoint"]);
     declare!(operations, CreateClusterRequest, |request, needs| {
+        storage_key(request.configuration.as_ref(), needs);
         needs.keys("ecs:capacity-provider", providers(request.capacity_providers.iter(), needs.view));
         create(resources::cluster(request.cluster_name(), needs.view), &request.tags, needs);
     });
@@ -44,10 +45,13 @@ fn clusters(operations: &mut Operations) {
         needs.keys("ecs:capacity-provider", providers(request.capacity_providers.iter(), needs.view));
         needs.on(resources::cluster(request.cluster(), needs.view));
     });
+    declare!(operations, UpdateClusterRequest, |request, needs| {
+        storage_key(request.configuration.as_ref(), needs);
+        needs.on(resources::cluster(request.cluster(), needs.view));
+    });
     declare!(
         operations,
-        UpdateClusterRequest
-            | UpdateClusterSettingsRequest
+        UpdateClusterSettingsRequest
             | DeleteClusterRequest
             | ListContainerInstancesRequest
             | DeregisterContainerInstanceRequest
@@ -57,6 +61,12 @@ fn clusters(operations: &mut Operations) {
             | SubmitAttachmentStateChangesRequest,
         |request, needs| needs.on(resources::cluster(request.cluster(), needs.view))
     );
+}
+
+fn storage_key(configuration: Option<&pb::ClusterConfiguration>, needs: &mut Needs<'_>) {
+    let storage = configuration.and_then(|it| it.managed_storage_configuration.as_ref());
+    let key = storage.and_then(|it| it.fargate_ephemeral_storage_kms_key_id.as_ref());
+    needs.add_key("ecs:fargate-ephemeral-storage-kms-key", key);
 }
 
 fn instances(operations: &mut Operations) {
@@ -90,6 +100,8 @@ fn instances(operations: &mut Operations) {
 
 fn capacity_providers(operations: &mut Operations) {
     declare!(operations, CreateCapacityProviderRequest, |request, needs| {
+        let managed = request.managed_instances_provider.as_ref().filter(|it| it.propagate_tags.is_some());
+        needs.add_key("ecs:propagate-tags", managed.map(|it| it.propagate_tags().aws_name()));
         create(provider(request.name(), needs.view), &request.tags, needs);
     });
     declare!(operations, DescribeCapacityProvidersRequest, |request, needs| {
@@ -100,6 +112,8 @@ fn capacity_providers(operations: &mut Operations) {
         needs.on_each(&request.capacity_providers, |one| provider(one, view));
     });
     declare!(operations, UpdateCapacityProviderRequest, |request, needs| {
+        let managed = request.managed_instances_provider.as_ref().filter(|it| it.propagate_tags.is_some());
+        needs.add_key("ecs:propagate-tags", managed.map(|it| it.propagate_tags().aws_name()));
         needs.on(provider(request.name(), needs.view));
     });
     declare!(operations, DeleteCapacityProviderRequest, |request, needs| {
@@ -113,20 +127,30 @@ fn gateways(operations: &mut Operations) {
         operations,
         ListGatewayRoutesRequest | ListGatewayClusterAssociationsRequest,
         |request, needs| {
+            let gateway = request.gateway.as_deref().map(|it| gateway_of(it, needs.view).arn);
+            needs.add_key("ecs:gateway", gateway);
             if !request.cluster().is_empty() {
                 needs.in_cluster(request.cluster());
             }
         }
     );
     declare!(operations, CreateGatewayRequest, |request, needs| {
+        needs.add_key(
+            "ecs:propagate-tags",
+            request.propagate_tags.map(|_| request.propagate_tags().aws_name()),
+        );
         create(gateway_of(request.name(), needs.view), &request.tags, needs);
+    });
+    declare!(operations, UpdateGatewayRequest, |request, needs| {
+        needs.add_key(
+            "ecs:propagate-tags",
+            request.propagate_tags.map(|_| request.propagate_tags().aws_name()),
+        );
+        needs.on(gateway_of(request.gateway(), needs.view));
     });
     declare!(
         operations,
-        DescribeGatewayRequest
-            | DescribeGatewayResourcesRequest
-            | UpdateGatewayRequest
-            | DeleteGatewayRequest,
+        DescribeGatewayRequest | DescribeGatewayResourcesRequest | DeleteGatewayRequest,
         |request, needs| needs.on(gateway_of(request.gateway(), needs.view))
     );
     declare!(

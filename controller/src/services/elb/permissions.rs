@@ -16,20 +16,35 @@ pub(super) fn declare(operations: &mut Operations) {
         "DescribeTags",
     ]);
     declare!(operations, CreateLoadBalancerRequest, |request, needs| {
+        let protocols = request.listeners.iter().map(|it| it.protocol().to_ascii_uppercase());
+        needs.add_key("elasticloadbalancing:ListenerProtocol", protocols);
+        needs.add_key("elasticloadbalancing:Subnet", &request.subnets);
+        needs
+            .add_key("elasticloadbalancing:Scheme", request.scheme().is_empty().then_some("internet-facing"));
         needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
         needs.optional_key("elasticloadbalancing:Scheme", request.scheme.as_ref());
         needs.keys("elasticloadbalancing:SecurityGroup", &request.security_groups);
         needs.on(balancer(request.load_balancer_name(), needs.view));
     });
+    declare!(operations, CreateLoadBalancerListenersRequest, |request, needs| {
+        let protocols = request.listeners.iter().map(|it| it.protocol().to_ascii_uppercase());
+        needs.add_key("elasticloadbalancing:ListenerProtocol", protocols);
+        needs.on(balancer(request.load_balancer_name(), needs.view));
+    });
+    declare!(operations, ApplySecurityGroupsToLoadBalancerRequest, |request, needs| {
+        needs.add_key("elasticloadbalancing:SecurityGroup", &request.security_groups);
+        needs.on(balancer(request.load_balancer_name(), needs.view));
+    });
+    declare!(operations, AttachLoadBalancerToSubnetsRequest, |request, needs| {
+        needs.add_key("elasticloadbalancing:Subnet", &request.subnets);
+        needs.on(balancer(request.load_balancer_name(), needs.view));
+    });
     declare!(
         operations,
         DeleteLoadBalancerRequest
-            | CreateLoadBalancerListenersRequest
             | DeleteLoadBalancerListenersRequest
             | ConfigureHealthCheckRequest
             | ModifyLoadBalancerAttributesRequest
-            | ApplySecurityGroupsToLoadBalancerRequest
-            | AttachLoadBalancerToSubnetsRequest
             | DetachLoadBalancerFromSubnetsRequest
             | EnableAvailabilityZonesForLoadBalancerRequest
             | DisableAvailabilityZonesForLoadBalancerRequest

@@ -1,6 +1,7 @@
 //! The IAM permissions that each Elastic Load Balancing operation requires.
 
 use berth_model::elbv2::limits::REVOCATION_LISTS;
+use berth_model::elbv2::tls_policy;
 use berth_model::elbv2::validate::tag;
 use berth_model::state::State;
 use berth_proto::elb::v2 as pb;
@@ -29,19 +30,32 @@ pub(super) fn declare(operations: &mut Operations) {
     ]);
     creations(operations);
     trust_stores(operations);
+    declare!(operations, SetSubnetsRequest, |request, needs| {
+        subnet_key(&request.subnets, &request.subnet_mappings, needs);
+        needs.on(resource(request.load_balancer_arn(), needs.view));
+    });
+    declare!(operations, SetSecurityGroupsRequest, |request, needs| {
+        needs.add_key("elasticloadbalancing:SecurityGroup", &request.security_groups);
+        needs.on(resource(request.load_balancer_arn(), needs.view));
+    });
     declare!(
         operations,
-        DeleteLoadBalancerRequest
-            | ModifyLoadBalancerAttributesRequest
-            | SetSubnetsRequest
-            | SetSecurityGroupsRequest
-            | SetIpAddressTypeRequest,
+        DeleteLoadBalancerRequest | ModifyLoadBalancerAttributesRequest | SetIpAddressTypeRequest,
         |request, needs| needs.on(resource(request.load_balancer_arn(), needs.view))
     );
+    declare!(operations, ModifyListenerRequest, |request, needs| {
+        let view = needs.view;
+        let current = view.elb().listener(request.listener_arn(), view.scope()).map(|(_, it)| &it.spec);
+        let protocol =
+            request.protocol.as_deref().filter(|it| !it.is_empty()).or_else(|| Some(current?.protocol()));
+        let policy = request.ssl_policy.as_deref().or_else(|| Some(current?.ssl_policy()));
+        needs.add_key("elasticloadbalancing:ListenerProtocol", protocol);
+        security_policy_key(protocol.unwrap_or_default(), policy.unwrap_or_default(), needs);
+        needs.on(resource(request.listener_arn(), view));
+    });
     declare!(
         operations,
-        ModifyListenerRequest
-            | DeleteListenerRequest
+        DeleteListenerRequest
             | ModifyListenerAttributesRequest
             | AddListenerCertificatesRequest
             | RemoveListenerCertificatesRequest,
@@ -75,8 +89,22 @@ pub(super) fn declare(operations: &mut Operations) {
     });
 }
 
+fn subnet_key(subnets: &[String], mappings: &[pb::SubnetMapping], needs: &mut Needs<'_>) {
+    let mapped = mappings.iter().filter_map(|mapping| mapping.subnet_id.as_ref());
+    needs.add_key("elasticloadbalancing:Subnet", subnets.iter().chain(mapped));
+}
+
+fn security_policy_key(protocol: &str, policy: &str, needs: &mut Needs<'_>) {
+    let default = ["HTTPS", "TLS"].contains(&protocol).then_some(tls_policy::DEFAULT);
+    needs
+        .add_key("elasticloadbalancing:SecurityPolicy", Some(policy).filter(|it| !it.is_empty()).or(default));
+}
+
 fn creations(operations: &mut Operations) {
     declare!(operations, CreateLoadBalancerRequest, |request, needs| {
+        subnet_key(&request.subnets, &request.subnet_mappings, needs);
+        needs
+            .add_key("elasticloadbalancing:Scheme", request.scheme().is_empty().then_some("internet-facing"));
         let family = if request.r#type() == "network" { "net" } else { "app" };
         request_tags(&request.tags, needs);
         needs.optional_key("elasticloadbalancing:Scheme", request.scheme.as_ref());
@@ -90,6 +118,7 @@ fn creations(operations: &mut Operations) {
         needs.on(Resource::new(needs.view.scope().elb(format_args!("targetgroup/{}/*", request.name()))));
     });
     declare!(operations, CreateListenerRequest, |request, needs| {
+        security_policy_key(request.protocol(), request.ssl_policy(), needs);
         request_tags(&request.tags, needs);
         needs.optional_key("elasticloadbalancing:ListenerProtocol", request.protocol.as_ref());
         needs.on(resource(request.load_balancer_arn(), needs.view));

@@ -257,7 +257,9 @@ impl Call<'_> {
             let event = object("event", event)?;
             move |name: &str| event[name].as_str().unwrap_or_default().to_owned()
         };
-        let bus = permissions::bus(arn, &self.target_region);
+        let is_forwarded = matches!(self.origin, Origin::Rule { .. });
+        let bus = permissions::bus(arn, &self.target_region)
+            .add_key("events:eventBusInvocation", Some(is_forwarded));
         self.check_role(
             "events:PutEvents",
             bus.key("events:source", field("source")).key("events:detail-type", field("detail-type")),
@@ -266,7 +268,6 @@ impl Call<'_> {
         if !self.target_region.events().rules_of(&bus).any(|rule| rule.is_listening()) {
             return Ok(());
         }
-        let is_forwarded = matches!(self.origin, Origin::Rule { .. });
         let event = CustomEvent { bus, text: event.into(), is_forwarded, hops: self.delivery.hops };
         let proposed = self
             .job

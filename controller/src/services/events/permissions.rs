@@ -37,6 +37,7 @@ pub(super) fn declare(operations: &mut Operations) {
             bus(it.event_bus_name(), view)
                 .key("events:source", it.source())
                 .key("events:detail-type", it.detail_type())
+                .add_key("events:eventBusInvocation", Some(false))
         });
     });
     declare!(operations, TagResourceRequest, |request, needs| {
@@ -135,16 +136,18 @@ fn target(target: &pb::Target, needs: &mut Needs<'_>) {
     }
 }
 
-/// Sets the condition keys `events:source` and `events:detail-type`. They are absent unless the pattern lists exact
-/// strings.
+/// Sets the condition keys of an event pattern's fields. Each is absent unless the pattern lists exact strings.
 fn pattern_keys(pattern: &str, needs: &mut Needs<'_>) {
     let pattern: Value = serde_json::from_str(pattern).unwrap_or_default();
-    for field in ["source", "detail-type"] {
-        let texts = pattern[field]
-            .as_array()
-            .and_then(|values| values.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
-        needs.keys(&format!("events:{field}"), texts.unwrap_or_default());
-    }
+    let texts = |pointer: &str| {
+        let values = pattern.pointer(pointer).and_then(Value::as_array);
+        values.and_then(|all| all.iter().map(Value::as_str).collect::<Option<Vec<_>>>()).unwrap_or_default()
+    };
+    needs.keys("events:source", texts("/source"));
+    needs.keys("events:detail-type", texts("/detail-type"));
+    needs.add_key("events:detail.service", texts("/detail/service"));
+    needs.add_key("events:detail.eventTypeCode", texts("/detail/eventTypeCode"));
+    needs.add_key("events:detail.userIdentity.principalId", texts("/detail/userIdentity/principalId"));
 }
 
 fn request_tags(tags: &[pb::Tag], needs: &mut Needs<'_>) {
@@ -157,7 +160,9 @@ fn rule(bus: &str, name: &str, view: &State) -> Resource {
 
 fn rule_of(key: &RuleKey, view: &State) -> Resource {
     let tags = view.events().rules.get(key).into_iter().flat_map(|rule| &rule.tags);
-    Resource::new(key.arn(view.scope())).tags(tags)
+    Resource::new(key.arn(view.scope()))
+        .tags(tags)
+        .add_key("events:creatorAccount", Some(&view.scope().account))
 }
 
 fn tagged(arn: &str, view: &State) -> Resource {

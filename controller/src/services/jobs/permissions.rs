@@ -47,6 +47,8 @@ fn put(request: &pb::PutJobRequest, needs: &mut Needs<'_>) {
     if !task.capacity_provider.is_empty() {
         let provider = task.capacity_provider.rsplit('/').next().unwrap_or_default();
         needs.key("ecs:capacity-provider", state.scope().capacity_provider(provider));
+    } else if task.launch_type.is_empty() {
+        needs.default_provider_key(&task.cluster, &task.task_definition);
     }
     if !task.subnets.is_empty() {
         needs.keys("ecs:subnet", &task.subnets);

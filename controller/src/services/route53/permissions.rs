@@ -8,7 +8,13 @@ use crate::api::authorization::{Needs, Operations, Resource, declare};
 
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("route53");
-    operations.any_resource(&["ListHostedZones", "ListHostedZonesByName", "ListHostedZonesByVPC"]);
+    operations.any_resource(&["ListHostedZones", "ListHostedZonesByName"]);
+    operations.add::<pb::ListHostedZonesByVpcRequest>("ListHostedZonesByVPC", |request, needs| {
+        needs.add_key(
+            "route53:VPCs",
+            [format!("VPCId={},VPCRegion={}", request.vpc_id(), request.vpc_region())],
+        );
+    });
     declare!(operations, CreateHostedZoneRequest, |request, needs| {
         vpc(request.vpc.as_ref(), needs);
         needs.on(Resource::any());

@@ -8,6 +8,9 @@ use berth_proto::s3::v1 as pb;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 
+/// The condition key that tells the last request of an upload from the earlier ones.
+const CREATES_OBJECT: &str = "s3:ObjectCreationOperation";
+
 /// Declares operations that share a request type and each require one action on the request's bucket.
 macro_rules! on_bucket {
     ($operations:ident, $request:ident: $($name:literal => $action:literal),+ $(,)?) => {
@@ -34,6 +37,10 @@ pub(super) fn declare(operations: &mut Operations) {
 fn buckets(operations: &mut Operations) {
     declare!(operations, ListBucketsRequest, |_, needs| need("s3:ListAllMyBuckets", Resource::any(), needs));
     declare!(operations, CreateBucketRequest, |request, needs| {
+        needs.add_key(
+            "s3:x-amz-object-ownership",
+            Some(&request.object_ownership).filter(|it| !it.is_empty()),
+        );
         key("s3:locationconstraint", &request.location_constraint, needs);
         needs.request_tags(&request.tags);
         on_bucket("s3:CreateBucket", &request.bucket_name, needs);
@@ -84,11 +91,13 @@ fn objects(operations: &mut Operations) {
         on_existing("s3:PutObjectTagging", (&request.bucket_name, &request.key), needs);
     });
     declare!(operations, PutObjectRequest, |request, needs| {
+        needs.add_key(CREATES_OBJECT, [true]);
         conditions(request.conditions.as_ref(), needs);
         let headers = (request.server_side_encryption.as_str(), request.acl.as_str());
         put((&request.bucket_name, &request.key), request.attributes.as_ref(), headers, needs);
     });
     declare!(operations, CopyObjectRequest, |request, needs| {
+        needs.add_key(CREATES_OBJECT, [true]);
         conditions(request.conditions.as_ref(), needs);
         let headers = (request.server_side_encryption.as_str(), request.acl.as_str());
         put((&request.bucket_name, &request.key), request.attributes.as_ref(), headers, needs);
@@ -106,13 +115,21 @@ fn objects(operations: &mut Operations) {
 }
 
 fn uploads(operations: &mut Operations) {
-    declare!(operations, CreateMultipartUploadRequest, |request, needs| start(request, needs));
-    declare!(operations, UploadPartRequest, |request, needs| resume(request.upload.as_ref(), needs));
+    declare!(operations, CreateMultipartUploadRequest, |request, needs| {
+        needs.add_key(CREATES_OBJECT, [false]);
+        start(request, needs);
+    });
+    declare!(operations, UploadPartRequest, |request, needs| {
+        needs.add_key(CREATES_OBJECT, [false]);
+        resume(request.upload.as_ref(), needs);
+    });
     declare!(operations, UploadPartCopyRequest, |request, needs| {
+        needs.add_key(CREATES_OBJECT, [false]);
         resume(request.upload.as_ref(), needs);
         copy_from(request.source.as_ref(), needs);
     });
     declare!(operations, CompleteMultipartUploadRequest, |request, needs| {
+        needs.add_key(CREATES_OBJECT, [true]);
         conditions(request.conditions.as_ref(), needs);
         resume(request.upload.as_ref(), needs);
     });

@@ -9,6 +9,9 @@ pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("secretsmanager");
     operations.any_resource(&["ListSecrets", "GetRandomPassword"]);
     declare!(operations, CreateSecretRequest, |request, needs| {
+        needs.add_key("secretsmanager:Description", request.description.as_ref());
+        needs.add_key("secretsmanager:KmsKeyId", request.kms_key_id.as_ref());
+        needs.add_key("secretsmanager:Type", request.r#type.as_ref());
         needs.key("secretsmanager:Name", request.name());
         needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
         needs.on(resources::new_secret(request.name(), needs.view));
@@ -27,17 +30,28 @@ pub(super) fn declare(operations: &mut Operations) {
         }
     });
     declare!(operations, DeleteSecretRequest, |request, needs| {
+        let is_forced = request.force_delete_without_recovery();
+        let days = request.recovery_window_in_days.unwrap_or(validate::DEFAULT_RECOVERY_DAYS);
+        needs.add_key("secretsmanager:RecoveryWindowInDays", [if is_forced { 0 } else { days }]);
         needs
             .optional_key("secretsmanager:ForceDeleteWithoutRecovery", request.force_delete_without_recovery);
+        secret(request.secret_id(), needs);
+    });
+    declare!(operations, UpdateSecretRequest, |request, needs| {
+        needs.add_key("secretsmanager:Description", request.description.as_ref());
+        needs.add_key("secretsmanager:KmsKeyId", request.kms_key_id.as_ref());
+        needs.add_key("secretsmanager:Type", request.r#type.as_ref());
+        secret(request.secret_id(), needs);
+    });
+    declare!(operations, UpdateSecretVersionStageRequest, |request, needs| {
+        needs.add_key("secretsmanager:VersionStage", request.version_stage.as_ref());
         secret(request.secret_id(), needs);
     });
     declare!(
         operations,
         PutSecretValueRequest
-            | UpdateSecretRequest
             | DescribeSecretRequest
             | ListSecretVersionIdsRequest
-            | UpdateSecretVersionStageRequest
             | RestoreSecretRequest
             | GetResourcePolicyRequest
             | DeleteResourcePolicyRequest,

@@ -87,6 +87,7 @@ fn service(found: Option<&CloudMapService>, view: &State) -> Resource {
     Resource::new(&arn)
         .key("servicediscovery:ServiceArn", arn)
         .key(NAMESPACE_ARN, namespace)
+        .add_key("servicediscovery:ServiceCreatedByAccount", Some(&view.scope().account))
         .tags(&found.tags)
 }
 

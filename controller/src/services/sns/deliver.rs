@@ -61,7 +61,7 @@ pub(crate) async fn publish(
                 now,
             )
         }
-        None => view::check_service(topic, service, source_arn, &state),
+        None => view::check_service(topic, service, source_arn, &state, now),
     };
     allowed.map_err(|text| failure("AccessDeniedException", text, false))?;
     // A repeated attempt has the same message id, so subscribers can drop the duplicate.

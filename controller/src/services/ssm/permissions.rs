@@ -41,6 +41,7 @@ pub(super) fn declare(operations: &mut Operations) {
 fn parameters(operations: &mut Operations) {
     operations.any_resource(&["DescribeParameters"]);
     declare!(operations, PutParameterRequest, |request, needs| {
+        needs.add_key("ssm:Policies", [!["", "[]", "[{}]"].contains(&request.policies())]);
         needs.key("ssm:Overwrite", request.overwrite());
         needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
         needs.on(parameter(request.name(), needs.view));

@@ -27,6 +27,7 @@ pub(super) fn declare(operations: &mut Operations) {
         needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
         needs.assume("sts:AssumeRole", request.role_arn());
         let caller = needs.principal.assumed();
+        needs.add_key("sts:SourceIdentity", caller.and_then(|it| it.source_identity.as_ref()));
         if !request.tags.is_empty() || caller.is_some_and(|it| !it.transitive_tag_keys.is_empty()) {
             needs.assume("sts:TagSession", request.role_arn());
         }

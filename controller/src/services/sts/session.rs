@@ -66,7 +66,11 @@ pub(super) fn add_policies(
         return Err(ApiError::invalid(text).into());
     }
     if let Some(policy) = policy {
-        Document::parse(policy, Kind::Identity).map_err(ApiError::from)?;
+        let document = Document::parse(policy, Kind::Identity).map_err(ApiError::from)?;
+        // A session policy is not stored, so it cannot be reported later.
+        if let Some(found) = document.unset_keys().find(|found| found.never_applies) {
+            return Err(ApiError::new(Exception::MalformedPolicyDocument, format!("{found}.")).into());
+        }
     }
     if let Some(missing) = arns.iter().find(|one| view.managed_policy(one.arn()).is_none()) {
         let text = format!("The policy {} does not exist.", missing.arn());

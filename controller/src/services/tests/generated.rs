@@ -101,7 +101,14 @@ async fn generated_requests_cause_no_panic_and_break_no_invariant() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-fn path(method: &MethodDescriptor) -> String {
+/// Creates the resources of `seeds.txt`. Returns the state, and the requests that made it by gRPC path.
+pub(super) async fn seeded() -> (berth_model::state::View, BTreeMap<String, Vec<DynamicMessage>>) {
+    let mut run = Run::start(1, berth_model::level::SUPPORTED).await;
+    run.create_resources(REGIONS[0]).await;
+    (run.controller.view(), std::mem::take(&mut run.corpus))
+}
+
+pub(super) fn path(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
 }
 

@@ -26,8 +26,8 @@ pub(super) fn notify(
     ids: &mut Ids,
 ) -> Option<Command> {
     let since = alarm.standing.since.filter(|_| !alarm.standing.done.contains(action))?;
-    let allowed =
-        topic(action, view).and_then(|topic| check_service(topic, ALARMS, &alarm.arn(view.scope()), view));
+    let allowed = topic(action, view)
+        .and_then(|topic| check_service(topic, ALARMS, &alarm.arn(view.scope()), view, now));
     let send =
         allowed.is_ok().then(|| fan_out(action, &message(alarm, since, view, now, ids), view)).flatten();
     let deed = ActionOutcome {

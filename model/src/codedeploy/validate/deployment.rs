@@ -308,6 +308,17 @@ pub fn task_definition(request: &pb::CreateDeploymentRequest) -> Result<String, 
     app_spec(request).map(|file| file.task_definition)
 }
 
+/// Returns the service settings that a deployment's AppSpec file replaces.
+pub fn service_settings(
+    request: &pb::CreateDeploymentRequest,
+) -> Result<berth_proto::ecs::v1::Service, ApiError> {
+    app_spec(request).map(|file| berth_proto::ecs::v1::Service {
+        network_configuration: file.network,
+        capacity_provider_strategy: file.providers.unwrap_or_default(),
+        ..Default::default()
+    })
+}
+
 /// Returns the S3 object that holds a revision's AppSpec file.
 pub fn app_spec_object<'a>(
     location: &pb::S3Location,

@@ -23,6 +23,7 @@ mod definition;
 mod scaling;
 
 use definition::TaskSettings;
+pub use definition::{CPU, MEMORY_MIB};
 
 /// The default health check path. Source: ECS API, `CreateExpressGatewayService.healthCheckPath`.
 const HEALTH_CHECK_PATH: &str = "/ping";
@@ -117,7 +118,7 @@ fn connector(definition: &TaskDefinition, path: String) -> Result<pb::GatewayCon
 
 /// Builds the service's network configuration. If the request gives no subnets, uses one for every zone that has an
 /// instance.
-fn network(
+pub fn network(
     given: Option<&pb::ExpressGatewayServiceNetworkConfiguration>,
     view: &State,
 ) -> pb::NetworkConfiguration {

@@ -114,17 +114,30 @@ impl Launch<'_> {
         if !self.strategy.is_empty() {
             return strategy::check_for_cluster(self.strategy, &available_in(view, self.cluster), view);
         }
-        // Ignore the cluster's default capacity provider strategy if it would only prevent the tasks from running.
-        // Earlier Berth versions stored default strategies whose providers have no hosts.
-        let default = &self.cluster.spec.default_capacity_provider_strategy;
-        let applies = requested.is_none()
-            && if is_custom(default) {
-                default.iter().all(|item| has_capacity(view, &self.cluster.name, item.capacity_provider()))
-            } else {
-                check_compatible(pb::LaunchType::Fargate, definition).is_ok()
-            };
-        Ok(if applies { default.clone() } else { Vec::new() })
+        Ok(if requested.is_none() {
+            default_strategy(self.cluster, definition, view).to_vec()
+        } else {
+            Vec::new()
+        })
     }
+}
+
+/// Returns the capacity provider strategy of a request that has neither a strategy nor a launch type.
+///
+/// The cluster's default is ignored if it would only prevent the tasks from running. Earlier Berth versions stored
+/// default strategies whose providers have no hosts.
+pub fn default_strategy<'a>(
+    cluster: &'a Cluster,
+    definition: &TaskDefinition,
+    view: &State,
+) -> &'a [pb::CapacityProviderStrategyItem] {
+    let default = cluster.spec.default_capacity_provider_strategy.as_slice();
+    let applies = if is_custom(default) {
+        default.iter().all(|item| has_capacity(view, &cluster.name, item.capacity_provider()))
+    } else {
+        check_compatible(pb::LaunchType::Fargate, definition).is_ok()
+    };
+    if applies { default } else { &[] }
 }
 
 // === impl ResolvedLaunch ===

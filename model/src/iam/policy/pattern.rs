@@ -87,6 +87,12 @@ impl Pattern {
         if parts.len() == 6 { parts } else { vec![self] }
     }
 
+    /// Returns the service prefix of an action pattern, unless the prefix has a wildcard.
+    pub(super) fn service(&self) -> Option<&str> {
+        let Token::Literal(start) = self.0.first()? else { return None };
+        Some(start.split_once(':')?.0)
+    }
+
     /// Returns the names of the policy variables in the pattern.
     pub(super) fn variables(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter_map(|token| match token {

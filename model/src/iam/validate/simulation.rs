@@ -102,6 +102,7 @@ fn simulate(
         (source.arn, source.role_arn) = (arn.clone(), None);
     }
     source.context.set_time(admission.now);
+    source.context.set("aws:ViaAWSService", "false");
     for entry in &request.context_entries {
         source.context.set_all(entry.context_key_name(), entry.context_key_values.iter().cloned());
     }

@@ -17,6 +17,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use tokio::time::{Instant, sleep};
 
 use super::super::data_key::{DataKey, scope};
+use super::super::stack_client::SERVICE_PRINCIPAL;
 use super::plan::{Planner, is_full};
 use super::step::{Call, CallResult};
 use crate::job::{self, Job};
@@ -204,7 +205,7 @@ impl Runner {
                 continue;
             }
             let call = Call {
-                caller: self.job.client.resume(&operation.actor, self.region.as_ref()),
+                caller: self.job.client.resume(&operation.actor, SERVICE_PRINCIPAL, self.region.as_ref()),
                 client: self.job.client.clone(),
                 stack: Arc::clone(stack),
                 operation: Arc::clone(operation),

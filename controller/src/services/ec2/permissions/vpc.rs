@@ -1,12 +1,13 @@
 //! The IAM permissions that each operation on VPCs and their resources requires.
 
+use berth_model::ec2::view::vpc::subnet;
 use berth_model::ec2::vpc::{
-    Acl, Address, Endpoint, InternetGateway, KeyPair, Kind, NatGateway, RouteTable, Subnet, Vpc,
+    Acl, Address, Endpoint, InternetGateway, KeyPair, Kind, NatGateway, RouteTable, Spec, Subnet, Vpc,
 };
 use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
 
-use crate::api::authorization::resources::arn;
+use crate::api::authorization::resources::{arn, in_vpc};
 use crate::api::authorization::{Needs, Operations, Resource, declare};
 
 pub(super) fn declare(operations: &mut Operations) {
@@ -34,10 +35,39 @@ pub(super) fn declare(operations: &mut Operations) {
     endpoints(operations);
 }
 
-/// Returns the IAM resource with this type and id, including its tags.
+/// Returns the IAM resource with this type and id, including its tags and condition keys.
 pub(super) fn resource(kind: &str, id: &str, view: &State) -> Resource {
     let tags = view.vpcs().resource(id).into_iter().flat_map(|resource| &resource.tags);
-    Resource::new(arn("ec2", format_args!("{kind}/{id}"), view)).tags(tags)
+    let own = Resource::new(arn("ec2", format_args!("{kind}/{id}"), view)).tags(tags);
+    if id == "*" {
+        return own;
+    }
+    // The resources of the default VPC are not stored until they change.
+    let (own, vpc_id) = match view.vpcs().resource(id).map(|resource| &resource.spec) {
+        Some(
+            Spec::Subnet(Subnet { vpc_id, .. })
+            | Spec::RouteTable(RouteTable { vpc_id, .. })
+            | Spec::Acl(Acl { vpc_id, .. }),
+        ) => (own, Some(vpc_id.as_str())),
+        Some(Spec::Address(address)) => (own.add_key("ec2:PublicIpAddress", Some(address.ip)), None),
+        Some(Spec::KeyPair(pair)) => (own.add_key("ec2:KeyPairName", Some(&pair.name)), None),
+        Some(Spec::Endpoint(it)) => (own.add_key("ec2:VpceServiceName", Some(&it.service_name)), None),
+        Some(Spec::Vpc(_) | Spec::InternetGateway(_) | Spec::NatGateway(_)) | None => (own, None),
+    };
+    match kind {
+        "vpc" => {
+            let tenancy = view.vpcs().get::<Vpc>(id).map_or("default", |vpc| &vpc.tenancy);
+            in_vpc(own, Some(id), view).add_key("ec2:Tenancy", Some(tenancy))
+        }
+        "subnet" => in_vpc(own, vpc_id, view)
+            .add_key("ec2:SubnetID", Some(id))
+            .add_key("ec2:AvailabilityZone", subnet(view, id).map(|it| it.zone_name)),
+        "route-table" => in_vpc(own, vpc_id, view).add_key("ec2:RouteTableID", Some(id)),
+        "network-acl" => in_vpc(own, vpc_id, view).add_key("ec2:NetworkAclID", Some(id)),
+        "internet-gateway" => own.add_key("ec2:InternetGatewayID", Some(id)),
+        "elastic-ip" => own.add_key("ec2:AllocationId", Some(id)).add_key("ec2:Domain", Some("vpc")),
+        _ => own,
+    }
 }
 
 pub(super) fn requested_tags(specifications: &[pb::TagSpecification], needs: &mut Needs<'_>) {
@@ -153,6 +183,7 @@ fn acls(operations: &mut Operations) {
 
 fn endpoints(operations: &mut Operations) {
     declare!(operations, CreateVpcEndpointRequest, |request, needs| {
+        needs.add_key("ec2:VpceServiceName", request.service_name.as_ref());
         new::<Endpoint>(&request.tag_specifications, needs);
         on::<Vpc>(request.vpc_id(), needs);
     });

@@ -4,7 +4,7 @@ use berth_model::core::id::ServiceKey;
 use berth_model::ecs::limits::HOOKS;
 use berth_model::ecs::service::ServiceStatus;
 use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::validate::service_deployment;
+use berth_model::ecs::validate::{express_gateway_service as express, service_deployment};
 use berth_model::ecs::view::name;
 use berth_model::state::State;
 use berth_proto::AwsName as _;
@@ -22,7 +22,8 @@ pub(super) fn declare(operations: &mut Operations) {
             needs,
         );
         launch_keys(&request.capacity_provider_strategy, request.network_configuration.as_ref(), needs);
-        connect_keys(request.service_connect_configuration.as_ref(), needs);
+        connect_keys(request.service_connect_configuration.as_ref(), request.cluster(), needs);
+        default_keys(request, needs);
         needs.key("ecs:enable-execute-command", request.enable_execute_command());
         needs.key("ecs:enable-ecs-managed-tags", request.enable_ecs_managed_tags());
         needs.key("ecs:enable-ebs-volumes", !request.volume_configurations.is_empty());
@@ -57,13 +58,29 @@ pub(super) fn declare(operations: &mut Operations) {
     express(operations);
 }
 
+/// Sets the condition keys of the settings that a new service has by default.
+fn default_keys(request: &pb::CreateServiceRequest, needs: &mut Needs<'_>) {
+    let is_daemon = request.scheduling_strategy() == pb::SchedulingStrategy::Daemon;
+    if request.capacity_provider_strategy.is_empty() && request.launch_type.is_none() && !is_daemon {
+        needs.default_provider_key(request.cluster(), request.task_definition());
+    }
+    needs.add_key(
+        "ecs:enable-service-connect",
+        request.service_connect_configuration.is_none().then_some(false),
+    );
+    needs.add_key("ecs:propagate-tags", request.propagate_tags.is_none().then_some("NONE"));
+    needs.add_key("ecs:enable-vpc-lattice", [!request.vpc_lattice_configurations.is_empty()]);
+}
+
 fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
     let view = needs.view;
     needs.in_cluster(request.cluster());
     needs.on(resources::service(request.cluster(), request.service(), view));
     let strategy = request.capacity_provider_strategy.as_ref().map(|list| list.items.as_slice());
     launch_keys(strategy.unwrap_or_default(), request.network_configuration.as_ref(), needs);
-    connect_keys(request.service_connect_configuration.as_ref(), needs);
+    connect_keys(request.service_connect_configuration.as_ref(), request.cluster(), needs);
+    let lattice = request.vpc_lattice_configurations.as_ref();
+    needs.add_key("ecs:enable-vpc-lattice", lattice.map(|it| !it.items.is_empty()));
     needs.optional_key("ecs:enable-execute-command", request.enable_execute_command);
     needs.optional_key("ecs:enable-ecs-managed-tags", request.enable_ecs_managed_tags);
     needs.optional_key(
@@ -106,7 +123,9 @@ fn run_hooks(given: &[pb::DeploymentLifecycleHook], key: Option<&ServiceKey>, ne
             reference => name::task_definition(reference, view).ok().flatten(),
         };
         if let Some(found) = found {
-            needs.run_also(Workload::of(&found.definition), resources::service_of(key, view));
+            let definition = view.scope().task_definition(&found.key);
+            let service = resources::service_of(key, view).add_key("ecs:task-definition", Some(definition));
+            needs.run_also(Workload::of(&found.definition), service);
         }
     }
 }
@@ -131,6 +150,9 @@ fn deployments(operations: &mut Operations) {
 
 fn task_sets(operations: &mut Operations) {
     declare!(operations, CreateTaskSetRequest, |request, needs| {
+        if request.capacity_provider_strategy.is_empty() && request.launch_type.is_none() {
+            needs.default_provider_key(request.cluster(), request.task_definition());
+        }
         create(task_set(request.cluster(), request.service(), needs), &request.tags, needs);
         launch_keys(&request.capacity_provider_strategy, request.network_configuration.as_ref(), needs);
         needs.run_definition(request.task_definition(), None);
@@ -151,6 +173,7 @@ fn express(operations: &mut Operations) {
         needs.in_cluster(request.cluster());
         create(resources::service(request.cluster(), name, needs.view), &request.tags, needs);
         let key = resources::service_key(request.cluster(), name, needs.view);
+        needs.network_keys(Some(&express::network(request.network_configuration.as_ref(), needs.view)));
         run_hooks(&request.lifecycle_hooks, key.as_ref(), needs);
         if let Some(reference) = &request.task_definition_arn {
             return needs.run_definition(reference, None);
@@ -159,6 +182,8 @@ fn express(operations: &mut Operations) {
             task_role_arn: request.task_role_arn.clone(),
             execution_role_arn: request.execution_role_arn.clone(),
             container_definitions: request.primary_container.iter().map(container).collect(),
+            cpu: request.cpu.clone().or_else(|| Some(express::CPU.to_owned())),
+            memory: request.memory.clone().or_else(|| Some(express::MEMORY_MIB.to_owned())),
             volumes: request.storage.clone().unwrap_or_default().volumes,
             ..pb::TaskDefinition::default()
         };
@@ -169,6 +194,9 @@ fn express(operations: &mut Operations) {
         if let Some(key) = key.as_ref().filter(|_| request.expires_in_seconds() > 0) {
             needs.also("ecs:DeleteExpressGatewayService", resources::service_of(key, view));
         }
+        if let Some(given) = &request.network_configuration {
+            needs.network_keys(Some(&express::network(Some(given), view)));
+        }
         if let Some(hooks) = &request.lifecycle_hooks {
             run_hooks(&hooks.items, key.as_ref(), needs);
         }
@@ -177,6 +205,8 @@ fn express(operations: &mut Operations) {
         }
         let Some(current) = key.as_ref().and_then(|key| current(key, view)) else { return };
         let mut own = current.definition.to_owned_message();
+        own.cpu = request.cpu.clone().or(own.cpu);
+        own.memory = request.memory.clone().or(own.memory);
         own.task_role_arn = request.task_role_arn.clone().or(own.task_role_arn);
         own.execution_role_arn = request.execution_role_arn.clone().or(own.execution_role_arn);
         if let Some(storage) = &request.storage {
@@ -254,10 +284,16 @@ fn current<'a>(key: &ServiceKey, view: &'a State) -> Option<&'a TaskDefinition> 
     view.task_definition(&view.service(key)?.task_definition).map(AsRef::as_ref)
 }
 
-fn connect_keys(connect: Option<&pb::ServiceConnectConfiguration>, needs: &mut Needs<'_>) {
+fn connect_keys(connect: Option<&pb::ServiceConnectConfiguration>, cluster: &str, needs: &mut Needs<'_>) {
     let Some(connect) = connect else { return };
     needs.key("ecs:enable-service-connect", connect.enabled());
     needs.optional_key("ecs:namespace", connect.namespace.as_deref().map(|it| namespace(it, needs.view)));
+    if connect.enabled() && connect.namespace().is_empty() {
+        let view = needs.view;
+        let cluster = name::active_cluster(Some(cluster), view).ok();
+        let defaults = cluster.and_then(|cluster| cluster.spec.service_connect_defaults.as_ref());
+        needs.add_key("ecs:namespace", defaults.map(|it| namespace(it.namespace(), view)));
+    }
 }
 
 /// The ARN of a namespace that is given by name or ARN.

@@ -11,6 +11,9 @@ use crate::api::authorization::{Needs, Operations, Resource, Workload, declare, 
 pub(super) fn declare(operations: &mut Operations) {
     definitions(operations);
     declare!(operations, RunTaskRequest, |request, needs| {
+        if request.capacity_provider_strategy.is_empty() && request.launch_type.is_none() {
+            needs.default_provider_key(request.cluster(), request.task_definition());
+        }
         launch_keys(&request.capacity_provider_strategy, request.network_configuration.as_ref(), needs);
         needs.key("ecs:enable-execute-command", request.enable_execute_command());
         needs.key("ecs:enable-ebs-volumes", !request.volume_configurations.is_empty());

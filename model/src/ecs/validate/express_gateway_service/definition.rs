@@ -19,8 +19,10 @@ use crate::validate::draft::Draft;
 const CONTAINER: &str = "Main";
 const PORT_NAME: &str = "main";
 const PORT: i32 = 80;
-const CPU: &str = "256";
-const MEMORY_MIB: &str = "512";
+/// The default CPU units of a task.
+pub const CPU: &str = "256";
+/// The default memory of a task.
+pub const MEMORY_MIB: &str = "512";
 
 /// The task settings in a request that creates or updates an Express service.
 #[derive(Clone, Debug, Default, PartialEq)]
