@@ -59,3 +59,11 @@ async fn two_teams_share_a_cluster() {
     clients(&python, &fleet).with("PLUGIN", plugin.to_str().unwrap()).run("access_teams.py").await;
     fleet.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deny_with_a_condition_holds_or_is_reported() {
+    let Some(python) = require_aws_clients() else { return };
+    let fleet = Fleet::builder().controllers(1).agents(1).start().await;
+    clients(&python, &fleet).run("condition_keys.py").await;
+    fleet.finish().await;
+}

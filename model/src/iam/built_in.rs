@@ -28,8 +28,12 @@ static POLICIES: LazyLock<BTreeMap<String, ManagedPolicy>> = LazyLock::new(|| {
     let aws = aws.into_iter().map(|(path, mut statements)| {
         let name = path.rsplit('/').next().unwrap_or_default();
         for one in additions.iter().filter(|one| one.policies.iter().any(|it| it == name)) {
-            statements
-                .push(json!({"Sid": one.sid, "Effect": "Allow", "Action": one.action, "Resource": "*"}));
+            let mut statement =
+                json!({"Sid": one.sid, "Effect": "Allow", "Action": one.action, "Resource": "*"});
+            if let Some(condition) = &one.condition {
+                statement["Condition"] = condition.clone();
+            }
+            statements.push(statement);
         }
         (path, Value::Array(statements))
     });
@@ -44,6 +48,7 @@ struct Addition {
     sid: String,
     policies: Vec<String>,
     action: Vec<String>,
+    condition: Option<Value>,
 }
 
 /// Returns the built-in policy with this name.

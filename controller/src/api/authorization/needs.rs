@@ -215,10 +215,12 @@ impl<'a> Needs<'a> {
         std::mem::take(&mut self.list)
     }
 
-    /// Returns the ECS actions in `list` again, with the implied sizes.
+    /// Returns the own action and the ECS actions in `list` again, with the implied sizes.
     pub(super) fn with_implied_sizes(&self, list: &[Need]) -> Vec<Need> {
         let applies = |need: &&Need| {
-            !self.implied.is_empty() && need.rule == Rule::Policies && need.action.starts_with("ecs:")
+            !self.implied.is_empty()
+                && need.rule == Rule::Policies
+                && (need.action == self.action || need.action.starts_with("ecs:"))
         };
         let sized = |need: &Need| {
             let sizes = self.implied.iter().map(|(key, size)| ((*key).to_owned(), Some(size.to_string())));

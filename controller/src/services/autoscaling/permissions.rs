@@ -1,6 +1,6 @@
 //! The IAM permissions that each EC2 Auto Scaling operation requires.
 
-use berth_model::autoscaling::validate::referenced_template;
+use berth_model::autoscaling::validate::{configuration, referenced_template};
 use berth_model::autoscaling::view;
 use berth_model::state::State;
 use berth_proto::asg::v1 as pb;
@@ -19,6 +19,7 @@ macro_rules! define {
         if !$request.launch_configuration_name().is_empty() {
             $needs.key("autoscaling:LaunchConfigurationName", $request.launch_configuration_name());
             $needs.key("berth:host-access", true);
+            configuration_keys($request.launch_configuration_name(), $needs);
         }
     }};
 }
@@ -117,6 +118,14 @@ fn instances_and_tags(operations: &mut Operations) {
         needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
         needs.on_each(&request.tags, |tag| group(tag.resource_id(), view));
     });
+}
+
+fn configuration_keys(name: &str, needs: &mut Needs<'_>) {
+    let view = needs.view;
+    if let Some(version) = configuration::find(name, view).ok().and_then(|template| template.version("")) {
+        needs.add_key("autoscaling:ImageId", version.data.image_id.as_ref());
+        needs.add_key("autoscaling:InstanceTypes", version.data.instance_type.as_ref());
+    }
 }
 
 fn group_of(instance: &str, view: &State) -> Resource {

@@ -1,10 +1,12 @@
 //! The IAM permissions that each CodeDeploy operation requires.
 
 use berth_model::codedeploy::validate::{self, deployment};
+use berth_model::ecs::limits::HOOKS;
+use berth_model::ecs::view::name;
 use berth_model::state::State;
 use berth_proto::codedeploy::v1 as pb;
 
-use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
+use crate::api::authorization::{Needs, Operations, Resource, Workload, declare, resources};
 
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("codedeploy");
@@ -82,6 +84,15 @@ fn deployments(operations: &mut Operations) {
         }
         if let Ok(settings) = deployment::service_settings(request) {
             needs.service_keys(&settings);
+            let view = needs.view;
+            for hook in
+                settings.deployment_configuration.iter().flat_map(|it| &it.lifecycle_hooks).take(HOOKS)
+            {
+                if let Ok(Some(found)) = name::task_definition(hook.hook_target_arn(), view) {
+                    let group = group(request.application_name(), request.deployment_group_name(), view);
+                    needs.run_also(Workload::of(&found.definition), group);
+                }
+            }
         }
         if let Ok(reference) = deployment::task_definition(request) {
             needs.run_definition(&reference, None);

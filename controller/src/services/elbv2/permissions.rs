@@ -166,7 +166,10 @@ fn trust_stores(operations: &mut Operations) {
 }
 
 fn read_object(bucket: &str, key: &str, needs: &mut Needs<'_>) {
-    needs.also("s3:GetObject", resources::object(bucket, key, needs.deployment));
+    needs.also(
+        "s3:GetObject",
+        resources::object(bucket, key, needs.deployment).via("elasticloadbalancing.amazonaws.com"),
+    );
 }
 
 /// Returns the IAM resource for `arn`, with its tags. The ARN is used as given, because handlers accept only exact

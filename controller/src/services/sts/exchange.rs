@@ -69,7 +69,7 @@ pub(crate) async fn assume(
     let failed = |cause: &str| {
         ApiError::client(format!("The role {} cannot assume {}: {cause}", role.name, target.arn))
     };
-    if !trusts_service(role, TASKS, task_arn, view) {
+    if !trusts_service(role, TASKS, task_arn, view, shared.now()) {
         return Err(failed(&format!("its own trust policy does not allow {TASKS}.")));
     }
     let token = token(shared, role, task_arn, view).await.map_err(|error| failed(&error.message))?;

@@ -309,10 +309,12 @@ pub fn task_definition(request: &pb::CreateDeploymentRequest) -> Result<String, 
 }
 
 /// Returns the service settings that a deployment's AppSpec file replaces.
-pub fn service_settings(
-    request: &pb::CreateDeploymentRequest,
-) -> Result<berth_proto::ecs::v1::Service, ApiError> {
-    app_spec(request).map(|file| berth_proto::ecs::v1::Service {
+pub fn service_settings(request: &pb::CreateDeploymentRequest) -> Result<ecs::Service, ApiError> {
+    app_spec(request).map(|file| ecs::Service {
+        deployment_configuration: Some(ecs::DeploymentConfiguration {
+            lifecycle_hooks: file.hooks.iter().map(hook).collect(),
+            ..Default::default()
+        }),
         network_configuration: file.network,
         capacity_provider_strategy: file.providers.unwrap_or_default(),
         ..Default::default()
