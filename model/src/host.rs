@@ -145,6 +145,8 @@ pub enum Command {
 pub enum SealedRecord {
     /// An access key, by id.
     AccessKey(String),
+    /// The client secret or a refresh token of single sign-on, by its associated data.
+    Login(String),
     /// A Secrets Manager secret, by name.
     Secret(String),
     /// A Systems Manager parameter, by name.

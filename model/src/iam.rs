@@ -18,6 +18,7 @@ pub mod command;
 pub mod entity;
 pub mod federation;
 pub mod limits;
+pub mod login;
 pub mod policy;
 pub mod preset;
 pub mod trust;

@@ -171,6 +171,9 @@ impl Command {
             Self::RegisterTaskDefinition(new) if crate::volume::label::are_in(&new.definition) => {
                 crate::backup::LEVEL
             }
+            Self::Iam(command) if matches!(**command, crate::iam::command::Command::Login(_)) => {
+                crate::iam::login::LEVEL
+            }
             Self::Volume(_) => 12,
             Self::Host(_) => 13,
             Self::Stack(_) => crate::cloudformation::LEVEL,

@@ -127,6 +127,10 @@ pub enum Exception {
     PublicPolicy,
     /// A web identity token cannot be verified.
     InvalidIdentityToken,
+    /// An identity provider cannot be reached.
+    IdpCommunication,
+    /// An identity provider refused a login.
+    IdpRejectedClaim,
     /// A web identity token has expired.
     TokenExpired,
     /// A security group with that name already exists.
@@ -378,6 +382,8 @@ impl Exception {
             Self::MalformedPolicyDocument => ("MalformedPolicyDocumentException", Kind::InvalidArgument),
             Self::PublicPolicy => ("PublicPolicyException", Kind::InvalidArgument),
             Self::InvalidIdentityToken => ("InvalidIdentityTokenException", Kind::PermissionDenied),
+            Self::IdpCommunication => ("IDPCommunicationErrorException", Kind::FailedPrecondition),
+            Self::IdpRejectedClaim => ("IDPRejectedClaimException", Kind::PermissionDenied),
             Self::TokenExpired => ("ExpiredTokenException", Kind::PermissionDenied),
             Self::GroupDuplicate => ("InvalidGroup.Duplicate", Kind::AlreadyExists),
             Self::PermissionDuplicate => ("InvalidPermission.Duplicate", Kind::AlreadyExists),

@@ -128,6 +128,7 @@ fn activate(context: &mut Context<'_, Installation>, generation: u32, keys: &[Ac
 fn reseal(state: &mut Installation, value: &ResealedValue) {
     let replace = |sealed: &mut Vec<u8>| replace(sealed, value);
     match &value.record {
+        SealedRecord::Login(subject) => state.logins.sealed_mut(subject).into_iter().for_each(replace),
         SealedRecord::AccessKey(id) => {
             state.keys.get_mut(id).into_iter().for_each(|key| replace(&mut key.sealed_secret));
         }
@@ -196,6 +197,7 @@ fn reseal_in_region(state: &mut State, value: &ResealedValue) {
             connection.into_iter().for_each(|connection| replace(&mut Arc::make_mut(connection).sealed));
         }
         SealedRecord::AccessKey(_)
+        | SealedRecord::Login(_)
         | SealedRecord::PrivateCa
         | SealedRecord::AcmeSettings
         | SealedRecord::BackupPlan

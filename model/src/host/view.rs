@@ -140,6 +140,11 @@ fn installation_sealed_values(view: &Installation) -> impl Iterator<Item = Seale
         subject: crate::iam::federation::SEAL_CONTEXT.to_owned(),
         sealed: &key.sealed,
     }));
+    let keys = keys.chain(view.logins.sealed().map(|(subject, sealed)| SealedValue {
+        record: SealedRecord::Login(subject.to_owned()),
+        subject: subject.to_owned(),
+        sealed,
+    }));
     let backups = view.backups.plan.iter().map(|plan| SealedValue {
         record: SealedRecord::BackupPlan,
         subject: crate::backup::SEAL_CONTEXT.to_owned(),

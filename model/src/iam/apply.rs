@@ -9,6 +9,7 @@ use crate::state::Installation;
 
 pub(crate) mod access_key;
 pub(crate) mod entity;
+mod login;
 
 /// Creates or replaces a role. Rejects the command as stale unless its generation is one more than the stored
 /// generation.

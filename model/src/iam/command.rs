@@ -28,6 +28,8 @@ pub enum Command {
     PutPolicy(ManagedPolicy),
     /// Deletes a managed policy that nothing uses.
     DeletePolicy(Header),
+    /// Changes the provider or the sessions of single sign-on.
+    Login(crate::iam::login::Command),
     /// Creates or replaces an instance profile.
     PutInstanceProfile(InstanceProfile),
     /// Deletes an instance profile.

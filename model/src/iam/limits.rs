@@ -3,6 +3,8 @@
 //!
 //! Manual section: IAM.
 
+use std::time::Duration;
+
 /// The maximum number of access keys of all kinds.
 ///
 /// An installation needs one for each person, tool and pipeline.
@@ -86,3 +88,20 @@ pub const SIMULATED_POLICIES: usize = 50;
 ///
 /// Berth's own limit, which bounds the work of a request.
 pub const SIMULATION_PAGE: usize = 100;
+
+/// The maximum number of mappings from groups to roles for single sign-on.
+///
+/// Berth's own limit, like those below.
+pub const LOGIN_MAPPINGS: usize = 200;
+
+/// The maximum number of console URLs for single sign-on.
+pub const LOGIN_CONSOLE_URLS: usize = 20;
+
+/// The maximum number of login sessions.
+pub const LOGIN_SESSIONS: usize = 2_000;
+
+/// The maximum number of login sessions per person. A further login ends the oldest.
+pub const LOGIN_SESSIONS_PER_PERSON: usize = 20;
+
+/// How long a login session works while it cannot be refreshed.
+pub const LOGIN_GRACE: Duration = Duration::from_secs(3_600);

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_web_identity_is_admitted_only_if_the_policy_names_its_subject() {
+    fn a_web_identity_is_admitted_only_if_the_policy_lists_a_claim() {
         let sub = |operator: &str, text: &str| json!({operator: {"token.example.org:sub": text}});
         let rows = [
             (sub("StringLike", "repo:shop/web:*"), true),
@@ -98,7 +98,8 @@ mod tests {
             (sub("StringNotEquals", "repo:other/web"), false),
             (sub("StringLikeIfExists", "repo:shop/*"), false),
             (json!({"StringLike": {"elsewhere.example.org:sub": "*"}}), false),
-            (json!({"StringEquals": {"token.example.org:aud": "sts.amazonaws.com"}}), false),
+            (json!({"StringEquals": {"token.example.org:aud": "sts.amazonaws.com"}}), true),
+            (json!({"ForAllValues:StringEquals": {"token.example.org:groups": "a"}}), false),
             (sub("Null", "false"), false),
             (json!({}), false),
             (Value::Null, false),
@@ -134,6 +135,29 @@ mod tests {
         ));
         let other = json!({"Effect": "Deny", "Action": "sts:AssumeRole", "Principal": "*"});
         assert!(admitted(&sub("repo:shop/*"), &[other]));
+    }
+
+    #[test]
+    fn a_shared_issuer_needs_a_condition_on_the_subject() {
+        let rows = [
+            ("id.example.org", "groups", true),
+            ("token.actions.githubusercontent.com", "aud", false),
+            ("gitlab.com", "aud", false),
+            ("gitlab.com", "sub", true),
+        ];
+        for (issuer, claim, expected) in rows {
+            let provider = format!("arn:aws:iam::000000000000:oidc-provider/{issuer}");
+            let document = json!({"Statement": {
+                "Effect": "Allow", "Action": ACTION, "Principal": {"Federated": provider},
+                "Condition": {"StringEquals": {format!("{issuer}:{claim}"): "a"}},
+            }});
+            let claims = ["sub", "aud", "groups"].map(|name| (name.to_owned(), vec!["a".to_owned()])).into();
+            let visitor = WebIdentity { provider: &provider, issuer, claims };
+            assert_eq!(
+                allows(&Document::stored(&document.to_string()), &visitor, Context::default()),
+                expected
+            );
+        }
     }
 
     #[test]

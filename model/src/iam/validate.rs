@@ -20,6 +20,7 @@ pub mod federation;
 pub mod group;
 pub mod identity;
 pub mod instance_profile;
+pub mod login;
 pub mod managed_policy;
 pub mod provider;
 pub mod service_linked;

@@ -41,6 +41,9 @@ pub struct Installation {
     /// IAM users, groups, managed policies and instance profiles.
     #[serde(default, skip_serializing_if = "iam::Tables::is_empty")]
     pub(crate) iam: iam::Tables,
+    /// The provider and the sessions of single sign-on.
+    #[serde(default, skip_serializing_if = "iam::login::Tables::is_empty")]
+    pub(crate) logins: iam::login::Tables,
     /// Access control settings: strict mode, and the roles in audit mode.
     #[serde(default, skip_serializing_if = "access::Tables::is_empty")]
     pub(crate) access: access::Tables,
@@ -98,6 +101,16 @@ impl Installation {
     /// Returns all access keys, ordered by id.
     pub fn access_keys(&self) -> impl Iterator<Item = &AccessKey> {
         self.keys.values()
+    }
+
+    /// Returns the identity provider that people log in with.
+    pub fn login_provider(&self) -> Option<&Arc<iam::login::Provider>> {
+        self.logins.provider.as_ref()
+    }
+
+    /// Returns the sessions of the people who are logged in, by id.
+    pub fn login_sessions(&self) -> &OrdMap<String, Arc<iam::login::Session>> {
+        &self.logins.sessions
     }
 
     /// Applies `change` to every region, including the home region.

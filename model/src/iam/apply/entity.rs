@@ -17,6 +17,7 @@ use crate::state::Installation;
 pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) -> Reply {
     let state = &mut *context.state;
     match command {
+        Command::Login(command) => super::login::apply(&mut state.logins, command),
         Command::PutUser(user) => put_user(context, &user.header.name, user),
         Command::RenameUser(name, user) => put_user(context, name, user),
         Command::DeleteUser(seen) => {

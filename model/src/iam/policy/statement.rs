@@ -22,6 +22,11 @@ const LIMITING_KEYS: [&str; 9] = [
     "aws:userid",
 ];
 
+/// The domains of well-known OIDC issuers that all customers of a service share.
+const SHARED_ISSUERS: &str = "accounts.google.com actions.githubusercontent.com agent.buildkite.com api.pulumi.com \
+    app.terraform.io codeberg.org codefresh.io cognito-identity.amazonaws.com env0.com gitlab.com oidc.vercel.com \
+    scalr.io upbound.io";
+
 pub(super) struct Statement {
     /// The statement's byte range in the document.
     pub(super) span: Range<usize>,
@@ -124,14 +129,22 @@ impl Statement {
         (!is_exempt).then_some(PrincipalMatch::Caller)
     }
 
-    /// Whether the statement restricts the `sub` claim of a web identity; always true for other callers. An `Allow`
-    /// that does not test `sub` would admit every user of a public provider.
+    /// Whether the statement restricts a claim of a web identity; always true for other callers. Anyone can get a token
+    /// for any audience from a shared issuer, so there the claim must be `sub`.
     fn limits_subject(&self, query: &Query<'_>) -> bool {
         let Caller::Federated { provider_arn } = query.caller else { return true };
         let Some((_, place)) = provider_arn.split_once(":oidc-provider/") else { return false };
-        let key = format!("{place}:sub").to_lowercase();
-        !query.matcher.context.values(&key).is_empty()
-            && self.conditions.iter().any(|condition| condition.key == key && condition.lists_values())
+        let place = place.to_lowercase();
+        let host = place.split(['/', ':']).next().unwrap_or_default();
+        let is_under =
+            |domain: &str| host.strip_suffix(domain).is_some_and(|it| it.is_empty() || it.ends_with('.'));
+        let is_shared = SHARED_ISSUERS.split_whitespace().any(is_under);
+        self.conditions.iter().any(|condition| {
+            let claim = condition.key.strip_prefix(place.as_str()).and_then(|rest| rest.strip_prefix(':'));
+            claim.is_some_and(|claim| claim == "sub" || !is_shared)
+                && condition.lists_values()
+                && !query.matcher.context.values(&condition.key).is_empty()
+        })
     }
 }
 
