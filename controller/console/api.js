@@ -46,6 +46,7 @@ const entered = who => {
   return who;
 };
 export const login = async proof => entered(await (await post('login', proof)).json());
+export const startLogin = async page => (await post('sso', page)).json();
 export const logout = () => post('logout', {});
 
 /** Who is logged in, or `null`. A controller that is only just starting does not know. */

@@ -6,6 +6,7 @@ import { Careful, Commands, Fault, Life, count, to, useDenial } from './ui.js';
 import { Audit } from './audit.js';
 import { Capacity, Group } from './capacity.js';
 import { Search } from './search.js';
+import { Role, SsoButton, takeCallback, useSso } from './sso.js';
 import { Start } from './start.js';
 import { Service, Services } from './services.js';
 import { Task, Tasks } from './tasks.js';
@@ -151,7 +152,7 @@ function Frame({ who }) {
       <${Life} />
       <details class="who"><summary>${who.name || (who.isAdministrator ? 'Administrator' : who.accessKeyId)}</summary><div>
         <p>${who.arn}</p>
-        <p>Access key ${who.accessKeyId}</p>
+        ${who.role ? html`<${Role} who=${who} />` : html`<p>Access key ${who.accessKeyId}</p>`}
         <p>${who.isAdministrator ? 'Administrator: you may do everything.' : 'You may do what your policies allow.'}</p>
         <p>Berth ${who.version}, ${who.region}</p><button onClick=${out}>Log out</button></div></details>
     </header>
@@ -168,18 +169,20 @@ const Lost = () => html`<h1>Page not found</h1><p><a href="#/">Go to the overvie
 function Login({ entered, refused }) {
   const [fault, setFault] = useState(refused);
   const id = useRef();
+  const hasSso = useSso();
   useEffect(() => id.current.focus(), []);
   const submit = async event => {
     event.preventDefault();
-    const [accessKeyId, secretAccessKey] = [...event.target.elements].map(element => element.value);
+    const [accessKeyId, secretAccessKey] = [...event.target.querySelectorAll('input')].map(element => element.value);
     await login({ accessKeyId, secretAccessKey }).then(entered, setFault);
   };
   return html`<main class="login"><form onSubmit=${submit}>
     <h1>Berth</h1>
+    ${hasSso && html`<${SsoButton} failed=${setFault} />`}
     <label>Access key id <input ref=${id} autocomplete="username" required spellcheck=${false} /></label>
     <label>Secret access key <input type="password" autocomplete="current-password" required /></label>
     ${fault && html`<${Fault} fault=${fault} />`}
-    <button class="primary">Log in</button>
+    <button class=${hasSso ? undefined : 'primary'}>Log in</button>
     <p class="quiet">Or log in from the CLI:</p><${Commands} commands=${['berth console']} />
   </form></main>`;
 }
@@ -187,9 +190,10 @@ function Login({ entered, refused }) {
 /** `berth console` opens the page with a token that is good once; it is not left in the address. */
 async function enter() {
   const token = location.hash.match(/^#login=([\w.-]+)/)?.[1];
-  if (!token) return { who: await session() };
-  history.replaceState(null, '', location.pathname);
-  return login({ token }).then(who => ({ who }), async refused => ({ who: await session(), refused }));
+  const proof = token ? { token } : takeCallback();
+  if (!proof) return { who: await session() };
+  if (token) history.replaceState(null, '', location.pathname);
+  return login(proof).then(who => ({ who }), async refused => ({ who: await session(), refused }));
 }
 
 function Console({ begun }) {

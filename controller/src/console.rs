@@ -2,15 +2,16 @@
 //!
 //! ```text
 //! GET  /console/                      the page; its scripts and styles are under assets/
-//! POST /console/login                 exchanges an access key for a cookie
+//! POST /console/login                 exchanges an access key or the provider's code for a cookie
+//! POST /console/sso                   starts a login with the identity provider
 //! POST /console/call/SERVICE/METHOD   calls the API with JSON, as the logged-in user
 //! POST /console/may/SERVICE/METHOD    checks whether calls would be allowed
 //! GET  /console/live                  server-sent events from the change feed
 //! GET  /console/terminal              a WebSocket into a container
 //! ```
 //!
-//! The page gets its data from the API, with the permissions of the user's access key. The server stores no login
-//! sessions, so any controller can serve any request.
+//! The page gets its data from the API, with the permissions of the user's access key or role. A controller keeps
+//! no logins of its own, so any controller can serve any request.
 
 use std::sync::Arc;
 
@@ -33,6 +34,7 @@ mod live;
 mod login;
 mod origin;
 mod permissions;
+mod sso;
 mod terminal;
 
 use login::LoginAttempts;
@@ -42,6 +44,7 @@ use crate::api::audit::Trail;
 use crate::api::auth::Authenticator;
 use crate::api::authorization::Authorizer;
 use crate::api::edge::RequestId;
+use crate::api::handlers::Handlers;
 use crate::feed::Feed;
 use crate::limits::{ANONYMOUS_BODIES_BYTES, BODIES_BYTES, CONSOLE_PAGES};
 use crate::protocol::Transport;
@@ -51,6 +54,7 @@ use crate::region::{Regions, SelectedRegion};
 /// The state that the console's HTTP handlers share.
 pub(crate) struct Console {
     routes: Routes,
+    handlers: Handlers,
     feed: Feed,
     authenticator: Arc<Authenticator>,
     authorizer: Authorizer,
@@ -83,6 +87,7 @@ impl Console {
     ) -> Self {
         Self {
             routes,
+            handlers: api.handlers().clone(),
             feed,
             authenticator: api.authenticator(),
             authorizer: direct::authorizer(api),
@@ -107,6 +112,7 @@ impl Console {
             .route("/console/assets/{version}/{name}", get(assets::asset))
             .route("/console/login", post(login::login))
             .route("/console/logout", post(login::logout))
+            .route("/console/sso", get(sso::describe).post(sso::start))
             .route("/console/session", get(login::session))
             .route("/console/call/{service}/{operation}", post(calls::call))
             .route("/console/may/{service}/{operation}", post(permissions::check_permissions))

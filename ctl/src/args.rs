@@ -260,6 +260,15 @@ pub(crate) enum Command {
     /// Test and manage permissions
     #[command(subcommand)]
     Iam(cmd::iam::Iam),
+    /// Log in with your identity provider
+    Login(cmd::login::Login),
+    /// End your login session
+    Logout,
+    /// Print your credentials for the credential_process of AWS tools
+    Credentials,
+    /// Manage single sign-on
+    #[command(subcommand)]
+    Sso(cmd::sso::Sso),
     /// Show your identity, role and policies
     Whoami,
     /// Print a bearer token for the gRPC API

@@ -37,6 +37,7 @@ pub(crate) mod join;
 pub(crate) mod join_token;
 pub(crate) mod key;
 pub(crate) mod load_balancer;
+pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod metric;
 pub(crate) mod name;
@@ -54,6 +55,7 @@ pub(crate) mod secret;
 pub(crate) mod security_group;
 pub(crate) mod service;
 mod sleep;
+pub(crate) mod sso;
 pub(crate) mod stack;
 pub(crate) mod status;
 pub(crate) mod task;
@@ -110,6 +112,10 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Backup(backup) => Box::pin(backup.run(context)).await,
         Command::Key(key) => Box::pin(key.run(context)).await,
         Command::Iam(iam) => Box::pin(iam.run(context)).await,
+        Command::Login(command) => Box::pin(command.run(context)).await,
+        Command::Logout => Box::pin(login::logout(context)).await,
+        Command::Credentials => Box::pin(login::credentials(context)).await,
+        Command::Sso(command) => Box::pin(command.run(context)).await,
         Command::Whoami => Box::pin(whoami::run(context)).await,
         Command::Token(token) => token.run(context),
         Command::Parameter(parameter) => Box::pin(parameter.run(context)).await,

@@ -228,6 +228,11 @@ impl Output {
         }
     }
 
+    /// Tells the user on standard error what the command is waiting for them to do, even with `--quiet`.
+    pub(crate) fn prompt(&self, line: &str) {
+        self.write_stderr(line);
+    }
+
     /// Prints a failure's message and hint to standard error.
     pub(crate) fn failure(&self, failure: &Failure) {
         if failure.silent {

@@ -53,6 +53,24 @@ pub(crate) struct Profile {
     /// The default region. `None` means the installation's home region.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) region: Option<String>,
+    /// The session of `berth login`. It is used instead of the access key until `berth logout`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) login: Option<SavedLogin>,
+}
+
+/// The temporary credentials of a person.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SavedLogin {
+    pub(crate) name: String,
+    pub(crate) access_key_id: String,
+    pub(crate) secret_access_key: String,
+    pub(crate) session_token: String,
+    /// In the format of RFC 3339.
+    pub(crate) expires_at: String,
+    /// The cluster that the role is limited to, and its region. They replace the profile's defaults.
+    pub(crate) cluster: Option<String>,
+    pub(crate) region: Option<String>,
+    pub(crate) console_url: Option<String>,
 }
 
 /// Connection settings from flags and environment variables. Each overrides the profile's value.
@@ -120,6 +138,16 @@ impl Profiles {
         Ok((name.to_owned(), self.profiles.get(name)))
     }
 
+    /// Returns the selected profile's login, unless an access key in the environment overrides it.
+    pub(crate) fn login(&self, overrides: &Overrides) -> Option<&SavedLogin> {
+        self.select(overrides.profile.as_deref())
+            .ok()?
+            .1?
+            .login
+            .as_ref()
+            .filter(|_| overrides.access_key_id.is_none())
+    }
+
     /// Returns the failure for a profile that does not exist.
     pub(crate) fn no_such(&self, name: &str) -> Failure {
         let known: Vec<&str> = self.profiles.keys().map(String::as_str).collect();
@@ -146,7 +174,8 @@ impl Profiles {
             None => {
                 return Err(Failure::usage("no cluster is configured yet").hint(
                     "`berth dev` starts one on this machine, and `berth install root@HOST` on your hosts. For one \
-                     that exists, copy the admin.json of `berth init` or `berth install`, and see `berth profile set --help`",
+                     that exists, use `berth login`, or copy the admin.json of `berth init` or `berth install`, and \
+                     see `berth profile set --help`",
                 ));
             }
         };
@@ -163,7 +192,16 @@ impl Profiles {
 // === impl Profile ===
 
 impl Profile {
-    fn connection(self, overrides: &Overrides, home: &Path) -> Result<Connection, Failure> {
+    pub(crate) fn connection(mut self, overrides: &Overrides, home: &Path) -> Result<Connection, Failure> {
+        let mut session_token = overrides.session_token.clone().filter(|_| overrides.access_key_id.is_some());
+        if let Some(login) = self.login.take().filter(|_| overrides.access_key_id.is_none()) {
+            (self.access_key_id, self.secret_access_key) =
+                (Some(login.access_key_id), Some(login.secret_access_key));
+            session_token = Some(login.session_token);
+            if login.cluster.is_some() {
+                (self.cluster, self.region) = (login.cluster, login.region);
+            }
+        }
         let identity = match &self.identity {
             Some(path) => Some(load_identity(&home.join(path))?),
             None => None,
@@ -192,7 +230,6 @@ impl Profile {
             return Err(Failure::usage(format!("`{region}` is not a valid region"))
                 .hint("a region may contain only lower-case letters, digits and hyphens"));
         }
-        let session_token = overrides.session_token.clone().filter(|_| overrides.access_key_id.is_some());
         Ok(Connection { endpoints, ca_pem, access_key, session_token, cluster, region })
     }
 }

@@ -31,6 +31,7 @@ use crate::limits::UNKNOWN_CREDENTIAL_WAIT;
 mod access;
 pub(crate) mod grant;
 pub(crate) mod host;
+pub(crate) mod login;
 pub(crate) mod loopback;
 pub(crate) mod oidc;
 mod principal;

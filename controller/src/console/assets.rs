@@ -73,6 +73,7 @@ const FILES: &[(&str, &[u8])] = &files![
     "search.js",
     "series.js",
     "services.js",
+    "sso.js",
     "stacks.js",
     "start.js",
     "steps.js",

@@ -1,7 +1,8 @@
 //! Console logins. The login cookie holds temporary credentials for an access key, like those that STS issues.
 //!
 //! Scripts cannot read the cookie. Its session token is encrypted with the key that all controllers share, so any
-//! controller accepts it, even after a restart. It is valid for twelve hours, or until the access key is revoked.
+//! controller accepts it, even after a restart. It is valid for twelve hours, or until the access key is revoked. The
+//! cookie of a single sign-on ends with its stored session.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -9,6 +10,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use berth_model::core::time::Timestamp;
 use berth_model::iam::preset::Preset;
 use berth_model::state::Installation;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -17,8 +19,8 @@ use serde::Deserialize;
 use subtle::ConstantTimeEq as _;
 use tonic::transport::server::TcpConnectInfo;
 
-use super::{Console, error_response, json_response, origin, text};
-use crate::api::auth::{Claims, Principal};
+use super::{Console, error_response, json_response, origin, sso, text};
+use crate::api::auth::{self, Principal};
 use crate::api::authorization::has_administrator_rights;
 use crate::api::error::{Error, IntoStatus as _};
 use crate::error::Unavailable;
@@ -42,6 +44,10 @@ enum LoginRequest {
     /// A token signed with an access key, which `berth console` puts into the URL that it opens. A controller accepts
     /// it only once.
     Link { token: String },
+    /// The ticket of a single sign-on, and the query string of the provider's redirect.
+    Provider { ticket: String, callback_query: String },
+    /// Another role of the person who is logged in.
+    Role { role: String },
 }
 
 /// Verifies the credentials in the request, and sets the login cookie.
@@ -61,8 +67,10 @@ pub(super) async fn login(State(console): State<Arc<Console>>, request: Request)
         } else {
             None
         };
-        let entered =
-            console.verify_login(proof, now).inspect_err(|_| console.attempts.record_failure(from, now));
+        let entered = console
+            .verify_login(proof, &request.headers, now)
+            .await
+            .inspect_err(|_| console.attempts.record_failure(from, now));
         console.trail.console_login(entered.as_ref().map_err(|fault| (key.as_deref(), fault.name.as_str())));
         entered
     };
@@ -75,17 +83,25 @@ pub(super) async fn login(State(console): State<Arc<Console>>, request: Request)
     }
 }
 
-/// Clears the login cookie.
-pub(super) async fn logout(State(console): State<Arc<Console>>, request: Request) -> Response {
-    if let Err(fault) = origin::check_change(request.headers()) {
+/// Clears the login cookie, and ends the session of a single sign-on.
+pub(super) async fn logout(State(console): State<Arc<Console>>, headers: HeaderMap) -> Response {
+    if let Err(fault) = origin::check_change(&headers) {
         return error_response(StatusCode::FORBIDDEN, &fault);
     }
-    with_cookie(json_response(StatusCode::OK, "{}"), console.cookie("", 0, request.headers()))
+    let ended = match console.current_principal(&headers).await {
+        Ok(principal) => auth::login::end(console.handlers.shared(), &principal).await.map_err(sso::fault),
+        Err(_) => Ok(()),
+    };
+    let response = match ended {
+        Ok(()) => json_response(StatusCode::OK, "{}"),
+        Err(fault) => error_response(fault.status(), &fault),
+    };
+    with_cookie(response, console.cookie("", 0, &headers))
 }
 
 /// Describes the logged-in user.
-pub(super) async fn session(State(console): State<Arc<Console>>, request: Request) -> Response {
-    match console.principal(request.headers()) {
+pub(super) async fn session(State(console): State<Arc<Console>>, headers: HeaderMap) -> Response {
+    match console.current_principal(&headers).await {
         Ok(principal) => json_response(StatusCode::OK, console.session_json(&principal)),
         Err(fault) => unauthenticated_response(&fault),
     }
@@ -127,11 +143,7 @@ impl Console {
             let early = Unavailable("this controller has not joined its cluster yet".into());
             return Err(Fault::from(&Error::from(early).into_status()));
         }
-        let name = self.cookie_name();
-        let cookies = text(headers, header::COOKIE).unwrap_or_default().split("; ");
-        let ours = cookies.filter_map(|cookie| cookie.split_once('=')).find(|(other, _)| *other == name);
-        let mut parts = ours.map(|(_, value)| value.splitn(3, '.')).into_iter().flatten();
-        let (Some(id), Some(secret), Some(token)) = (parts.next(), parts.next(), parts.next()) else {
+        let Some((id, secret, token)) = self.cookie_parts(headers) else {
             return Err(Fault::new("UnrecognizedClientException", "You are not logged in."));
         };
         let held = self.authenticator.credentials(id, Some(token), self.clock.unix_ms());
@@ -144,7 +156,30 @@ impl Console {
         is_right.then_some(held.principal).ok_or_else(invalid_credentials).inspect_err(rejected)
     }
 
-    fn verify_login(&self, login_request: LoginRequest, now_unix_ms: i64) -> Result<Principal, Fault> {
+    /// Like [`Self::principal`], but waits for a login that another controller has only just stored.
+    pub(super) async fn current_principal(&self, headers: &HeaderMap) -> Result<Principal, Fault> {
+        if let Some((id, _, token)) = self.cookie_parts(headers) {
+            let check = || self.authenticator.credentials(id, Some(token), self.clock.unix_ms());
+            drop(self.authenticator.retry_if_unknown(check).await);
+        }
+        self.principal(headers)
+    }
+
+    /// Returns the access key id, the secret and the session token in the login cookie.
+    fn cookie_parts<'h>(&self, headers: &'h HeaderMap) -> Option<(&'h str, &'h str, &'h str)> {
+        let name = self.cookie_name();
+        let mut cookies =
+            text(headers, header::COOKIE)?.split("; ").filter_map(|cookie| cookie.split_once('='));
+        let mut parts = cookies.find(|(other, _)| *other == name)?.1.splitn(3, '.');
+        Some((parts.next()?, parts.next()?, parts.next()?))
+    }
+
+    async fn verify_login(
+        &self,
+        login_request: LoginRequest,
+        headers: &HeaderMap,
+        now_unix_ms: i64,
+    ) -> Result<Principal, Fault> {
         match login_request {
             LoginRequest::Key { access_key_id, secret_access_key } => {
                 let held = self.authenticator.credentials(access_key_id.trim(), None, now_unix_ms);
@@ -153,6 +188,10 @@ impl Console {
                 let is_right: bool = held.secret.as_bytes().ct_eq(given).into();
                 if is_right { Ok(held.principal) } else { Err(invalid_credentials()) }
             }
+            LoginRequest::Provider { ticket, callback_query } => {
+                self.complete_login(ticket, callback_query).await
+            }
+            LoginRequest::Role { role } => self.switch_role(&role, headers),
             LoginRequest::Link { token } => {
                 let principal = self.authenticator.principal(&token);
                 let principal = principal.map_err(|error| Fault::from(&error.into_status()))?;
@@ -163,10 +202,13 @@ impl Console {
     }
 
     fn cookie_for(&self, principal: &Principal, headers: &HeaderMap) -> String {
-        let duration_s = i64::try_from(LOGIN_DURATION.as_secs()).unwrap_or(i64::MAX);
-        let until_unix_ms = self.clock.unix_ms().saturating_add(duration_s.saturating_mul(1_000));
-        let claims =
-            Claims { parent: principal.access_key_id.to_string(), until_unix_ms, ..Claims::default() };
+        let now = Timestamp::from_unix_ms(self.clock.unix_ms());
+        let own = principal.temporary.as_deref().cloned();
+        let mut claims = own.unwrap_or_else(|| principal.claims_until(now.plus(LOGIN_DURATION)));
+        if let Some(assumed) = &mut claims.assumed {
+            assumed.may_switch = true;
+        }
+        let duration_s = claims.until_unix_ms.saturating_sub(now.unix_ms()) / 1_000;
         let made = self.authenticator.issue(claims, &self.entropy);
         let value = format!("{}.{}.{}", made.access_key_id, made.secret, made.token);
         self.cookie(&value, duration_s, headers)
@@ -192,10 +234,15 @@ impl Console {
     fn session_json(&self, principal: &Principal) -> String {
         let (view, names) = (self.feed.view(), self.regions.names());
         let regions: Vec<&str> = names.split(", ").filter(|name| *name != "*").collect();
+        let login = principal.login();
+        let roles =
+            login.and_then(|it| Some(view.login_provider()?.roles(view.login_sessions().get(&it.id)?)));
         serde_json::json!({
             "accessKeyId": principal.access_key_id,
             "arn": principal.arn(view.scope()),
-            "name": display_name(&principal.access_key_id, &view),
+            "name": login.map(|it| it.name.as_str()).or_else(|| display_name(&principal.access_key_id, &view)),
+            "role": login.map(|it| &it.role),
+            "roles": roles,
             "isAdministrator": has_administrator_rights(principal, &view),
             "isStrict": view.is_strict(),
             "auditedRoles": view.audited_roles().len(),

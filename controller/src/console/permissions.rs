@@ -37,7 +37,7 @@ pub(super) async fn check_permissions(
     if let Err(fault) = origin::check_change(&request.headers) {
         return error_response(StatusCode::FORBIDDEN, &fault);
     }
-    let principal = match console.principal(&request.headers) {
+    let principal = match console.current_principal(&request.headers).await {
         Ok(principal) => principal.with_origin(&request.extensions).with_headers(&request.headers),
         Err(fault) => return unauthenticated_response(&fault),
     };

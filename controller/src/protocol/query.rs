@@ -143,10 +143,16 @@ pub(super) fn render_response(
     }
 }
 
+/// STS reports an expired web identity token with another code and status than expired credentials.
+fn is_expired_web_identity(fault: &Fault) -> bool {
+    fault.message == crate::api::auth::oidc::TOKEN_EXPIRED
+}
+
 /// Renders an error as an XML response.
 pub(super) fn fault(dialect: Dialect, fault: &Fault, id: &RequestId) -> String {
     let kind = if fault.is_client_error() { "Sender" } else { "Receiver" };
-    let (code, message) = (dialect.code(&fault.name), escape(&fault.message));
+    let code = if is_expired_web_identity(fault) { fault.name.as_str() } else { dialect.code(&fault.name) };
+    let message = escape(&fault.message);
     match dialect {
         Dialect::Common => format!(
             "<ErrorResponse><Error><Type>{kind}</Type><Code>{code}</Code><Message>{message}</Message></Error>\
@@ -166,11 +172,13 @@ pub(super) fn status(fault: &Fault) -> StatusCode {
         fault.name.as_ref(),
         "AccessDeniedException"
             | "ExpiredTokenException"
+            | "IDPRejectedClaimException"
             | "InvalidSignatureException"
             | "MissingAuthenticationTokenException"
             | "UnrecognizedClientException"
     );
     match &*fault.name {
+        _ if is_expired_web_identity(fault) => StatusCode::BAD_REQUEST,
         _ if is_of_identity => StatusCode::FORBIDDEN,
         "OutboundWebIdentityFederationDisabledException" | "SessionDurationEscalationException" => {
             StatusCode::FORBIDDEN

@@ -25,6 +25,7 @@ mod exec_stream;
 mod federation;
 mod keys;
 mod load;
+mod login;
 mod logs;
 mod permissions;
 mod reconcile;

@@ -30,6 +30,9 @@ const SECONDS: std::ops::RangeInclusive<i32> = 900..=129_600;
 const DEFAULT_SECONDS: i32 = 43_200;
 
 const WEB_IDENTITY: &str = "sts:AssumeRoleWithWebIdentity";
+/// It is the same for every denial, so that an outside caller does not learn which roles exist.
+const TRUST_RULE: &str = "The role's trust policy must allow the token with a condition on one of its claims, \
+    and on `sub` for a shared issuer such as GitHub.";
 
 impl SecurityTokens for Handlers {
     async fn get_caller_identity(
@@ -145,7 +148,8 @@ impl SecurityTokens for Handlers {
         let current = shared.installation().await?;
         let role =
             current.role_by_arn(request.role_arn()).filter(|role| allows(&role.trust, &visitor, context));
-        let role = role.ok_or_else(|| denied(&format!("Not authorized to perform {WEB_IDENTITY}")))?;
+        let role =
+            role.ok_or_else(|| denied(&format!("Not authorized to perform {WEB_IDENTITY}. {TRUST_RULE}")))?;
         check_web_role(&role.name, request.role_arn(), &current, record.as_ref())?;
         let mut assumed = session::new(request.role_arn(), request.role_session_name(), &current)?;
         session::add_policies(&mut assumed, request.policy.as_deref(), &request.policy_arns, &current)?;

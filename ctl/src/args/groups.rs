@@ -43,7 +43,10 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Storage commands", &["image", "volume", "parameter", "secret"]),
     ("Networking commands", &["domain", "acme", "load-balancer", "name", "security-group"]),
     ("Host commands", &["instance", "capacity", "host", "join-token", "join", "driver"]),
-    ("Access commands", &["whoami", "key", "iam", "federation", "token", "audit"]),
+    (
+        "Access commands",
+        &["login", "logout", "whoami", "credentials", "sso", "key", "iam", "federation", "token", "audit"],
+    ),
     ("Administration commands", &["cluster", "controller", "backup", "rotate", "reconciler"]),
 ];
 

@@ -118,6 +118,7 @@ mod ecr;
 mod federation;
 mod host;
 mod jobs;
+mod login;
 mod notify;
 mod rules;
 

@@ -45,7 +45,15 @@ const OPENERS: [&str; 2] = ["xdg-open", "open"];
 
 impl Console {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
-        let connection = Profiles::load(&context.home)?.connection(&context.overrides, &context.home)?;
+        let profiles = Profiles::load(&context.home)?;
+        if let Some(login) = profiles.login(&context.overrides) {
+            let url = self.url.as_ref().or(login.console_url.as_ref());
+            let url = url.ok_or_else(|| {
+                Failure::usage("the console's address is not known").hint("set it with --url")
+            })?;
+            return self.show(context, &format!("{}/console/", url.trim_end_matches('/')));
+        }
+        let connection = profiles.connection(&context.overrides, &context.home)?;
         let Some((id, secret)) = &connection.access_key else {
             return Err(Failure::usage("the profile has no access key to log in with"));
         };
@@ -61,10 +69,13 @@ impl Console {
             }
         };
         let token = token::sign(id, secret, context.now_unix_ms(), LINK_DURATION);
-        let address = format!("{url}/console/#login={token}");
-        context.output.line(&address)?;
+        self.show(context, &format!("{url}/console/#login={token}"))
+    }
+
+    fn show(&self, context: &Context, address: &str) -> Result<Exit, Failure> {
+        context.output.line(address)?;
         if !self.no_browser && std::io::stdout().is_terminal() {
-            open(&address);
+            open(address);
         }
         Ok(Exit::Success)
     }
@@ -98,7 +109,7 @@ fn is_loopback(address: &str) -> bool {
 }
 
 /// Tries to open `address` in a browser. Failures are ignored, because the link has already been printed.
-fn open(address: &str) {
+pub(super) fn open(address: &str) {
     let _ = OPENERS.iter().any(|opener| {
         let mut command = Command::new(opener);
         command.arg(address).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().is_ok()

@@ -101,7 +101,7 @@ impl Init {
         let mut all = Profiles::load(&context.home)?;
         let name = context.overrides.profile.clone().unwrap_or_else(|| DEFAULT_PROFILE.to_owned());
         let profile: &mut Profile = all.profiles.entry(name.clone()).or_default();
-        profile.identity = Some(identity);
+        (profile.identity, profile.login) = (Some(identity), None);
         if !self.endpoint.is_empty() {
             profile.endpoints = self.endpoint.iter().map(|one| normalise(one)).collect::<Result<_, _>>()?;
         }

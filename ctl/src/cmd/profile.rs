@@ -89,6 +89,8 @@ struct ProfileOutput<'a> {
     cluster: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     region: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    login: Option<&'a str>,
 }
 
 // === impl Profile ===
@@ -164,6 +166,7 @@ fn show(context: &Context, all: &Profiles, name: Option<&str>) -> Result<(), Fai
                 .optional("Identity", shown.identity.map(|path| path.display().to_string()))
                 .optional("CA certificate", ca)
                 .optional("Access key", shown.access_key_id)
+                .optional("Logged in as", shown.login)
                 .field("Cluster", shown.cluster.unwrap_or("default"))
                 .optional("Region", shown.region);
             details.render(context.output.render_options())
@@ -210,6 +213,9 @@ impl Set {
             profile.endpoints =
                 self.endpoint.iter().map(|one| profiles::normalise(one)).collect::<Result<_, _>>()?;
         }
+        if self.identity.is_some() || self.access_key_id.is_some() {
+            profile.login = None;
+        }
         let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
         profile.identity = self.identity.map(absolute).or_else(|| profile.identity.take());
         profile.ca = self.ca.map(|path| absolute(path).display().to_string()).or_else(|| profile.ca.take());
@@ -243,6 +249,7 @@ impl<'a> ProfileOutput<'a> {
             access_key_id: profile.access_key_id.as_deref(),
             cluster: profile.cluster.as_deref(),
             region: profile.region.as_deref(),
+            login: profile.login.as_ref().map(|login| login.name.as_str()),
         }
     }
 }

@@ -39,12 +39,18 @@ impl Token {
         let now_unix_ms = context.now_unix_ms();
         let token = token::sign(id, secret, now_unix_ms, self.ttl);
         let seconds = now_unix_ms.div_euclid(1_000).saturating_add_unsigned(self.ttl.as_secs());
-        let document = json!({
+        let mut document = json!({
             "token": token,
             "expiresAt": Timestamp { seconds, nanos: 0 }.to_string(),
             "endpoints": connection.endpoints,
             "caCertificate": connection.ca_pem,
         });
+        if let Some(session_token) = &connection.session_token {
+            document["sessionToken"] = session_token.as_str().into();
+            context
+                .output
+                .note("Also send the `sessionToken` of `-o json` as the metadata x-amz-security-token.");
+        }
         context.output.document(&document, || vec![token.clone()], || token.clone())?;
         Ok(Exit::Success)
     }

@@ -18,7 +18,10 @@ pub(crate) async fn run(context: &Context) -> Result<Exit, Failure> {
 
 fn details(caller: &WhoAmIResponse, now_unix_ms: i64) -> Details {
     let mut details = Details::new();
-    details.field("ARN", &caller.arn);
+    details
+        .field("Name", caller.login_name())
+        .field("Login role", caller.login_role())
+        .field("ARN", &caller.arn);
     if let Some(key) = &caller.access_key {
         details
             .field("Access key", &key.access_key_id)

@@ -70,6 +70,9 @@ const AUTHENTICATION: &[&str] = &[
     "ExpiredTokenException",
 ];
 
+const SESSION_ENDED: &str =
+    "the session has ended: run `berth login`, or `berth logout` to use the profile's access key";
+
 fn hint_for(code: Code, reason: &str, message: &str) -> Option<&'static str> {
     if let Some((_, _, hint)) = HINTS.iter().find(|(name, part, _)| *name == reason && message.contains(part))
     {
@@ -91,6 +94,15 @@ fn hint_for(code: Code, reason: &str, message: &str) -> Option<&'static str> {
 
 /// Hints for errors, as (exception name, message substring, hint). The first matching row is used.
 const HINTS: &[(&str, &str, &str)] = &[
+    ("ExpiredTokenException", "security token", SESSION_ENDED),
+    ("UnrecognizedClientException", "access key BKT", SESSION_ENDED),
+    ("MissingAuthenticationTokenException", "", "the profile has no credentials: run `berth login`"),
+    ("IDPCommunicationErrorException", "certificate", "the controllers trust a private CA with --webhook-ca"),
+    (
+        "IDPRejectedClaimException",
+        "invalid_client",
+        "the client ID or secret of `berth sso configure` is wrong",
+    ),
     (
         "ClusterNotFoundException",
         "",

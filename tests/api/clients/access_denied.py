@@ -18,6 +18,9 @@ NOT_DENIED = {
     "GetSessionToken": "the session has the caller's rights, which are none",
     "DescribeAccessMode": "every user should know whether the cluster is strict",
     "AssumeRoleWithWebIdentity": "the token in the request is the credential",
+    "StartLogin": "the identity provider authenticates the caller",
+    "CompleteLogin": "the same",
+    "Logout": "it ends only the caller's own session",
     "JoinHost": "the join token in the request is the credential",
     "ConfirmSubscription": "the token in the request is the credential",
 }

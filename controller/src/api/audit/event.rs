@@ -43,6 +43,8 @@ pub(super) enum Subject {
     /// The caller failed authentication before its operation was known.
     Unknown,
     ConsoleLogin,
+    /// A successful `berth login`.
+    Login,
     /// A summary event in which the audit trail reports the events that it did not record.
     NotRecorded(Value),
 }
@@ -196,6 +198,7 @@ impl Call {
         let (source, name, kind) = match &self.subject {
             Subject::Operation(it) => (event_source(&it.package), it.name.as_str(), "AwsApiCall"),
             Subject::Unknown => (event_source(""), "Authenticate", "AwsApiCall"),
+            Subject::Login => (event_source(""), "Login", "AwsApiCall"),
             Subject::ConsoleLogin => ("signin.amazonaws.com".to_owned(), "ConsoleLogin", "AwsConsoleSignIn"),
             Subject::NotRecorded(_) => (event_source(""), "EventsNotRecorded", "AwsServiceEvent"),
         };
@@ -253,7 +256,7 @@ impl Call {
                 record["responseElements"] = json!({ "ConsoleLogin": result });
             }
             Subject::NotRecorded(details) => record["serviceEventDetails"] = details.clone(),
-            Subject::Operation(_) | Subject::Unknown => {}
+            Subject::Operation(_) | Subject::Login | Subject::Unknown => {}
         }
         if self.source.is_console {
             record["sessionCredentialFromConsole"] = "true".into();
@@ -292,6 +295,13 @@ impl Call {
             identity["type"] = if is_internal(principal) { "Host" } else { "IAMUser" }.into();
             identity["principalId"] = user_name(principal, &arn).into();
             identity["userName"] = user_name(principal, &arn).into();
+        }
+        // A person keeps their name when they assume another role with a session name of their choice.
+        if let Some((login, (role, _))) = principal.login().zip(session(&arn)) {
+            identity["principalId"] = format!("{role}:{}", login.name).into();
+            identity["userName"] = login.name.as_str().into();
+            identity["onBehalfOf"] = json!({ "userId": login.subject });
+            identity["credentialId"] = login.id.as_str().into();
         }
         // For tasks and federated sessions, `access_key_id` holds their role's ARN instead of a key id.
         if !principal.access_key_id.starts_with("arn:") {

@@ -161,6 +161,12 @@ impl Trail {
         self.observe(call, || None);
     }
 
+    /// Records that a person logged in through the API. A refused login is recorded like any denied call.
+    pub(crate) fn login(&self, person: &Principal, extensions: &http::Extensions, headers: &http::HeaderMap) {
+        let call = Call::new(None, Source::of(extensions, headers));
+        self.observe(Call { subject: Subject::Login, principal: Some(person.clone()), ..call }, || None);
+    }
+
     pub(super) fn authentication_failed(
         &self,
         source: Source,

@@ -26,6 +26,9 @@ const CONFIRM_SUBSCRIPTION: &str = "/berth.sns.v1.Topics/ConfirmSubscription";
 /// The path at which the AWS endpoint serves SNS's `ConfirmSubscription` as a link.
 pub(crate) const CONFIRMATION_PATH: &str = "/sns/confirm";
 
+/// The two steps of a login, in which the identity provider authenticates the caller.
+const LOGIN: [&str; 2] = ["/berth.admin.v1.Logins/StartLogin", "/berth.admin.v1.Logins/CompleteLogin"];
+
 /// Any authenticated caller may query its own identity.
 const CALLER_IDENTITY: &str = "/berth.sts.v1.SecurityTokens/GetCallerIdentity";
 
@@ -37,7 +40,9 @@ const AGENT_OPERATIONS: [&str; 2] = [
 
 /// Returns whether the method at `path` can be called without authentication.
 pub(crate) fn allows_anonymous(path: &str) -> bool {
-    path.starts_with(HEALTH) || [WEB_IDENTITY, CONFIRM_SUBSCRIPTION, super::host::JOIN].contains(&path)
+    path.starts_with(HEALTH)
+        || LOGIN.contains(&path)
+        || [WEB_IDENTITY, CONFIRM_SUBSCRIPTION, super::host::JOIN].contains(&path)
 }
 
 /// Rejects a call that the caller's credential type is not allowed to make.

@@ -14,6 +14,7 @@ use http::{Extensions, HeaderMap};
 use serde::{Deserialize, Serialize};
 use tonic::transport::server::TcpConnectInfo;
 
+use super::login::role::Login;
 use super::session::{Claims, RoleSession};
 use crate::api::error::{Error, Unauthenticated};
 
@@ -23,7 +24,7 @@ pub struct Principal {
     /// The id of the caller's access key, or of the key that created the caller's session. If no key created the
     /// session, this is the ARN of the session's role.
     pub access_key_id: Arc<str>,
-    /// The credential type. An assumed-role session is always a `User`, regardless of who assumed the role.
+    /// The credential type. An assumed-role session is a `User`, unless it is an administrator's login.
     pub role: Role,
     /// The calling task, if the caller is a task.
     pub task: Option<Arc<TaskRole>>,
@@ -111,6 +112,12 @@ impl Principal {
         let key = view.access_key(&claims.parent);
         let principal = match (&claims.assumed, &claims.task, key) {
             (Some(_), _, Some(key)) => Self::of_key(key.id.as_str(), Role::User),
+            // Each person has their own rate limit.
+            (Some(assumed), _, None) if claims.login.is_some() => {
+                let name = claims.login.as_ref().map_or("", |login| login.name.as_str());
+                let id = format!("{}/{name}", view.scope().role("/", &assumed.role));
+                Self::of_key(id, if assumed.is_administrator { Role::Admin } else { Role::User })
+            }
             (Some(assumed), _, None) => {
                 let arn = view.role(&assumed.role).map(|role| view.role_arn(role));
                 Self::of_key(arn.ok_or(Unauthenticated::SessionExpired)?, Role::User)
@@ -145,12 +152,15 @@ impl Principal {
         }
     }
 
-    /// Fails if the principal's key is deleted or inactive in `view`, which may be newer than the state used for
+    /// Fails if the principal's key or login is revoked in `view`, which may be newer than the state used for
     /// authentication.
     pub(crate) fn check_not_revoked(&self, view: &Installation) -> Result<(), Error> {
         let is_active = |key: &AccessKey| key.status == KeyStatus::Active;
         if self.is_stored && !view.access_key(&self.access_key_id).is_some_and(is_active) {
             return Err(Unauthenticated::UnknownKey(self.access_key_id.to_string()).into());
+        }
+        if self.login().is_some_and(|login| !login.is_current(view, Timestamp::default())) {
+            return Err(Unauthenticated::SessionExpired.into());
         }
         Ok(())
     }
@@ -171,6 +181,11 @@ impl Principal {
     /// Returns the role session, if the principal assumed a role with STS.
     pub(crate) fn assumed(&self) -> Option<&RoleSession> {
         self.temporary.as_ref()?.assumed.as_ref()
+    }
+
+    /// Returns the login, if the principal is a person who logged in with the identity provider.
+    pub(crate) fn login(&self) -> Option<&Login> {
+        self.temporary.as_ref()?.login.as_ref()
     }
 
     /// Returns the role name and the session name, if the principal is an assumed-role session or a task.
@@ -205,7 +220,9 @@ pub(super) fn usable_key<'a>(
 
 /// Checks that a session has not expired, and that its role and the key or task that created it are still valid.
 fn check_claims(claims: &Claims, view: &View, now: Timestamp) -> Result<(), Error> {
-    if now.unix_ms() >= claims.until_unix_ms {
+    if now.unix_ms() >= claims.until_unix_ms
+        || claims.login.as_ref().is_some_and(|it| !it.is_current(view, now))
+    {
         return Err(Unauthenticated::SessionExpired.into());
     }
     if !claims.parent.is_empty() {

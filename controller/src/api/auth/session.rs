@@ -11,6 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use berth_process::entropy::Entropy;
 use serde::{Deserialize, Serialize};
 
+use super::login::role::Login;
 use super::{SealingKey, TaskRole};
 
 /// A set of temporary credentials, as returned to the client.
@@ -38,6 +39,12 @@ pub(crate) struct RoleSession {
     /// Whether one of the controller's own services assumed the role. No token is issued for these sessions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_service: bool,
+    /// Whether a login maps to `admin` of all clusters, which has the rights of an administrator's key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_administrator: bool,
+    /// Whether this is a console's cookie, which can be exchanged for one with another role of the same login.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) may_switch: bool,
     /// The inline session policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) policy: Option<String>,
@@ -68,6 +75,9 @@ pub(crate) struct Claims {
     /// role is assumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) task: Option<TaskRole>,
+    /// The login of a person. The credentials end with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) login: Option<Login>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) assumed: Option<RoleSession>,
     pub(crate) until_unix_ms: i64,

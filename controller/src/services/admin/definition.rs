@@ -14,12 +14,13 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![
         pb::access_server::AccessServer,
         pb::admin_server::AdminServer,
+        pb::logins_server::LoginsServer,
         pb::federation_server::FederationServer,
         pb::domains_server::DomainsServer
     ],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_reaper],
-    jobs: &[job::start::<super::blob_sweep::BlobSweep>],
+    jobs: &[job::start::<super::blob_sweep::BlobSweep>, job::start::<super::login::refresh::Refresh>],
 };
 
 request_scope! {
@@ -27,6 +28,11 @@ request_scope! {
     CreateAccessKeyRequest,
     UpdateAccessKeyRequest,
     DeleteAccessKeyRequest,
+    DescribeLoginProviderRequest,
+    UpdateLoginProviderRequest,
+    DeleteLoginProviderRequest,
+    ListLoginSessionsRequest,
+    RevokeLoginSessionsRequest,
     DescribeFederationRequest,
     UpdateFederationRequest,
     RotateFederationKeysRequest,

@@ -101,8 +101,8 @@ pub(super) async fn caller(
         groups: user.iter().flat_map(|user| &user.groups).cloned().collect(),
         permissions_boundary: policies.boundary.map(|policy| policy.name.to_owned()),
         region: view.scope().region.clone(),
-        login_name: None,
-        login_role: None,
+        login_name: principal.login().map(|login| login.name.clone()),
+        login_role: principal.login().map(|login| login.role.clone()),
         arn,
     }))
 }

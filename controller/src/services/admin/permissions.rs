@@ -42,6 +42,9 @@ pub(super) fn declare(operations: &mut Operations) {
             open_exec_stream(start, needs);
         }
     });
+    operations.any_caller(&["Logout"]);
+    operations.administrator(&["DescribeLoginProvider", "UpdateLoginProvider", "DeleteLoginProvider"]);
+    operations.administrator(&["ListLoginSessions", "RevokeLoginSessions"]);
     security_groups(operations);
     domains(operations);
 }

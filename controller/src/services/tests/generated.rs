@@ -47,6 +47,7 @@ const SKIPPED: &[&str] = &[
     "RotateFederationKeys",
     "StartKeyRotation",
     "StartSession",
+    "UpdateLoginProvider",
 ];
 
 struct Run {
