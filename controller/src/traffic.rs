@@ -193,6 +193,13 @@ impl ProxiesService for Proxies {
         Ok(Response::new(Box::pin(ReceiverStream::new(tables).map(Ok))))
     }
 
+    async fn authenticate_user(
+        &self,
+        _: Request<pb::AuthenticateUserRequest>,
+    ) -> Result<Response<pb::AuthenticateUserResponse>, Status> {
+        Err(Status::unimplemented("no logins"))
+    }
+
     async fn keep_access_log(
         &self,
         request: Request<pb::KeepAccessLogRequest>,

@@ -3,7 +3,10 @@
 
 use berth_proto::traffic::v1::proxies_client::ProxiesClient;
 use berth_proto::traffic::v1::proxies_server::{Proxies, ProxiesServer};
-use berth_proto::traffic::v1::{KeepAccessLogRequest, KeepAccessLogResponse, Report, Table};
+use berth_proto::traffic::v1::{
+    AuthenticateUserRequest, AuthenticateUserResponse, KeepAccessLogRequest, KeepAccessLogResponse, Report,
+    Table,
+};
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -19,6 +22,13 @@ impl Proxies for Echo {
         request: Request<Streaming<Report>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         Ok(Response::new(request.into_inner().map_ok(|_| Table::default()).boxed()))
+    }
+
+    async fn authenticate_user(
+        &self,
+        _: Request<AuthenticateUserRequest>,
+    ) -> Result<Response<AuthenticateUserResponse>, Status> {
+        Err(Status::unimplemented("no logins"))
     }
 
     async fn keep_access_log(

@@ -372,6 +372,7 @@ fn configuration(
             subnets: network.subnets.clone(),
         }),
         health_check_path: routes().next().map(health_check_path),
+        login: routes().find_map(|route| route.connector.login.clone()),
         primary_container: tasks.container,
         scaling_target: scaling::described(&service.key, view),
         ingress_paths: routes().map(ingress).collect(),

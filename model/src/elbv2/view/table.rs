@@ -310,6 +310,7 @@ fn rule(priority: u32, rule: &pb::Rule) -> wire::Rule {
             .iter()
             .find_map(|action| action.jwt_validation_config.as_ref())
             .map(jwt_validation),
+        ..wire::Rule::default()
     }
 }
 

@@ -8,7 +8,9 @@ use berth_process::clock::Clock;
 use berth_process::net::{self, BoxedIo, Listen};
 use berth_process::shutdown::OnError;
 use berth_proto::traffic::v1::proxies_server::{Proxies, ProxiesServer};
-use berth_proto::traffic::v1::{KeepAccessLogRequest, KeepAccessLogResponse};
+use berth_proto::traffic::v1::{
+    AuthenticateUserRequest, AuthenticateUserResponse, KeepAccessLogRequest, KeepAccessLogResponse,
+};
 use tonic::{Request, Response};
 
 use super::*;
@@ -28,6 +30,13 @@ impl Proxies for BusyController {
     ) -> Result<Response<Self::SessionStream>, Status> {
         self.0.send(request.into_inner()).await.unwrap();
         Ok(Response::new(futures::stream::pending()))
+    }
+
+    async fn authenticate_user(
+        &self,
+        _: Request<AuthenticateUserRequest>,
+    ) -> Result<Response<AuthenticateUserResponse>, Status> {
+        Err(Status::unimplemented("no logins"))
     }
 
     async fn keep_access_log(
