@@ -48,6 +48,7 @@ mod join;
 mod leftovers;
 mod log_collector;
 mod log_drivers;
+mod login;
 mod logs;
 mod names;
 mod placement;

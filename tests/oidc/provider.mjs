@@ -14,6 +14,7 @@ import { json, text } from 'node:stream/consumers';
 const [modules, dir, ip, port, controlPort] = process.argv.slice(2);
 const { default: Provider } = await import(createRequire(`${modules}/`).resolve('oidc-provider'));
 
+let lastIdToken = null;
 const settings = {
   redirectUris: [],
   // The groups of each user. A user who is removed is refused.
@@ -24,9 +25,9 @@ const settings = {
   issuesRefreshTokens: true,
   // Whether every request gets status 503.
   down: false,
-  // The number of successful token requests by grant type, and the last ID token.
+  // The number of successful token requests by grant type, and the last ID token with `idTokenClaims`.
   grants: {},
-  idToken: null,
+  get idToken() { return lastIdToken && withChangedClaims(lastIdToken); },
 };
 
 /** The library's own pages load fonts from the internet. @type {(body: string) => string} */
@@ -100,10 +101,10 @@ provider.use(async (ctx, next) => {
   // The default of five seconds would slow the tests down.
   if (ctx.body?.device_code) ctx.body.interval = 1;
   if (ctx.body?.id_token) {
-    if (settings.idTokenClaims) ctx.body.id_token = withChangedClaims(ctx.body.id_token);
+    lastIdToken = ctx.body.id_token;
+    if (settings.idTokenClaims) ctx.body.id_token = settings.idToken;
     const type = ctx.oidc.params.grant_type;
     settings.grants[type] = (settings.grants[type] ?? 0) + 1;
-    settings.idToken = ctx.body.id_token;
   }
 });
 

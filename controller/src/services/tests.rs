@@ -20,6 +20,7 @@ mod generated;
 mod identity;
 mod layers;
 mod log;
+mod login;
 mod missing_gateways;
 mod permissions;
 mod policies;

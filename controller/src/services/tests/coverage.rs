@@ -49,6 +49,9 @@ const NO_REJECTION_CASE: &[&str] = &[
     "admin.ResetClusterTime",
     "admin.ListReconcilers",
     "admin.ListAccessKeys",
+    "admin.DescribeLoginProvider",
+    "admin.ListLoginSessions",
+    "admin.Logout",
     "admin.SaveBackup",
     "admin.WhoAmI",
 ];
@@ -82,6 +85,7 @@ fn every_operation_has_a_success_and_a_rejection_case() {
         super::federation::COVERED,
         super::federation::tokens::COVERED,
         super::daemon::COVERED,
+        super::login::COVERED,
         super::domain::COVERED,
         super::missing_gateways::COVERED,
     ]

@@ -122,6 +122,22 @@ cases!(
         let stranger = Provider { key: another_key(), ..provider.clone() };
         forged.web_identity_token = stranger.assume_role_request("repo:shop/web:main", 60).web_identity_token;
         assert_eq!(told(forged).await, "InvalidIdentityTokenException");
+        let moved = Provider { address: format!("{}/moved", provider.address), ..provider.clone() };
+        let request = iam::CreateOpenIdConnectProviderRequest {
+            url: Some(format!("https://{}", moved.address)),
+            ..Default::default()
+        };
+        IdentityProvidersClient::new(controller.signed())
+            .create_open_id_connect_provider(request)
+            .await
+            .unwrap();
+        for attempt in ["fetched", "cached"] {
+            assert_eq!(
+                told(moved.assume_role_request("a", 60)).await,
+                "IDPCommunicationErrorException",
+                "{attempt}"
+            );
+        }
         let mut endless = good();
         endless.duration_seconds = Some(3_601);
         assert_eq!(told(endless).await, "InvalidParameterException");
@@ -143,7 +159,7 @@ fn principal_of(controller: &Controller, made: &pb::Credentials) -> Option<Princ
     held.ok().map(|held| held.principal)
 }
 
-fn another_key() -> String {
+pub(super) fn another_key() -> String {
     CertificateAuthority::generate("others").expect("generating a key succeeds").key_pem
 }
 
@@ -222,7 +238,7 @@ impl Provider {
     }
 }
 
-fn signing(key_pem: &str) -> EncodingKey {
+pub(super) fn signing(key_pem: &str) -> EncodingKey {
     let der: String = key_pem.lines().filter(|line| !line.starts_with('-')).collect();
     EncodingKey::from_ec_der(&STANDARD.decode(der).expect("the PEM body is valid base64"))
 }

@@ -45,9 +45,9 @@ const PLANNERS: [&str; 17] = [
     "reaper",
 ];
 
-/// The jobs that have work only once backups are enabled. That needs a real store and real threads, so no fault is
-/// planted in them here.
-const NOT_SIMULATED: [&str; 3] = ["backup", "volume-recovery", "volume-restore"];
+/// The jobs that have work only with backups or single sign-on. Those need a real store and real threads, or an identity
+/// provider, so no fault is planted in them here.
+const NOT_SIMULATED: [&str; 4] = ["backup", "login-refresh", "volume-recovery", "volume-restore"];
 
 /// The longest timeout among the tested jobs. It belongs to the machine jobs, and is the sum of the timeouts of all
 /// calls to a driver.

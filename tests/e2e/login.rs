@@ -1,0 +1,41 @@
+//! Single sign-on with a real OpenID Connect provider, Chromium and the AWS CLI.
+
+use std::net::Ipv4Addr;
+
+use berth_tests::harness::fleet::Fleet;
+use berth_tests::harness::identity_provider::IdentityProvider;
+use berth_tests::harness::wait::until;
+use berth_tests::harness::{binary, port, require_aws_clients, require_browser, require_identity_provider};
+use serde_json::json;
+use tokio::process::Command;
+
+use crate::SOON;
+
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/login.py");
+
+#[tokio::test(flavor = "multi_thread")]
+async fn people_log_in_until_their_provider_refuses_them() {
+    let Some(axe) = require_browser() else { return };
+    let Some(python) = require_aws_clients() else { return };
+    let Some(modules) = require_identity_provider() else { return };
+    let provider = IdentityProvider::start(&modules, Ipv4Addr::LOCALHOST).await.unwrap();
+    let ca = format!("--webhook-ca {}", provider.ca_file().display());
+    let fleet = Fleet::builder().controllers(3).agents(0).simulated().controller_flag(&ca).start().await;
+    until("the feature level is raised", SOON, async || fleet.join_token(&[]).await).await;
+    let settings = json!({
+        "berth": binary::path("berth").unwrap(),
+        "aws": python.with_file_name("aws"),
+        "axe": axe,
+        "admin_home": fleet.scratch("identity"),
+        "scratch": fleet.scratch("people"),
+        "endpoints": [fleet.controller_address(0), fleet.controller_address(1)],
+        "consoles": [format!("http://{}", fleet.aws_address_of(0)), format!("http://{}", fleet.aws_address_of(2))],
+        "issuer": provider.issuer(),
+        "control": provider.control_url(),
+        "secret_file": provider.secret_file(),
+        "port": port::reserve().unwrap(),
+    });
+    let status = Command::new(python).arg(SCRIPT).arg(settings.to_string()).kill_on_drop(true).status().await;
+    assert!(status.unwrap().success(), "see the script's output above");
+    fleet.finish().await;
+}
