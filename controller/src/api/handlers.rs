@@ -16,6 +16,7 @@ use tonic::{Extensions, Request, Response, Status};
 use tracing::{Span, debug};
 
 use super::auth::grant::Sessions;
+use super::auth::login::limit::LoginLimit;
 use super::auth::oidc::Providers;
 use super::auth::{Authenticator, Principal};
 use super::authorization::Linearized;
@@ -44,6 +45,7 @@ pub(crate) struct Shared {
     pub(crate) sessions: Sessions,
     /// The signing keys of OpenID Connect providers, for callers without an access key.
     pub(crate) providers: Providers,
+    pub(crate) login_limit: LoginLimit,
     /// Limits concurrent GetMetricData calls.
     pub(crate) metric_reads: Arc<Semaphore>,
     /// Limits the number of blobs that are sent to agents concurrently.
@@ -108,6 +110,7 @@ impl Handlers {
             authenticator,
             sessions: Sessions::default(),
             providers,
+            login_limit: LoginLimit::default(),
             metric_reads: Arc::new(Semaphore::new(METRIC_READS)),
             image_downloads: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOADS)),
             image_download_requests: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOAD_REQUESTS)),

@@ -68,7 +68,7 @@ pub(super) async fn login(State(console): State<Arc<Console>>, request: Request)
             None
         };
         let entered = console
-            .verify_login(proof, &request.headers, now)
+            .verify_login(proof, &request.headers, from, now)
             .await
             .inspect_err(|_| console.attempts.record_failure(from, now));
         console.trail.console_login(entered.as_ref().map_err(|fault| (key.as_deref(), fault.name.as_str())));
@@ -178,6 +178,7 @@ impl Console {
         &self,
         login_request: LoginRequest,
         headers: &HeaderMap,
+        from: IpAddr,
         now_unix_ms: i64,
     ) -> Result<Principal, Fault> {
         match login_request {
@@ -189,7 +190,7 @@ impl Console {
                 if is_right { Ok(held.principal) } else { Err(invalid_credentials()) }
             }
             LoginRequest::Provider { ticket, callback_query } => {
-                self.complete_login(ticket, callback_query).await
+                self.complete_login(ticket, callback_query, from).await
             }
             LoginRequest::Role { role } => self.switch_role(&role, headers),
             LoginRequest::Link { token } => {

@@ -1,6 +1,7 @@
 //! Single sign-on in the console. The page keeps the login's ticket while the browser is at the provider, and passes it
 //! to [`super::login::login`] afterwards.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
@@ -10,8 +11,8 @@ use http::{HeaderMap, StatusCode};
 use serde_json::json;
 
 use super::{Console, error_response, json_response, origin};
-use crate::api::auth::Principal;
 use crate::api::auth::login::{self, Progress, role};
+use crate::api::auth::{Origin, Principal};
 use crate::api::error::{Error, IntoStatus, Unauthenticated};
 use crate::protocol::direct::Fault;
 
@@ -31,7 +32,9 @@ pub(super) async fn start(State(console): State<Arc<Console>>, request: Request)
         let body = console.anonymous_body_budget.collect(body).await?;
         let page = serde_json::from_slice::<String>(&body.bytes).ok().filter(|page| !page.is_empty());
         let page = page.ok_or_else(|| Fault::malformed("Expected the URL of the console.".to_owned()))?;
-        login::start(console.handlers.shared(), &page).await.map_err(fault)
+        login::start(console.handlers.shared(), &page, Origin::of(&request.extensions).ip)
+            .await
+            .map_err(fault)
     };
     match started.await {
         Ok(started) => {
@@ -53,9 +56,10 @@ impl Console {
         &self,
         ticket: String,
         callback_query: String,
+        from: IpAddr,
     ) -> Result<Principal, Fault> {
         let request = CompleteLoginRequest { ticket, callback_query, role: String::new() };
-        match Box::pin(login::complete(self.handlers.shared(), &request)).await.map_err(fault)? {
+        match Box::pin(login::complete(self.handlers.shared(), &request, Some(from))).await.map_err(fault)? {
             Progress::Completed(completed) => Ok(completed.principal),
             Progress::Pending { .. } => Err(Fault::malformed("The login is not complete.".to_owned())),
         }

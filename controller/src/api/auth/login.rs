@@ -3,6 +3,7 @@
 //! The controllers are the OIDC client, so its secret and the provider's tokens never leave them. Between the two steps
 //! of a login, the caller holds a sealed ticket that any controller can open.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -22,6 +23,7 @@ use super::{Claims, Principal};
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
 
+pub(crate) mod limit;
 pub(crate) mod provider;
 pub(crate) mod role;
 
@@ -67,7 +69,12 @@ enum Flow {
 }
 
 /// Starts a login in a browser, or with a device code if `redirect_uri` is empty.
-pub(crate) async fn start(shared: &Shared, redirect_uri: &str) -> Result<pb::StartLoginResponse, Error> {
+pub(crate) async fn start(
+    shared: &Shared,
+    redirect_uri: &str,
+    from: Option<IpAddr>,
+) -> Result<pb::StartLoginResponse, Error> {
+    shared.login_limit.admit(from)?;
     let (view, entropy) = (shared.installation().await?, &shared.parts.entropy);
     let provider = validate::provider(&view)?;
     let remote = Remote::new(shared, provider)?;
@@ -103,7 +110,12 @@ pub(crate) async fn start(shared: &Shared, redirect_uri: &str) -> Result<pb::Sta
 }
 
 /// Exchanges the code of a login for the person's identity, and stores their session.
-pub(crate) async fn complete(shared: &Shared, request: &pb::CompleteLoginRequest) -> Result<Progress, Error> {
+pub(crate) async fn complete(
+    shared: &Shared,
+    request: &pb::CompleteLoginRequest,
+    from: Option<IpAddr>,
+) -> Result<Progress, Error> {
+    shared.login_limit.admit(from)?;
     let expired =
         || ApiError::new(Exception::InvalidIdentityToken, "This login attempt has expired. Start again.");
     let ticket =

@@ -10,8 +10,8 @@ use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::logins_server::Logins;
 use tonic::{Request, Response, Status};
 
-use crate::api::auth::Principal;
 use crate::api::auth::login::{self, Completed, Progress};
+use crate::api::auth::{Origin, Principal};
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, RpcResult, Shared};
 use crate::region::SelectedRegion;
@@ -23,7 +23,8 @@ impl Logins for Handlers {
         &self,
         request: Request<pb::StartLoginRequest>,
     ) -> RpcResult<pb::StartLoginResponse> {
-        Ok(Response::new(login::start(self.shared(), &request.get_ref().redirect_uri).await?))
+        let from = Origin::of(request.extensions()).ip;
+        Ok(Response::new(login::start(self.shared(), &request.get_ref().redirect_uri, from).await?))
     }
 
     async fn complete_login(
@@ -31,7 +32,7 @@ impl Logins for Handlers {
         request: Request<pb::CompleteLoginRequest>,
     ) -> RpcResult<pb::CompleteLoginResponse> {
         let (shared, (metadata, extensions, request)) = (self.shared(), request.into_parts());
-        match Box::pin(login::complete(shared, &request)).await {
+        match Box::pin(login::complete(shared, &request, Origin::of(&extensions).ip)).await {
             Ok(Progress::Pending { slow_down }) => {
                 Ok(Response::new(pb::CompleteLoginResponse { slow_down, ..Default::default() }))
             }
