@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use berth_model::core::mask::Mask;
 use berth_model::ecs::resource::Requirements;
 use berth_model::ecs::task::step::Health;
 use berth_proto::agent::v1::RegistryCredentials;
@@ -27,6 +28,7 @@ mod backlog;
 pub mod docker;
 pub mod image_name;
 pub mod progress;
+pub(crate) mod secret_names;
 pub mod sim;
 pub(crate) mod size;
 
@@ -66,6 +68,8 @@ pub mod label {
     pub const PORT_RANGES: &str = "berth.port-ranges";
     /// The options of the `awslogs` log driver as JSON, if the container uses that driver.
     pub const LOG: &str = "berth.log";
+    /// The names of the container's secret variables, log options and files, as JSON.
+    pub const SECRETS: &str = "berth.secrets";
 }
 
 /// An error from the container runtime.
@@ -358,6 +362,10 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     /// has started since.
     fn is_stalled(&self) -> bool {
         false
+    }
+    /// Returns the secret values that a container was created with.
+    async fn secrets(&self, _runtime_id: &str) -> Result<Mask, Error> {
+        Ok(Mask::default())
     }
     /// Returns the host's resources and the runtime's capabilities.
     async fn host(&self) -> Result<Host, Error>;

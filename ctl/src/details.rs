@@ -1,6 +1,7 @@
 //! The human-readable description of one resource: labelled fields, followed by sections.
 
 use crate::table::{RenderOptions, Table};
+use crate::terminal;
 
 /// A builder for the description of one resource.
 #[derive(Debug, Default)]
@@ -50,7 +51,10 @@ impl Details {
     /// Adds a titled section of lines below the fields, unless there are no lines.
     pub(crate) fn lines(&mut self, title: &str, lines: Vec<String>) -> &mut Self {
         if !lines.is_empty() {
-            self.sections.push((title.to_owned(), Section::Lines(lines)));
+            self.sections.push((
+                title.to_owned(),
+                Section::Lines(lines.iter().map(|line| terminal::one_line(line)).collect()),
+            ));
         }
         self
     }

@@ -28,6 +28,7 @@ mod service_tasks;
 mod ssh;
 mod syntax;
 mod table;
+mod terminal;
 mod time;
 mod traffic_shift;
 mod view;

@@ -1,7 +1,7 @@
 //! The CLI's interface to standard output and standard error.
 //!
 //! Results go to standard output in the requested format. Progress and other messages go to standard error, so that
-//! scripts read only results. A closed pipe ends the command silently.
+//! scripts read only results. A closed pipe ends the command silently. All text passes through [`terminal`].
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -15,6 +15,7 @@ use clap::ValueEnum;
 use crate::failure::Failure;
 use crate::json::{self, HasDescriptor};
 use crate::table::{RenderOptions, Table};
+use crate::terminal;
 
 /// The output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -51,6 +52,7 @@ pub(crate) struct Output {
     error_color: bool,
     width: Option<u16>,
     live: bool,
+    is_verbatim: bool,
 }
 
 /// A terminal text style: a colour or a font weight.
@@ -100,7 +102,19 @@ impl Output {
             error_color: colored(error_terminal),
             width: terminal.then(|| comfy_table::Table::new().width()).flatten().filter(|width| *width > 0),
             live: error_terminal && !plain,
+            is_verbatim: false,
         }
+    }
+
+    /// Returns an output for a value that scripts read byte for byte. It is filtered only on a terminal.
+    pub(crate) fn verbatim(&self) -> Self {
+        Self { is_verbatim: !std::io::stdout().is_terminal(), ..self.clone() }
+    }
+
+    /// Prints a line of a container's output after `prefix`.
+    pub(crate) fn log_line(&self, prefix: &str, line: &str) -> Result<(), Failure> {
+        let line = if self.is_verbatim { line.to_owned() } else { terminal::with_colors(line) };
+        self.line(&format!("{prefix}{line}"))
     }
 
     /// Returns whether the output format is a human-readable table.
@@ -152,9 +166,10 @@ impl Output {
     ) -> Result<(), Failure> {
         match self.format {
             Format::Table | Format::Wide => self.text(&with_trailing_newline(people())),
-            Format::Json | Format::Yaml => self.text(&self.serialised(document)?),
+            Format::Json | Format::Yaml => self.verbatim().text(&self.serialised(document)?),
             Format::Name => {
-                let mut text = names().join("\n");
+                let row = |name: String| if self.is_verbatim { name } else { terminal::one_line(&name) };
+                let mut text = Vec::from_iter(names().into_iter().map(row)).join("\n");
                 if !text.is_empty() {
                     text.push('\n');
                 }
@@ -183,8 +198,10 @@ impl Output {
     ) -> Result<(), Failure> {
         match self.format {
             Format::Json => self.json_line(&json::render(message)),
-            Format::Yaml => self.text(&format!("---\n{}", self.serialised(&json::render(message))?)),
-            Format::Table | Format::Wide | Format::Name => self.line(&people()),
+            Format::Yaml => {
+                self.verbatim().text(&format!("---\n{}", self.serialised(&json::render(message))?))
+            }
+            Format::Table | Format::Wide | Format::Name => self.line(&terminal::indented(&people())),
         }
     }
 
@@ -192,7 +209,7 @@ impl Output {
     pub(crate) fn json_line(&self, value: &impl serde::Serialize) -> Result<(), Failure> {
         let text =
             serde_json::to_string(value).map_err(|error| Failure::usage(format!("writing JSON: {error}")))?;
-        self.line(&text)
+        self.line(&terminal::escape_json(&text))
     }
 
     fn serialised(&self, document: &impl serde::Serialize) -> Result<String, Failure> {
@@ -203,7 +220,7 @@ impl Output {
         let mut text = serde_json::to_string_pretty(document)
             .map_err(|error| Failure::usage(format!("writing JSON: {error}")))?;
         text.push('\n');
-        Ok(text)
+        Ok(terminal::escape_json(&text))
     }
 
     /// Prints a line to standard output.
@@ -213,6 +230,7 @@ impl Output {
 
     /// Prints text to standard output, without adding a newline.
     pub(crate) fn text(&self, text: &str) -> Result<(), Failure> {
+        let text = if self.is_verbatim { terminal::unfiltered(text) } else { terminal::filter(text) };
         let mut stdout = std::io::stdout().lock();
         match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
             Ok(()) => Ok(()),
@@ -250,7 +268,7 @@ impl Output {
 
     /// Prints a line to standard error. Write errors are ignored, because there is nowhere else to report them.
     fn write_stderr(&self, line: &str) {
-        let _ = writeln!(std::io::stderr().lock(), "{line}");
+        let _ = writeln!(std::io::stderr().lock(), "{}", terminal::filter(&terminal::indented(line)));
     }
 }
 
@@ -263,5 +281,6 @@ fn with_trailing_newline(mut text: String) -> String {
 }
 
 fn apply_style(color: bool, text_style: TextStyle, text: &str) -> String {
-    if color { format!("\u{1b}[{}m{text}\u{1b}[0m", text_style.code()) } else { text.to_owned() }
+    let select = |code: &str| terminal::trusted(&format!("\u{1b}[{code}m"));
+    if color { format!("{}{text}{}", select(text_style.code()), select("0")) } else { text.to_owned() }
 }

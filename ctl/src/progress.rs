@@ -6,6 +6,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::time::Instant;
 
 use crate::output::{Output, TextStyle};
+use crate::terminal;
 use crate::time::span_ms;
 
 /// The progress display of a long-running operation.
@@ -45,7 +46,7 @@ impl Progress {
     /// changed.
     pub(crate) fn update_all(&mut self, messages: &[String]) {
         match &self.bar {
-            Some(bar) => bar.set_message(messages.join("  ·  ")),
+            Some(bar) => bar.set_message(terminal::one_line(&messages.join("  ·  "))),
             None => {
                 for message in messages.iter().filter(|message| !self.last.contains(message)) {
                     self.output.note(message);

@@ -2,6 +2,8 @@
 
 use comfy_table::{Cell as TableCell, Color, ColumnConstraint, ContentArrangement, Table as Grid, presets};
 
+use crate::terminal;
+
 /// A table: rows of cells under titled columns.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
@@ -184,7 +186,8 @@ impl Table {
             text.push_str(line.trim_end());
             text.push('\n');
         }
-        text
+        // The cells were filtered, so every escape sequence is a colour of the table.
+        terminal::trusted(&text)
     }
 
     /// Returns the indexes of the columns to show, after dropping those that do not fit the terminal.
@@ -227,7 +230,7 @@ impl Table {
 
 fn styled(cell: &Cell, color: bool) -> TableCell {
     let text = if cell.text.is_empty() { "-" } else { &cell.text };
-    let styled = TableCell::new(text);
+    let styled = TableCell::new(terminal::one_line(text));
     match cell.tone.color().filter(|_| color) {
         Some(color) => styled.fg(color),
         None => styled,

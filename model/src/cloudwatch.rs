@@ -82,6 +82,9 @@ pub struct Alarm {
     /// The alarm that suppresses this alarm's actions, if any.
     #[serde(default)]
     pub suppressor: Option<Suppressor>,
+    /// The URLs among the actions, encrypted: a JSON object whose keys stand for them in `spec`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sealed_urls: Vec<u8>,
 }
 
 /// An alarm's current state, the reason for it, and the progress of its actions.
@@ -271,6 +274,7 @@ impl Command {
     /// Returns the feature level that the command requires.
     pub(crate) fn level(&self) -> u32 {
         match self {
+            Self::PutAlarm(alarm) if !alarm.sealed_urls.is_empty() => crate::core::mask::SEALED_URL_LEVEL,
             Self::Notify(_) => NOTIFY_LEVEL,
             Self::PutDashboard(_) | Self::DeleteDashboards(_) => 16,
             Self::PutAlarm(alarm) if alarm.has_short_queries() => 16,
@@ -288,6 +292,11 @@ impl Command {
 // === impl Alarm ===
 
 impl Alarm {
+    /// Returns the associated data (AAD) for encrypting the alarm's URLs.
+    pub fn associated_data(&self) -> String {
+        format!("alarm:{}", self.name)
+    }
+
     pub fn arn(&self, scope: &Scope) -> String {
         scope.alarm(&self.name)
     }

@@ -12,6 +12,7 @@ pub mod error;
 pub mod http_url;
 pub mod id;
 pub mod limits;
+pub mod mask;
 pub mod messagepack;
 pub mod page;
 pub mod pattern;

@@ -167,6 +167,10 @@ pub enum SealedRecord {
     Upload(String, String),
     /// An EventBridge connection, by name.
     Connection(String),
+    /// The URL of an API destination, by name.
+    ApiDestination(String),
+    /// The URLs of an alarm, by name.
+    Alarm(String),
     /// An SNS subscription, by ARN.
     Subscription(String),
     /// The data encryption key of the CloudFormation stack with this name.

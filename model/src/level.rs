@@ -184,6 +184,9 @@ impl Command {
             Self::Ecr(command) if command.gives_up_rollbacks() => crate::ecr::RETENTION_LEVEL,
             Self::Ecr(command) if command.has_architectures() => crate::ecr::platform::LEVEL,
             Self::Ecr(_) | Self::S3(_) => 14,
+            Self::Events(command) if matches!(&**command, crate::events::Command::PutDestination(it) if !it.sealed_endpoint.is_empty()) => {
+                crate::core::mask::SEALED_URL_LEVEL
+            }
             Self::Events(_) => crate::events::LEVEL,
             Self::Schedules(_) => crate::schedules::LEVEL,
             Self::Sns(_) => crate::sns::LEVEL,

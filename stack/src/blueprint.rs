@@ -230,20 +230,46 @@ impl Blueprint {
         if !node.declared.properties.values().any(is_unknown) {
             return Ok(node.declared.properties.clone());
         }
-        evaluate_properties(&mut self.evaluator(resolve), &node.source)
+        evaluate_properties(&mut self.evaluator(&self.inputs, resolve), &node.source)
     }
 
-    /// Evaluates the template's outputs.
+    /// Evaluates the template's outputs. They are public, so a parameter that the parent stack read from a secret appears
+    /// as its dynamic reference, which is resolved again where the output is used.
     pub fn outputs(&self, resolve: Resolve<'_>) -> Result<Vec<Output>, String> {
-        let mut evaluator = self.evaluator(resolve);
+        let mut outputs = self.outputs_with(&self.inputs, resolve)?;
+        let (mut inputs, mut secrets) = (self.inputs.clone(), Vec::new());
+        for argument in inputs.arguments.values_mut() {
+            if let Some(unresolved) = argument.unresolved.take() {
+                secrets.push((std::mem::replace(&mut argument.value, unresolved.clone()), unresolved));
+            }
+        }
+        if secrets.is_empty() {
+            return Ok(outputs);
+        }
+        let resolved = |text: String| {
+            secrets.iter().fold(text, |text, (value, unresolved)| text.replace(unresolved, value))
+        };
+        for (output, public) in
+            outputs.iter_mut().zip(self.outputs_with(&inputs, resolve).unwrap_or_default())
+        {
+            // A reference cannot stand for the result of a function such as Fn::Split.
+            if public.value.clone().map(resolved) == output.value {
+                output.value = public.value;
+            }
+        }
+        Ok(outputs)
+    }
+
+    fn outputs_with(&self, inputs: &Inputs, resolve: Resolve<'_>) -> Result<Vec<Output>, String> {
+        let mut evaluator = self.evaluator(inputs, resolve);
         let outputs = self.outputs.iter().map(|(key, entry)| {
             evaluate_output(&mut evaluator, key, entry).map_err(|problem| format!("Output {key}: {problem}"))
         });
         outputs.collect()
     }
 
-    fn evaluator<'a>(&'a self, resolve: Resolve<'a>) -> Evaluator<'a> {
-        let mut evaluator = Evaluator::new(&self.template, &self.inputs, &self.scope, resolve);
+    fn evaluator<'a>(&'a self, inputs: &'a Inputs, resolve: Resolve<'a>) -> Evaluator<'a> {
+        let mut evaluator = Evaluator::new(&self.template, inputs, &self.scope, resolve);
         evaluator.conditions.clone_from(&self.conditions);
         evaluator
     }

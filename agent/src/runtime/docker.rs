@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use berth_model::core::mask::Mask;
 use berth_process::clock::Clock;
 use berth_proto::agent::v1::RegistryCredentials;
 use bollard::query_parameters::{ListContainersOptions, RemoveContainerOptions, StopContainerOptions};
@@ -47,6 +48,7 @@ mod network;
 mod open_files;
 mod options;
 mod port_ranges;
+mod secrets;
 mod stall;
 mod state;
 mod sysctls;
@@ -248,7 +250,8 @@ impl Runtime for Docker {
             Some(credentials) => Some(image::credentials(reference, credentials)),
             None => login::find(self.config.clone(), image::registry(reference).to_owned()).await,
         };
-        image::pull(&client, reference, credentials, progress).await
+        let pulled = image::pull(&client, reference, credentials.clone(), progress).await;
+        pulled.map_err(|error| secrets::masked(error, &secrets::of_login(credentials)))
     }
 
     async fn pull_as(
@@ -312,7 +315,8 @@ impl Runtime for Docker {
 
     async fn create(&self, container_spec: &ContainerSpec) -> Result<String, Error> {
         let _call = self.calls.begin(Duration::ZERO);
-        Box::pin(self.create_container(container_spec)).await
+        let created = Box::pin(self.create_container(container_spec)).await;
+        created.map_err(|error| secrets::masked(error, &secrets::of_spec(container_spec)))
     }
 
     async fn start(&self, runtime_id: &str) -> Result<(), Error> {
@@ -321,7 +325,18 @@ impl Runtime for Docker {
         let started = client.start_container(runtime_id, None).await.map_err(to_runtime_error);
         // Release the reservation of the host ports, because Docker has now tried to bind them.
         self.ranges.release(runtime_id);
-        started.inspect(|()| self.calls.note_start())
+        match started.inspect(|()| self.calls.note_start()) {
+            Err(error) if !matches!(error, Error::Unavailable(_)) => {
+                Err(secrets::masked(error, &self.secrets(runtime_id).await?))
+            }
+            other => other,
+        }
+    }
+
+    async fn secrets(&self, runtime_id: &str) -> Result<Mask, Error> {
+        let found = self.inspect_any(runtime_id).await?.unwrap_or_default();
+        let read = tokio::task::spawn_blocking(move || secrets::of_container(found)).await;
+        read.map_err(|error| Error::Unavailable(format!("read the container's secrets: {error}")))
     }
 
     async fn stop(&self, runtime_id: &str, timeout: Option<Duration>) -> Result<(), Error> {

@@ -27,8 +27,9 @@ mod event;
 mod limits;
 pub(crate) mod operation;
 pub(crate) mod record;
-mod redact;
+pub(crate) mod redact;
 mod resource;
+pub(crate) mod secrets;
 pub(crate) mod source;
 mod throttle;
 mod trail;
@@ -168,6 +169,7 @@ impl Drop for InFlightCall {
     fn drop(&mut self) {
         if let Some(mut call) = self.call.take() {
             call.checks = self.checks.take();
+            call.mask_outcome();
             let head = self.request.take();
             self.trail.observe(call, || first_message(&head));
         }

@@ -38,6 +38,7 @@ mod inspect;
 mod launch;
 mod needs;
 mod operations;
+pub(crate) mod probe;
 pub(crate) mod pull;
 pub(crate) mod resources;
 pub(crate) mod service_role;
@@ -142,6 +143,7 @@ pub(super) async fn authorize(
         request.extensions_mut().insert(Linearized);
     }
     request.extensions_mut().insert::<Arc<dyn Authorize>>(guard.clone());
+    request.extensions_mut().insert(probe::Probe::of(&guard));
     let response = next.run(request).await;
     if Status::from_header_map(response.headers()).is_some_and(|status| status.code() != Code::Ok) {
         return response;

@@ -29,6 +29,7 @@ mod permissions;
 mod preview;
 mod proposal;
 mod render;
+mod secrets;
 mod session;
 mod source;
 mod stack_client;

@@ -20,6 +20,7 @@ use crate::api::tagging::tag_handlers;
 use crate::limits::{CUSTOM_METRICS, METRICS_PER_NAMESPACE};
 
 mod alarm_action;
+pub(super) mod alarm_url;
 pub mod collect;
 mod dashboard;
 pub(super) mod definition;
@@ -126,29 +127,51 @@ impl Alarms for Handlers {
         &self,
         request: Request<pb::PutMetricAlarmRequest>,
     ) -> RpcResult<pb::PutMetricAlarmResponse> {
-        self.change(request, alarm::put, |(), _| Ok(pb::PutMetricAlarmResponse {})).await
+        self.change(
+            request,
+            |request, view, admission| {
+                alarm_url::seal(self.shared(), alarm::put(request, view, admission)?.1)
+            },
+            |(), _| Ok(pb::PutMetricAlarmResponse {}),
+        )
+        .await
     }
 
     async fn put_composite_alarm(
         &self,
         request: Request<pb::PutCompositeAlarmRequest>,
     ) -> RpcResult<pb::PutCompositeAlarmResponse> {
-        self.change(request, alarm::put_composite, |(), _| Ok(pb::PutCompositeAlarmResponse {})).await
+        self.change(
+            request,
+            |request, view, admission| {
+                alarm_url::seal(self.shared(), alarm::put_composite(request, view, admission)?.1)
+            },
+            |(), _| Ok(pb::PutCompositeAlarmResponse {}),
+        )
+        .await
     }
 
     async fn describe_alarms(
         &self,
         request: Request<pb::DescribeAlarmsRequest>,
     ) -> RpcResult<pb::DescribeAlarmsResponse> {
-        self.read_metrics(request, describe::alarms).await
+        let reader = alarm_url::Reader::of(self.shared(), &request);
+        let response = self.read_metrics(request, move |request, view, source, now| {
+            let mut found = describe::alarms(request, view, source, now)?;
+            reader.show(&mut found.metric_alarms, &mut found.composite_alarms, view)?;
+            Ok(found)
+        });
+        response.await
     }
 
     async fn describe_alarms_for_metric(
         &self,
         request: Request<pb::DescribeAlarmsForMetricRequest>,
     ) -> RpcResult<pb::DescribeAlarmsForMetricResponse> {
-        let response = self.read_metrics(request, |request, view, source, now| {
-            let metric_alarms = describe::for_metric(request, view, source, now);
+        let reader = alarm_url::Reader::of(self.shared(), &request);
+        let response = self.read_metrics(request, move |request, view, source, now| {
+            let mut metric_alarms = describe::for_metric(request, view, source, now);
+            reader.show(&mut metric_alarms, &mut [], view)?;
             Ok(pb::DescribeAlarmsForMetricResponse { metric_alarms })
         });
         response.await

@@ -1,6 +1,7 @@
 //! The handlers of EventBridge, and the leader's two jobs that match events and deliver them.
 
 use berth_model::core::error::ApiError;
+use berth_model::core::mask::SEALED_URL_LEVEL;
 use berth_model::events::validate::connection::Sealer;
 use berth_model::events::validate::{bus, connection, destination, event, rule, target};
 use berth_proto::events::v1 as pb;
@@ -192,28 +193,42 @@ impl EventBridge for Handlers {
         &self,
         request: Request<pb::CreateApiDestinationRequest>,
     ) -> RpcResult<pb::CreateApiDestinationResponse> {
-        self.change(request, destination::create, |response, _| Ok(response)).await
+        self.change(
+            request,
+            |request, view, admission| {
+                destination::create(request, url_sealer(self.shared()), view, admission)
+            },
+            |response, _| Ok(response),
+        )
+        .await
     }
 
     async fn update_api_destination(
         &self,
         request: Request<pb::UpdateApiDestinationRequest>,
     ) -> RpcResult<pb::UpdateApiDestinationResponse> {
-        self.change(request, destination::update, |response, _| Ok(response)).await
+        self.change(
+            request,
+            |request, view, admission| {
+                destination::update(request, url_sealer(self.shared()), view, admission)
+            },
+            |response, _| Ok(response),
+        )
+        .await
     }
 
     async fn describe_api_destination(
         &self,
         request: Request<pb::DescribeApiDestinationRequest>,
     ) -> RpcResult<pb::DescribeApiDestinationResponse> {
-        self.read(request, |request, view| destination::describe(request, view)).await
+        self.read(request, |request, view| destination::describe(request, &**self.shared(), view)).await
     }
 
     async fn list_api_destinations(
         &self,
         request: Request<pb::ListApiDestinationsRequest>,
     ) -> RpcResult<pb::ListApiDestinationsResponse> {
-        self.read(request, |request, view| destination::list(request, view)).await
+        self.read(request, |request, view| destination::list(request, &**self.shared(), view)).await
     }
 
     async fn delete_api_destination(
@@ -222,4 +237,9 @@ impl EventBridge for Handlers {
     ) -> RpcResult<pb::DeleteApiDestinationResponse> {
         self.change(request, destination::delete, |response, _| Ok(response)).await
     }
+}
+
+/// Returns the sealer for a URL, once every controller can read an encrypted one.
+fn url_sealer(shared: &Shared) -> Option<&dyn Sealer> {
+    if shared.parts.consensus.view().level() >= SEALED_URL_LEVEL { Some(shared) } else { None }
 }

@@ -11,6 +11,7 @@ use crate::image::Mode;
 use crate::input;
 use crate::output::TextStyle;
 use crate::syntax;
+use crate::terminal;
 use crate::wait::WaitArgs;
 
 mod archive;
@@ -262,7 +263,7 @@ fn show(context: &Context, steps: &[Step], notes: &[String]) -> Result<(), Failu
                     Kind::Removed => ("-", TextStyle::Red),
                     Kind::Unchanged => ("=", TextStyle::Dim),
                 };
-                context.output.styled(ink, &format!("{sign} {}", step.text())) + "\n"
+                context.output.styled(ink, &format!("{sign} {}", terminal::one_line(&step.text()))) + "\n"
             };
             steps.iter().map(line).collect()
         },
@@ -277,7 +278,7 @@ fn show(context: &Context, steps: &[Step], notes: &[String]) -> Result<(), Failu
 }
 
 fn print(context: &Context, document: &serde_json::Value) -> Result<Exit, Failure> {
-    context.output.document(document, Vec::new, || format!("{document:#}\n"))?;
+    context.output.document(document, Vec::new, || terminal::escape_json(&format!("{document:#}\n")))?;
     Ok(Exit::Success)
 }
 

@@ -93,7 +93,7 @@ impl Env {
         let variables = variables?;
         let script =
             || variables.iter().map(|(name, value)| self.shell.statement(name, value.as_deref())).collect();
-        context.output.document(&variables, || variables.keys().cloned().collect(), script)?;
+        context.output.verbatim().document(&variables, || variables.keys().cloned().collect(), script)?;
         Ok(Exit::Success)
     }
 

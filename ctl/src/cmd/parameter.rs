@@ -102,7 +102,7 @@ impl Parameter {
                 let found = client.call(request).await?;
                 let value =
                     found.parameter.as_ref().map(|found| found.value().to_owned()).unwrap_or_default();
-                context.output.result(&found, || vec![value.clone()], || value.clone())?;
+                context.output.verbatim().result(&found, || vec![value.clone()], || value.clone())?;
             }
             Self::List { path } => {
                 let parameters = api::list_all(&client, listing(path)).await?;

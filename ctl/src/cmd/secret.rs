@@ -121,7 +121,7 @@ impl Secret {
                 let found = client.call(request).await?;
                 let value = found.secret_string.clone().or_else(|| found.secret_binary.clone());
                 let value = value.unwrap_or_default();
-                context.output.result(&found, || vec![value.clone()], || value.clone())?;
+                context.output.verbatim().result(&found, || vec![value.clone()], || value.clone())?;
             }
             Self::List { all } => list(context, all).await?,
             Self::Delete { name, recovery_days, force } => {

@@ -6,6 +6,7 @@ use self::judge::{Level, Report};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, TextStyle};
+use crate::terminal;
 
 mod facts;
 mod judge;
@@ -59,7 +60,7 @@ fn render(report: &Report, output: &Output) -> String {
         let status = output.styled(style, &format!("{word:7}"));
         text += &format!("{:12}  {status}  {}\n", section.name, section.summary);
         for finding in section.findings.iter().take(most) {
-            text += &format!("  {}\n", finding.message);
+            text += &format!("  {}\n", terminal::one_line(&finding.message));
         }
         if section.findings.len() > most {
             text += &format!("  and {} more; `-o wide` lists them\n", section.findings.len() - most);

@@ -8,6 +8,7 @@ use clap::Args;
 use crate::api;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use crate::terminal;
 use crate::view;
 
 /// How often the screen is refreshed. Agents sample usage every five seconds.
@@ -57,13 +58,14 @@ impl Top {
             return Ok(Exit::Success);
         }
         let client = session.for_waits().client;
-        output.text(&format!("{HOME}{CLEAR_BELOW}"))?;
+        let [home, clear_line, clear_below] = [HOME, CLEAR_LINE, CLEAR_BELOW].map(terminal::trusted);
+        output.text(&format!("{home}{clear_below}"))?;
         loop {
             let load = load(&client).await?;
             let lines = crossterm::terminal::size().ok().map(|(_, lines)| usize::from(lines));
             let page = view::load::page(&session.cluster, &load, lines, output.render_options());
-            let page = page.replace('\n', &format!("{CLEAR_LINE}\n"));
-            output.text(&format!("{HOME}{page}{CLEAR_BELOW}"))?;
+            let page = page.replace('\n', &format!("{clear_line}\n"));
+            output.text(&format!("{home}{page}{clear_below}"))?;
             tokio::time::sleep(PERIOD).await;
         }
     }

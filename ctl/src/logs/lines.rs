@@ -131,7 +131,6 @@ impl LinePrinter {
             line.push_str(&self.output.styled(TextStyle::Palette(lane), &format!("{origin} |")));
             line.push(' ');
         }
-        line.push_str(text);
-        self.output.line(&line)
+        self.output.log_line(&line, text)
     }
 }

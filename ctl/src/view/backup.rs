@@ -6,6 +6,7 @@ use indicatif::HumanBytes;
 use super::host::one_line;
 use crate::output::Output;
 use crate::table::{Cell, Table, Visibility};
+use crate::terminal;
 use crate::time::{age, date_time, span_ms};
 
 /// Names a subject in a message. Two regions can have clusters and volumes of the same names.
@@ -80,7 +81,8 @@ pub(crate) fn overview(response: &BackupsResponse, output: &Output, now_unix_ms:
             plan.url, plan.keep_daily, plan.keep_weekly, plan.keep_monthly
         ),
     };
-    let errors: Vec<String> = response.backups.iter().flat_map(errors).collect();
+    let errors: Vec<String> =
+        response.backups.iter().flat_map(errors).map(|error| terminal::indented(&error)).collect();
     format!("{head}\n\n{}\n\n{}", output.table(&table, "").trim_end(), errors.join("\n"))
         .trim_end()
         .to_owned()

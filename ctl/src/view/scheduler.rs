@@ -4,11 +4,12 @@ use berth_proto::scheduler::v1::{Drain, DrainPhase, ExplainResponse, RebalanceRe
 
 use crate::names::short_id;
 use crate::table::{Cell, Table, Tone, Visibility};
+use crate::terminal;
 use crate::time::date_time;
 
 /// Formats a placement explanation: its summary, and the number of instances that rejected the task for each reason.
 pub(crate) fn explanation(response: &ExplainResponse) -> String {
-    let mut text = response.summary.clone();
+    let mut text = terminal::one_line(&response.summary);
     if !response.groups.is_empty() {
         text.push_str(&format!("\nRejected by {}.", groups(&response.groups)));
     }
@@ -18,7 +19,7 @@ pub(crate) fn explanation(response: &ExplainResponse) -> String {
             date_time(recorded.at.as_ref()),
             groups(&recorded.groups),
             short_id(&recorded.closest_container_instance_arn),
-            recorded.closest_detail
+            terminal::one_line(&recorded.closest_detail)
         ));
     }
     text

@@ -20,14 +20,8 @@ fn status(status: &str) -> Cell {
     Cell::with_tone(status, tone)
 }
 
-/// Removes control characters other than newlines. A status reason can contain container output, which must not control
-/// the terminal.
-fn printable(text: &str) -> String {
-    text.chars().filter(|it| *it == '\n' || !it.is_control()).collect()
-}
-
 fn first_line(text: &str) -> Cell {
-    printable(text.lines().next().unwrap_or_default()).into()
+    text.lines().next().unwrap_or_default().into()
 }
 
 pub(crate) fn table(stacks: &[pb::Stack], now_unix_ms: i64) -> Table {
@@ -53,9 +47,9 @@ pub(crate) fn details(stack: &pb::Stack, resources: &[pb::StackResource]) -> Det
     let mut details = Details::new();
     details.field("Stack", stack.stack_name());
     details.field("ARN", stack.stack_id());
-    details.field("Description", printable(stack.description()));
+    details.field("Description", stack.description());
     details.field("Status", stack.stack_status());
-    details.field("Reason", printable(stack.stack_status_reason()));
+    details.field("Reason", stack.stack_status_reason());
     details.field("Created", date_time(stack.creation_time.as_ref()));
     details.optional("Updated", stack.last_updated_time.map(|time| date_time(Some(&time))));
     details.field("Role", stack.role_arn());
@@ -101,10 +95,8 @@ pub(crate) fn details(stack: &pb::Stack, resources: &[pb::StackResource]) -> Det
 
 /// Formats a stack event as one line. Any further lines of its reason are indented below it.
 pub(crate) fn event(event: &pb::StackEvent) -> String {
-    let (time, reason) = (
-        date_time(event.timestamp.as_ref()),
-        printable(event.resource_status_reason()).replace('\n', "\n    "),
-    );
+    let (time, reason) =
+        (date_time(event.timestamp.as_ref()), event.resource_status_reason().replace('\n', "\n    "));
     let line = format!(
         "{time}  {:<20} {} ({})  {reason}",
         event.resource_status(),

@@ -65,10 +65,6 @@ fn release_of(record: &ecs::ServiceDeployment) -> Option<(Release, ecs::Deployme
     Some((release, run))
 }
 
-fn printable(text: &str) -> String {
-    text.trim_end().replace(|char: char| char.is_control() && char != '\t', " ")
-}
-
 struct Follower<'a> {
     context: &'a Context,
     session: Session,
@@ -92,9 +88,7 @@ impl Follower<'_> {
         else {
             return Ok(());
         };
-        context
-            .output
-            .note(&format!("Running the release command of {name}: {}", printable(&release.line())));
+        context.output.note(&format!("Running the release command of {name}: {}", release.line()));
         while let Some((_, run)) = release_of(&record) {
             let is_missing =
                 run.task_arn.is_some() && !self.attach(run.task_arn(), &release.container).await?;
@@ -108,7 +102,7 @@ impl Follower<'_> {
                 return if run.status() == Status::Succeeded { Ok(()) } else { Err(self.failure(&run)) };
             }
             if record.finished_at.is_some() || record.rollback.is_some() {
-                let reason = printable(record.status_reason());
+                let reason = record.status_reason().to_owned();
                 return Err(Failure::wait_failed(format!("the deployment of {name} ended early: {reason}")));
             }
             if is_missing && notice_at.take_if(|at| Instant::now() >= *at).is_some() {
@@ -171,21 +165,21 @@ impl Follower<'_> {
             }
             // The exit code decides about the release, so a lost log does not end the wait.
             if !error.is_empty() {
-                self.context.output.note(&format!("Its output cannot be read: {}", printable(&error)));
+                self.context.output.note(&format!("Its output cannot be read: {error}"));
             }
         }
     }
 
     fn flush(&mut self) {
         if !self.partial.is_empty() {
-            self.context.output.note(&format!("  | {}", printable(&String::from_utf8_lossy(&self.partial))));
+            self.context.output.note(&format!("  | {}", String::from_utf8_lossy(&self.partial).trim_end()));
             self.partial.clear();
         }
     }
 
     fn failure(&self, run: &ecs::DeploymentLifecycleHookDetail) -> Failure {
         let (name, task) = (self.name, short_id(run.task_arn()));
-        Failure::wait_failed(format!("the release command of {name} failed: {}", printable(run.reason())))
+        Failure::wait_failed(format!("the release command of {name} failed: {}", run.reason()))
             .hint(format!("no task was replaced; `berth logs {task}` shows the command's output"))
     }
 }

@@ -42,6 +42,9 @@ pub struct ApiDestination {
     pub connection_arn: String,
     /// The URL to call. A rule's target supplies the values for the asterisks in its path.
     pub endpoint: String,
+    /// The encrypted URL. If it is set, `endpoint` has only the host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sealed_endpoint: Vec<u8>,
     pub method: String,
     /// The rate limit, in requests per second.
     pub rate: u32,
@@ -65,6 +68,11 @@ impl Connection {
 // === impl ApiDestination ===
 
 impl ApiDestination {
+    /// Returns the associated data (AAD) for encrypting the URL.
+    pub fn associated_data(&self) -> String {
+        format!("api-destination:{}", self.name)
+    }
+
     pub fn arn(&self, scope: &Scope) -> String {
         arn(scope, &format!("api-destination/{}/{}", self.name, self.id))
     }

@@ -160,6 +160,8 @@ fn reseal(state: &mut Installation, value: &ResealedValue) {
         | SealedRecord::Certificate(_)
         | SealedRecord::Stack(_)
         | SealedRecord::Subscription(_)
+        | SealedRecord::ApiDestination(_)
+        | SealedRecord::Alarm(_)
         | SealedRecord::Connection(_) => reseal_in_region(state, value),
     }
 }
@@ -191,6 +193,14 @@ fn reseal_in_region(state: &mut State, value: &ResealedValue) {
         SealedRecord::Subscription(arn) => {
             let subscription = state.sns.subscriptions.get_mut(arn);
             subscription.into_iter().for_each(|it| replace(&mut Arc::make_mut(it).sealed));
+        }
+        SealedRecord::ApiDestination(name) => {
+            let destination = state.events.destinations.get_mut(name);
+            destination.into_iter().for_each(|it| replace(&mut Arc::make_mut(it).sealed_endpoint));
+        }
+        SealedRecord::Alarm(name) => {
+            let alarm = state.cloudwatch.alarms.get_mut(name);
+            alarm.into_iter().for_each(|it| replace(&mut Arc::make_mut(it).sealed_urls));
         }
         SealedRecord::Connection(name) => {
             let connection = state.events.connections.get_mut(name);

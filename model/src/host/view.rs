@@ -197,12 +197,22 @@ fn regional_sealed_values(view: &State) -> impl Iterator<Item = SealedValue<'_>>
             },
         )
     });
+    let destinations = view.events.destinations.values().map(|destination| SealedValue {
+        record: SealedRecord::ApiDestination(destination.name.clone()),
+        subject: destination.associated_data(),
+        sealed: &destination.sealed_endpoint,
+    });
+    let urls = destinations.chain(view.cloudwatch.alarms.values().map(|alarm| SealedValue {
+        record: SealedRecord::Alarm(alarm.name.clone()),
+        subject: alarm.associated_data(),
+        sealed: &alarm.sealed_urls,
+    }));
     let connections = view.events.connections.values().map(|connection| SealedValue {
         record: SealedRecord::Connection(connection.name.clone()),
         subject: crate::events::Connection::associated_data(&connection.name),
         sealed: &connection.sealed,
     });
-    let all = connections.chain(secrets).chain(parameters).chain(certificates).chain(stacks);
+    let all = connections.chain(urls).chain(secrets).chain(parameters).chain(certificates).chain(stacks);
     all.chain(view.sns.subscriptions.values().map(|subscription| SealedValue {
         record: SealedRecord::Subscription(subscription.arn.clone()),
         subject: subscription.arn.clone(),

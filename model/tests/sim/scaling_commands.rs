@@ -93,6 +93,7 @@ fn scaling(generation: u64, to: u32, cause: Cause, obstacle: Option<NotScaledRea
 
 fn alarm(name: &str, subject: AlarmInput) -> Command {
     let alarm = Alarm {
+        sealed_urls: Vec::new(),
         name: name.to_owned(),
         spec: Wire::default(),
         subject,

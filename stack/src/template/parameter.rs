@@ -43,8 +43,11 @@ pub struct Argument {
     pub value: String,
     /// The value read from Parameter Store, for a parameter of type `AWS::SSM::Parameter::Value<...>`.
     pub resolved: Option<String>,
-    /// Whether the value is masked in responses (`NoEcho`).
+    /// Whether the value is masked in responses (`NoEcho`, or a secret of the parent stack).
     pub is_hidden: bool,
+    /// The text with dynamic references that the parent stack resolved to this value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unresolved: Option<String>,
 }
 
 // === impl Parameter ===

@@ -126,7 +126,7 @@ def check(watch, stage):
 
     until("both actions are over", lambda: len(actions()) == 2)
     assert actions()[0].startswith("Failed to execute action arn:aws:sns:"), actions()
-    assert actions()[1] == f"Successfully executed action {PEOPLE}", actions()
+    assert actions()[1] == f"Successfully executed action http://127.0.0.1:{server.server_port}/****", actions()
 
     # aws_cloudwatch_alarm_mute_rule
     quiet = f"quiet {stage}"

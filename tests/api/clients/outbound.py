@@ -73,7 +73,7 @@ def actions():
     return [item["HistorySummary"] for item in items]
 
 
-until("the alarm's history has the result", lambda: actions() == [f"Successfully executed action {ALARM_URL}"])
+until("the alarm's history has the result", lambda: actions() == ["Successfully executed action https://outside.invalid/****"])
 
 listed = {one["name"]: one for one in json.loads(reconcilers("-o", "json"))["reconcilers"]}
 JOBS = """hook alarm-action metrics remote-write machine machine-driver acme-certificate private-certificate stack image-expiry

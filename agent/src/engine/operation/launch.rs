@@ -390,6 +390,10 @@ impl Launcher {
     ) -> Result<(), String> {
         for (position, container) in router.secrets_of {
             let found = self.secrets(&container).await?.log_options;
+            runtime::secret_names::add(
+                container_spec,
+                found.keys().map(|it| firelens::variable(it, position)),
+            );
             let variables = found.into_iter().map(|(option, value)| ecs::KeyValuePair {
                 name: Some(firelens::variable(&option, position)),
                 value: Some(value),

@@ -9,14 +9,20 @@ use crate::runtime::{LogOptions, Runtime};
 pub(super) async fn read(runtime: &dyn Runtime, runtime_id: &str) -> Vec<String> {
     let options = LogOptions { follow: false, tail: Some(LAST_LOG_LINES), since_ns: None };
     let most = usize::try_from(LAST_LOG_LINES).unwrap_or(usize::MAX);
-    let records = runtime.logs(runtime_id, options).take(most);
-    let lines =
-        records.filter_map(|record| std::future::ready(record.ok().map(|record| line(&record.bytes))));
-    tokio::time::timeout(LAST_LOG_LINES_TIMEOUT, lines.collect()).await.unwrap_or_default()
+    let lines = async {
+        // The lines are copied into events and the replicated state, so they are left out if they cannot be masked.
+        let Ok(mask) = runtime.secrets(runtime_id).await else { return Vec::new() };
+        let records: Vec<_> = runtime.logs(runtime_id, options).take(most).collect().await;
+        records
+            .iter()
+            .flatten()
+            .map(|record| line(&mask.apply(&String::from_utf8_lossy(&record.bytes))))
+            .collect()
+    };
+    tokio::time::timeout(LAST_LOG_LINES_TIMEOUT, lines).await.unwrap_or_default()
 }
 
-fn line(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(bytes);
+fn line(text: &str) -> String {
     let text = text.trim_end();
     let mut end = text.len().min(LAST_LOG_LINE_BYTES);
     while !text.is_char_boundary(end) {
@@ -31,7 +37,7 @@ mod tests {
 
     #[test]
     fn lines_are_trimmed_and_truncated_at_a_character_boundary() {
-        assert_eq!(line(b"cannot connect\r\n"), "cannot connect");
-        assert_eq!(line("\u{e4}".repeat(LAST_LOG_LINE_BYTES).as_bytes()).len(), LAST_LOG_LINE_BYTES);
+        assert_eq!(line("cannot connect\r\n"), "cannot connect");
+        assert_eq!(line(&"\u{e4}".repeat(LAST_LOG_LINE_BYTES)).len(), LAST_LOG_LINE_BYTES);
     }
 }

@@ -10,7 +10,7 @@ use berth_proto::ecs::v1 as ecs;
 
 use crate::controllers::{Client, Controllers, call_with_retries, request};
 use crate::limits::SECRETS_TIMEOUT;
-use crate::runtime::ContainerSpec;
+use crate::runtime::{ContainerSpec, secret_names};
 
 /// The ECS capabilities for secrets. Every agent has them, because the controllers resolve the values.
 pub const CAPABILITIES: [&str; 6] = [
@@ -58,6 +58,8 @@ pub fn add(
     container_spec: &mut ContainerSpec,
     found: wire::GetContainerSecretsResponse,
 ) -> BTreeMap<String, String> {
+    let names = found.secrets.keys().chain(found.file_variables.keys()).chain(found.log_options.keys());
+    secret_names::add(container_spec, names.cloned());
     let environment = &mut container_spec.definition.environment;
     let pair = |(name, value)| ecs::KeyValuePair { name: Some(name), value: Some(value) };
     for (name, value) in found.file_variables {

@@ -1,5 +1,7 @@
 //! An API call, and its record in CloudTrail's format. Source: CloudTrail user guide, "CloudTrail record contents".
 
+use std::sync::Arc;
+
 use berth_model::core::arn::Scope;
 use berth_model::iam::access_key::Role;
 use bytes::Bytes;
@@ -17,6 +19,7 @@ use super::operation::{Kind, Operation, event_source};
 use super::record::{RecordedCheck, Verdict};
 use super::redact::{self, HIDDEN};
 use super::resource;
+use super::secrets::CallerSecrets;
 use super::source::Source;
 
 /// The details of an API call from which its audit record is built.
@@ -35,6 +38,7 @@ pub(super) struct Call {
     pub(super) request: Option<Bytes>,
     pub(super) response: Option<Bytes>,
     pub(super) failure: Option<Failure>,
+    pub(super) secrets: Option<Arc<CallerSecrets>>,
 }
 
 /// The operation or other occurrence that an audit record describes.
@@ -148,6 +152,16 @@ impl Call {
             request: None,
             response: None,
             failure: None,
+            secrets: CallerSecrets::current(),
+        }
+    }
+
+    /// Removes the caller's secrets from the error and the checks, before they are truncated or noted as activity.
+    pub(super) fn mask_outcome(&mut self) {
+        let Some(secrets) = &self.secrets else { return };
+        let checks = self.checks.iter_mut().flat_map(|(_, check)| [&mut check.resource, &mut check.reason]);
+        for text in checks.chain(self.failure.as_mut().map(|failure| &mut failure.message)) {
+            *text = secrets.mask.replace(text, HIDDEN);
         }
     }
 
@@ -226,6 +240,11 @@ impl Call {
         });
         self.add_request(request.as_ref(), &mut record);
         self.add_details(&mut record);
+        if let Some(secrets) = &self.secrets {
+            for member in ["requestParameters", "responseElements", "resources"] {
+                redact::mask(&mut record[member], &secrets.mask);
+            }
+        }
         Some(record)
     }
 

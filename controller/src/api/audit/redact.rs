@@ -6,6 +6,8 @@
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
+use berth_model::core::http_url;
+use berth_model::core::mask::Mask;
 use prost_reflect::{
     DynamicMessage, ExtensionDescriptor, FieldDescriptor, Kind, ReflectMessage as _, Value as Field,
 };
@@ -75,6 +77,29 @@ pub(super) fn bounded(value: Value, bytes: usize) -> Value {
     short.into()
 }
 
+/// Hides known secret values, whichever field they are in.
+pub(super) fn mask(value: &mut Value, secrets: &Mask) {
+    match value {
+        Value::String(text) if text.as_str() != HIDDEN => *text = secrets.replace(text, HIDDEN),
+        Value::Number(number) if secrets.matches(&number.to_string()) => *value = HIDDEN.into(),
+        Value::Array(items) => items.iter_mut().for_each(|item| mask(item, secrets)),
+        Value::Object(members) => members.values_mut().for_each(|member| mask(member, secrets)),
+        _ => {}
+    }
+}
+
+/// Returns the first word of an exec command if it names a program, and not if it may be `PASSWORD=value`.
+pub(crate) fn program_name(command: &str) -> Option<&str> {
+    let is_path =
+        |word: &&str| word.chars().all(|char| char.is_ascii_alphanumeric() || "/._-".contains(char));
+    command.split_whitespace().next().filter(is_path)
+}
+
+/// Returns whether a field that is otherwise shown holds the URL of a webhook, or a URL with a password.
+fn is_secret_url(field: &FieldDescriptor, text: &str) -> bool {
+    http_url::has_scheme(text) && (last_word(field) == "arn" || text.contains(['@', '?']))
+}
+
 /// Returns the name of a field in an audit record. CloudTrail starts it with a lowercase letter in every service.
 fn field_name(field: &FieldDescriptor) -> String {
     let name = field.json_name();
@@ -121,6 +146,7 @@ fn redacted(field: &FieldDescriptor, value: &Field, hides: &mut bool) -> Value {
         Field::F32(value) => (*value).into(),
         Field::F64(value) => (*value).into(),
         Field::EnumNumber(number) => enum_name(field, *number),
+        Field::String(text) if is_secret_url(field, text) => hidden(hides),
         Field::String(text) if text.is_empty() || is_shown(field) => text.as_str().into(),
         Field::String(_) | Field::Bytes(_) => hidden(hides),
         Field::List(items) => items.iter().map(|item| redacted(field, item, hides)).collect(),
@@ -157,11 +183,8 @@ fn program(field: &FieldDescriptor, value: &Field) -> Option<Value> {
         }
         _ => return None,
     };
-    let mut words = first.split_whitespace();
-    let is_path =
-        |word: &&str| word.chars().all(|char| char.is_ascii_alphanumeric() || "/._-".contains(char));
-    let Some(program) = words.next().filter(is_path) else { return Some(HIDDEN.into()) };
-    let has_more = has_more || words.next().is_some();
+    let Some(program) = program_name(first) else { return Some(HIDDEN.into()) };
+    let has_more = has_more || first.trim() != program;
     Some(if has_more { format!("{program} {HIDDEN}").into() } else { program.into() })
 }
 

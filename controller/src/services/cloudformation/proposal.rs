@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::data_key::{DataKey, compute};
 use super::preview::preview;
+use super::secrets;
 use super::stack_client::StackClient;
 
 /// The maximum number of passes that resolve a template's lookups. The result of one lookup can require another.
@@ -69,6 +70,7 @@ pub(super) async fn propose(
     let (declared, given) = (Arc::clone(&template), stack_input.parameters.to_vec());
     let known = previous.arguments.clone();
     let mut arguments = compute(move || arguments(&declared, &given, &known)).await??;
+    secrets::inherit(&mut arguments, &previous.arguments);
     resolve_stored(&template, &mut arguments, &target_stack.account).await?;
     let (blueprint, mut problems) =
         evaluate(template, Inputs { arguments, lookups: Vec::new() }, target_stack).await?;
@@ -92,6 +94,9 @@ pub(super) async fn propose(
     problems.extend(preview.problems.into_iter().filter(|_| blueprint.problems().is_empty()));
 
     let inputs = blueprint.inputs();
+    let mask = secrets::of(inputs.arguments.values().chain(previous.arguments.values())).mask;
+    let problems =
+        compute(move || Vec::from_iter(problems.iter().map(|problem| mask.apply(problem)))).await?;
     let has_same_text = |it: &Definition| {
         target_stack.key.open_text(&it.template).is_ok_and(|text| text == stack_input.template)
     };
@@ -172,7 +177,7 @@ fn arguments(
         parameter
             .check(&value, &mut budget)
             .map_err(|problem| invalid(format!("Parameter '{name}' {problem}")))?;
-        arguments.insert(name.clone(), Argument { value, resolved: None, is_hidden });
+        arguments.insert(name.clone(), Argument { value, is_hidden, ..Argument::default() });
     }
     if missing.is_empty() {
         Ok(arguments)
@@ -204,6 +209,7 @@ async fn resolve_stored(
                 return Err(invalid(format!("{subject}: it is a SecureString.")));
             }
             Some(value) => value.to_owned(),
+            None if argument.is_hidden => return Err(invalid(format!("{subject}: it does not exist."))),
             None => return Err(invalid(format!("{subject}: {} does not exist.", argument.value))),
         });
     }

@@ -3,6 +3,7 @@
 use berth_model::cloudformation::{
     ChangeSet, Definition, Event, OnFailure, PlannedChange, Replacement, Resource, Stack, Status, Verb,
 };
+use berth_model::core::mask::MASKED;
 use berth_model::core::time::Timestamp;
 use berth_proto::cloudformation::v1 as pb;
 use berth_stack::blueprint::{Inputs, type_of, unsupported};
@@ -10,13 +11,10 @@ use berth_stack::template::Template;
 
 use super::data_key::DataKey;
 
-/// The placeholder for a `NoEcho` value.
-const HIDDEN: &str = "****";
-
 fn parameters(definition: &Definition, key: &DataKey) -> Vec<pb::Parameter> {
     let arguments = key.open::<Inputs>(&definition.inputs).unwrap_or_default().arguments;
     let parameters = arguments.into_iter().map(|(name, argument)| {
-        let shown = |value: String| if argument.is_hidden { HIDDEN.to_owned() } else { value };
+        let shown = |value: String| if argument.is_hidden { MASKED.to_owned() } else { value };
         pb::Parameter {
             parameter_key: Some(name),
             parameter_value: Some(shown(argument.value.clone())),
@@ -236,7 +234,10 @@ fn detail(attribute: &str, name: Option<&String>, replacement: Replacement) -> p
 pub(super) fn template_summary(template: &Template) -> pb::GetTemplateSummaryResponse {
     let parameters = template.parameters.iter().map(|(name, parameter)| pb::ParameterDeclaration {
         parameter_key: Some(name.clone()),
-        default_value: parameter.default.clone(),
+        default_value: parameter
+            .default
+            .clone()
+            .map(|it| if parameter.is_hidden { MASKED.to_owned() } else { it }),
         parameter_type: Some(parameter.type_name.clone()),
         no_echo: Some(parameter.is_hidden),
         description: parameter.description.clone(),

@@ -160,7 +160,7 @@ impl Session {
         let assumed =
             role.map(|role| self.client.assume(role, SERVICE_PRINCIPAL, stack_id, self.region.as_ref()));
         let caller = assumed.transpose().map_err(|failure| invalid(failure.message))?;
-        Ok(StackClient { client: self.client.clone(), caller: caller.unwrap_or_else(|| self.caller.clone()) })
+        Ok(StackClient::new(self.client.clone(), caller.unwrap_or_else(|| self.caller.clone())))
     }
 
     /// Returns a new operation with default settings.

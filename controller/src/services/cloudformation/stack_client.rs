@@ -1,10 +1,13 @@
 //! Calls Berth's API on behalf of a stack's principal.
 
+use std::sync::Arc;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use berth_stack::{Api, Failure};
 use serde_json::{Value, json};
 
+use crate::api::audit::secrets::CallerSecrets;
 use crate::client::{Caller, Client};
 
 /// The service principal that assumes the role of a stack.
@@ -13,14 +16,41 @@ pub(super) const SERVICE_PRINCIPAL: &str = "cloudformation.amazonaws.com";
 /// An API client that makes calls as a stack's principal.
 #[derive(Clone)]
 pub(super) struct StackClient {
-    pub(super) client: Client,
+    client: Client,
     pub(super) caller: Caller,
+    secrets: Arc<CallerSecrets>,
+}
+
+// === impl StackClient ===
+
+impl StackClient {
+    pub(super) fn new(client: Client, caller: Caller) -> Self {
+        Self { client, caller, secrets: CallerSecrets::current().unwrap_or_default() }
+    }
+
+    /// Returns a client whose calls hide these values from the audit trail and from nested stacks' descriptions.
+    pub(super) fn hiding(&self, secrets: &CallerSecrets) -> Self {
+        Self { secrets: Arc::new(secrets.clone()), ..self.clone() }
+    }
+
+    async fn has_secrets(&self, cluster: &str, task_arn: &str, container: &str) -> Result<bool, Failure> {
+        let tasks =
+            self.call("ecs", "DescribeTasks", json!({"cluster": cluster, "tasks": [task_arn]})).await?;
+        let request = json!({"taskDefinition": tasks["tasks"][0]["taskDefinitionArn"]});
+        let definition = self.call("ecs", "DescribeTaskDefinition", request).await?;
+        let containers =
+            definition["taskDefinition"]["containerDefinitions"].as_array().into_iter().flatten();
+        let paths = ["/secrets/0", "/environmentFiles/0", "/dockerOptions/files/0", "/firelensConfiguration"];
+        Ok(containers
+            .filter(|it| it["name"] == container)
+            .any(|it| paths.iter().any(|path| it.pointer(path).is_some())))
+    }
 }
 
 #[tonic::async_trait]
 impl Api for StackClient {
     async fn call(&self, service: &str, operation: &str, input: Value) -> Result<Value, Failure> {
-        self.client.call(&self.caller, service, operation, &input).await
+        Arc::clone(&self.secrets).scope(self.client.call(&self.caller, service, operation, &input)).await
     }
 
     fn unknown_fields(&self, service: &str, operation: &str, input: &Value) -> Vec<String> {
@@ -33,6 +63,10 @@ impl Api for StackClient {
 
     async fn last_log_lines(&self, task_arn: &str, container: &str, count: u32) -> Vec<String> {
         let cluster = task_arn.split('/').nth(1).unwrap_or_default();
+        // The lines go into a stack event, and only the agent could mask the container's secrets in them.
+        if self.has_secrets(cluster, task_arn, container).await != Ok(false) {
+            return Vec::new();
+        }
         let request = json!({"cluster": cluster, "task": task_arn, "container": container, "tail": count});
         let chunks = self.call("admin", "ReadLogs", request).await.unwrap_or_default();
         let chunks = chunks.as_array().into_iter().flatten();

@@ -25,6 +25,7 @@ use super::webhook::{self, TokenCache};
 use crate::api::authorization::{Resource, resources, service_role};
 use crate::client::{Caller, Failure};
 use crate::job::Job;
+use crate::services::cloudwatch::alarm_url;
 use crate::services::sns;
 
 /// The error code for a cluster that has no container instances.
@@ -125,7 +126,8 @@ impl Deliverer {
                 webhook::send(job, &self.tokens, &call.target_region, request).await?;
             }
             Destination::Url(url) => {
-                let sent = job.web.notify(url, input.into_owned(), &delivery.token).await;
+                let url = call.alarm_url(url)?;
+                let sent = job.web.notify(&url, input.into_owned(), &delivery.token).await;
                 sent.map_err(|(failure, wait)| (transient("NotDelivered", failure), wait))?;
             }
             Destination::Topic(arn) => {
@@ -144,6 +146,19 @@ impl Deliverer {
 // === impl Call ===
 
 impl Call<'_> {
+    /// Returns the URL that an alarm's action stands for.
+    fn alarm_url(&self, action: &str) -> Result<String, Failure> {
+        let (Origin::Alarm { name, .. }, true) = (self.origin, alarm_url::is_masked(action)) else {
+            return Ok(action.to_owned());
+        };
+        let removed = || permanent("NotDelivered", "The alarm no longer has this action.");
+        let alarm = self.target_region.cloudwatch().alarm(name).ok_or_else(removed)?;
+        let urls = alarm_url::open(self.job.handlers.shared(), alarm);
+        urls.map_err(|error| transient("InternalException", error.message))?
+            .remove(action)
+            .ok_or_else(removed)
+    }
+
     /// The name of the rule or schedule.
     fn name(&self) -> &str {
         match self.origin {

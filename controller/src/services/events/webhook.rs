@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use berth_model::core::id::Generation;
 use berth_model::events::outbox::Delivery;
 use berth_model::events::validate::connection;
+use berth_model::events::validate::destination::endpoint;
 use berth_model::events::{Connection, input, view};
 use berth_model::state::State;
 use berth_process::telemetry::chain;
@@ -69,8 +70,9 @@ pub(super) async fn send(
     // key.
     let opened = connection::decrypt_parameters(connection, &**job.handlers.shared());
     let secrets = opened.map_err(|error| at_once(transient("InternalException", error.message)))?;
-    let mut draft =
-        RequestBuilder::of(&destination.method, &destination.endpoint, &request).map_err(at_once)?;
+    let url = endpoint(destination, &**job.handlers.shared());
+    let url = url.map_err(|error| at_once(transient("InternalException", error.message)))?;
+    let mut draft = RequestBuilder::of(&destination.method, &url, &request).map_err(at_once)?;
     if let Some(parameters) = &secrets.invocation_http_parameters {
         draft.add(parameters);
         draft.merge_body(&parameters.body_parameters).map_err(at_once)?;

@@ -3,7 +3,6 @@
 
 use berth_proto::audit::v1::{AccessActivity, ListAccessActivityRequest, ListAccessActivityResponse};
 
-use super::printable;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::table::{Table, Visibility};
@@ -32,11 +31,11 @@ pub(crate) fn table(activities: &[AccessActivity], now_unix_ms: i64) -> Table {
     ]);
     for activity in activities {
         table.row([
-            printable(&activity.principal).into(),
-            printable(&activity.action).into(),
-            printable(&activity.resource).into(),
+            activity.principal.as_str().into(),
+            activity.action.as_str().into(),
+            activity.resource.as_str().into(),
             age(activity.last_seen.as_ref(), now_unix_ms).into(),
-            printable(&activity.reason).into(),
+            activity.reason.as_str().into(),
         ]);
     }
     table

@@ -15,6 +15,7 @@ use crate::failure::Failure;
 use crate::json::{HasDescriptor, to_value};
 use crate::names::short;
 use crate::output::TextStyle;
+use crate::terminal;
 use crate::view::service_deployment as view;
 
 /// The maximum number of revisions in one `DescribeServiceRevisions` call.
@@ -127,7 +128,10 @@ impl Diff {
             for Change { path, before, after } in &changes {
                 let line = |sign: &str, text_style: TextStyle, value: &Option<Value>| match value {
                     Some(value) => {
-                        context.output.styled(text_style, &format!("{sign} {path}: {value}")) + "\n"
+                        context
+                            .output
+                            .styled(text_style, &terminal::one_line(&format!("{sign} {path}: {value}")))
+                            + "\n"
                     }
                     None => String::new(),
                 };

@@ -47,6 +47,7 @@ fn alarm(name: &str, subject: AlarmInput, action: Option<String>) -> Command {
         generation: 1,
         standing: AlarmStatus::default(),
         suppressor: None,
+        sealed_urls: Vec::new(),
     }))))
 }
 

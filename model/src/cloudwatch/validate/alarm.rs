@@ -21,6 +21,7 @@ use crate::cloudwatch::{
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::http_url;
+use crate::core::mask;
 use crate::core::tag::{self, TAGS_PER_RESOURCE};
 use crate::core::wire::Wire;
 use crate::state::State;
@@ -154,7 +155,7 @@ fn accept(
         if let Some(wrong) =
             actions.iter().find(|action| !action.starts_with("arn:") && http_url::parse(action).is_none())
         {
-            return Err(invalid(format!("Invalid arn syntax: {wrong}")));
+            return Err(invalid(format!("Invalid arn syntax: {}", mask::url(wrong))));
         }
     }
     let known = view.cloudwatch().alarm(&name);
@@ -180,6 +181,7 @@ fn accept(
         generation: known.map_or(0, |known| known.generation) + 1,
         standing: AlarmStatus::default(),
         suppressor,
+        sealed_urls: Vec::new(),
     };
     Ok(((), put_alarm(alarm)))
 }

@@ -217,6 +217,7 @@ fn tracking_alarm(
         generation: 1,
         standing: AlarmStatus::default(),
         suppressor: None,
+        sealed_urls: Vec::new(),
     }
 }
 

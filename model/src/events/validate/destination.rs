@@ -2,10 +2,11 @@
 
 use berth_proto::events::v1 as pb;
 
-use super::connection::check_url;
+use super::connection::{Sealer, check_url};
 use super::{check_name, invalid, page_of};
 use crate::core::arn::uuid;
 use crate::core::error::{ApiError, Exception};
+use crate::core::mask;
 use crate::events::{ApiDestination, Command, view};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
@@ -14,9 +15,10 @@ use crate::validate::{Accepted, Admission};
 const DEFAULT_RATE: u32 = 300;
 const METHODS: [&str; 7] = ["POST", "GET", "HEAD", "OPTIONS", "PUT", "PATCH", "DELETE"];
 
-/// Validates CreateApiDestination.
+/// Validates CreateApiDestination. `sealer` is `None` while some controllers cannot read an encrypted URL.
 pub fn create(
     request: &pb::CreateApiDestinationRequest,
+    sealer: Option<&dyn Sealer>,
     region: &State,
     admission: &mut Admission,
 ) -> Accepted<pb::CreateApiDestinationResponse> {
@@ -35,6 +37,7 @@ pub fn create(
         description: request.description.clone(),
         connection_arn: view::connection(request.connection_arn(), region)?.arn(region.scope()),
         endpoint: request.invocation_endpoint().to_owned(),
+        sealed_endpoint: Vec::new(),
         method: request.http_method().to_owned(),
         rate: rate(request.invocation_rate_limit_per_second, DEFAULT_RATE)?,
         created_at: admission.now,
@@ -53,12 +56,13 @@ pub fn create(
         creation_time,
         last_modified_time,
     };
-    Ok((response, store(destination)?.into()))
+    Ok((response, store(destination, sealer)?.into()))
 }
 
 /// Validates UpdateApiDestination. Pending deliveries use the new settings.
 pub fn update(
     request: &pb::UpdateApiDestinationRequest,
+    sealer: Option<&dyn Sealer>,
     region: &State,
     admission: &mut Admission,
 ) -> Accepted<pb::UpdateApiDestinationResponse> {
@@ -70,6 +74,11 @@ pub fn update(
         description: request.description.clone().or(known.description),
         connection_arn: connection.map_or(known.connection_arn, |it| it.arn(region.scope())),
         endpoint: request.invocation_endpoint.clone().unwrap_or(known.endpoint),
+        sealed_endpoint: if request.invocation_endpoint.is_some() {
+            Vec::new()
+        } else {
+            known.sealed_endpoint
+        },
         method: request.http_method.clone().unwrap_or(known.method),
         rate: rate(request.invocation_rate_limit_per_second, known.rate)?,
         updated_at: admission.now,
@@ -88,7 +97,7 @@ pub fn update(
         creation_time,
         last_modified_time,
     };
-    Ok((response, store(destination)?.into()))
+    Ok((response, store(destination, sealer)?.into()))
 }
 
 /// Validates DeleteApiDestination.
@@ -104,6 +113,7 @@ pub fn delete(
 /// Returns the result of DescribeApiDestination.
 pub fn describe(
     request: &pb::DescribeApiDestinationRequest,
+    sealer: &dyn Sealer,
     region: &State,
 ) -> Result<pb::DescribeApiDestinationResponse, ApiError> {
     let known = view::destination(request.name(), region)?;
@@ -114,7 +124,7 @@ pub fn describe(
         description: known.description.clone(),
         api_destination_state: shown.api_destination_state,
         connection_arn: shown.connection_arn,
-        invocation_endpoint: shown.invocation_endpoint,
+        invocation_endpoint: Some(endpoint(known, sealer)?),
         http_method: shown.http_method,
         invocation_rate_limit_per_second: shown.invocation_rate_limit_per_second,
         creation_time: shown.creation_time,
@@ -125,6 +135,7 @@ pub fn describe(
 /// Returns the result of ListApiDestinations.
 pub fn list(
     request: &pb::ListApiDestinationsRequest,
+    sealer: &dyn Sealer,
     region: &State,
 ) -> Result<pb::ListApiDestinationsResponse, ApiError> {
     let connection = request.connection_arn();
@@ -133,8 +144,22 @@ pub fn list(
             && (connection.is_empty() || it.connection_arn == connection)
     });
     let page = page_of(all, (request.next_token.as_deref(), request.limit), |it| it.name.clone())?;
-    let api_destinations = page.items.into_iter().map(|it| render(it, region)).collect();
+    let api_destinations = page
+        .items
+        .into_iter()
+        .map(|it| {
+            Ok(pb::ApiDestination { invocation_endpoint: Some(endpoint(it, sealer)?), ..render(it, region) })
+        })
+        .collect::<Result<_, ApiError>>()?;
     Ok(pb::ListApiDestinationsResponse { api_destinations, next_token: page.next_token })
+}
+
+/// Returns the decrypted URL of an API destination.
+pub fn endpoint(destination: &ApiDestination, sealer: &dyn Sealer) -> Result<String, ApiError> {
+    if destination.sealed_endpoint.is_empty() {
+        return Ok(destination.endpoint.clone());
+    }
+    sealer.unseal(&destination.associated_data(), &destination.sealed_endpoint)
 }
 
 fn rate(given: Option<i32>, default: u32) -> Result<u32, ApiError> {
@@ -142,10 +167,14 @@ fn rate(given: Option<i32>, default: u32) -> Result<u32, ApiError> {
     rate.ok_or_else(|| invalid("InvocationRateLimitPerSecond must be at least 1."))
 }
 
-fn store(destination: ApiDestination) -> Result<Command, ApiError> {
+fn store(mut destination: ApiDestination, sealer: Option<&dyn Sealer>) -> Result<Command, ApiError> {
     check_url("InvocationEndpoint", &destination.endpoint)?;
     if !METHODS.contains(&destination.method.as_str()) {
         return Err(invalid(format!("HttpMethod must be one of {}.", METHODS.join(", "))));
+    }
+    if let Some(sealer) = sealer.filter(|_| destination.sealed_endpoint.is_empty()) {
+        destination.sealed_endpoint = sealer.seal(&destination.associated_data(), &destination.endpoint);
+        destination.endpoint = mask::url(&destination.endpoint);
     }
     Ok(Command::PutDestination(Box::new(destination)))
 }

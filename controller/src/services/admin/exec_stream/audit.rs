@@ -1,6 +1,7 @@
 //! Audit records of exec streams: who did what in which container. One line is written at the start, and one at the
-//! end.
+//! end. A command's arguments and environment can contain passwords, so only its program is recorded.
 
+use berth_model::core::mask::{MASKED, Mask};
 use berth_model::ecs::validate::execute_command::ExecTarget;
 use berth_process::clock::Clock;
 use berth_proto::admin::v1::ConduitStart;
@@ -9,6 +10,7 @@ use berth_proto::agent::v1::{ConduitOutput, OpenConduit};
 use tonic::Status;
 use tracing::info;
 
+use crate::api::audit::redact::program_name;
 use crate::api::auth::Principal;
 
 /// The audit data of one exec, copy or port-forwarding session.
@@ -20,6 +22,8 @@ pub(super) struct Record {
     container: String,
     session: String,
     action: String,
+    /// The values that the container engine may quote in an error.
+    secrets: Vec<String>,
     is_forced: bool,
     /// Whether the session is also recorded in the task's history.
     is_in_history: bool,
@@ -55,6 +59,7 @@ impl Record {
             container: exec_target.container.clone(),
             session: open.request_id.clone(),
             action: action(open),
+            secrets: secrets(open),
             is_forced: start.force,
             is_in_history: belongs_in_history(open),
             started_unix_ms: clock.unix_ms(),
@@ -94,10 +99,11 @@ impl Record {
 impl ActiveRecord {
     /// Records the exit code or the error in `output`, if it has one.
     pub(super) fn record_outcome(&mut self, output: &Result<ConduitOutput, Status>) {
+        let failure = |reason: &str| Some(Err(Mask::of(&self.record.secrets).apply(reason)));
         match output {
-            Ok(output) if !output.error.is_empty() => self.ended = Some(Err(output.error.clone())),
+            Ok(output) if !output.error.is_empty() => self.ended = failure(&output.error),
             Ok(output) => self.ended = output.exit_code.map(Ok),
-            Err(status) => self.ended = Some(Err(status.message().to_owned())),
+            Err(status) => self.ended = failure(status.message()),
         }
     }
 }
@@ -160,15 +166,37 @@ fn truncate_line(mut line: String) -> String {
     line
 }
 
+fn secrets(open: &OpenConduit) -> Vec<String> {
+    let (command, mut values) = match open.target.as_ref().and_then(|target| target.target.as_ref()) {
+        Some(Target::Command(command)) => (Some(command), Vec::new()),
+        Some(Target::ExtendedCommand(wanted)) => {
+            (wanted.command.as_ref(), wanted.environment.values().cloned().collect())
+        }
+        _ => return Vec::new(),
+    };
+    let arguments = command.map(|it| it.arguments.as_slice()).unwrap_or_default();
+    let shown = arguments.first().and_then(|first| program_name(first));
+    values.extend(arguments.iter().filter(|it| Some(it.as_str()) != shown).cloned());
+    values
+}
+
+fn program(arguments: &[String]) -> String {
+    match arguments.first().and_then(|first| program_name(first)) {
+        Some(name) if arguments == [name] => name.to_owned(),
+        Some(name) => format!("{name} {MASKED}"),
+        None => MASKED.to_owned(),
+    }
+}
+
 /// Describes the requested action in one line.
 fn action(open: &OpenConduit) -> String {
     match open.target.as_ref().and_then(|target| target.target.as_ref()) {
-        Some(Target::Command(command)) => format!("run {:?}", command.arguments),
+        Some(Target::Command(command)) => format!("run {}", program(&command.arguments)),
         Some(Target::ExtendedCommand(wanted)) if wanted.attach => "attach".to_owned(),
         Some(Target::ExtendedCommand(wanted)) => {
             let arguments = wanted.command.as_ref().map(|it| it.arguments.as_slice()).unwrap_or_default();
             let user = if wanted.user.is_empty() { String::new() } else { format!(" as {:?}", wanted.user) };
-            format!("run {arguments:?}{user}")
+            format!("run {}{user}", program(arguments))
         }
         Some(Target::ReadFiles(files)) => format!("read {}", files.path),
         Some(Target::StatFile(file)) => format!("stat {}", file.path),

@@ -14,7 +14,7 @@ use berth_stack::nested;
 use berth_stack::resource::Properties;
 
 use super::super::preview::{differences, name_conflict};
-use super::super::truncate_reason;
+use super::super::{secrets, truncate_reason};
 use super::plan::{MAX_CONCURRENT_STEPS, Planner, is_full};
 
 const TOKEN_DIGITS: &[u8; 36] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
@@ -82,7 +82,7 @@ impl Planner<'_> {
                 Ok(true) => self.settled.extend([id.clone()]),
                 Ok(false) => steps += 1,
                 Err(problem) => {
-                    self.reject(node, existing.is_some(), &problem);
+                    self.reject(node, existing.is_some(), &secrets::masked(&problem, blueprint));
                     break;
                 }
             }

@@ -16,7 +16,7 @@ use berth_stack::blueprint::Blueprint;
 use serde_json::Value;
 
 use super::super::data_key::DataKey;
-use super::super::truncate_reason;
+use super::super::{secrets, truncate_reason};
 
 /// The maximum number of steps of a stack that make calls concurrently. Waiting steps do not count.
 pub(super) const MAX_CONCURRENT_STEPS: usize = 16;
@@ -204,7 +204,7 @@ impl Planner<'_> {
             Ok(outputs) => self.edits.push(Edit::Outputs(outputs)),
             // If the outputs cannot be evaluated in a rollback, retain those of the last successful operation.
             Err(_) if is_rollback => {}
-            Err(problem) => return self.stop(&problem),
+            Err(problem) => return self.stop(&secrets::masked(&problem, blueprint)),
         }
         if self.operation.verb == Verb::Create {
             self.commit(blueprint);

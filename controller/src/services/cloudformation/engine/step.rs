@@ -8,20 +8,19 @@ use berth_model::cloudformation::{
     Stage, Step, Verb,
 };
 use berth_model::core::error::ApiError;
-use berth_stack::blueprint::{Blueprint, Scope, type_of};
+use berth_stack::blueprint::{Blueprint, Inputs, Scope, type_of};
 use berth_stack::resource::{self, Context, Progress, Properties, Type};
 use berth_stack::{Failure, dynamic};
 
 use super::super::data_key::DataKey;
 use super::super::stack_client::StackClient;
-use super::super::truncate_reason;
+use super::super::{secrets, truncate_reason};
 use super::plan::{Planner, is_rollback};
+use crate::api::audit::secrets::CallerSecrets;
 use crate::client::{Caller, Client};
 
 /// The time after which a step that is still waiting or retrying fails. Resource types have their own, shorter limits.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4 * 3600);
-/// The minimum length of a secret that is redacted from messages. Shorter values would match ordinary words.
-const SECRET_BYTES: usize = 4;
 
 /// A pending call for one step of a resource.
 pub(super) struct Call {
@@ -64,7 +63,7 @@ enum Next {
 struct Work {
     stage: Stage,
     physical: resource::PhysicalResource,
-    secrets: Vec<String>,
+    secrets: CallerSecrets,
 }
 
 fn unreadable(error: ApiError) -> Failure {
@@ -78,18 +77,16 @@ impl Call {
         let opened =
             self.resource.physical.as_ref().map(|physical| self.key.open_physical(physical)).transpose();
         let before = opened.clone().ok().flatten().unwrap_or_default();
-        let hidden =
-            self.blueprint.iter().flat_map(|it| it.inputs().arguments.values()).filter(|it| it.is_hidden);
-        let secrets = hidden.map(|it| it.resolved.as_ref().unwrap_or(&it.value).clone()).collect();
+        // An update also makes calls with the values of the previous definition.
+        let definitions = self.stack.definition.iter().chain(&self.stack.stable);
+        let inputs: Vec<Inputs> = definitions.filter_map(|it| self.key.open(&it.inputs).ok()).collect();
+        let secrets = secrets::of(inputs.iter().flat_map(|it| it.arguments.values()));
         let mut work = Work { stage: self.step.stage, physical: before.clone(), secrets };
         let result = match opened {
             Ok(_) => Box::pin(self.attempt(&mut work)).await,
             Err(error) => Err(unreadable(error)),
         };
-        let secrets = work.secrets.iter().filter(|secret| secret.len() >= SECRET_BYTES);
-        let redact = |text: String| {
-            truncate_reason(&secrets.clone().fold(text, |text, secret| text.replace(secret, "****")))
-        };
+        let redact = |text: String| truncate_reason(&work.secrets.mask.apply(&text));
         let result = match result {
             Ok(Next::Wait(reason)) if self.elapsed > STEP_TIMEOUT => {
                 Next::Fail(redact(format!("Timed out. {}", reason.unwrap_or_default())))
@@ -129,7 +126,10 @@ impl Call {
         let stored = self.key.open(sealed).map_err(unreadable)?;
         match dynamic::resolve(stack_client, &stored).await {
             Ok(resolved) => {
-                work.secrets.extend(resolved.secrets);
+                for secret in &resolved.secrets {
+                    work.secrets.add(secret, None);
+                }
+                secrets::add_parameters(&mut work.secrets, &stored, &resolved.properties);
                 Ok(resolved.properties)
             }
             Err(failure) if is_required || failure.is_transient => Err(failure),
@@ -141,7 +141,7 @@ impl Call {
         let resource = &*self.resource;
         let kind = type_of(&resource.type_name)
             .ok_or_else(|| Failure::new("The resource type is not supported."))?;
-        let account = StackClient { client: self.client.clone(), caller: self.caller.clone()? };
+        let account = StackClient::new(self.client.clone(), self.caller.clone()?);
         let is_written = matches!(work.stage, Stage::Create | Stage::Configure);
         let properties = self.properties(&account, &resource.properties, is_written, work).await?;
         let old = match resource.before.as_ref().filter(|_| work.stage == Stage::Configure) {
@@ -159,7 +159,7 @@ impl Call {
             .map_err(unreadable)?;
         let node = self.blueprint.as_ref().and_then(|blueprint| blueprint.resource(&resource.logical_id));
         let context = Context {
-            api: &account,
+            api: &account.hiding(&work.secrets),
             stack_name: &self.scope.stack_name,
             stack_id: &self.scope.stack_id,
             logical_id: &resource.logical_id,

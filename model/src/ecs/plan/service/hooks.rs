@@ -8,6 +8,7 @@ use super::start::Template;
 use super::{PLACEMENT_RETRY, Planner, advance};
 use crate::command::Command;
 use crate::core::id::TaskId;
+use crate::core::mask;
 use crate::ecs::capacity_provider::{self, Distribution};
 use crate::ecs::command::{AdvanceService, RolloutStep, StartTasks, StopTasks};
 use crate::ecs::limits::QUEUED_TASKS;
@@ -116,7 +117,7 @@ impl Planner<'_, '_> {
             began_at: self.now,
             expires_at: self.now.plus(hook.timeout),
             on_timeout: hook.on_timeout,
-            target_arn: hook.target_arn.clone(),
+            target_arn: mask::url(&hook.target_arn),
         };
         self.step(RolloutStep::BeginHook(run))
     }

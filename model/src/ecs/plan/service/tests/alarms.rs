@@ -40,6 +40,7 @@ impl World {
             generation: 1,
             standing: AlarmStatus::default(),
             suppressor: None,
+            sealed_urls: Vec::new(),
         })));
         let alarms = Some(Alarms { names: vec![ERRORS.to_owned()], rollback: true });
         world.update(|update| update.settings = Some(DeploymentSettings { alarms, ..Default::default() }));

@@ -1,0 +1,24 @@
+//! Lets a handler show more to a caller who has a further permission.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use super::{Call, Guard};
+
+/// A request extension on every call that is subject to policies.
+#[derive(Clone)]
+pub(crate) struct Probe(Arc<Guard>);
+
+// === impl Probe ===
+
+impl Probe {
+    pub(super) fn of(guard: &Arc<Guard>) -> Self {
+        Self(Arc::clone(guard))
+    }
+
+    /// Returns whether the caller may also send `request` to the method at `path`.
+    pub(crate) fn allows(&self, path: &str, request: &dyn Any) -> bool {
+        let Guard { authorizer, principal, region, .. } = &*self.0;
+        authorizer.probe(Call { principal, region: region.as_ref(), path, granted_by: None }, request).is_ok()
+    }
+}

@@ -1,0 +1,49 @@
+//! The secret values of a stack: its `NoEcho` parameters, and those that it gets from its parent stack.
+
+use std::collections::BTreeMap;
+
+use berth_stack::blueprint::Blueprint;
+use berth_stack::resource::Properties;
+use berth_stack::template::Argument;
+use serde_json::Value;
+
+use crate::api::audit::secrets::CallerSecrets;
+
+pub(super) fn of<'a>(arguments: impl Iterator<Item = &'a Argument>) -> CallerSecrets {
+    let mut secrets = CallerSecrets::default();
+    for argument in arguments.filter(|it| it.is_hidden) {
+        secrets.add(argument.resolved.as_ref().unwrap_or(&argument.value), argument.unresolved.clone());
+    }
+    secrets
+}
+
+/// Masks the hidden parameters in a problem of a template, which may quote the arguments of its functions.
+pub(super) fn masked(problem: &str, blueprint: &Blueprint) -> String {
+    of(blueprint.inputs().arguments.values()).mask.apply(problem)
+}
+
+/// Notes which parameters of a nested stack were resolved from secrets.
+pub(super) fn add_parameters(secrets: &mut CallerSecrets, stored: &Properties, resolved: &Properties) {
+    for (name, unresolved) in stored.get("Parameters").and_then(Value::as_object).into_iter().flatten() {
+        if let (Some(unresolved), Some(value)) = (unresolved.as_str(), resolved["Parameters"][name].as_str())
+            && unresolved != value
+            && secrets.are_in(value)
+        {
+            secrets.add(value, Some(unresolved.to_owned()));
+        }
+    }
+}
+
+/// Hides the parameters that contain a secret of the calling stack, also if their template has no `NoEcho`.
+pub(super) fn inherit(arguments: &mut BTreeMap<String, Argument>, previous: &BTreeMap<String, Argument>) {
+    let parent = CallerSecrets::current().unwrap_or_default();
+    for (name, argument) in arguments {
+        argument.is_hidden |= parent.are_in(&argument.value);
+        let unresolved = parent.unresolved(&argument.value);
+        argument.unresolved = match previous.get(name).filter(|old| old.value == argument.value) {
+            // An output must not change its form while its value stays, because that could replace a resource that uses it.
+            Some(old) => old.unresolved.clone().map(|old| unresolved.unwrap_or(old)),
+            None => unresolved,
+        };
+    }
+}
