@@ -17,7 +17,7 @@ from typing import Any
 
 import boto3
 
-from berth import client, until
+from berth import client, refused, until
 
 WORK, HOME_URL = Path(os.environ["WORK"]), os.environ["AWS_ENDPOINT_URL"]
 ISSUER, STS, OTHER_URL = "https://127.0.0.1/shop", "http://127.0.0.1:7502", f"http://{urllib.parse.urlsplit(HOME_URL).hostname}:7502"
@@ -30,6 +30,20 @@ print(boto3.client("secretsmanager").get_secret_value(SecretId="greeting")["Secr
 print("cached:", boto3.Session().get_credentials().access_key == boto3.Session().get_credentials().access_key)
 os.environ["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"] += "/berth"
 print(boto3.Session().client("sts", endpoint_url=os.environ["HOME_URL"]).get_caller_identity()["Arn"])
+"""
+# What a task whose role has no policy must not do to act as the role `web`.
+WITHOUT_POLICY = """
+import os, boto3
+sts, ecs = (boto3.client(name, endpoint_url=os.environ["HOME_URL"]) for name in ("sts", "ecs"))
+for call in (
+    lambda: sts.assume_role(RoleArn="arn:aws:iam::000000000000:role/web", RoleSessionName="plain"),
+    lambda: sts.get_web_identity_token(Audience=["sts.amazonaws.com"], SigningAlgorithm="RS256"),
+    lambda: ecs.run_task(taskDefinition="web"),
+):
+    try:
+        call()
+    except sts.exceptions.ClientError as error:
+        print(error)
 """
 ecs, iam = client(), client("iam")
 
@@ -67,13 +81,13 @@ def create_role(name: str, service: str = "ecs-tasks.amazonaws.com") -> None:
     iam.attach_role_policy(RoleName=name, PolicyArn="arn:aws:iam::aws:policy/AWSDenyAll")
 
 
-def start_task(role: str) -> str:
+def start_task(role: str, program: str = APPLICATION) -> str:
     variables = {"PYTHONPATH": "/sdk", "AWS_ENDPOINT_URL": OTHER_URL, "HOME_URL": HOME_URL, "AWS_EC2_METADATA_DISABLED": "true"}
     container = {
         "name": "app",
         "image": "berth-shop:1",
         "memory": 256,
-        "command": ["python3", "-c", APPLICATION],
+        "command": ["python3", "-c", program],
         "environment": [{"name": name, "value": value} for name, value in variables.items()],
         "mountPoints": [{"sourceVolume": "sdk", "containerPath": "/sdk", "readOnly": True}],
     }
@@ -118,7 +132,7 @@ berth("federation", "check", "web")
 
 # The tasks run after a rotation, while the bucket and the verifier's cache still have the documents from before it.
 berth("federation", "rotate")
-web, stranger = start_task("web"), start_task("stranger")
+web, stranger, plain = start_task("web"), start_task("stranger"), start_task("plain", WITHOUT_POLICY)
 output = output_of(web)
 for line in (f"{ACCOUNT}:assumed-role/reader/{web}", "hello from the other side", "cached: True", f"{'0' * 12}:assumed-role/web/{web}"):
     assert line in output, output
@@ -129,6 +143,20 @@ until("the audit trail has the cause", lambda: refusal in str(trail.lookup_event
 check_fails("web", "lacks the next keys")
 publish()
 berth("federation", "check", "web")
+
+# Others can neither use the role nor point a role at AWS.
+output = output_of(plain)
+for action in ("sts:AssumeRole", "sts:GetWebIdentityToken", "iam:PassRole"):
+    assert f"not authorized to perform: {action}" in output, output
+ecs.register_task_definition(family="job", containerDefinitions=[{"name": "app", "image": "berth-app:1", "memory": 32}])
+for preset in (["deployer"], ["deployer", "--cluster", "default"], ["admin", "--cluster", "default"]):
+    key = json.loads(berth("key", "create", "--role", *preset, "-o", "json"))
+    keys = {"aws_access_key_id": key["accessKey"]["accessKeyId"], "aws_secret_access_key": key["secretAccessKey"]}
+    if "--cluster" in preset:
+        iam.tag_role(RoleName="web", Tags=[{"Key": "berth:deployer", "Value": "another-team"}])
+    refused("AccessDenied", client("iam", **keys).tag_role, RoleName="web", Tags=[{"Key": "berth:aws-role", "Value": AWS_ROLE}])
+    denial = refused("AccessDeniedException", client(**keys).run_task, taskDefinition="job", overrides={"taskRoleArn": "web"})
+    assert "iam:PassRole" in denial["Error"]["Message"], denial
 
 iam.tag_role(RoleName="web", Tags=[{"Key": "berth:aws-session-seconds", "Value": "7200"}])
 check_fails("web", "exceeds the MaxSessionDuration")
