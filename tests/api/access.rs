@@ -63,7 +63,7 @@ async fn two_teams_share_a_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deny_with_a_condition_holds_or_is_reported() {
     let Some(python) = require_aws_clients() else { return };
-    let fleet = Fleet::builder().controllers(1).agents(1).start().await;
+    let fleet = super::fleet().await;
     clients(&python, &fleet).run("condition_keys.py").await;
     fleet.finish().await;
 }

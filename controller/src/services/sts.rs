@@ -17,6 +17,7 @@ use crate::api::auth::{Claims, Origin, Principal, RoleSession};
 use crate::api::authorization::has_administrator_rights;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::region::SelectedRegion;
 
 pub(super) mod definition;
 pub(super) mod exchange;
@@ -121,6 +122,7 @@ impl SecurityTokens for Handlers {
     ) -> RpcResult<pb::AssumeRoleWithWebIdentityResponse> {
         let record = request.extensions().get::<CallRecord>().cloned();
         let origin = Origin::of(request.extensions());
+        let region = SelectedRegion::of(request.extensions()).cloned();
         let request = request.into_inner();
         let shared = self.shared();
         // Read this controller's local state until the token is verified, so that unauthenticated callers put no load
@@ -142,6 +144,8 @@ impl SecurityTokens for Handlers {
         let visitor = WebIdentity { provider: &arn, issuer: &provider.place, claims };
         let mut context = Context::default();
         context.set_time(shared.now());
+        context.add("aws:RequestedRegion", [&view.in_region(region.as_ref()).scope().region]);
+        context.add("aws:ResourceAccount", [&view.scope().account]);
         context.set("sts:RoleSessionName", request.role_session_name());
         context.set("aws:SecureTransport", origin.is_secure.to_string());
         context.set_all("aws:SourceIp", origin.ip.map(|ip| ip.to_canonical().to_string()));
@@ -153,6 +157,7 @@ impl SecurityTokens for Handlers {
         check_web_role(&role.name, request.role_arn(), &current, record.as_ref())?;
         let mut assumed = session::new(request.role_arn(), request.role_session_name(), &current)?;
         session::add_policies(&mut assumed, request.policy.as_deref(), &request.policy_arns, &current)?;
+        assumed.identity_keys = visitor.session_keys();
         let seconds = session::seconds(request.duration_seconds, &assumed, false, &current)?;
         let (credentials, assumed_role_user) = shared.assume(Claims::default(), assumed, seconds, &current);
         let provider = Some(arn);

@@ -5,9 +5,10 @@
 //! AWS's documents. The remaining built-in policies are the [presets](super::preset).
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use crate::core::arn::fnv128;
@@ -19,26 +20,16 @@ use crate::iam::preset;
 /// The creation date that built-in policies report: 2025-01-01.
 const CREATED_AT: Timestamp = Timestamp::from_unix_ms(1_735_689_600_000);
 
-/// The built-in policies, by name.
-static POLICIES: LazyLock<BTreeMap<String, ManagedPolicy>> = LazyLock::new(|| {
-    let aws: BTreeMap<String, Vec<Value>> = serde_json::from_str(include_str!("built_in/aws.json"))
-        .expect("the embedded file is valid JSON, which a test checks");
-    let additions: Vec<Addition> = serde_json::from_str(include_str!("built_in/additions.json"))
-        .expect("the embedded file is valid JSON, which a test checks");
-    let aws = aws.into_iter().map(|(path, mut statements)| {
-        let name = path.rsplit('/').next().unwrap_or_default();
-        for one in additions.iter().filter(|one| one.policies.iter().any(|it| it == name)) {
-            let mut statement =
-                json!({"Sid": one.sid, "Effect": "Allow", "Action": one.action, "Resource": "*"});
-            if let Some(condition) = &one.condition {
-                statement["Condition"] = condition.clone();
-            }
-            statements.push(statement);
-        }
-        (path, Value::Array(statements))
-    });
-    let all = aws.chain(preset::statements()).map(|(name, statements)| policy(&name, statements));
-    all.map(|policy| (policy.header.name.clone(), policy)).collect()
+const AWS: &str = include_str!("built_in/aws.json");
+const VALID: &str = "the embedded file is valid JSON, which a test checks";
+
+/// The built-in policies by name, each with its path and name. To save memory, AWS's are parsed when they are first used.
+static POLICIES: LazyLock<BTreeMap<String, (String, OnceLock<ManagedPolicy>)>> = LazyLock::new(|| {
+    let aws: BTreeMap<String, IgnoredAny> = serde_json::from_str(AWS).expect(VALID);
+    let aws = aws.into_keys().map(|path| (path, OnceLock::new()));
+    let presets = preset::statements()
+        .map(|(path, statements)| (path.clone(), OnceLock::from(policy(&path, statements))));
+    aws.chain(presets).map(|entry| (name_of(&entry.0).to_owned(), entry)).collect()
 });
 
 /// Actions that Berth's copies of these AWS policies also allow.
@@ -53,12 +44,34 @@ struct Addition {
 
 /// Returns the built-in policy with this name.
 pub fn get(name: &str) -> Option<&'static ManagedPolicy> {
-    POLICIES.get(name)
+    let (path, parsed) = POLICIES.get(name)?;
+    Some(parsed.get_or_init(|| policy(path, aws_statements(path))))
 }
 
 /// Returns all built-in policies, sorted by name.
 pub fn all() -> impl Iterator<Item = &'static ManagedPolicy> {
-    POLICIES.values()
+    POLICIES.keys().filter_map(|name| get(name))
+}
+
+fn name_of(path_and_name: &str) -> &str {
+    path_and_name.rsplit('/').next().unwrap_or_default()
+}
+
+fn aws_statements(path_and_name: &str) -> Value {
+    let (_, rest) = AWS.split_once(&format!("\"{path_and_name}\":")).expect("the name is from this file");
+    let mut statements =
+        Vec::<Value>::deserialize(&mut serde_json::Deserializer::from_str(rest)).expect(VALID);
+    let additions: Vec<Addition> =
+        serde_json::from_str(include_str!("built_in/additions.json")).expect(VALID);
+    for one in additions.into_iter().filter(|one| one.policies.iter().any(|it| it == name_of(path_and_name)))
+    {
+        let mut statement = json!({"Sid": one.sid, "Effect": "Allow", "Action": one.action, "Resource": "*"});
+        if let Some(condition) = one.condition {
+            statement["Condition"] = condition;
+        }
+        statements.push(statement);
+    }
+    Value::Array(statements)
 }
 
 fn policy(path_and_name: &str, statements: Value) -> ManagedPolicy {

@@ -44,6 +44,9 @@ impl WebIdentity<'_> {
     /// Adds the token's claims to a request's condition keys. If claim names differ only in case, the lower-case name
     /// wins.
     pub fn context(&self, mut context: Context) -> Context {
+        context.add("aws:FederatedProvider", [self.provider]);
+        context.add("aws:PrincipalIsAWSService", ["false"]);
+        context.add("aws:ViaAWSService", ["false"]);
         for (name, values) in &self.claims {
             let lower = name.to_lowercase();
             let is_taken = STANDARD_CLAIMS.contains(&lower.as_str()) || self.claims.contains_key(&lower);
