@@ -6,7 +6,7 @@ use berth_tests::harness::{require_aws_clients, require_shell_image};
 use crate::clients::Clients;
 
 /// Returns test clients that can also run `berth` as the administrator.
-fn clients(python: &std::path::Path, fleet: &Fleet) -> Clients {
+pub(crate) fn clients(python: &std::path::Path, fleet: &Fleet) -> Clients {
     let command = fleet.berth_command(&[]).expect("the CLI is built");
     let command = command.as_std();
     let variable = |name: &str| {

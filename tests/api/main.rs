@@ -26,6 +26,7 @@ mod registry;
 mod s3;
 mod schedules;
 mod sdk;
+mod secrets;
 mod stack_types;
 mod stacks;
 mod status;
