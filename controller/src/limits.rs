@@ -222,6 +222,18 @@ pub const STS_TIMEOUT: Duration = Duration::from_secs(8);
 /// The timeout for fetching an identity provider's keys.
 pub const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The maximum number of logins at load balancers that wait for a provider, and separately of refreshes. More get 500.
+pub const USER_EXCHANGES: usize = 256;
+
+/// How long the result of refreshing a load balancer's session is reused for requests that still have the old cookie.
+pub const USER_REFRESH_REUSE: Duration = Duration::from_secs(60);
+
+/// The maximum number of those results. The oldest is dropped first.
+pub const USER_REFRESH_RESULTS: usize = 2_048;
+
+/// The maximum size of a user's claims and access token at a load balancer. A larger login gets 500, as on AWS.
+pub const USER_CLAIMS_BYTES: usize = 11 << 10;
+
 /// The maximum total size of the bodies of unauthenticated requests in progress, such as web identity logins. Further
 /// requests are rejected.
 pub const ANONYMOUS_BODIES_BYTES: usize = 256 << 10;

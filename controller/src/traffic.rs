@@ -42,6 +42,7 @@ mod counters;
 mod credential;
 pub mod heartbeat;
 mod jwks;
+mod login;
 pub mod observations;
 mod publisher;
 mod registry;
@@ -76,6 +77,7 @@ pub struct Proxies {
     /// The log archive that stores access logs.
     archive: Arc<dyn LogArchive>,
     key_sets: Arc<KeySets>,
+    logins: Arc<login::Logins>,
     identity: Arc<ClusterIdentity>,
     scope: Arc<Mutex<Shutdown>>,
     shutdown: Shutdown,
@@ -98,6 +100,7 @@ impl Proxies {
         let scope = Arc::new(Mutex::new(shutdown.child()));
         let (cookie_key, feed) = (identity.cookie_key().into(), consensus.feed().clone());
         let sealing_key = Arc::new(SealingKey::of(identity, move || feed.view())?);
+        let logins = Arc::new(login::Logins::new(web.clone()));
         let key_sets = Arc::new(KeySets::new(web));
         let identity = Arc::new(identity.clone());
         Ok(Self {
@@ -113,6 +116,7 @@ impl Proxies {
             entropy,
             archive,
             key_sets,
+            logins,
             identity,
             scope,
             shutdown,
@@ -195,9 +199,14 @@ impl ProxiesService for Proxies {
 
     async fn authenticate_user(
         &self,
-        _: Request<pb::AuthenticateUserRequest>,
+        request: Request<pb::AuthenticateUserRequest>,
     ) -> Result<Response<pb::AuthenticateUserResponse>, Status> {
-        Err(Status::unimplemented("no logins"))
+        if request.extensions().get::<Principal>().is_none_or(|principal| principal.role != Role::Proxy) {
+            return Err(Status::permission_denied("only a proxy may authenticate users"));
+        }
+        let view = self.consensus.view();
+        let here = view.in_region(SelectedRegion::of(request.extensions()));
+        self.authenticate(&view, &here, request.into_inner()).await.map(Response::new)
     }
 
     async fn keep_access_log(

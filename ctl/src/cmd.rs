@@ -6,6 +6,7 @@ use crate::failure::{Exit, Failure};
 
 pub(crate) mod acme;
 pub(crate) mod alarm;
+mod application_login;
 pub(crate) mod apply;
 pub(crate) mod attribute;
 pub(crate) mod audit;

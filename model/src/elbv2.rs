@@ -31,6 +31,7 @@ pub mod classic;
 pub mod compatibility;
 pub mod health;
 pub mod limits;
+pub mod login;
 pub mod plan;
 mod task_status;
 pub mod tls_policy;
@@ -60,6 +61,9 @@ pub struct Tables {
     /// The trust stores, keyed by name.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) trust_stores: OrdMap<String, Arc<trust_store::TrustStore>>,
+    /// Empty until a login is used, and again after the last load balancer is deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) sealed_login_key: Vec<u8>,
 }
 
 /// A load balancer with its listeners.
@@ -102,6 +106,9 @@ pub struct Listener {
     /// The ARNs of the listener's certificates, other than the default certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<String>,
+    /// The client secret of the `authenticate-oidc` action, which `spec` omits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sealed_secret: Vec<u8>,
     /// The listener's attributes and tags.
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub settings: Settings,
@@ -114,6 +121,9 @@ pub struct Rule {
     pub id: u64,
     /// The rule's conditions, transforms and actions, as the API returns them.
     pub spec: Wire<pb::Rule>,
+    /// The client secret of the `authenticate-oidc` action, which `spec` omits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sealed_secret: Vec<u8>,
     /// The rule's tags. Rules have no attributes.
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub settings: Settings,
@@ -181,6 +191,8 @@ pub enum Command {
     PutTrustStore(Box<trust_store::TrustStore>),
     /// Deletes the trust store with this ARN. Rejected if a listener uses it.
     DeleteTrustStore(String),
+    /// Stores the sealed login key, unless there is one.
+    CreateLoginKey(Vec<u8>),
 }
 
 /// Returns the ARN and weight of each target group that `actions` forward to.
@@ -451,6 +463,8 @@ impl Command {
         match self {
             Self::PutTrustStore(_) | Self::DeleteTrustStore(_) => trust_store::LEVEL,
             Self::PutBalancer(balancer) if balancer.has_mutual_tls() => trust_store::LEVEL,
+            Self::CreateLoginKey(_) => login::LEVEL,
+            Self::PutBalancer(balancer) if balancer.logins().next().is_some() => login::LEVEL,
             Self::NoteHealth(_) => health::LEVEL,
             Self::PutBalancer(balancer) if balancer.has_fields_of_level_16() => 16,
             Self::PutBalancer(balancer) if !balancer.spec.host_addresses.is_empty() => 12,

@@ -175,6 +175,10 @@ pub enum SealedRecord {
     Subscription(String),
     /// The data encryption key of the CloudFormation stack with this name.
     Stack(String),
+    /// The client secrets of a load balancer, by its name.
+    Balancer(String),
+    /// The key of a region's logins at load balancers.
+    LoginKey,
 }
 
 /// A stored value, re-encrypted with another encryption key.

@@ -159,6 +159,7 @@ impl Command {
             }
             Self::Route53(_) => crate::route53::LEVEL,
             Self::Acm(command) if command.needs_settings_level() => acm::settings::LEVEL,
+            Self::Gateway(command) if command.has_login() => crate::elbv2::login::LEVEL,
             Self::Gateway(command) if command.is_for_domain() => acm::settings::LEVEL,
             Self::Acm(command) if command.needs_private_ca_level() => crate::route53::LEVEL,
             Self::Access(_) => crate::access::LEVEL,

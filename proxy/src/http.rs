@@ -8,5 +8,6 @@ pub(crate) mod parking;
 pub(crate) mod path;
 pub(crate) mod pattern;
 pub(crate) mod relay;
+pub(crate) mod session;
 pub(crate) mod stream;
 pub(crate) mod upstream;

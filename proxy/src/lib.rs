@@ -82,6 +82,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     }
     let (signer, entropy) = (credential.signer().in_region(config.region.as_deref()), Entropy::system());
     let connector = control::connector::new(credential.trust());
+    traffic.authenticate_with(config.controllers.clone(), connector.clone(), signer.clone());
     control::credential::maintain(credential, &shutdown);
     let host_name = if config.host_name.is_empty() { system_host_name() } else { config.host_name };
     shutdown.spawn(

@@ -157,6 +157,23 @@ pub(crate) const UDP_FLOW_IDLE: Duration = Duration::from_secs(120);
 /// The idle timeout of a UDP flow whose target is draining. It lets the last responses through.
 pub(crate) const UDP_DRAIN_IDLE: Duration = Duration::from_secs(1);
 
+// Manual section: Load balancers.
+/// How long a user may take to log in at the identity provider. A later callback gets 401.
+pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// How long a controller may take to authenticate a user. The next controller is then asked.
+pub(crate) const AUTHENTICATE_TIMEOUT: Duration = Duration::from_secs(35);
+
+/// The maximum number of logins that wait for a controller, and separately of refreshes. More wait for their turn.
+pub(crate) const AUTHENTICATIONS: usize = 32;
+
+/// The longest path and query to which a user returns after a login. From a longer one they return to `/`.
+pub(crate) const LOGIN_TARGET_BYTES: usize = 1_024;
+
+/// The maximum number of cookies that hold a session. A larger session gets 500.
+pub(crate) const SESSION_COOKIES: usize = 4;
+pub(crate) const SESSION_COOKIE_BYTES: usize = 4_000;
+
 /// Returns the client connection limit: [`CLIENTS`], or fewer if the limit of open files requires it. Each client needs
 /// two sockets, and a third of the limit is left for pipes, pooled connections, health checks and UDP.
 pub(crate) fn clients(open_files: Option<u64>) -> usize {

@@ -5,6 +5,7 @@ pub(crate) mod connection;
 mod forward;
 pub(crate) mod headers;
 mod listener;
+mod login;
 mod mutual_tls;
 mod response;
 mod table;

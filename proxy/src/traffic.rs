@@ -1,8 +1,8 @@
 //! The proxy's serving state: the current routing table, and the removed targets that still have requests in flight.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
@@ -26,6 +26,7 @@ use crate::transport::socket_store::Sockets;
 mod activity;
 mod apply;
 pub(crate) mod assignment;
+mod authenticator;
 pub(crate) mod flows;
 mod hold;
 pub(crate) mod log_buffer;
@@ -49,6 +50,7 @@ struct Inner {
     held: Mutex<hold::Held>,
     usage: Mutex<BTreeMap<String, activity::Usage>>,
     tunnel: Tunnel,
+    authenticator: OnceLock<authenticator::Authenticator>,
     access_logs: AccessLogBuffer,
     /// The virtual IPs that this host should hold.
     addresses: watch::Sender<Assignment>,
@@ -89,6 +91,7 @@ impl Traffic {
             held: Mutex::default(),
             usage: Mutex::default(),
             tunnel: Tunnel::default(),
+            authenticator: OnceLock::new(),
             access_logs: AccessLogBuffer::default(),
             addresses: watch::Sender::default(),
             has_session: AtomicBool::new(false),

@@ -12,6 +12,7 @@ use crate::api::handlers::{Handlers, RpcResult};
 
 pub(super) mod definition;
 mod listener;
+mod login;
 mod permissions;
 mod reconcile;
 mod rule;

@@ -199,6 +199,7 @@ impl Connection {
             addresses_revision: next.revision,
             zone: next.proxy.host.zone.clone(),
             passage: sent_state.tunnel.as_ref().map(|(_, tunnel)| tunnel.clone()),
+            login: next.settings.common.login.clone().filter(|_| next.proxy.has_keys),
             ..next.settings.common.clone()
         }
     }

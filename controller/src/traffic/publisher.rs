@@ -11,6 +11,7 @@ use berth_model::core::id::{Region, Revision};
 use berth_model::elbv2::health;
 use berth_model::elbv2::view::handover;
 use berth_model::elbv2::view::routes::{Routes, Subscriber, Table};
+use berth_model::iam::login::Provider;
 use berth_model::state::{State, View};
 use berth_proto::traffic::v1 as pb;
 use parking_lot::Mutex;
@@ -90,6 +91,8 @@ struct Publication {
     /// The assigned virtual IPs, keyed by proxy id.
     addresses: BTreeMap<String, Vec<String>>,
     key_sets: Option<u64>,
+    /// The sealed login key and the provider that `settings` was made from.
+    login: (Vec<u8>, Option<Provider>),
     slots: Vec<SessionHandle>,
     unused_since: Option<Instant>,
     published: Arc<AtomicU64>,
@@ -206,9 +209,16 @@ impl Publication {
         let has_settings = self.key_sets.replace(key_sets) != Some(key_sets) || changed.has_settings;
         let others = (self.routes.tunnel_port(), view.hosts().key_generation, view.level() >= health::LEVEL);
         let known = &self.settings;
-        if has_settings || others != (known.tunnel_port, known.key_generation, known.allows_updates) {
+        let login = (here.elb().sealed_login_key(), view.application_provider());
+        let has_login = login != (self.login.0.as_slice(), self.login.1.as_ref());
+        if has_settings
+            || has_login
+            || others != (known.tunnel_port, known.key_generation, known.allows_updates)
+        {
             let (tunnel_port, key_generation, allows_updates) = others;
-            let common = proxies.common_settings(here);
+            self.login = (login.0.to_vec(), login.1.cloned());
+            let common =
+                pb::Table { login: proxies.login_settings(view, here), ..proxies.common_settings(here) };
             let settings = Settings { common, tunnel_port, key_generation, allows_updates };
             if settings != *self.settings {
                 self.settings = Arc::new(settings);

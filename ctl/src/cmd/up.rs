@@ -11,6 +11,7 @@ use berth_proto::ecs::v1::{
 };
 use clap::Args;
 
+use super::application_login;
 use super::config::{Changes, SetFlags, volume};
 use crate::api;
 use crate::context::{Context, Session};
@@ -38,6 +39,7 @@ pushes it to the cluster's registry. See docs/images.md and docs/configuration.m
 
 Examples:
   berth up web . --domain shop.example.com
+  berth up wiki . --domain wiki.example.com --login=staff
   berth up web --image shop/web:1 --port 5000
   berth up web --image shop/web:2
   berth up web --set DEBUG=1 --min 2 --max 10
@@ -63,6 +65,8 @@ pub(crate) struct Up {
     platform: Option<Architecture>,
     #[command(flatten)]
     domains: super::domain::DomainArgs,
+    #[command(flatten)]
+    login: application_login::LoginArgs,
     /// Container image [default: the current value]
     #[arg(long)]
     image: Option<String>,
@@ -119,6 +123,7 @@ impl Up {
         let changes = self.settings.read(&self.set, &self.unset)?;
         let session = context.connect()?;
         let mut known = find(&session, &self.name).await?;
+        Box::pin(application_login::check(&session, self.login.setting().as_ref())).await?;
         self.domains.prepare(&session, &self.name).await?;
         if let Some(build) = build {
             let built = Box::pin(image::build(context, &session, &self.name, &build, Mode::Push)).await?;
@@ -159,6 +164,7 @@ impl Up {
         let timeout = (!self.detach).then_some(self.timeout);
         let urls = self.domains.finish(context, &session, &self.name, timeout).await?;
         let addresses = if urls.is_empty() { addresses(&service) } else { urls };
+        self.login.advise(context, &addresses);
         let response = DescribeExpressGatewayServiceResponse { service: Some(service) };
         context.output.result(&response, || addresses.clone(), || addresses.join("\n") + "\n")?;
         Ok(Exit::Success)
@@ -236,6 +242,7 @@ impl Up {
             memory: self.memory.map(|mib| mib.to_string()),
             cpu_architecture: self.architecture(),
             scaling_target: Some(self.scaling()),
+            login: self.login.setting(),
             idle_seconds: self.sleep.idle_seconds(),
             expires_in_seconds: self.sleep.expires_in_seconds(),
             ..CreateExpressGatewayServiceRequest::default()
@@ -263,6 +270,7 @@ impl Up {
                 .filter(|new| current(&known).and_then(|own| own.cpu_architecture) != Some(*new)),
             scaling_target: (self.least.is_some() || self.most.is_some()).then(|| self.scaling()),
             service_arn: known.service_arn,
+            login: self.login.setting(),
             idle_seconds: self.sleep.idle_seconds(),
             expires_in_seconds: self.sleep.expires_in_seconds(),
             ..UpdateExpressGatewayServiceRequest::default()

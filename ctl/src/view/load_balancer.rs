@@ -150,6 +150,9 @@ fn action(action: &Action) -> String {
     if let Some(check) = &action.jwt_validation_config {
         return format!("validate JWTs from {}", check.issuer());
     }
+    if let Some(login) = &action.authenticate_oidc_config {
+        return format!("log in with {}", login.issuer());
+    }
     if let Some(to) = &action.redirect_config {
         let protocol = to.protocol().to_lowercase();
         return format!("redirect to {protocol}://{}:{}{}", to.host(), to.port(), to.path());

@@ -114,6 +114,10 @@ pub enum Command {
 // === impl Command ===
 
 impl Command {
+    pub(crate) fn has_login(&self) -> bool {
+        matches!(self, Self::PutRoute(_, route) if route.connector.login.is_some())
+    }
+
     pub(crate) fn is_for_domain(&self) -> bool {
         matches!(self, Self::PutDomain(_) | Self::DeleteDomain(..))
     }

@@ -34,6 +34,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             let gone = context.state.elb.balancers.remove(name).ok_or_else(|| gone("load balancer", name))?;
             gone.address.and_then(|address| context.state.elb.holders.remove(&address));
             notify_membership(context, &gone.spec.security_groups);
+            context.state.elb.release_login_key();
             APPLIED
         }
         Command::CreateGroup(group) => create_group(context, group),
@@ -43,7 +44,17 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         Command::NoteHealth(notes) => record_health(context, notes),
         Command::PutTrustStore(store) => put_trust_store(context, store),
         Command::DeleteTrustStore(arn) => delete_trust_store(context, arn),
+        Command::CreateLoginKey(sealed) => create_login_key(context, sealed),
     }
+}
+
+fn create_login_key(context: &mut Context<'_>, sealed: &[u8]) -> Reply {
+    let tables = &mut context.state.elb;
+    if tables.balancers.is_empty() || !tables.sealed_login_key.is_empty() {
+        return UNCHANGED;
+    }
+    tables.sealed_login_key = sealed.to_vec();
+    APPLIED
 }
 
 /// Assigns virtual IPs to proxies, ignoring addresses that no load balancer uses any more.

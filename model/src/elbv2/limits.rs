@@ -52,3 +52,9 @@ pub const REVOCATION_LISTS: usize = 30;
 
 /// The maximum total size of a trust store's revocation lists. A whole trust store must fit into one log entry.
 pub const REVOCATION_BYTES: usize = 1 << 20;
+
+/// The maximum length of a URL, client secret or other text in the settings of a login.
+pub const LOGIN_TEXT_BYTES: usize = 1_024;
+
+/// The maximum number of groups that the login of a service admits.
+pub const LOGIN_GROUPS: usize = 20;

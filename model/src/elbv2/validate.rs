@@ -29,6 +29,7 @@ pub mod classic;
 pub(crate) mod condition;
 mod jwt;
 pub mod listener;
+pub mod login;
 pub mod rule;
 pub mod tag;
 pub mod target;
@@ -390,6 +391,9 @@ pub(crate) fn put(balancer: LoadBalancer) -> Command {
 
 /// Returns the command that stores a load balancer, or an error if it forwards to too many target groups.
 fn put_checked(balancer: LoadBalancer) -> Result<Command, ApiError> {
+    for listener in balancer.listeners.iter().filter(|listener| listener.logins().next().is_some()) {
+        login::check_protocol(listener.spec.protocol())?;
+    }
     let groups: std::collections::BTreeSet<&str> = balancer.groups().collect();
     if groups.len() > GROUPS_PER_BALANCER {
         let text = format!(

@@ -6,6 +6,7 @@ use crate::state::State;
 mod domains;
 pub mod handover;
 pub mod hosts;
+pub mod login;
 pub mod members;
 mod mutual_tls;
 pub mod routes;

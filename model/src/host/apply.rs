@@ -159,6 +159,8 @@ fn reseal(state: &mut Installation, value: &ResealedValue) {
         | SealedRecord::Parameter(_)
         | SealedRecord::Certificate(_)
         | SealedRecord::Stack(_)
+        | SealedRecord::Balancer(_)
+        | SealedRecord::LoginKey
         | SealedRecord::Subscription(_)
         | SealedRecord::ApiDestination(_)
         | SealedRecord::Alarm(_)
@@ -186,6 +188,8 @@ fn reseal_in_region(state: &mut State, value: &ResealedValue) {
             replace(&mut certificate.sealed_key);
             certificate.request.iter_mut().for_each(|request| replace(&mut request.sealed_account));
         }
+        SealedRecord::Balancer(name) => state.elb.client_secrets_mut(name).into_iter().for_each(replace),
+        SealedRecord::LoginKey => replace(&mut state.elb.sealed_login_key),
         SealedRecord::Stack(name) => {
             let stack = state.stacks.stacks.get_mut(name);
             stack.into_iter().for_each(|stack| replace(&mut Arc::make_mut(stack).sealed_key));

@@ -6,6 +6,7 @@ use crate::core::error::{ApiError, Exception};
 use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use crate::elbv2::login;
 use crate::host::{Host, JoinToken, SealedRecord, Tables};
 use crate::s3;
 use crate::secretsmanager::Secret;
@@ -212,7 +213,13 @@ fn regional_sealed_values(view: &State) -> impl Iterator<Item = SealedValue<'_>>
         subject: crate::events::Connection::associated_data(&connection.name),
         sealed: &connection.sealed,
     });
-    let all = connections.chain(urls).chain(secrets).chain(parameters).chain(certificates).chain(stacks);
+    let all = connections
+        .chain(urls)
+        .chain(secrets)
+        .chain(parameters)
+        .chain(certificates)
+        .chain(stacks)
+        .chain(login_values(view));
     all.chain(view.sns.subscriptions.values().map(|subscription| SealedValue {
         record: SealedRecord::Subscription(subscription.arn.clone()),
         subject: subscription.arn.clone(),
@@ -234,4 +241,16 @@ fn data_keys(view: &Installation) -> impl Iterator<Item = SealedValue<'_>> {
             sealed: &upload.sealed_key,
         }))
     })
+}
+
+fn login_values(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
+    let secrets = view.elb.balancers().flat_map(|balancer| {
+        balancer.logins().map(move |(_, sealed)| SealedValue {
+            record: SealedRecord::Balancer(balancer.name.clone()),
+            subject: login::SECRET_SUBJECT.to_owned(),
+            sealed,
+        })
+    });
+    let (subject, sealed) = (login::KEY_SUBJECT.to_owned(), view.elb.sealed_login_key());
+    secrets.chain([SealedValue { record: SealedRecord::LoginKey, subject, sealed }])
 }

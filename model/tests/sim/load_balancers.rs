@@ -101,12 +101,13 @@ fn listener(group: &str, certificate: &str) -> Listener {
         default_actions: vec![forward(group)],
         ..pb::Listener::default()
     };
-    let rule = Rule { id: 3, spec: Wire::new(rule), settings: settings("", "") };
+    let rule = Rule { id: 3, spec: Wire::new(rule), settings: settings("", ""), ..Rule::default() };
     Listener {
         id: 2,
         port: 443,
         spec: Wire::new(spec),
         rules: BTreeMap::from([(10, rule)]),
+        sealed_secret: Vec::new(),
         certificates: vec![certificate.to_owned()],
         settings: settings("routing.http.response.server.enabled", "false"),
     }

@@ -39,6 +39,7 @@ pub(crate) struct Routes {
     /// This proxy's availability zone.
     pub(crate) zone: String,
     pub(crate) cookie_key: Vec<u8>,
+    pub(crate) login: Option<wire::LoginSettings>,
 }
 
 /// The parts of a routing table. Listeners and groups are reference-counted, so unchanged ones are shared between
@@ -70,6 +71,8 @@ pub(crate) type ListenSocket = (SocketAddrV4, bool);
 #[derive(Debug)]
 pub(crate) struct Listener {
     rules: Vec<Rule>,
+    /// Whether any rule has a login.
+    pub(crate) has_login: bool,
     pub(crate) http: wire::HttpSettings,
     /// The client networks that may connect. `None` allows all clients.
     sources: Option<Vec<CidrBlock>>,
@@ -136,6 +139,7 @@ impl Routes {
         let (zone, cookie_key) = (table.zone.clone(), table.cookie_key.clone());
         let mut routes =
             Self { groups, acme_responses: table.proofs.clone(), zone, cookie_key, ..Self::default() };
+        routes.login.clone_from(&table.login);
         for (url, text) in &table.key_sets {
             let known = before.key_sets.get(url).filter(|known| known.is_parsed_from(text));
             let keys = known.cloned().unwrap_or_else(|| Arc::new(KeySet::new(text)));
@@ -240,10 +244,11 @@ impl Routes {
             // Controllers of older Berth versions send only weighted target groups, without listener rules.
             let forward = Forward { shares: self.shares(&told.shares, &mut inputs), sticky_s: 0 };
             let action = Action::Forward(forward);
-            rules.push(Rule { matcher: Arc::default(), action, priority: 0, jwt: None });
+            rules.push(Rule { matcher: Arc::default(), action, priority: 0, jwt: None, login: None });
         }
         let blocks = |all: &[String]| all.iter().filter_map(|text| CidrBlock::parse(text)).collect();
         Arc::new(Listener {
+            has_login: rules.iter().any(|rule| rule.login.is_some()),
             rules,
             http: told.http.clone().unwrap_or_default(),
             sources: told.is_restricted.then(|| blocks(&told.sources)),
@@ -268,11 +273,25 @@ impl Routes {
         listener_inputs: &mut ListenerInputs,
         old: Option<&ListenerInputs>,
     ) -> Rule {
-        let key = wire::Rule { action: None, priority: 0, token: None, ..reported.clone() }.encode_to_vec();
+        let key = wire::Rule {
+            action: None,
+            priority: 0,
+            token: None,
+            login: None,
+            after_login: None,
+            ..reported.clone()
+        }
+        .encode_to_vec();
         let known = listener_inputs.matchers.get(&key).or_else(|| old?.matchers.get(&key)).cloned();
         let matcher = known.unwrap_or_else(|| Arc::new(Matcher::new(reported)));
         listener_inputs.matchers.insert(key, Arc::clone(&matcher));
-        let action = match &reported.action {
+        let after_login = reported.after_login.clone().filter(|_| reported.login.is_some()).and_then(|it| {
+            [it.forward.map(Told::Forward), it.redirect.map(Told::Redirect), it.reply.map(Told::Reply)]
+                .into_iter()
+                .flatten()
+                .next()
+        });
+        let action = match after_login.as_ref().or(reported.action.as_ref()) {
             Some(Told::Redirect(redirect)) => Action::Redirect(redirect.clone()),
             Some(Told::Reply(reply)) => Action::FixedResponse(reply.clone()),
             Some(Told::Forward(forward)) => {
@@ -283,7 +302,13 @@ impl Routes {
             None => Action::Forward(Forward::default()),
         };
         let jwt = reported.token.as_ref().map(|token| JwtValidator::new(token, &self.key_sets));
-        Rule { matcher, action, priority: reported.priority, jwt }
+        Rule {
+            matcher,
+            action,
+            priority: reported.priority,
+            jwt,
+            login: reported.login.clone().map(Box::new),
+        }
     }
 
     fn shares(
@@ -306,6 +331,10 @@ impl Listener {
     /// Returns the first rule whose conditions all match the request.
     pub(crate) fn rule(&self, head: &mut http::request::Parts, peer: IpAddr) -> Result<&Rule, ProxyError> {
         select(&self.rules, head, peer)
+    }
+
+    pub(crate) fn logins(&self) -> impl Iterator<Item = &wire::Login> {
+        self.rules.iter().filter_map(|rule| rule.login.as_deref())
     }
 
     /// Returns the default rule, which is last and has no conditions.

@@ -25,6 +25,8 @@ pub(crate) struct Rule {
     pub(crate) priority: u32,
     /// The JWT validation that a request must pass before the action runs.
     pub(crate) jwt: Option<JwtValidator>,
+    /// The login that a request must pass before the action runs.
+    pub(crate) login: Option<Box<wire::Login>>,
 }
 
 /// The compiled conditions and rewrites of a rule. Compiling is expensive, so a matcher is reused across versions of
@@ -106,10 +108,9 @@ pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> R
         if !matches!(chosen.action, Action::Forward(_)) {
             break;
         }
-        match (&other.action, &other.jwt, &chosen.jwt) {
-            (Action::Forward(_), None, _) => {}
-            (Action::Forward(_), Some(one), Some(other)) if one.is_same(other) => {}
-            (Action::Forward(_), Some(_), Some(_)) => return Err(ProxyError::AmbiguousPath),
+        match other.action {
+            Action::Forward(_) if !other.authenticates() || other.authenticates_like(chosen) => {}
+            Action::Forward(_) if chosen.authenticates() => return Err(ProxyError::AmbiguousPath),
             _ => chosen = other,
         }
     }
@@ -127,6 +128,22 @@ fn with_path(uri: &Uri, mut path: Vec<u8>) -> Option<Uri> {
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = Some(PathAndQuery::try_from(path).ok()?);
     Uri::from_parts(parts).ok()
+}
+
+// === impl Rule ===
+
+impl Rule {
+    fn authenticates(&self) -> bool {
+        self.jwt.is_some() || self.login.is_some()
+    }
+
+    fn authenticates_like(&self, other: &Self) -> bool {
+        let has_same_jwt = match (&self.jwt, &other.jwt) {
+            (Some(one), Some(other)) => one.is_same(other),
+            (one, other) => one.is_none() && other.is_none(),
+        };
+        has_same_jwt && self.login == other.login
+    }
 }
 
 // === impl Matcher ===

@@ -157,11 +157,19 @@ impl Record {
     pub(crate) fn set_rule(&mut self, rule: &Rule, headers: &HeaderMap) {
         self.trace = text(headers, &TRACE).into_owned();
         let action = match rule.action {
+            Action::Forward(_) if rule.login.is_some() => "authenticate,forward",
+            Action::Redirect(_) if rule.login.is_some() => "authenticate,redirect",
+            Action::FixedResponse(_) if rule.login.is_some() => "authenticate,fixed-response",
             Action::Forward(_) => "forward",
             Action::Redirect(_) => "redirect",
             Action::FixedResponse(_) => "fixed-response",
         };
         self.rule = Some((rule.priority, action));
+    }
+
+    /// Records that the login responded, so the rule's own action did not run.
+    pub(crate) fn set_login_response(&mut self) {
+        self.rule = self.rule.map(|(priority, _)| (priority, "authenticate"));
     }
 
     /// Records that the request is being forwarded to `target`.
@@ -180,7 +188,7 @@ impl Record {
     pub(crate) fn set_response<B>(&mut self, response: &Response<B>) {
         self.status = response.status().as_u16();
         self.timings[2] = Some(Instant::now());
-        if self.rule.is_some_and(|(_, action)| action == "redirect") {
+        if self.rule.is_some_and(|(_, action)| action.ends_with("redirect")) {
             self.redirect = text(response.headers(), &LOCATION).into_owned();
         }
         self.add_sent(head_bytes(response.headers()));

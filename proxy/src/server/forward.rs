@@ -33,8 +33,8 @@ use crate::http::upstream::{Connection, Sender, UpstreamBody};
 use crate::limits;
 use crate::server::access_log::{ConnectionInfo, Record};
 use crate::server::headers::{self, Origin};
-use crate::server::mutual_tls;
 use crate::server::response::{self, RelayedBody, ResponseBody};
+use crate::server::{login, mutual_tls};
 use crate::tls::client::ClientCertificate;
 use crate::tls::upstream::TargetTransport;
 use crate::traffic::Traffic;
@@ -87,6 +87,7 @@ pub(crate) async fn respond(
     let mut record = listener.access_log.as_ref().map(begin);
     let body = TrackedBody::new(body, pace.clone(), record.as_ref().map(Record::received));
     let admitted = mutual_tls::admit(listener, certificate.as_deref(), &mut head.headers);
+    let mut user = None;
     let answer = match admitted {
         Err(fault) => Err(fault),
         Ok(()) => {
@@ -95,7 +96,7 @@ pub(crate) async fn respond(
                 origin,
                 (&mut head, &header_case, sender),
                 (body, upgrade),
-                (pace, &mut record),
+                (pace, &mut record, &mut user),
             )
             .await
         }
@@ -105,6 +106,10 @@ pub(crate) async fn respond(
         listener.error_counters.count(fault.status().as_u16());
         fault.into_response()
     });
+    // An error response carries the cookies too, because the old refresh token is spent.
+    if let Some(user) = &user {
+        user.set_cookies(response.headers_mut());
+    }
     if admitted.is_err() && head.version < Version::HTTP_2 {
         response.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
     }
@@ -129,7 +134,7 @@ async fn forward(
     origin: Origin,
     (head, spelling, sender): (&mut Parts, &HeaderCase, Sender),
     (mut body, client): (TrackedBody, Option<OnUpgrade>),
-    (pace, record): (IdleTimeout, &mut Option<Record>),
+    (pace, record, user): (IdleTimeout, &mut Option<Record>, &mut Option<Box<login::User>>),
 ) -> Result<Response<ResponseBody>, ProxyError> {
     if head.method == Method::TRACE {
         return Err(ProxyError::Trace);
@@ -146,10 +151,21 @@ async fn forward(
     for number in 0..limits::ATTEMPTS {
         // Each retry uses the latest routing table.
         let later = (number > 0).then(|| traffic.routes());
-        let listener = later.as_deref().unwrap_or(first).find(origin.at).ok_or(ProxyError::NoTarget)?;
+        let routes = later.as_deref().unwrap_or(first);
+        let listener = routes.find(origin.at).ok_or(ProxyError::NoTarget)?;
         let rule = listener.rule(head, origin.peer.ip())?;
         if let Some(record) = record {
             record.set_rule(rule, &head.headers);
+        }
+        if listener.has_login && login::applies(rule, head) {
+            // Boxed, so that the future of an ordinary request does not grow.
+            match Box::pin(login::admit(traffic, (routes, &**listener, rule), head)).await {
+                login::Verdict::Pass(found) => *user = found,
+                login::Verdict::Respond(response) => {
+                    record.iter_mut().for_each(Record::set_login_response);
+                    return Ok(*response);
+                }
+            }
         }
         if let Some(guard) = &rule.jwt {
             guard.check(&head.headers, traffic.clock().unix_ms() / 1_000)?;
@@ -204,6 +220,9 @@ async fn forward(
             if matches!(target.transport, TargetTransport::Tls) { Scheme::HTTPS } else { Scheme::HTTP };
         let mut sent =
             headers::to_target(head, origin, &listener.http, &rule.matcher, (group.protocol, scheme))?;
+        if let Some(user) = user.as_ref().filter(|_| rule.login.is_some()) {
+            user.identify(&mut sent.headers);
+        }
         // Without this header hyper drops a GET's body of unknown length.
         if sent.version == Version::HTTP_11 && !body.is_end_stream() && body.size_hint().exact().is_none() {
             sent.headers.insert(header::TRANSFER_ENCODING, header::HeaderValue::from_static("chunked"));

@@ -83,7 +83,7 @@ pub(crate) fn acme_challenge(proof: &str) -> Response<ResponseBody> {
     local_response(StatusCode::OK, "application/octet-stream", Bytes::copy_from_slice(proof.as_bytes()))
 }
 
-fn local_response(status: StatusCode, kind: &str, body: Bytes) -> Response<ResponseBody> {
+pub(super) fn local_response(status: StatusCode, kind: &str, body: Bytes) -> Response<ResponseBody> {
     let mut response = Response::new(Either::Right(Full::from(body)));
     *response.status_mut() = status;
     response.headers_mut().insert(SERVER, SERVER_NAME);

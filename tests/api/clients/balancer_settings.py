@@ -83,7 +83,7 @@ secure = {"LoadBalancerArn": app, "Protocol": "HTTPS", "Port": HTTPS_PORT, "Cert
 refused("TrustStoreNotFound", elb.create_listener, **secure, MutualAuthentication={"Mode": "verify", "TrustStoreArn": "arn:store"})
 oidc = dict.fromkeys(["Issuer", "AuthorizationEndpoint", "TokenEndpoint", "UserInfoEndpoint", "ClientId", "ClientSecret"], "x")
 login = [{"Type": "authenticate-oidc", "Order": 1, "AuthenticateOidcConfig": oidc}, forward[0] | {"Order": 2}]
-refused("UnsupportedFeature", elb.create_listener, "An action of type authenticate-oidc is not supported yet.", **secure | {"DefaultActions": login})
+refused("ValidationError", elb.create_listener, "Issuer must be an https URL without a user or a fragment", **secure | {"DefaultActions": login})
 [listener] = elb.create_listener(**secure, MutualAuthentication={"Mode": "off"})["Listeners"]
 assert listener["MutualAuthentication"] == {"Mode": "off"}, listener
 listener = {"ListenerArn": listener["ListenerArn"]}

@@ -159,7 +159,7 @@ pub(crate) async fn end(shared: &Shared, principal: &Principal) -> Result<(), Er
 }
 
 /// Returns the parameters that make a provider issue a refresh token (OpenID Connect Core, section 11).
-fn offline_access(provider: &Provider) -> &'static [(&'static str, &'static str)] {
+pub(crate) fn offline_access(provider: &Provider) -> &'static [(&'static str, &'static str)] {
     match provider.issuer.as_str() {
         "https://accounts.google.com" => &[("access_type", "offline"), ("prompt", "consent")],
         // Entra ID needs no prompt, and fails it where only administrators may consent.

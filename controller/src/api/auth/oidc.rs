@@ -173,7 +173,7 @@ fn refuse(text: &str) -> ApiError {
 }
 
 /// Returns the values of a claim, which may be a list.
-pub(super) fn texts(value: &Value) -> Vec<String> {
+pub(crate) fn texts(value: &Value) -> Vec<String> {
     match value {
         Value::Array(all) => all.iter().flat_map(texts).collect(),
         Value::String(text) => vec![text.clone()],

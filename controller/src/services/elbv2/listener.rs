@@ -15,8 +15,9 @@ use crate::api::handlers::{Handlers, RpcResult};
 impl Listeners for Handlers {
     async fn create_listener(
         &self,
-        request: Request<pb::CreateListenerRequest>,
+        mut request: Request<pb::CreateListenerRequest>,
     ) -> RpcResult<pb::CreateListenerResponse> {
+        super::login::seal_secrets(self, &mut request.get_mut().default_actions)?;
         let response = self.decide(request, validate::create, |done| {
             Ok(pb::CreateListenerResponse { listeners: vec![find_and_render(&done.subject, &done.view)?] })
         });
@@ -39,8 +40,9 @@ impl Listeners for Handlers {
 
     async fn modify_listener(
         &self,
-        request: Request<pb::ModifyListenerRequest>,
+        mut request: Request<pb::ModifyListenerRequest>,
     ) -> RpcResult<pb::ModifyListenerResponse> {
+        super::login::seal_secrets(self, &mut request.get_mut().default_actions)?;
         let modify = |request: &_, view: &_, _: &mut _| validate::modify(request, view);
         let response = self.change(request, modify, |subject, view| {
             Ok(pb::ModifyListenerResponse { listeners: vec![find_and_render(&subject, view)?] })

@@ -12,8 +12,9 @@ use crate::api::handlers::{Handlers, RpcResult};
 impl Rules for Handlers {
     async fn create_rule(
         &self,
-        request: Request<pb::CreateRuleRequest>,
+        mut request: Request<pb::CreateRuleRequest>,
     ) -> RpcResult<pb::CreateRuleResponse> {
+        super::login::seal_secrets(self, &mut request.get_mut().actions)?;
         let response = self.change(request, validate::create, |arn, view| {
             Ok(pb::CreateRuleResponse { rules: render_rules(&[arn], view)? })
         });
@@ -33,8 +34,9 @@ impl Rules for Handlers {
 
     async fn modify_rule(
         &self,
-        request: Request<pb::ModifyRuleRequest>,
+        mut request: Request<pb::ModifyRuleRequest>,
     ) -> RpcResult<pb::ModifyRuleResponse> {
+        super::login::seal_secrets(self, &mut request.get_mut().actions)?;
         let modify = |request: &_, view: &_, _: &mut _| validate::modify(request, view);
         let response = self.change(request, modify, |arn, view| {
             Ok(pb::ModifyRuleResponse { rules: render_rules(&[arn], view)? })

@@ -47,7 +47,8 @@ const PLANNERS: [&str; 17] = [
 
 /// The jobs that have work only with backups or single sign-on. Those need a real store and real threads, or an identity
 /// provider, so no fault is planted in them here.
-const NOT_SIMULATED: [&str; 4] = ["backup", "login-refresh", "volume-recovery", "volume-restore"];
+const NOT_SIMULATED: [&str; 5] =
+    ["backup", "login-key", "login-refresh", "volume-recovery", "volume-restore"];
 
 /// The longest timeout among the tested jobs. It belongs to the machine jobs, and is the sum of the timeouts of all
 /// calls to a driver.

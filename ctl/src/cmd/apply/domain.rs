@@ -43,6 +43,8 @@ pub(super) async fn release(session: &Session, changed: &[&DesiredService]) -> R
 
 /// Gives the cluster the gateway that the service's connector needs.
 pub(super) async fn prepare(session: &Session, wanted: &DesiredService) -> Result<(), Failure> {
+    let login = wanted.request.gateway_connectors.first().and_then(|connector| connector.login.as_ref());
+    Box::pin(crate::cmd::application_login::check(session, login)).await?;
     if !wanted.domains.is_empty() {
         session.client.call(pb::AddDomainsRequest { prepare_only: true, ..request(session, wanted) }).await?;
     }

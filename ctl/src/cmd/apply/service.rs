@@ -53,8 +53,9 @@ fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 17] {
 pub(super) fn tags(manifest: &Manifest, desired_service: &DesiredService) -> Vec<ecs::Tag> {
     let given = updatable_settings(&desired_service.request);
     let set = defaults(false).into_iter().filter(|(_, path, _)| given.pointer(path).is_some());
+    let login = given.pointer("/gatewayConnectors/0/login").map(|_| "login");
     let settings: Vec<&str> =
-        set.map(|(name, ..)| name).chain(desired_service.scaling.map(|_| "scaling")).collect();
+        set.map(|(name, ..)| name).chain(desired_service.scaling.map(|_| "scaling")).chain(login).collect();
     let mut tags = desired_service.request.tags.clone();
     tags.extend([
         new_tag(OWNER, &manifest.name),
@@ -155,6 +156,12 @@ pub(super) fn update(
         if had_setting(known, name) && document.pointer(path).is_none() {
             *path.split('/').skip(1).fold(&mut document, |parent, key| &mut parent[key]) = default;
         }
+    }
+    if let Some(connector) = document.pointer_mut("/gatewayConnectors/0")
+        && had_setting(known, "login")
+        && connector["login"].is_null()
+    {
+        connector["login"] = json!({"enabled": false});
     }
     // Traffic shifting needs a load balancer or a Service Connect port. Fall back to rolling deployments once the
     // service has neither.

@@ -167,9 +167,9 @@ mod tests {
             "format_version": "1.2",
             "prior_state": {"values": {"root_module": {"resources": [old], "child_modules": [{"child_modules": [{"resources": [data]}]}]}}},
             "resource_changes": [
-                change("aws_alb_listener", "create", json!({"default_action": [{"type": "forward"}]})),
+                change("aws_alb_listener", "create", json!({"default_action": [{"type": "authenticate-oidc"}, {"type": "forward"}]})),
                 change("aws_db_instance", "no-op", json!({})),
-                change("aws_lb_listener", "update", json!({"default_action": [{"type": "forward"}, {"type": "authenticate-oidc"}]})),
+                change("aws_lb_listener", "update", json!({"default_action": [{"type": "forward"}, {"type": "authenticate-cognito"}]})),
                 change("aws_nat_gateway", "create", json!({})),
                 change("aws_sns_topic", "create", json!({"fifo_topic": false, "kms_master_key_id": ""})),
                 change("aws_sqs_queue", "delete", Value::Null),

@@ -105,6 +105,7 @@ fn release(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
             state.elb.balancers.insert(balancer.name, Arc::new(next));
         } else {
             state.elb.balancers.remove(&balancer.name);
+            state.elb.release_login_key();
         }
     }
     for arn in route.groups() {

@@ -69,7 +69,7 @@ pub fn create(
         desired_count: Some(scaling::initial_tasks(request)),
         launch_type: Some(pb::LaunchType::Fargate.into()),
         network_configuration: Some(network(request.network_configuration.as_ref(), view)),
-        gateway_connectors: vec![connector(&found, path)?],
+        gateway_connectors: vec![connector(&found, path, request.login.clone())?],
         deployment_configuration: Some(pb::DeploymentConfiguration {
             // Roll back automatically, so that a revision that fails to start never replaces a working one.
             deployment_circuit_breaker: Some(pb::DeploymentCircuitBreaker {
@@ -105,8 +105,13 @@ fn path(given: Option<&str>, known: Option<String>) -> String {
         .unwrap_or_else(|| HEALTH_CHECK_PATH.to_owned())
 }
 
-fn connector(definition: &TaskDefinition, path: String) -> Result<pb::GatewayConnector, ApiError> {
+fn connector(
+    definition: &TaskDefinition,
+    path: String,
+    login: Option<pb::GatewayConnectorLogin>,
+) -> Result<pb::GatewayConnector, ApiError> {
     Ok(pb::GatewayConnector {
+        login,
         port_name: Some(definition::port_name(definition)?.to_owned()),
         health_check: Some(pb::GatewayConnectorHealthCheck {
             health_check_path: Some(path),
@@ -210,7 +215,8 @@ pub fn update(
     let found = draft.view().task_definition(&definition).cloned();
     let found = found.ok_or_else(|| ApiError::client("TaskDefinition not found."))?;
     let known = view.gateways().routes_of(&key).next().map(health_check_path);
-    let connector = connector(&found, path(request.health_check_path.as_deref(), known))?;
+    let connector =
+        connector(&found, path(request.health_check_path.as_deref(), known), request.login.clone())?;
     let update = pb::UpdateServiceRequest {
         cluster: Some(key.cluster.to_string()),
         service: Some(key.name.to_string()),

@@ -21,6 +21,7 @@ use crate::validate::draft::Draft;
 use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted, required_text, unsupported};
 
 pub(super) mod load_balancer;
+pub(super) mod login;
 mod render;
 pub(super) mod route;
 

@@ -1,9 +1,9 @@
 //! Validates the actions of listeners and rules: forward, redirect and fixed-response, optionally preceded by JWT
-//! validation.
+//! validation or a login.
 
 use berth_proto::elb::v2 as pb;
 
-use super::{jwt, target_group};
+use super::{jwt, login, target_group};
 use crate::core::error::{ApiError, Exception};
 use crate::elbv2::attribute::STICKY;
 use crate::elbv2::limits::GROUPS_PER_ACTION;
@@ -26,15 +26,14 @@ const CONTENT_TYPES: [&str; 5] =
 const NETWORK_PROTOCOLS: [&str; 4] = ["TCP", "TLS", "UDP", "TCP_UDP"];
 
 /// Validates the actions of a rule or listener, and normalises them to the form that clients expect back. The last
-/// action routes the request, and a `jwt-validation` action may precede it.
+/// action routes the request, and a `jwt-validation` or `authenticate-oidc` action may precede it.
 pub(super) fn parse(given: &[pb::Action], protocol: &str, view: &State) -> Result<Vec<pb::Action>, ApiError> {
-    if let Some(other) =
-        given.iter().find(|action| ["authenticate-oidc", "authenticate-cognito"].contains(&action.r#type()))
-    {
+    if let Some(other) = given.iter().find(|action| action.r#type() == "authenticate-cognito") {
         return Err(unsupported(&format!("An action of type {}", other.r#type())));
     }
     if given.iter().any(|action| {
-        action.authenticate_oidc_config.is_some() || action.authenticate_cognito_config.is_some()
+        (action.authenticate_oidc_config.is_some() && action.r#type() != login::TYPE)
+            || action.authenticate_cognito_config.is_some()
     }) {
         return Err(ApiError::invalid("An authentication configuration needs an action of its own type"));
     }
@@ -45,10 +44,11 @@ pub(super) fn parse(given: &[pb::Action], protocol: &str, view: &State) -> Resul
         [check, action] if check.r#type() == jwt::TYPE && action.r#type() != jwt::TYPE => {
             (*action, Some(jwt::parse(check, protocol)?))
         }
+        [check, action] if check.r#type() == login::TYPE => (*action, Some(login::parse(check, protocol)?)),
         _ => {
             return Err(ApiError::invalid(
                 "Exactly one forward, redirect or fixed-response action must be specified, after at most \
-                 one of type jwt-validation",
+                 one of type jwt-validation or authenticate-oidc",
             ));
         }
     };
@@ -61,7 +61,7 @@ pub(super) fn parse(given: &[pb::Action], protocol: &str, view: &State) -> Resul
         "fixed-response" => fixed_response(action),
         other => Err(ApiError::invalid(format!(
             "Action type '{other}' must be one of forward, redirect and fixed-response, optionally preceded \
-             by jwt-validation"
+             by jwt-validation or authenticate-oidc"
         ))),
     };
     let parsed = pb::Action { r#type: action.r#type.clone(), order: action.order, ..parsed? };

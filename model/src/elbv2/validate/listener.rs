@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use berth_proto::elb::v2 as pb;
 
-use super::{balancer, check_choice, next_generation, paged, put, put_checked, tag, too_many};
+use super::{balancer, check_choice, login, next_generation, paged, put, put_checked, tag, too_many};
 use crate::core::error::{ApiError, Exception};
 use crate::core::wire::Wire;
 use crate::elbv2::address::Audience;
@@ -45,6 +45,7 @@ pub fn create(
         balancer,
         view,
     )?;
+    let sealed_secret = login::secret(&request.default_actions, None)?;
     if let Some(known) = balancer.listeners.iter().find(|known| known.port == port) {
         if *known.spec == spec {
             return Ok(((balancer.name.clone(), known.id), None));
@@ -59,7 +60,14 @@ pub fn create(
     }
     let (mut next, id) = (LoadBalancer { address, ..next_generation(balancer) }, admission.ids.short());
     let settings = Settings::tagged(tag::parse(&request.tags)?);
-    next.listeners.push(Listener { id, port, spec: Wire::new(spec), settings, ..Listener::default() });
+    next.listeners.push(Listener {
+        id,
+        port,
+        spec: Wire::new(spec),
+        sealed_secret,
+        settings,
+        ..Listener::default()
+    });
     Ok(((next.name.clone(), id), Some(put_checked(next)?)))
 }
 
@@ -142,7 +150,10 @@ pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Lis
         wanted.alpn_policy.clone_from(&request.alpn_policy);
     }
     wanted.ssl_policy = request.ssl_policy.clone().or(wanted.ssl_policy);
+    let mut secret = known.sealed_secret.clone();
     if !request.default_actions.is_empty() {
+        secret =
+            login::secret(&request.default_actions, Some((&known.spec.default_actions[..], &secret[..])))?;
         wanted.default_actions.clone_from(&request.default_actions);
     }
     if !request.certificates.is_empty() {
@@ -153,7 +164,7 @@ pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Lis
         if spec.certificates.is_empty() {
             listener.certificates.clear();
         }
-        (listener.port, listener.spec) = (port, spec);
+        (listener.port, listener.spec, listener.sealed_secret) = (port, spec, secret);
     });
     Ok(((next.name.clone(), known.id), put_checked(next)?))
 }

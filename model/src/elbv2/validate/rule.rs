@@ -3,7 +3,7 @@
 use berth_proto::elb::v2 as pb;
 
 use super::listener::{changed, find as find_listener};
-use super::{action, condition, paged, put_checked, tag, too_many};
+use super::{action, condition, login, paged, put_checked, tag, too_many};
 use crate::core::error::{ApiError, Exception};
 use crate::core::limits::RULES_PER_BALANCER;
 use crate::core::wire::Wire;
@@ -35,7 +35,8 @@ pub fn create(request: &pb::CreateRuleRequest, view: &State, admission: &mut Adm
         return Err(too_many(Exception::TooManyRules, "rules per load balancer", RULES_PER_BALANCER));
     }
     let settings = Settings::tagged(tag::parse(&request.tags)?);
-    let rule = Rule { id: admission.ids.short(), spec: Wire::new(spec), settings };
+    let sealed_secret = login::secret(&request.actions, None)?;
+    let rule = Rule { id: admission.ids.short(), spec: Wire::new(spec), sealed_secret, settings };
     let arn = balancer.rule_arn(listener, rule.id, view.scope());
     let next = changed(balancer, listener.id, |listener| drop(listener.rules.insert(priority, rule)));
     Ok((arn, put_checked(next)?))
@@ -74,12 +75,13 @@ pub fn modify(request: &pb::ModifyRuleRequest, view: &State) -> Accepted<String>
     let arn = request.rule_arn();
     let (balancer, listener, rule) =
         find_non_default(arn, "modified: change the default actions of its listener", view)?;
-    let mut spec = rule.spec.to_owned_message();
+    let (mut spec, mut secret) = (rule.spec.to_owned_message(), rule.sealed_secret.clone());
     if !request.conditions.is_empty() {
         spec.conditions = condition::parse(&request.conditions)?;
     }
     if !request.actions.is_empty() {
         spec.actions = action::parse(&request.actions, listener.spec.protocol(), view)?;
+        secret = login::secret(&request.actions, Some((&rule.spec.actions[..], &secret[..])))?;
     }
     if request.reset_transforms() {
         if !request.transforms.is_empty() {
@@ -92,6 +94,7 @@ pub fn modify(request: &pb::ModifyRuleRequest, view: &State) -> Accepted<String>
     let next = changed(balancer, listener.id, |listener| {
         for known in listener.rules.values_mut().filter(|known| known.id == rule.id) {
             known.spec = Wire::new(spec.clone());
+            known.sealed_secret.clone_from(&secret);
         }
     });
     Ok((arn.to_owned(), put_checked(next)?))

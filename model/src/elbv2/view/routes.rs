@@ -146,7 +146,12 @@ impl Routes {
 
     /// Adds to `dirty_set` the load balancers and services whose listeners depend on another resource that changed.
     fn add_dependents(&self, old: &State, view: &State, has_everything: bool, dirty_set: &mut DirtySet) {
-        if has_everything || changes(&old.gateways.domains, &view.gateways.domains).next().is_some() {
+        let has_logins = changes(&old.gateways.routes, &view.gateways.routes)
+            .any(|(_, before, now)| before.into_iter().chain(now).any(|it| it.connector.login.is_some()));
+        if has_everything
+            || has_logins
+            || changes(&old.gateways.domains, &view.gateways.domains).next().is_some()
+        {
             dirty_set.balancers.extend(view.elb.balancers.keys().cloned());
         } else if dirty_set.has_addresses || dirty_set.has_instances {
             dirty_set.balancers.extend(self.dynamic.iter().cloned());

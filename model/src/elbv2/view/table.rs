@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use berth_proto::elb::v2 as pb;
 use berth_proto::traffic::v1 as wire;
 
-use super::mutual_tls;
+use super::{login, mutual_tls};
 use crate::ec2::network::Block;
 use crate::ec2::security_group::{Peer, Protocol, Rule as GroupRule};
 use crate::ec2::view::network;
@@ -30,6 +30,7 @@ pub(super) fn listeners(view: &State, balancer: &LoadBalancer) -> Vec<wire::List
             all.extend(on_host_addresses(balancer, listener(balancer, one, &reach, *is_datagram)));
         }
     }
+    login::protect(view, balancer, &mut all);
     all
 }
 
@@ -302,7 +303,7 @@ fn rule(priority: u32, rule: &pb::Rule) -> wire::Rule {
         conditions: rule.conditions.iter().map(condition).collect(),
         host_rewrites: rewrites(|transform| transform.host_header_rewrite_config.as_ref()),
         url_rewrites: rewrites(|transform| transform.url_rewrite_config.as_ref()),
-        // The routing action is the last one. Only JWT validation can precede it.
+        // The routing action is the last one. Only JWT validation or a login can precede it.
         action: rule.actions.last().map(action),
         priority,
         token: rule
@@ -310,7 +311,8 @@ fn rule(priority: u32, rule: &pb::Rule) -> wire::Rule {
             .iter()
             .find_map(|action| action.jwt_validation_config.as_ref())
             .map(jwt_validation),
-        ..wire::Rule::default()
+        login: login::of_actions(&rule.actions),
+        after_login: None,
     }
 }
 

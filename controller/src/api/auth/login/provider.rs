@@ -181,7 +181,7 @@ fn check_subject(claims: &Claims, session: &Session) -> Result<(), oidc::Error> 
 
 /// Returns a claim by its name, or by a path such as `realm_access.roles`. An email address counts only if it is
 /// verified, because some providers let people enter any.
-fn claim<'c>(claims: &'c Claims, name: &str) -> Option<&'c Value> {
+pub(crate) fn claim<'c>(claims: &'c Claims, name: &str) -> Option<&'c Value> {
     if name == "email" && claims.get("email_verified").is_none_or(|it| texts(it) != ["true"]) {
         return None;
     }

@@ -36,12 +36,31 @@ pub(super) fn map(
     wanted.domains = names.into_iter().filter(|name| !name.is_empty()).collect();
     wanted.has_dns_validation = flag(validation) == Some(true);
     check_conflicts(scope, wanted, others);
+    let login = login(scope, wanted);
     if !wanted.domains.is_empty() {
         match port_name(&text(&settings["domain_port"]), container) {
-            Ok(name) => wanted.request.gateway_connectors = vec![connector(name)],
+            Ok(name) => {
+                wanted.request.gateway_connectors = vec![ecs::GatewayConnector { login, ..connector(name) }]
+            }
             Err(error) => scope.error(error),
         }
     }
+}
+
+fn login(scope: &mut Scope<'_>, wanted: &DesiredService) -> Option<ecs::GatewayConnectorLogin> {
+    let given = scope.value["x-berth"].get("login")?.clone();
+    let groups: Vec<String> = given.as_array().into_iter().flatten().map(text).collect();
+    let is_list = !groups.is_empty() && groups.iter().all(|group| !group.is_empty());
+    let enabled = if is_list { Some(true) } else { flag(&given) };
+    match enabled {
+        None => scope.error("`x-berth.login` must be true, false or a list of groups"),
+        Some(true) if wanted.domains.is_empty() => scope.error("`x-berth.login` needs `x-berth.domain`"),
+        Some(true) if scope.value["ports"].as_array().is_some_and(|all| !all.is_empty()) => {
+            scope.error("published ports would bypass `x-berth.login`: use `expose` instead of `ports`");
+        }
+        Some(_) => {}
+    }
+    Some(ecs::GatewayConnectorLogin { enabled, groups })
 }
 
 fn check_conflicts(scope: &mut Scope<'_>, wanted: &DesiredService, others: &[DesiredService]) {

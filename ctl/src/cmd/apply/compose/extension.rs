@@ -35,6 +35,7 @@ pub(super) fn service(
             "dns_validation",
             "idle",
             "image_volumes",
+            "login",
             "release",
             "release_timeout",
         ],

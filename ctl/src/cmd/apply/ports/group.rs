@@ -54,6 +54,9 @@ pub(super) async fn replace(
                 continue;
             };
             *action = elb::Action { order: action.order, ..forward(new) };
+            for login in rule.actions.iter_mut().filter_map(|it| it.authenticate_oidc_config.as_mut()) {
+                login.use_existing_client_secret = Some(true);
+            }
             if rule.is_default() {
                 let listener_arn = listener.listener_arn.clone();
                 session

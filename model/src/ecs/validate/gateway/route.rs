@@ -4,7 +4,7 @@
 use berth_proto::ecs::v1 as pb;
 use berth_proto::elb::v2 as elb;
 
-use super::load_balancer;
+use super::{load_balancer, login};
 use crate::command::Command;
 use crate::core::enums;
 use crate::core::error::ApiError;
@@ -45,6 +45,8 @@ pub(crate) fn connect(
         [connector] => connector,
         _ => return Err(ApiError::invalid("gatewayConnectors can have at most 1 item.")),
     };
+    let login = login::resolve(connector.login.as_ref(), routed_service, draft.view(), admission)?;
+    let connector = &pb::GatewayConnector { login, ..connector.clone() };
     let delay = connector.deregistration_delay.and_then(|delay| delay.timeout_seconds);
     if delay.is_some_and(|delay| !DELAY_S.contains(&delay)) {
         let text = format!("timeoutSeconds of deregistrationDelay must be between 0 and {}.", DELAY_S.end());
@@ -72,6 +74,17 @@ pub(crate) fn connect(
             let put = gateway::Command::PutRoute(routed_service.0.clone(), Box::new(route));
             draft.add(Command::Gateway(put))?;
         }
+    }
+    // A route that the service is leaving still serves its old tasks.
+    let others = draft
+        .view()
+        .gateways()
+        .routes_of(routed_service.0)
+        .filter(|it| it.connector.login != connector.login);
+    for mut route in others.cloned().collect::<Vec<Route>>() {
+        let login = connector.login.clone();
+        route.connector = Wire::new(pb::GatewayConnector { login, ..route.connector.to_owned_message() });
+        draft.add(Command::Gateway(gateway::Command::PutRoute(routed_service.0.clone(), Box::new(route))))?;
     }
     Ok(balancers)
 }

@@ -18,7 +18,7 @@ use crate::ecs::service::rollout::{NewRecord, Records};
 use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{Deployment, DeploymentBounds, Service, ServiceStatus};
 use crate::ecs::task_definition::TaskDefinition;
-use crate::ecs::validate::gateway::route;
+use crate::ecs::validate::gateway::{login, route};
 use crate::ecs::validate::launch::{self, Launch, ResolvedLaunch};
 use crate::ecs::view::{fargate, name};
 use crate::state::{Installation, State};
@@ -126,7 +126,8 @@ fn with_gateway_routes(
         ApiError::invalid("gatewayConnectors are only supported with the ECS deployment controller.")
     })?;
     let made = route::connect(&request.gateway_connectors, (key, definition), draft, admission)?;
-    let load_balancers = request.load_balancers.iter().cloned().chain(made).collect();
+    let load_balancers: Vec<_> = request.load_balancers.iter().cloned().chain(made).collect();
+    login::check_balancers(key, &load_balancers, draft.view())?;
     Ok(Some(pb::CreateServiceRequest { load_balancers, ..request.clone() }))
 }
 

@@ -22,7 +22,7 @@ use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::validate::capacity_provider::strategy::with_defaults;
-use crate::ecs::validate::gateway::route;
+use crate::ecs::validate::gateway::{login, route};
 use crate::ecs::validate::launch::{self, Launch};
 use crate::ecs::view::{fargate, name};
 use crate::state::State;
@@ -179,7 +179,9 @@ fn updated_balancers(
     });
     let Some(connectors) = connectors else {
         let made = known.iter().map(|route| route.balancer.to_owned_message());
-        return Ok(own.into_iter().chain(made).collect());
+        let all: Vec<_> = own.into_iter().chain(made).collect();
+        login::check_balancers(key, &all, draft.view())?;
+        return Ok(all);
     };
     let definition =
         definition.filter(|_| service.controller == Controller::Ecs && !service.uses_codedeploy());
@@ -187,7 +189,9 @@ fn updated_balancers(
         ApiError::invalid("gatewayConnectors are only supported with the ECS deployment controller.")
     })?;
     let made = route::connect(&connectors, (key, definition), draft, admission)?;
-    Ok(own.into_iter().chain(made).collect())
+    let all: Vec<_> = own.into_iter().chain(made).collect();
+    login::check_balancers(key, &all, draft.view())?;
+    Ok(all)
 }
 
 fn extras(request: &pb::UpdateServiceRequest) -> Extras<'_> {

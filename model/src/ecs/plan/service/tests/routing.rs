@@ -106,7 +106,7 @@ impl World {
             }
             Action::Rule(priority, weights) => {
                 let spec = Wire::new(pb::Rule { actions: self.forward(weights), ..Default::default() });
-                let rule = Rule { id: 100 + u64::from(priority), spec, settings: Default::default() };
+                let rule = Rule { id: 100 + u64::from(priority), spec, ..Rule::default() };
                 self.edit(|listeners| drop(listeners[0].rules.insert(priority, rule)));
             }
             Action::DeleteListener(id) => self.edit(|all| all.retain(|one| one.id != u64::from(id))),

@@ -1,0 +1,144 @@
+//! Renders logins for the routing table, and finds the settings behind a login that a proxy names.
+//!
+//! The login of a service belongs to its target groups, so it applies to every rule that forwards to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_proto::elb::v2 as pb;
+use berth_proto::traffic::v1 as wire;
+use wire::rule::Action;
+
+use crate::ecs::gateway::Route;
+use crate::elbv2::LoadBalancer;
+use crate::elbv2::login::config;
+use crate::iam::login::Provider;
+use crate::state::{Installation, State};
+
+/// With this prefix, browsers keep applications on sibling names from setting the cookie.
+const SERVICE_COOKIE: &str = "__Host-BerthSession";
+const HEADERS: [&str; 3] = ["x-amzn-oidc-accesstoken", "x-amzn-oidc-data", "x-amzn-oidc-identity"];
+
+/// Returns whether any load balancer of the region has a login.
+pub fn is_used(view: &State) -> bool {
+    view.elb.balancers().any(|it| it.logins().next().is_some())
+        || (!view.elb.balancers.is_empty() && routes(view).next().is_some())
+}
+
+/// Returns the sealed client secret of the action that `login` was rendered from.
+pub fn sealed_secret<'a>(view: &'a State, login: &wire::Login) -> Option<&'a [u8]> {
+    let mut all = view.elb.balancer(&login.load_balancer, view.scope())?.logins();
+    let found = all.find(|(config, _)| {
+        login.client == Some(action_client(config)) && login.cookie_name == config.session_cookie_name()
+    });
+    found.map(|(_, secret)| secret)
+}
+
+/// Returns whether `login` is the current login of a service.
+pub fn is_of_service(view: &State, login: &wire::Login) -> bool {
+    view.elb.balancer(&login.load_balancer, view.scope()).is_some()
+        && routes(view)
+            .map(|route| of_route(view, route))
+            .any(|it| it.route == login.route && it.groups == login.groups)
+}
+
+/// Renders the `authenticate-oidc` action among `actions`. [`protect`] completes it.
+pub(super) fn of_actions(actions: &[pb::Action]) -> Option<wire::Login> {
+    config(actions).map(|config| wire::Login {
+        client: Some(action_client(config)),
+        cookie_name: config.session_cookie_name().to_owned(),
+        on_unauthenticated: config.on_unauthenticated_request().to_owned(),
+        ..wire::Login::default()
+    })
+}
+
+/// Adds the logins of services to a load balancer's listeners, and makes every rule with a login fail closed.
+pub(super) fn protect(view: &State, balancer: &LoadBalancer, listeners: &mut [wire::Listener]) {
+    let protected: BTreeMap<&str, &Route> =
+        routes(view).flat_map(|route| route.groups().map(|group| (group, route))).collect();
+    if balancer.logins().next().is_none() && !balancer.groups().any(|group| protected.contains_key(group)) {
+        return;
+    }
+    for listener in listeners {
+        // Rules without a login may share targets with those that have one.
+        listener.http.get_or_insert_default().reserved_headers.extend(HEADERS.map(str::to_owned));
+        listener.shares.clear();
+        for rule in &mut listener.rules {
+            let services: Vec<&Route> = match &rule.action {
+                Some(Action::Forward(to)) => to
+                    .shares
+                    .iter()
+                    .filter_map(|it| protected.get(it.target_group.as_str()).copied())
+                    .collect(),
+                _ => Vec::new(),
+            };
+            let own = rule.login.take();
+            let Some(login) = services.first().map(|route| of_route(view, route)).or(own) else { continue };
+            if listener.tls.is_none() {
+                rule.action =
+                    Some(reply(403, "This service requires a login, so it is served only over HTTPS."));
+            } else if services.iter().map(|route| route.id).collect::<BTreeSet<_>>().len() > 1 {
+                rule.action =
+                    Some(reply(503, "This rule forwards to several services that each have a login."));
+            } else {
+                require(rule, wire::Login { load_balancer: listener.load_balancer.clone(), ..login });
+            }
+        }
+    }
+}
+
+// === impl Installation ===
+
+impl Installation {
+    /// Returns the provider for the logins of services. A public client does not qualify: whoever deploys a service
+    /// at one of its redirect URIs could redeem other people's codes.
+    pub fn application_provider(&self) -> Option<&Provider> {
+        self.logins.provider.as_deref().filter(|provider| !provider.sealed_secret.is_empty())
+    }
+}
+
+/// Moves a rule's action to where only a proxy that knows logins finds it.
+fn require(rule: &mut wire::Rule, login: wire::Login) {
+    let mut after = wire::AfterLogin::default();
+    match rule
+        .action
+        .replace(reply(503, "This service requires a login, which needs a newer version of berth-proxy."))
+    {
+        Some(Action::Forward(forward)) => after.forward = Some(forward),
+        Some(Action::Redirect(redirect)) => after.redirect = Some(redirect),
+        Some(Action::Reply(reply)) => after.reply = Some(reply),
+        None => {}
+    }
+    (rule.login, rule.after_login) = (Some(login), Some(after));
+}
+
+fn reply(status: u32, text: &str) -> Action {
+    Action::Reply(wire::Reply { status, content_type: "text/plain".to_owned(), body: format!("{text}\n") })
+}
+
+fn routes(view: &State) -> impl Iterator<Item = &Route> {
+    view.gateways.routes().map(|(_, route)| route).filter(|route| route.connector.login.is_some())
+}
+
+fn of_route(view: &State, route: &Route) -> wire::Login {
+    wire::Login {
+        cookie_name: SERVICE_COOKIE.to_owned(),
+        on_unauthenticated: "authenticate".to_owned(),
+        route: route.arn(view.scope()),
+        groups: route.connector.login.iter().flat_map(|login| &login.groups).cloned().collect(),
+        ..wire::Login::default()
+    }
+}
+
+fn action_client(config: &pb::AuthenticateConfig) -> wire::LoginClient {
+    wire::LoginClient {
+        issuer: config.issuer().to_owned(),
+        authorization_endpoint: config.authorization_endpoint().to_owned(),
+        token_endpoint: config.token_endpoint().to_owned(),
+        user_info_endpoint: config.user_info_endpoint().to_owned(),
+        client_id: config.client_id().to_owned(),
+        scope: config.scope().to_owned(),
+        extra_parameters: config.authentication_request_extra_params.clone(),
+        session_s: config.session_timeout(),
+        ..wire::LoginClient::default()
+    }
+}
