@@ -18,8 +18,8 @@ MOTO=http://127.0.0.1:5000
 unset "${!AWS_@}" BERTH_PROFILE BERTH_ENDPOINTS BERTH_REGION
 export BERTH_HOME=$DIR/home AWS_CONFIG_FILE=$DIR/config AWS_SHARED_CREDENTIALS_FILE=/dev/null AWS_EC2_METADATA_DISABLED=true
 export TF_CLI_CONFIG_FILE=$DIR/tofurc TF_CLI_ARGS=-no-color TF_INPUT=0
-# moto also serves as the issuer's address, which nothing here needs to read.
-export TF_VAR_image=berth-app:1 TF_VAR_issuer=https://127.0.0.1:5000 TF_VAR_hosts_cidr=192.0.2.0/24 TF_VAR_aws_endpoint=$MOTO
+# moto verifies no token, so the issuer's documents are not published.
+export TF_VAR_image=berth-app:1 TF_VAR_issuer=https://127.0.0.1 TF_VAR_hosts_cidr=192.0.2.0/24 TF_VAR_aws_endpoint=$MOTO
 printf 'provider_installation {\n  dev_overrides {\n    "hashicorp/aws" = "%s"\n  }\n}\n' "$2" >"$TF_CLI_CONFIG_FILE"
 # Like AWS's default endpoints, a profile's endpoint applies only to services for which the environment sets none.
 printf '%s\n' '[profile aws]' aws_access_key_id=moto aws_secret_access_key=moto "endpoint_url=$MOTO" >"$AWS_CONFIG_FILE"

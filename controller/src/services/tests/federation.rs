@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use aws_smithy_types::DateTime;
+use aws_smithy_types::date_time::Format;
 use berth_model::host::view::sealed_values;
 use berth_model::host::{self, ResealedValue, SealedRecord};
 use berth_model::iam::federation::OVERLAP;
@@ -18,7 +20,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::cases;
-use super::controller::{Controller, SignedChannel, exception, exception_and_message};
+use super::controller::{Controller, NOW_MS, SignedChannel, exception, exception_and_message};
 
 const AWS_ROLE: &str = "arn:aws:iam::111122223333:role/queue";
 /// An issuer that is never contacted.
@@ -70,8 +72,8 @@ cases!(
 
         assert!(exception_and_message(rotate().await).1.contains("lacks the next keys"));
         published.lock().clone_from(&second);
-        assert!(exception_and_message(rotate().await).1.contains("Try again in 65 min"));
-        controller.advance_clock(OVERLAP.as_secs() + 1);
+        assert!(exception_and_message(rotate().await).1.contains("Try again in 75 min"));
+        controller.advance_clock(OVERLAP.as_secs() + 601);
         let later = describe(&controller).await.key_set;
         assert!(verifies(&later, &new) && !verifies(&later, &old));
         rotate().await.unwrap();
@@ -212,9 +214,12 @@ async fn create_role(controller: &Controller) {
 fn server() -> (String, Arc<Mutex<String>>) {
     let listen = bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let (url, body) = (format!("http://{}", listen.local_addr().unwrap()), Arc::<Mutex<String>>::default());
+    // The rotation test must wait for an upload ten minutes after its first rotation.
+    let modified = DateTime::from_secs(NOW_MS / 1_000 + 600).fmt(Format::HttpDate).unwrap();
     let served = Arc::clone(&body);
     let router: axum::Router = axum::Router::new().fallback(move |form: String| {
-        std::future::ready(served.lock().replace("TOKEN", form.rsplit('=').next().unwrap_or_default()))
+        let text = served.lock().replace("TOKEN", form.rsplit('=').next().unwrap_or_default());
+        std::future::ready(([(http::header::LAST_MODIFIED, modified.clone())], text))
     });
     let shutdown = Shutdown::new();
     let scope = shutdown.clone();
